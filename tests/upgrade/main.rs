@@ -3,7 +3,7 @@
 //!
 //! Until a new feature is used, each broker can go back to the older version. So all of them do,
 //! after the new version has written to their disks and its features were finalized once. An older
-//! version that has every feature has nothing to refuse.
+//! version that lacks at most share groups and streams groups has only these to refuse.
 //!
 //! `MILLRACE_UPGRADE_TOPICS` adds so many topics of one partition. The older version writes a record
 //! to each. They must all be in sync after each restart, and the records must be there at the end.
@@ -27,6 +27,7 @@ use millrace_tests::{Run, Workload};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const FINALIZE: &str = "features upgrade --release-version 4.4";
+const GROUP_FEATURES: [&str; 2] = ["share.version", "streams.version"];
 
 /// Finalized features above level 0.
 type Levels = BTreeMap<String, i16>;
@@ -63,8 +64,9 @@ fn brokers_upgraded_one_at_a_time_under_load() {
     let new = System::from_environment();
     let mut upgrade = Upgrade { run, group, old, new, restarts: 0, many_topics };
     let first_levels = upgrade.levels_at(1);
-    if upgrade.supports_newest_levels(1) {
-        upgrade.go_forth_and_back();
+    let lacking = upgrade.features_lacking_at(1);
+    if lacking.iter().all(|name| GROUP_FEATURES.contains(&name.as_str())) {
+        upgrade.go_forth_and_back(&lacking);
     } else {
         upgrade.mix_versions(&first_levels);
         upgrade.finalize_and_go_back(&first_levels);
@@ -123,12 +125,19 @@ fn newest_levels() -> Levels {
 }
 
 impl Upgrade {
-    /// Each version starts on the files of the other one, and leads and follows it.
-    fn go_forth_and_back(&mut self) {
-        for system in [self.new.clone(), self.old.clone(), self.new.clone()] {
-            for broker in self.run.cluster.ids() {
-                self.replace(broker, &system);
+    /// Each version starts on the files of the other one, and leads and follows it. The features
+    /// that the older one lacks are refused until its last node is replaced.
+    fn go_forth_and_back(&mut self, lacking: &[String]) {
+        let brokers = self.run.cluster.ids();
+        for is_new in [true, false, true] {
+            let system = if is_new { self.new.clone() } else { self.old.clone() };
+            for broker in &brokers {
+                self.replace(*broker, &system);
                 check_transactions(&self.run.cluster);
+                let has_old_node = !is_new || Some(broker) != brokers.last();
+                for name in lacking.iter().filter(|_| has_old_node) {
+                    self.expect_refusal(&format!("features upgrade --feature {name}=1"), "support");
+                }
             }
         }
         self.finalize();
@@ -244,11 +253,14 @@ impl Upgrade {
         broker.ask(&request, 4).expect("the broker answers")
     }
 
-    fn supports_newest_levels(&self, broker: NodeId) -> bool {
+    /// The features whose newest level a broker does not support.
+    fn features_lacking_at(&self, broker: NodeId) -> Vec<String> {
         let supported = self.versions_at(broker).supported_features;
-        newest_levels().iter().all(|(name, level)| {
-            supported.iter().any(|key| key.name.as_str() == name && key.max_version >= *level)
-        })
+        let mut levels = newest_levels();
+        levels.retain(|name, level| {
+            !supported.iter().any(|key| key.name.as_str() == name && key.max_version >= *level)
+        });
+        levels.into_keys().collect()
     }
 
     fn levels_at(&self, broker: NodeId) -> Levels {
