@@ -10,6 +10,7 @@ use super::{Struck, seconds};
 use crate::churn::Plan;
 use crate::cluster::Cluster;
 use crate::rot;
+use crate::workload::queues::LETTERS;
 
 /// The fields that no checksum covers: base offset, length, leader epoch, magic. They are a
 /// hundredth of a batch, and get a quarter of the flips.
@@ -29,8 +30,9 @@ fn batch(cluster: &mut Cluster, rng: &mut StdRng, id: i32) -> Option<Struck> {
     let (topic, partitions) = topics[rng.random_range(0..topics.len())];
     let partition = rng.random_range(0..partitions);
     let mut batches = rot::committed(&cluster.broker(id).machine.disk, topic, partition);
-    if topic == Plan::PLAIN {
+    if topic == Plan::PLAIN || topic == LETTERS {
         // The scrub reads closed segments only, and this log may end the run without closing another.
+        // Dead letters have the time of a broker, and close no segment after its clock went back.
         let newest = batches.last()?.path.clone();
         batches.retain(|batch| batch.path != newest);
     }

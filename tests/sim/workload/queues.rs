@@ -57,7 +57,8 @@ pub const TOPICS: &[Topic] = &[
 const CLOSED_SOON: (&str, &str) = ("segment.ms", "3000");
 
 const JOBS: &str = "jobs";
-const LETTERS: &str = "dlq.jobs";
+/// The topic of the dead letters.
+pub const LETTERS: &str = "dlq.jobs";
 /// The partitions of the jobs once the topic has grown.
 const GROWN: i32 = 3;
 const WORKERS: &str = "workers";
