@@ -22,6 +22,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("security", &["model"]),
     ("host", &["model"]),
     ("storage", &["model", "protocol", "host"]),
+    ("objects", &["model", "host"]),
+    ("tier", &["model", "protocol", "host", "objects", "storage"]),
     ("rpc", &["model", "host"]),
     ("quorum", &["model", "metadata", "rpc", "host"]),
     ("replication", &["model", "protocol", "storage", "rpc", "host"]),
@@ -66,6 +68,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("backup", &["tools", "client", "model", "protocol", "host"]),
     ("decode", &["model", "protocol"]),
     ("console", &["decode", "tools", "client", "model", "protocol", "security", "host"]),
+    ("gateway", &["client", "model", "protocol", "security", "host"]),
     // The binary builds the real host that the broker runs on.
     (
         "cli",

@@ -1,0 +1,1 @@
+//! Access by HTTP and MQTT.

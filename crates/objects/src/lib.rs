@@ -1,0 +1,1 @@
+//! Stores of objects: S3, Google Cloud Storage, Azure, a folder.

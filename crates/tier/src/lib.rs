@@ -1,0 +1,1 @@
+//! The older records of a partition in a store of objects.
