@@ -67,14 +67,15 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("offline", &["tools", "decode", "model", "protocol", "metadata", "host", "storage", "quorum"]),
     ("backup", &["tools", "client", "model", "protocol", "host"]),
     ("decode", &["model", "protocol"]),
-    ("console", &["decode", "tools", "client", "model", "protocol", "security", "host"]),
-    ("gateway", &["client", "model", "protocol", "security", "host"]),
+    ("edge", &["client", "model", "security", "host"]),
+    ("console", &["edge", "decode", "tools", "client", "model", "protocol", "security", "host"]),
+    ("gateway", &["edge", "client", "model", "protocol", "security", "host"]),
     // The binary builds the real host that the broker runs on.
     (
         "cli",
         &[
-            "server", "config", "tools", "offline", "backup", "console", "client", "model",
-            "protocol", "security", "host",
+            "server", "config", "tools", "offline", "backup", "console", "gateway", "client",
+            "model", "protocol", "security", "host",
         ],
     ),
 ];

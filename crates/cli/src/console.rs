@@ -11,7 +11,7 @@ use millrace_config::table::{Effect, Scope, Update, property};
 use millrace_config::{Config, Settings};
 use millrace_console::activity::{ActivityQuery, ClusterActivity};
 use millrace_console::{ConfigKind, Console, DoctorLimits, KafkaListener, LISTENER, Restriction};
-use millrace_model::Principal;
+use millrace_model::{BrokerId, Principal};
 use millrace_server::http::console::ConsoleListener;
 use millrace_server::node::Node;
 use millrace_server::{Broker, Host, Tasks};
@@ -90,7 +90,6 @@ pub async fn start(broker: &Broker) -> Result<Threads, Failure> {
     let own = ConsoleListener::of(node, &|name| broker.port(name));
     let own = Arc::new(own.map_err(|error| Failure::new(error.0))?);
     let listener = KafkaListener {
-        node: node.id,
         mechanisms: own.mechanisms.clone(),
         subject_claim: own.subject_claim.clone(),
         trust: own.trust.clone(),
@@ -131,6 +130,10 @@ impl Drop for Threads {
 }
 
 impl millrace_console::Broker for OwnBroker {
+    fn id(&self) -> BrokerId {
+        self.node.id
+    }
+
     fn address(&self) -> Option<(String, u16)> {
         self.listener.advertised()
     }

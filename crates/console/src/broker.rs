@@ -1,20 +1,21 @@
 //! What the console knows about the broker in whose process it runs.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use futures::future::BoxFuture;
 use millrace_client::ClusterClient;
 use millrace_client::admin::configs::ConfigKind;
-use millrace_model::{BrokerId, Principal, Secret};
-use millrace_security::Mechanism;
+use millrace_model::{BrokerId, Principal};
 use serde_json::Value;
 
 use crate::activity::{ActivityQuery, ClusterActivity};
 
 /// The running broker.
 pub trait Broker: Send + Sync {
-    /// The advertised host and port of the [`KafkaListener`]; `None` until clients are served.
+    /// The broker's id.
+    fn id(&self) -> BrokerId;
+
+    /// The advertised host and port of the console's Kafka listener; `None` until clients are served.
     fn address(&self) -> Option<(String, u16)>;
 
     /// An ACL by host that could give `principal` more rights through the console than at the
@@ -58,16 +59,4 @@ pub enum Restriction {
     PerListener,
     /// The setting changes for one broker, but not for all at once.
     PerBroker,
-}
-
-/// The listener of which the console is a client.
-pub struct KafkaListener {
-    /// The broker's id.
-    pub node: BrokerId,
-    /// The logins that the console offers. Empty if the listener is open.
-    pub mechanisms: Vec<Mechanism>,
-    /// The claim of a token that names its user.
-    pub subject_claim: String,
-    /// If the listener has TLS, the `ssl.*` settings by which a client trusts it. They hold no key.
-    pub trust: Option<BTreeMap<String, Secret>>,
 }

@@ -4,6 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use millrace_client::ClientError;
+use millrace_edge::Busy;
 use millrace_model::ErrorCode;
 use serde_json::json;
 
@@ -68,6 +69,12 @@ impl IntoResponse for Error {
     fn into_response(self) -> Response {
         let (status, name) = self.kind.status();
         (status, Json(json!({"error": name, "message": self.message}))).into_response()
+    }
+}
+
+impl From<Busy> for Error {
+    fn from(_: Busy) -> Error {
+        Kind::Busy.because("The console is busy; try again in a moment.")
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_client::ClusterClient;
+use millrace_edge::ConcurrencyLimit;
 use millrace_host::Mutex;
 use millrace_model::Principal;
 use serde_json::{Value, json};
@@ -15,7 +16,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::broker::{Broker, DoctorLimits};
-use crate::concurrency::ConcurrencyLimit;
 use crate::error::{Kind, Result};
 use crate::limits::{
     DOCTOR_CALL_TIMEOUT, EXAMINATION_TIMEOUT, EXAMINATION_WAIT, MAX_EXAMINATIONS,

@@ -37,7 +37,7 @@ pub fn routes(state: &Arc<State>) -> Router {
         api_prefix: API_PREFIX,
         allowed_hosts: state.settings.allowed_hosts.clone(),
         is_https: state.key.is_some(),
-        port: state.settings.port,
+        port: state.settings.port.number,
         features: vec![
             ("allow_changes", state.settings.allow_changes.into()),
             ("schema_registry", state.registry.is_some().into()),
@@ -108,6 +108,10 @@ mod tests {
     struct Starting;
 
     impl Broker for Starting {
+        fn id(&self) -> BrokerId {
+            BrokerId(1)
+        }
+
         fn address(&self) -> Option<(String, u16)> {
             None
         }
@@ -142,7 +146,6 @@ mod tests {
         let tasks = Tasks::on(tokio::runtime::Handle::current());
         let host = Host::real(tasks.clone(), tasks);
         let listener = KafkaListener {
-            node: BrokerId(1),
             mechanisms: vec![Mechanism::Plain],
             subject_claim: String::new(),
             trust: None,

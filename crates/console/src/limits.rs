@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+pub use millrace_edge::BROKER_TIMEOUT;
+
 /// Open HTTP connections. A browser uses six.
 pub const MAX_CONNECTIONS: usize = 256;
-/// The time for a TLS handshake, for the head of the next request, and for a body.
+/// The time for the head of the next request, and for a body.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// A connection ends at this age, also if the browser has stopped reading.
 pub const MAX_CONNECTION_AGE: Duration = Duration::from_secs(60);
@@ -16,18 +18,14 @@ pub const MAX_LOGIN_BYTES: usize = 32 << 10;
 pub const MAX_BODY_BYTES: usize = 4 << 20;
 /// Objects, arrays and their entries in a body, which cost far more memory than their text.
 pub const MAX_BODY_ENTRIES: usize = 100_000;
-/// Requests that run at once. Others wait for [`QUEUE_TIMEOUT`].
+/// Requests that run at once. Others wait for a few seconds.
 pub const MAX_REQUESTS: usize = 8;
 /// Searches that run at once. Each also counts towards [`MAX_REQUESTS`].
 pub const MAX_SEARCHES: usize = 2;
 /// Logins that run at once. They take no turn from a person who has logged in.
 pub const MAX_LOGINS: usize = 2;
-/// How long a request waits for its turn.
-pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time for a whole request.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The time for one call to a broker.
-pub const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for a call whose answer a page can do without.
 pub const OPTIONAL_CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the answer to a change waits until the broker shows the change.
@@ -45,8 +43,6 @@ pub const MAX_SESSION_AGE: Duration = Duration::from_secs(12 * 3600);
 pub const MAX_CLIENT_AGE: Duration = Duration::from_secs(60);
 /// How often expired sessions and cursors are dropped, while there are any.
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
-/// How long a key store or trust store is used before its file is read again.
-pub const STORE_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs of doctor at once, for all users.
 pub const MAX_EXAMINATIONS: usize = 2;

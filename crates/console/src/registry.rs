@@ -9,6 +9,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use millrace_decode::limits::MAX_ANSWER_BYTES;
 use millrace_decode::{Schema, SchemaId, Sources};
+use millrace_edge::Stores;
 use millrace_host::http::{HttpClient, HttpError};
 use millrace_host::{Host, Mutex};
 use millrace_model::Secret;
@@ -16,7 +17,6 @@ use tokio::time::Instant;
 
 use crate::limits::{MAX_SCHEMA_BYTES, MAX_SCHEMAS, REGISTRY_TIMEOUT, SCHEMA_RETRY};
 use crate::settings::Settings;
-use crate::stores::Stores;
 
 /// A schema, or why the registry did not give it.
 pub type Fetched = Result<Arc<Schema>, String>;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use millrace_edge::{ConcurrencyLimit, KafkaListener, PortTls};
 use millrace_host::{Host, Mutex};
 
-use crate::broker::{Broker, KafkaListener};
-use crate::concurrency::ConcurrencyLimit;
+use crate::broker::Broker;
 use crate::health::Verdicts;
 use crate::history::{self, History};
 use crate::limits::{MAX_EXAMINED_PARTITIONS, MAX_REQUESTS, MAX_SEARCHES, SWEEP_INTERVAL};
@@ -14,7 +14,6 @@ use crate::passes::Passes;
 use crate::registry::Registry;
 use crate::search::Cursors;
 use crate::settings::Settings;
-use crate::stores::Stores;
 
 /// Names the console in quotas and in the audit log.
 const CLIENT_ID: &str = "millrace-console";
@@ -24,7 +23,7 @@ pub struct State {
     pub host: Host,
     pub settings: Settings,
     /// The key for HTTPS.
-    pub key: Option<Arc<Stores>>,
+    pub key: Option<PortTls>,
     pub logins: Arc<Logins>,
     pub registry: Option<Arc<Registry>>,
     pub cursors: Mutex<Cursors>,
@@ -46,7 +45,7 @@ impl State {
     ) -> Result<State, String> {
         let broker: Arc<dyn Broker> = broker.into();
         Ok(State {
-            key: settings.key.clone().map(|key| Stores::open(&host, key)).transpose()?,
+            key: settings.port.open_tls(&host)?,
             logins: Arc::new(Logins::open(
                 host.clone(),
                 listener,

@@ -1,1 +1,22 @@
 //! Access by HTTP and MQTT.
+//!
+//! **A gateway has no rights of its own.** It is a Kafka client with the login of its caller, so the
+//! brokers' ACLs, quotas and audit log apply. It reports success only for a record that all in-sync
+//! replicas have. It learns about the cluster only through [`Brokers`].
+//!
+//! A connection passes `socket` (limits, TLS) and is served by `http` or `mqtt`. Both turn a
+//! credential into a `Caller`, and get its `Session` from the pool in `logins`.
+
+mod counters;
+mod gateways;
+mod limits;
+mod logins;
+mod mqtt;
+mod session;
+mod settings;
+mod socket;
+
+pub use counters::Counters;
+pub use gateways::{Brokers, Gateways, Serving};
+pub use millrace_edge::KafkaListener;
+pub use settings::{HTTP_LISTENER, MQTT_LISTENER, Settings};

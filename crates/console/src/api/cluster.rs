@@ -39,7 +39,7 @@ pub async fn describe(call: Call) -> Result<Value> {
     Ok(json!({
         "id": cluster.id,
         "version": env!("CARGO_PKG_VERSION"),
-        "node": state.logins.listener.node.get(),
+        "node": state.logins.broker.id().get(),
         "controller": controller,
         "topics": counts["topics"],
         "partitions": counts["partitions"],

@@ -142,7 +142,7 @@ fn tool(Call { state, client, .. }: &Call) -> String {
     let address = client.bootstrap().first().map(|BrokerNode { host, port, .. }| {
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     });
-    let needs_file = state.logins.are_required() || state.logins.listener.trust.is_some();
+    let needs_file = state.logins.are_required() || state.logins.upstream.listener.trust.is_some();
     let file = if needs_file { " --command-config FILE" } else { "" };
     format!(
         "millrace transactions --bootstrap-server {}{file}",

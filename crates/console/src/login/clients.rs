@@ -1,25 +1,23 @@
 //! The sessions at one Kafka listener, and their clients.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_client::{ClusterClient, Security};
+use millrace_client::ClusterClient;
+use millrace_edge::{ConcurrencyLimit, KafkaListener, StoreSettings, Upstream};
 use millrace_host::{Host, Mutex};
-use millrace_model::{Principal, Secret};
+use millrace_model::Principal;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::sessions::{Session, Sessions};
-use crate::broker::{Broker, KafkaListener};
-use crate::concurrency::ConcurrencyLimit;
+use crate::broker::Broker;
 use crate::error::{Kind, Result};
-use crate::limits::{BROKER_TIMEOUT, MAX_LOGINS};
-use crate::stores::Stores;
+use crate::limits::MAX_LOGINS;
 
 /// Who is logged in, and the way to the brokers that check each login.
 pub struct Logins {
     /// The listener at which people log in.
-    pub listener: KafkaListener,
+    pub upstream: Upstream,
     pub(super) host: Host,
     /// The broker in whose process the console runs.
     pub broker: Arc<dyn Broker>,
@@ -29,8 +27,6 @@ pub struct Logins {
     pub(super) attempts: ConcurrencyLimit,
     /// Names the clients in quotas and in the audit log.
     client_id: &'static str,
-    /// For connections to the brokers. It has no key, so they show no certificate.
-    trust: Option<Arc<Stores>>,
     /// Signalled whenever a session asks for its client.
     used: Notify,
 }
@@ -43,23 +39,16 @@ impl Logins {
         listener: KafkaListener,
         broker: Arc<dyn Broker>,
         client_id: &'static str,
-        own_trust: &BTreeMap<String, Secret>,
+        own_trust: &StoreSettings,
     ) -> std::result::Result<Logins, String> {
-        let trust = listener.trust.clone().map(|mut trust| {
-            if !own_trust.is_empty() {
-                trust.retain(|name, _| !name.starts_with("ssl.truststore."));
-                trust.extend(own_trust.clone());
-            }
-            Stores::open(&host, trust)
-        });
-        let is_open = listener.mechanisms.is_empty();
+        let upstream = Upstream::open(&host, listener, own_trust)?;
+        let is_open = !upstream.has_logins();
         Ok(Logins {
-            trust: trust.transpose()?,
             anonymous: is_open.then(|| Session::new(Principal::anonymous(), None)),
             sessions: Mutex::default(),
             attempts: ConcurrencyLimit::new(MAX_LOGINS),
             used: Notify::new(),
-            listener,
+            upstream,
             host,
             broker,
             client_id,
@@ -97,15 +86,8 @@ impl Logins {
         }
         let not_ready = || Kind::Unavailable.because("The broker does not serve clients yet.");
         let (host, port) = self.broker.address().ok_or_else(not_ready)?;
-        let tls = match &self.trust {
-            Some(trust) => Some(trust.current().await),
-            None => None,
-        };
         let address = format!("{host}:{port}");
-        let security = Security::new(tls, session.login.clone());
-        let client =
-            ClusterClient::secured(&self.host, &address, self.client_id, BROKER_TIMEOUT, security)?;
-        client.refresh(Some(&[]), false).await?;
+        let client = self.upstream.connect(&address, self.client_id, session.login.clone()).await?;
         session.keep_client(client.clone(), now);
         Ok(client)
     }

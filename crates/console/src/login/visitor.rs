@@ -8,13 +8,14 @@ use axum::http::HeaderMap;
 use axum::http::header::{COOKIE, SET_COOKIE};
 use axum::response::{IntoResponse, Response};
 use millrace_client::{ClusterClient, Sasl};
+use millrace_edge::guard::{caller_address, header};
+use millrace_edge::{is_sasl_text, password_credential};
 use millrace_host::log_limited;
 use millrace_model::{Principal, Secret};
-use millrace_security::{ClientCredential, Mechanism, unverified_identity};
+use millrace_security::{ClientCredential, Mechanism};
 use serde_json::json;
 
 use super::LoginLayer;
-use super::guard::{browser_address, header};
 use super::sessions::Session;
 use crate::error::{Kind, Result};
 use crate::params::{Params, invalid};
@@ -93,7 +94,7 @@ impl Visitor {
 
     fn describe(&self, session: Option<&Session>) -> Response {
         let person = session.filter(|session| session.login.is_some());
-        let mechanisms = self.layer.logins.listener.mechanisms.iter();
+        let mechanisms = self.layer.logins.upstream.listener.mechanisms.iter();
         let mut description = json!({
             "logged_in": session.is_some(),
             "user": person.map(|session| session.principal.name()),
@@ -108,8 +109,9 @@ impl Visitor {
     pub(super) async fn log_in(&self, params: &Params) -> Result<Response> {
         let logins = &self.layer.logins;
         let address = self.peer;
-        let (user, credential) = self.credential(params)?;
-        let session = Session::new(Principal::user(&user), Some(Sasl::Fixed(credential)));
+        let (principal, credential) = self.credential(params)?;
+        let user = principal.name().to_owned();
+        let session = Session::new(principal, Some(Sasl::Fixed(credential)));
         let turn = logins.attempts.take().await?;
         // A browser that hangs up must not skip the delay with which brokers answer a wrong guess.
         let attempt = logins.host.tasks.spawn({
@@ -139,7 +141,7 @@ impl Visitor {
 
     /// Refuses a person who could gain rights because brokers see the console's address.
     fn check_address(&self, session: &Session) -> Result<()> {
-        let browser = browser_address(&self.headers, self.peer);
+        let browser = caller_address(&self.headers, self.peer);
         let Some(acl) = self.layer.logins.broker.bypassed_acl(&session.principal, browser) else {
             return Ok(());
         };
@@ -158,41 +160,30 @@ impl Visitor {
     }
 
     /// The credential, and the name that the person has if a broker accepts it.
-    fn credential(&self, params: &Params) -> Result<(String, ClientCredential)> {
-        let listener = &self.layer.logins.listener;
+    fn credential(&self, params: &Params) -> Result<(Principal, ClientCredential)> {
+        let upstream = &self.layer.logins.upstream;
         let mechanism = params.word("mechanism", Mechanism::parse)?;
-        if !listener.mechanisms.contains(&mechanism) {
+        if !upstream.listener.mechanisms.contains(&mechanism) {
             return Err(invalid("mechanism", "names none that this console offers"));
         }
-        // These characters separate the parts of SASL messages.
         let part = |name| match params.text(name)? {
-            text if text.contains(['\0', '\x01']) => Err(invalid(name, "has a control character")),
-            text => Ok(text),
+            text if is_sasl_text(text) => Ok(text),
+            _ => Err(invalid(name, "has a control character")),
         };
         if mechanism == Mechanism::OAuthBearer {
-            let token = part("token")?.trim();
-            let identity = unverified_identity(token, &listener.subject_claim)
-                .map_err(|why| Kind::Login.because(format!("The token cannot be read: {why}.")))?;
-            let credential =
-                ClientCredential::Bearer { token: token.into(), extensions: Vec::new() };
-            return Ok((identity.name, credential));
+            let read = upstream.token_credential(part("token")?.trim());
+            return read.map_err(|why| Kind::Login.because(why));
         }
-        let name = part("user")?;
-        let user = name.to_owned();
-        let password = part("password")?.into();
-        let credential = match mechanism {
-            Mechanism::Scram(hash) => {
-                ClientCredential::Scram { hash, user, password, delegation_token: false }
-            }
-            _ => ClientCredential::Plain { user, password },
-        };
-        Ok((name.to_owned(), credential))
+        let user = part("user")?;
+        let credential = password_credential(mechanism, user, part("password")?)
+            .ok_or_else(|| invalid("mechanism", "takes no password"))?;
+        Ok((Principal::user(user), credential))
     }
 
     /// Browsers share cookies among the ports of a host, so each console has a name of its own.
     fn cookie_name(&self) -> String {
         let prefix = if self.layer.site.is_https { "__Host-" } else { "" };
-        format!("{prefix}millrace-{}-{}", self.layer.logins.listener.node, self.layer.site.port)
+        format!("{prefix}millrace-{}-{}", self.layer.logins.broker.id(), self.layer.site.port)
     }
 
     fn with_cookie(&self, mut response: Response, value: &str) -> Response {

@@ -74,7 +74,7 @@ impl HttpListener {
     }
 
     /// Serves each connection in a task of `tasks`. A request has the address of its client as the
-    /// extension `ConnectInfo<SocketAddr>`.
+    /// extension `ConnectInfo<SocketAddr>`. A connection that a route upgrades leaves these limits.
     ///
     /// When `stop` is ready, the port closes. The call returns once the running requests have ended.
     pub async fn serve(self, routes: Router, tasks: Tasks, stop: impl Future<Output = ()>) {
@@ -137,7 +137,8 @@ impl Connection {
         if let Some(bytes) = limits.head_bytes {
             builder.max_buf_size(bytes);
         }
-        let mut serving = pin!(builder.serve_connection(TokioIo::new(stream), service));
+        let serving = builder.serve_connection(TokioIo::new(stream), service);
+        let mut serving = pin!(serving.with_upgrades());
         tokio::select! {
             biased;
             _ = &mut serving => return,

@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::error::{Kind, Result};
 use crate::limits::QUEUE_TIMEOUT;
+
+/// No turn became free in time.
+#[derive(Debug)]
+pub struct Busy;
 
 /// Bounds the work of one kind that runs at once.
 pub struct ConcurrencyLimit(Arc<Semaphore>);
@@ -17,10 +20,10 @@ impl ConcurrencyLimit {
     }
 
     /// Waits for a turn, which lasts until the permit is dropped.
-    pub async fn take(&self) -> Result<OwnedSemaphorePermit> {
+    pub async fn take(&self) -> Result<OwnedSemaphorePermit, Busy> {
         match tokio::time::timeout(QUEUE_TIMEOUT, self.0.clone().acquire_owned()).await {
             Ok(permit) => Ok(permit.expect("the semaphore is never closed")),
-            Err(_) => Err(Kind::Busy.because("The console is busy; try again in a moment.")),
+            Err(_) => Err(Busy),
         }
     }
 }

@@ -1,0 +1,100 @@
+//! Opens the ports of the gateways that are on, and starts their tasks.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use millrace_edge::{KafkaListener, PortTls, Upstream};
+use millrace_host::Host;
+use millrace_model::Principal;
+
+use crate::counters::Counters;
+use crate::logins::Logins;
+use crate::mqtt;
+use crate::settings::{Listening, Settings};
+use crate::socket::Socket;
+
+/// The cluster of which the gateways are clients.
+pub trait Brokers: Send + Sync {
+    /// The brokers to ask first, as `host:port,host:port`; `None` until they serve clients.
+    fn bootstrap(&self) -> Option<String>;
+
+    /// An ACL by host that could give `principal` more rights through a gateway than at `address`,
+    /// which is `None` if a proxy hides it.
+    fn bypassed_acl(&self, principal: &Principal, address: Option<IpAddr>) -> Option<String>;
+}
+
+/// The gateways that serve.
+pub struct Gateways {
+    /// The HTTP gateway, if it is on.
+    pub http: Option<Serving>,
+    /// The MQTT gateway, if it is on.
+    pub mqtt: Option<Serving>,
+}
+
+/// One gateway that serves.
+pub struct Serving {
+    /// Where it listens, with the port that the system chose.
+    pub url: String,
+    /// Its numbers.
+    pub counters: Arc<Counters>,
+}
+
+/// What a gateway serves with.
+pub(crate) struct Frame {
+    pub socket: Socket,
+    /// Each connection must pass it first, if the port has TLS.
+    pub tls: Option<PortTls>,
+    pub logins: Arc<Logins>,
+}
+
+impl Gateways {
+    /// Opens the stores, which blocks, and binds the ports. Call it on the runtime of the host's
+    /// `tasks`; the gateways serve until that runtime ends.
+    ///
+    /// # Errors
+    /// A sentence for the operator, as when a port is taken or passwords would cross a network
+    /// without TLS.
+    pub async fn start(
+        host: Host,
+        settings: Settings,
+        listener: KafkaListener,
+        brokers: Arc<dyn Brokers>,
+    ) -> Result<Gateways, String> {
+        let upstream = Arc::new(Upstream::open(&host, listener, &settings.trust)?);
+        let opener = Opener { host, upstream, brokers };
+        let mut gateways = Gateways { http: None, mqtt: None };
+        if let Some((listening, settings)) = settings.mqtt {
+            let (frame, serving) = opener.open(listening, "millrace-gateway-mqtt", b"").await?;
+            opener.host.tasks.spawn(mqtt::serve(frame, settings));
+            gateways.mqtt = Some(serving);
+        }
+        Ok(gateways)
+    }
+}
+
+struct Opener {
+    host: Host,
+    upstream: Arc<Upstream>,
+    brokers: Arc<dyn Brokers>,
+}
+
+impl Opener {
+    /// Without TLS, a connection above the limit is sent `refusal`.
+    async fn open(
+        &self,
+        listening: Listening,
+        client_id: &'static str,
+        refusal: &'static [u8],
+    ) -> Result<(Frame, Serving), String> {
+        let Opener { host, upstream, brokers } = self;
+        let Listening { port, max_connections } = listening;
+        let tls = port.open_tls(host)?;
+        let (listener, address) = port.bind(host, upstream.has_logins()).await?;
+        let logins =
+            Logins::start(host, upstream.clone(), brokers.clone(), client_id, tls.is_some());
+        let counters = logins.counters.clone();
+        let refusal = if tls.is_some() { b"" } else { refusal };
+        let socket = Socket::new(listener, max_connections, refusal, counters.clone());
+        Ok((Frame { socket, tls, logins }, Serving { url: port.url(address), counters }))
+    }
+}

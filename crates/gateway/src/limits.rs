@@ -1,0 +1,35 @@
+//! The bounds of the gateways. They may share their process with a broker, whose memory they must
+//! not take.
+
+use std::time::Duration;
+
+/// Open connections of the HTTP gateway, unless the settings name a number.
+pub const DEFAULT_HTTP_CONNECTIONS: usize = 1024;
+/// Open connections of the MQTT gateway, unless the settings name a number.
+pub const DEFAULT_MQTT_CONNECTIONS: usize = 20_000;
+/// A connection ends when its peer has taken no byte for this long, though there are some to send.
+pub const WRITE_STALL: Duration = Duration::from_secs(60);
+/// The pause after a failed accept, as when the process has too many open files.
+pub const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+
+/// Credentials with connections to the brokers, in one gateway. The longest unused one gives way.
+pub const MAX_SESSIONS: usize = 512;
+/// Credentials of one principal among them. Tokens change often.
+pub const MAX_SESSIONS_PER_PRINCIPAL: usize = 64;
+/// First logins that run at once. They take no turn from a caller that has logged in.
+pub const MAX_LOGINS: usize = 16;
+/// A credential is shown to a broker again after this long, so a withdrawn one stops working.
+pub const LOGIN_LIFETIME: Duration = Duration::from_secs(10);
+/// ACLs by host are compared with a connection's address again after this long.
+pub const ADDRESS_CHECK_LIFETIME: Duration = Duration::from_secs(1);
+/// A session's connections to the brokers end after this long without use.
+pub const SESSION_IDLE: Duration = Duration::from_secs(60);
+/// How often idle sessions and consumers are dropped, while there are any.
+pub const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The records of one session that wait for their acknowledgement. Further ones wait for room.
+pub const PRODUCER_MEMORY_BYTES: usize = 4 << 20;
+/// A batch is closed at this size.
+pub const PRODUCER_BATCH_BYTES: usize = 64 << 10;
+/// A record without an acknowledgement after this long has failed; it may have been written.
+pub const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,0 +1,83 @@
+//! The client and the producer of one credential, which all callers with that credential share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use millrace_client::{
+    Acks, ClientError, ClusterClient, Producer, ProducerOptions, ProducerRecord, SendResult,
+};
+use millrace_host::Mutex;
+
+use crate::counters::{Counters, count};
+use crate::limits::{DELIVERY_TIMEOUT, PRODUCER_BATCH_BYTES, PRODUCER_MEMORY_BYTES};
+
+/// The way into the cluster with the rights of one credential.
+pub struct Session {
+    /// For short calls. A call that may wait needs [`ClusterClient::with_own_connections`].
+    pub client: ClusterClient,
+    writer: Mutex<Option<(Producer, Arc<Outcomes>)>>,
+    counters: Arc<Counters>,
+}
+
+/// What the callbacks of one producer note.
+struct Outcomes {
+    /// After a failed batch an idempotent producer writes nothing more to that partition.
+    has_failed: AtomicBool,
+    counters: Arc<Counters>,
+}
+
+impl Session {
+    /// A session that has no producer yet.
+    pub fn new(client: ClusterClient, counters: Arc<Counters>) -> Session {
+        Session { client, writer: Mutex::default(), counters }
+    }
+
+    /// Queues a record, and calls `done` when all in-sync replicas have it or it has failed. `done`
+    /// must be short. Records of one partition are written in the order of the calls, each once; but
+    /// one that is sent after a failure may overtake those that were sent before that failure.
+    ///
+    /// Waits while the session has too many unacknowledged bytes, or for the metadata of a new
+    /// topic. That topic is created if the brokers and the caller's rights allow it.
+    ///
+    /// # Errors
+    /// If the topic is unknown or forbidden. Nothing is written then, and `done` is not called.
+    pub async fn send(
+        &self,
+        topic: &str,
+        record: ProducerRecord,
+        done: impl FnOnce(SendResult) + Send + 'static,
+    ) -> Result<(), ClientError> {
+        let (producer, outcomes) = self.writer();
+        let note = move |outcome: SendResult| {
+            if outcome.is_ok() {
+                count(&outcomes.counters.written_records);
+            } else {
+                count(&outcomes.counters.failed_records);
+                outcomes.has_failed.store(true, Ordering::Relaxed);
+            }
+            done(outcome);
+        };
+        let queued = producer.send_with_callback(topic, record, note).await;
+        queued.inspect_err(|_| count(&self.counters.failed_records))
+    }
+
+    fn writer(&self) -> (Producer, Arc<Outcomes>) {
+        let mut writer = self.writer.lock();
+        writer.take_if(|(_, outcomes)| outcomes.has_failed.load(Ordering::Relaxed));
+        let start = || {
+            let options = ProducerOptions {
+                acks: Acks::All,
+                idempotent: true,
+                batch_bytes: PRODUCER_BATCH_BYTES,
+                memory_bytes: PRODUCER_MEMORY_BYTES,
+                delivery_timeout: DELIVERY_TIMEOUT,
+                request_timeout: self.client.request_timeout(),
+                ..ProducerOptions::default()
+            };
+            let outcomes =
+                Outcomes { has_failed: AtomicBool::new(false), counters: self.counters.clone() };
+            (Producer::new(&self.client, options), Arc::new(outcomes))
+        };
+        writer.get_or_insert_with(start).clone()
+    }
+}
