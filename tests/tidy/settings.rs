@@ -14,10 +14,13 @@ pub const TABLE: &str = include_str!("../../crates/config/src/properties.tsv");
 const BY_KEY: &[&str] = &["config", "coordinator-runtime", "server"];
 
 /// The code of a node that cannot use `config`, and reads settings by their names.
-const BY_NAME: &[&str] = &["console", "host", "metadata"];
+const BY_NAME: &[&str] = &["console", "gateway", "host", "metadata"];
 
 /// The console reads its own settings, and those of TLS, behind this prefix.
 const CONSOLE: &str = "millrace.console.";
+
+/// The gateways read the settings of TLS behind this prefix.
+const GATEWAY: &str = "millrace.gateway.";
 
 /// Rows that are said to be obeyed and that no code reads, and rows without effect that code names.
 pub fn misstated(tree: &Tree, table: &str) -> Vec<String> {
@@ -38,7 +41,7 @@ pub fn misstated(tree: &Tree, table: &str) -> Vec<String> {
     let is_read = |row: &Row| {
         keys.contains(&row.key())
             || is_named(row.name)
-            || is_named(row.name.trim_start_matches(CONSOLE))
+            || is_named(row.name.trim_start_matches(CONSOLE).trim_start_matches(GATEWAY))
     };
     let mut findings = Vec::new();
     for row in &rows {

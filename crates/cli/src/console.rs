@@ -12,7 +12,7 @@ use millrace_config::{Config, Settings};
 use millrace_console::activity::{ActivityQuery, ClusterActivity};
 use millrace_console::{ConfigKind, Console, DoctorLimits, KafkaListener, LISTENER, Restriction};
 use millrace_model::{BrokerId, Principal};
-use millrace_server::http::console::ConsoleListener;
+use millrace_server::http::console::{CONSOLE, ClientListener};
 use millrace_server::node::Node;
 use millrace_server::{Broker, Host, Tasks};
 use millrace_tools::commands::doctor;
@@ -28,11 +28,11 @@ pub const ANNOUNCEMENT: &str = "the console is at ";
 /// Threads for searches, logins and name lookups. They end when idle.
 const BLOCKING_THREADS: usize = 4;
 
-/// The console's threads. The console serves until this value is dropped.
+/// The threads of the console or of the gateways, which serve until this value is dropped.
 pub struct Threads(Option<Runtime>);
 
 struct OwnBroker {
-    listener: Arc<ConsoleListener>,
+    listener: Arc<ClientListener>,
     node: Arc<Node>,
 }
 
@@ -54,55 +54,64 @@ pub fn obstacles(settings: &Settings, config: Option<&Config>, host: &Host) -> V
     if !is_on(settings) {
         return Vec::new();
     }
-    let logins = config.map_or(Ok(false), ConsoleListener::has_logins);
-    let mut ports = Vec::new();
-    if let Some(config) = config {
-        ports.extend(config.listeners.iter().map(|own| (own.host.as_str(), own.port)));
-        ports.extend(config.http_listener.iter().map(|(host, port)| (host.as_str(), *port)));
-    }
+    let logins = config.map_or(Ok(false), |config| ClientListener::has_logins(config, &CONSOLE));
+    let ports = ports_of(config);
     let lookup = |name: &str| settings.given_by_name(name);
     let mut reasons = millrace_console::obstacles(host, &lookup, logins == Ok(true), &ports);
     reasons.extend(logins.err().map(|error| error.0));
     reasons
 }
 
+/// The ports of a node's own listeners, each with its host.
+pub fn ports_of(config: Option<&Config>) -> Vec<(&str, u16)> {
+    let mut ports = Vec::new();
+    if let Some(config) = config {
+        ports.extend(config.listeners.iter().map(|own| (own.host.as_str(), own.port)));
+        ports.extend(config.http_listener.iter().map(|(host, port)| (host.as_str(), *port)));
+    }
+    ports
+}
+
+/// Whether the settings are those of a broker.
+pub fn is_broker(settings: &Settings) -> bool {
+    settings.get::<Vec<&str>>(millrace_config::broker::PROCESS_ROLES).contains(&"broker")
+}
+
+/// The first setting with this prefix that has a value.
+pub fn first_given<'a>(settings: &'a Settings, prefix: &str) -> Option<&'a String> {
+    let is_set = |name| settings.given_by_name(name).is_some_and(|value| !value.is_empty());
+    settings.names().into_iter().find(|name| name.starts_with(prefix) && is_set(name.as_str()))
+}
+
+/// A listener as its clients see it.
+pub fn describe(own: &ClientListener) -> KafkaListener {
+    KafkaListener {
+        mechanisms: own.mechanisms.clone(),
+        subject_claim: own.subject_claim.clone(),
+        trust: own.trust.clone(),
+    }
+}
+
 fn is_on(settings: &Settings) -> bool {
-    settings.given_by_name(LISTENER).is_some_and(|url| !url.is_empty())
-        && settings.get::<Vec<&str>>(millrace_config::broker::PROCESS_ROLES).contains(&"broker")
+    settings.given_by_name(LISTENER).is_some_and(|url| !url.is_empty()) && is_broker(settings)
 }
 
 /// Starts the console, if the node's settings turn it on.
 pub async fn start(broker: &Broker) -> Result<Threads, Failure> {
     let node = broker.node();
     let config = broker.node().config();
-    let is_set =
-        |name: &str| config.settings.given_by_name(name).is_some_and(|value| !value.is_empty());
     if !is_on(&config.settings) {
-        let mut names = config.settings.names().into_iter();
-        if let Some(name) = names.find(|name| name.starts_with("millrace.console.") && is_set(name))
-        {
+        if let Some(name) = first_given(&config.settings, "millrace.console.") {
             tracing::warn!(
                 "The setting {name} has no effect: only a broker with {LISTENER} has a console."
             );
         }
         return Ok(Threads(None));
     }
-    let own = ConsoleListener::of(node, &|name| broker.port(name));
+    let own = ClientListener::of(node, &CONSOLE, &|name| broker.port(name));
     let own = Arc::new(own.map_err(|error| Failure::new(error.0))?);
-    let listener = KafkaListener {
-        mechanisms: own.mechanisms.clone(),
-        subject_claim: own.subject_claim.clone(),
-        trust: own.trust.clone(),
-    };
-    let runtime = Builder::new_multi_thread()
-        .worker_threads(1)
-        .max_blocking_threads(BLOCKING_THREADS)
-        .thread_name("console")
-        .on_thread_park(memory::at_park)
-        .enable_all()
-        .build()?;
-    let tasks = Tasks::on(runtime.handle().clone());
-    let threads = Threads(Some(runtime));
+    let listener = describe(&own);
+    let (threads, tasks) = Threads::start("console")?;
     let host = Host { network: own.clone(), ..Host::real(tasks.clone(), tasks.clone()) };
     let broker = Box::new(OwnBroker { listener: own.clone(), node: node.clone() });
     let starting = tasks.spawn(async move {
@@ -119,6 +128,21 @@ pub async fn start(broker: &Broker) -> Result<Threads, Failure> {
         );
     }
     Ok(threads)
+}
+
+impl Threads {
+    /// Starts one thread, and returns the way to it.
+    pub fn start(name: &str) -> Result<(Threads, Tasks), Failure> {
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .max_blocking_threads(BLOCKING_THREADS)
+            .thread_name(name)
+            .on_thread_park(memory::at_park)
+            .enable_all()
+            .build()?;
+        let tasks = Tasks::on(runtime.handle().clone());
+        Ok((Threads(Some(runtime)), tasks))
+    }
 }
 
 impl Drop for Threads {
@@ -151,7 +175,7 @@ impl millrace_console::Broker for OwnBroker {
         client: ClusterClient,
         limits: DoctorLimits,
     ) -> BoxFuture<'_, Result<Value, String>> {
-        let ConsoleListener { mechanisms, trust, .. } = &*self.listener;
+        let ClientListener { mechanisms, trust, .. } = &*self.listener;
         let scope = doctor::Scope {
             skips_partitions: self.node.image().partition_count() > limits.partitions,
             max_groups: limits.groups,

@@ -30,6 +30,8 @@ use self::supervisor::Supervisor;
 
 const DEFAULT_PORT: u16 = 9092;
 const DEFAULT_CONSOLE_PORT: u16 = 8092;
+const DEFAULT_HTTP_GATEWAY_PORT: u16 = 8082;
+const DEFAULT_MQTT_GATEWAY_PORT: u16 = 1883;
 
 /// Start a cluster on this machine, for development.
 #[derive(Args, Debug)]
@@ -55,6 +57,9 @@ pub struct DevArgs {
     /// Run without the web console
     #[arg(long, conflicts_with = "console_port")]
     no_console: bool,
+    /// Run without the gateways for HTTP and MQTT, which take the ports 8082 and 1883 or free ones
+    #[arg(long)]
+    no_gateways: bool,
 }
 
 /// Runs the command: until it is interrupted, or every broker has ended.
@@ -111,7 +116,11 @@ async fn serve(
     println!("Starting {} broker(s); data in {}", cluster.nodes, cluster.directory.display());
     for id in cluster.ids() {
         let console_port = if id == 1 { args.console_port() } else { None };
-        let text = properties::of_broker(cluster, id, console_port);
+        let mut text = properties::of_broker(cluster, id, console_port);
+        if id == 1 && !args.no_gateways {
+            let ports = [DEFAULT_HTTP_GATEWAY_PORT, DEFAULT_MQTT_GATEWAY_PORT];
+            text += &properties::of_gateways(ports.map(|usual| args.usual_or_any(usual)));
+        }
         BrokerFolder::new(&cluster.directory, id).prepare(&text, &cluster_id).await?;
     }
     supervisor.start().await?;
@@ -129,11 +138,13 @@ impl DevArgs {
 
     /// The port of the console, if there is a console. With 0 the system chooses one.
     fn console_port(&self) -> Option<u16> {
-        let default = || {
-            let is_usable = self.port == DEFAULT_PORT && check_port(DEFAULT_CONSOLE_PORT).is_ok();
-            if is_usable { DEFAULT_CONSOLE_PORT } else { 0 }
-        };
+        let default = || self.usual_or_any(DEFAULT_CONSOLE_PORT);
         (!self.no_console).then(|| self.console_port.unwrap_or_else(default))
+    }
+
+    /// The usual port of a service, if it is free and this is the default cluster; else 0.
+    fn usual_or_any(&self, usual: u16) -> u16 {
+        if self.port == DEFAULT_PORT && check_port(usual).is_ok() { usual } else { 0 }
     }
 }
 

@@ -74,10 +74,15 @@ async fn serve(mut config: Config, host: Host) -> Result<(), Failure> {
     let node = config.node_id;
     let is_broker = config.is_broker;
     crate::console::check_before_start(&mut config, &host).await;
+    crate::gateways::check_before_start(&mut config, &host).await;
     let broker =
         Broker::start(config, host).await.map_err(|error| Failure::new(error.to_string()))?;
-    let _console = match crate::console::start(&broker).await {
-        Ok(console) => console,
+    let services = async {
+        let console = crate::console::start(&broker).await?;
+        Ok::<_, Failure>((console, crate::gateways::start(&broker).await?))
+    };
+    let _services = match services.await {
+        Ok(services) => services,
         Err(failure) => {
             broker.stop().await;
             return Err(failure);
@@ -127,7 +132,7 @@ fn announce(node: BrokerId, is_broker: bool) {
 
 /// Raises the limit of open files to the most that the system allows. With a lower limit the node refuses
 /// connections earlier.
-fn raise_open_files() {
+pub fn raise_open_files() {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;

@@ -446,7 +446,7 @@ impl ClusterClient {
     }
 
     /// A topic as last seen.
-    pub(crate) fn cached_topic(&self, name: &str) -> Option<Arc<TopicMetadata>> {
+    pub fn cached_topic(&self, name: &str) -> Option<Arc<TopicMetadata>> {
         self.cache().topics.get(name).cloned()
     }
 

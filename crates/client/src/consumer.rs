@@ -1,6 +1,7 @@
 //! Reads assigned partitions in order, one request at a time to each leader; no leader waits for
 //! another.
 
+mod seek;
 mod single_fetch;
 mod visible;
 
@@ -255,10 +256,7 @@ impl Consumer {
     }
 
     /// Returns at most `most` records. Further records stay for the next call.
-    pub(crate) async fn poll_up_to(
-        &mut self,
-        most: usize,
-    ) -> Result<Vec<ConsumerRecord>, ClientError> {
+    pub async fn poll_up_to(&mut self, most: usize) -> Result<Vec<ConsumerRecord>, ClientError> {
         if self.is_drained() {
             self.fetch_batches().await?;
         }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use millrace_model::{ErrorCode, Offset, TopicId};
+use millrace_model::{ErrorCode, LeaderEpoch, Offset, TopicId};
 use tokio::time::Instant;
 
 use crate::{
@@ -130,21 +130,9 @@ impl GroupConsumer {
     /// What one round of reading brings; nothing also while the group has nothing for this member.
     /// After an error or a cancelled poll, the member can poll again or leave.
     pub async fn poll(&mut self) -> Result<Vec<ConsumerRecord>, ClientError> {
-        let now = self.now();
-        if now >= self.next_commit_at {
-            self.commit_automatically().await?;
-        }
-        if now >= self.next_heartbeat_at {
-            match self.options.protocol.clone() {
-                GroupProtocol::Consumer { assignor } => self.heartbeat(assignor).await?,
-                GroupProtocol::Classic(options) => {
-                    Box::pin(self.keep_classic_membership(&options)).await?;
-                    if self.classic.must_join {
-                        // The other members wait for this one to join.
-                        return Ok(Vec::new());
-                    }
-                }
-            }
+        if !self.keep_membership().await? {
+            // The other members wait for this one to join.
+            return Ok(Vec::new());
         }
         if self.assignment.is_empty() {
             tokio::time::sleep(self.idle_wait).await;
@@ -156,6 +144,59 @@ impl GroupConsumer {
         let records = self.consumer.poll_up_to(self.options.max_poll_records).await?;
         self.note_skipped(&records);
         Ok(records)
+    }
+
+    /// Commits and sends a heartbeat if they are due, without reading. Returns false if the member
+    /// must join again first, which the next call does.
+    pub async fn keep_membership(&mut self) -> Result<bool, ClientError> {
+        let now = self.now();
+        if now >= self.next_commit_at {
+            self.commit_automatically().await?;
+        }
+        if now >= self.next_heartbeat_at {
+            match self.options.protocol.clone() {
+                GroupProtocol::Consumer { assignor } => self.heartbeat(assignor).await?,
+                GroupProtocol::Classic(options) => {
+                    Box::pin(self.keep_classic_membership(&options)).await?;
+                    return Ok(!self.classic.must_join);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Goes on at `start` in a partition of the assignment.
+    pub async fn seek(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        start: StartPosition,
+    ) -> Result<Offset, ClientError> {
+        let next = self.consumer.seek(topic, partition, start).await?;
+        let moved = (topic.to_owned(), partition);
+        self.unplaced.retain(|other| *other != moved);
+        self.skipped.remove(&moved);
+        Ok(next)
+    }
+
+    /// Commits offsets that the caller keeps itself, with the errors of [`GroupConsumer::commit`].
+    pub async fn commit_offsets(
+        &mut self,
+        offsets: &BTreeMap<TopicPartition, Offset>,
+    ) -> Result<(), ClientError> {
+        let leader_epoch = LeaderEpoch::NONE;
+        let mut by_topic: BTreeMap<&str, Vec<(i32, CommittedOffset)>> = BTreeMap::new();
+        for ((topic, index), &offset) in offsets {
+            by_topic
+                .entry(topic)
+                .or_default()
+                .push((*index, CommittedOffset { offset, leader_epoch }));
+        }
+        let group = &self.options.group;
+        let instance = self.options.instance_id.as_deref();
+        // A coordinator takes the commits of a consumer that is no member with the epoch -1.
+        let epoch = if self.id.is_empty() { -1 } else { self.epoch };
+        self.cluster.commit_member_offsets(group, &self.id, instance, epoch, by_topic).await
     }
 
     fn now(&self) -> Instant {

@@ -47,7 +47,7 @@ pub use producer::{
 };
 pub use quorum::{BrokerVersions, QuorumInfo, QuorumReplica, known_apis};
 pub use security::{Sasl, Security, TokenSource};
-pub use share_consumer::{Acknowledged, ShareConsumer, ShareOptions, Verdict};
+pub use share_consumer::{Acknowledged, Lease, LeaseHold, ShareConsumer, ShareOptions, Verdict};
 pub use share_groups::{ShareGroup, ShareProgress};
 pub use streams_groups::StreamsGroup;
 pub use transactions::{OpenTransaction, TransactionDescription, TransactionListings};

@@ -20,6 +20,7 @@ use crate::share_groups::if_retriable;
 use crate::waits::Retries;
 use crate::{ClientError, ClusterClient, ConsumerRecord};
 use session::{Answer, Request, Session};
+pub use session::{Lease, LeaseHold};
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;

@@ -9,8 +9,13 @@ use crate::{Reasons, environment, providers};
 
 /// Prefixes of the settings that guard access in ways that Kafka does not have. A misspelt one
 /// could leave the node open.
-const OWN_SECURITY: [&str; 4] =
-    ["millrace.audit.", "millrace.console.", "millrace.http.", "millrace.node."];
+const OWN_SECURITY: [&str; 5] = [
+    "millrace.audit.",
+    "millrace.console.",
+    "millrace.gateway.",
+    "millrace.http.",
+    "millrace.node.",
+];
 
 /// The unsupported settings found so far, named as the user wrote them.
 pub(super) struct Unsupported<'a> {

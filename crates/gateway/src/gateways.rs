@@ -9,9 +9,9 @@ use millrace_model::Principal;
 
 use crate::counters::Counters;
 use crate::logins::Logins;
-use crate::mqtt;
 use crate::settings::{Listening, Settings};
 use crate::socket::Socket;
+use crate::{http, mqtt};
 
 /// The cluster of which the gateways are clients.
 pub trait Brokers: Send + Sync {
@@ -63,6 +63,12 @@ impl Gateways {
         let upstream = Arc::new(Upstream::open(&host, listener, &settings.trust)?);
         let opener = Opener { host, upstream, brokers };
         let mut gateways = Gateways { http: None, mqtt: None };
+        if let Some((listening, settings)) = settings.http {
+            let (frame, serving) =
+                opener.open(listening, "millrace-gateway-http", http::REFUSAL).await?;
+            opener.host.tasks.spawn(http::serve(frame, settings));
+            gateways.http = Some(serving);
+        }
         if let Some((listening, settings)) = settings.mqtt {
             let (frame, serving) = opener.open(listening, "millrace-gateway-mqtt", b"").await?;
             opener.host.tasks.spawn(mqtt::serve(frame, settings));

@@ -9,6 +9,7 @@
 
 mod counters;
 mod gateways;
+mod http;
 mod limits;
 mod logins;
 mod mqtt;

@@ -240,6 +240,8 @@ impl Logins {
         }
         if is_due || entry.login.is_none() {
             *entry.accepted_at.lock() = now;
+            // Otherwise a producer would never learn of new partitions.
+            entry.session.client.forget_topics();
         }
         Ok(entry.session.clone())
     }

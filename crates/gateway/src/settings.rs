@@ -5,7 +5,7 @@ use millrace_host::Host;
 use millrace_host::tls::Lookup;
 
 use crate::limits::{DEFAULT_HTTP_CONNECTIONS, DEFAULT_MQTT_CONNECTIONS};
-use crate::mqtt;
+use crate::{http, mqtt};
 
 /// The setting that turns the HTTP gateway on.
 pub const HTTP_LISTENER: &str = "millrace.gateway.http.listener";
@@ -20,7 +20,7 @@ const MQTT: PortNames =
 
 /// The settings of both gateways.
 pub struct Settings {
-    pub(crate) http: Option<(Listening, ())>,
+    pub(crate) http: Option<(Listening, http::Settings)>,
     pub(crate) mqtt: Option<(Listening, mqtt::Settings)>,
     /// The `ssl.truststore.*` settings for the brokers.
     pub(crate) trust: StoreSettings,
@@ -52,7 +52,8 @@ impl Settings {
             let limit = "millrace.gateway.http.max.connections";
             let max_connections = number(lookup, limit, DEFAULT_HTTP_CONNECTIONS)?;
             let listening = Listening { port: Port::read(&HTTP, lookup)?, max_connections };
-            settings.http = Some((listening, ()));
+            let own = http::Settings::read(lookup, &listening.port.host)?;
+            settings.http = Some((listening, own));
         }
         if given(lookup, MQTT_LISTENER).is_some() {
             let limit = "millrace.gateway.mqtt.max.connections";

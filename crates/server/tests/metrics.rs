@@ -101,6 +101,7 @@ async fn every_metric_is_explained_and_every_bean_names_one_that_is_served() {
     let metrics = &node.broker.node().metrics;
     metrics.client_throttled("produce", Duration::ZERO);
     metrics.tls_stores_checked("PLAINTEXT", false, Some(1));
+    metrics.gateways.read_by(Box::new(|| vec![Default::default()]));
     let names = CATALOG.lines().skip(1).filter_map(|row| row.split('\t').next());
     let names = Vec::from_iter(names.filter(|name| *name != OF_FOLLOWERS));
     let served = table(&expect(&node, &names.join("\n")).await);

@@ -58,6 +58,11 @@ impl GivenProperties {
         self.0.get(name).map(String::as_str)
     }
 
+    /// The names of the properties that are unused.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
     /// Removes and returns a property, which then counts as used.
     pub fn take(&mut self, name: &str) -> Option<String> {
         self.0.remove(name)

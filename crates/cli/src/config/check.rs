@@ -14,7 +14,7 @@ use millrace_tools::failure::Failure;
 use millrace_tools::output::Output;
 use serde_json::json;
 
-use crate::{console, node_config};
+use crate::{console, gateways, node_config};
 
 /// A shorter value may be in a message by chance.
 const MIN_TELLING_VALUE_BYTES: usize = 6;
@@ -72,6 +72,7 @@ async fn examine(sources: &Sources) -> Findings {
     let host = millrace_client::this_host();
     if let Some(settings) = &findings.settings {
         findings.reasons.extend(console::obstacles(settings, findings.config.as_ref(), &host));
+        findings.reasons.extend(gateways::obstacles(settings, findings.config.as_ref(), &host));
     }
     if let Some(config) = findings.config.take()
         && let Err(refusal) = Broker::check(config, host).await

@@ -172,8 +172,13 @@ impl BrokerFolder {
 
     /// The console's URL, if this broker has logged one.
     pub fn console_url(&self) -> Option<String> {
+        self.url_after(console::ANNOUNCEMENT)
+    }
+
+    /// The URL that this broker has logged behind these words.
+    pub fn url_after(&self, words: &str) -> Option<String> {
         let logged = self.logged();
-        logged.split_once(console::ANNOUNCEMENT)?.1.split([' ', '"']).next().map(str::to_owned)
+        logged.split_once(words)?.1.split([' ', '"', '\n']).next().map(str::to_owned)
     }
 
     fn logged(&self) -> String {

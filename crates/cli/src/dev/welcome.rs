@@ -9,6 +9,7 @@ use super::folder::BrokerFolder;
 use super::leaders::View;
 use super::properties;
 use super::running::{self, Cluster};
+use crate::gateways::{HTTP_ANNOUNCEMENT, MQTT_ANNOUNCEMENT};
 
 /// Prints the addresses, and what to try next.
 pub fn print(cluster: &Cluster) {
@@ -32,6 +33,7 @@ pub fn print(cluster: &Cluster) {
     println!("  {millrace} topics create orders --partitions 3{server}");
     println!("  seq 3 | {millrace} produce orders{server}");
     println!("  {millrace} consume orders --from-beginning --max-messages 3{server}");
+    print_gateway_commands(cluster);
     // Two brokers have no majority without one of them.
     if cluster.nodes >= 3 {
         println!("\nKill a broker, see the others take over, and bring it back:\n");
@@ -42,7 +44,18 @@ pub fn print(cluster: &Cluster) {
     println!("\nCtrl-C ends the cluster; the data stay.");
 }
 
-/// Prints a line for each broker and one for the console. With a `view` it says how much each leads.
+fn print_gateway_commands(cluster: &Cluster) {
+    let first = BrokerFolder::new(&cluster.directory, 1);
+    let Some(http) = first.url_after(HTTP_ANNOUNCEMENT) else { return };
+    let Some(mqtt) = first.url_after(MQTT_ANNOUNCEMENT) else { return };
+    let port = mqtt.rsplit(':').next().unwrap_or_default();
+    println!("\nWithout a Kafka client:\n");
+    println!("  curl {http}/v1/topics/greetings -d hello");
+    println!("  mosquitto_pub -h 127.0.0.1 -p {port} -q 1 -t meters/1 -m 42");
+    println!("  curl {http}/v1/topics/mqtt/records");
+}
+
+/// Prints a line for each broker, the console and each gateway. With a `view` it says how much each leads.
 pub fn print_brokers(cluster: &Cluster, view: Option<&View>) {
     for broker in BrokerFolder::all(cluster) {
         let id = broker.id;
@@ -68,6 +81,11 @@ pub fn print_brokers(cluster: &Cluster, view: Option<&View>) {
     let first = BrokerFolder::new(&cluster.directory, 1);
     if let Some(url) = first.console_url().filter(|_| first.is_running()) {
         println!("  web console at {url}");
+    }
+    for (protocol, words) in [("HTTP", HTTP_ANNOUNCEMENT), ("MQTT", MQTT_ANNOUNCEMENT)] {
+        if let Some(url) = first.url_after(words).filter(|_| first.is_running()) {
+            println!("  {protocol} gateway at {url}");
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! A share session: the numbered requests of one member to one broker, on a connection of their own.
 
+mod lease;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
@@ -18,6 +20,7 @@ use super::{Acknowledged, ShareOptions, Verdict};
 use crate::cluster::not_in_metadata;
 use crate::consumer::{consumer_record, malformed_batch};
 use crate::{ClientError, ClusterClient, Connection, ConsumerRecord};
+pub use lease::{Lease, LeaseHold};
 
 const OPENING_EPOCH: i32 = 0;
 const CLOSING_EPOCH: i32 = -1;

@@ -1,5 +1,5 @@
-//! What a broker tells the web console in its process. The console is an ordinary client of one
-//! listener, and gets neither a key nor a credential from here.
+//! What a broker tells the web console and the gateways in its process. They are ordinary clients of
+//! one listener, and get neither a key nor a credential from here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,10 +15,30 @@ use millrace_security::Mechanism;
 
 use crate::node::Node;
 
-const SETTING: Key<key::Text> = broker::MILLRACE_CONSOLE_BROKER_LISTENER_NAME;
+/// The web console.
+pub const CONSOLE: Service = Service {
+    name: "console",
+    setting: broker::MILLRACE_CONSOLE_BROKER_LISTENER_NAME,
+    is_for_operators: true,
+};
+/// The gateways for HTTP and MQTT.
+pub const GATEWAYS: Service = Service {
+    name: "gateway",
+    setting: broker::MILLRACE_GATEWAY_BROKER_LISTENER_NAME,
+    is_for_operators: false,
+};
 
-/// The listener of which the console is a client.
-pub struct ConsoleListener {
+/// A client of the broker in its own process.
+pub struct Service {
+    name: &'static str,
+    /// Names its listener.
+    setting: Key<key::Text>,
+    /// Whether it may use an open listener that is meant for nodes or super users.
+    is_for_operators: bool,
+}
+
+/// The listener of which a service is a client.
+pub struct ClientListener {
     /// The listener's name.
     pub name: String,
     /// The listener's mechanisms whose credential a person can type. Empty if it is open.
@@ -31,27 +51,28 @@ pub struct ConsoleListener {
     bound: (String, u16),
 }
 
-impl ConsoleListener {
+impl ClientListener {
     /// The listener that the settings of a broker select. `port_of` gives a listener's port.
     ///
     /// # Errors
     /// If the settings select no listener, or one at which no person can log in through a browser.
     pub fn of(
         node: &Arc<Node>,
+        service: &Service,
         port_of: &dyn Fn(&str) -> Option<u16>,
-    ) -> Result<ConsoleListener, ConfigError> {
+    ) -> Result<ClientListener, ConfigError> {
         let config = node.config();
-        let endpoint = select(&config)?;
+        let endpoint = select(&config, service)?;
         let name = &endpoint.name;
         let settings = config.settings.of_listener(name);
         let protocol = config.protocol(name);
         let oauth = settings.of_mechanism(Mechanism::OAuthBearer.name());
-        let mechanisms = mechanisms(&config, name)?;
+        let mechanisms = mechanisms(&config, service, name)?;
         let is_of_trust = |name: &&str| !name.starts_with("ssl.key") && *name != "ssl.client.auth";
         let trust = tls::SETTINGS.into_iter().filter(is_of_trust);
         let trust =
             trust.filter_map(|name| Some((name.into(), settings.given_by_name(name)?.into())));
-        Ok(ConsoleListener {
+        Ok(ClientListener {
             name: name.clone(),
             mechanisms,
             subject_claim: oauth.text(broker::SASL_OAUTHBEARER_SUB_CLAIM_NAME).to_owned(),
@@ -64,9 +85,9 @@ impl ConsoleListener {
     /// Whether people must log in at the listener that the settings select.
     ///
     /// # Errors
-    /// As [`ConsoleListener::of`].
-    pub fn has_logins(config: &Config) -> Result<bool, ConfigError> {
-        Ok(!mechanisms(config, &select(config)?.name)?.is_empty())
+    /// As [`ClientListener::of`].
+    pub fn has_logins(config: &Config, service: &Service) -> Result<bool, ConfigError> {
+        Ok(!mechanisms(config, service, &select(config, service)?.name)?.is_empty())
     }
 
     /// The advertised host and port; `None` until this broker serves clients.
@@ -90,7 +111,7 @@ impl ConsoleListener {
 
 /// The node's network, in which its own advertised address leads to its own socket. In a container
 /// that address often works only outside.
-impl Network for ConsoleListener {
+impl Network for ClientListener {
     fn listen<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<BoxListener>> {
         self.node.host.network.listen(host, port)
     }
@@ -104,8 +125,9 @@ impl Network for ConsoleListener {
 }
 
 /// Among several listeners there is no default, since one that is open may be meant for nodes only.
-fn select(config: &Config) -> Result<&Endpoint, ConfigError> {
-    let wanted = config.settings.text(SETTING);
+fn select<'a>(config: &'a Config, service: &Service) -> Result<&'a Endpoint, ConfigError> {
+    let Service { name: service, setting, .. } = service;
+    let wanted = config.settings.text(*setting);
     let all = config.listeners.iter().filter(|own| !config.is_controller_listener(&own.name));
     let mut chosen =
         all.clone().filter(|own| wanted.is_empty() || own.name.eq_ignore_ascii_case(wanted));
@@ -114,12 +136,17 @@ fn select(config: &Config) -> Result<&Endpoint, ConfigError> {
     }
     let names = Vec::from_iter(all.map(|own| own.name.as_str())).join(", ");
     refuse(format!(
-        "The console needs a listener to log people in; set {SETTING} to one of {names}."
+        "The {service} needs a listener to log people in; set {setting} to one of {names}."
     ))
 }
 
 /// The mechanisms of the listener `name` whose credential a person can type.
-fn mechanisms(config: &Config, name: &str) -> Result<Vec<Mechanism>, ConfigError> {
+fn mechanisms(
+    config: &Config,
+    service: &Service,
+    name: &str,
+) -> Result<Vec<Mechanism>, ConfigError> {
+    let Service { name: service, setting, is_for_operators } = service;
     let settings = config.settings.of_listener(name);
     let protocol = config.protocol(name);
     let oauth = settings.of_mechanism(Mechanism::OAuthBearer.name());
@@ -143,11 +170,32 @@ fn mechanisms(config: &Config, name: &str) -> Result<Vec<Mechanism>, ConfigError
         || (protocol.has_sasl() && mechanisms.is_empty())
     {
         return refuse(format!(
-            "The console cannot log a person in at the listener {name}; set {SETTING} to one \
+            "The {service} cannot log a person in at the listener {name}; set {setting} to one \
                  with PLAIN, SCRAM or signed tokens that requires no client certificate."
         ));
     }
+    if mechanisms.is_empty() && !is_for_operators && is_privileged(config, name) {
+        return refuse(format!(
+            "At the listener {name}, callers of the {service} would have the rights of nodes or of a \
+             super user without a login; set {setting} to a listener with SASL."
+        ));
+    }
     Ok(mechanisms)
+}
+
+/// Whether an open listener gives more than a guarded cluster means to give to strangers.
+fn is_privileged(config: &Config, name: &str) -> bool {
+    let has_authorizer = !config.settings.text(broker::AUTHORIZER_CLASS_NAME).is_empty();
+    let mut super_users = config.settings.text(broker::SUPER_USERS).split(';').map(str::trim);
+    let is_super_user = super_users.any(|user| user == Principal::anonymous().as_str());
+    let mut others = config.listeners.iter().map(|other| &other.name);
+    let has_guarded_listener = others.any(|other| {
+        let protocol = config.protocol(other);
+        let is_guarded = protocol.has_sasl() || protocol.has_tls();
+        is_guarded && other != name && !config.is_controller_listener(other)
+    });
+    (has_authorizer && is_super_user)
+        || (name == config.inter_broker_listener && has_guarded_listener)
 }
 
 /// Brokers see the console's address, which address translation may change on the way. So the

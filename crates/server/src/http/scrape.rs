@@ -53,6 +53,7 @@ fn write(
     partitions::write(node, health, &store, with_names, &mut page);
     coordinators.write(node, &store, &mut page);
     queues.write(node, &mut page);
+    node.metrics.gateways.write(&mut page);
     if with_names {
         node.quotas.write_metrics(&mut page);
     }

@@ -90,12 +90,21 @@ struct Levels {
 
 /// Sends the log to standard output, once in a process. `levels` is the value of `RUST_LOG`.
 pub fn begin(settings: &Settings, levels: Option<&str>) {
+    begin_as(settings.text(broker::MILLRACE_LOG_FORMAT), levels);
+}
+
+/// As [`begin`], for a process that has no node's settings.
+pub fn begin_without_node(levels: Option<&str>) {
+    begin_as("text", levels);
+}
+
+fn begin_as(format: &str, levels: Option<&str>) {
     let given = levels.filter(|levels| !levels.trim().is_empty()).map(Levels::parse);
     let is_malformed = matches!(given, Some(None));
     let levels = given.flatten().or_else(|| Levels::parse(DEFAULT_LEVELS));
     *LEVELS.lock() = levels.expect("the default levels are valid");
     let lines = tracing_subscriber::fmt::layer();
-    let lines = match settings.text(broker::MILLRACE_LOG_FORMAT) {
+    let lines = match format {
         "json" => {
             lines.json().flatten_event(true).with_current_span(false).with_span_list(false).boxed()
         }

@@ -6,6 +6,7 @@
 pub(crate) mod catalog;
 mod commits;
 mod fencings;
+mod gateways;
 mod groups;
 mod page;
 mod partition_health;
@@ -28,6 +29,7 @@ use tokio::time::Instant;
 use catalog::Metric;
 use commits::RecentCommits;
 use fencings::RecentFencings;
+pub use gateways::{GatewayCounts, GatewayMetrics};
 use groups::GroupTotals;
 pub(crate) use page::{Labels, Page, to_text_format};
 pub(crate) use partition_health::PartitionHealth;
@@ -37,6 +39,8 @@ use requests::RequestMetrics;
 /// The metrics of one node.
 #[derive(Default)]
 pub struct Metrics {
+    /// The numbers of the gateways.
+    pub gateways: GatewayMetrics,
     served: Vec<ApiKey>,
     /// The metrics of each API, by its key.
     requests: Vec<RequestMetrics>,

@@ -1,0 +1,127 @@
+//! Runs the gateways: beside a broker on threads of their own, or as `millrace gateway`.
+
+pub mod alone;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use millrace_config::{Config, Settings};
+use millrace_gateway::{Brokers, Gateways, HTTP_LISTENER, MQTT_LISTENER, Serving};
+use millrace_model::Principal;
+use millrace_server::http::console::{ClientListener, GATEWAYS};
+use millrace_server::telemetry::metrics::GatewayCounts;
+use millrace_server::{Broker, Host};
+use millrace_tools::failure::Failure;
+
+use crate::console::{self, Threads};
+
+/// In a log, the URL of the HTTP gateway follows these words.
+pub const HTTP_ANNOUNCEMENT: &str = "the HTTP gateway is at ";
+/// In a log, the URL of the MQTT gateway follows these words.
+pub const MQTT_ANNOUNCEMENT: &str = "the MQTT gateway is at ";
+
+struct OwnBroker(Arc<ClientListener>);
+
+/// Adds what speaks against the gateways, their ports included, to the obstacles of a start.
+pub async fn check_before_start(config: &mut Config, host: &Host) {
+    let mut reasons = obstacles(&config.settings, Some(config), host);
+    if reasons.is_empty()
+        && let Some(Ok(settings)) = read(&config.settings)
+    {
+        reasons.extend(settings.try_ports(host).await.err());
+    }
+    reasons.into_iter().for_each(|why| config.obstacles.add(why));
+}
+
+/// Why the gateways of a node would not start. Without a `config` only their own settings are
+/// checked. Blocks.
+pub fn obstacles(settings: &Settings, config: Option<&Config>, host: &Host) -> Vec<String> {
+    let own = match read(settings) {
+        None => return Vec::new(),
+        Some(Err(why)) => return vec![why],
+        Some(Ok(own)) => own,
+    };
+    let logins = config.map_or(Ok(false), |config| ClientListener::has_logins(config, &GATEWAYS));
+    let mut reasons = own.obstacles(host, logins == Ok(true), &console::ports_of(config));
+    reasons.extend(logins.err().map(|error| error.0));
+    reasons
+}
+
+/// The gateways' settings, if one is on.
+fn read(settings: &Settings) -> Option<Result<millrace_gateway::Settings, String>> {
+    let lookup = |name: &str| settings.given_by_name(name);
+    let is_on = millrace_gateway::Settings::is_any_on(&lookup) && console::is_broker(settings);
+    is_on.then(|| millrace_gateway::Settings::read(&lookup))
+}
+
+/// Starts the gateways that the node's settings turn on.
+pub async fn start(broker: &Broker) -> Result<Option<Threads>, Failure> {
+    let node = broker.node();
+    let config = node.config();
+    let Some(settings) = read(&config.settings) else {
+        if let Some(name) = console::first_given(&config.settings, "millrace.gateway.") {
+            tracing::warn!(
+                "The setting {name} has no effect: only a broker with {HTTP_LISTENER} or \
+                 {MQTT_LISTENER} has a gateway."
+            );
+        }
+        return Ok(None);
+    };
+    let settings = settings.map_err(Failure::new)?;
+    let own = ClientListener::of(node, &GATEWAYS, &|name| broker.port(name));
+    let own = Arc::new(own.map_err(|error| Failure::new(error.0))?);
+    let listener = console::describe(&own);
+    let (threads, tasks) = Threads::start("gateway")?;
+    let host = Host { network: own.clone(), ..Host::real(tasks.clone(), tasks.clone()) };
+    let starting = Gateways::start(host, settings, listener, Arc::new(OwnBroker(own)));
+    let started = tasks.spawn(Box::pin(starting)).await.expect("the start does not panic");
+    let gateways = started.map_err(Failure::new)?;
+    announce(&gateways);
+    node.metrics.gateways.read_by(Box::new(move || {
+        [("http", &gateways.http), ("mqtt", &gateways.mqtt)]
+            .into_iter()
+            .filter_map(|(protocol, gateway)| Some(counts(protocol, gateway.as_ref()?)))
+            .collect()
+    }));
+    if node.authorizer.is_remote() {
+        tracing::warn!(
+            "the policy service sees the gateway's address, not the caller's; a policy that decides \
+             by address should refuse client ids that begin with millrace-gateway"
+        );
+    }
+    Ok(Some(threads))
+}
+
+fn announce(gateways: &Gateways) {
+    for (words, gateway) in
+        [(HTTP_ANNOUNCEMENT, &gateways.http), (MQTT_ANNOUNCEMENT, &gateways.mqtt)]
+    {
+        if let Some(Serving { url, .. }) = gateway {
+            tracing::info!("{words}{url}");
+        }
+    }
+}
+
+fn counts(protocol: &'static str, gateway: &Serving) -> GatewayCounts {
+    let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+    let counters = &gateway.counters;
+    GatewayCounts {
+        protocol,
+        connections: read(&counters.connections),
+        refused_connections: read(&counters.refused_connections),
+        refused_logins: read(&counters.refused_logins),
+        written_records: read(&counters.written_records),
+        failed_records: read(&counters.failed_records),
+    }
+}
+
+impl Brokers for OwnBroker {
+    fn bootstrap(&self) -> Option<String> {
+        self.0.advertised().map(|(host, port)| format!("{host}:{port}"))
+    }
+
+    fn bypassed_acl(&self, principal: &Principal, address: Option<IpAddr>) -> Option<String> {
+        self.0.bypassed_acl(principal, address)
+    }
+}

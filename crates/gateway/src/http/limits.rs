@@ -1,0 +1,77 @@
+//! The bounds of the HTTP gateway.
+
+use std::time::Duration;
+
+/// The URL and headers of a request.
+pub const MAX_HEAD_BYTES: usize = 32 << 10;
+/// The time for the head of the next request. An idle connection ends after it.
+pub const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time for a body.
+pub const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time until an answer begins.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
+/// A body, unless the settings name a number.
+pub const DEFAULT_BODY_BYTES: usize = 4 << 20;
+/// The bodies of all running requests, unless a single body may be larger.
+pub const ALL_BODIES_BYTES: usize = 64 << 20;
+/// Records in one request.
+pub const MAX_WRITTEN_RECORDS: usize = 50_000;
+/// A line that becomes a record. With its batch it fits a topic's default `max.message.bytes`.
+pub const MAX_LINE_BYTES: usize = 1_000_000;
+/// The name of a topic, group or consumer.
+pub const MAX_NAME_BYTES: usize = 249;
+/// How long a write waits for the brokers to create its topic.
+pub const TOPIC_CREATION_WAIT: Duration = Duration::from_secs(5);
+
+/// Pages, tails, look-ups and receives from queues that run at once.
+pub const MAX_READERS: usize = 256;
+/// Partitions of one page or tail. Their cursor must fit the head of a request.
+pub const MAX_READ_PARTITIONS: usize = 1000;
+/// What a reader fetches from one broker at a time. A broker sends a larger first batch all the same.
+pub const FETCH_BYTES: i32 = 512 << 10;
+/// How long a broker holds the fetch of a tail.
+pub const FETCH_WAIT: Duration = Duration::from_millis(500);
+/// Records that a tail turns into text at once.
+pub const RECORDS_AT_ONCE: usize = 100;
+/// Records of a page, unless the request names a number.
+pub const DEFAULT_PAGE_RECORDS: usize = 100;
+/// Records of a page.
+pub const MAX_PAGE_RECORDS: usize = 10_000;
+/// A page ends with the record that brings it to this size.
+pub const MAX_PAGE_BYTES: usize = 1 << 20;
+/// A page that lacks existing records after this long is answered as it is.
+pub const PAGE_TIME: Duration = Duration::from_secs(5);
+/// How long a request may wait for records.
+pub const MAX_WAIT: Duration = Duration::from_secs(30);
+/// How often a tail looks for new partitions, and shows a silent connection that it lives.
+pub const TAIL_PULSE: Duration = Duration::from_secs(10);
+/// A message from a WebSocket's client, which has nothing to say.
+pub const MAX_SOCKET_MESSAGE_BYTES: usize = 1024;
+
+/// Receipts of queues that are open.
+pub const MAX_LEASES: usize = 10_000;
+/// A receipt ends at this age. It is the longest lock that brokers allow by default.
+pub const LEASE_LIFETIME: Duration = Duration::from_secs(60);
+/// The least wait of a receive. The leader may have to load the queue's state first.
+pub const MIN_RECEIVE_WAIT: Duration = Duration::from_millis(200);
+/// Queues that are remembered as prepared.
+pub const MAX_PREPARED_QUEUES: usize = 1000;
+/// A queue is prepared again after this long, for the sake of new partitions.
+pub const PREPARED_LIFETIME: Duration = Duration::from_secs(60);
+
+/// Consumer instances of all callers.
+pub const MAX_INSTANCES: usize = 256;
+/// Consumer instances of one principal that has logged in.
+pub const MAX_INSTANCES_PER_PRINCIPAL: usize = 64;
+/// A consumer instance ends after this long without a request, as in Confluent's proxy.
+pub const INSTANCE_IDLE: Duration = Duration::from_secs(300);
+/// How often an instance without requests sees to its membership.
+pub const INSTANCE_PULSE: Duration = Duration::from_secs(1);
+/// How long a broker holds the fetch of an instance.
+pub const INSTANCE_FETCH_WAIT: Duration = Duration::from_millis(100);
+/// How often a subscription's pattern is compared with the topics.
+pub const PATTERN_REFRESH: Duration = Duration::from_secs(30);
+/// A subscription's pattern, when it is compiled.
+pub const MAX_PATTERN_BYTES: usize = 1 << 20;
+/// Topics or partitions in one request of an instance.
+pub const MAX_NAMED_PARTITIONS: usize = 10_000;

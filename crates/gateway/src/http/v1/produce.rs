@@ -1,0 +1,149 @@
+//! `POST /v1/topics/T`: the body, or each of its lines, becomes a record.
+
+use axum::response::Response;
+use bytes::Bytes;
+use millrace_client::ProducerRecord;
+use millrace_model::Timestamp;
+use serde::Serialize;
+use serde::de::IgnoredAny;
+use utoipa::ToSchema;
+
+use crate::http::call::{Call, answer, parse, without_mark};
+use crate::http::error::{Error, Problem, Result};
+use crate::http::limits::{MAX_LINE_BYTES, MAX_WRITTEN_RECORDS};
+use crate::http::write::{check_target, write};
+
+/// An HTTP header with this prefix becomes a header of the records.
+const HEADER_PREFIX: &str = "record-header-";
+
+/// Where the records are, in the order of the request.
+#[derive(Serialize, ToSchema)]
+struct Written {
+    records: Vec<Place>,
+}
+
+/// The place of a record.
+#[derive(Serialize, ToSchema)]
+struct Place {
+    partition: i32,
+    offset: i64,
+}
+
+/// Write records.
+///
+/// The body is the value. With `lines`, or as `application/x-ndjson`, each line that is not empty is
+/// one. A header `Record-Header-NAME` becomes the records' header `name`. Success means that all
+/// in-sync replicas have all records.
+#[utoipa::path(post, path = "/v1/topics/{topic}",
+    params(
+        ("topic" = String, Path),
+        ("key" = Option<String>, Query, description = "The key of all records"),
+        ("partition" = Option<i32>, Query, description = "By default the key chooses it"),
+        ("timestamp" = Option<i64>, Query, description = "Milliseconds since 1970"),
+        ("lines" = Option<bool>, Query, description = "Each line is a record"),
+        ("tombstone" = Option<bool>, Query, description = "The record has a key and no value"),
+    ),
+    request_body(content((String = "text/plain"), (String = "application/x-ndjson"),
+        (String = "application/json"), (String = "application/octet-stream"))),
+    responses(
+        (status = 200, description = "All records are written", body = Written),
+        (status = "default", description = "A failure", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub async fn produce(mut call: Call) -> Result<Response> {
+    call.allow_only("key partition timestamp lines tombstone")?;
+    let topic = call.name("topic")?;
+    let headers = call.head.headers.iter().filter_map(|(name, value)| {
+        let name = name.as_str().strip_prefix(HEADER_PREFIX)?;
+        Some((name.to_owned(), Some(Bytes::copy_from_slice(value.as_bytes()))))
+    });
+    let common = ProducerRecord {
+        partition: call.number("partition")?,
+        key: call.parameter("key").map(|key| Bytes::copy_from_slice(key.as_bytes())),
+        value: None,
+        headers: headers.collect(),
+        timestamp: call.number("timestamp")?.map(Timestamp),
+    };
+    let values = values(&mut call).await?;
+    check_target(&call.session.client, &topic, common.partition).await?;
+    let mut records = values.into_iter().map(|value| ProducerRecord { value, ..common.clone() });
+    let outcomes = write(&call.session, &topic, &mut records).await;
+    let places = outcomes.iter().flatten();
+    let records = Vec::from_iter(
+        places.map(|place| Place { partition: place.partition, offset: place.offset.get() }),
+    );
+    let Some(failure) = outcomes.iter().find_map(|outcome| outcome.as_ref().err()) else {
+        return Ok(answer("application/json", &Written { records }));
+    };
+    let mut error = Error::from(&**failure);
+    error.message += &format!(" {} of {} records are acknowledged.", records.len(), outcomes.len());
+    Err(error)
+}
+
+/// The values of the request's records, all checked.
+async fn values(call: &mut Call) -> Result<Vec<Option<Bytes>>> {
+    let media_type = call.media_type();
+    let is_json = matches!(media_type.as_str(), "application/json" | "application/x-ndjson");
+    let has_lines = call.flag("lines")? || media_type == "application/x-ndjson";
+    let is_tombstone = call.flag("tombstone")?;
+    let body = call.body().await?;
+    if is_tombstone {
+        let is_whole = body.is_empty() && call.parameter("key").is_some();
+        let wrong = || Error::invalid("A tombstone needs a key, and has no body.");
+        return is_whole.then(|| vec![None]).ok_or_else(wrong);
+    }
+    if has_lines {
+        return lines(&body, is_json);
+    }
+    if is_json {
+        parse::<IgnoredAny>(&body)?;
+        return Ok(vec![Some(body.slice_ref(without_mark(&body)))]);
+    }
+    Ok(vec![Some(body)])
+}
+
+fn lines(body: &Bytes, is_json: bool) -> Result<Vec<Option<Bytes>>> {
+    let mut values = Vec::new();
+    for (line, number) in without_mark(body).split(|byte| *byte == b'\n').zip(1_usize..) {
+        let line = line.strip_suffix(b"\r").unwrap_or(line);
+        if line.is_empty() {
+            continue;
+        }
+        if line.len() > MAX_LINE_BYTES {
+            let message = format!("Line {number} has more than {MAX_LINE_BYTES} bytes.");
+            return Err(Error::new(413, message));
+        }
+        if values.len() == MAX_WRITTEN_RECORDS {
+            let message = format!("The body has more than {MAX_WRITTEN_RECORDS} lines.");
+            return Err(Error::new(413, message));
+        }
+        if is_json && let Err(why) = serde_json::from_slice::<IgnoredAny>(line) {
+            let why = why.to_string().replace("line 1 ", &format!("line {number} "));
+            return Err(Error::invalid(format!("The body is not JSON: {why}.")));
+        }
+        values.push(Some(body.slice_ref(line)));
+    }
+    Ok(values)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_lose_their_ends_and_the_byte_order_mark() {
+        let found = lines(&"\u{feff}a b\r\n\r\n\nc\rd\ne".into(), false).unwrap();
+        assert_eq!(found, ["a b", "c\rd", "e"].map(|line| Some(line.into())));
+    }
+
+    #[test]
+    fn a_bad_line_is_named() {
+        for (body, is_json, words) in [
+            ("{}\n\n{\"a\" 1}\n".to_owned(), true, "line 3 column 6"),
+            (format!("a\n{}", "b".repeat(MAX_LINE_BYTES + 1)), false, "Line 2 has more"),
+            ("a\n".repeat(MAX_WRITTEN_RECORDS + 1), false, "lines"),
+        ] {
+            let message = lines(&body.into(), is_json).unwrap_err().message;
+            assert!(message.contains(words), "{message}");
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! One consumer instance: a member of a group, or a reader of the partitions that it was given.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use millrace_client::{
+    ClassicOptions, ClientError, ClusterClient, Consumer, ConsumerOptions, ConsumerRecord,
+    GroupConsumer, GroupOptions, GroupProtocol, StartPosition, TopicPartition,
+};
+use millrace_model::Offset;
+use regex::Regex;
+use tokio::time::Instant;
+
+use super::format::Format;
+use crate::http::error::{Error, Result};
+use crate::http::limits::{FETCH_BYTES, INSTANCE_FETCH_WAIT, MAX_PAGE_RECORDS, PATTERN_REFRESH};
+use crate::http::write::no_partition;
+
+/// What an instance was created with.
+pub struct Options {
+    pub group: String,
+    pub format: Format,
+    /// Where a partition without a committed offset begins. `None` makes that an error.
+    pub reset: Option<StartPosition>,
+    /// Whether the records of an answer are committed by the next request for records, and at the end.
+    pub commits_automatically: bool,
+    pub read_committed: bool,
+    /// How long a request for records waits, unless it names a time.
+    pub wait: Duration,
+}
+
+/// A consumer between the requests of its owner.
+pub struct Instance {
+    pub options: Options,
+    /// It has connections of its own, since joining a group blocks one.
+    pub client: ClusterClient,
+    source: Source,
+    /// The offsets behind the records that were handed out and are not committed.
+    uncommitted: BTreeMap<TopicPartition, Offset>,
+}
+
+enum Source {
+    None,
+    Subscribed(Box<Subscription>),
+    Assigned(Box<Consumer>, Vec<TopicPartition>),
+}
+
+struct Subscription {
+    member: GroupConsumer,
+    topics: Vec<String>,
+    /// The pattern that chooses the topics, and when they are chosen again.
+    pattern: Option<(Regex, Instant)>,
+}
+
+impl Instance {
+    /// An instance that reads nothing yet.
+    pub fn new(client: ClusterClient, options: Options) -> Instance {
+        Instance { options, client, source: Source::None, uncommitted: BTreeMap::new() }
+    }
+
+    /// Replaces the subscription.
+    pub async fn subscribe(&mut self, topics: Vec<String>, pattern: Option<Regex>) -> Result<()> {
+        let pattern = pattern.map(|pattern| (pattern, self.now()));
+        match &mut self.source {
+            Source::Assigned(..) => return Err(exclusive()),
+            Source::Subscribed(subscription) => {
+                subscription.member.subscribe(topics.clone());
+                subscription.topics = topics;
+                subscription.pattern = pattern;
+            }
+            Source::None => {
+                let options = GroupOptions {
+                    protocol: GroupProtocol::Classic(ClassicOptions::default()),
+                    commit_interval: None,
+                    max_poll_records: 1,
+                    ..GroupOptions::new(&self.options.group, topics.clone(), self.options.reset)
+                };
+                let member = GroupConsumer::with_options(&self.client, options, self.reading());
+                self.source =
+                    Source::Subscribed(Box::new(Subscription { member, topics, pattern }));
+            }
+        }
+        self.match_pattern().await
+    }
+
+    /// The subscribed topics.
+    pub fn subscription(&self) -> &[String] {
+        if let Source::Subscribed(subscription) = &self.source { &subscription.topics } else { &[] }
+    }
+
+    /// Leaves the group, and reads nothing from now on.
+    pub async fn unsubscribe(&mut self) -> Result<()> {
+        let committed = self.commit_automatically().await;
+        self.uncommitted.clear();
+        if let Source::Subscribed(subscription) = std::mem::replace(&mut self.source, Source::None)
+        {
+            // A member that cannot leave is removed when its session ends.
+            drop(Box::pin(subscription.member.leave()).await);
+        }
+        committed
+    }
+
+    /// Reads these partitions. Those that it reads already keep their positions.
+    pub async fn assign(&mut self, partitions: Vec<TopicPartition>) -> Result<()> {
+        if matches!(self.source, Source::Subscribed(_)) {
+            return Err(exclusive());
+        }
+        self.commit_automatically().await?;
+        let committed = self.client.committed_offsets(&self.options.group).await?;
+        let mut consumer = Box::new(Consumer::new(&self.client, self.reading()));
+        for partition @ (topic, index) in &partitions {
+            if self.client.topic(topic).await?.partition(*index).is_none() {
+                return Err(no_partition(topic, *index));
+            }
+            let present = match &self.source {
+                Source::Assigned(old, _) => old.next_to_return(topic, *index),
+                _ => None,
+            };
+            let next = present.or_else(|| committed.get(partition).map(|at| at.offset));
+            let start = next.map(StartPosition::At).or(self.options.reset).ok_or_else(|| {
+                let why = "has no committed offset, and auto.offset.reset is none";
+                Error::new(40903, format!("{topic}-{index} {why}."))
+            })?;
+            consumer.assign(topic, *index, start).await?;
+        }
+        self.source = if partitions.is_empty() {
+            Source::None
+        } else {
+            Source::Assigned(consumer, partitions)
+        };
+        self.forget_revoked();
+        Ok(())
+    }
+
+    /// The partitions that it reads now.
+    pub fn assignment(&self) -> &[TopicPartition] {
+        match &self.source {
+            Source::None => &[],
+            Source::Subscribed(subscription) => subscription.member.assignment().1,
+            Source::Assigned(_, partitions) => partitions,
+        }
+    }
+
+    /// Moves partitions; none, if one of them is not assigned.
+    pub async fn seek(&mut self, targets: &[(TopicPartition, StartPosition)]) -> Result<()> {
+        self.keep_membership().await?;
+        let owned = self.assignment();
+        if let Some(((topic, index), _)) = targets.iter().find(|(one, _)| !owned.contains(one)) {
+            let message = format!("{topic}-{index} is not assigned to this consumer.");
+            return Err(Error::new(40903, message));
+        }
+        for (partition @ (topic, index), start) in targets {
+            let next = match &mut self.source {
+                Source::None => continue,
+                Source::Subscribed(own) => own.member.seek(topic, *index, *start).await?,
+                Source::Assigned(consumer, _) => consumer.seek(topic, *index, *start).await?,
+            };
+            self.uncommitted.insert(partition.clone(), next);
+        }
+        Ok(())
+    }
+
+    /// The next records, up to the one that reaches `max_bytes`. Waits up to `wait` for the first.
+    pub async fn poll(&mut self, wait: Duration, max_bytes: usize) -> Result<Vec<ConsumerRecord>> {
+        self.commit_automatically().await?;
+        self.keep_membership().await?;
+        let deadline = self.now() + wait;
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        while records.len() < MAX_PAGE_RECORDS && (records.is_empty() || bytes < max_bytes) {
+            let polled = match &mut self.source {
+                Source::None => {
+                    return Err(Error::new(
+                        40903,
+                        "Subscribe to topics or assign partitions first.",
+                    ));
+                }
+                Source::Subscribed(own) => {
+                    Box::pin(own.member.poll()).await.map(|mut one| one.pop())
+                }
+                Source::Assigned(consumer, _) => Box::pin(consumer.next()).await,
+            };
+            match polled {
+                Ok(Some(record)) => {
+                    let parts = [&record.key, &record.value].into_iter().flatten();
+                    bytes += parts.map(|part| part.len()).sum::<usize>();
+                    records.push(ConsumerRecord { headers: Vec::new(), ..record });
+                }
+                // The position has passed these records, so they must reach the caller.
+                _ if !records.is_empty() => break,
+                Err(error) => return Err(error.into()),
+                Ok(None) if self.now() >= deadline => break,
+                Ok(None) => self.forget_revoked(),
+            }
+        }
+        for record in &records {
+            self.uncommitted.insert((record.topic.clone(), record.partition), record.offset.next());
+        }
+        self.forget_revoked();
+        Ok(records)
+    }
+
+    /// Commits these offsets, or with `None` all that was handed out.
+    pub async fn commit(&mut self, given: Option<BTreeMap<TopicPartition, Offset>>) -> Result<()> {
+        self.forget_revoked();
+        let offsets = given.as_ref().unwrap_or(&self.uncommitted);
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        match &mut self.source {
+            Source::Subscribed(own) => own.member.commit_offsets(offsets).await?,
+            _ => self.client.commit_offsets(&self.options.group, offsets).await?,
+        }
+        if given.is_none() {
+            self.uncommitted.clear();
+        }
+        Ok(())
+    }
+
+    /// Sends a heartbeat if one is due, and takes part in a rebalance.
+    pub async fn keep_membership(&mut self) -> Result<()> {
+        self.match_pattern().await?;
+        if let Source::Subscribed(subscription) = &mut self.source {
+            Box::pin(subscription.member.keep_membership()).await?;
+        }
+        self.forget_revoked();
+        Ok(())
+    }
+
+    /// Commits what was handed out, if the options say so. During a rebalance nothing is committed,
+    /// and the records may be read again.
+    pub async fn commit_automatically(&mut self) -> Result<()> {
+        if !self.options.commits_automatically {
+            return Ok(());
+        }
+        match self.commit(None).await {
+            Err(error) if error.proxy_code == 40903 => Ok(()),
+            committed => committed,
+        }
+    }
+
+    /// Another member may have committed later offsets of a revoked partition.
+    fn forget_revoked(&mut self) {
+        let mut uncommitted = std::mem::take(&mut self.uncommitted);
+        uncommitted.retain(|partition, _| self.assignment().binary_search(partition).is_ok());
+        self.uncommitted = uncommitted;
+    }
+
+    async fn match_pattern(&mut self) -> Result<()> {
+        let now = self.now();
+        let Source::Subscribed(subscription) = &mut self.source else { return Ok(()) };
+        let Subscription { member, topics, pattern } = &mut **subscription;
+        if let Some((pattern, due)) = pattern.as_mut().filter(|(_, due)| now >= *due) {
+            *topics = topic_names(&self.client).await?;
+            topics.retain(|name| pattern.is_match(name) && !name.starts_with("__"));
+            topics.sort_unstable();
+            member.subscribe(topics.clone());
+            *due = now + PATTERN_REFRESH;
+        }
+        Ok(())
+    }
+
+    fn reading(&self) -> ConsumerOptions {
+        ConsumerOptions {
+            max_wait: INSTANCE_FETCH_WAIT,
+            max_bytes: FETCH_BYTES,
+            read_committed: self.options.read_committed,
+            out_of_range: self.options.reset,
+            ..ConsumerOptions::default()
+        }
+    }
+
+    fn now(&self) -> Instant {
+        self.client.host().clock.now()
+    }
+}
+
+/// The topics that a client may see. Their metadata are not kept.
+pub async fn topic_names(client: &ClusterClient) -> std::result::Result<Vec<String>, ClientError> {
+    let request = millrace_protocol::messages::metadata_request::MetadataRequest {
+        topics: None,
+        allow_auto_topic_creation: false,
+        ..Default::default()
+    };
+    Ok(client.call(&request).await?.topics.into_iter().filter_map(|topic| topic.name).collect())
+}
+
+fn exclusive() -> Error {
+    Error::new(40903, "A subscription and an assignment exclude each other; unsubscribe first.")
+}

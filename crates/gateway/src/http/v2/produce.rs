@@ -1,0 +1,113 @@
+//! `POST /topics/T` and `POST /topics/T/partitions/P`.
+
+use axum::http::StatusCode;
+use axum::response::Response;
+use bytes::Bytes;
+use millrace_client::{ProducerRecord, SendResult};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::format::Format;
+use super::metadata::partition_in_path;
+use crate::http::call::{Call, PROXY_JSON, answer, parse};
+use crate::http::error::{Error, Result};
+use crate::http::limits::MAX_WRITTEN_RECORDS;
+use crate::http::write::{check_target, no_partition, write};
+
+#[derive(Deserialize)]
+struct Request<'a> {
+    #[serde(borrow)]
+    records: Vec<Given<'a>>,
+}
+
+/// A misspelt field would write an empty record.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Given<'a> {
+    #[serde(borrow)]
+    key: Option<&'a RawValue>,
+    #[serde(borrow)]
+    value: Option<&'a RawValue>,
+    partition: Option<i32>,
+}
+
+#[derive(Serialize)]
+struct Written {
+    offsets: Vec<Outcome>,
+    key_schema_id: (),
+    value_schema_id: (),
+}
+
+#[derive(Default, Serialize)]
+struct Outcome {
+    partition: Option<i32>,
+    offset: Option<i64>,
+    error_code: Option<u32>,
+    error: Option<String>,
+}
+
+/// Writes the records. If one has failed, the answer has the status of that failure and still lists
+/// each record, so that a client which looks only at the status loses nothing.
+pub async fn produce(mut call: Call) -> Result<Response> {
+    let topic = call.name("topic")?;
+    let format = Format::of_media_type(&call.media_type()).ok_or_else(|| {
+        let types = [Format::Json, Format::Binary].map(Format::media_type).join(" or ");
+        Error::new(415, format!("Send records as {types}."))
+    })?;
+    let partition = partition_in_path(&call)?;
+    let records = read(&call.body().await?, format, partition)?;
+    let named = || records.iter().filter_map(|record| record.partition);
+    if let Some(index) = named().find(|index| *index < 0) {
+        return Err(no_partition(&topic, index));
+    }
+    check_target(&call.session.client, &topic, named().max()).await?;
+    let outcomes = write(&call.session, &topic, &mut records.into_iter()).await;
+    let failure = outcomes.iter().find_map(|outcome| outcome.as_ref().err());
+    let status = match failure.map(|failure| Error::from(&**failure)) {
+        Some(error) if outcomes.iter().all(SendResult::is_err) => return Err(error),
+        Some(error) => error.status,
+        None => StatusCode::OK,
+    };
+    let offsets = outcomes.iter().map(describe).collect();
+    let mut response =
+        answer(PROXY_JSON, &Written { offsets, key_schema_id: (), value_schema_id: () });
+    *response.status_mut() = status;
+    Ok(response)
+}
+
+/// The records of a body, all checked.
+fn read(body: &Bytes, format: Format, partition: Option<i32>) -> Result<Vec<ProducerRecord>> {
+    let Request { records } = parse(body)?;
+    if !(1..=MAX_WRITTEN_RECORDS).contains(&records.len()) {
+        let status = if records.is_empty() { 422 } else { 413 };
+        return Err(Error::new(status, format!("Send 1 to {MAX_WRITTEN_RECORDS} records.")));
+    }
+    let record = |(place, given): (usize, Given<'_>)| {
+        let decode = |name: &str, part: Option<&RawValue>| {
+            let wrong = || Error::new(422, format!("records[{place}].{name} is no base64 string."));
+            part.map(|part| format.decode(body, part).ok_or_else(wrong)).transpose()
+        };
+        Ok(ProducerRecord {
+            partition: partition.or(given.partition),
+            key: decode("key", given.key)?,
+            value: decode("value", given.value)?,
+            ..ProducerRecord::default()
+        })
+    };
+    records.into_iter().enumerate().map(record).collect()
+}
+
+fn describe(outcome: &SendResult) -> Outcome {
+    match outcome {
+        Ok(place) => Outcome {
+            partition: Some(place.partition),
+            offset: Some(place.offset.get()),
+            ..Outcome::default()
+        },
+        Err(error) => Outcome {
+            error_code: Some(if error.is_temporary() { 50003 } else { 50002 }),
+            error: Some(error.to_string()),
+            ..Outcome::default()
+        },
+    }
+}
