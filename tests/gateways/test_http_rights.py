@@ -1,0 +1,186 @@
+"""The HTTP gateway of one broker with logins and ACLs, `millrace gateway`, and the gateways of `millrace dev`."""
+import json, os, re, signal, socket, time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from http_cluster import PORTS, PROXY_JSON, QUICK, Caller
+from processes import begin, output_of, until
+from single_broker import BINARY, Broker
+
+USERS = ("admin", "nobody", "changing", "placed", "slowed")
+
+
+class Secured:
+    """The listener OPEN is that of nodes and super users; the gateway is a client of LOGIN."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.open, self.login, controller, self.port, self.metrics = (next(PORTS) for _ in range(5))
+        listeners = f"OPEN://127.0.0.1:{self.open},LOGIN://127.0.0.1:{self.login}"
+        self.broker = Broker("millrace", f"{folder}/1", QUICK | {
+            "listeners": f"{listeners},CONTROLLER://127.0.0.1:{controller}", "advertised.listeners": listeners,
+            "controller.quorum.voters": f"1@127.0.0.1:{controller}", "inter.broker.listener.name": "OPEN",
+            "listener.security.protocol.map": "OPEN:PLAINTEXT,LOGIN:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+            "sasl.enabled.mechanisms": "SCRAM-SHA-512,SCRAM-SHA-256", "super.users": "User:admin;User:ANONYMOUS",
+            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "millrace.node.secret": "5" * 64,
+            "share.coordinator.state.topic.replication.factor": 1, "share.coordinator.state.topic.min.isr": 1,
+            "millrace.audit.file": folder / "audit", "millrace.http.listener": f"127.0.0.1:{self.metrics}",
+            "millrace.gateway.http.listener": f"http://127.0.0.1:{self.port}", "millrace.gateway.broker.listener.name": "LOGIN"})
+        self.broker.port = self.open
+        self.broker.start()
+        self.broker.wait_serving()
+        self.broker.create("secret", 1)
+        for user in USERS:
+            self.set_password(user, "sesame")
+        self.admin = self.caller("admin")
+        until("the last user exists", lambda: self.caller(USERS[-1]).gets("/brokers"))
+        self.admin.ok("POST", "/v1/topics/secret?key=k", b"hidden")
+
+    def tool(self, words: str) -> None:
+        verb, *options = words.split()
+        output_of(BINARY, verb, "--bootstrap-server", f"127.0.0.1:{self.open}", *options)
+
+    def set_password(self, user: str, password: str) -> None:
+        """Only for the second mechanism of the listener."""
+        self.tool(f"configs --alter --user {user} --add-config SCRAM-SHA-256=[password={password}]")
+
+    def caller(self, user: str, password: str = "sesame") -> Caller:
+        return Caller(self.port, f"{user}:{password}")
+
+
+@pytest.fixture(scope="module")
+def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
+    started = Secured(tmp_path_factory.mktemp("rights"))
+    yield started
+    started.broker.end(signal.SIGKILL)
+
+
+def test_a_user_without_rights_gets_nothing_from_any_route(secured: Secured) -> None:
+    admin, nobody = secured.admin, secured.caller("nobody")
+    admin.ok("POST", "/consumers/g", {"name": "c"})
+    secured.tool("queue create work")
+    admin.ok("POST", "/v1/topics/work", b"hidden")
+    receipt = until("a job", lambda: admin.ok("POST", "/v1/queues/work/receive?topic=work")["receipt"])
+    records, own = {"records": [{"value": 1}]}, "/consumers/g/instances/c"
+    place = {"topic": "secret", "partition": 0, "offset": 0}
+    routes: list[tuple[str, str, object]] = [
+        ("POST", "/v1/topics/secret", b"x"), ("POST", "/v1/topics/secret?partition=0", b"x"), ("GET", "/v1/topics/secret/records", None),
+        ("POST", "/v1/queues/work/receive?topic=work", None), ("POST", "/v1/queues/work/ack", {"receipt": receipt}),
+        ("POST", "/topics/secret", records), ("POST", "/topics/secret/partitions/0", records), ("POST", "/consumers/g", {}),
+        *(("GET", f"/topics/secret{rest}", None) for rest in ("", "/partitions", "/partitions/0", "/partitions/0/offsets")),
+        *(("GET", f"{own}/{rest}", None) for rest in ("records", "subscription", "assignments")),
+        ("DELETE", own, None), ("DELETE", f"{own}/subscription", None), ("POST", f"{own}/subscription", {"topics": ["secret"]}),
+        *(("POST", f"{own}/{rest}", {"partitions": [place]}) for rest in ("assignments", "positions/end", "positions/beginning")),
+        *(("POST", f"{own}/{rest}", {"offsets": [place]}) for rest in ("positions", "offsets")), ("GET", f"{own}/offsets", {"partitions": [place]}),
+    ]
+    for described in Caller(secured.port).ok("GET", "/v1/openapi.json")["paths"]:
+        assert any(re.fullmatch(re.sub(r"{\w+}", "[^/]+", described), path.split("?")[0]) for _, path, _ in routes), described
+    for method, path, body in routes:
+        assert Caller(secured.port).call(method, path, body).status == 401, path
+        answer = nobody.call(method, path, body, {"Content-Type": PROXY_JSON})
+        assert answer.status == (404 if own in path else 403), (path, answer.body)
+    socket_headers = {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Version": "13", "Sec-WebSocket-Key": "A" * 22 + "=="}
+    for headers in ({"Accept": "text/event-stream"}, socket_headers):
+        assert nobody.call("GET", "/v1/topics/secret/records", None, headers).status == 403
+    assert nobody.ok("GET", "/topics") == []
+    assert secured.caller("admin", "wrong").call("GET", "/topics").status == 401
+    assert Caller(secured.port).call("GET", "/topics?access_token=a.b.c").status == 401
+    assert admin.values("secret") == ["hidden"]
+    admin.ok("POST", "/v1/queues/work/ack", {"receipt": receipt})
+    audit = secured.folder / "audit"
+    until("the audit log names user and gateway", lambda: any(
+        "User:nobody" in line and "millrace-gateway-http" in line for line in audit.read_text().splitlines()))
+    metrics = Caller(secured.metrics).call("GET", "/metrics").body.decode()
+    assert 'millrace_gateway_refused_logins_total{protocol="http"}' in metrics
+    assert re.search(r'millrace_gateway_written_records_total{protocol="http"} [1-9]', metrics)
+
+
+def test_an_old_password_stops_working_and_ends_its_tail(secured: Secured) -> None:
+    secured.tool("acls --add --allow-principal User:changing --operation Read --topic secret")
+    old = secured.caller("changing")
+    until("the right holds", lambda: old.gets("/v1/topics/secret/records"))
+    with old.open("GET", "/v1/topics/secret/records?from=earliest", None, {"Accept": "text/event-stream"}) as tail:
+        secured.set_password("changing", "new")
+        until("the new password works", lambda: secured.caller("changing", "new").gets("/brokers"))
+        text = tail.read().decode()
+    assert '"value":"hidden"' in text and "event: problem" in text and '"status":401' in text
+    assert old.call("GET", "/brokers").status == 401
+
+
+def test_an_acl_by_host_is_not_bypassed(secured: Secured) -> None:
+    secured.tool("acls --add --allow-principal User:placed --allow-host 127.0.0.1 --operation Read --topic secret")
+    placed = secured.caller("placed")
+    until("the right holds at that address", lambda: placed.gets("/v1/topics/secret/records"))
+    answer = placed.call("GET", "/v1/topics/secret/records", None, {"X-Forwarded-For": "127.0.0.1"})
+    assert answer.status == 403 and "ACL by host" in answer.json["detail"]
+
+
+def test_the_quota_of_the_caller_applies(secured: Secured) -> None:
+    secured.broker.create("metered", 1)
+    secured.tool("configs --alter --user slowed --add-config producer_byte_rate=20000")
+    secured.tool("acls --add --allow-principal User:slowed --operation Write --topic metered")
+    slowed = secured.caller("slowed")
+    until("the right holds", lambda: slowed.gets("/topics/metered"))
+    began = time.monotonic()
+    for size in (260_000, 1, 1):
+        slowed.ok("POST", "/v1/topics/metered", b"x" * size)
+    # The quota's window of at most eleven seconds holds 220,000 bytes.
+    assert time.monotonic() - began > 1.5
+
+
+def test_settings_that_would_give_rights_away_are_refused(secured: Secured, tmp_path: Path) -> None:
+    for line, words in [
+        ("millrace.gateway.broker.listener.name=OPEN", "without a login"),
+        ("millrace.gateway.broker.listener.name=", "needs a listener"),
+        ("millrace.gateway.http.listener=http://0.0.0.0:1", "without TLS"),
+        ("millrace.gateway.http.allowed.origins=*", "without a path or *"),
+    ]:
+        name = line.split("=")[0]
+        kept = [old for old in Path(secured.broker.properties).read_text().splitlines() if not old.startswith(name + "=")]
+        (tmp_path / "changed").write_text("\n".join([*kept, line]))
+        assert words in output_of("sh", "-c", '"$0" config check "$1" >&2', BINARY, tmp_path / "changed", status=1)
+    assert "no login of its own" in output_of(BINARY, "gateway", "--override", "sasl.jaas.config=x", status=1)
+
+
+def test_a_gateway_alone_serves_tls_and_refuses_connections_above_its_limit(secured: Secured, tmp_path: Path) -> None:
+    key, certificate, log = tmp_path / "key.pem", tmp_path / "certificate.pem", tmp_path / "log"
+    output_of("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=gateway",
+              "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", certificate)
+    key.write_text(key.read_text() + certificate.read_text())
+    (tmp_path / "properties").write_text(
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\nmillrace.gateway.http.max.connections=2\n"
+        f"millrace.gateway.ssl.keystore.type=PEM\nmillrace.gateway.ssl.keystore.location={key}\n")
+    with log.open("w") as output:
+        gateway = begin([BINARY, "gateway", "--bootstrap-server", f"127.0.0.1:{secured.login}", "--http", "https://127.0.0.1:0",
+                         "--command-config", tmp_path / "properties"], stdout=output, stderr=output)
+    port = int(until("the gateway listens", lambda: re.search(r"gateway is at https://[\d.]+:(\d+)\s", log.read_text()))[1])
+    page = output_of("curl", "-sSf", "--noproxy", "*", "--cacert", certificate, "-u", "admin:sesame", f"https://127.0.0.1:{port}/v1/topics/secret/records")
+    assert json.loads(page)["records"][0]["value"] == "hidden"
+    connections = [socket.create_connection(("127.0.0.1", port), 10) for _ in range(4)]
+    assert connections[-1].recv(1) == b""
+    for connection in connections:
+        connection.close()
+    gateway.terminate()
+    assert gateway.wait(30) == 0
+
+
+def test_the_lines_that_dev_prints_work(tmp_path: Path) -> None:
+    log = tmp_path / "log"
+    home = {name: value for name, value in os.environ.items() if not name.startswith("XDG_")} | {"HOME": str(tmp_path)}
+    # Another program may have one of the ports that follow from the first.
+    for _ in range(10):
+        with log.open("w") as output:
+            dev = begin([BINARY, "dev", "--nodes", "1", "--port", str(next(PORTS))], stdout=output, stderr=output, env=home)
+        until("dev is ready", lambda: "Ctrl-C" in log.read_text() or dev.poll() is not None)
+        if "cannot be used" not in log.read_text():
+            break
+    try:
+        commands = re.findall(r"^  ((?:curl|mosquitto_pub) .*)$", log.read_text(), re.M)
+        printed = [output_of("env", "no_proxy=*", *command.split()) for command in commands]
+        assert len(printed) == 3 and json.loads(printed[0])["records"][0]["offset"] == 0
+        assert [(record["key"], record["value"]) for record in json.loads(printed[2])["records"]] == [("meters/1", "42")]
+    finally:
+        dev.terminate()
+        dev.wait(60)
