@@ -15,8 +15,15 @@ use crate::limits::{DELIVERY_TIMEOUT, PRODUCER_BATCH_BYTES, PRODUCER_MEMORY_BYTE
 pub struct Session {
     /// For short calls. A call that may wait needs [`ClusterClient::with_own_connections`].
     pub client: ClusterClient,
-    writer: Mutex<Option<(Producer, Arc<Outcomes>)>>,
+    writer: Mutex<Option<Writer>>,
     counters: Arc<Counters>,
+}
+
+/// One producer of a session. The records that it takes never overtake each other in a partition.
+#[derive(Clone)]
+pub struct Writer {
+    producer: Producer,
+    outcomes: Arc<Outcomes>,
 }
 
 /// What the callbacks of one producer note.
@@ -47,7 +54,42 @@ impl Session {
         record: ProducerRecord,
         done: impl FnOnce(SendResult) + Send + 'static,
     ) -> Result<(), ClientError> {
-        let (producer, outcomes) = self.writer();
+        self.writer().send(topic, record, done).await
+    }
+
+    /// The producer that all callers share now. It is replaced after a failure.
+    pub fn writer(&self) -> Writer {
+        let mut writer = self.writer.lock();
+        writer.take_if(|writer| writer.outcomes.has_failed.load(Ordering::Relaxed));
+        writer.get_or_insert_with(|| self.own_writer()).clone()
+    }
+
+    /// A new producer, with connections of its own.
+    pub fn own_writer(&self) -> Writer {
+        let options = ProducerOptions {
+            acks: Acks::All,
+            idempotent: true,
+            batch_bytes: PRODUCER_BATCH_BYTES,
+            memory_bytes: PRODUCER_MEMORY_BYTES,
+            delivery_timeout: DELIVERY_TIMEOUT,
+            request_timeout: self.client.request_timeout(),
+            ..ProducerOptions::default()
+        };
+        let outcomes =
+            Outcomes { has_failed: AtomicBool::new(false), counters: self.counters.clone() };
+        Writer { producer: Producer::new(&self.client, options), outcomes: Arc::new(outcomes) }
+    }
+}
+
+impl Writer {
+    /// As [`Session::send`], with this producer.
+    pub async fn send(
+        &self,
+        topic: &str,
+        record: ProducerRecord,
+        done: impl FnOnce(SendResult) + Send + 'static,
+    ) -> Result<(), ClientError> {
+        let outcomes = self.outcomes.clone();
         let note = move |outcome: SendResult| {
             if outcome.is_ok() {
                 count(&outcomes.counters.written_records);
@@ -57,27 +99,7 @@ impl Session {
             }
             done(outcome);
         };
-        let queued = producer.send_with_callback(topic, record, note).await;
-        queued.inspect_err(|_| count(&self.counters.failed_records))
-    }
-
-    fn writer(&self) -> (Producer, Arc<Outcomes>) {
-        let mut writer = self.writer.lock();
-        writer.take_if(|(_, outcomes)| outcomes.has_failed.load(Ordering::Relaxed));
-        let start = || {
-            let options = ProducerOptions {
-                acks: Acks::All,
-                idempotent: true,
-                batch_bytes: PRODUCER_BATCH_BYTES,
-                memory_bytes: PRODUCER_MEMORY_BYTES,
-                delivery_timeout: DELIVERY_TIMEOUT,
-                request_timeout: self.client.request_timeout(),
-                ..ProducerOptions::default()
-            };
-            let outcomes =
-                Outcomes { has_failed: AtomicBool::new(false), counters: self.counters.clone() };
-            (Producer::new(&self.client, options), Arc::new(outcomes))
-        };
-        writer.get_or_insert_with(start).clone()
+        let queued = self.producer.send_with_callback(topic, record, note).await;
+        queued.inspect_err(|_| count(&self.outcomes.counters.failed_records))
     }
 }

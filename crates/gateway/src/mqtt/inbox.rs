@@ -1,0 +1,147 @@
+//! Cuts a connection's bytes into packets. A packet is gathered only when the gateway's budget has
+//! memory for it, and that memory stays taken until its message is answered.
+
+use std::sync::Arc;
+
+use millrace_host::BoxStream;
+use tokio::io::AsyncReadExt;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use super::device::Device;
+use super::limits::{
+    BUSY_READ_BYTES, IDLE_READ_BYTES, MAX_USER_PROPERTIES, MESSAGE_OVERHEAD_BYTES, PACKET_TIMEOUT,
+    PROPERTY_OVERHEAD_BYTES,
+};
+use super::reason::Reason;
+use super::wire::{self, Version};
+
+/// What the next packet waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// Bytes from the device.
+    Bytes,
+    /// So many bytes of the budget.
+    Memory(u32),
+    /// Room in the device's window.
+    Room,
+}
+
+/// See the module.
+pub struct Inbox {
+    version: Version,
+    max_packet_bytes: usize,
+    input: Vec<u8>,
+    budget: Arc<Semaphore>,
+    /// The part of the budget that the window and the incomplete packet have.
+    held: OwnedSemaphorePermit,
+    /// When the incomplete packet got its memory.
+    begun_at: Option<Instant>,
+}
+
+impl Inbox {
+    /// `input` is what came behind the CONNECT.
+    pub fn new(
+        version: Version,
+        max_packet_bytes: usize,
+        input: Vec<u8>,
+        budget: Arc<Semaphore>,
+    ) -> Inbox {
+        let held = budget.clone().try_acquire_many_owned(0).expect("it is never closed");
+        Inbox { version, max_packet_bytes, input, budget, held, begun_at: None }
+    }
+
+    /// Hands `device` the whole packets that it has room for, and frees the memory of answered ones.
+    pub fn deliver(&mut self, device: &mut Device, now: Instant) -> Need {
+        let mut start = 0;
+        let mut incomplete = None;
+        let need = loop {
+            if !device.has_room() {
+                break Need::Room;
+            }
+            let input = &self.input[start..];
+            let extent = match wire::extent(input, self.max_packet_bytes) {
+                Ok(Some(extent)) => extent,
+                Ok(None) => break Need::Bytes,
+                Err(reason) => {
+                    device.refuse(reason);
+                    continue;
+                }
+            };
+            let cost = self.cost(extent.bytes);
+            let missing = (device.window.bytes() + cost).saturating_sub(self.held.num_permits());
+            // A whole packet of two bytes is a ping or a farewell, which must not wait for memory.
+            if missing > 0 && extent.bytes > 2 {
+                match self.budget.clone().try_acquire_many_owned(missing as u32) {
+                    Ok(permit) => self.held.merge(permit),
+                    Err(_) => break Need::Memory(cost as u32),
+                }
+            }
+            if input.len() < extent.bytes {
+                incomplete = Some((cost, extent.bytes));
+                break Need::Bytes;
+            }
+            match wire::request(self.version, input, extent) {
+                Ok(request) => device.handle(request, cost, now),
+                Err(reason) => device.refuse(reason),
+            }
+            start += extent.bytes;
+            self.begun_at = None;
+        };
+        self.input.drain(..start);
+        self.begun_at = incomplete.map(|_| self.begun_at.unwrap_or(now));
+        let (reserved, packet_bytes) = incomplete.unwrap_or_default();
+        self.keep(device.window.bytes() + reserved);
+        let is_idle = device.window.oldest().is_none();
+        let read_bytes = if is_idle { IDLE_READ_BYTES } else { BUSY_READ_BYTES };
+        let capacity = read_bytes.max(packet_bytes).max(self.input.len());
+        self.input.shrink_to(capacity);
+        self.input.reserve_exact(capacity - self.input.len());
+        need
+    }
+
+    /// The most memory that a packet can take once it is decoded.
+    fn cost(&self, packet_bytes: usize) -> usize {
+        const SHORTEST_PROPERTY_BYTES: usize = 5;
+        let properties = match self.version {
+            Version::V3 => 0,
+            Version::V5 => (packet_bytes / SHORTEST_PROPERTY_BYTES).min(MAX_USER_PROPERTIES),
+        };
+        packet_bytes + MESSAGE_OVERHEAD_BYTES + properties * PROPERTY_OVERHEAD_BYTES
+    }
+
+    /// Gives back all of the budget but `bytes`.
+    pub fn keep(&mut self, bytes: usize) {
+        drop(self.held.split(self.held.num_permits().saturating_sub(bytes)));
+    }
+
+    /// Frees the buffer of a connection that has ended.
+    pub fn discard_input(&mut self) {
+        self.input = Vec::new();
+    }
+
+    /// When the incomplete packet has taken too long.
+    pub fn deadline(&self) -> Option<(Instant, Reason)> {
+        self.begun_at.map(|since| (since + PACKET_TIMEOUT, Reason::Silent))
+    }
+
+    /// Waits for what [`Inbox::deliver`] needs. Returns false if the connection is lost. Cancelling
+    /// loses nothing.
+    pub async fn wait(&mut self, need: Need, stream: &mut BoxStream) -> bool {
+        match need {
+            Need::Bytes => stream.read_buf(&mut self.input).await.is_ok_and(|bytes| bytes > 0),
+            Need::Memory(bytes) => {
+                let permit = self.budget.clone().acquire_many_owned(bytes).await;
+                self.held.merge(permit.expect("it is never closed"));
+                true
+            }
+            Need::Room => std::future::pending().await,
+        }
+    }
+
+    /// Adds bytes as if they were read.
+    #[cfg(test)]
+    pub fn feed(&mut self, bytes: &[u8]) {
+        self.input.extend(bytes);
+    }
+}

@@ -1,0 +1,49 @@
+//! A message of a device, and the record that it becomes.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use millrace_client::ProducerRecord;
+use mqtt_proto::QoS;
+use mqtt_proto::v5::PublishProperties;
+
+/// A PUBLISH or a will, of any version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Message {
+    /// The MQTT topic.
+    pub name: Arc<str>,
+    pub payload: Bytes,
+    pub qos: QoS,
+    pub retain: bool,
+    pub is_will: bool,
+    pub properties: PublishProperties,
+}
+
+impl Message {
+    /// The record. A user property that begins with `mqtt.` is left out, so that it cannot pass for
+    /// one of the gateway's headers.
+    pub fn record(&self, client_id: &str) -> ProducerRecord {
+        let text = |text: &str| Bytes::copy_from_slice(text.as_bytes());
+        let constant = |text: &'static str| Bytes::from_static(text.as_bytes());
+        let properties = &self.properties;
+        let own = [
+            ("mqtt.client.id", Some(text(client_id))),
+            ("mqtt.qos", Some(constant(["0", "1", "2"][self.qos as usize]))),
+            ("mqtt.retain", Some(constant(if self.retain { "true" } else { "false" }))),
+            ("mqtt.will", self.is_will.then(|| constant("true"))),
+            ("mqtt.content.type", properties.content_type.as_deref().map(text)),
+            ("mqtt.response.topic", properties.response_topic.as_deref().map(text)),
+            ("mqtt.correlation.data", properties.correlation_data.clone()),
+        ];
+        let own = own.into_iter().filter(|(_, value)| value.is_some());
+        let users = properties.user_properties.iter();
+        let users = users.filter(|property| !property.name.starts_with("mqtt."));
+        let users = users.map(|property| (&*property.name, Some(text(&property.value))));
+        ProducerRecord {
+            key: Some(text(&self.name)),
+            value: Some(self.payload.clone()),
+            headers: own.chain(users).map(|(name, value)| (name.to_owned(), value)).collect(),
+            ..ProducerRecord::default()
+        }
+    }
+}

@@ -1,0 +1,336 @@
+//! A device's bytes against the inbox and the state machine, with the cluster's outcomes scripted.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_testkit::cases;
+use mqtt_proto::{Pid, QosPid, TopicName, v3, v5};
+use proptest::collection::vec;
+use proptest::prelude::*;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::device::Device;
+use super::inbox::{Inbox, Need};
+use super::limits::{DELIVERY_LIMIT, RECEIVE_MAXIMUM, RETRY_PAUSE};
+use super::reason::Reason;
+use super::routes::Routes;
+use super::window::{Outcome, Write};
+use super::wire::{self, Version};
+
+const BUDGET: usize = 1 << 20;
+const PING: [u8; 2] = [0xC0, 0];
+
+struct Bench {
+    version: Version,
+    device: Device,
+    inbox: Inbox,
+    budget: Arc<Semaphore>,
+    now: Instant,
+}
+
+impl Bench {
+    fn new(version: Version) -> Bench {
+        let now = Instant::now();
+        let routes = Arc::new(Routes::parse("s/#:readings").unwrap());
+        let budget = Arc::new(Semaphore::new(BUDGET));
+        let inbox = Inbox::new(version, 1000, Vec::new(), budget.clone());
+        let device = Device::new(version, routes, Duration::from_secs(10), now);
+        Bench { version, device, inbox, budget, now }
+    }
+
+    fn feed(&mut self, bytes: &[u8]) -> Need {
+        self.inbox.feed(bytes);
+        self.inbox.deliver(&mut self.device, self.now)
+    }
+
+    fn publish(&mut self, qos: u8, id: u16, name: &str) -> Need {
+        self.feed(&publish(self.version, qos, id, name))
+    }
+
+    /// What is written next, after any pause.
+    fn writes(&mut self) -> Vec<Write> {
+        self.now += RETRY_PAUSE;
+        self.device.window.take_writes(self.now).map(|writes| writes.messages).unwrap_or_default()
+    }
+
+    fn serials(&mut self) -> Vec<u64> {
+        self.writes().iter().map(|write| write.serial).collect()
+    }
+
+    /// Returns the replies since the last look.
+    fn note(&mut self, serial: u64, outcome: Outcome) -> Vec<u8> {
+        self.device.note(serial, outcome, self.now);
+        self.replies()
+    }
+
+    fn replies(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.device.output)
+    }
+}
+
+/// A PUBLISH whose payload is its identifier.
+fn publish(version: Version, qos: u8, id: u16, name: &str) -> Vec<u8> {
+    let pid = Pid::try_from(id).unwrap();
+    let qos = [QosPid::Level0, QosPid::Level1(pid), QosPid::Level2(pid)][usize::from(qos)];
+    let name = TopicName::try_from(name).unwrap();
+    let payload = Bytes::from(id.to_string());
+    let packet = match version {
+        Version::V3 => v3::Packet::from(v3::Publish::new(qos, name, payload)).encode(),
+        Version::V5 => v5::Packet::from(v5::Publish::new(qos, name, payload)).encode(),
+    };
+    packet.unwrap().as_ref().to_vec()
+}
+
+#[test]
+fn acknowledgements_follow_the_cluster_in_the_order_of_arrival() {
+    let mut bench = Bench::new(Version::V3);
+    bench.publish(1, 7, "s/a");
+    bench.publish(0, 1, "s/b");
+    bench.publish(2, 8, "s/c");
+    assert_eq!(bench.serials(), [0, 1, 2]);
+    assert!(bench.note(2, Outcome::Written).is_empty());
+    assert_eq!(bench.note(0, Outcome::Written), [0x40, 2, 0, 7]);
+    assert_eq!(bench.note(1, Outcome::Written), [0x50, 2, 0, 8]);
+    bench.feed(&[]);
+    assert_eq!(bench.budget.available_permits(), BUDGET);
+}
+
+#[test]
+fn a_message_of_qos_2_is_written_once_until_it_is_released() {
+    let mut bench = Bench::new(Version::V5);
+    bench.publish(2, 8, "s/a");
+    bench.publish(2, 8, "s/a");
+    assert_eq!(bench.serials(), [0]);
+    assert_eq!(bench.note(0, Outcome::Written), [0x50, 2, 0, 8]);
+    bench.publish(2, 8, "s/a");
+    bench.feed(&[0x62, 2, 0, 8, 0x62, 2, 0, 8]);
+    assert_eq!(bench.replies(), [0x50, 2, 0, 8, 0x70, 2, 0, 8, 0x70, 3, 0, 8, 0x92]);
+    assert!(bench.serials().is_empty());
+
+    bench.publish(2, 8, "s/a");
+    assert_eq!(bench.serials(), [1]);
+    bench.feed(&[0x62, 2, 0, 8]);
+    assert_eq!(bench.replies(), [0xE0, 2, 0x82, 0], "a release before the write");
+}
+
+#[test]
+fn version_5_refuses_with_a_code_and_version_3_hangs_up() {
+    let mut bench = Bench::new(Version::V5);
+    bench.publish(1, 1, "s/a");
+    bench.publish(2, 2, "elsewhere");
+    assert_eq!(bench.serials(), [0]);
+    assert_eq!(bench.note(0, Outcome::Forbidden), [0x40, 3, 0, 1, 0x87, 0x50, 3, 0, 2, 0x90]);
+    assert!(bench.device.is_open());
+    bench.publish(0, 1, "elsewhere");
+    assert_eq!(bench.replies(), [0xE0, 2, 0x90, 0]);
+    assert_eq!(bench.device.refusals.len(), 3);
+
+    let mut bench = Bench::new(Version::V3);
+    bench.publish(1, 1, "s/a");
+    bench.publish(1, 2, "s/a");
+    assert_eq!(bench.serials(), [0, 1]);
+    assert!(bench.note(0, Outcome::Forbidden).is_empty());
+    assert!(bench.note(1, Outcome::Written).is_empty());
+    assert!(!bench.device.is_open());
+}
+
+#[test]
+fn a_failure_is_never_answered_and_at_last_ends_the_connection() {
+    let mut bench = Bench::new(Version::V5);
+    let arrived_at = bench.now;
+    bench.publish(1, 1, "s/a");
+    for _ in 0..10 {
+        assert_eq!(bench.serials(), [0]);
+        assert!(bench.note(0, Outcome::Failed).is_empty());
+    }
+    let silent_at = arrived_at + Duration::from_secs(15);
+    assert_eq!(bench.device.deadline(true), Some((silent_at, Reason::Silent)));
+    let stuck_at = arrived_at + DELIVERY_LIMIT;
+    assert_eq!(bench.device.deadline(false), Some((stuck_at, Reason::Unavailable)));
+}
+
+#[test]
+fn a_message_is_refused_only_when_it_was_rejected_alone() {
+    let mut bench = Bench::new(Version::V5);
+    bench.publish(1, 1, "s/large");
+    bench.publish(1, 2, "s/small");
+    for _ in 0..2 {
+        assert_eq!(bench.serials(), [0, 1]);
+        assert!(bench.note(0, Outcome::Rejected).is_empty());
+        assert!(bench.note(1, Outcome::Rejected).is_empty());
+    }
+    assert!(bench.device.window.take_writes(bench.now + RETRY_PAUSE).unwrap().is_alone);
+    assert!(bench.serials().is_empty());
+    assert_eq!(bench.note(0, Outcome::Rejected), [0x40, 3, 0, 1, 0x83]);
+    assert_eq!(bench.serials(), [1]);
+    assert_eq!(bench.note(1, Outcome::Written), [0x40, 2, 0, 2]);
+}
+
+#[test]
+fn a_full_window_answers_pings_and_an_overfull_one_is_not_read() {
+    let mut bench = Bench::new(Version::V5);
+    for id in 1..=RECEIVE_MAXIMUM {
+        assert_eq!(bench.publish(1, id, "s/a"), Need::Bytes);
+    }
+    bench.feed(&PING);
+    assert_eq!(bench.replies(), [0xD0, 0]);
+    assert_eq!(bench.publish(1, 999, "s/a"), Need::Room);
+}
+
+#[test]
+fn a_packet_waits_for_memory_and_a_ping_does_not() {
+    let mut bench = Bench::new(Version::V3);
+    let others = bench.budget.clone().try_acquire_many_owned(BUDGET as u32).unwrap();
+    bench.feed(&PING);
+    assert_eq!(bench.replies(), [0xD0, 0]);
+    assert!(matches!(bench.publish(1, 1, "s/a"), Need::Memory(_)));
+    assert!(bench.serials().is_empty());
+    drop(others);
+    assert_eq!(bench.feed(&[]), Need::Bytes);
+    assert_eq!(bench.serials(), [0]);
+}
+
+#[test]
+fn packets_that_publish_nothing_get_their_answers() {
+    let cases: [(Version, &[u8], &[u8]); 11] = [
+        (Version::V3, &[0x82, 6, 0, 5, 0, 1, b'#', 1], &[0x90, 3, 0, 5, 0x80]),
+        (Version::V5, &[0x82, 7, 0, 5, 0, 0, 1, b'#', 1], &[0x90, 4, 0, 5, 0, 0x83]),
+        (Version::V3, &[0xA2, 5, 0, 5, 0, 1, b'#'], &[0xB0, 2, 0, 5]),
+        (Version::V5, &[0xA2, 6, 0, 5, 0, 0, 1, b'#'], &[0xB0, 4, 0, 5, 0, 0x11]),
+        (Version::V5, &[0x30, 0xFF, 0xFF, 0xFF, 0x7F], &[0xE0, 2, 0x95, 0]),
+        (Version::V5, &[0x30, 0xFF, 0xFF, 0xFF, 0xFF], &[0xE0, 2, 0x81, 0]),
+        (Version::V5, &[0x30, 7, 0, 1, b's', 3, 0x23, 0, 1], &[0xE0, 2, 0x94, 0]),
+        (Version::V5, &[0x30, 4, 0, 1, b'#', 0], &[0xE0, 2, 0x81, 0]),
+        (Version::V5, &[0xC0, 1, 0], &[0xE0, 2, 0x81, 0]),
+        (Version::V5, &[0xD0, 0], &[0xE0, 2, 0x82, 0]),
+        (Version::V5, &[0x10, 0], &[0xE0, 2, 0x82, 0]),
+    ];
+    for (version, packet, reply) in cases {
+        let mut bench = Bench::new(version);
+        bench.feed(packet);
+        assert_eq!(bench.replies(), reply, "{packet:?}");
+        assert!(bench.serials().is_empty());
+    }
+}
+
+fn connect_with_will(session_expiry: Option<u32>) -> Vec<u8> {
+    let name = TopicName::try_from("s/state").unwrap();
+    let mut will = v5::LastWill::new(mqtt_proto::QoS::Level1, name, "gone".into());
+    will.properties.delay_interval = Some(30);
+    will.properties.user_properties = ["site", "mqtt.client.id"]
+        .map(|name| v5::UserProperty { name: name.into(), value: "x".into() })
+        .into();
+    let mut connect = v5::Connect::new("meter".into(), 10);
+    connect.last_will = Some(will);
+    connect.properties.session_expiry_interval = session_expiry;
+    v5::Packet::from(connect).encode().unwrap().as_ref().to_vec()
+}
+
+fn read_connect(bytes: &[u8]) -> Option<wire::Connect> {
+    let extent = wire::extent(bytes, bytes.len()).ok()??;
+    wire::connect(bytes, extent).1.ok()
+}
+
+#[test]
+fn a_will_waits_no_longer_than_the_session_and_only_a_normal_farewell_drops_it() {
+    for (expiry, delay) in [(None, 0), (Some(5), 5), (Some(60), 30)] {
+        assert_eq!(read_connect(&connect_with_will(expiry)).unwrap().will_delay.as_secs(), delay);
+    }
+    for (farewell, wills) in [(&[0xE0, 0][..], 0), (&[0xE0, 1, 4], 1), (&[0xFF, 0], 1)] {
+        let mut bench = Bench::new(Version::V5);
+        bench.device.will = read_connect(&connect_with_will(None)).unwrap().will;
+        bench.feed(farewell);
+        assert!(!bench.device.is_open());
+        bench.device.publish_will(bench.now);
+        assert_eq!(bench.writes().len(), wills, "{farewell:?}");
+    }
+}
+
+#[test]
+fn a_user_property_cannot_pass_for_a_header_of_the_gateway() {
+    let record = read_connect(&connect_with_will(None)).unwrap().will.unwrap().record("meter");
+    let names = Vec::from_iter(record.headers.iter().map(|(name, _)| name.as_str()));
+    assert_eq!(names, ["mqtt.client.id", "mqtt.qos", "mqtt.retain", "mqtt.will", "site"]);
+    assert_eq!(record.headers[0].1, Some("meter".into()));
+    assert_eq!((record.key, record.value), (Some("s/state".into()), Some("gone".into())));
+}
+
+fn versions() -> impl Strategy<Value = Version> {
+    prop_oneof![Just(Version::V3), Just(Version::V5)]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(cases::count(500)))]
+
+    #[test]
+    fn random_packets_cause_no_panic_and_leak_no_memory(
+        version in versions(),
+        first in any::<u8>(),
+        body in vec(prop_oneof![0..4u8, 0..48u8, any::<u8>()], 0..40),
+    ) {
+        let mut bench = Bench::new(version);
+        bench.feed(&[&[first, body.len() as u8], &body[..]].concat());
+        bench.feed(&body);
+        let budget = bench.budget.clone();
+        drop(bench);
+        prop_assert_eq!(budget.available_permits(), BUDGET);
+    }
+
+    #[test]
+    fn a_damaged_connect_causes_no_panic(changes in vec(any::<(usize, u8)>(), 1..4)) {
+        let mut bytes = connect_with_will(Some(5));
+        let length = bytes.len();
+        for (place, byte) in changes {
+            bytes[place % length] = byte;
+        }
+        let connect = read_connect(&bytes);
+        prop_assert!(connect.is_none_or(|connect| connect.will_delay <= super::limits::MAX_WILL_DELAY));
+    }
+
+    /// Packets are split anywhere, and outcomes come in any order.
+    #[test]
+    fn whatever_fails_each_message_is_written_before_its_answer_and_the_newest_last(
+        version in versions(),
+        names in vec(0..3usize, 1..20),
+        piece in 1..40usize,
+        script in vec(any::<(usize, bool)>(), 0..60),
+    ) {
+        let mut bench = Bench::new(version);
+        let packets = (1..).zip(&names).flat_map(|(id, name)| {
+            publish(version, 1, id, &format!("s/{name}"))
+        });
+        let bytes = Vec::from_iter(packets);
+        let mut pieces = bytes.chunks(piece);
+        let mut script = script.into_iter();
+        let mut due = Vec::new();
+        let mut log = Vec::new();
+        let mut attempts = 0..;
+        let mut answered = 0;
+        for _ in 0..2000 {
+            bench.feed(pieces.next().unwrap_or_default());
+            due.extend(bench.writes().into_iter().map(|write| (attempts.next(), write.serial)));
+            if due.is_empty() {
+                continue;
+            }
+            let (choice, fails) = script.next().unwrap_or_default();
+            let (attempt, serial) = due.remove(choice % due.len());
+            log.extend((!fails).then_some((attempt, serial)));
+            let outcome = if fails { Outcome::Failed } else { Outcome::Written };
+            for reply in bench.note(serial, outcome).chunks(4) {
+                prop_assert_eq!(reply, [0x40, 2, 0, answered as u8 + 1]);
+                prop_assert!(log.iter().any(|(_, serial)| *serial == answered));
+                answered += 1;
+            }
+        }
+        prop_assert_eq!(answered as usize, names.len());
+        log.sort_unstable();
+        for name in 0..3 {
+            let mut serials = log.iter().map(|(_, serial)| *serial as usize);
+            let last = serials.rfind(|serial| names[*serial] == name);
+            prop_assert_eq!(last, names.iter().rposition(|other| *other == name));
+        }
+        prop_assert_eq!(bench.budget.available_permits(), BUDGET);
+    }
+}

@@ -1,0 +1,317 @@
+//! Packets of all versions as one set of types.
+//!
+//! The codec gets only whole packets whose length was checked, through its functions for slices, which
+//! allocate no more than the slice holds. Its `decode_buffer` panics for packets without a body, so
+//! those never reach it. Short replies are written here, because the codec has a type for each
+//! packet and version.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mqtt_proto::v5::{PacketType, PublishProperties};
+use mqtt_proto::{Error, PollHeader, Protocol, decode_var_int, v3, v5};
+
+use super::limits::{MAX_USER_PROPERTIES, MAX_WILL_DELAY, RECEIVE_MAXIMUM};
+use super::message::Message;
+use super::reason::Reason;
+
+/// The first byte of a CONNECT.
+pub const CONNECT: u8 = 0x10;
+
+/// The protocol of a connection. 3.1 and 3.1.1 differ in nothing that a publisher needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Version {
+    V3,
+    V5,
+}
+
+/// The fixed header of a packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Extent {
+    header_bytes: usize,
+    /// The whole packet's length.
+    pub bytes: usize,
+}
+
+/// A CONNECT.
+pub struct Connect {
+    /// Empty if the gateway is to choose one.
+    pub client_id: Arc<str>,
+    pub clean_start: bool,
+    /// Zero for no limit.
+    pub keep_alive: Duration,
+    pub user: Option<Arc<str>>,
+    pub password: Option<Bytes>,
+    pub will: Option<Box<Message>>,
+    pub will_delay: Duration,
+}
+
+/// What a device may send after its CONNECT. Numbers named `id` are packet identifiers.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Request {
+    /// `id` is 0 for QoS 0.
+    Publish { id: u16, message: Arc<Message> },
+    Release { id: u16 },
+    Subscribe { id: u16, filters: usize },
+    Unsubscribe { id: u16, filters: usize },
+    Ping,
+    Disconnect { keeps_will: bool },
+}
+
+/// What the gateway sends, but for the CONNACK that accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reply {
+    RefuseConnect(Reason),
+    Puback(u16, Option<Reason>),
+    Pubrec(u16, Option<Reason>),
+    Pubcomp { id: u16, is_known: bool },
+    RefuseSubscribe { id: u16, filters: usize },
+    Unsuback { id: u16, filters: usize },
+    Pong,
+    Disconnect(Reason),
+}
+
+/// The extent of the packet at the start of `input`; `None` until its fixed header is there.
+///
+/// # Errors
+/// If the length is malformed or above `max_bytes`.
+pub fn extent(input: &[u8], max_bytes: usize) -> Result<Option<Extent>, Reason> {
+    let mut header_bytes = 1;
+    match decode_var_int(input, &mut header_bytes) {
+        Ok((body, _)) if header_bytes + body as usize > max_bytes => Err(Reason::TooLarge),
+        Ok((body, _)) => Ok(Some(Extent { header_bytes, bytes: header_bytes + body as usize })),
+        Err(error) if error.is_eof() => Ok(None),
+        Err(_) => Err(Reason::Malformed),
+    }
+}
+
+/// Reads the whole CONNECT at the start of `input`. A refusal is to be sent in the version returned.
+pub fn connect(input: &[u8], extent: Extent) -> (Version, Result<Connect, Reason>) {
+    let body = &input[extent.header_bytes..extent.bytes];
+    match Protocol::decode(body, &mut 0) {
+        Ok(Protocol::V500) => (Version::V5, connect_v5(body, extent)),
+        Ok(_) => (Version::V3, connect_v3(body)),
+        Err(Error::InvalidProtocol(..)) => (Version::V3, Err(Reason::UnknownVersion)),
+        Err(_) => (Version::V3, Err(Reason::Malformed)),
+    }
+}
+
+fn connect_v3(body: &[u8]) -> Result<Connect, Reason> {
+    let connect = whole(body, |offset| v3::Connect::decode(body, offset).ok())?;
+    if connect.client_id.is_empty() && !connect.clean_session {
+        return Err(Reason::NoClientId);
+    }
+    let will = connect.last_will.map(|will| Message {
+        name: Arc::from(&*will.topic_name),
+        payload: will.message,
+        qos: will.qos,
+        retain: will.retain,
+        is_will: true,
+        properties: PublishProperties::default(),
+    });
+    Ok(Connect {
+        client_id: connect.client_id,
+        clean_start: connect.clean_session,
+        keep_alive: Duration::from_secs(connect.keep_alive.into()),
+        user: connect.username,
+        password: connect.password,
+        will: will.map(checked).transpose()?.map(Box::new),
+        will_delay: Duration::ZERO,
+    })
+}
+
+fn connect_v5(body: &[u8], extent: Extent) -> Result<Connect, Reason> {
+    let header = header_v5(CONNECT, extent)?;
+    let connect = whole(body, |offset| v5::Connect::decode(body, offset, header).ok())?;
+    if connect.properties.auth_method.is_some() {
+        return Err(Reason::BadLoginMethod);
+    }
+    // The end of the session ends the delay too (section 3.1.3.2.2).
+    let delay = connect.last_will.as_ref().and_then(|will| will.properties.delay_interval);
+    let delay = delay.min(connect.properties.session_expiry_interval).unwrap_or(0);
+    let will = connect.last_will.map(|will| Message {
+        name: Arc::from(&*will.topic_name),
+        payload: will.payload,
+        qos: will.qos,
+        retain: will.retain,
+        is_will: true,
+        properties: PublishProperties {
+            content_type: will.properties.content_type,
+            response_topic: will.properties.response_topic,
+            correlation_data: will.properties.correlation_data,
+            user_properties: will.properties.user_properties,
+            ..PublishProperties::default()
+        },
+    });
+    Ok(Connect {
+        client_id: connect.client_id,
+        clean_start: connect.clean_start,
+        keep_alive: Duration::from_secs(connect.keep_alive.into()),
+        user: connect.username,
+        password: connect.password,
+        will: will.map(checked).transpose()?.map(Box::new),
+        will_delay: Duration::from_secs(delay.into()).min(MAX_WILL_DELAY),
+    })
+}
+
+/// Reads the whole packet at the start of `input`.
+///
+/// # Errors
+/// If it is malformed, or a publisher may not send it.
+pub fn request(version: Version, input: &[u8], extent: Extent) -> Result<Request, Reason> {
+    let body = &input[extent.header_bytes..extent.bytes];
+    // The fixed header is the same in all versions.
+    let header = header_v5(input[0], extent)?;
+    match (header.typ, version) {
+        (PacketType::Pingreq, _) => whole(body, |_| Some(Request::Ping)),
+        (PacketType::Disconnect, Version::V3) => {
+            whole(body, |_| Some(Request::Disconnect { keeps_will: false }))
+        }
+        (
+            PacketType::Publish
+            | PacketType::Pubrel
+            | PacketType::Subscribe
+            | PacketType::Unsubscribe
+            | PacketType::Disconnect,
+            _,
+        ) => match version {
+            Version::V3 => request_v3(input[0], body, header),
+            Version::V5 => request_v5(body, header),
+        },
+        _ => Err(Reason::ProtocolError),
+    }
+}
+
+fn request_v3(first: u8, body: &[u8], header: v5::Header) -> Result<Request, Reason> {
+    let header = v3::Header::new_with(first, header.remaining_len, header.total_len);
+    let header = header.map_err(|_| Reason::Malformed)?;
+    Ok(match whole(body, |offset| header.decode_buffer(body, offset).ok())? {
+        v3::Packet::Publish(v3::Publish { retain, qos_pid, topic_name, payload, .. }) => {
+            return publish(v5::Publish { retain, ..v5::Publish::new(qos_pid, topic_name, payload) });
+        }
+        v3::Packet::Pubrel(id) => Request::Release { id: id.value() },
+        v3::Packet::Subscribe(packet) => {
+            Request::Subscribe { id: packet.pid.value(), filters: packet.topics.len() }
+        }
+        v3::Packet::Unsubscribe(packet) => {
+            Request::Unsubscribe { id: packet.pid.value(), filters: packet.topics.len() }
+        }
+        _ => return Err(Reason::ProtocolError),
+    })
+}
+
+fn request_v5(body: &[u8], header: v5::Header) -> Result<Request, Reason> {
+    Ok(match whole(body, |offset| header.decode_buffer(body, offset).ok())? {
+        v5::Packet::Publish(packet) => return publish(packet),
+        v5::Packet::Pubrel(packet) => Request::Release { id: packet.pid.value() },
+        v5::Packet::Subscribe(packet) => {
+            Request::Subscribe { id: packet.pid.value(), filters: packet.topics.len() }
+        }
+        v5::Packet::Unsubscribe(packet) => {
+            Request::Unsubscribe { id: packet.pid.value(), filters: packet.topics.len() }
+        }
+        v5::Packet::Disconnect(packet) => Request::Disconnect {
+            keeps_will: packet.reason_code != v5::DisconnectReasonCode::NormalDisconnect,
+        },
+        _ => return Err(Reason::ProtocolError),
+    })
+}
+
+fn publish(packet: v5::Publish) -> Result<Request, Reason> {
+    let message = checked(Message {
+        name: Arc::from(&*packet.topic_name),
+        payload: packet.payload,
+        qos: packet.qos_pid.qos(),
+        retain: packet.retain,
+        is_will: false,
+        properties: packet.properties,
+    })?;
+    let id = packet.qos_pid.pid().map_or(0, mqtt_proto::Pid::value);
+    Ok(Request::Publish { id, message: Arc::new(message) })
+}
+
+fn checked(message: Message) -> Result<Message, Reason> {
+    if message.properties.topic_alias.is_some() {
+        Err(Reason::TopicAlias)
+    } else if message.name.is_empty() || message.properties.subscription_id.is_some() {
+        Err(Reason::ProtocolError)
+    } else if message.properties.user_properties.len() > MAX_USER_PROPERTIES {
+        Err(Reason::TooLarge)
+    } else {
+        Ok(message)
+    }
+}
+
+fn header_v5(first: u8, extent: Extent) -> Result<v5::Header, Reason> {
+    let body_bytes = extent.bytes - extent.header_bytes;
+    v5::Header::new_with(first, body_bytes as u32, extent.bytes as u32)
+        .map_err(|_| Reason::Malformed)
+}
+
+/// What `decode` reads, if that is all of `body`.
+fn whole<T>(body: &[u8], decode: impl FnOnce(&mut usize) -> Option<T>) -> Result<T, Reason> {
+    let mut offset = 0;
+    decode(&mut offset).filter(|_| offset == body.len()).ok_or(Reason::Malformed)
+}
+
+/// The CONNACK that accepts a device. It never says that a session is present.
+pub fn accept(version: Version, max_packet_bytes: usize, assigned: Option<Arc<str>>) -> Vec<u8> {
+    if version == Version::V3 {
+        return vec![0x20, 2, 0, 0];
+    }
+    let mut connack = v5::Connack::new(false, v5::ConnectReasonCode::Success);
+    connack.properties.receive_max = Some(RECEIVE_MAXIMUM);
+    connack.properties.max_packet_size = u32::try_from(max_packet_bytes).ok();
+    connack.properties.assigned_client_id = assigned;
+    v5::Packet::Connack(connack).encode().expect("a CONNACK is short").as_ref().to_vec()
+}
+
+impl Reply {
+    /// Appends the packet to `output`, or nothing if the version has no way to say it.
+    pub fn write(self, version: Version, output: &mut Vec<u8>) {
+        let is_v5 = version == Version::V5;
+        let no_properties = is_v5.then_some(0);
+        match self {
+            Reply::RefuseConnect(reason) if is_v5 => output.extend([0x20, 3, 0, reason.code(), 0]),
+            Reply::RefuseConnect(reason) => {
+                output.extend(reason.return_code().into_iter().flat_map(|code| [0x20, 2, 0, code]));
+            }
+            // In version 3 an acknowledgement always means success.
+            Reply::Puback(_, Some(_)) | Reply::Pubrec(_, Some(_)) | Reply::Disconnect(_)
+                if !is_v5 => {}
+            Reply::Puback(id, refusal) => put(output, 0x40, id, refusal.map(Reason::code), &[]),
+            Reply::Pubrec(id, refusal) => put(output, 0x50, id, refusal.map(Reason::code), &[]),
+            // 0x92 is "Packet identifier not found".
+            Reply::Pubcomp { id, is_known } => {
+                put(output, 0x70, id, (is_v5 && !is_known).then_some(0x92), &[]);
+            }
+            // 0x83 is "Implementation specific error", and 0x80 "Failure".
+            Reply::RefuseSubscribe { id, filters } => {
+                let code = if is_v5 { 0x83 } else { 0x80 };
+                put(output, 0x90, id, no_properties, &vec![code; filters]);
+            }
+            // 0x11 is "No subscription existed".
+            Reply::Unsuback { id, filters } => {
+                put(output, 0xB0, id, no_properties, &vec![0x11; if is_v5 { filters } else { 0 }]);
+            }
+            Reply::Pong => output.extend([0xD0, 0]),
+            // Some clients overlook the code unless the length of the properties follows it.
+            Reply::Disconnect(reason) => output.extend([0xE0, 2, reason.code(), 0]),
+        }
+    }
+}
+
+/// Appends a packet whose body is `id`, `next` and `rest`.
+fn put(output: &mut Vec<u8>, first: u8, id: u16, next: Option<u8>, rest: &[u8]) {
+    output.push(first);
+    let mut length = 2 + usize::from(next.is_some()) + rest.len();
+    while length >= 0x80 {
+        output.push(length as u8 | 0x80);
+        length >>= 7;
+    }
+    output.push(length as u8);
+    output.extend(id.to_be_bytes());
+    output.extend(next);
+    output.extend(rest);
+}
