@@ -1,0 +1,158 @@
+"""The MQTT gateway with `mosquitto_pub` and Paho. All cases share one cluster, and each has MQTT topics of its own."""
+import socket, time
+from collections.abc import Iterator
+
+import pytest
+from paho.mqtt.client import MQTTv5, MQTTv311
+from paho.mqtt.enums import MQTTProtocolVersion
+from paho.mqtt.packettypes import PacketTypes
+from paho.mqtt.properties import Properties
+
+from mqtt_cluster import PASSWORD, TLS_NODE, Device, MqttCluster
+from processes import DEADLINE, until
+
+BAD_LOGIN, NOT_AUTHORIZED, TAKEN_OVER, NO_ROUTE, REJECTED = 0x86, 0x87, 0x8E, 0x90, 0x83
+
+
+@pytest.fixture(scope="module")
+def mqtt(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MqttCluster]:
+    # `Broker` hands the time that is left to `subprocess`, which takes no infinity.
+    DEADLINE[0] = min(DEADLINE[0], time.time() + 3600)
+    cluster = MqttCluster(tmp_path_factory.mktemp("mqtt"))
+    try:
+        cluster.start()
+        yield cluster
+    finally:
+        cluster.stop()
+
+
+@pytest.mark.parametrize("version, node", [("mqttv31", 1), ("mqttv311", 1), ("mqttv5", 2), ("mqttv311", TLS_NODE), ("mqttv5", TLS_NODE)])
+def test_messages_of_each_qos_arrive_once_and_in_order(mqtt: MqttCluster, version: str, node: int) -> None:
+    values = [str(number) for number in range(100)]
+    for qos in "012":
+        key = f"readings/{version}/{node}/{qos}"
+        done = mqtt.mosquitto(node, "-V", version, "-q", qos, "-t", key, "-l", lines="\n".join(values) + "\n")
+        assert (done.returncode, done.stderr) == (0, "")
+        assert until("all messages", lambda: len(found := mqtt.values(key)) >= len(values) and found) == values
+
+
+def test_a_record_names_its_device_and_keeps_the_properties(mqtt: MqttCluster) -> None:
+    mqtt.mosquitto(1, "-V", "mqttv5", "-i", "meter-7", "-r", "-t", "readings/headers", "-m", "42",
+                   "-D", "publish", "content-type", "text/plain", "-D", "publish", "user-property", "site", "lima").check_returncode()
+    headers = "mqtt.client.id:meter-7,mqtt.qos:1,mqtt.retain:true,mqtt.content.type:text/plain,site:lima"
+    assert mqtt.read("readings", "readings/headers") == [[headers, "readings/headers", "42"]]
+
+
+@pytest.mark.parametrize("version", [MQTTv311, MQTTv5])
+def test_a_user_without_rights_writes_and_reads_nothing(mqtt: MqttCluster, version: MQTTProtocolVersion) -> None:
+    assert Device(mqtt, "guess", version, password="wrong").connect() == BAD_LOGIN
+    assert Device(mqtt, "guess", version, password="").connect() == BAD_LOGIN
+    for user, topic, code in [("nobody", "readings/nobody", NOT_AUTHORIZED), ("meter", "secret/x", NOT_AUTHORIZED), ("meter", "astray", NO_ROUTE)]:
+        device = Device(mqtt, "refused", version, user=user)
+        assert device.connect() == 0
+        assert device.answer(device.client.subscribe("#")[1]) == (REJECTED if version == MQTTv5 else 0x80)
+        assert device.publish(topic, "x") == (code if version == MQTTv5 else None)
+        device.leave()
+    assert mqtt.values("readings/nobody") == mqtt.values("secret/") == []
+
+
+def test_refusals_do_not_flood_the_log(mqtt: MqttCluster) -> None:
+    device = Device(mqtt, "lost", node=2)
+    device.connect()
+    packets = [device.client.publish(f"astray/{number}", "x", 1).mid for number in range(100)]
+    assert {device.answer(packet) for packet in packets} == {NO_ROUTE}
+    device.leave()
+    until("the refusal is logged", lambda: "no route matches" in mqtt.log(2))
+    assert mqtt.log(2).count("no route matches") <= 2
+
+
+def test_a_message_that_is_too_large_takes_no_other_with_it(mqtt: MqttCluster) -> None:
+    device = Device(mqtt, "mixed")
+    device.connect()
+    packets = [device.client.publish("small/mixed", value, 1).mid for value in ("before", "x" * 3000, "after")]
+    assert [device.answer(packet) for packet in packets] == [0, REJECTED, 0]
+    device.leave()
+    assert mqtt.values("small/mixed") == ["before", "after"]
+
+
+def test_a_packet_above_the_limit_is_refused_by_its_header(mqtt: MqttCluster) -> None:
+    body = b"\0\4MQTT\5\xc2\0\0\0" + b"".join(len(text).to_bytes(2, "big") + text.encode() for text in ("large", "meter", PASSWORD))
+    with socket.create_connection(("127.0.0.1", mqtt.ports[1]), 30) as connection:
+        connection.sendall(bytes([0x10, len(body)]) + body + b"\x30\xff\xff\xff\x7f")
+        assert connection.makefile("rb").read().endswith(b"\xe0\2\x95\0")
+
+
+def test_a_silent_device_is_dropped_and_its_will_written(mqtt: MqttCluster) -> None:
+    texts = ("silent", "state/silent", "gone", "meter", PASSWORD)
+    body = b"\0\4MQTT\4\xc6\0\1" + b"".join(len(text).to_bytes(2, "big") + text.encode() for text in texts)
+    with socket.create_connection(("127.0.0.1", mqtt.ports[1]), 30) as connection:
+        connection.sendall(bytes([0x10, len(body)]) + body)
+        assert connection.makefile("rb").read() == b"\x20\2\0\0"
+    assert until("the will", lambda: mqtt.values("state/silent")) == ["gone"]
+
+
+def test_only_the_same_user_takes_an_id_over_and_the_old_will_comes_first(mqtt: MqttCluster) -> None:
+    old, stranger, new = Device(mqtt, "twin"), Device(mqtt, "twin", user="other"), Device(mqtt, "twin")
+    old.client.will_set("state/twin", "gone")
+    old.connect()
+    stranger.connect()
+    assert old.publish("state/twin", "old") == 0
+    new.connect()
+    assert new.publish("state/twin", "new") == 0
+    assert until("the old connection ends", lambda: old.farewells)[0] == TAKEN_OVER
+    assert stranger.publish("state/stranger", "here") == 0
+    assert mqtt.values("state/twin") == ["old", "gone", "new"]
+    new.leave()
+    stranger.leave()
+
+
+def test_a_delayed_will_is_written_unless_the_device_returns(mqtt: MqttCluster) -> None:
+    session = Properties(PacketTypes.CONNECT)
+    session.SessionExpiryInterval = 3600
+    for name, seconds in (("returns", 3600), ("stays-away", 1)):
+        delay = Properties(PacketTypes.WILLMESSAGE)
+        delay.WillDelayInterval = seconds
+        device = Device(mqtt, name)
+        device.client.will_set(f"state/{name}", "gone", properties=delay)
+        device.connect(session)
+        device.vanish()
+    assert until("the will", lambda: mqtt.values("state/stays-away")) == ["gone"]
+    device = Device(mqtt, "returns")
+    device.connect(session, clean_start=False)
+    assert device.publish("state/returns", "back") == 0
+    device.leave()
+    assert mqtt.values("state/returns") == ["back"]
+
+
+def test_no_acknowledged_message_is_lost_while_each_broker_is_killed(mqtt: MqttCluster) -> None:
+    devices = {node: Device(mqtt, f"fault-{node}", MQTTv311 if node == 2 else MQTTv5, node, reconnects=True) for node in mqtt.brokers}
+    sent: dict[int, dict[int, tuple[str, str]]] = {node: {} for node in devices}
+
+    def publish() -> None:
+        for node, device in devices.items():
+            for _ in range(300):
+                key, value = f"faults/{node}/{len(sent[node]) % 10}", str(len(sent[node]))
+                sent[node][device.client.publish(key, value, 1).mid] = key, value
+
+    def wait_answered(nodes: list[int]) -> None:
+        until(f"the devices at {nodes} have their answers", lambda: all(len(devices[node].answers) == len(sent[node]) for node in nodes))
+
+    for device in devices.values():
+        assert device.connect() == 0
+    for victim, broker in mqtt.brokers.items():
+        others = [node for node in devices if node != victim]
+        farewells = [len(devices[node].farewells) for node in others]
+        publish()
+        broker.process.kill()
+        broker.process.wait()
+        publish()
+        wait_answered(others)
+        assert [len(devices[node].farewells) for node in others] == farewells, "a device at another broker lost its connection"
+        broker.start()
+        wait_answered([victim])
+        until("all replicas are in sync", lambda: not mqtt.command("topics --describe --under-replicated-partitions").strip())
+    written = [(key, value) for _, key, value in mqtt.read("faults")]
+    for node, device in devices.items():
+        device.leave()
+        assert set(device.answers.values()) == {0}
+        assert set(sent[node].values()) <= set(written)
