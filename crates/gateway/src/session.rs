@@ -39,24 +39,6 @@ impl Session {
         Session { client, writer: Mutex::default(), counters }
     }
 
-    /// Queues a record, and calls `done` when all in-sync replicas have it or it has failed. `done`
-    /// must be short. Records of one partition are written in the order of the calls, each once; but
-    /// one that is sent after a failure may overtake those that were sent before that failure.
-    ///
-    /// Waits while the session has too many unacknowledged bytes, or for the metadata of a new
-    /// topic. That topic is created if the brokers and the caller's rights allow it.
-    ///
-    /// # Errors
-    /// If the topic is unknown or forbidden. Nothing is written then, and `done` is not called.
-    pub async fn send(
-        &self,
-        topic: &str,
-        record: ProducerRecord,
-        done: impl FnOnce(SendResult) + Send + 'static,
-    ) -> Result<(), ClientError> {
-        self.writer().send(topic, record, done).await
-    }
-
     /// The producer that all callers share now. It is replaced after a failure.
     pub fn writer(&self) -> Writer {
         let mut writer = self.writer.lock();
@@ -82,7 +64,14 @@ impl Session {
 }
 
 impl Writer {
-    /// As [`Session::send`], with this producer.
+    /// Queues a record, and calls `done` when all in-sync replicas have it or it has failed. `done`
+    /// must be short. Records of one partition are written in the order of the calls, each once.
+    ///
+    /// Waits while the producer has too many unacknowledged bytes, or for the metadata of a new
+    /// topic. That topic is created if the brokers and the caller's rights allow it.
+    ///
+    /// # Errors
+    /// If the topic is unknown or forbidden. Nothing is written then, and `done` is not called.
     pub async fn send(
         &self,
         topic: &str,

@@ -63,10 +63,12 @@ pub async fn write(
     let outcomes = Outcomes { list: Mutex::new(vec![None; count]), complete: Some(complete) };
     let outcomes = Arc::new(outcomes);
     let mut refusal = None;
+    // With one producer, no record of the request overtakes a failed one in its partition.
+    let writer = session.writer();
     for (place, record) in records.enumerate() {
         let shared = outcomes.clone();
         let note = move |outcome| shared.list.lock()[place] = Some(outcome);
-        if let Err(error) = session.send(topic, record, note).await {
+        if let Err(error) = writer.send(topic, record, note).await {
             refusal = Some(error);
             break;
         }
