@@ -243,7 +243,7 @@ impl ShareConsumer {
         Ok(())
     }
 
-    async fn send_heartbeat(&self) -> Result<ShareGroupHeartbeatResponse, ClientError> {
+    async fn send_heartbeat(&mut self) -> Result<ShareGroupHeartbeatResponse, ClientError> {
         let ShareOptions { group, topic, .. } = &self.options;
         let request = ShareGroupHeartbeatRequest {
             group_id: group.clone(),

@@ -115,7 +115,7 @@ impl Reader {
     }
 
     /// Where the partitions end now. One without a leader is left out.
-    pub async fn ends(&self) -> BTreeMap<i32, Offset> {
+    pub async fn ends(&mut self) -> BTreeMap<i32, Offset> {
         let all = Vec::from_iter(self.cursor.next.keys().map(|index| (self.topic.clone(), *index)));
         let latest = millrace_model::special_timestamps::LATEST;
         let ends = self.client.list_offsets(&all, latest, true).await;
