@@ -1,5 +1,5 @@
 """The MQTT gateway with `mosquitto_pub` and Paho. All cases share one cluster, and each has MQTT topics of its own."""
-import socket, time
+import socket
 from collections.abc import Iterator
 
 import pytest
@@ -9,15 +9,13 @@ from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 
 from mqtt_cluster import PASSWORD, TLS_NODE, Device, MqttCluster
-from processes import DEADLINE, until
+from processes import until
 
 BAD_LOGIN, NOT_AUTHORIZED, TAKEN_OVER, NO_ROUTE, REJECTED = 0x86, 0x87, 0x8E, 0x90, 0x83
 
 
 @pytest.fixture(scope="module")
 def mqtt(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MqttCluster]:
-    # `Broker` hands the time that is left to `subprocess`, which takes no infinity.
-    DEADLINE[0] = min(DEADLINE[0], time.time() + 3600)
     cluster = MqttCluster(tmp_path_factory.mktemp("mqtt"))
     try:
         cluster.start()

@@ -307,9 +307,12 @@ proptest! {
         let mut due = Vec::new();
         let mut log = Vec::new();
         let mut attempts = 0..;
-        let mut answered = 0;
+        let mut answered = 0u64;
         for _ in 0..2000 {
             bench.feed(pieces.next().unwrap_or_default());
+            if answered == names.len() as u64 {
+                break;
+            }
             due.extend(bench.writes().into_iter().map(|write| (attempts.next(), write.serial)));
             if due.is_empty() {
                 continue;
