@@ -65,8 +65,8 @@ mod tests {
         let ids = Arc::new(ClientIds::default());
         let claim = |user| ids.claim((Principal::user(user), "meter".into()), true);
         let (mut old, _) = claim("ann");
-        let (other, mut nobody) = claim("bob");
-        assert_eq!(nobody.try_recv(), Err(TryRecvError::Closed));
+        let (other, mut no_predecessor) = claim("bob");
+        assert_eq!(no_predecessor.try_recv(), Err(TryRecvError::Closed));
         assert!(old.successor.try_recv().is_err());
 
         let (new, mut predecessor) = claim("ann");

@@ -54,7 +54,12 @@ pub struct Device {
 
 impl Device {
     /// A device that was just accepted. A `keep_alive` of zero sets no limit.
-    pub fn new(version: Version, routes: Arc<Routes>, keep_alive: Duration, now: Instant) -> Device {
+    pub fn new(
+        version: Version,
+        routes: Arc<Routes>,
+        keep_alive: Duration,
+        now: Instant,
+    ) -> Device {
         Device {
             window: Window::default(),
             output: Vec::new(),
@@ -89,7 +94,9 @@ impl Device {
                 Some(Unreleased::InWindow) => self.refuse(Reason::ProtocolError),
                 known => self.reply(Reply::Pubcomp { id, is_known: known.is_some() }),
             },
-            Request::Subscribe { id, filters } => self.reply(Reply::RefuseSubscribe { id, filters }),
+            Request::Subscribe { id, filters } => {
+                self.reply(Reply::RefuseSubscribe { id, filters })
+            }
             Request::Unsubscribe { id, filters } => self.reply(Reply::Unsuback { id, filters }),
             Request::Ping => self.reply(Reply::Pong),
             Request::Disconnect { keeps_will } => {

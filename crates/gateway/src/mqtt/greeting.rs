@@ -84,7 +84,7 @@ async fn log_in(
     peer: SocketAddr,
 ) -> Result<Caller, LoginError> {
     let password = connect.password.take().map(|bytes| String::from_utf8(bytes.into()));
-    let password = password.transpose().map_err(|_| LoginError::Refused)?.map(Secret::new);
+    let password = password.transpose().map_err(|_| LoginError::Refused)?.map(Secret::from);
     let credential = match (connect.user.take().filter(|user| !user.is_empty()), password) {
         (_, None) => Credential::None,
         (None, Some(token)) => Credential::Token(token),

@@ -164,7 +164,8 @@ impl Window {
         self.retry_at = None;
         let mut names = BTreeSet::new();
         for entry in &mut self.entries {
-            let has_overtaken = entry.state == State::Written && names.contains(&entry.message.name);
+            let has_overtaken =
+                entry.state == State::Written && names.contains(&entry.message.name);
             if entry.state == State::Failed || has_overtaken {
                 names.insert(entry.message.name.clone());
                 entry.state = State::Waiting;

@@ -51,12 +51,25 @@ pub struct Connect {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Request {
     /// `id` is 0 for QoS 0.
-    Publish { id: u16, message: Arc<Message> },
-    Release { id: u16 },
-    Subscribe { id: u16, filters: usize },
-    Unsubscribe { id: u16, filters: usize },
+    Publish {
+        id: u16,
+        message: Arc<Message>,
+    },
+    Release {
+        id: u16,
+    },
+    Subscribe {
+        id: u16,
+        filters: usize,
+    },
+    Unsubscribe {
+        id: u16,
+        filters: usize,
+    },
     Ping,
-    Disconnect { keeps_will: bool },
+    Disconnect {
+        keeps_will: bool,
+    },
 }
 
 /// What the gateway sends, but for the CONNACK that accepts.
@@ -188,7 +201,10 @@ fn request_v3(first: u8, body: &[u8], header: v5::Header) -> Result<Request, Rea
     let header = header.map_err(|_| Reason::Malformed)?;
     Ok(match whole(body, |offset| header.decode_buffer(body, offset).ok())? {
         v3::Packet::Publish(v3::Publish { retain, qos_pid, topic_name, payload, .. }) => {
-            return publish(v5::Publish { retain, ..v5::Publish::new(qos_pid, topic_name, payload) });
+            return publish(v5::Publish {
+                retain,
+                ..v5::Publish::new(qos_pid, topic_name, payload)
+            });
         }
         v3::Packet::Pubrel(id) => Request::Release { id: id.value() },
         v3::Packet::Subscribe(packet) => {
