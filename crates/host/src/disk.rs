@@ -15,7 +15,7 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use millrace_model::Timestamp;
@@ -65,6 +65,14 @@ pub trait Disk: Send + Sync + 'static {
     fn space(&self, path: &Path) -> io::Result<Space>;
     /// Locks a file for this process until the guard is dropped; `WouldBlock` if another holds it.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>>;
+    /// A file's length, and where the disk tells it, the time of its last change since 1970.
+    fn stat(&self, path: &Path) -> io::Result<(u64, Option<Duration>)> {
+        Ok((self.open(path, OpenMode::Read)?.len()?, None))
+    }
+    /// Removes a directory if it is empty, in one step. A disk that cannot do so leaves it.
+    fn remove_empty_directory(&self, _path: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// Room on a file system, in bytes.
@@ -224,6 +232,15 @@ impl Disk for RealDisk {
 
     fn remove_directory(&self, path: &Path) -> io::Result<()> {
         fs::remove_dir_all(path)
+    }
+
+    fn remove_empty_directory(&self, path: &Path) -> io::Result<()> {
+        fs::remove_dir(path)
+    }
+
+    fn stat(&self, path: &Path) -> io::Result<(u64, Option<Duration>)> {
+        let found = fs::metadata(path)?;
+        Ok((found.len(), found.modified()?.duration_since(UNIX_EPOCH).ok()))
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
