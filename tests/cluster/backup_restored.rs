@@ -5,6 +5,7 @@ mod bucket;
 mod clients;
 mod command;
 mod history;
+mod interrupted;
 mod losses;
 mod parts;
 
@@ -142,7 +143,7 @@ fn back_up_twice(source: &Cluster, bucket: &Bucket) -> Writer {
     succeeds(bucket.lend(millrace(source, &format!("backup {PLACE} --verify"))), "Intact: 2");
     let mut stranger = backup();
     stranger.env("AWS_ACCESS_KEY_ID", "stranger");
-    assert!(!fails(stranger, "403 InvalidAccessKeyId").contains("X-Amz"));
+    assert!(!fails(stranger, "403 InvalidAccessKeyId").contains("Signature"));
     ledger
 }
 

@@ -65,7 +65,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("client", &["model", "protocol", "security", "host"]),
     ("tools", &["client", "model", "protocol", "security", "host"]),
     ("offline", &["tools", "decode", "model", "protocol", "metadata", "host", "storage", "quorum"]),
-    ("backup", &["tools", "client", "model", "protocol", "host"]),
+    ("backup", &["tools", "client", "objects", "model", "protocol", "host"]),
     ("decode", &["model", "protocol"]),
     ("console", &["decode", "tools", "client", "model", "protocol", "security", "host"]),
     ("gateway", &["client", "model", "protocol", "security", "host"]),

@@ -12,7 +12,7 @@ use millrace_tools::failure::Failure;
 
 use crate::manifest::{DataFile, Manifest};
 use crate::retry::concurrently;
-use crate::store::Store;
+use crate::store::{Place, Store};
 
 /// The snapshots of one cluster.
 pub struct Archive {
@@ -21,12 +21,18 @@ pub struct Archive {
 
 /// The key of a run's file.
 pub fn data_key(snapshot: u32, run: u64, count: u64) -> String {
-    format!("data/{snapshot:08}-{run:016x}/{count:020}.log")
+    format!("{}{count:020}.log", run_prefix(snapshot, run))
+}
+
+/// What the keys of a run's files begin with.
+pub fn run_prefix(snapshot: u32, run: u64) -> String {
+    format!("data/{snapshot:08}-{run:016x}/")
 }
 
 /// The snapshot that a file was written for; `None` if no backup writes such a key.
-fn snapshot_of(key: &str) -> Option<u32> {
-    let key = key.strip_suffix(".tmp").unwrap_or(key);
+pub fn snapshot_of(key: &str) -> Option<u32> {
+    // An unfinished file in a folder ends with `.log.tmp` or `.log.RANDOM.tmp`.
+    let key = if key.ends_with(".tmp") { &key[..key.rfind(".log.")? + ".log".len()] } else { key };
     let (snapshot, rest) = key.strip_prefix("data/")?.strip_suffix(".log")?.split_once('-')?;
     let snapshot = snapshot.parse().ok()?;
     let (run, count) = rest.split_once('/')?;
@@ -39,8 +45,8 @@ fn manifest_key(snapshot: u32) -> String {
 }
 
 impl Archive {
-    /// The archive at a path or at `s3://BUCKET/PREFIX`.
-    pub fn open(place: &str) -> Result<Archive, Failure> {
+    /// The archive at a place.
+    pub fn open(place: &Place) -> Result<Archive, Failure> {
         Ok(Archive { store: Store::open(&millrace_client::this_host(), place)? })
     }
 
@@ -175,9 +181,9 @@ mod tests {
     #[tokio::test]
     async fn pruning_spares_what_is_named_running_or_foreign() {
         let folder = tempfile::tempdir().unwrap();
-        let archive = Archive::open(folder.path().to_str().unwrap()).unwrap();
+        let archive = Archive::open(&Place::at(folder.path())).unwrap();
         let spared = [data_key(1, 7, 0), data_key(3, 9, 0), "data/1-2/3.log".to_owned()];
-        let unused = [data_key(1, 7, 1), data_key(2, 8, 0) + ".tmp"];
+        let unused = [data_key(1, 7, 1), data_key(2, 8, 0) + ".tmp", data_key(2, 8, 1) + ".0a.tmp"];
         for key in spared.iter().chain(&unused) {
             assert!(archive.store.create(key, Bytes::from("x")).await.unwrap());
         }
@@ -195,7 +201,7 @@ mod tests {
     #[tokio::test]
     async fn pruning_goes_on_after_a_crash_and_spares_the_files_of_a_damaged_manifest() {
         let folder = tempfile::tempdir().unwrap();
-        let archive = Archive::open(folder.path().to_str().unwrap()).unwrap();
+        let archive = Archive::open(&Place::at(folder.path())).unwrap();
         let keys = [1, 2, 3].map(|snapshot| data_key(snapshot, 7, 0));
         for (key, snapshot) in keys.iter().zip(1..) {
             assert!(archive.store.create(key, Bytes::from("x")).await.unwrap());
@@ -217,7 +223,7 @@ mod tests {
     #[tokio::test]
     async fn a_folder_has_one_writer_and_no_file_outside() {
         let folder = tempfile::tempdir().unwrap();
-        let archive = Archive::open(folder.path().join("a/b").to_str().unwrap()).unwrap();
+        let archive = Archive::open(&Place::at(&folder.path().join("a/b"))).unwrap();
         let _held = archive.store.lock().unwrap();
         assert!(archive.store.lock().err().unwrap().message.contains("another backup"));
         let outside = DataFile { key: "../x".to_owned(), ..DataFile::default() };

@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 
+use millrace_objects::Listed;
 use millrace_tools::failure::Failure;
 
 use crate::archive::Archive;
 use crate::limits::REREAD_BYTES;
 use crate::manifest::{DataFile, Manifest, Seen};
 use crate::retry::concurrently;
-use crate::store::Listed;
 
 /// The files of batches that a store lists, by key.
 pub struct Inventory(BTreeMap<String, Listed>);
@@ -28,11 +28,15 @@ impl Inventory {
 
     /// The files of a snapshot that are missing or have a wrong size.
     pub fn faults(&self, manifest: &Manifest) -> Faults {
-        let fault = |file: &DataFile| match self.0.get(&file.key) {
+        manifest.files().filter_map(|file| Some((file.key.clone(), self.fault(file)?))).collect()
+    }
+
+    /// That a file is missing or has a wrong size.
+    pub fn fault(&self, file: &DataFile) -> Option<String> {
+        match self.0.get(&file.key) {
             None => Some("is missing".to_owned()),
-            Some(listed) => listed.bytes.and_then(|bytes| file.check_size(bytes).err()),
-        };
-        manifest.files().filter_map(|file| Some((file.key.clone(), fault(file)?))).collect()
+            Some(listed) => file.check_size(listed.bytes).err(),
+        }
     }
 
     /// The faults of [`Inventory::faults`], and the files that are read and found wrong. Notes
@@ -92,7 +96,7 @@ mod tests {
 
     #[test]
     fn rewritten_files_are_always_read_and_the_others_in_turn() {
-        let listed = |stamp: &str| Listed { bytes: Some(10), stamp: Some(stamp.to_owned()) };
+        let listed = |stamp: &str| Listed { bytes: 10, stamp: Some(stamp.to_owned()) };
         let keys = ["a", "b", "c", "d"].map(str::to_owned);
         let mut inventory = Inventory(keys.clone().map(|key| (key, listed("first"))).into());
         let mut files = keys.map(|key| DataFile { key, bytes: 10, ..DataFile::default() });

@@ -14,7 +14,8 @@ use millrace_protocol::messages::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
 
-use crate::retry::{self, retry};
+use crate::limits::FETCH_WAIT_MS;
+use crate::retry::{self, Stall, retry};
 
 /// The replica id with which a client gets the log as it is stored, empty batches included.
 const DEBUGGING_CONSUMER_ID: i32 = -2;
@@ -53,14 +54,46 @@ impl Leader<'_> {
     }
 
     /// The header of the batch that holds the offset before `end`, if the log still has it.
+    /// The log must not end before `end`.
     pub async fn batch_before(&self, end: i64) -> Result<Option<BatchHeader>, ClientError> {
-        Ok(self.fetch(end - 1, None, 1).await?.and_then(|bytes| BatchHeader::parse(&bytes).ok()))
+        let mut stall = Stall::default();
+        loop {
+            let batches = self.read(end - 1, None, 1).await?;
+            if !batches.as_ref().is_some_and(Bytes::is_empty) {
+                return Ok(batches.and_then(|bytes| BatchHeader::parse(&bytes).ok()));
+            }
+            if !stall.pause(self.cluster).await {
+                let message = Some(format!("the leader sends no batch at offset {}", end - 1));
+                return Err(ClientError::Broker { code: ErrorCode::RequestTimedOut, message });
+            }
+        }
+    }
+
+    /// Like [`Leader::fetch`], for an offset before the log's end. The leader may wait a moment for
+    /// records from its tier, and sends none if they are late.
+    pub async fn read(
+        &self,
+        from: i64,
+        last_epoch: Option<i32>,
+        max_bytes: usize,
+    ) -> Result<Option<Bytes>, ClientError> {
+        self.fetch_within(FETCH_WAIT_MS, from, last_epoch, max_bytes).await
     }
 
     /// Batches from an offset on; the last may be cut off. `None` if the log lacks the offset, or
     /// if the batch before it is not from `last_epoch` any more (KIP-320).
     pub async fn fetch(
         &self,
+        from: i64,
+        last_epoch: Option<i32>,
+        max_bytes: usize,
+    ) -> Result<Option<Bytes>, ClientError> {
+        self.fetch_within(0, from, last_epoch, max_bytes).await
+    }
+
+    async fn fetch_within(
+        &self,
+        max_wait_ms: i32,
         from: i64,
         last_epoch: Option<i32>,
         max_bytes: usize,
@@ -73,7 +106,7 @@ impl Leader<'_> {
             ..Default::default()
         };
         let attempt = || async {
-            match Box::pin(self.fetch_once(wanted.clone())).await {
+            match Box::pin(self.fetch_once(wanted.clone(), max_wait_ms)).await {
                 Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => Ok(None),
                 outcome => outcome,
             }
@@ -82,7 +115,7 @@ impl Leader<'_> {
         self.cluster.retry_with(&policy, attempt).await
     }
 
-    async fn fetch_once(&self, mut wanted: FetchPartition) -> Result<Option<Bytes>, ClientError> {
+    async fn fetch_once(&self, mut wanted: FetchPartition, max_wait_ms: i32) -> Result<Option<Bytes>, ClientError> {
         let (view, connection) = self.cluster.partition_leader(self.topic, self.index).await?;
         wanted.current_leader_epoch = view.leader_epoch.get();
         let topic = self.topic;
@@ -90,7 +123,7 @@ impl Leader<'_> {
         let partitions = vec![wanted];
         let topics = vec![FetchTopic { topic, topic_id, partitions, ..Default::default() }];
         let request =
-            FetchRequest { replica_id: DEBUGGING_CONSUMER_ID, topics, ..Default::default() };
+            FetchRequest { replica_id: DEBUGGING_CONSUMER_ID, max_wait_ms, min_bytes: 1, topics, ..Default::default() };
         let limit = self.cluster.request_timeout();
         loop {
             let answer = connection.call_up_to_version(&request, FETCH_VERSION, limit).await?;

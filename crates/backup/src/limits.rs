@@ -11,20 +11,20 @@ pub const FILE_BYTES: usize = 8 << 20;
 /// The batches of one Fetch or Produce request, unless a single batch is larger.
 pub const REQUEST_BYTES: usize = 1 << 20;
 
-/// The largest object that is written or read. A manifest of this size names millions of files.
-pub const MAX_OBJECT_BYTES: usize = 1 << 30;
+/// The most bytes that a run copies before it notes its progress.
+pub const MAX_UNNOTED_BYTES: u64 = 1 << 30;
 
-/// The most objects in a listing.
-pub const MAX_OBJECTS: usize = 20_000_000;
+/// The most files that a run copies before it notes its progress.
+pub const MAX_UNNOTED_FILES: usize = 1000;
 
 /// The largest offset. A restore writes an empty batch for every 2^31 offsets before the log start.
 pub const MAX_OFFSET: i64 = 1 << 48;
 
-/// The time for one request to an S3 store.
-pub const S3_TIMEOUT: Duration = Duration::from_secs(300);
+/// For how long a call is repeated while a bucket is unavailable.
+pub const STORE_PATIENCE: Duration = Duration::from_secs(180);
 
-/// How often a request to an S3 store is repeated. The pause doubles each time.
-pub const S3_RETRIES: u32 = 7;
+/// For how long a leader may hold a fetch whose records it must first get from its tier.
+pub const FETCH_WAIT_MS: i32 = 500;
 
 /// The pause before a request is repeated.
 pub const RETRY_BACKOFF: Duration = Duration::from_millis(100);

@@ -26,6 +26,7 @@ use crate::inventory::Inventory;
 use crate::manifest::{Loss, Manifest};
 use crate::retry::{cannot, concurrently};
 use crate::selection::{Part, Pattern, Selection, or_skip};
+use crate::store::Place;
 use crate::{access, groups, leader, loss, settings};
 use rename::Rename;
 use topic::Target;
@@ -33,8 +34,8 @@ use topic::Target;
 /// The arguments of `millrace restore`.
 #[derive(Args, Debug)]
 pub struct RestoreArgs {
-    /// A folder, or `s3://BUCKET/PREFIX`
-    place: String,
+    #[command(flatten)]
+    place: Place,
     #[command(flatten)]
     bootstrap: Bootstrap,
     /// The snapshot to restore [default: the newest, unless an older one has more]

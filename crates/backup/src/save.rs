@@ -3,12 +3,12 @@
 //! The positions of groups are read before the ends of the logs. So a restored group may read
 //! records again, but skips none. `stages` does the same for positions that lie in topics.
 
+mod journal;
 mod partition;
 mod stages;
 mod topics;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
@@ -20,12 +20,14 @@ use millrace_tools::output::Output;
 use millrace_tools::progress::Progress;
 use serde_json::json;
 
-use crate::archive::Archive;
+use crate::archive::{Archive, run_prefix};
 use crate::inventory::Inventory;
 use crate::limits::KEEP_LOST_DAYS;
 use crate::manifest::{Loss, Manifest};
 use crate::selection::{Part, Selection, or_skip};
+use crate::store::Place;
 use crate::{access, groups, inspect, loss, settings};
+use journal::{Interrupted, Journal};
 use partition::Run;
 use stages::Stages;
 use topics::Previous;
@@ -47,8 +49,8 @@ const OF_SAVING: [&str; 10] = [
 /// The arguments of `millrace backup`.
 #[derive(Args, Debug)]
 pub struct BackupArgs {
-    /// A folder, or `s3://BUCKET/PREFIX`
-    place: String,
+    #[command(flatten)]
+    place: Place,
     #[command(flatten)]
     bootstrap: Bootstrap,
     #[command(flatten)]
@@ -121,10 +123,13 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
             .not_saved
             .push(format!("{hidden} topic(s) that the backup's user may not describe"));
     }
+    let id = cluster.host().random.u64();
     let run = Run {
         archive,
         snapshot,
-        id: cluster.host().random.u64(),
+        id,
+        interrupted: Interrupted::read(archive, snapshot, args.full).await?,
+        journal: Journal::new(snapshot, id, began_ms, args.full),
         files: Cell::new(0),
         bytes: Cell::new(0),
         transaction_wait: Duration::from_millis(args.transaction_wait_ms.into()),
@@ -132,7 +137,11 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
         truncated: RefCell::default(),
     };
     let topics = topics::save(cluster, &run, &args.selection, &args.stages, &previous);
-    manifest.topics = Box::pin(topics).await?;
+    let topics = Box::pin(topics).await;
+    if topics.is_err() {
+        run.journal.write(archive).await;
+    }
+    manifest.topics = topics?;
     let new_bytes = run.bytes.get();
     let truncated = run.truncated.take();
     drop(run);
@@ -147,9 +156,12 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
         losses.drain(..).for_each(|loss| eprintln!("Note: the loss of {loss} is accepted."));
     }
     manifest.losses = Some(losses.clone());
-    check_files(archive, &mut manifest, &previous.manifest).await?;
+    check_files(archive, &mut manifest, &run_prefix(snapshot, id)).await?;
     archive.commit(snapshot, &manifest).await?;
     report(args, snapshot, &manifest, new_bytes, &losses);
+    if let Err(why) = journal::clear(archive, snapshot).await {
+        eprintln!("Note: {why}.");
+    }
     if let Some(keep) = args.keep {
         let kept = loss::kept(&[snapshots, vec![snapshot]].concat(), keep.get(), &losses);
         let deleted = archive.prune(snapshot, &kept).await?;
@@ -170,7 +182,7 @@ async fn previous(
             Ok(other) if other.cluster_id != cluster_id => {
                 return Err(Failure::new(format!(
                     "{} holds backups of cluster {}, not of {cluster_id}; choose another place",
-                    args.place, other.cluster_id
+                    args.place.url, other.cluster_id
                 )));
             }
             Ok(manifest) => return Ok((*snapshot, Previous { manifest, faults: None })),
@@ -181,20 +193,20 @@ async fn previous(
     Ok((0, Previous::default()))
 }
 
-/// Refuses a snapshot whose files are not all listed with their sizes, and stamps the new files.
+/// Refuses a snapshot whose files are not all listed with their sizes, and stamps those that begin
+/// with `own`. The next backup reads the files of an interrupted run first, since they have no stamp.
 async fn check_files(
     archive: &Archive,
     manifest: &mut Manifest,
-    previous: &Manifest,
+    own: &str,
 ) -> Result<(), Failure> {
     let inventory = Inventory::of(archive).await?;
     if let Some((key, why)) = inventory.faults(manifest).pop_first() {
         let advice = "check the store, and that no other backup runs";
         return Err(archive.fault(&key, &format!("{why} at the end of the backup; {advice}")));
     }
-    let earlier = BTreeSet::from_iter(previous.files().map(|file| &file.key));
     let now_ms = manifest.began_ms;
-    let new = manifest.files_mut().filter(|file| !earlier.contains(&file.key));
+    let new = manifest.files_mut().filter(|file| file.key.starts_with(own));
     new.for_each(|file| inventory.note_intact(file, now_ms));
     Ok(())
 }

@@ -1,108 +1,177 @@
-//! Objects by key, in a folder or in an S3 bucket. Keys are paths with `/`.
+//! The place of backups: a folder or a bucket, with the patience of a long run.
 
-mod folder;
-mod s3;
-
-use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use millrace_host::Host;
+use clap::{Args, ValueEnum};
+use millrace_host::{Clock, Host};
+use millrace_objects::{Credentials, Folder, Listing, ObjectError, Objects, StoreSettings};
 use millrace_tools::failure::Failure;
 
-use crate::limits::MAX_OBJECT_BYTES;
+use crate::limits::STORE_PATIENCE;
 use crate::retry::cannot;
-use folder::Folder;
-use s3::S3;
+
+/// The arguments that name a store.
+#[derive(Args, Debug, Default)]
+pub struct Place {
+    /// A folder, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`
+    #[arg(id = "place", value_name = "PLACE")]
+    pub url: String,
+    /// Where a bucket's keys come from
+    #[arg(long, value_name = "SOURCE", default_value = "keys")]
+    credentials: Source,
+    /// An option of the bucket, over those of the environment; may be repeated
+    #[arg(long, value_name = "NAME=VALUE")]
+    store_option: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, ValueEnum)]
+enum Source {
+    /// Variables and options only
+    #[default]
+    Keys,
+    /// Also the identity of this machine or pod, which may ask the cloud's metadata address
+    Machine,
+}
 
 /// Where backups lie.
 pub struct Store {
-    place: String,
-    kind: Kind,
+    objects: Arc<dyn Objects>,
+    /// The same store, if it is a folder.
+    folder: Option<Arc<Folder>>,
+    clock: Clock,
+    /// Whether the operator was told of the present outage.
+    is_waiting: AtomicBool,
 }
 
-/// What a listing says about an object. Not every store says both.
-#[derive(Debug)]
-pub struct Listed {
-    pub bytes: Option<u64>,
-    /// Changes when the object is written again: its ETag, or the time of a file's last change.
-    pub stamp: Option<String>,
-}
+impl Place {
+    /// The place at a path.
+    #[cfg(test)]
+    pub fn at(path: &std::path::Path) -> Place {
+        Place { url: path.display().to_string(), ..Place::default() }
+    }
 
-/// Objects by key.
-pub type Listing = BTreeMap<String, Listed>;
+    fn settings(&self) -> Result<StoreSettings, Failure> {
+        let settings = StoreSettings::new(&self.url);
+        let mut settings = settings.with_environment(&|name| std::env::var(name).ok());
+        for option in &self.store_option {
+            let malformed = || Failure::new("a --store-option is not NAME=VALUE");
+            let (name, value) = option.split_once('=').ok_or_else(malformed)?;
+            settings.options.push((name.to_owned(), value.to_owned()));
+        }
+        settings.credentials = match self.credentials {
+            Source::Keys => Credentials::Keys,
+            Source::Machine => Credentials::Machine,
+        };
+        Ok(settings)
+    }
 
-enum Kind {
-    Folder(Folder),
-    S3(Box<S3>),
+    /// Why the store cannot be opened, with the variables that give its options.
+    fn not_opened(&self, error: &ObjectError) -> Failure {
+        let variables = match self.url.split_once("://") {
+            Some(("s3", _)) => {
+                "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL, AWS_CA_BUNDLE"
+            }
+            Some(("az", _)) => "AZURE_STORAGE_ACCOUNT_NAME, AZURE_STORAGE_ACCOUNT_KEY",
+            Some(("gs", _)) => "GOOGLE_APPLICATION_CREDENTIALS",
+            _ => return Failure::new(error.to_string()),
+        };
+        Failure::new(format!("{error} (see {variables}, --store-option and --credentials)"))
+    }
 }
 
 impl Store {
-    /// The store at a path or at `s3://BUCKET/PREFIX`. Nothing is read yet.
-    pub fn open(host: &Host, place: &str) -> Result<Store, Failure> {
-        let kind = match place.split_once("://") {
-            None => Folder::new(host, place).map(Kind::Folder).map_err(Failure::from),
-            Some(("s3", path)) => {
-                let variable =
-                    |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-                S3::new(host, path, &variable).map(|s3| Kind::S3(Box::new(s3)))
-            }
-            Some(_) => Err(Failure::new("backups lie in a folder or at s3://BUCKET/PREFIX")),
+    /// The store at a place. Nothing is read yet.
+    pub fn open(host: &Host, place: &Place) -> Result<Store, Failure> {
+        let url = place.url.as_str();
+        let path = url.strip_prefix("file://").filter(|path| path.starts_with('/')).unwrap_or(url);
+        let (objects, folder): (Arc<dyn Objects>, _) = if path.contains("://") {
+            let opened = millrace_objects::open(host, &place.settings()?);
+            (opened.map_err(|error| place.not_opened(&error))?, None)
+        } else if place.store_option.is_empty() {
+            let folder = Arc::new(Folder::new(host, std::path::absolute(path)?));
+            (folder.clone(), Some(folder))
+        } else {
+            return Err(Failure::new("a folder takes no --store-option"));
         };
-        Ok(Store { place: place.trim_end_matches('/').to_owned(), kind: kind? })
+        Ok(Store { objects, folder, clock: host.clock.clone(), is_waiting: AtomicBool::new(false) })
     }
 
     /// An object's name in messages.
     pub fn name(&self, key: &str) -> String {
-        format!("{}/{key}", self.place)
+        self.objects.name(key)
     }
 
     /// Keeps other writers out of a folder while the guard lives. A bucket needs no lock, because
     /// [`Store::create`] is atomic there.
     pub fn lock(&self) -> Result<Option<Box<dyn Send + Sync>>, Failure> {
-        let Kind::Folder(folder) = &self.kind else { return Ok(None) };
-        folder.lock().map(Some).map_err(cannot(format!("write to {}", self.place)))
+        let Some(folder) = &self.folder else { return Ok(None) };
+        let locked = folder.lock().map_err(|error| match error.kind() {
+            ErrorKind::WouldBlock => io::Error::other("another backup is running; wait for its end"),
+            _ => error,
+        });
+        locked.map(Some).map_err(cannot(format!("write to {}", self.name(""))))
     }
 
     /// An object, if it exists.
     pub async fn read(&self, key: &str) -> Result<Option<Bytes>, Failure> {
-        let read = match &self.kind {
-            Kind::Folder(folder) => folder.run(key, folder::read).await,
-            Kind::S3(s3) => s3.read(key).await,
-        };
-        read.map_err(cannot(format!("read {}", self.name(key))))
+        match self.patiently(|| self.objects.get(key)).await {
+            Err(ObjectError::NotFound(_)) => Ok(None),
+            content => content.map(Some).map_err(failed),
+        }
     }
 
     /// Writes a new object durably, whole or not at all. False if another object has the key.
     pub async fn create(&self, key: &str, content: Bytes) -> Result<bool, Failure> {
-        let created = match &self.kind {
-            _ if content.len() > MAX_OBJECT_BYTES => {
-                Err(Failure::new("it is too large; divide the topics among several places"))
-            }
-            Kind::Folder(folder) => {
-                folder.run(key, |disk, path| folder::create(disk, path, content)).await
-            }
-            Kind::S3(s3) => s3.create(key, content).await,
-        };
-        created.map_err(cannot(format!("write {}", self.name(key))))
+        if content.len() > millrace_objects::limits::MAX_OBJECT_BYTES {
+            let why = "it is too large; divide the topics among several places";
+            return Err(cannot(format!("write {}", self.name(key)))(why));
+        }
+        self.patiently(|| self.objects.create(key, content.clone())).await.map_err(failed)
+    }
+
+    /// Writes an object that the run can do without, so it does not wait for the end of an outage.
+    pub async fn put_briefly(&self, key: &str, content: Bytes) -> Result<(), Failure> {
+        self.objects.put(key, content).await.map_err(failed)
     }
 
     /// The objects below a prefix that ends with `/`.
-    pub async fn list(&self, prefix: &'static str) -> Result<Listing, Failure> {
-        let keys = match &self.kind {
-            Kind::Folder(folder) => {
-                folder.run(prefix, |disk, path| folder::list(disk, path, prefix)).await
-            }
-            Kind::S3(s3) => s3.list(prefix).await,
-        };
-        keys.map_err(cannot(format!("list {}", self.name(prefix))))
+    pub async fn list(&self, prefix: &str) -> Result<Listing, Failure> {
+        self.patiently(|| self.objects.list(prefix)).await.map_err(failed)
     }
 
     /// Deletes an object.
     pub async fn delete(&self, key: &str) -> Result<(), Failure> {
-        let deleted = match &self.kind {
-            Kind::Folder(folder) => folder.run(key, folder::delete).await,
-            Kind::S3(s3) => s3.delete(key).await,
-        };
-        deleted.map_err(cannot(format!("delete {}", self.name(key))))
+        self.patiently(|| self.objects.delete(key)).await.map_err(failed)
     }
+
+    /// Outlasts an outage of a bucket, and tells the operator of it. Each call pauses and repeats
+    /// for some seconds itself.
+    async fn patiently<T, F: Future<Output = Result<T, ObjectError>>>(
+        &self,
+        call: impl Fn() -> F,
+    ) -> Result<T, ObjectError> {
+        let deadline = self.clock.now() + STORE_PATIENCE;
+        let may_wait = || self.folder.is_none() && self.clock.now() < deadline;
+        loop {
+            match call().await {
+                Err(error) if error.is_retriable() && may_wait() => {
+                    if !self.is_waiting.swap(true, Ordering::Relaxed) {
+                        let seconds = STORE_PATIENCE.as_secs();
+                        eprintln!("Note: {error}. Trying again for up to {seconds} s.");
+                    }
+                }
+                outcome => {
+                    self.is_waiting.store(false, Ordering::Relaxed);
+                    return outcome;
+                }
+            }
+        }
+    }
+}
+
+fn failed(error: ObjectError) -> Failure {
+    Failure::new(error.to_string())
 }

@@ -1,12 +1,13 @@
 //! HTTP/1.1 in both directions. [`HttpListener`] serves every HTTP port of a node.
 //!
-//! [`HttpClient`] is a small client for one server: of a key set, a decision service or backups.
+//! [`HttpClient`] is a small client for one server: of a key set, a decision service or objects.
 //! Time and size of an answer are bounded. Only [`HttpClient::get`] follows redirects, and only a
 //! client that asks for it uses a proxy.
 
 mod listener;
 mod proxy;
 mod redirect;
+mod stall;
 #[cfg(test)]
 mod tests;
 
@@ -29,7 +30,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::tls::Tls;
-use crate::{Host, Mutex};
+use crate::{BoxStream, Host, Mutex};
 pub use listener::{HttpLimits, HttpListener, HttpTls};
 
 /// A connection is not used again after this long: a firewall may have dropped it without a word.
@@ -78,6 +79,7 @@ pub struct HttpClient {
     tls: Option<Tls>,
     proxies: Option<Arc<Matcher>>,
     timeout: Duration,
+    stall_limit: Option<Duration>,
     max_body_bytes: usize,
     /// The kept connections, each with the time at which its last request ended.
     idle: Mutex<Vec<(Connection, Instant)>>,
@@ -127,6 +129,7 @@ impl HttpClient {
             tls,
             proxies: None,
             timeout,
+            stall_limit: None,
             max_body_bytes,
             idle,
         })
@@ -138,6 +141,12 @@ impl HttpClient {
     pub fn with_proxy_of_environment(self) -> HttpClient {
         let proxies = proxy::read(&|name| std::env::var(name).ok());
         HttpClient { proxies: Some(Arc::new(proxies)), ..self }
+    }
+
+    /// The same client, whose requests also fail once no byte has moved for `limit`.
+    #[must_use]
+    pub fn with_stall_limit(self, limit: Duration) -> HttpClient {
+        HttpClient { stall_limit: Some(limit), ..self }
     }
 
     /// The body of the answer to a GET. It follows a few redirects, but none from `https:` to
@@ -183,7 +192,8 @@ impl HttpClient {
         Ok((answer.status().as_u16(), answer.into_body()))
     }
 
-    async fn request(
+    /// As [`HttpClient::call`], with the headers of the answer.
+    pub async fn request(
         &self,
         method: &str,
         target: &str,
@@ -277,6 +287,18 @@ impl HttpClient {
     }
 
     async fn connect(&self) -> Result<Connection, Failure> {
+        let stream: BoxStream = match self.stall_limit {
+            None => self.open_stream().await?,
+            Some(limit) => {
+                let opened = tokio::time::timeout(limit, self.open_stream()).await;
+                Box::new(stall::Watched::new(opened.map_err(|_| stall::stalled(limit))??, limit))
+            }
+        };
+        let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
+        Ok(Connection { sender, driver: self.host.tasks.spawn(driver) })
+    }
+
+    async fn open_stream(&self) -> Result<BoxStream, Failure> {
         let (name, port) = address_of(&self.url);
         let mut stream = match self.proxies.as_ref().and_then(|all| all.intercept(&self.url)) {
             Some(proxy) => proxy::tunnel(&self.host, &proxy, &self.url).await?,
@@ -285,8 +307,7 @@ impl HttpClient {
         if let Some(tls) = self.tls.as_ref().filter(|_| is_https(&self.url)) {
             stream = tls.connect(stream, name).await?;
         }
-        let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
-        Ok(Connection { sender, driver: self.host.tasks.spawn(driver) })
+        Ok(stream)
     }
 }
 

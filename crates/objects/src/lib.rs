@@ -1,11 +1,12 @@
 //! Stores of objects: S3, Google Cloud Storage, Azure, a folder, and a simulated one.
 //!
-//! [`Objects`] is the contract, and `tests/conformance.rs` holds every store to it. [`open`] makes a
+//! [`Objects`] is the contract, and `tests/objects/conformance.rs` holds every store to it. [`open`] makes a
 //! store from a URL. All requests go through `host`, so one seed can drive them.
 //!
 //! **No request goes to a cloud's metadata address** unless the operator chose [`Credentials::Machine`].
 //! **No secret appears in an error**: messages name the object, the status and the store's code.
 
+mod cloud;
 mod error;
 mod folder;
 mod key;

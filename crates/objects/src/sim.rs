@@ -51,7 +51,8 @@ pub struct Counts {
 #[derive(Default)]
 struct State {
     objects: BTreeMap<String, Stored>,
-    /// Changes on their way, by time of arrival and number. They arrive even if their sender is gone.
+    /// Changes on their way, by time of arrival and number. If their sender is gone, the next
+    /// request that arrives later applies them.
     in_flight: BTreeMap<(Instant, u64), (String, Change)>,
     changes_sent: u64,
     faults: Faults,
@@ -111,11 +112,15 @@ impl SimBucket {
         });
     }
 
-    /// Looks at the bucket after all changes that have arrived by now.
     fn with<T>(&self, look: impl FnOnce(&mut State) -> T) -> T {
+        look(&mut self.0.lock())
+    }
+
+    /// Looks at the bucket after all changes that have arrived by `now`.
+    fn at<T>(&self, now: Instant, look: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.0.lock();
         while let Some(next) = state.in_flight.first_entry()
-            && next.key().0 <= Instant::now()
+            && next.key().0 <= now
         {
             let ((_, number), (key, change)) = next.remove_entry();
             state.apply(key, change, number);
@@ -176,7 +181,7 @@ impl SimStore {
             });
         }
         tokio::time::sleep_until(arrival).await;
-        let answer = self.bucket.with(answer);
+        let answer = self.bucket.at(self.host.clock.now(), answer);
         tokio::time::sleep(one_way).await;
         if loses_answer { unavailable("the answer was lost") } else { answer }
     }

@@ -1,5 +1,5 @@
 //! An S3 bucket in memory. It lists in short pages, and answers some requests with 503 after it has
-//! carried them out. It checks the access key, but no signature.
+//! carried them out. It checks the access key, but no signature, and demands a checksum as Object Lock does.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -87,27 +87,28 @@ fn serve(mut stream: TcpStream, state: &Mutex<State>) -> io::Result<()> {
     while is_held() {
         thread::sleep(Duration::from_millis(5));
     }
-    let only_new = head.iter().any(|line| line == "if-none-match: *");
-    let (status, body) = state.lock().answer(&line.replace("%2F", "/"), only_new, body);
+    let (status, body) = state.lock().answer(&head.join(" ").replace("%2F", "/"), body);
     let head = format!(
-        "HTTP/1.1 {status} -\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
+        "HTTP/1.1 {status} -\r\nconnection: close\r\netag: 1\r\ncontent-length: {}\r\n\r\n",
         body.len()
     );
     stream.write_all(&[head.into_bytes(), body].concat())
 }
 
 impl State {
-    fn answer(&mut self, line: &str, only_new: bool, body: Vec<u8>) -> (u16, Vec<u8>) {
-        let words = Vec::from_iter(line.split([' ', '?', '&']));
+    fn answer(&mut self, head: &str, body: Vec<u8>) -> (u16, Vec<u8>) {
+        let only_new = head.contains("if-none-match: *");
+        let words = Vec::from_iter(head.split([' ', '?', '&']));
         let value = |name| words.iter().find_map(|word| word.strip_prefix(name)).unwrap_or("");
-        if !value("X-Amz-Credential=").starts_with("owner/") {
-            return (403, format!("<Error><Code>InvalidAccessKeyId</Code>{line}</Error>").into());
+        if !value("Credential=").starts_with("owner/") {
+            return (403, format!("<Error><Code>InvalidAccessKeyId</Code>{head}</Error>").into());
         }
         let status = match (words[0], value("/bucket/")) {
             ("GET", "") => return (200, self.page(value("prefix="), value("continuation-token="))),
             ("GET", key) if self.objects.contains_key(key) => {
                 return (200, self.objects[key].clone());
             }
+            ("PUT", _) if !head.contains("x-amz-checksum-") => 400,
             ("PUT", key) if only_new && self.objects.contains_key(key) => 412,
             ("PUT", key) => {
                 self.objects.insert(key.to_owned(), body);
@@ -126,7 +127,8 @@ impl State {
             r#"<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/">"#.to_owned();
         page.extend(keys.by_ref().take(PAGE).map(|key| {
             let size = self.objects[key].len();
-            format!("<Contents><Key>{key}</Key><Size>{size}</Size></Contents>")
+            let time = "<LastModified>2026-01-01T00:00:00Z</LastModified>";
+            format!("<Contents><Key>{key}</Key><Size>{size}</Size>{time}</Contents>")
         }));
         page.extend(
             keys.next().map(|key| format!("<NextContinuationToken>{key}</NextContinuationToken>")),

@@ -10,6 +10,7 @@ use millrace_tools::failure::Failure;
 use millrace_tools::progress::Progress;
 use tokio::time::Instant;
 
+use super::journal::{Interrupted, Journal};
 use crate::archive::{Archive, data_key};
 use crate::leader::Leader;
 use crate::limits::{
@@ -24,6 +25,9 @@ pub struct Run<'a> {
     pub snapshot: u32,
     /// Tells this run from others for the same snapshot.
     pub id: u64,
+    /// What earlier runs for this snapshot have copied.
+    pub interrupted: Interrupted,
+    pub journal: Journal,
     /// The count and the size of the files so far.
     pub files: Cell<u64>,
     pub bytes: Cell<u64>,
@@ -58,8 +62,11 @@ struct Copier<'a> {
     saved: Partition,
     buffer: Vec<u8>,
     oldest_ms: Option<i64>,
+    topic: &'a Topic,
     /// Whether the topic is compacted, so that gaps are expected.
     is_compacted: bool,
+    /// How many files of `saved` the journal knows.
+    noted_files: usize,
 }
 
 /// Continues `base` up to the cut, or saves the whole log if that does not continue it.
@@ -82,9 +89,9 @@ pub async fn save(
         saved.start = saved.start.max(start);
         saved.files.retain(|file| file.end > start);
         saved.gaps.retain(|gap| *gap >= start);
-        let is_compacted = topic.is_compacted();
-        let mut copier =
-            Copier { run, leader, cut, saved, buffer: Vec::new(), oldest_ms: None, is_compacted };
+        let mut copier = Copier {
+            run, leader, cut, saved, buffer: Vec::new(), oldest_ms: None, topic, is_compacted: topic.is_compacted(), noted_files: 0,
+        };
         let continues = log_continues(leader, topic, &copier.saved).await?;
         if continues && copier.copy_all(topic).await? {
             copier.close_file().await?;
@@ -171,7 +178,7 @@ impl Copier<'_> {
             if self.saved.end > from {
                 stall = Stall::default();
             } else if !stall.pause(self.leader.cluster).await {
-                return Err(Failure::new(format!("its leader sends no batch at offset {from}")));
+                return Err(Failure::new(format!("its leader sends no batch at offset {from}; if the topic has a tier, check that store")));
             }
             if self.buffer.len() >= FILE_BYTES {
                 self.close_file().await?;
@@ -187,7 +194,7 @@ impl Copier<'_> {
 
     async fn fetch(&self) -> Result<Option<Bytes>, Failure> {
         let last_epoch = self.saved.last_batch.map(|(epoch, _)| epoch);
-        Ok(self.leader.fetch(self.saved.end, last_epoch, REQUEST_BYTES).await?)
+        Ok(self.leader.read(self.saved.end, last_epoch, REQUEST_BYTES).await?)
     }
 
     /// Buffers the whole batches of an answer that belong to the snapshot.
@@ -243,6 +250,9 @@ impl Copier<'_> {
         run.bytes.set(run.bytes.get() + u64::from(file.bytes));
         run.progress.set(run.bytes.get());
         self.saved.files.push(file);
+        run.journal.note(self.topic, self.leader.index, &self.saved, self.noted_files);
+        self.noted_files = self.saved.files.len();
+        Box::pin(run.journal.write_if_due(run.archive)).await;
         Ok(())
     }
 }

@@ -165,16 +165,35 @@ async fn save_stage(
     Ok(kept.map(|(source, topic)| (source.metadata.name.clone(), topic)).collect())
 }
 
-/// What the previous snapshot has of a partition, if the copy may continue that.
+/// What an interrupted run has copied of a partition, if the log still has that.
+async fn resumed(
+    run: &Run<'_>,
+    leader: Leader<'_>,
+    topic: &Topic,
+    previous: &Previous,
+) -> Result<Option<Partition>, Failure> {
+    let now_ms = leader.cluster.host().clock.wall().get();
+    let found = run.interrupted.of(topic, leader.index, previous.manifest.began_ms, now_ms);
+    let is_damaged = |saved: &Partition| {
+        previous.faults.iter().any(|faults| saved.files.iter().any(|file| faults.contains_key(&file.key)))
+    };
+    match found {
+        Some(saved) if !is_damaged(saved) && !partition::is_truncated(leader, topic, saved).await? => Ok(Some(saved.clone())),
+        _ => Ok(None),
+    }
+}
+
+/// What an interrupted run or the previous snapshot has of a partition, if the copy may continue that.
 async fn base(
     run: &Run<'_>,
     leader: Leader<'_>,
     topic: &Topic,
     previous: &Previous,
 ) -> Result<Option<Partition>, Failure> {
-    let Some(before) = previous.manifest.topics.get(leader.topic) else { return Ok(None) };
-    let Some(saved) = before.partitions.get(leader.index as usize) else { return Ok(None) };
-    if let Some(faults) = &previous.faults {
+    let resumed = Box::pin(resumed(run, leader, topic, previous)).await?;
+    let Some(before) = previous.manifest.topics.get(leader.topic) else { return Ok(resumed) };
+    let Some(saved) = before.partitions.get(leader.index as usize) else { return Ok(resumed) };
+    if let (Some(faults), None) = (&previous.faults, &resumed) {
         let now_ms = leader.cluster.host().clock.wall().get();
         let age_ms = now_ms.saturating_sub(previous.manifest.began_ms);
         match obstacle(topic, before, saved, faults, age_ms) {
@@ -186,7 +205,7 @@ async fn base(
     if before.id == topic.id && partition::is_truncated(leader, topic, saved).await? {
         run.truncated.borrow_mut().insert(leader.topic.to_owned());
     }
-    Ok(None)
+    Ok(resumed)
 }
 
 /// Why `saved`, a partition of `before` in a snapshot that is `age_ms` old, cannot be continued.
