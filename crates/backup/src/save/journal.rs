@@ -50,7 +50,8 @@ pub struct Journal {
     next: RefCell<Page>,
     pages: Cell<u64>,
     bytes: Cell<u64>,
-    noted_bytes: Cell<u64>,
+    /// The count and the size of the files since the last try to write a page.
+    unnoted: Cell<(usize, u64)>,
     is_writing: Cell<bool>,
     has_warned: Cell<bool>,
 }
@@ -72,7 +73,7 @@ impl Journal {
             next: RefCell::new(Page { began_ms, is_full, steps: Vec::new() }),
             pages: Cell::new(0),
             bytes: Cell::new(0),
-            noted_bytes: Cell::new(0),
+            unnoted: Cell::new((0, 0)),
             is_writing: Cell::new(false),
             has_warned: Cell::new(false),
         }
@@ -82,7 +83,9 @@ impl Journal {
     pub fn note(&self, topic: &Topic, index: i32, saved: &Partition, known: usize) {
         let Partition { start, end, last_batch, open_transactions, files, gaps } = saved;
         let (known, new) = files.split_at(known);
-        self.bytes.set(self.bytes.get() + new.last().map_or(0, |file| u64::from(file.bytes)));
+        let bytes = new.last().map_or(0, |file| u64::from(file.bytes));
+        self.bytes.set(self.bytes.get() + bytes);
+        self.unnoted.update(|(count, size)| (count + 1, size + bytes));
         self.next.borrow_mut().steps.push(Step {
             topic_id: topic.id.clone(),
             index,
@@ -102,32 +105,28 @@ impl Journal {
     /// Writes a page if a sixteenth of the run's work is in none, so that long runs have few pages.
     pub async fn write_if_due(&self, archive: &Archive) {
         let allowed = (self.bytes.get() / 16).clamp(FILE_BYTES as u64, MAX_UNNOTED_BYTES);
-        let is_due = self.bytes.get() - self.noted_bytes.get() >= allowed
-            || self.next.borrow().steps.len() >= MAX_UNNOTED_FILES;
-        if is_due && !self.is_writing.replace(true) {
-            // A store that refuses pages is not asked after each file.
-            let is_written = self.write(archive).await;
-            self.is_writing.set(!is_written && self.next.borrow().steps.len() >= MAX_UNNOTED_FILES);
+        let (count, size) = self.unnoted.get();
+        if (size >= allowed || count >= MAX_UNNOTED_FILES) && !self.is_writing.replace(true) {
+            self.write(archive).await;
+            self.is_writing.set(false);
         }
     }
 
-    /// Writes the steps that no page has, and returns whether it could. They stay for the next page
-    /// if this call fails or is dropped. No other call may be running.
-    pub async fn write(&self, archive: &Archive) -> bool {
+    /// Writes the steps that no page has. They stay for the next page if this call fails or is
+    /// dropped. No other call may be running.
+    pub async fn write(&self, archive: &Archive) {
         let count = self.next.borrow().steps.len();
         if count == 0 {
-            return true;
+            return;
         }
         let content = self.next.borrow().encode();
         let key = format!("{}{:020}.json", self.prefix, self.pages.replace(self.pages.get() + 1));
-        self.noted_bytes.set(self.bytes.get());
-        let written = archive.store.put_briefly(&key, content).await;
-        match &written {
+        self.unnoted.take();
+        match archive.store.put_briefly(&key, content).await {
             Ok(()) => drop(self.next.borrow_mut().steps.drain(..count)),
             Err(_) if self.has_warned.replace(true) => {}
             Err(why) => eprintln!("Note: {why}. After an interruption, more is copied again."),
         }
-        written.is_ok()
     }
 }
 
@@ -235,7 +234,7 @@ mod tests {
             saved.end += 10;
             saved.files.push(DataFile { key, bytes: 1, ..DataFile::default() });
             journal.note(topic, 0, &saved, count as usize);
-            assert!(journal.write(archive).await);
+            journal.write(archive).await;
         }
         journal
     }
