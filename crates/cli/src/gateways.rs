@@ -1,6 +1,4 @@
-//! Runs the gateways: beside a broker on threads of their own, or as `millrace gateway`.
-
-pub mod alone;
+//! Runs the gateways beside a broker, on threads of their own.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,7 +8,7 @@ use millrace_config::{Config, Settings};
 use millrace_gateway::{Brokers, Gateways, HTTP_LISTENER, MQTT_LISTENER, Serving};
 use millrace_model::Principal;
 use millrace_server::http::console::{ClientListener, GATEWAYS};
-use millrace_server::telemetry::metrics::GatewayCounts;
+use millrace_server::telemetry::GatewayCounts;
 use millrace_server::{Broker, Host};
 use millrace_tools::failure::Failure;
 
@@ -93,7 +91,8 @@ pub async fn start(broker: &Broker) -> Result<Option<Threads>, Failure> {
     Ok(Some(threads))
 }
 
-fn announce(gateways: &Gateways) {
+/// Logs where the gateways listen.
+pub fn announce(gateways: &Gateways) {
     for (words, gateway) in
         [(HTTP_ANNOUNCEMENT, &gateways.http), (MQTT_ANNOUNCEMENT, &gateways.mqtt)]
     {

@@ -10,6 +10,7 @@ mod console;
 mod dev;
 mod entrypoint;
 mod format;
+mod gateway_alone;
 mod gateways;
 mod health;
 mod help;
@@ -53,7 +54,7 @@ enum Command {
     /// Stop nodes of this user on this machine
     Stop(stop::StopArgs),
     /// Serve HTTP and MQTT for any Kafka cluster
-    Gateway(gateways::alone::GatewayArgs),
+    Gateway(gateway_alone::GatewayArgs),
     /// Prepare the directories of a node
     Format(format::FormatArgs),
     /// Prepare or examine the directories of a node
@@ -150,7 +151,7 @@ fn run(command: Command) -> Result<(), Failure> {
     match command {
         Command::Start(args) => start::run(&args),
         Command::Stop(args) => stop::run(&args),
-        Command::Gateway(args) => block_on(Box::pin(gateways::alone::run(args))),
+        Command::Gateway(args) => block_on(Box::pin(gateway_alone::run(args))),
         Command::Format(args) => block_on(Box::pin(async { format::run(args) })),
         Command::RandomUuid(output) => block_on(Box::pin(async move { random_uuid::run(output) })),
         Command::Dev(args) => block_on(Box::pin(dev::run(args))),

@@ -185,6 +185,7 @@ mod tests {
 
     use futures::future::{BoxFuture, join_all};
     use millrace_host::{Host, Tasks};
+    use millrace_model::BrokerId;
 
     use super::*;
     use crate::activity::{ActivityQuery, ClusterActivity};
@@ -197,6 +198,10 @@ mod tests {
         fn restriction(&self, _: crate::ConfigKind, _: &str) -> Option<crate::Restriction> {
             None
         }
+
+        fn id(&self) -> BrokerId {
+ BrokerId(1)
+ }
 
         fn address(&self) -> Option<(String, u16)> {
             None

@@ -1,27 +1,17 @@
 //! Opens the ports of the gateways that are on, and starts their tasks.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
-use millrace_edge::{KafkaListener, PortTls, Upstream};
+use millrace_edge::{KafkaListener, Upstream};
 use millrace_host::Host;
-use millrace_model::Principal;
 
+use crate::brokers::Brokers;
 use crate::counters::Counters;
+use crate::frame::Frame;
 use crate::logins::Logins;
 use crate::settings::{Listening, Settings};
 use crate::socket::Socket;
 use crate::{http, mqtt};
-
-/// The cluster of which the gateways are clients.
-pub trait Brokers: Send + Sync {
-    /// The brokers to ask first, as `host:port,host:port`; `None` until they serve clients.
-    fn bootstrap(&self) -> Option<String>;
-
-    /// An ACL by host that could give `principal` more rights through a gateway than at `address`,
-    /// which is `None` if a proxy hides it.
-    fn bypassed_acl(&self, principal: &Principal, address: Option<IpAddr>) -> Option<String>;
-}
 
 /// The gateways that serve.
 pub struct Gateways {
@@ -37,14 +27,6 @@ pub struct Serving {
     pub url: String,
     /// Its numbers.
     pub counters: Arc<Counters>,
-}
-
-/// What a gateway serves with.
-pub(crate) struct Frame {
-    pub socket: Socket,
-    /// Each connection must pass it first, if the port has TLS.
-    pub tls: Option<PortTls>,
-    pub logins: Arc<Logins>,
 }
 
 impl Gateways {

@@ -20,7 +20,7 @@ use axum::Extension;
 use axum::middleware::from_fn_with_state;
 use millrace_host::http::{HttpLimits, HttpListener};
 
-use crate::gateways::Frame;
+use crate::frame::Frame;
 use limits::{HEAD_TIMEOUT, MAX_HEAD_BYTES};
 pub use settings::Settings;
 use state::State;

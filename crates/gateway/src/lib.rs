@@ -7,7 +7,9 @@
 //! A connection passes `socket` (limits, TLS) and is served by `http` or `mqtt`. Both turn a
 //! credential into a `Caller`, and get its `Session` from the pool in `logins`.
 
+mod brokers;
 mod counters;
+mod frame;
 mod gateways;
 mod http;
 mod limits;
@@ -16,8 +18,10 @@ mod mqtt;
 mod session;
 mod settings;
 mod socket;
+mod values;
 
+pub use brokers::Brokers;
 pub use counters::Counters;
-pub use gateways::{Brokers, Gateways, Serving};
+pub use gateways::{Gateways, Serving};
 pub use millrace_edge::KafkaListener;
 pub use settings::{HTTP_LISTENER, MQTT_LISTENER, Settings};

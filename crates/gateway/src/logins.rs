@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::counters::{Counters, count};
-use crate::gateways::Brokers;
+use crate::brokers::Brokers;
 use crate::limits::{ADDRESS_CHECK_LIFETIME, LOGIN_LIFETIME, MAX_LOGINS, SWEEP_INTERVAL};
 use crate::session::Session;
 use pool::{Entry, Pool};

@@ -27,8 +27,8 @@ use millrace_host::BoxStream;
 use millrace_host::tls::Lookup;
 use tokio::sync::Semaphore;
 
-use crate::gateways::Frame;
-use crate::settings::{given, number};
+use crate::frame::Frame;
+use crate::values::{given, number};
 use connection::Connection;
 use gateway::Gateway;
 use limits::{

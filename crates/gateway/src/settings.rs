@@ -5,6 +5,7 @@ use millrace_host::Host;
 use millrace_host::tls::Lookup;
 
 use crate::limits::{DEFAULT_HTTP_CONNECTIONS, DEFAULT_MQTT_CONNECTIONS};
+use crate::values::{given, number};
 use crate::{http, mqtt};
 
 /// The setting that turns the HTTP gateway on.
@@ -97,16 +98,3 @@ impl Settings {
     }
 }
 
-/// The value of a setting, unless it is missing or empty.
-pub(crate) fn given<'a>(lookup: Lookup<'a>, name: &str) -> Option<&'a str> {
-    lookup(name).map(str::trim).filter(|value| !value.is_empty())
-}
-
-/// The value of a setting that is a positive 32-bit number. The error is a sentence for the operator.
-pub(crate) fn number(lookup: Lookup<'_>, name: &str, default: usize) -> Result<usize, String> {
-    let Some(text) = given(lookup, name) else { return Ok(default) };
-    let number = text.parse::<i32>().ok().and_then(|number| usize::try_from(number).ok());
-    number
-        .filter(|number| *number > 0)
-        .ok_or_else(|| format!("{name} is {text}; write a whole number from 1 to {}.", i32::MAX))
-}

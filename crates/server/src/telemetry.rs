@@ -7,3 +7,5 @@
 pub(crate) mod client_metrics;
 pub mod logging;
 pub(crate) mod metrics;
+
+pub use metrics::GatewayCounts;

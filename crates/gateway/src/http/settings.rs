@@ -4,7 +4,7 @@ use millrace_edge::guard::host_names;
 use millrace_host::tls::Lookup;
 
 use super::limits::DEFAULT_BODY_BYTES;
-use crate::settings::{given, number};
+use crate::values::{given, number};
 
 const ORIGINS: &str = "millrace.gateway.http.allowed.origins";
 const HOSTS: &str = "millrace.gateway.http.allowed.hosts";

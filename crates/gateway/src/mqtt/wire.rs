@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mqtt_proto::v5::{PacketType, PublishProperties};
-use mqtt_proto::{Error, PollHeader, Protocol, decode_var_int, v3, v5};
+use mqtt_proto::{Error, PollHeader, Protocol, v3, v5};
 
 use super::limits::{MAX_USER_PROPERTIES, MAX_WILL_DELAY, RECEIVE_MAXIMUM};
 use super::message::Message;
@@ -90,13 +90,17 @@ pub enum Reply {
 /// # Errors
 /// If the length is malformed or above `max_bytes`.
 pub fn extent(input: &[u8], max_bytes: usize) -> Result<Option<Extent>, Reason> {
-    let mut header_bytes = 1;
-    match decode_var_int(input, &mut header_bytes) {
-        Ok((body, _)) if header_bytes + body as usize > max_bytes => Err(Reason::TooLarge),
-        Ok((body, _)) => Ok(Some(Extent { header_bytes, bytes: header_bytes + body as usize })),
-        Err(error) if error.is_eof() => Ok(None),
-        Err(_) => Err(Reason::Malformed),
+    // The length has up to four digits of seven bits, the lowest first. The high bit announces another.
+    let digits = input.get(1..input.len().min(5)).unwrap_or_default();
+    let Some(last) = digits.iter().position(|digit| digit & 0x80 == 0) else {
+        return if digits.len() < 4 { Ok(None) } else { Err(Reason::Malformed) };
+    };
+    let body = digits[..=last].iter().rfold(0, |sum, digit| sum << 7 | usize::from(digit & 0x7F));
+    let header_bytes = last + 2;
+    if header_bytes + body > max_bytes {
+        return Err(Reason::TooLarge);
     }
+    Ok(Some(Extent { header_bytes, bytes: header_bytes + body }))
 }
 
 /// Reads the whole CONNECT at the start of `input`. A refusal is to be sent in the version returned.

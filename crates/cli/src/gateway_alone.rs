@@ -80,7 +80,7 @@ pub async fn run(args: GatewayArgs) -> Result<(), Failure> {
     let mut interrupted = signal(SignalKind::interrupt())?;
     let mut terminated = signal(SignalKind::terminate())?;
     let starting = Gateways::start(host, settings, listener, Arc::new(OtherBrokers(bootstrap)));
-    super::announce(&Box::pin(starting).await.map_err(Failure::new)?);
+    crate::gateways::announce(&Box::pin(starting).await.map_err(Failure::new)?);
     tracing::warn!("brokers see this machine's address; ACLs for it hold for every caller");
     tokio::select! {
         biased;
