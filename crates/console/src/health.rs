@@ -200,8 +200,8 @@ mod tests {
         }
 
         fn id(&self) -> BrokerId {
- BrokerId(1)
- }
+            BrokerId(1)
+        }
 
         fn address(&self) -> Option<(String, u16)> {
             None

@@ -13,4 +13,3 @@ pub trait Brokers: Send + Sync {
     /// which is `None` if a proxy hides it.
     fn bypassed_acl(&self, principal: &Principal, address: Option<IpAddr>) -> Option<String>;
 }
-

@@ -14,4 +14,3 @@ pub struct Frame {
     pub tls: Option<PortTls>,
     pub logins: Arc<Logins>,
 }
-

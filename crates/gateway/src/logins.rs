@@ -17,8 +17,8 @@ use millrace_security::{ClientCredential, Mechanism};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::counters::{Counters, count};
 use crate::brokers::Brokers;
+use crate::counters::{Counters, count};
 use crate::limits::{ADDRESS_CHECK_LIFETIME, LOGIN_LIFETIME, MAX_LOGINS, SWEEP_INTERVAL};
 use crate::session::Session;
 use pool::{Entry, Pool};

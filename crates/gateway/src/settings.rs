@@ -97,4 +97,3 @@ impl Settings {
         http.into_iter().chain(self.mqtt.as_ref().map(|(listening, _)| &listening.port))
     }
 }
-

@@ -19,10 +19,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::error::{Error, Result};
-use super::limits::{BODY_TIMEOUT, MAX_NAME_BYTES, MAX_WAIT};
+use super::limits::{BODY_TIMEOUT, MAX_LINE_BYTES, MAX_NAME_BYTES, MAX_WAIT};
 use super::state::State;
 use crate::logins::{Caller, Credential, LoginError};
-use crate::session::Session;
+use crate::session::{Session, Writer};
 
 /// The media type of server-sent events.
 pub const EVENT_STREAM: &str = "text/event-stream";
@@ -138,6 +138,13 @@ impl Call {
     pub fn media_type(&self) -> String {
         let value = self.header("content-type").unwrap_or_default();
         value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
+    }
+
+    /// The producer for the body's records. A refused batch fails those behind it, so a body that may
+    /// hold too large a record shares no producer with other requests.
+    pub fn writer(&self) -> Writer {
+        let bytes = self.memory.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+        if bytes > MAX_LINE_BYTES { self.session.own_writer() } else { self.session.writer() }
     }
 
     /// Reads the body. One that is too large is refused as soon as that is known.

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::error::{Error, Result};
 use super::limits::TOPIC_CREATION_WAIT;
-use crate::session::Session;
+use crate::session::Writer;
 
 /// The outcomes so far. They are handed over when the last callback has ended.
 struct Outcomes {
@@ -54,7 +54,7 @@ pub fn no_partition(topic: &str, index: i32) -> Error {
 
 /// The outcome of each record, in their order. Success means that all in-sync replicas have it.
 pub async fn write(
-    session: &Session,
+    writer: Writer,
     topic: &str,
     records: &mut (dyn ExactSizeIterator<Item = ProducerRecord> + Send),
 ) -> Vec<SendResult> {
@@ -63,8 +63,6 @@ pub async fn write(
     let outcomes = Outcomes { list: Mutex::new(vec![None; count]), complete: Some(complete) };
     let outcomes = Arc::new(outcomes);
     let mut refusal = None;
-    // With one producer, no record of the request overtakes a failed one in its partition.
-    let writer = session.writer();
     for (place, record) in records.enumerate() {
         let shared = outcomes.clone();
         let note = move |outcome| shared.list.lock()[place] = Some(outcome);

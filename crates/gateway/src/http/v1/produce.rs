@@ -66,7 +66,7 @@ pub async fn produce(mut call: Call) -> Result<Response> {
     let values = values(&mut call).await?;
     check_target(&call.session.client, &topic, common.partition).await?;
     let mut records = values.into_iter().map(|value| ProducerRecord { value, ..common.clone() });
-    let outcomes = write(&call.session, &topic, &mut records).await;
+    let outcomes = write(call.writer(), &topic, &mut records).await;
     let places = outcomes.iter().flatten();
     let records = Vec::from_iter(
         places.map(|place| Place { partition: place.partition, offset: place.offset.get() }),

@@ -61,7 +61,7 @@ pub async fn produce(mut call: Call) -> Result<Response> {
         return Err(no_partition(&topic, index));
     }
     check_target(&call.session.client, &topic, named().max()).await?;
-    let outcomes = write(&call.session, &topic, &mut records.into_iter()).await;
+    let outcomes = write(call.writer(), &topic, &mut records.into_iter()).await;
     let failure = outcomes.iter().find_map(|outcome| outcome.as_ref().err());
     let status = match failure.map(|failure| Error::from(&**failure)) {
         Some(error) if outcomes.iter().all(SendResult::is_err) => return Err(error),
