@@ -185,6 +185,7 @@ mod tests {
 
     use futures::future::{BoxFuture, join_all};
     use millrace_host::{Host, Tasks};
+    use millrace_model::BrokerId;
 
     use super::*;
     use crate::activity::{ActivityQuery, ClusterActivity};
@@ -196,6 +197,10 @@ mod tests {
     impl Broker for Counting {
         fn restriction(&self, _: crate::ConfigKind, _: &str) -> Option<crate::Restriction> {
             None
+        }
+
+        fn id(&self) -> BrokerId {
+            BrokerId(1)
         }
 
         fn address(&self) -> Option<(String, u16)> {
