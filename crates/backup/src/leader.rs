@@ -115,15 +115,24 @@ impl Leader<'_> {
         self.cluster.retry_with(&policy, attempt).await
     }
 
-    async fn fetch_once(&self, mut wanted: FetchPartition, max_wait_ms: i32) -> Result<Option<Bytes>, ClientError> {
+    async fn fetch_once(
+        &self,
+        mut wanted: FetchPartition,
+        max_wait_ms: i32,
+    ) -> Result<Option<Bytes>, ClientError> {
         let (view, connection) = self.cluster.partition_leader(self.topic, self.index).await?;
         wanted.current_leader_epoch = view.leader_epoch.get();
         let topic = self.topic;
         let topic_id = self.id.0;
         let partitions = vec![wanted];
         let topics = vec![FetchTopic { topic, topic_id, partitions, ..Default::default() }];
-        let request =
-            FetchRequest { replica_id: DEBUGGING_CONSUMER_ID, max_wait_ms, min_bytes: 1, topics, ..Default::default() };
+        let request = FetchRequest {
+            replica_id: DEBUGGING_CONSUMER_ID,
+            max_wait_ms,
+            min_bytes: 1,
+            topics,
+            ..Default::default()
+        };
         let limit = self.cluster.request_timeout();
         loop {
             let answer = connection.call_up_to_version(&request, FETCH_VERSION, limit).await?;

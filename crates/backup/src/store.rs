@@ -109,7 +109,9 @@ impl Store {
     pub fn lock(&self) -> Result<Option<Box<dyn Send + Sync>>, Failure> {
         let Some(folder) = &self.folder else { return Ok(None) };
         let locked = folder.lock().map_err(|error| match error.kind() {
-            ErrorKind::WouldBlock => io::Error::other("another backup is running; wait for its end"),
+            ErrorKind::WouldBlock => {
+                io::Error::other("another backup is running; wait for its end")
+            }
             _ => error,
         });
         locked.map(Some).map_err(cannot(format!("write to {}", self.name(""))))

@@ -65,7 +65,9 @@ pub fn open(host: &Host, settings: &StoreSettings) -> Result<Arc<dyn Objects>, O
         Some(provider) => Ok(Arc::new(Cloud::open(host, provider, path, settings)?)),
         None if scheme == "file" && path.starts_with('/') => match settings.options.first() {
             None => Ok(Arc::new(Folder::new(host, path))),
-            Some((name, _)) => Err(ObjectError::Invalid(format!("{name} is no option for file://"))),
+            Some((name, _)) => {
+                Err(ObjectError::Invalid(format!("{name} is no option for file://")))
+            }
         },
         _ => Err(ObjectError::invalid("a store's URL begins with s3://, gs://, az:// or file:///")),
     }

@@ -94,7 +94,11 @@ impl SimBucket {
     /// All objects, past all faults.
     pub fn content(&self) -> BTreeMap<String, Bytes> {
         self.with(|state| {
-            state.objects.iter().map(|(key, stored)| (key.clone(), stored.content.clone())).collect()
+            state
+                .objects
+                .iter()
+                .map(|(key, stored)| (key.clone(), stored.content.clone()))
+                .collect()
         })
     }
 

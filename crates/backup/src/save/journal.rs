@@ -132,7 +132,11 @@ impl Journal {
 
 impl Interrupted {
     /// Reads the pages of the runs for `snapshot`. A full run goes on only from full ones.
-    pub async fn read(archive: &Archive, snapshot: u32, is_full: bool) -> Result<Interrupted, Failure> {
+    pub async fn read(
+        archive: &Archive,
+        snapshot: u32,
+        is_full: bool,
+    ) -> Result<Interrupted, Failure> {
         let keys = keys(archive, |number| number == snapshot).await?;
         let pages = keys.iter().map(async |key| {
             Ok(archive.store.read(key).await?.and_then(|content| Page::decode(&content)))
@@ -147,10 +151,13 @@ impl Interrupted {
         let mut found = Interrupted { snapshot, began_ms, steps: BTreeMap::new() };
         pages.into_iter().flat_map(|page| page.steps).for_each(|step| found.replay(step));
         let inventory = Inventory::of(archive).await?;
-        let is_listed = |step: &Step| step.saved.files.iter().all(|file| inventory.fault(file).is_none());
+        let is_listed =
+            |step: &Step| step.saved.files.iter().all(|file| inventory.fault(file).is_none());
         found.steps.retain(|_, step| is_listed(step));
         let count = found.steps.len();
-        eprintln!("Note: an interrupted backup has left files of {count} partition(s) to go on from.");
+        eprintln!(
+            "Note: an interrupted backup has left files of {count} partition(s) to go on from."
+        );
         Ok(found)
     }
 
@@ -169,7 +176,13 @@ impl Interrupted {
 
     /// The copy of a partition, unless compaction may have removed a tombstone for one of its records
     /// by `now_ms`. The previous snapshot began at `previous_ms`.
-    pub fn of(&self, topic: &Topic, index: i32, previous_ms: i64, now_ms: i64) -> Option<&Partition> {
+    pub fn of(
+        &self,
+        topic: &Topic,
+        index: i32,
+        previous_ms: i64,
+        now_ms: i64,
+    ) -> Option<&Partition> {
         let step = self.steps.get(&(topic.id.clone(), index))?;
         let first = step.saved.files.first()?;
         let is_anew = snapshot_of(&first.key) == Some(self.snapshot);
@@ -207,7 +220,9 @@ impl Page {
 
     fn decode(content: &[u8]) -> Option<Page> {
         let (sum, body) = std::str::from_utf8(content).ok()?.split_once('\n')?;
-        serde_json::from_str(body).ok().filter(|_| sum.parse() == Ok(crc32c::crc32c(body.as_bytes())))
+        serde_json::from_str(body)
+            .ok()
+            .filter(|_| sum.parse() == Ok(crc32c::crc32c(body.as_bytes())))
     }
 }
 

@@ -90,7 +90,15 @@ pub async fn save(
         saved.files.retain(|file| file.end > start);
         saved.gaps.retain(|gap| *gap >= start);
         let mut copier = Copier {
-            run, leader, cut, saved, buffer: Vec::new(), oldest_ms: None, topic, is_compacted: topic.is_compacted(), noted_files: 0,
+            run,
+            leader,
+            cut,
+            saved,
+            buffer: Vec::new(),
+            oldest_ms: None,
+            topic,
+            is_compacted: topic.is_compacted(),
+            noted_files: 0,
         };
         let continues = log_continues(leader, topic, &copier.saved).await?;
         if continues && copier.copy_all(topic).await? {
@@ -178,7 +186,9 @@ impl Copier<'_> {
             if self.saved.end > from {
                 stall = Stall::default();
             } else if !stall.pause(self.leader.cluster).await {
-                return Err(Failure::new(format!("its leader sends no batch at offset {from}; if the topic has a tier, check that store")));
+                return Err(Failure::new(format!(
+                    "its leader sends no batch at offset {from}; if the topic has a tier, check that store"
+                )));
             }
             if self.buffer.len() >= FILE_BYTES {
                 self.close_file().await?;

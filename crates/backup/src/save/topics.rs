@@ -175,10 +175,17 @@ async fn resumed(
     let now_ms = leader.cluster.host().clock.wall().get();
     let found = run.interrupted.of(topic, leader.index, previous.manifest.began_ms, now_ms);
     let is_damaged = |saved: &Partition| {
-        previous.faults.iter().any(|faults| saved.files.iter().any(|file| faults.contains_key(&file.key)))
+        previous
+            .faults
+            .iter()
+            .any(|faults| saved.files.iter().any(|file| faults.contains_key(&file.key)))
     };
     match found {
-        Some(saved) if !is_damaged(saved) && !partition::is_truncated(leader, topic, saved).await? => Ok(Some(saved.clone())),
+        Some(saved)
+            if !is_damaged(saved) && !partition::is_truncated(leader, topic, saved).await? =>
+        {
+            Ok(Some(saved.clone()))
+        }
         _ => Ok(None),
     }
 }

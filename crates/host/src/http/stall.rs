@@ -2,6 +2,7 @@
 //! of any size on a line of any speed.
 
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -10,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
 use crate::BoxStream;
+use crate::network::Stream;
 
 /// A stream that fails once no byte has moved in either direction for `limit`. One task must do all
 /// its reads and writes.
@@ -41,6 +43,16 @@ impl Watched {
 pub(super) fn stalled(limit: Duration) -> io::Error {
     let why = format!("the server was silent for {} ms", limit.as_millis());
     io::Error::new(io::ErrorKind::TimedOut, why)
+}
+
+impl Stream for Watched {
+    fn peer_address(&self) -> io::Result<SocketAddr> {
+        self.stream.peer_address()
+    }
+
+    fn local_address(&self) -> io::Result<SocketAddr> {
+        self.stream.local_address()
+    }
 }
 
 impl AsyncRead for Watched {

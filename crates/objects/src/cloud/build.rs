@@ -98,7 +98,11 @@ fn require_keys(provider: Provider, options: &Options) -> Result<(), ObjectError
                 &["azure_storage_account_key"],
                 &["azure_storage_sas_key"],
                 &["azure_storage_token"],
-                &["azure_storage_client_id", "azure_storage_client_secret", "azure_storage_tenant_id"],
+                &[
+                    "azure_storage_client_id",
+                    "azure_storage_client_secret",
+                    "azure_storage_tenant_id",
+                ],
             ],
             "account_key or sas_token, or client_id, client_secret and tenant_id",
         ),
@@ -115,7 +119,8 @@ fn require_keys(provider: Provider, options: &Options) -> Result<(), ObjectError
 fn check_addresses(options: &Options) -> Result<(), ObjectError> {
     for endpoint in ENDPOINTS.iter().filter_map(|name| options.get(*name)) {
         let url = plain_url(endpoint)?;
-        if url.scheme() == "http" && options.get("allow_http").is_some_and(|value| value != "true") {
+        if url.scheme() == "http" && options.get("allow_http").is_some_and(|value| value != "true")
+        {
             return Err(ObjectError::invalid("the endpoint has no TLS, which allow_http forbids"));
         }
     }
@@ -162,7 +167,8 @@ fn complete_s3(bucket: &str, options: &mut Options) -> Result<(), ObjectError> {
     let mut endpoint = match (given, options.get("aws_region").cloned()) {
         (Some(given), _) => given,
         (None, Some(region)) => {
-            let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
+            let domain =
+                if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
             let sts = format!("https://sts.{region}.{domain}");
             options.entry("aws_endpoint_url_sts".to_owned()).or_insert(sts);
             format!("https://s3.{region}.{domain}")

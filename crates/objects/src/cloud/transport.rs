@@ -84,7 +84,8 @@ impl Connector {
 
     async fn send(&self, head: &Parts, body: Bytes) -> Result<Response<Bytes>, ObjectError> {
         let url = Url::parse(&head.uri.to_string());
-        let server = self.server(&url.map_err(|_| ObjectError::invalid("an endpoint is no URL"))?)?;
+        let server =
+            self.server(&url.map_err(|_| ObjectError::invalid("an endpoint is no URL"))?)?;
         let own = head.headers.iter().filter(|(name, _)| ![HOST, USER_AGENT].contains(name));
         let headers = own.filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
         let headers = Vec::from_iter(headers);

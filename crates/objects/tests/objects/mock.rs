@@ -42,7 +42,12 @@ impl Mock {
         self.seen.lock().iter().map(|(number, _)| number + 1).max().unwrap_or(0)
     }
 
-    fn serve(&self, number: usize, mut stream: &TcpStream, answer: fn(usize, &str) -> Answer) -> io::Result<()> {
+    fn serve(
+        &self,
+        number: usize,
+        mut stream: &TcpStream,
+        answer: fn(usize, &str) -> Answer,
+    ) -> io::Result<()> {
         let mut reader = BufReader::new(stream);
         loop {
             let lines = reader.by_ref().lines().map_while(Result::ok);
@@ -50,7 +55,8 @@ impl Mock {
             if head.is_empty() {
                 return Ok(());
             }
-            let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            let length =
+                head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
             reader.read_exact(&mut vec![0; length.unwrap_or(0)])?;
             let head = head.join("\n");
             let earlier = {
@@ -61,7 +67,9 @@ impl Mock {
             if let (status @ 1.., body) = answer(earlier, &head) {
                 let headers = "etag: \"1\"\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT";
                 let length = body.len();
-                let text = format!("HTTP/1.1 {status} -\r\n{headers}\r\ncontent-length: {length}\r\n\r\n{body}");
+                let text = format!(
+                    "HTTP/1.1 {status} -\r\n{headers}\r\ncontent-length: {length}\r\n\r\n{body}"
+                );
                 stream.write_all(text.as_bytes())?;
             }
         }

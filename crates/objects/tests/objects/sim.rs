@@ -34,7 +34,12 @@ async fn a_failed_or_dropped_write_may_be_carried_out() {
 async fn one_seed_gives_one_history() {
     let history = async || {
         let bucket = SimBucket::default();
-        bucket.set_faults(Faults { max_delay: SECOND, fail_percent: 30, lose_answer_percent: 30, ..Faults::default() });
+        bucket.set_faults(Faults {
+            max_delay: SECOND,
+            fail_percent: 30,
+            lose_answer_percent: 30,
+            ..Faults::default()
+        });
         let store = bucket.store(&host());
         let began = Instant::now();
         let mut answers = Vec::new();
