@@ -197,7 +197,7 @@ mod tests {
     #[tokio::test]
     async fn snapshots_of_earlier_versions_are_compared() {
         let folder = tempfile::tempdir().unwrap();
-        let archive = Archive::open(folder.path().to_str().unwrap()).unwrap();
+        let archive = Archive::open(&crate::store::Place::at(folder.path())).unwrap();
         let days = [(0, "aa1 bb1 cc1"), (1, "aa1 bb1"), (50, "aa1 bb1"), (51, ""), (99, "")];
         for ((day, topics), number) in days.into_iter().zip(1..) {
             archive.commit(number, &manifest(day, topics)).await.unwrap();

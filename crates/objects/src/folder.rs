@@ -62,13 +62,13 @@ impl Folder {
 #[async_trait]
 impl Objects for Folder {
     async fn put(&self, key: &str, content: Bytes) -> Result<(), ObjectError> {
-        let checked = key::check(key).and(key::check_size(content.len() as u64));
+        let checked = key::check(key).and_then(|()| key::check_size(content.len() as u64));
         let suffix = self.temporary_suffix();
         self.run("write", key, checked, move |disk, path| write(disk, path, &suffix, content)).await
     }
 
     async fn create(&self, key: &str, content: Bytes) -> Result<bool, ObjectError> {
-        let checked = key::check(key).and(key::check_size(content.len() as u64));
+        let checked = key::check(key).and_then(|()| key::check_size(content.len() as u64));
         let suffix = self.temporary_suffix();
         let stage = move |disk: &dyn Disk, path: &Path| stage(disk, path, &suffix, content);
         let staged = self.run("write", key, checked, stage).await?;
@@ -85,7 +85,7 @@ impl Objects for Folder {
     }
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        let checked = key::check(key).and(key::check_range(&range));
+        let checked = key::check(key).and_then(|()| key::check_range(&range));
         self.run("read", key, checked, |disk, path| read(disk, path, range)).await
     }
 

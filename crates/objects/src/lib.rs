@@ -11,6 +11,7 @@ mod error;
 mod folder;
 mod key;
 pub mod limits;
+mod open;
 mod settings;
 pub mod sim;
 
@@ -22,7 +23,8 @@ use bytes::Bytes;
 
 pub use error::ObjectError;
 pub use folder::Folder;
-pub use settings::{Credentials, StoreSettings, open};
+pub use open::open;
+pub use settings::{Credentials, StoreSettings};
 
 /// Objects by key. A key is a path such as `a/b/c.log` below the store's prefix: no part is empty, `.`
 /// or `..`, and no key is the directory of another one.

@@ -191,7 +191,7 @@ impl SimStore {
     }
 
     async fn write(&self, key: &str, content: Bytes, replaces: bool) -> Result<bool, ObjectError> {
-        key::check(key).and(key::check_size(content.len() as u64))?;
+        key::check(key).and_then(|()| key::check_size(content.len() as u64))?;
         self.bucket.0.lock().counts.writes += 1;
         let change = if replaces { Change::Put } else { Change::Create }(content.clone());
         let is_ours = |state: &mut State| Ok(replaces || state.content_of(key) == Ok(&content));
