@@ -64,7 +64,12 @@ impl Objects for Folder {
     async fn put(&self, key: &str, content: Bytes) -> Result<(), ObjectError> {
         let checked = key::check(key).and_then(|()| key::check_size(content.len() as u64));
         let suffix = self.temporary_suffix();
-        self.run("write", key, checked, move |disk, path| write(disk, path, &suffix, content)).await
+        let depth = depth_of(key);
+        let write = move |disk: &dyn Disk, path: &Path| {
+            disk.rename(&stage(disk, path, &suffix, content)?, path)?;
+            sync_name(disk, path, depth)
+        };
+        self.run("write", key, checked, write).await
     }
 
     async fn create(&self, key: &str, content: Bytes) -> Result<bool, ObjectError> {
@@ -73,9 +78,11 @@ impl Objects for Folder {
         let stage = move |disk: &dyn Disk, path: &Path| stage(disk, path, &suffix, content);
         let staged = self.run("write", key, checked, stage).await?;
         let turn = self.creating.clone().lock_owned().await;
+        let depth = depth_of(key);
         let publish = move |disk: &dyn Disk, path: &Path| {
-            let _turn = turn;
-            publish_unless_taken(disk, &staged, path)
+            let is_ours = publish_unless_taken(disk, &staged, path)?;
+            drop(turn);
+            sync_name(disk, path, depth).map(|()| is_ours)
         };
         self.run("write", key, Ok(()), publish).await
     }
@@ -99,7 +106,7 @@ impl Objects for Folder {
     }
 
     async fn delete(&self, key: &str) -> Result<(), ObjectError> {
-        let depth = key.matches('/').count();
+        let depth = depth_of(key);
         self.run("delete", key, key::check(key), move |disk, path| delete(disk, path, depth)).await
     }
 
@@ -131,10 +138,15 @@ fn read(disk: &dyn Disk, path: &Path, range: Range<u64>) -> io::Result<Bytes> {
     Ok(content.into())
 }
 
-fn write(disk: &dyn Disk, path: &Path, suffix: &str, content: Bytes) -> io::Result<()> {
-    let staged = stage(disk, path, suffix, content)?;
-    disk.rename(&staged, path)?;
-    sync_parent(disk, path)
+/// How many directories lie between the folder and a key's file.
+fn depth_of(key: &str) -> usize {
+    key.matches('/').count()
+}
+
+/// Makes a name durable, with the `depth` directories above it. Another writer may have made one of
+/// them, and not have synced it yet.
+fn sync_name(disk: &dyn Disk, path: &Path, depth: usize) -> io::Result<()> {
+    path.ancestors().take(depth + 1).try_for_each(|name| sync_parent(disk, name))
 }
 
 /// Writes and syncs a file beside `path`, and returns its name.
@@ -159,15 +171,11 @@ fn stage(disk: &dyn Disk, path: &Path, suffix: &str, content: Bytes) -> io::Resu
 }
 
 fn publish_unless_taken(disk: &dyn Disk, staged: &Path, path: &Path) -> io::Result<bool> {
-    let is_ours = if disk.exists(path) {
-        let is_equal = read(disk, path, 0..u64::MAX)? == read(disk, staged, 0..u64::MAX)?;
-        disk.remove_file(staged)?;
-        is_equal
-    } else {
-        disk.rename(staged, path)?;
-        true
-    };
-    sync_parent(disk, path).map(|()| is_ours)
+    if !disk.exists(path) {
+        return disk.rename(staged, path).map(|()| true);
+    }
+    let is_equal = read(disk, path, 0..u64::MAX)? == read(disk, staged, 0..u64::MAX)?;
+    disk.remove_file(staged).map(|()| is_equal)
 }
 
 /// Adds the files below a directory whose own key is `prefix`.

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HOST, USER_AGENT};
 use http::request::Parts;
-use http::{Method, Response};
+use http::{Method, Response, StatusCode};
 use http_body_util::BodyExt;
 use millrace_host::http::HttpClient;
 use millrace_host::tls::Tls;
@@ -127,6 +127,10 @@ impl Service {
         let mut answer = self.connector.send(head, body).await.map_err(Fault::Error)?;
         if !answer.status().is_success() {
             return Err(Fault::of_refusal(purpose, &answer));
+        }
+        // Azurite answers so to a range that begins right at the end.
+        if answer.status() == StatusCode::PARTIAL_CONTENT && answer.body().is_empty() {
+            return Err(Fault::BehindEnd);
         }
         // The library would take any web page for an empty listing.
         if is_listing && !begins_a_listing(answer.body()) {

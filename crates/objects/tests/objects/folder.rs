@@ -38,3 +38,13 @@ async fn deletions_leave_no_empty_directory() {
     folder.delete("a/b/c").await.unwrap();
     assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 0);
 }
+
+#[tokio::test]
+async fn a_write_survives_in_a_directory_that_another_writer_has_not_synced() {
+    let disk = SimDisk::new(0);
+    let folder = |disk: &SimDisk| Folder::new(&Host { disk: disk.mount(), ..host() }, "/store");
+    folder(&disk).put("first", Bytes::new()).await.unwrap();
+    disk.mount().create_directories("/store/a/b".as_ref()).unwrap();
+    folder(&disk).put("a/b/c", Bytes::from("x")).await.unwrap();
+    assert_eq!(folder(&disk.synced_copy()).get("a/b/c").await.unwrap(), "x");
+}
