@@ -1,6 +1,7 @@
 """The HTTP gateway of three brokers without logins. Each case has topics of its own."""
 import base64, http.client, importlib, json, os, shutil, signal, socket, threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
@@ -103,6 +104,8 @@ def test_bad_input_is_explained_and_writes_nothing(one: Caller) -> None:
         ("/v1/topics/bad", b"{", {"Content-Type": "application/json"}, 400, "line 1 column 1"),
         ("/v1/topics/bad?lines", b"a\n" + b"b" * 1_000_001, {}, 413, "Line 2"),
         ("/v1/topics/bad", None, {"Content-Length": "99999999"}, 413, "max.body.bytes"),
+        ("/v1/topics/bad", b"x" * (16 << 20), {}, 413, "max.body.bytes"),
+        ("/v1/topics/bad?lines&key=" + "k" * 20_000, b"x\n" * 1000, {}, 413, "key and headers"),
         ("/v1/topics/bad", b"x", {"Content-Encoding": "gzip"}, 415, "Content-Encoding"),
         ("/v1/topics/bad?partition=3", b"x", {}, 404, "no partition 3"),
         ("/v1/topics/bad?kye=1", b"x", {}, 400, "'kye'"),
@@ -126,6 +129,48 @@ def test_a_record_that_the_cluster_refuses_spoils_no_later_one(one: Caller) -> N
     assert one.call("POST", "/v1/topics/large?partition=0", b"x" * 2_000_000).status == 413
     one.ok("POST", "/v1/topics/large?partition=0", b"small")
     assert one.values("large") == ["small"]
+
+
+def test_small_records_fit_a_topic_with_small_batches(nodes: Nodes, one: Caller) -> None:
+    nodes[0][0].create("tight", 1, max_message_bytes=1000)
+    header = {"key": "unit", "value": "Vw=="}
+    records = [{"value": number, "headers": [header], "timestamp": 7} for number in range(200)]
+    one.ok("POST", "/topics/tight", {"records": records}, {"Content-Type": PROXY_JSON})
+    found = [(record["value"], record["headers"], record["timestamp"]) for record in one.records("tight")]
+    assert found == [(str(number), [{"name": "unit", "value": "W"}], 7) for number in range(200)]
+
+
+def test_a_rejected_record_fails_no_other_request(one: Caller) -> None:
+    one.ok("POST", "/v1/topics/mixed?partition=0", b"first")
+    is_bad = [number % 4 == 0 for number in range(80)]
+
+    def post(number: int) -> int:
+        far_ahead = f"&timestamp={2 ** 50}" * is_bad[number]
+        return one.call("POST", f"/v1/topics/mixed?partition=0{far_ahead}", str(number).encode()).status
+    with ThreadPoolExecutor(8) as threads:
+        assert list(threads.map(post, range(80))) == [400 if bad else 200 for bad in is_bad]
+    assert sorted(map(int, one.values("mixed")[1:])) == [number for number, bad in enumerate(is_bad) if not bad]
+
+
+def test_a_consumer_of_a_live_topic_is_answered_and_skips_nothing(one: Caller) -> None:
+    one.ok("POST", "/v1/topics/live?partition=0", b"x")
+    one.ok("POST", "/consumers/live", {"name": "a", "auto.offset.reset": "earliest"})
+    own = "/consumers/live/instances/a"
+    one.ok("POST", f"{own}/assignments", {"partitions": [{"topic": "live", "partition": 0}]})
+    offsets: list[int] = []
+
+    def has_read(count: int) -> bool:
+        offsets.extend(record["offset"] for record in one.ok("GET", f"{own}/records?timeout=500"))
+        return len(offsets) >= count
+    with ThreadPoolExecutor(1) as thread:
+        reading = thread.submit(until, "five records", lambda: has_read(5))
+        for written in range(2, 2000):
+            one.ok("POST", "/v1/topics/live?partition=0", b"x")
+            if wait([reading], 0.01).done:
+                break
+        assert reading.done() and reading.result()
+    until("all records", lambda: has_read(written))
+    assert offsets == list(range(written))
 
 
 def test_a_reader_that_stands_still_slows_nobody(one: Caller) -> None:

@@ -1,5 +1,5 @@
 """The HTTP gateway of one broker with logins and ACLs, `millrace gateway`, and the gateways of `millrace dev`."""
-import json, os, re, signal, socket, time
+import json, os, re, signal, socket, subprocess, time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -39,8 +39,7 @@ class Secured:
         self.admin.ok("POST", "/v1/topics/secret?key=k", b"hidden")
 
     def tool(self, words: str) -> None:
-        verb, *options = words.split()
-        output_of(BINARY, verb, "--bootstrap-server", f"127.0.0.1:{self.open}", *options)
+        output_of(BINARY, *words.split(), "--bootstrap-server", f"127.0.0.1:{self.open}")
 
     def set_password(self, user: str, password: str) -> None:
         """Only for the second mechanism of the listener."""
@@ -135,6 +134,7 @@ def test_settings_that_would_give_rights_away_are_refused(secured: Secured, tmp_
         ("millrace.gateway.broker.listener.name=OPEN", "without a login"),
         ("millrace.gateway.broker.listener.name=", "needs a listener"),
         ("millrace.gateway.http.listener=http://0.0.0.0:1", "without TLS"),
+        (f"millrace.console.listener=http://127.0.0.1:{secured.port}", "of another listener"),
         ("millrace.gateway.http.allowed.origins=*", "without a path or *"),
     ]:
         name = line.split("=")[0]
@@ -164,6 +164,35 @@ def test_a_gateway_alone_serves_tls_and_refuses_connections_above_its_limit(secu
         connection.close()
     gateway.terminate()
     assert gateway.wait(30) == 0
+
+
+def start_alone(log: Path, bootstrap: str) -> tuple[subprocess.Popen[bytes], Caller]:
+    with log.open("w") as output:
+        gateway = begin([BINARY, "gateway", "--bootstrap-server", bootstrap, "--http", "http://127.0.0.1:0", "--override",
+                         "security.protocol=SASL_PLAINTEXT", "--override", "sasl.mechanism=SCRAM-SHA-256"], stdout=output, stderr=output)
+    port = until("the gateway listens", lambda: re.search(r"gateway is at http://[\d.]+:(\d+)\s", log.read_text()))[1]
+    return gateway, Caller(int(port), "admin:sesame")
+
+
+def test_a_silent_broker_stops_no_login(secured: Secured, tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        gateway, caller = start_alone(tmp_path / "log", f"127.0.0.1:{silent.getsockname()[1]},127.0.0.1:{secured.login}")
+        began = time.monotonic()
+        assert caller.ok("GET", "/brokers") == {"brokers": [1]}
+        # A call to the silent broker ends after ten seconds.
+        assert time.monotonic() - began < 10
+        gateway.kill()
+
+
+def test_without_brokers_a_write_fails_and_an_event_source_is_told_to_return(tmp_path: Path) -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        gateway, caller = start_alone(tmp_path / "log", f"127.0.0.1:{closed.getsockname()[1]}")
+        events = {"Accept": "application/json, text/event-stream"}
+        assert caller.call("POST", "/v1/topics/t", b"x", events).status == 503
+        tail = caller.call("GET", "/v1/topics/t/records", None, events)
+        assert tail.status == 200 and tail.body.startswith(b"retry: 1000\nevent: problem\n")
+        gateway.kill()
 
 
 def test_the_lines_that_dev_prints_work(tmp_path: Path) -> None:

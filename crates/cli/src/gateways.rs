@@ -11,6 +11,7 @@ use millrace_server::http::console::{ClientListener, GATEWAYS};
 use millrace_server::telemetry::GatewayCounts;
 use millrace_server::{Broker, Host};
 use millrace_tools::failure::Failure;
+use rustix::process::{Resource, getrlimit};
 
 use crate::console::{self, Threads};
 
@@ -41,9 +42,18 @@ pub fn obstacles(settings: &Settings, config: Option<&Config>, host: &Host) -> V
         Some(Ok(own)) => own,
     };
     let logins = config.map_or(Ok(false), |config| ClientListener::has_logins(config, &GATEWAYS));
-    let mut reasons = own.obstacles(host, logins == Ok(true), &console::ports_of(config));
+    let mut ports = console::ports_of(config);
+    ports.extend(console_port(settings));
+    let mut reasons = own.obstacles(host, logins == Ok(true), &ports);
     reasons.extend(logins.err().map(|error| error.0));
     reasons
+}
+
+/// The console's host and port, if it is on.
+fn console_port(settings: &Settings) -> Option<(&str, u16)> {
+    let (_, address) = settings.given_by_name(millrace_console::LISTENER)?.split_once("://")?;
+    let (host, port) = address.trim_end_matches('/').rsplit_once(':')?;
+    Some((host.trim_matches(['[', ']']), port.parse().ok()?))
 }
 
 /// The gateways' settings, if one is on.
@@ -66,7 +76,10 @@ pub async fn start(broker: &Broker) -> Result<Option<Threads>, Failure> {
         }
         return Ok(None);
     };
-    let settings = settings.map_err(Failure::new)?;
+    let mut settings = settings.map_err(Failure::new)?;
+    if let Some(open_files) = getrlimit(Resource::Nofile).current {
+        settings.fit_open_files(open_files.try_into().unwrap_or(usize::MAX));
+    }
     let own = ClientListener::of(node, &GATEWAYS, &|name| broker.port(name));
     let own = Arc::new(own.map_err(|error| Failure::new(error.0))?);
     let listener = console::describe(&own);

@@ -20,6 +20,10 @@ pub const MAX_SESSIONS_PER_PRINCIPAL: usize = 64;
 pub const MAX_LOGINS: usize = 16;
 /// A credential is shown to a broker again after this long, so a withdrawn one stops working.
 pub const LOGIN_LIFETIME: Duration = Duration::from_secs(10);
+/// When a broker is silent for this long during a login, another one is asked too.
+pub const LOGIN_PATIENCE: Duration = Duration::from_secs(1);
+/// Brokers that one login asks side by side.
+pub const MAX_LOGIN_ATTEMPTS: usize = 3;
 /// ACLs by host are compared with a connection's address again after this long.
 pub const ADDRESS_CHECK_LIFETIME: Duration = Duration::from_secs(1);
 /// A session's connections to the brokers end after this long without use.

@@ -19,7 +19,10 @@ use tokio::time::Instant;
 
 use crate::brokers::Brokers;
 use crate::counters::{Counters, count};
-use crate::limits::{ADDRESS_CHECK_LIFETIME, LOGIN_LIFETIME, MAX_LOGINS, SWEEP_INTERVAL};
+use crate::limits::{
+    ADDRESS_CHECK_LIFETIME, LOGIN_LIFETIME, LOGIN_PATIENCE, MAX_LOGIN_ATTEMPTS, MAX_LOGINS,
+    SWEEP_INTERVAL,
+};
 use crate::session::Session;
 use pool::{Entry, Pool};
 
@@ -35,7 +38,7 @@ pub enum Credential {
 }
 
 /// Why a caller gets no session. Each is a sentence for the caller.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum LoginError {
     #[error("Log in with a name and a password, or with a token.")]
     Missing,
@@ -184,7 +187,7 @@ impl Logins {
             }
             let (client, login) = logins.try_mechanisms(&credential).await?;
             let session = Session::new(client, logins.counters.clone());
-            let entry = Entry::new(principal, credential, login, session, now);
+            let entry = Entry::new(principal, credential, login, session, logins.host.clock.now());
             logins.filled.notify_one();
             logins.pool.lock().insert(entry).ok_or(LoginError::Busy)
         });
@@ -224,25 +227,28 @@ impl Logins {
 
     /// Shows a known credential to a broker again, once for all callers that wait.
     async fn renew(&self, entry: &Arc<Entry<Session>>) -> Result<Arc<Session>, LoginError> {
-        let mut is_refused = entry.is_refused.lock().await;
-        let now = self.host.clock.now();
-        let is_due = entry.login.is_some() && now - *entry.accepted_at.lock() >= LOGIN_LIFETIME;
-        if is_due && !*is_refused {
-            match self.connect_among(&entry.session.client, entry.login.clone()).await {
-                Ok(_) => {}
-                Err(LoginError::Refused) => *is_refused = true,
-                Err(error) => return Err(error),
+        let asked_at = self.host.clock.now();
+        let mut failure = entry.failure.lock().await;
+        if let Some((error, failed_at)) = &*failure
+            && (matches!(error, LoginError::Refused) || *failed_at > asked_at)
+        {
+            return Err(error.clone());
+        }
+        if self.host.clock.now() - *entry.accepted_at.lock() < LOGIN_LIFETIME {
+            return Ok(entry.session.clone());
+        }
+        if entry.login.is_some()
+            && let Err(error) = self.connect_among(&entry.session.client, entry.login.clone()).await
+        {
+            if matches!(error, LoginError::Refused) {
+                self.pool.lock().remove(entry);
             }
+            *failure = Some((error.clone(), self.host.clock.now()));
+            return Err(error);
         }
-        if *is_refused {
-            self.pool.lock().remove(entry);
-            return Err(LoginError::Refused);
-        }
-        if is_due || entry.login.is_none() {
-            *entry.accepted_at.lock() = now;
-            // Otherwise a producer would never learn of new partitions.
-            entry.session.client.forget_topics();
-        }
+        *entry.accepted_at.lock() = self.host.clock.now();
+        // Otherwise a producer would never learn of new partitions.
+        entry.session.client.forget_topics();
         Ok(entry.session.clone())
     }
 
@@ -262,14 +268,31 @@ impl Logins {
         self.connect_at(&addresses.join(","), login).await
     }
 
+    /// The first outcome of attempts that each begin at another address, a little after each other.
     async fn connect_at(
         &self,
         bootstrap: &str,
         login: Option<Arc<Sasl>>,
     ) -> Result<ClusterClient, LoginError> {
-        let has_login = login.is_some();
-        self.upstream.connect(bootstrap, self.client_id, login).await.map_err(|error| match error {
-            ClientError::Login { .. } if has_login => LoginError::Refused,
+        let mut addresses = Vec::new();
+        for address in bootstrap.split(',') {
+            if !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        let mut attempts = Vec::new();
+        for number in 0..addresses.len().min(MAX_LOGIN_ATTEMPTS) {
+            let list = addresses.join(",");
+            let login = login.clone();
+            attempts.push(Box::pin(async move {
+                tokio::time::sleep(LOGIN_PATIENCE * number as u32).await;
+                self.upstream.connect(&list, self.client_id, login).await
+            }));
+            addresses.rotate_left(1);
+        }
+        let (outcome, ..) = futures::future::select_all(attempts).await;
+        outcome.map_err(|error| match error {
+            ClientError::Login { .. } if login.is_some() => LoginError::Refused,
             error => LoginError::Unavailable(error.to_string()),
         })
     }

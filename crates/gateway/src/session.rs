@@ -48,10 +48,15 @@ impl Session {
 
     /// A new producer, with connections of its own.
     pub fn own_writer(&self) -> Writer {
+        self.writer_with_batches_of(PRODUCER_BATCH_BYTES)
+    }
+
+    /// A new producer that closes a batch at this size.
+    pub fn writer_with_batches_of(&self, batch_bytes: usize) -> Writer {
         let options = ProducerOptions {
             acks: Acks::All,
             idempotent: true,
-            batch_bytes: PRODUCER_BATCH_BYTES,
+            batch_bytes,
             memory_bytes: PRODUCER_MEMORY_BYTES,
             delivery_timeout: DELIVERY_TIMEOUT,
             request_timeout: self.client.request_timeout(),

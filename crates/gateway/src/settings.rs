@@ -81,6 +81,20 @@ impl Settings {
         reasons
     }
 
+    /// Lowers the limits of connections, so that callers cannot take the files that logs need.
+    pub fn fit_open_files(&mut self, open_files: usize) {
+        let http = self.http.as_mut().map(|(listening, _)| (listening, "HTTP", open_files / 8));
+        let mqtt = self.mqtt.as_mut().map(|(listening, _)| (listening, "MQTT", open_files / 2));
+        for (listening, protocol, most) in http.into_iter().chain(mqtt) {
+            if listening.max_connections > most {
+                listening.max_connections = most;
+                tracing::info!(
+                    "the {protocol} gateway takes only {most} connections; for more, raise the limit of open files"
+                );
+            }
+        }
+    }
+
     /// Binds the ports, and frees them again.
     ///
     /// # Errors

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{BodyDataStream, HttpBody};
 use axum::extract::{ConnectInfo, FromRequest, FromRequestParts, Query, RawPathParams, Request};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
@@ -14,15 +14,15 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use futures::StreamExt;
 use millrace_edge::guard::{caller_address, header};
-use millrace_host::Mutex;
+use millrace_host::{Mutex, Tasks};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::error::{Error, Result};
-use super::limits::{BODY_TIMEOUT, MAX_LINE_BYTES, MAX_NAME_BYTES, MAX_WAIT};
+use super::limits::{BODY_TIMEOUT, DRAIN_TIME, MAX_NAME_BYTES, MAX_WAIT};
 use super::state::State;
 use crate::logins::{Caller, Credential, LoginError};
-use crate::session::{Session, Writer};
+use crate::session::Session;
 
 /// The media type of server-sent events.
 pub const EVENT_STREAM: &str = "text/event-stream";
@@ -37,9 +37,26 @@ pub struct Call {
     pub head: Parts,
     path: RawPathParams,
     query: Vec<(String, String)>,
-    body: Mutex<Body>,
+    body: Mutex<Unread>,
     /// The body's share of the memory for all bodies.
     memory: Option<OwnedSemaphorePermit>,
+}
+
+/// What is left of a body. Many clients read an answer only when they have sent everything, so the
+/// rest is read and dropped for a moment.
+struct Unread {
+    chunks: Option<BodyDataStream>,
+    /// `None` if the client waits for permission to send.
+    tasks: Option<Tasks>,
+}
+
+impl Drop for Unread {
+    fn drop(&mut self) {
+        if let (Some(chunks), Some(tasks)) = (self.chunks.take(), &self.tasks) {
+            let rest = chunks.take_while(|chunk| std::future::ready(chunk.is_ok())).count();
+            tasks.spawn(tokio::time::timeout(DRAIN_TIME, rest));
+        }
+    }
 }
 
 impl FromRequest<()> for Call {
@@ -48,6 +65,10 @@ impl FromRequest<()> for Call {
     async fn from_request(request: Request, (): &()) -> Result<Call> {
         let (mut head, body) = request.into_parts();
         let state: Arc<State> = head.extensions.remove().expect("a layer adds the state");
+        let body = Unread {
+            chunks: (!body.is_end_stream()).then(|| body.into_data_stream()),
+            tasks: (!head.headers.contains_key("expect")).then(|| state.logins.host.tasks.clone()),
+        };
         let ConnectInfo::<SocketAddr>(peer) =
             head.extensions.remove().expect("the listener adds the peer");
         let Query::<Vec<(String, String)>>(mut query) = Query::try_from_uri(&head.uri)
@@ -140,11 +161,16 @@ impl Call {
         value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
     }
 
-    /// The producer for the body's records. A refused batch fails those behind it, so a body that may
-    /// hold too large a record shares no producer with other requests.
-    pub fn writer(&self) -> Writer {
-        let bytes = self.memory.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        if bytes > MAX_LINE_BYTES { self.session.own_writer() } else { self.session.writer() }
+    /// Takes bytes from the memory for all requests, until the call ends.
+    pub fn charge(&mut self, bytes: usize) -> Result<()> {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let share = self.state.body_memory.clone().try_acquire_many_owned(bytes);
+        let share = share.map_err(|_| Error::busy("bytes of requests"))?;
+        match &mut self.memory {
+            Some(memory) => memory.merge(share),
+            None => self.memory = Some(share),
+        }
+        Ok(())
     }
 
     /// Reads the body. One that is too large is refused as soon as that is known.
@@ -165,7 +191,7 @@ impl Call {
             ));
         }
         let deadline = self.state.now() + BODY_TIMEOUT;
-        let mut chunks = std::mem::take(&mut *self.body.lock()).into_data_stream();
+        let Some(mut chunks) = self.body.lock().chunks.take() else { return Ok(Bytes::new()) };
         let mut body = Vec::new();
         let late = |_| Error::new(408, "The body did not arrive in time.");
         while let Some(chunk) =
@@ -174,14 +200,10 @@ impl Call {
             let chunk =
                 chunk.map_err(|why| Error::invalid(format!("The body is broken: {why}.")))?;
             if body.len() + chunk.len() > limit {
+                self.body.lock().chunks = Some(chunks);
                 return Err(too_large());
             }
-            let share = self.state.body_memory.clone().try_acquire_many_owned(chunk.len() as u32);
-            let share = share.map_err(|_| Error::busy("bytes of requests"))?;
-            match &mut self.memory {
-                Some(memory) => memory.merge(share),
-                None => self.memory = Some(share),
-            }
+            self.charge(chunk.len())?;
             body.extend_from_slice(&chunk);
         }
         Ok(body.into())

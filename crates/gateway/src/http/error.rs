@@ -119,6 +119,6 @@ impl From<&ClientError> for Error {
             _ if error.is_temporary() => return unavailable(),
             _ => 50002,
         };
-        Error::new(code, format!("{error}."))
+        Error::new(code, format!("{}.", error.to_string().trim_end_matches('.')))
     }
 }

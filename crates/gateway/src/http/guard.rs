@@ -24,7 +24,10 @@ pub async fn respond(
 ) -> Response {
     let headers = request.headers();
     let is_own_interface = request.uri().path().starts_with("/v1/");
-    let wants_events = header(headers, "accept").is_some_and(|types| types.contains(EVENT_STREAM));
+    let is_read = request.method() == Method::GET && request.uri().path().ends_with("/records");
+    let wants_events = is_own_interface
+        && is_read
+        && header(headers, "accept").is_some_and(|types| types.contains(EVENT_STREAM));
     let checked = check_host(&state, headers)
         .and_then(|()| check_origin(&state.settings.allowed_origins, headers));
     let origin = headers.get("origin").filter(|_| checked.is_ok()).cloned();

@@ -12,10 +12,18 @@ pub const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
 /// A body, unless the settings name a number.
 pub const DEFAULT_BODY_BYTES: usize = 4 << 20;
-/// The bodies of all running requests, unless a single body may be larger.
+/// The bodies and records of all running requests, beside one body of the largest size.
 pub const ALL_BODIES_BYTES: usize = 64 << 20;
 /// Records in one request.
 pub const MAX_WRITTEN_RECORDS: usize = 50_000;
+/// What a record or a header of a request takes in memory beside its bytes, until it is answered.
+pub const RECORD_OVERHEAD_BYTES: usize = 400;
+/// The key and headers that all lines of a request share may take this many times the limit of a body.
+pub const MAX_REPEATED_BODIES: usize = 4;
+/// Records that are sent again one by one, because their batch was too large for the topic.
+pub const MAX_SINGLE_RECORDS: usize = 1000;
+/// How long a body is read and dropped after its request was refused.
+pub const DRAIN_TIME: Duration = Duration::from_secs(2);
 /// A line that becomes a record. With its batch it fits a topic's default `max.message.bytes`.
 pub const MAX_LINE_BYTES: usize = 1_000_000;
 /// The name of a topic, group or consumer.
@@ -28,7 +36,7 @@ pub const MAX_READERS: usize = 256;
 /// Partitions of one page or tail. Their cursor must fit the head of a request.
 pub const MAX_READ_PARTITIONS: usize = 1000;
 /// What a reader fetches from one broker at a time. A broker sends a larger first batch all the same.
-pub const FETCH_BYTES: i32 = 512 << 10;
+pub const FETCH_BYTES: i32 = 128 << 10;
 /// How long a broker holds the fetch of a tail.
 pub const FETCH_WAIT: Duration = Duration::from_millis(500);
 /// Records that a tail turns into text at once.
@@ -48,8 +56,10 @@ pub const TAIL_PULSE: Duration = Duration::from_secs(10);
 /// A message from a WebSocket's client, which has nothing to say.
 pub const MAX_SOCKET_MESSAGE_BYTES: usize = 1024;
 
-/// Receipts of queues that are open.
-pub const MAX_LEASES: usize = 10_000;
+/// Receipts of queues that are open. Each is a share session, of which a broker has 2,000 by default.
+pub const MAX_LEASES: usize = 500;
+/// Open receipts of one principal that has logged in.
+pub const MAX_LEASES_PER_PRINCIPAL: usize = 250;
 /// A receipt ends at this age. It is the longest lock that brokers allow by default.
 pub const LEASE_LIFETIME: Duration = Duration::from_secs(60);
 /// The least wait of a receive. The leader may have to load the queue's state first.

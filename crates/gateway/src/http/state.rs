@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_host::Mutex;
+use millrace_model::Principal;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -19,8 +20,8 @@ pub struct State {
     pub has_tls: bool,
     /// A permit for each byte that the bodies of running requests may still take.
     pub body_memory: Arc<Semaphore>,
-    /// The open receipts of queues, by member. Dropping the sender frees what a receipt holds.
-    pub leases: Mutex<BTreeMap<String, oneshot::Sender<()>>>,
+    /// The open receipts of queues, by member, with their principals. Dropping the sender frees what a receipt holds.
+    pub leases: Mutex<BTreeMap<String, (Principal, oneshot::Sender<()>)>>,
     /// When a principal last prepared a group for a topic.
     pub prepared_queues: Mutex<BTreeMap<[String; 3], Instant>>,
     readers: Arc<Semaphore>,
@@ -30,7 +31,7 @@ impl State {
     /// The state before the first request.
     pub fn new(logins: Arc<Logins>, settings: Settings, has_tls: bool) -> State {
         State {
-            body_memory: Arc::new(Semaphore::new(ALL_BODIES_BYTES.max(settings.max_body_bytes))),
+            body_memory: Arc::new(Semaphore::new(ALL_BODIES_BYTES + settings.max_body_bytes)),
             leases: Mutex::default(),
             prepared_queues: Mutex::default(),
             readers: Arc::new(Semaphore::new(MAX_READERS)),

@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
+use axum::http::StatusCode;
 use millrace_client::{ClientError, ClusterClient, ProducerRecord, SendResult, TopicMetadata};
 use millrace_host::Mutex;
 use millrace_model::ErrorCode;
 use tokio::sync::oneshot;
 
 use super::error::{Error, Result};
-use super::limits::TOPIC_CREATION_WAIT;
-use crate::session::Writer;
+use super::limits::{MAX_SINGLE_RECORDS, TOPIC_CREATION_WAIT};
+use crate::limits::DELIVERY_TIMEOUT;
+use crate::session::{Session, Writer};
 
 /// The outcomes so far. They are handed over when the last callback has ended.
 struct Outcomes {
@@ -52,21 +54,56 @@ pub fn no_partition(topic: &str, index: i32) -> Error {
     Error::new(40402, format!("The topic {topic} has no partition {index}."))
 }
 
-/// The outcome of each record, in their order. Success means that all in-sync replicas have it.
+/// Makes the record with a number.
+pub type Records<'a> = &'a (dyn Fn(usize) -> ProducerRecord + Sync);
+
+/// The outcome of each of `count` records. Success means that all in-sync replicas have it.
+///
+/// A rejected batch may hold records of other requests, and it fails the batches behind it. So
+/// rejected records are sent once more by a producer of their own, and only that outcome counts.
 pub async fn write(
+    session: &Session,
+    topic: &str,
+    count: usize,
+    records: Records<'_>,
+) -> Vec<SendResult> {
+    let clock = &session.client.host().clock;
+    let began = clock.now();
+    let mut outcomes = write_by(session.writer(), topic, count, records).await;
+    let status =
+        |place: usize| outcomes[place].as_ref().err().map(|error| Error::from(&**error).status);
+    let may_pass_alone =
+        |place: &usize| status(*place).is_some_and(|status| status != StatusCode::FORBIDDEN);
+    let rejected = Vec::from_iter((0..count).filter(may_pass_alone));
+    // A record that has failed after its time may be in the log.
+    if !rejected.is_empty() && clock.now() - began < DELIVERY_TIMEOUT {
+        let is_batch_too_large = status(rejected[0]) == Some(StatusCode::PAYLOAD_TOO_LARGE);
+        let goes_singly = is_batch_too_large && rejected.len() <= MAX_SINGLE_RECORDS;
+        let writer =
+            if goes_singly { session.writer_with_batches_of(1) } else { session.own_writer() };
+        let again = |number: usize| records(rejected[number]);
+        let second = write_by(writer, topic, rejected.len(), &again).await;
+        for (place, outcome) in rejected.into_iter().zip(second) {
+            outcomes[place] = outcome;
+        }
+    }
+    outcomes
+}
+
+async fn write_by(
     writer: Writer,
     topic: &str,
-    records: &mut (dyn ExactSizeIterator<Item = ProducerRecord> + Send),
+    count: usize,
+    records: Records<'_>,
 ) -> Vec<SendResult> {
-    let count = records.len();
     let (complete, completed) = oneshot::channel();
     let outcomes = Outcomes { list: Mutex::new(vec![None; count]), complete: Some(complete) };
     let outcomes = Arc::new(outcomes);
     let mut refusal = None;
-    for (place, record) in records.enumerate() {
+    for place in 0..count {
         let shared = outcomes.clone();
         let note = move |outcome| shared.list.lock()[place] = Some(outcome);
-        if let Err(error) = writer.send(topic, record, note).await {
+        if let Err(error) = writer.send(topic, records(place), note).await {
             refusal = Some(error);
             break;
         }

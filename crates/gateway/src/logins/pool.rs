@@ -8,7 +8,7 @@ use millrace_host::Mutex;
 use millrace_model::Principal;
 use tokio::time::Instant;
 
-use super::Credential;
+use super::{Credential, LoginError};
 use crate::limits::{MAX_SESSIONS, MAX_SESSIONS_PER_PRINCIPAL, SESSION_IDLE};
 
 /// An accepted credential with its session `S`.
@@ -16,10 +16,10 @@ pub struct Entry<S> {
     pub session: Arc<S>,
     /// The credential in the form that the brokers have accepted.
     pub login: Option<Arc<Sasl>>,
-    /// When the last successful login began.
+    /// When the last successful login ended.
     pub accepted_at: Mutex<Instant>,
-    /// Whether a broker has refused the credential since. It is locked during a new login.
-    pub is_refused: tokio::sync::Mutex<bool>,
+    /// The last failure of a later login, and its time. It is locked during such a login.
+    pub failure: tokio::sync::Mutex<Option<(LoginError, Instant)>>,
     principal: Principal,
     credential: Credential,
     used_at: Mutex<Instant>,
@@ -29,7 +29,7 @@ pub struct Entry<S> {
 pub struct Pool<S>(BTreeMap<String, Vec<Arc<Entry<S>>>>);
 
 impl<S> Entry<S> {
-    /// The entry of a login that began at `now`.
+    /// The entry of a login that has succeeded at `now`.
     pub fn new(
         principal: Principal,
         credential: Credential,
@@ -41,7 +41,7 @@ impl<S> Entry<S> {
             session: Arc::new(session),
             login,
             accepted_at: Mutex::new(now),
-            is_refused: tokio::sync::Mutex::new(false),
+            failure: tokio::sync::Mutex::new(None),
             principal,
             credential,
             used_at: Mutex::new(now),

@@ -10,7 +10,9 @@ use utoipa::ToSchema;
 
 use crate::http::call::{Call, answer, parse, without_mark};
 use crate::http::error::{Error, Problem, Result};
-use crate::http::limits::{MAX_LINE_BYTES, MAX_WRITTEN_RECORDS};
+use crate::http::limits::{
+    MAX_LINE_BYTES, MAX_REPEATED_BODIES, MAX_WRITTEN_RECORDS, RECORD_OVERHEAD_BYTES,
+};
 use crate::http::write::{check_target, write};
 
 /// An HTTP header with this prefix becomes a header of the records.
@@ -64,9 +66,20 @@ pub async fn produce(mut call: Call) -> Result<Response> {
         timestamp: call.number("timestamp")?.map(Timestamp),
     };
     let values = values(&mut call).await?;
+    let header_bytes = common
+        .headers
+        .iter()
+        .map(|(name, value)| name.len() + value.as_ref().map_or(0, Bytes::len));
+    let shared_bytes = header_bytes.sum::<usize>() + common.key.as_ref().map_or(0, Bytes::len);
+    let limit = MAX_REPEATED_BODIES * call.state.settings.max_body_bytes;
+    if values.len().saturating_sub(1) * shared_bytes > limit {
+        let message = format!("The key and headers of all lines have more than {limit} bytes.");
+        return Err(Error::new(413, message));
+    }
+    call.charge(values.len() * RECORD_OVERHEAD_BYTES)?;
     check_target(&call.session.client, &topic, common.partition).await?;
-    let mut records = values.into_iter().map(|value| ProducerRecord { value, ..common.clone() });
-    let outcomes = write(call.writer(), &topic, &mut records).await;
+    let record = |place: usize| ProducerRecord { value: values[place].clone(), ..common.clone() };
+    let outcomes = write(&call.session, &topic, values.len(), &record).await;
     let places = outcomes.iter().flatten();
     let records = Vec::from_iter(
         places.map(|place| Place { partition: place.partition, offset: place.offset.get() }),

@@ -2,7 +2,6 @@
 //! names its locks to their leader, so every gateway can take it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -18,10 +17,9 @@ use super::record::{Encoding, Record};
 use crate::http::call::{Call, answer, check_name, parse};
 use crate::http::error::{Error, Problem, Result};
 use crate::http::limits::{
-    FETCH_BYTES, LEASE_LIFETIME, MAX_LEASES, MAX_PAGE_RECORDS, MAX_PREPARED_QUEUES,
-    MIN_RECEIVE_WAIT, PREPARED_LIFETIME,
+    FETCH_BYTES, LEASE_LIFETIME, MAX_LEASES, MAX_LEASES_PER_PRINCIPAL, MAX_PAGE_RECORDS,
+    MAX_PREPARED_QUEUES, MIN_RECEIVE_WAIT, PREPARED_LIFETIME,
 };
-use crate::http::state::State;
 
 /// Records that are locked for the caller.
 #[derive(Serialize, ToSchema)]
@@ -94,7 +92,7 @@ pub async fn receive(call: Call) -> Result<Response> {
         max_records: call.count("limit", 1, MAX_PAGE_RECORDS)? as i32,
         is_exact: true,
     };
-    if call.state.leases.lock().len() >= MAX_LEASES {
+    if !has_room(&call) {
         return Err(Error::busy("open receipts"));
     }
     let place = call.state.admit_reader()?;
@@ -107,7 +105,7 @@ pub async fn receive(call: Call) -> Result<Response> {
         else {
             return Ok(Received { records: Vec::new(), receipt: None });
         };
-        keep(&call.state, &lease, hold);
+        keep(&call, &lease, hold);
         let records = records.iter().map(|record| Record::new(record, encoding)).collect();
         Ok::<_, Error>(Received { records, receipt: Some(receipt_of(lease)) })
     }));
@@ -153,6 +151,13 @@ pub async fn acknowledge(mut call: Call) -> Result<StatusCode> {
     Ok(StatusCode::NO_CONTENT)
 }
 
+fn has_room(call: &Call) -> bool {
+    let leases = call.state.leases.lock();
+    let own = leases.values().filter(|(principal, _)| *principal == call.caller.principal).count();
+    leases.len() < MAX_LEASES
+        && (own < MAX_LEASES_PER_PRINCIPAL || !call.state.logins.are_required())
+}
+
 /// Lets the group's coordinator create the state of the topic's partitions, unless it just has.
 async fn prepare(call: &Call, options: &ShareOptions) -> Result<()> {
     let ShareOptions { group, topic, .. } = options;
@@ -173,10 +178,11 @@ async fn prepare(call: &Call, options: &ShareOptions) -> Result<()> {
 }
 
 /// Holds a lease's connection until this gateway has seen it settled, or its time is over.
-fn keep(state: &Arc<State>, lease: &Lease, hold: LeaseHold) {
+fn keep(call: &Call, lease: &Lease, hold: LeaseHold) {
+    let state = &call.state;
     let (open, settled) = oneshot::channel();
     let member = lease.member.clone();
-    state.leases.lock().insert(member.clone(), open);
+    state.leases.lock().insert(member.clone(), (call.caller.principal.clone(), open));
     let shared = state.clone();
     state.logins.host.tasks.spawn(async move {
         if tokio::time::timeout(LEASE_LIFETIME, settled).await.is_err() {

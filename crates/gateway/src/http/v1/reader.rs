@@ -44,7 +44,7 @@ impl Reader {
         let options = ConsumerOptions {
             max_wait,
             max_bytes: FETCH_BYTES,
-            max_partition_bytes: FETCH_BYTES / 4,
+            max_partition_bytes: FETCH_BYTES / 2,
             read_committed: true,
             ..ConsumerOptions::default()
         };

@@ -123,7 +123,7 @@ pub async fn subscribe(mut call: Call) -> Result<StatusCode> {
         }
         _ => return Err(Error::new(40903, "Give either topics or topic_pattern.")),
     };
-    Box::pin(subscribing).await.map(done)
+    Instances::unless_outdated(&call, Box::pin(subscribing).await).map(done)
 }
 
 /// `GET .../subscription`.
@@ -141,7 +141,7 @@ pub async fn unsubscribe(call: Call) -> Result<StatusCode> {
 pub async fn assign(mut call: Call) -> Result<StatusCode> {
     let partitions = partitions(named(&mut call).await?)?;
     let mut instance = Instances::lock(&call).await?;
-    Box::pin(instance.assign(partitions)).await.map(done)
+    Instances::unless_outdated(&call, Box::pin(instance.assign(partitions)).await).map(done)
 }
 
 /// `GET .../assignments`.
@@ -157,7 +157,8 @@ pub async fn seek(mut call: Call) -> Result<StatusCode> {
     let offsets = offsets(named(&mut call).await?.offsets.ok_or_else(|| missing("offsets"))?)?;
     let targets = offsets.into_iter().map(|(one, offset)| (one, StartPosition::At(offset)));
     let mut instance = Instances::lock(&call).await?;
-    Box::pin(instance.seek(&Vec::from_iter(targets))).await.map(done)
+    Instances::unless_outdated(&call, Box::pin(instance.seek(&Vec::from_iter(targets))).await)
+        .map(done)
 }
 
 /// `POST .../positions/beginning` and `.../positions/end`.
@@ -169,7 +170,8 @@ pub async fn seek_to_end(mut call: Call) -> Result<StatusCode> {
     };
     let targets = partitions(named(&mut call).await?)?.into_iter().map(|one| (one, end));
     let mut instance = Instances::lock(&call).await?;
-    Box::pin(instance.seek(&Vec::from_iter(targets))).await.map(done)
+    Instances::unless_outdated(&call, Box::pin(instance.seek(&Vec::from_iter(targets))).await)
+        .map(done)
 }
 
 /// `GET .../records`.
@@ -185,7 +187,7 @@ pub async fn records(call: Call) -> Result<Response> {
     }
     let wait = call.wait("timeout", instance.options.wait)?;
     let max_bytes = call.number("max_bytes")?.unwrap_or(MAX_PAGE_BYTES).min(MAX_PAGE_BYTES);
-    let polled = Box::pin(instance.poll(wait, max_bytes)).await?;
+    let polled = Instances::unless_outdated(&call, Box::pin(instance.poll(wait, max_bytes)).await)?;
     let records = polled.iter().map(|record| Record {
         topic: &record.topic,
         key: record.key.as_ref().map(|key| format.encode(key)),
@@ -203,7 +205,7 @@ pub async fn commit(mut call: Call) -> Result<Response> {
         *offset = offset.next();
     }
     let mut instance = Instances::lock(&call).await?;
-    Box::pin(instance.commit(given)).await?;
+    Instances::unless_outdated(&call, Box::pin(instance.commit(given)).await)?;
     Ok(answer(PROXY_JSON, &Value::Object(Map::new())))
 }
 

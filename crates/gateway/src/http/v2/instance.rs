@@ -35,6 +35,9 @@ pub struct Instance {
     /// It has connections of its own, since joining a group blocks one.
     pub client: ClusterClient,
     source: Source,
+    /// Records that the positions have passed and that are not handed out. They outlast a request
+    /// that is cancelled.
+    ready: Vec<ConsumerRecord>,
     /// The offsets behind the records that were handed out and are not committed.
     uncommitted: BTreeMap<TopicPartition, Offset>,
 }
@@ -55,7 +58,13 @@ struct Subscription {
 impl Instance {
     /// An instance that reads nothing yet.
     pub fn new(client: ClusterClient, options: Options) -> Instance {
-        Instance { options, client, source: Source::None, uncommitted: BTreeMap::new() }
+        Instance {
+            options,
+            client,
+            source: Source::None,
+            ready: Vec::new(),
+            uncommitted: BTreeMap::new(),
+        }
     }
 
     /// Replaces the subscription.
@@ -92,6 +101,7 @@ impl Instance {
     pub async fn unsubscribe(&mut self) -> Result<()> {
         let committed = self.commit_automatically().await;
         self.uncommitted.clear();
+        self.ready.clear();
         if let Source::Subscribed(subscription) = std::mem::replace(&mut self.source, Source::None)
         {
             // A member that cannot leave is removed when its session ends.
@@ -155,6 +165,7 @@ impl Instance {
                 Source::Subscribed(own) => own.member.seek(topic, *index, *start).await?,
                 Source::Assigned(consumer, _) => consumer.seek(topic, *index, *start).await?,
             };
+            self.ready.retain(|record| record.partition != *index || record.topic != *topic);
             self.uncommitted.insert(partition.clone(), next);
         }
         Ok(())
@@ -164,10 +175,9 @@ impl Instance {
     pub async fn poll(&mut self, wait: Duration, max_bytes: usize) -> Result<Vec<ConsumerRecord>> {
         self.commit_automatically().await?;
         self.keep_membership().await?;
-        let deadline = self.now() + wait;
-        let mut records = Vec::new();
-        let mut bytes = 0;
-        while records.len() < MAX_PAGE_RECORDS && (records.is_empty() || bytes < max_bytes) {
+        let mut deadline = self.now() + wait;
+        let mut bytes = self.ready.iter().map(size).sum::<usize>();
+        while self.ready.len() < MAX_PAGE_RECORDS && (self.ready.is_empty() || bytes < max_bytes) {
             let polled = match &mut self.source {
                 Source::None => {
                     return Err(Error::new(
@@ -182,21 +192,26 @@ impl Instance {
             };
             match polled {
                 Ok(Some(record)) => {
-                    let parts = [&record.key, &record.value].into_iter().flatten();
-                    bytes += parts.map(|part| part.len()).sum::<usize>();
-                    records.push(ConsumerRecord { headers: Vec::new(), ..record });
+                    if self.ready.is_empty() {
+                        // The first record waits only briefly for others.
+                        deadline = self.now() + INSTANCE_FETCH_WAIT;
+                    }
+                    bytes += size(&record);
+                    self.ready.push(ConsumerRecord { headers: Vec::new(), ..record });
                 }
-                // The position has passed these records, so they must reach the caller.
-                _ if !records.is_empty() => break,
+                _ if !self.ready.is_empty() => break,
                 Err(error) => return Err(error.into()),
-                Ok(None) if self.now() >= deadline => break,
                 Ok(None) => self.forget_revoked(),
             }
+            if self.now() >= deadline {
+                break;
+            }
         }
+        self.forget_revoked();
+        let records = std::mem::take(&mut self.ready);
         for record in &records {
             self.uncommitted.insert((record.topic.clone(), record.partition), record.offset.next());
         }
-        self.forget_revoked();
         Ok(records)
     }
 
@@ -244,6 +259,11 @@ impl Instance {
         let mut uncommitted = std::mem::take(&mut self.uncommitted);
         uncommitted.retain(|partition, _| self.assignment().binary_search(partition).is_ok());
         self.uncommitted = uncommitted;
+        let mut ready = std::mem::take(&mut self.ready);
+        ready.retain(|record| {
+            self.assignment().binary_search(&(record.topic.clone(), record.partition)).is_ok()
+        });
+        self.ready = ready;
     }
 
     async fn match_pattern(&mut self) -> Result<()> {
@@ -283,6 +303,11 @@ pub async fn topic_names(client: &ClusterClient) -> std::result::Result<Vec<Stri
         ..Default::default()
     };
     Ok(client.call(&request).await?.topics.into_iter().filter_map(|topic| topic.name).collect())
+}
+
+/// The bytes of a record's key and value.
+fn size(record: &ConsumerRecord) -> usize {
+    [&record.key, &record.value].into_iter().flatten().map(|part| part.len()).sum()
 }
 
 fn exclusive() -> Error {

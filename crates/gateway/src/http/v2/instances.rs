@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use axum::http::StatusCode;
 use millrace_host::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
@@ -61,6 +62,21 @@ impl Instances {
     /// Removes the instance that the path names.
     pub fn remove(call: &Call) {
         Instances::of(call).0.lock().remove(&key_in_path(call));
+    }
+
+    /// Passes on the outcome of an instance's work. An instance has the credential that created it;
+    /// when brokers refuse that, the instance ends, and its owner creates another.
+    pub fn unless_outdated<T>(call: &Call, outcome: Result<T>) -> Result<T> {
+        outcome.map_err(|error| {
+            if error.status != StatusCode::UNAUTHORIZED {
+                return error;
+            }
+            Instances::remove(call);
+            Error::new(
+                40403,
+                "The consumer instance has ended with its credential; create another.",
+            )
+        })
     }
 
     async fn tend(self: Arc<Self>, key: Key, shared: Shared) {

@@ -4,6 +4,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
 use millrace_client::{ProducerRecord, SendResult};
+use millrace_model::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -11,7 +12,7 @@ use super::format::Format;
 use super::metadata::partition_in_path;
 use crate::http::call::{Call, PROXY_JSON, answer, parse};
 use crate::http::error::{Error, Result};
-use crate::http::limits::MAX_WRITTEN_RECORDS;
+use crate::http::limits::{MAX_WRITTEN_RECORDS, RECORD_OVERHEAD_BYTES};
 use crate::http::write::{check_target, no_partition, write};
 
 #[derive(Deserialize)]
@@ -29,6 +30,18 @@ struct Given<'a> {
     #[serde(borrow)]
     value: Option<&'a RawValue>,
     partition: Option<i32>,
+    /// Only Strimzi's bridge has this field and the next.
+    timestamp: Option<i64>,
+    #[serde(borrow, default)]
+    headers: Vec<Header<'a>>,
+}
+
+/// A header, whose value is in base64 in both formats.
+#[derive(Deserialize)]
+struct Header<'a> {
+    key: String,
+    #[serde(borrow)]
+    value: Option<&'a RawValue>,
 }
 
 #[derive(Serialize)]
@@ -56,12 +69,15 @@ pub async fn produce(mut call: Call) -> Result<Response> {
     })?;
     let partition = partition_in_path(&call)?;
     let records = read(&call.body().await?, format, partition)?;
+    let parts = records.iter().map(|record| 1 + record.headers.len()).sum::<usize>();
+    call.charge(parts * RECORD_OVERHEAD_BYTES)?;
     let named = || records.iter().filter_map(|record| record.partition);
     if let Some(index) = named().find(|index| *index < 0) {
         return Err(no_partition(&topic, index));
     }
     check_target(&call.session.client, &topic, named().max()).await?;
-    let outcomes = write(call.writer(), &topic, &mut records.into_iter()).await;
+    let outcomes =
+        write(&call.session, &topic, records.len(), &|place| records[place].clone()).await;
     let failure = outcomes.iter().find_map(|outcome| outcome.as_ref().err());
     let status = match failure.map(|failure| Error::from(&**failure)) {
         Some(error) if outcomes.iter().all(SendResult::is_err) => return Err(error),
@@ -82,16 +98,21 @@ fn read(body: &Bytes, format: Format, partition: Option<i32>) -> Result<Vec<Prod
         let status = if records.is_empty() { 422 } else { 413 };
         return Err(Error::new(status, format!("Send 1 to {MAX_WRITTEN_RECORDS} records.")));
     }
+    if records.iter().map(|given| given.headers.len()).sum::<usize>() > MAX_WRITTEN_RECORDS {
+        return Err(Error::new(413, format!("Send at most {MAX_WRITTEN_RECORDS} headers.")));
+    }
     let record = |(place, given): (usize, Given<'_>)| {
-        let decode = |name: &str, part: Option<&RawValue>| {
+        let decode = |name: &str, format: Format, part: Option<&RawValue>| {
             let wrong = || Error::new(422, format!("records[{place}].{name} is no base64 string."));
             part.map(|part| format.decode(body, part).ok_or_else(wrong)).transpose()
         };
+        let header = |Header { key, value }| Ok((key, decode("headers", Format::Binary, value)?));
         Ok(ProducerRecord {
             partition: partition.or(given.partition),
-            key: decode("key", given.key)?,
-            value: decode("value", given.value)?,
-            ..ProducerRecord::default()
+            key: decode("key", format, given.key)?,
+            value: decode("value", format, given.value)?,
+            headers: given.headers.into_iter().map(header).collect::<Result<_>>()?,
+            timestamp: given.timestamp.map(Timestamp),
         })
     };
     records.into_iter().enumerate().map(record).collect()
