@@ -1,6 +1,7 @@
 """The MQTT gateway with `mosquitto_pub` and Paho. All cases share one cluster, and each has MQTT topics of its own."""
 import socket
 from collections.abc import Iterator
+from contextlib import ExitStack
 
 import pytest
 from paho.mqtt.client import MQTTv5, MQTTv311
@@ -77,7 +78,23 @@ def test_a_packet_above_the_limit_is_refused_by_its_header(mqtt: MqttCluster) ->
     body = b"\0\4MQTT\5\xc2\0\0\0" + b"".join(len(text).to_bytes(2, "big") + text.encode() for text in ("large", "meter", PASSWORD))
     with socket.create_connection(("127.0.0.1", mqtt.ports[1]), 30) as connection:
         connection.sendall(bytes([0x10, len(body)]) + body + b"\x30\xff\xff\xff\x7f")
-        assert connection.makefile("rb").read().endswith(b"\xe0\2\x95\0")
+        assert connection.makefile("rb").read().endswith(b"\xe0\5\x95\3\x1f\0\0")
+
+
+def test_connections_that_announce_large_packets_stop_no_other_device(mqtt: MqttCluster) -> None:
+    body = b"\0\4MQTT\4\xc2\0\0" + b"".join(len(text).to_bytes(2, "big") + text.encode() for text in ("", "nobody", PASSWORD))
+    with ExitStack() as stack:
+        for _ in range(80):
+            connection = stack.enter_context(socket.create_connection(("127.0.0.1", mqtt.ports[1]), 30))
+            connection.sendall(bytes([0x10, len(body)]) + body + b"\x30\xbc\x84\x3d")
+            assert connection.recv(4) == b"\x20\2\0\0"
+        device = Device(mqtt, "bystander")
+        device.connect()
+        packets = [device.client.publish("readings/bystander", value, 1).mid for value in ("small", "x" * 100_000)]
+        # Sooner than the gateway drops the incomplete packets.
+        until("the answers", lambda: len(device.answers) == 2, seconds=30)
+        assert [device.answers[packet] for packet in packets] == [0, 0]
+        device.leave()
 
 
 def test_a_silent_device_is_dropped_and_its_will_written(mqtt: MqttCluster) -> None:

@@ -4,6 +4,7 @@
 //! memory budget, `wire` decodes them, the pure `device` and its `window` decide, and `courier` hands
 //! messages to the user's producer. The rules and limits are in `MQTT.md` beside the crate.
 
+mod budget;
 mod client_ids;
 mod connection;
 mod courier;
@@ -29,11 +30,10 @@ use tokio::sync::Semaphore;
 
 use crate::frame::Frame;
 use crate::values::{given, number};
+use budget::Budget;
 use connection::Connection;
 use gateway::Gateway;
-use limits::{
-    DEFAULT_PACKET_BYTES, GATEWAY_BYTES, MAX_DELAYED_WILLS, MAX_LONE_WRITES, MAX_PACKET_BYTES,
-};
+use limits::{DEFAULT_PACKET_BYTES, MAX_DELAYED_WILLS, MAX_LONE_WRITES, MAX_PACKET_BYTES};
 use routes::{ROUTES, Routes};
 
 /// The settings that begin with `millrace.gateway.mqtt.`, but for those of the port.
@@ -64,7 +64,7 @@ pub async fn serve(frame: Frame, settings: Settings) {
         routes: Arc::new(settings.routes),
         max_packet_bytes: settings.max_packet_bytes,
         client_ids: Arc::default(),
-        budget: Arc::new(Semaphore::new(GATEWAY_BYTES)),
+        budget: Budget::new(),
         lone_writes: Semaphore::new(MAX_LONE_WRITES),
         delayed_wills: Semaphore::new(MAX_DELAYED_WILLS),
     });

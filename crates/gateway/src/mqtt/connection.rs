@@ -50,6 +50,7 @@ impl Connection {
         let assigned = connect.client_id.is_empty();
         let assigned = assigned.then(|| Arc::from(format!("auto-{:016x}", random.u64())));
         let client_id = assigned.clone().unwrap_or(connect.client_id);
+        let account = gateway.budget.open(&caller.principal);
         let key = (caller.principal.clone(), client_id.clone());
         let (claim, predecessor) = gateway.client_ids.claim(key, connect.clean_start);
         let mut device =
@@ -66,7 +67,7 @@ impl Connection {
             writer: None,
         };
         Connection {
-            inbox: Inbox::new(version, gateway.max_packet_bytes, input, gateway.budget.clone()),
+            inbox: Inbox::new(version, gateway.max_packet_bytes, input, account),
             writing: Writing { at_hand: Some(Box::new(courier)), away: None, outcomes },
             will_delay: connect.will_delay,
             successor: None,

@@ -7,6 +7,7 @@ use millrace_host::log_limited;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::budget::Budget;
 use super::client_ids::ClientIds;
 use super::device::Refusal;
 use super::reason::Reason;
@@ -23,8 +24,7 @@ pub struct Gateway {
     pub routes: Arc<Routes>,
     pub max_packet_bytes: usize,
     pub client_ids: Arc<ClientIds>,
-    /// A permit for each byte that messages may still take.
-    pub budget: Arc<Semaphore>,
+    pub budget: Budget,
     pub lone_writes: Semaphore,
     pub delayed_wills: Semaphore,
 }

@@ -1,13 +1,11 @@
 //! Cuts a connection's bytes into packets. A packet is gathered only when the gateway's budget has
 //! memory for it, and that memory stays taken until its message is answered.
 
-use std::sync::Arc;
-
 use millrace_host::BoxStream;
 use tokio::io::AsyncReadExt;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use super::budget::Account;
 use super::device::Device;
 use super::limits::{
     BUSY_READ_BYTES, IDLE_READ_BYTES, MAX_USER_PROPERTIES, MESSAGE_OVERHEAD_BYTES, PACKET_TIMEOUT,
@@ -21,8 +19,8 @@ use super::wire::{self, Version};
 pub enum Need {
     /// Bytes from the device.
     Bytes,
-    /// So many bytes of the budget.
-    Memory(u32),
+    /// Memory for so many bytes in all.
+    Memory(usize),
     /// Room in the device's window.
     Room,
 }
@@ -32,9 +30,8 @@ pub struct Inbox {
     version: Version,
     max_packet_bytes: usize,
     input: Vec<u8>,
-    budget: Arc<Semaphore>,
-    /// The part of the budget that the window and the incomplete packet have.
-    held: OwnedSemaphorePermit,
+    /// Covers the window and the incomplete packet.
+    account: Account,
     /// When the incomplete packet got its memory.
     begun_at: Option<Instant>,
 }
@@ -45,10 +42,9 @@ impl Inbox {
         version: Version,
         max_packet_bytes: usize,
         input: Vec<u8>,
-        budget: Arc<Semaphore>,
+        account: Account,
     ) -> Inbox {
-        let held = budget.clone().try_acquire_many_owned(0).expect("it is never closed");
-        Inbox { version, max_packet_bytes, input, budget, held, begun_at: None }
+        Inbox { version, max_packet_bytes, input, account, begun_at: None }
     }
 
     /// Hands `device` the whole packets that it has room for, and frees the memory of answered ones.
@@ -69,13 +65,10 @@ impl Inbox {
                 }
             };
             let cost = self.cost(extent.bytes);
-            let missing = (device.window.bytes() + cost).saturating_sub(self.held.num_permits());
+            let bytes = device.window.bytes() + cost;
             // A whole packet of two bytes is a ping or a farewell, which must not wait for memory.
-            if missing > 0 && extent.bytes > 2 {
-                match self.budget.clone().try_acquire_many_owned(missing as u32) {
-                    Ok(permit) => self.held.merge(permit),
-                    Err(_) => break Need::Memory(cost as u32),
-                }
+            if extent.bytes > 2 && !self.account.try_cover(bytes) {
+                break Need::Memory(bytes);
             }
             if input.len() < extent.bytes {
                 incomplete = Some((cost, extent.bytes));
@@ -112,7 +105,7 @@ impl Inbox {
 
     /// Gives back all of the budget but `bytes`.
     pub fn keep(&mut self, bytes: usize) {
-        drop(self.held.split(self.held.num_permits().saturating_sub(bytes)));
+        self.account.keep(bytes);
     }
 
     /// Frees the buffer of a connection that has ended.
@@ -131,8 +124,7 @@ impl Inbox {
         match need {
             Need::Bytes => stream.read_buf(&mut self.input).await.is_ok_and(|bytes| bytes > 0),
             Need::Memory(bytes) => {
-                let permit = self.budget.clone().acquire_many_owned(bytes).await;
-                self.held.merge(permit.expect("it is never closed"));
+                self.account.cover(bytes).await;
                 true
             }
             Need::Room => std::future::pending().await,

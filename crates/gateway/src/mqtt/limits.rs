@@ -5,7 +5,7 @@ use std::time::Duration;
 /// The largest packet, unless the settings name a size. With its headers it fits into a batch of the
 /// brokers' default `message.max.bytes`.
 pub const DEFAULT_PACKET_BYTES: usize = 1_000_000;
-/// The largest value of that setting, so that several packets fit into [`GATEWAY_BYTES`].
+/// The largest value of that setting, so that a packet fits into [`USER_BYTES`].
 pub const MAX_PACKET_BYTES: usize = 16 << 20;
 /// The largest CONNECT, with its will. It is read before the login, and its will stays in memory.
 pub const MAX_CONNECT_BYTES: usize = 8 << 10;
@@ -28,6 +28,10 @@ pub const RECEIVE_MAXIMUM: u16 = 256;
 pub const CONNECTION_BYTES: usize = 2 << 20;
 /// Unacknowledged messages and incomplete packets of all connections. Further packets wait.
 pub const GATEWAY_BYTES: usize = 64 << 20;
+/// One user's part of that. It holds the largest packet.
+pub const USER_BYTES: usize = 24 << 20;
+/// What each connection may hold without a part of [`GATEWAY_BYTES`].
+pub const OWN_BYTES: usize = 8 << 10;
 /// The memory of a message beside its bytes.
 pub const MESSAGE_OVERHEAD_BYTES: usize = 512;
 /// The memory of a user property beside its bytes.

@@ -4,29 +4,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_model::Principal;
 use millrace_testkit::cases;
 use mqtt_proto::{Pid, QosPid, TopicName, v3, v5};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::budget::Budget;
 use super::device::Device;
 use super::inbox::{Inbox, Need};
-use super::limits::{DELIVERY_LIMIT, RECEIVE_MAXIMUM, RETRY_PAUSE};
+use super::limits::{DELIVERY_LIMIT, OWN_BYTES, RECEIVE_MAXIMUM, RETRY_PAUSE, USER_BYTES};
 use super::reason::Reason;
 use super::routes::Routes;
 use super::window::{Outcome, Write};
 use super::wire::{self, Version};
 
-const BUDGET: usize = 1 << 20;
 const PING: [u8; 2] = [0xC0, 0];
 
 struct Bench {
     version: Version,
     device: Device,
     inbox: Inbox,
-    budget: Arc<Semaphore>,
+    budget: Arc<Budget>,
     now: Instant,
 }
 
@@ -34,8 +34,8 @@ impl Bench {
     fn new(version: Version) -> Bench {
         let now = Instant::now();
         let routes = Arc::new(Routes::parse("s/#:readings").unwrap());
-        let budget = Arc::new(Semaphore::new(BUDGET));
-        let inbox = Inbox::new(version, 1000, Vec::new(), budget.clone());
+        let budget = Arc::new(Budget::new());
+        let inbox = Inbox::new(version, 1000, Vec::new(), budget.open(&Principal::anonymous()));
         let device = Device::new(version, routes, Duration::from_secs(10), now);
         Bench { version, device, inbox, budget, now }
     }
@@ -70,6 +70,10 @@ impl Bench {
     }
 }
 
+fn disconnect(code: u8) -> [u8; 7] {
+    [0xE0, 5, code, 3, 0x1F, 0, 0]
+}
+
 /// A PUBLISH whose payload is its identifier.
 fn publish(version: Version, qos: u8, id: u16, name: &str) -> Vec<u8> {
     let pid = Pid::try_from(id).unwrap();
@@ -94,7 +98,7 @@ fn acknowledgements_follow_the_cluster_in_the_order_of_arrival() {
     assert_eq!(bench.note(0, Outcome::Written), [0x40, 2, 0, 7]);
     assert_eq!(bench.note(1, Outcome::Written), [0x50, 2, 0, 8]);
     bench.feed(&[]);
-    assert_eq!(bench.budget.available_permits(), BUDGET);
+    assert_eq!(bench.budget.taken(), 0);
 }
 
 #[test]
@@ -112,7 +116,7 @@ fn a_message_of_qos_2_is_written_once_until_it_is_released() {
     bench.publish(2, 8, "s/a");
     assert_eq!(bench.serials(), [1]);
     bench.feed(&[0x62, 2, 0, 8]);
-    assert_eq!(bench.replies(), [0xE0, 2, 0x82, 0], "a release before the write");
+    assert_eq!(bench.replies(), disconnect(0x82), "a release before the write");
 }
 
 #[test]
@@ -124,7 +128,7 @@ fn version_5_refuses_with_a_code_and_version_3_hangs_up() {
     assert_eq!(bench.note(0, Outcome::Forbidden), [0x40, 3, 0, 1, 0x87, 0x50, 3, 0, 2, 0x90]);
     assert!(bench.device.is_open());
     bench.publish(0, 1, "elsewhere");
-    assert_eq!(bench.replies(), [0xE0, 2, 0x90, 0]);
+    assert_eq!(bench.replies(), disconnect(0x90));
     assert_eq!(bench.device.refusals.len(), 3);
 
     let mut bench = Bench::new(Version::V3);
@@ -180,16 +184,26 @@ fn a_full_window_answers_pings_and_an_overfull_one_is_not_read() {
 }
 
 #[test]
-fn a_packet_waits_for_memory_and_a_ping_does_not() {
+fn without_shared_memory_a_few_small_messages_and_pings_still_pass() {
     let mut bench = Bench::new(Version::V3);
-    let others = bench.budget.clone().try_acquire_many_owned(BUDGET as u32).unwrap();
-    bench.feed(&PING);
-    assert_eq!(bench.replies(), [0xD0, 0]);
-    assert!(matches!(bench.publish(1, 1, "s/a"), Need::Memory(_)));
-    assert!(bench.serials().is_empty());
+    let mut others = bench.budget.open(&Principal::anonymous());
+    assert!(others.try_cover(OWN_BYTES + USER_BYTES));
+    let waiting = (1..100).find(|id| {
+        bench.feed(&PING);
+        assert_eq!(bench.replies(), [0xD0, 0]);
+        matches!(bench.publish(1, *id, "s/a"), Need::Memory(_))
+    });
+    assert_eq!(waiting, Some(16));
+    assert_eq!(bench.serials().len(), 15);
     drop(others);
     assert_eq!(bench.feed(&[]), Need::Bytes);
-    assert_eq!(bench.serials(), [0]);
+    assert_eq!(bench.serials(), [15]);
+    assert!(bench.budget.taken() > 0);
+    for serial in 0..16 {
+        bench.note(serial, Outcome::Written);
+    }
+    bench.feed(&[]);
+    assert_eq!(bench.budget.taken(), 0);
 }
 
 #[test]
@@ -199,13 +213,13 @@ fn packets_that_publish_nothing_get_their_answers() {
         (Version::V5, &[0x82, 7, 0, 5, 0, 0, 1, b'#', 1], &[0x90, 4, 0, 5, 0, 0x83]),
         (Version::V3, &[0xA2, 5, 0, 5, 0, 1, b'#'], &[0xB0, 2, 0, 5]),
         (Version::V5, &[0xA2, 6, 0, 5, 0, 0, 1, b'#'], &[0xB0, 4, 0, 5, 0, 0x11]),
-        (Version::V5, &[0x30, 0xFF, 0xFF, 0xFF, 0x7F], &[0xE0, 2, 0x95, 0]),
-        (Version::V5, &[0x30, 0xFF, 0xFF, 0xFF, 0xFF], &[0xE0, 2, 0x81, 0]),
-        (Version::V5, &[0x30, 7, 0, 1, b's', 3, 0x23, 0, 1], &[0xE0, 2, 0x94, 0]),
-        (Version::V5, &[0x30, 4, 0, 1, b'#', 0], &[0xE0, 2, 0x81, 0]),
-        (Version::V5, &[0xC0, 1, 0], &[0xE0, 2, 0x81, 0]),
-        (Version::V5, &[0xD0, 0], &[0xE0, 2, 0x82, 0]),
-        (Version::V5, &[0x10, 0], &[0xE0, 2, 0x82, 0]),
+        (Version::V5, &[0x30, 0xFF, 0xFF, 0xFF, 0x7F], &disconnect(0x95)),
+        (Version::V5, &[0x30, 0xFF, 0xFF, 0xFF, 0xFF], &disconnect(0x81)),
+        (Version::V5, &[0x30, 7, 0, 1, b's', 3, 0x23, 0, 1], &disconnect(0x94)),
+        (Version::V5, &[0x30, 4, 0, 1, b'#', 0], &disconnect(0x81)),
+        (Version::V5, &[0xC0, 1, 0], &disconnect(0x81)),
+        (Version::V5, &[0xD0, 0], &disconnect(0x82)),
+        (Version::V5, &[0x10, 0], &disconnect(0x82)),
     ];
     for (version, packet, reply) in cases {
         let mut bench = Bench::new(version);
@@ -275,7 +289,7 @@ proptest! {
         bench.feed(&body);
         let budget = bench.budget.clone();
         drop(bench);
-        prop_assert_eq!(budget.available_permits(), BUDGET);
+        prop_assert_eq!(budget.taken(), 0);
     }
 
     #[test]
@@ -334,6 +348,6 @@ proptest! {
             let last = serials.rfind(|serial| names[*serial] == name);
             prop_assert_eq!(last, names.iter().rposition(|other| *other == name));
         }
-        prop_assert_eq!(bench.budget.available_permits(), BUDGET);
+        prop_assert_eq!(bench.budget.taken(), 0);
     }
 }

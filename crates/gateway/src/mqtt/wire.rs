@@ -316,8 +316,8 @@ impl Reply {
                 put(output, 0xB0, id, no_properties, &vec![0x11; if is_v5 { filters } else { 0 }]);
             }
             Reply::Pong => output.extend([0xD0, 0]),
-            // Some clients overlook the code unless the length of the properties follows it.
-            Reply::Disconnect(reason) => output.extend([0xE0, 2, reason.code(), 0]),
+            // Paho overlooks the code unless a property follows it, here an empty reason string.
+            Reply::Disconnect(reason) => output.extend([0xE0, 5, reason.code(), 3, 0x1F, 0, 0]),
         }
     }
 }
