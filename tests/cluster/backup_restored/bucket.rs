@@ -89,7 +89,7 @@ fn serve(mut stream: TcpStream, state: &Mutex<State>) -> io::Result<()> {
     }
     let (status, body) = state.lock().answer(&head.join(" ").replace("%2F", "/"), body);
     let head = format!(
-        "HTTP/1.1 {status} -\r\nconnection: close\r\netag: 1\r\ncontent-length: {}\r\n\r\n",
+        "HTTP/1.1 {status} -\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
         body.len()
     );
     stream.write_all(&[head.into_bytes(), body].concat())
@@ -127,8 +127,7 @@ impl State {
             r#"<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/">"#.to_owned();
         page.extend(keys.by_ref().take(PAGE).map(|key| {
             let size = self.objects[key].len();
-            let time = "<LastModified>2026-01-01T00:00:00Z</LastModified>";
-            format!("<Contents><Key>{key}</Key><Size>{size}</Size>{time}</Contents>")
+            format!("<Contents><Key>{key}</Key><Size>{size}</Size></Contents>")
         }));
         page.extend(
             keys.next().map(|key| format!("<NextContinuationToken>{key}</NextContinuationToken>")),

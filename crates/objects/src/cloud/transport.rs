@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, HOST, USER_AGENT};
+use http::header::{CONTENT_LENGTH, ETAG, HOST, USER_AGENT};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use http_body_util::BodyExt;
@@ -137,9 +137,7 @@ impl Service {
             let why = "the answer is no listing; check the endpoint";
             return Err(Fault::Error(ObjectError::invalid(why)));
         }
-        // The library needs this header, which an answer in chunks lacks.
-        let length = answer.body().len();
-        answer.headers_mut().insert(CONTENT_LENGTH, length.into());
+        complete(&mut answer, is_listing);
         Ok(answer)
     }
 }
@@ -154,6 +152,21 @@ impl HttpService for Service {
             Err(fault) => Err(HttpError::new(HttpErrorKind::Unknown, fault)),
         }
     }
+}
+
+/// Adds what the library demands of an answer, and this crate never uses. An answer in chunks has no
+/// length, and a simple store may send neither ETags nor times.
+fn complete(answer: &mut Response<Bytes>, is_listing: bool) {
+    if is_listing
+        && let Ok(page) = std::str::from_utf8(answer.body())
+        && !page.contains("<LastModified>")
+    {
+        let end = "<LastModified>1970-01-01T00:00:00Z</LastModified></Contents>";
+        *answer.body_mut() = page.replace("</Contents>", end).into();
+    }
+    let length = answer.body().len();
+    answer.headers_mut().insert(CONTENT_LENGTH, length.into());
+    answer.headers_mut().entry(ETAG).or_insert_with(|| 0.into());
 }
 
 fn begins_a_listing(body: &[u8]) -> bool {

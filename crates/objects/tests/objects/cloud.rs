@@ -144,8 +144,7 @@ async fn listings_of_google_are_read_and_a_web_page_is_none() {
         };
         let page = format!(
             "<ListBucketResult xmlns='http://doc.s3.amazonaws.com/2006-03-01'>{more}<Contents>\
-             <Key>{key}</Key><Size>3</Size><LastModified>2026-01-01T00:00:00.000Z</LastModified>\
-             </Contents></ListBucketResult>"
+             <Key>{key}</Key><Size>3</Size></Contents></ListBucketResult>"
         );
         (200, if head.contains("page") { "<html></html>".to_owned() } else { page })
     });

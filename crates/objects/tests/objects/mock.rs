@@ -65,7 +65,7 @@ impl Mock {
                 seen.len() - 1
             };
             if let (status @ 1.., body) = answer(earlier, &head) {
-                let headers = "etag: \"1\"\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT";
+                let headers = "last-modified: Thu, 01 Jan 2026 00:00:00 GMT";
                 let length = body.len();
                 let text = format!(
                     "HTTP/1.1 {status} -\r\n{headers}\r\ncontent-length: {length}\r\n\r\n{body}"
