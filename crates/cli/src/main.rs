@@ -67,7 +67,7 @@ enum Command {
     Tool(Tool),
     /// Check a properties file or explain a setting; `configs` changes settings
     Config(config::ConfigArgs),
-    /// Save topics, settings, groups and ACLs to a folder or to S3
+    /// Save topics, settings, groups and ACLs to a folder or a bucket
     Backup(millrace_backup::save::BackupArgs),
     /// Bring a backup back, each record at its offset
     Restore(millrace_backup::restore::RestoreArgs),
