@@ -50,7 +50,30 @@ impl Inventory {
         let mut faults = self.faults(manifest);
         let listed = manifest.files_mut().filter(|file| !faults.contains_key(&file.key));
         let due = self.due(listed.collect(), REREAD_BYTES);
-        let reads = due.into_iter().map(async |file| {
+        faults.extend(self.read(archive, due, now_ms).await?);
+        Ok(faults)
+    }
+
+    /// Reads those of `files` that were never read with their present stamp, and returns their faults.
+    pub async fn confirm(
+        &self,
+        archive: &Archive,
+        mut files: Vec<&mut DataFile>,
+        now_ms: i64,
+    ) -> Result<Faults, Failure> {
+        files.retain(|file| {
+            file.seen.as_ref().is_none_or(|seen| seen.stamp.as_ref() != self.stamp(file))
+        });
+        self.read(archive, files, now_ms).await
+    }
+
+    async fn read(
+        &self,
+        archive: &Archive,
+        files: Vec<&mut DataFile>,
+        now_ms: i64,
+    ) -> Result<Faults, Failure> {
+        let reads = files.into_iter().map(async |file| {
             let why = match archive.batches_or_damage(file).await {
                 Ok(Ok(_)) => {
                     self.note_intact(file, now_ms);
@@ -62,8 +85,7 @@ impl Inventory {
             };
             Ok(Some((file.key.clone(), why)))
         });
-        faults.extend(concurrently(reads).await?.into_iter().flatten());
-        Ok(faults)
+        Ok(concurrently(reads).await?.into_iter().flatten().collect())
     }
 
     /// Notes that a file, as it is listed, had the right content at `now_ms`.

@@ -23,6 +23,9 @@ pub const MAX_OFFSET: i64 = 1 << 48;
 /// For how long a call is repeated while a bucket is unavailable.
 pub const STORE_PATIENCE: Duration = Duration::from_secs(180);
 
+/// For how long no byte may move in a request to a bucket. A proxy may buffer a whole file.
+pub const STORE_STALL_MS: u32 = 120_000;
+
 /// For how long a leader may hold a fetch whose records it must first get from its tier.
 pub const FETCH_WAIT_MS: i32 = 500;
 

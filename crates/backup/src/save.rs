@@ -194,7 +194,7 @@ async fn previous(
 }
 
 /// Refuses a snapshot whose files are not all listed with their sizes, and stamps those that begin
-/// with `own`. The next backup reads the files of an interrupted run first, since they have no stamp.
+/// with `own`.
 async fn check_files(archive: &Archive, manifest: &mut Manifest, own: &str) -> Result<(), Failure> {
     let inventory = Inventory::of(archive).await?;
     if let Some((key, why)) = inventory.faults(manifest).pop_first() {

@@ -10,7 +10,7 @@ use millrace_host::{Clock, Host};
 use millrace_objects::{Credentials, Folder, Listing, ObjectError, Objects, StoreSettings};
 use millrace_tools::failure::Failure;
 
-use crate::limits::STORE_PATIENCE;
+use crate::limits::{STORE_PATIENCE, STORE_STALL_MS};
 use crate::retry::cannot;
 
 /// The arguments that name a store.
@@ -56,6 +56,7 @@ impl Place {
     fn settings(&self) -> Result<StoreSettings, Failure> {
         let settings = StoreSettings::new(&self.url);
         let mut settings = settings.with_environment(&|name| std::env::var(name).ok());
+        settings.options.push(("stall_timeout_ms".to_owned(), STORE_STALL_MS.to_string()));
         for option in &self.store_option {
             let malformed = || Failure::new("a --store-option is not NAME=VALUE");
             let (name, value) = option.split_once('=').ok_or_else(malformed)?;

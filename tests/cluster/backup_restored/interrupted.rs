@@ -41,4 +41,14 @@ fn a_killed_backup_goes_on_where_it_stopped() {
     succeeds(run(&format!("restore {PLACE} --topic long --rename long=copy")), "Restored 1");
     let logs = read(&cluster, &[("long", 0), ("copy", 0)], "read_committed");
     assert!(logs[0].records.len() == 1210 && logs[0].records == logs[1].records);
+
+    // A full run that was killed is behind the snapshot, so an ordinary run does not go on from it.
+    let full = run(&format!("backup {PLACE} --topic long --full"));
+    bucket.hold(Some("00000000000000000001.log"));
+    let mut killed = Process::start(full, &log);
+    wait::until("the second file", MINUTE, || {
+        if bucket.held() > 0 { Ok(()) } else { Err(killed.output()) }
+    });
+    killed.kill();
+    succeeds(run(&format!("backup {PLACE} --topic long")), "of which 0 are new");
 }

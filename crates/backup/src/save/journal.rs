@@ -132,16 +132,16 @@ impl Journal {
 
 impl Interrupted {
     /// Reads the pages of the runs for `snapshot`. A full run goes on only from full ones.
+    /// It reads their files back, so that no snapshot builds on a damaged one.
     pub async fn read(
         archive: &Archive,
         snapshot: u32,
         is_full: bool,
     ) -> Result<Interrupted, Failure> {
-        let keys = keys(archive, |number| number == snapshot).await?;
-        let pages = keys.iter().map(async |key| {
-            Ok(archive.store.read(key).await?.and_then(|content| Page::decode(&content)))
+        let mut pages = pages(archive, snapshot).await.unwrap_or_else(|why| {
+            eprintln!("Note: {why}. What an interrupted backup has left is copied again.");
+            Vec::new()
         });
-        let mut pages = Vec::from_iter(concurrently(pages).await?.into_iter().flatten());
         pages.retain(|page| page.is_full || !is_full);
         // The pages of one run keep their order.
         pages.sort_by_key(|page| page.began_ms);
@@ -154,6 +154,15 @@ impl Interrupted {
         let is_listed =
             |step: &Step| step.saved.files.iter().all(|file| inventory.fault(file).is_none());
         found.steps.retain(|_, step| is_listed(step));
+        let files = found.steps.values_mut().flat_map(|step| &mut step.saved.files);
+        let own = files.filter(|file| snapshot_of(&file.key) == Some(snapshot));
+        let faults = inventory.confirm(archive, own.collect(), began_ms).await?;
+        for (key, why) in &faults {
+            eprintln!("Note: {}, so its partition is copied again.", archive.fault(key, why));
+        }
+        found
+            .steps
+            .retain(|_, step| step.saved.files.iter().all(|file| !faults.contains_key(&file.key)));
         let count = found.steps.len();
         eprintln!(
             "Note: an interrupted backup has left files of {count} partition(s) to go on from."
@@ -196,6 +205,15 @@ impl Interrupted {
 pub async fn clear(archive: &Archive, snapshot: u32) -> Result<(), Failure> {
     let keys = keys(archive, |number| number <= snapshot).await?;
     concurrently(keys.iter().map(|key| archive.store.delete(key))).await.map(drop)
+}
+
+/// The intact pages of all runs for `snapshot`, in the order of their keys.
+async fn pages(archive: &Archive, snapshot: u32) -> Result<Vec<Page>, Failure> {
+    let keys = keys(archive, |number| number == snapshot).await?;
+    let pages = keys.iter().map(async |key| {
+        Ok(archive.store.read(key).await?.and_then(|content| Page::decode(&content)))
+    });
+    Ok(concurrently(pages).await?.into_iter().flatten().collect())
 }
 
 /// The keys of the pages for some snapshots. Other objects in their folder are not a backup's.
@@ -247,7 +265,12 @@ mod tests {
             let key = data_key(2, 7, count);
             archive.store.create(&key, Bytes::from("x")).await.unwrap();
             saved.end += 10;
-            saved.files.push(DataFile { key, bytes: 1, ..DataFile::default() });
+            saved.files.push(DataFile {
+                key,
+                bytes: 1,
+                crc32c: crc32c::crc32c(b"x"),
+                ..DataFile::default()
+            });
             journal.note(topic, 0, &saved, count as usize);
             journal.write(archive).await;
         }
@@ -270,7 +293,13 @@ mod tests {
         let changed = std::fs::read_to_string(&second).unwrap().replace(":20,", ":21,");
         std::fs::write(&second, changed).unwrap();
         assert_eq!(found(2, false).await, Some((10, 1)));
-        std::fs::write(folder.path().join(data_key(2, 7, 0)), "").unwrap();
+        let first = folder.path().join(data_key(2, 7, 0));
+        for (content, expected) in [("", None), ("y", None), ("x", Some((10, 1)))] {
+            std::fs::write(&first, content).unwrap();
+            assert_eq!(found(2, false).await, expected, "{content}");
+        }
+        // A page that cannot be read fails no backup.
+        std::fs::File::create(&second).unwrap().set_len(2 << 30).unwrap();
         assert_eq!(found(2, false).await, None);
 
         archive.store.create("progress/foreign.json", Bytes::new()).await.unwrap();

@@ -200,11 +200,14 @@ async fn base(
     let resumed = Box::pin(resumed(run, leader, topic, previous)).await?;
     let Some(before) = previous.manifest.topics.get(leader.topic) else { return Ok(resumed) };
     let Some(saved) = before.partitions.get(leader.index as usize) else { return Ok(resumed) };
-    if let (Some(faults), None) = (&previous.faults, &resumed) {
+    // An interrupted copy from the start may be behind the previous snapshot.
+    let is_ahead = resumed.as_ref().is_some_and(|resumed| resumed.end > saved.end);
+    if let Some(faults) = previous.faults.as_ref().filter(|_| !is_ahead) {
         let now_ms = leader.cluster.host().clock.wall().get();
         let age_ms = now_ms.saturating_sub(previous.manifest.began_ms);
         match obstacle(topic, before, saved, faults, age_ms) {
             None => return Ok(Some(saved.clone())),
+            Some(_) if resumed.is_some() => {}
             Some(why) => run.note_anew(leader, &why),
         }
     }

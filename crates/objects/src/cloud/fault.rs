@@ -68,7 +68,13 @@ impl Fault {
                 (Denied, "renew the session token, or use the machine's credentials")
             }
             (401 | 403, _) => (Denied, "check the keys, their rights and the clock"),
-            (501, _) => (Invalid, "the store must support If-None-Match and checksums on PUT"),
+            (501, _) => {
+                (Invalid, "it must support If-None-Match, and may need checksum_algorithm=none")
+            }
+            (400, _) if purpose == Purpose::Bucket => (
+                Invalid,
+                "check the options; an S3 store without checksums needs checksum_algorithm=none",
+            ),
             _ => (Invalid, "check the endpoint and the options"),
         };
         let server = if purpose == Purpose::Login { "source of credentials" } else { "store" };

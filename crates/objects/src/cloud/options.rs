@@ -149,7 +149,8 @@ pub fn read(provider: Provider, settings: &StoreSettings) -> Result<Options, Obj
     let mut options = Options::new();
     for (name, value) in of_machine.iter().chain(&settings.options) {
         let scheme = provider.scheme();
-        let unknown = || ObjectError::Invalid(format!("{name} is no option for {scheme}://"));
+        let unknown =
+            || ObjectError::Invalid(format!("{} is no option for {scheme}://", shown(name, value)));
         let one_name = provider.one_name(name).ok_or_else(unknown)?;
         // A secret from a file often ends with a line break.
         let value = value.trim();
@@ -161,6 +162,14 @@ pub fn read(provider: Provider, settings: &StoreSettings) -> Result<Options, Obj
     }
     options.retain(|_, value| !value.is_empty());
     Ok(options)
+}
+
+/// What a message may repeat of an unknown option's name. After a typing error the name holds the
+/// value, up to the `=` that pads a key.
+fn shown<'a>(name: &'a str, value: &str) -> &'a str {
+    let mut words = name.split(|char: char| !char.is_ascii_alphanumeric() && !"_.-".contains(char));
+    let first = words.next().unwrap_or_default();
+    if first.len() < 3 || value.trim_matches('=').is_empty() { "a given name" } else { first }
 }
 
 /// Whether the name of a bucket, a region or an account can be a part of a URL as it is.

@@ -91,7 +91,11 @@ impl Connector {
         let headers = Vec::from_iter(headers);
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
         server.request(head.method.as_str(), target, &headers, body).await.map_err(|error| {
-            if error.is_retriable() {
+            if error.0.contains("was silent") {
+                ObjectError::Unavailable(format!(
+                    "{error}; a slow store needs a larger stall_timeout_ms"
+                ))
+            } else if error.is_retriable() {
                 ObjectError::Unavailable(error.0)
             } else {
                 ObjectError::Invalid(error.0)

@@ -36,6 +36,8 @@ async fn settings_that_cannot_work_are_refused_before_any_request() {
         ("az://b endpoint=URL account_name=a client_id=c client_secret=SECRET", "has no keys"),
         ("az://b endpoint=URL account_key=SECRET credential_type=auto", "no option for az://"),
         ("s3://b endpoint=URL KEYS secret=SECRET", "secret is no option"),
+        ("s3://b endpoint=URL KEYS token:SECRET=x", "token is no option"),
+        ("s3://b endpoint=URL KEYS SECRET==", "a given name is no option"),
         ("s3://b endpoint=URL KEYS proxy_url=URL", "proxy_url is no option"),
         ("s3://b endpoint=URL KEYS allow_http=false", "has no TLS"),
         ("s3://b endpoint=URL KEYS unsigned_payload=SECRET", "an option cannot be used"),
