@@ -34,7 +34,7 @@ fn a_killed_backup_goes_on_where_it_stopped() {
     assert_eq!(first.len(), 1);
 
     send(&writer(&cluster, None), "long", 0, 0..10);
-    succeeds(run(&format!("backup {PLACE} --keep 1")), "files of 1 partition(s) to go on from");
+    succeeds(run(&format!("backup {PLACE} --keep 1")), "files of 1 partition(s)");
     let files = bucket.keys("/data/");
     assert!(files.len() == 2 && files.contains(&first[0]), "{files:?}");
     assert_eq!(bucket.keys("/progress/"), [""; 0]);

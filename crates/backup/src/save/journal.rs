@@ -164,9 +164,7 @@ impl Interrupted {
             .steps
             .retain(|_, step| step.saved.files.iter().all(|file| !faults.contains_key(&file.key)));
         let count = found.steps.len();
-        eprintln!(
-            "Note: an interrupted backup has left files of {count} partition(s) to go on from."
-        );
+        eprintln!("Note: an interrupted backup has left files of {count} partition(s).");
         Ok(found)
     }
 
@@ -181,6 +179,11 @@ impl Interrupted {
             step.saved.files = std::mem::take(files);
         }
         self.steps.insert(partition, step);
+    }
+
+    /// Whether there is a copy of a partition.
+    pub fn has(&self, topic: &Topic, index: i32) -> bool {
+        self.steps.contains_key(&(topic.id.clone(), index))
     }
 
     /// The copy of a partition, unless compaction may have removed a tombstone for one of its records

@@ -131,6 +131,22 @@ pub async fn is_truncated(
     Ok(!log_continues(leader, topic, saved).await? && leader.start().await? <= saved.end)
 }
 
+/// Like [`is_truncated`], and also true if a compacted log has another last batch. Compaction may be
+/// the cause, so this is no loss; but so may a cluster that was put back to an earlier state.
+pub async fn has_changed(
+    leader: Leader<'_>,
+    topic: &Topic,
+    saved: &Partition,
+) -> Result<bool, Failure> {
+    if is_truncated(leader, topic, saved).await? {
+        return Ok(true);
+    }
+    let Some((_, crc)) = saved.last_batch.filter(|_| topic.is_compacted()) else {
+        return Ok(false);
+    };
+    Ok(leader.batch_before(saved.end).await?.is_some_and(|last| last.crc != crc))
+}
+
 /// Whether the log still has what was saved last. Leader epochs show a truncation. Only the
 /// checksum shows that a whole cluster was put back to an earlier state.
 async fn log_continues(

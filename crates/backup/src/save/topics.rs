@@ -14,7 +14,7 @@ use super::partition::{self, Cut, Run};
 use super::stages::{Stage, Stages};
 use crate::inventory::Faults;
 use crate::leader::Leader;
-use crate::manifest::{Manifest, Partition, Topic};
+use crate::manifest::{DataFile, Manifest, Partition, Topic};
 use crate::retry::{cannot, concurrently};
 use crate::selection::Selection;
 use crate::settings;
@@ -172,22 +172,22 @@ async fn resumed(
     topic: &Topic,
     previous: &Previous,
 ) -> Result<Option<Partition>, Failure> {
-    let now_ms = leader.cluster.host().clock.wall().get();
-    let found = run.interrupted.of(topic, leader.index, previous.manifest.began_ms, now_ms);
-    let is_damaged = |saved: &Partition| {
-        previous
-            .faults
-            .iter()
-            .any(|faults| saved.files.iter().any(|file| faults.contains_key(&file.key)))
-    };
-    match found {
-        Some(saved)
-            if !is_damaged(saved) && !partition::is_truncated(leader, topic, saved).await? =>
-        {
-            Ok(Some(saved.clone()))
-        }
-        _ => Ok(None),
+    if !run.interrupted.has(topic, leader.index) {
+        return Ok(None);
     }
+    let now_ms = leader.cluster.host().clock.wall().get();
+    let is_damaged = |file: &DataFile| {
+        previous.faults.as_ref().is_some_and(|faults| faults.contains_key(&file.key))
+    };
+    let why = match run.interrupted.of(topic, leader.index, previous.manifest.began_ms, now_ms) {
+        None => "it is older than its delete.retention.ms",
+        Some(saved) if saved.files.iter().any(is_damaged) => "it builds on a damaged file",
+        Some(saved) if partition::has_changed(leader, topic, saved).await? => "the log has changed",
+        Some(saved) => return Ok(Some(saved.clone())),
+    };
+    run.progress
+        .suspend(|| eprintln!("Note: the interrupted copy of {leader} is dropped, because {why}."));
+    Ok(None)
 }
 
 /// What an interrupted run or the previous snapshot has of a partition, if the copy may continue that.
