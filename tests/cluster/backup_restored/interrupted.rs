@@ -67,9 +67,10 @@ fn another_history_is_not_continued(cluster: &mut Cluster) {
 /// Writes records for one file of a backup, and a part of the second.
 fn fill(cluster: &Cluster, topic: &str, letter: &str) {
     let path = cluster.folder().join("lines");
-    let lines = (0..1200).map(|key| format!("{key}\t{}\n", letter.repeat(9999)));
+    let lines = (0..1200).map(|key| format!("h:v\t{key}\t{}\n", letter.repeat(9999)));
     fs::write(&path, String::from_iter(lines)).expect("the folder exists");
-    let mut produce = millrace(cluster, &format!("produce {topic} --property parse.key=true"));
+    let line = format!("produce {topic} --property parse.key=true --property parse.headers=true");
+    let mut produce = millrace(cluster, &line);
     produce.stdin(fs::File::open(path).expect("it was written"));
     assert!(produce.status().expect("it starts").success());
 }
