@@ -1,4 +1,4 @@
-//! The contract of `Objects`, for every store. `tests/stores/run` adds real servers: each line of
+//! The contract of `Objects`, for every store. `tests/stores/contract` adds real servers: each line of
 //! `MILLRACE_TEST_STORES` is `URL NAME=VALUE ...`.
 
 use std::sync::Arc;
