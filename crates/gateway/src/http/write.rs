@@ -70,14 +70,12 @@ pub async fn write(
     let clock = &session.client.host().clock;
     let began = clock.now();
     let mut outcomes = write_by(session.writer(), topic, count, records).await;
-    let status =
-        |place: usize| outcomes[place].as_ref().err().map(|error| Error::from(&**error).status);
-    let may_pass_alone =
-        |place: &usize| status(*place).is_some_and(|status| status != StatusCode::FORBIDDEN);
-    let rejected = Vec::from_iter((0..count).filter(may_pass_alone));
-    // A record that has failed after its time may be in the log.
+    let error = |place: usize| outcomes[place].as_ref().err().map(|error| &**error);
+    let rejected =
+        Vec::from_iter((0..count).filter(|place| error(*place).is_some_and(is_rejection)));
     if !rejected.is_empty() && clock.now() - began < DELIVERY_TIMEOUT {
-        let is_batch_too_large = status(rejected[0]) == Some(StatusCode::PAYLOAD_TOO_LARGE);
+        let status = error(rejected[0]).map(|error| Error::from(error).status);
+        let is_batch_too_large = status == Some(StatusCode::PAYLOAD_TOO_LARGE);
         let goes_singly = is_batch_too_large && rejected.len() <= MAX_SINGLE_RECORDS;
         let writer =
             if goes_singly { session.writer_with_batches_of(1) } else { session.own_writer() };
@@ -88,6 +86,14 @@ pub async fn write(
         }
     }
     outcomes
+}
+
+/// Whether a broker has refused a batch for its records or its order. After any other failure the
+/// batch may be in the log, also if it failed early because an older batch ran out of time.
+fn is_rejection(error: &ClientError) -> bool {
+    let status = Error::from(error).status;
+    matches!(status, StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE)
+        || error.code() == Some(ErrorCode::OutOfOrderSequenceNumber)
 }
 
 async fn write_by(
@@ -113,4 +119,25 @@ async fn write_by(
     let missing = Arc::new(refusal.unwrap_or(lost));
     let list = completed.await.expect("the outcomes are sent when they are dropped");
     list.into_iter().map(|outcome| outcome.unwrap_or_else(|| Err(missing.clone()))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_is_certainly_not_written_is_sent_again() {
+        for (code, is_sent_again) in [
+            (ErrorCode::InvalidRecord, true),
+            (ErrorCode::MessageTooLarge, true),
+            (ErrorCode::OutOfOrderSequenceNumber, true),
+            (ErrorCode::TopicAuthorizationFailed, false),
+            (ErrorCode::RequestTimedOut, false),
+            (ErrorCode::NotEnoughReplicasAfterAppend, false),
+            (ErrorCode::NotLeaderOrFollower, false),
+        ] {
+            let error = ClientError::Broker { code, message: None };
+            assert_eq!(is_rejection(&error), is_sent_again, "{code:?}");
+        }
+    }
 }
