@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use millrace_client::{
     Acks, ClientError, ClusterClient, Producer, ProducerOptions, ProducerRecord, SendResult,
 };
-use millrace_host::Mutex;
+use millrace_host::{Clock, Mutex};
 
 use crate::counters::{Counters, count};
 use crate::limits::{DELIVERY_TIMEOUT, PRODUCER_BATCH_BYTES, PRODUCER_MEMORY_BYTES};
@@ -30,6 +30,9 @@ pub struct Writer {
 struct Outcomes {
     /// After a failed batch an idempotent producer writes nothing more to that partition.
     has_failed: AtomicBool,
+    /// A batch that runs out of time also fails the younger ones behind it, written or not.
+    has_timed_out: AtomicBool,
+    clock: Clock,
     counters: Arc<Counters>,
 }
 
@@ -62,13 +65,22 @@ impl Session {
             request_timeout: self.client.request_timeout(),
             ..ProducerOptions::default()
         };
-        let outcomes =
-            Outcomes { has_failed: AtomicBool::new(false), counters: self.counters.clone() };
+        let outcomes = Outcomes {
+            has_failed: AtomicBool::new(false),
+            has_timed_out: AtomicBool::new(false),
+            clock: self.client.host().clock.clone(),
+            counters: self.counters.clone(),
+        };
         Writer { producer: Producer::new(&self.client, options), outcomes: Arc::new(outcomes) }
     }
 }
 
 impl Writer {
+    /// Whether any record has failed after its whole time.
+    pub fn has_timed_out(&self) -> bool {
+        self.outcomes.has_timed_out.load(Ordering::Relaxed)
+    }
+
     /// Queues a record, and calls `done` when all in-sync replicas have it or it has failed. `done`
     /// must be short. Records of one partition are written in the order of the calls, each once.
     ///
@@ -84,12 +96,15 @@ impl Writer {
         done: impl FnOnce(SendResult) + Send + 'static,
     ) -> Result<(), ClientError> {
         let outcomes = self.outcomes.clone();
+        let began = outcomes.clock.now();
         let note = move |outcome: SendResult| {
             if outcome.is_ok() {
                 count(&outcomes.counters.written_records);
             } else {
                 count(&outcomes.counters.failed_records);
                 outcomes.has_failed.store(true, Ordering::Relaxed);
+                let is_late = outcomes.clock.now() - began >= DELIVERY_TIMEOUT;
+                outcomes.has_timed_out.fetch_or(is_late, Ordering::Relaxed);
             }
             done(outcome);
         };

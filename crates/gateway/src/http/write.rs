@@ -10,7 +10,6 @@ use tokio::sync::oneshot;
 
 use super::error::{Error, Result};
 use super::limits::{MAX_SINGLE_RECORDS, TOPIC_CREATION_WAIT};
-use crate::limits::DELIVERY_TIMEOUT;
 use crate::session::{Session, Writer};
 
 /// The outcomes so far. They are handed over when the last callback has ended.
@@ -67,20 +66,19 @@ pub async fn write(
     count: usize,
     records: Records<'_>,
 ) -> Vec<SendResult> {
-    let clock = &session.client.host().clock;
-    let began = clock.now();
-    let mut outcomes = write_by(session.writer(), topic, count, records).await;
+    let shared = session.writer();
+    let mut outcomes = write_by(&shared, topic, count, records).await;
     let error = |place: usize| outcomes[place].as_ref().err().map(|error| &**error);
     let rejected =
         Vec::from_iter((0..count).filter(|place| error(*place).is_some_and(is_rejection)));
-    if !rejected.is_empty() && clock.now() - began < DELIVERY_TIMEOUT {
+    if !rejected.is_empty() && !shared.has_timed_out() {
         let status = error(rejected[0]).map(|error| Error::from(error).status);
         let is_batch_too_large = status == Some(StatusCode::PAYLOAD_TOO_LARGE);
         let goes_singly = is_batch_too_large && rejected.len() <= MAX_SINGLE_RECORDS;
         let writer =
             if goes_singly { session.writer_with_batches_of(1) } else { session.own_writer() };
         let again = |number: usize| records(rejected[number]);
-        let second = write_by(writer, topic, rejected.len(), &again).await;
+        let second = write_by(&writer, topic, rejected.len(), &again).await;
         for (place, outcome) in rejected.into_iter().zip(second) {
             outcomes[place] = outcome;
         }
@@ -89,15 +87,21 @@ pub async fn write(
 }
 
 /// Whether a broker has refused a batch for its records or its order. After any other failure the
-/// batch may be in the log, also if it failed early because an older batch ran out of time.
+/// batch may be in the log.
+///
+/// Millrace answers NOT_LEADER_OR_FOLLOWER behind a refused batch. For any other reason a producer
+/// repeats the batch until its time is over, which the caller must rule out.
 fn is_rejection(error: &ClientError) -> bool {
     let status = Error::from(error).status;
     matches!(status, StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE)
-        || error.code() == Some(ErrorCode::OutOfOrderSequenceNumber)
+        || matches!(
+            error.code(),
+            Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::NotLeaderOrFollower)
+        )
 }
 
 async fn write_by(
-    writer: Writer,
+    writer: &Writer,
     topic: &str,
     count: usize,
     records: Records<'_>,
@@ -134,7 +138,7 @@ mod tests {
             (ErrorCode::TopicAuthorizationFailed, false),
             (ErrorCode::RequestTimedOut, false),
             (ErrorCode::NotEnoughReplicasAfterAppend, false),
-            (ErrorCode::NotLeaderOrFollower, false),
+            (ErrorCode::NotLeaderOrFollower, true),
         ] {
             let error = ClientError::Broker { code, message: None };
             assert_eq!(is_rejection(&error), is_sent_again, "{code:?}");
