@@ -23,7 +23,6 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("host", &["model"]),
     ("storage", &["model", "protocol", "host"]),
     ("objects", &["model", "host"]),
-    ("tier", &["model", "protocol", "host", "objects", "storage"]),
     ("rpc", &["model", "host"]),
     ("quorum", &["model", "metadata", "rpc", "host"]),
     ("replication", &["model", "protocol", "storage", "rpc", "host"]),

@@ -1,1 +1,0 @@
-//! The older records of a partition in a store of objects.
