@@ -20,7 +20,7 @@ use crate::node::Node;
 use empty_batches::Bounds;
 pub use empty_batches::{Selection, SkipBudget};
 
-/// How often one read of a partition is planned, if its segment leaves the log each time.
+/// How often one read of a partition is planned, if each plan is outdated before it is loaded.
 const READ_ATTEMPTS: usize = 3;
 
 /// Reads partitions for one request of a consumer.
@@ -185,7 +185,7 @@ impl PartitionReader<'_> {
             attempts_left -= 1;
             match self.try_read(request, from).await {
                 Err(_) if attempts_left > 0 => {}
-                // If all attempts fail, a follower is being truncated. The client will ask again.
+                // A follower is being truncated, or memory is short. The client will ask again.
                 Ok(read) | Err(read) => return read,
             }
         }
@@ -194,8 +194,8 @@ impl PartitionReader<'_> {
     /// Plans a read and loads its batches.
     ///
     /// # Errors
-    /// A result without records, if the segment left the log in between. A new plan finds its
-    /// successor, or the error for the client.
+    /// A result without records, if the segment left the log in between, or if other readers took
+    /// the memory. A new plan finds the segment's successor, a smaller size, or the client's error.
     async fn try_read(
         &self,
         request: &PartitionRequest<'_>,
@@ -233,6 +233,11 @@ impl PartitionReader<'_> {
                 return Ok(found);
             }
             memory.wait_for_room().await;
+        }
+        // A piece, or a batch that must be sent whole, may overrun the budget. A larger plan may not.
+        let planned = read.plan.len().min(max_bytes);
+        if planned > RECORDS_PIECE_BYTES && !found.reservation.try_grow_to(planned) {
+            return Err(PartitionRead { must_answer: true, ..found });
         }
         found.reservation.grow_to(read.plan.len());
         let (parts, aborted) = match self.load(replica, read.plan).await {

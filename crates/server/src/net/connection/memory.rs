@@ -72,6 +72,19 @@ impl MemoryReservation {
         }
     }
 
+    /// Makes the share `bytes` if that much is free, and says whether it did. Two threads cannot
+    /// both get the same free bytes.
+    pub fn try_grow_to(&mut self, bytes: usize) -> bool {
+        let more = bytes.saturating_sub(self.bytes);
+        let MemoryBudget { used_bytes, limit_bytes, .. } = &*self.memory;
+        let take = |used: usize| used.checked_add(more).filter(|after| after <= limit_bytes);
+        let is_taken = used_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok();
+        if is_taken {
+            self.bytes += more;
+        }
+        is_taken
+    }
+
     /// Gives back what the share has beyond `bytes`.
     pub fn shrink_to(&mut self, bytes: usize) {
         if bytes < self.bytes {
@@ -94,6 +107,17 @@ impl Drop for MemoryReservation {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bytes_that_another_reader_took_meanwhile_are_refused() {
+        let memory = MemoryBudget::new(10);
+        let mut first = MemoryReservation::empty(&memory);
+        let mut second = MemoryReservation::empty(&memory);
+        assert!(first.try_grow_to(7));
+        assert!(!second.try_grow_to(5));
+        assert!(second.try_grow_to(3));
+        assert_eq!(memory.used_bytes(), 10);
+    }
 
     #[tokio::test]
     async fn dropping_a_reservation_makes_room() {
