@@ -15,6 +15,9 @@ const FENCINGS_TAG: u32 = 10_001;
 /// The tag of [`Omissions`], and of the question for them.
 const OMISSIONS_TAG: u32 = 10_002;
 
+/// The tag of the [`TierReport`] beside a [`NodeReport`]. Only a broker with a store sends it.
+const TIER_TAG: u32 = 10_010;
+
 macro_rules! reports {
     ($($(#[$doc:meta])* $name:ident { $($(#[$about:meta])* $field:ident: $type:ty,)* })*) => {$(
         $(#[$doc])*
@@ -103,6 +106,42 @@ reports! {
         most_members: u32,
     }
 
+    /// A broker's work with its store of objects.
+    TierReport {
+        /// The store's URL.
+        store: String,
+        /// The led partitions that have records which are due for an upload.
+        lagging_partitions: u32,
+        /// The bytes of those records.
+        lag_bytes: i64,
+        /// For how long the longest of those partitions has had such records without a break.
+        lag_ms: i64,
+        /// What is wrong now. The list may be cut short, but has each kind that occurs.
+        problems: Vec<TierProblemReport>,
+    }
+
+    /// A failure of the store or of one object, which no later call has shown to be over.
+    TierProblemReport {
+        /// The number of a [`TierProblem`].
+        kind: i8,
+        /// For how long it has lasted.
+        since_ms: i64,
+        /// The latest error: one sentence that names the object, without secrets.
+        message: String,
+        /// The topic of a missing or damaged object; else empty.
+        topic: String,
+        /// The partition of a missing or damaged object.
+        partition: i32,
+    }
+
+    /// A partition's records in the store, beside its local size in a response to DescribeLogDirs.
+    TierSizeReport {
+        /// The bytes of the records.
+        bytes: i64,
+        /// The first offset that is not in the store.
+        end: i64,
+    }
+
     /// What a list lacks, in a response to DescribeTopicPartitions, ListGroups or OffsetFetch.
     Omissions {
         /// Whether the policy service gave no verdict on some entry, which is therefore left out.
@@ -112,6 +151,32 @@ reports! {
         hidden_topics: u32,
         /// The internal topics that it passes over.
         hidden_internal_topics: u32,
+    }
+}
+
+/// The kinds of a [`TierProblemReport`]. The numbers never change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TierProblem {
+    /// A setting, a certificate or a key cannot be used. Unknown kinds count as this one too.
+    Other = 0,
+    /// The bucket does not exist, or lacks this cluster's `identity`.
+    WrongBucket = 1,
+    /// The store refuses the keys, or they lack a right.
+    Denied = 2,
+    /// The store is out of reach or failing.
+    Unavailable = 3,
+    /// An object that a current manifest or pointer names does not exist.
+    MissingObject = 4,
+    /// Such an object fails its checksum.
+    DamagedObject = 5,
+}
+
+impl TierProblemReport {
+    /// The problem's kind.
+    pub fn problem(&self) -> TierProblem {
+        use TierProblem::{DamagedObject, Denied, MissingObject, Other, Unavailable, WrongBucket};
+        let known = [WrongBucket, Denied, Unavailable, MissingObject, DamagedObject];
+        known.into_iter().find(|kind| *kind as i8 == self.kind).unwrap_or(Other)
     }
 }
 
@@ -168,6 +233,11 @@ pub fn add_fencings(fields: &mut TaggedFields, fencings: Vec<FencingReport>) {
     push(fields, FENCINGS_TAG, &fencings);
 }
 
+/// Adds the report of the store to the tagged fields that hold a [`NodeReport`].
+pub fn add_tier(fields: &mut TaggedFields, tier: &TierReport) {
+    push(fields, TIER_TAG, tier);
+}
+
 fn push(fields: &mut TaggedFields, tag: u32, report: &impl WriteWire) {
     let mut writer = Writer::new();
     if report.write(&mut writer, 0, true).is_ok() {
@@ -183,6 +253,11 @@ pub fn read<'a, T: ReadWire<'a>>(fields: &'a TaggedFields) -> Option<T> {
 /// The recent fencings in the tagged fields of a response; `None` if they are missing or malformed.
 pub fn read_fencings(fields: &TaggedFields) -> Option<Vec<FencingReport>> {
     read_tag(fields, FENCINGS_TAG)
+}
+
+/// The report of the store in the tagged fields of a response; `None` if it is missing or malformed.
+pub fn read_tier(fields: &TaggedFields) -> Option<TierReport> {
+    read_tag(fields, TIER_TAG)
 }
 
 fn read_tag<'a, T: ReadWire<'a>>(fields: &'a TaggedFields, wanted: u32) -> Option<T> {
