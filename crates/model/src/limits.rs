@@ -177,6 +177,10 @@ pub const MAX_SKIPPED_BYTES: usize = 64 * 1024 * 1024;
 /// [`MAX_SKIPPED_BYTES`]. So one request passes at most 4,096 segments without records.
 pub const MIN_SKIPPED_BYTES: usize = 16 * 1024;
 
+/// KafkaJS passes the offsets without records at the end of a log with one fetch for each. Up to so
+/// many offsets before the end, those fetches are answered at once.
+pub const MAX_STEPPED_OFFSETS: i64 = 10_000;
+
 /// Bytes that an answer keeps for a client that takes nothing. The client is back once the socket
 /// takes them.
 pub const STALLED_ANSWER_BYTES: usize = 4 * 1024;

@@ -17,7 +17,7 @@ mod scan;
 mod validate;
 
 pub use builder::{BatchBuilder, BatchOptions, rewritten};
-pub use compacted::{emptied, retained};
+pub use compacted::{emptied, retained, stand_in};
 pub use control::ControlType;
 pub use error::{BatchError, MalformedRecords, OversizedRecord};
 pub use header::{BatchHeader, HEADER_BYTES, TimestampType, check_crc, set_max_timestamp, stamp};

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use millrace_model::limits::{MAX_SKIPPED_BYTES, MIN_SKIPPED_BYTES};
 use millrace_model::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use millrace_protocol::batch::{
-    BatchBuilder, BatchHeader, BatchOptions, ControlType, HEADER_BYTES, batches, emptied, restored,
+    BatchBuilder, BatchHeader, BatchOptions, ControlType, HEADER_BYTES, RecordSet, batches,
+    check_crc, emptied, restored,
 };
 use millrace_protocol::messages::fetch_request::FetchRequest;
 use millrace_protocol::messages::fetch_response::{FetchResponse, PartitionData};
@@ -117,6 +118,30 @@ async fn only_the_last_empty_batch_reaches_a_consumer_from_memory_or_disk() {
     append(&mut producer, 11, "e", 0).await;
     append(&mut producer, 12, "r", 1).await;
     assert_eq!(offsets(&receive(&mut consumer, sent).await), [12]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn up_to_version_11_a_lone_empty_batch_comes_at_once_as_a_stand_in() {
+    let node = TestNode::start(KEEP).await;
+    let wire = &mut node.connect().await;
+    create(wire, "t", 1).await;
+    append(wire, 0, "eem", 0).await;
+    for from in 0..3 {
+        let request = FetchRequest { max_wait_ms: 600_000, ..at(from, 1 << 20) };
+        let response: FetchResponse = wire.ask(11, &request).await;
+        let bytes = bytes(&response.responses[0].partitions[0]);
+        let header = check_crc(bytes).unwrap();
+        assert_eq!((header.size, header.next_offset()), (bytes.len(), Offset(3)));
+        assert!(!header.is_control() && !header.is_transactional());
+        let records = RecordSet::of_batch(bytes, bytes.len()).unwrap();
+        let found = records.iter().map(Result::unwrap).map(|record| (record.offset, record.key));
+        assert_eq!(Vec::from_iter(found), [(Offset(from - 1), None)]);
+    }
+    assert_eq!(bytes(&ask(wire, &at(0, 1 << 20)).await).len(), HEADER_BYTES);
+
+    append(wire, 3, "re", 1).await;
+    let response: FetchResponse = wire.ask(11, &at(0, 1 << 20)).await;
+    assert_eq!(offsets(&response.responses[0].partitions[0]), [3, 4]);
 }
 
 async fn ask_error(wire: &mut Wire) -> i16 {

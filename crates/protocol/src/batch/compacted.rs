@@ -4,7 +4,7 @@
 //! and the order of a producer's batches do not depend on compaction.
 
 use bytes::BytesMut;
-use millrace_model::Timestamp;
+use millrace_model::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use super::builder::{batch_body, length_of, put_record};
 use super::{BatchHeader, Record, TimestampType};
@@ -60,10 +60,31 @@ pub fn emptied(header: &BatchHeader) -> BytesMut {
         .into_batch(&[])
 }
 
+/// What a consumer that fetches at `from` can get in the place of the empty batch of `header`.
+///
+/// The stand-in ends where that batch ends. Its only record has neither key nor value and lies just
+/// before `from`, so every client drops it. `None` if one batch cannot span so many offsets.
+pub fn stand_in(header: &BatchHeader, from: Offset) -> Option<BytesMut> {
+    let base_offset = Offset(from.get() - 1);
+    let last_offset_delta = i32::try_from(header.last_offset().get() - base_offset.get()).ok()?;
+    let mut body = Writer::new();
+    put_record(&mut body, (0, 0), None, None, &[]);
+    let header = BatchHeader {
+        base_offset,
+        attributes: 0,
+        last_offset_delta,
+        base_timestamp: header.max_timestamp,
+        producer_id: ProducerId::NONE,
+        producer_epoch: ProducerEpoch::NONE,
+        base_sequence: Sequence::NONE,
+        record_count: 1,
+        ..*header
+    };
+    Some(header.into_batch(&batch_body(body, Compression::None).ok()?))
+}
+
 #[cfg(test)]
 mod tests {
-    use millrace_model::{Offset, ProducerEpoch, ProducerId, Sequence};
-
     use super::*;
     use crate::batch::{BatchBuilder, BatchOptions, RecordHeader, RecordSet, check_crc};
 

@@ -8,9 +8,9 @@ mod empty_batches;
 use bytes::Bytes;
 use millrace_host::log_limited;
 use millrace_metadata::Image;
-use millrace_model::limits::{MIN_SKIPPED_BYTES, RECORDS_PIECE_BYTES};
+use millrace_model::limits::{MAX_STEPPED_OFFSETS, MIN_SKIPPED_BYTES, RECORDS_PIECE_BYTES};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionId};
-use millrace_protocol::batch::batches;
+use millrace_protocol::batch::{BatchHeader, batches, stand_in};
 use millrace_replication::{FetchIsolation, ReadRequest, Replica};
 use millrace_storage::{AbortedTransaction, ReadError, ReadPlan};
 
@@ -98,6 +98,23 @@ impl PartitionRead {
     pub fn next_offset(&self) -> Option<Offset> {
         let last = batches(self.batches.parts.last()?).filter_map(Result::ok).last()?;
         last.header().ok().map(|header| header.next_offset())
+    }
+
+    /// If the read at `from` has only an empty batch, replaces that by its [`stand_in`].
+    ///
+    /// At a lone empty batch KafkaJS stays for ever, kafka-python 2.0 raises an error, and kafka-go
+    /// may go back to offset 1. All of them pass a stand-in, but kafka-go only before its deadline.
+    pub fn replace_lone_empty_batch(&mut self, from: Offset) {
+        let ([batch], false) = (self.batches.parts.as_slice(), self.batches.has_records) else {
+            return;
+        };
+        let Ok(header) = BatchHeader::parse(batch) else { return };
+        let Some(batch) = stand_in(&header, from) else { return };
+        self.bytes = batch.len();
+        self.batches.parts = vec![batch.freeze()];
+        // kafka-python 2.0 takes a last offset of 0 for none. It stays, and must not spin.
+        let last = header.last_offset().get();
+        self.must_answer |= last > 0 && last - from.get() < MAX_STEPPED_OFFSETS;
     }
 
     /// Takes `batches`, which lie in a read of `loaded` bytes. A read without records holds no

@@ -23,6 +23,9 @@ use crate::api::{Context, known_epoch};
 use crate::net::connection::records::ResponseRecords;
 use crate::node::fetch_sessions::{FetchContext, FetchPartition, SessionFetch};
 
+/// The clients that use this version or a later one all pass a lone empty batch.
+const FIRST_VERSION_WITH_EMPTY_BATCHES: i16 = 12;
+
 /// The result of a fetch.
 #[derive(Default)]
 pub struct Fetched {
@@ -184,7 +187,10 @@ async fn read_partition(
         Ok(replica) => replica,
         Err(error) => return (reader.failed(error), None),
     };
-    let read = reader.read(&target.next_read(&replica, max_bytes, seen), budget).await;
+    let mut read = reader.read(&target.next_read(&replica, max_bytes, seen), budget).await;
+    if context.api_version < FIRST_VERSION_WITH_EMPTY_BATCHES && target.is_rewound() {
+        read.replace_lone_empty_batch(target.next);
+    }
     (read, Some(replica))
 }
 
