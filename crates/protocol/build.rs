@@ -31,12 +31,26 @@ fn main() {
         let text = std::fs::read_to_string(&path).expect("the schemas are part of the sources");
         messages.extend(schema::parse(&path, &text));
     }
+    let extensions = extensions();
+    messages.extend(extensions.iter().cloned());
     let table =
         std::fs::read_to_string("schema/apis.tsv").expect("the table is part of the sources");
     write("messages.rs", &types::messages(&messages));
-    write("apis.rs", &apis::table(&table));
+    write("apis.rs", &apis::table(&table, &extensions));
     write("values.rs", &json::record_values(&messages));
     write("json.rs", &json::conversions(&messages));
+}
+
+/// The messages of Millrace's own APIs, one file for each, in the order of their keys.
+fn extensions() -> Vec<schema::Message> {
+    let mut messages = Vec::new();
+    for entry in std::fs::read_dir("schema/extensions").expect("it is part of the sources") {
+        let path = entry.expect("the folder can be read").path();
+        let text = std::fs::read_to_string(&path).expect("a schema is text");
+        messages.extend(schema::parse(&path.to_string_lossy(), &text));
+    }
+    messages.sort_by_key(|message| message.api_key);
+    messages
 }
 
 fn write(name: &str, text: &str) {

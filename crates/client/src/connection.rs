@@ -157,7 +157,10 @@ impl Connection {
             if self.serves(ApiKey::DescribeQuorum) && !self.serves(ApiKey::Metadata) {
                 return ClientError::ControllerPort { address: self.address().to_owned() };
             }
-            ClientError::NoCommonVersion { api: R::NAME }
+            match ApiKey::try_from(R::API_KEY) {
+                Ok(api) if api.is_extension() => ClientError::NeedsMillrace { api: api.name() },
+                _ => ClientError::NoCommonVersion { api: R::NAME },
+            }
         })
     }
 

@@ -56,6 +56,15 @@ pub enum ClientError {
         /// The name of the API.
         api: &'static str,
     },
+    /// The broker lacks one of Millrace's own APIs.
+    #[error(
+        "this needs Millrace: the broker has no {api} request, so it is Kafka or an older release \
+         of Millrace"
+    )]
+    NeedsMillrace {
+        /// The name of the API.
+        api: &'static str,
+    },
     /// The broker has the API, but in no version that can do this.
     #[error("the broker is too old for {what}")]
     TooOld {

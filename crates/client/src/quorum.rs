@@ -151,7 +151,11 @@ impl ClusterClient {
         let mut all = Vec::new();
         for node in nodes {
             let connection = self.connect(&node).await;
-            let versions = connection.map(|c| c.versions().clone()).map_err(|e| e.to_string());
+            let mut versions = connection.map(|c| c.versions().clone()).map_err(|e| e.to_string());
+            if let Ok(versions) = &mut versions {
+                // Stock tools do not see the extension APIs.
+                versions.retain(|key, _| !ApiKey::try_from(*key).is_ok_and(ApiKey::is_extension));
+            }
             all.push(BrokerVersions { node, versions });
         }
         Ok(all)

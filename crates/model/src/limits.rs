@@ -7,6 +7,26 @@ pub const MAX_TOPIC_NAME_LENGTH: usize = 249;
 /// such a connection can reserve by announcing a length.
 pub const MAX_UNAUTHENTICATED_FRAME_BYTES: usize = 512 * 1024;
 
+/// A segment's key index gets a run whenever the segment has grown by this much. A look-up scans what
+/// lies behind the last run.
+pub const KEY_RUN_LOG_BYTES: u64 = 2 << 20;
+
+/// A run of a key index takes no further batch once it has so many entries. It is sorted in memory,
+/// at 16 bytes an entry, and its hashes of 32 bits must tell keys apart.
+pub const KEY_RUN_ENTRIES: usize = 1 << 21;
+
+/// Bytes that one request for a key reads, in all its partitions. The client goes on with a cursor.
+pub const MAX_LOOK_UP_READ_BYTES: u64 = 64 << 20;
+
+/// Records of one partition in the answer to a look-up.
+pub const MAX_LOOK_UP_RECORDS: usize = 1_000;
+
+/// The answer to a look-up takes no further record once it has so many bytes.
+pub const MAX_LOOK_UP_ANSWER_BYTES: usize = 4 << 20;
+
+/// Requests for a key that read at once on one broker. Fetches need the other blocking threads.
+pub const MAX_CONCURRENT_LOOK_UPS: usize = 4;
+
 /// Batches remembered for each producer and partition to recognise retries. An idempotent producer
 /// has at most five requests in flight (KIP-98).
 pub const REMEMBERED_BATCHES: usize = 5;

@@ -1,18 +1,29 @@
-//! Writes the table of API keys from `schema/apis.tsv`.
+//! Writes the table of API keys from `schema/apis.tsv` and the schemas of the extension APIs.
+
+use crate::schema::Message;
 
 /// The enum of API keys and the facts of each.
-pub fn table(tsv: &str) -> String {
-    let rows: Vec<Vec<&str>> = tsv.lines().skip(1).map(|line| line.split('\t').collect()).collect();
-    let mut text = "/// A request type of Kafka 4.4, by its key on the wire.\n\
+pub fn table(tsv: &str, extensions: &[Message]) -> String {
+    let requests = extensions.iter().filter(|message| message.kind == "request");
+    let own: Vec<String> = requests.map(extension_row).collect();
+    let lines = tsv.lines().skip(1).chain(own.iter().map(String::as_str));
+    let rows: Vec<Vec<&str>> = lines.map(|line| line.split('\t').collect()).collect();
+    let (of_kafka, of_millrace) = rows.split_at(rows.len() - own.len());
+    let mut text = "/// A request type of Kafka 4.4 or of Millrace, by its key on the wire.\n\
                     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]\n\
                     #[repr(i16)]\npub enum ApiKey {\n"
         .to_owned();
     for row in &rows {
         text += &format!("/// API key {}.\n{} = {},\n", row[0], row[1], row[0]);
     }
-    text += "}\n\nimpl ApiKey {\n/// Every key, in the order of the numbers.\n\
+    text += "}\n\nimpl ApiKey {\n/// Every key of Kafka, in the order of the numbers.\n\
              pub const ALL: &[ApiKey] = &[\n";
-    for row in &rows {
+    for row in of_kafka {
+        text += &format!("ApiKey::{},\n", row[1]);
+    }
+    text += "];\n/// The keys of Millrace's own APIs, in the order of the numbers.\n\
+             pub const EXTENSIONS: &[ApiKey] = &[\n";
+    for row in of_millrace {
         text += &format!("ApiKey::{},\n", row[1]);
     }
     text += "];\n}\n\nconst FACTS: &[ApiFacts] = &[\n";
@@ -20,6 +31,13 @@ pub fn table(tsv: &str) -> String {
         text += &facts(row);
     }
     text + "];\n"
+}
+
+/// The row that `apis.tsv` would have for an extension API. All its versions are flexible and stable.
+fn extension_row(request: &Message) -> String {
+    let name = request.name.strip_suffix("Request").expect("a request is named so");
+    let versions = format!("{}-{}", request.versions.low, request.versions.high);
+    format!("{}\t{name}\t\t{versions}\t{versions}\t0\tno\t\tno\tno\t0", request.api_key)
 }
 
 fn facts(row: &[&str]) -> String {

@@ -1,4 +1,11 @@
 //! The table of API keys: which requests exist, in which versions, with which headers.
+//!
+//! Millrace's own requests are **extension APIs**. Their keys begin at 10,000, far above Kafka's, and
+//! each has a file in `schema/extensions`. ApiVersions does not list them, because stock tools print
+//! unknown keys: [`crate::report::ExtensionApi`] announces them to a client that asks.
+
+/// The lowest key of an extension API.
+const FIRST_EXTENSION: i16 = 10_000;
 
 /// The table's row for one key.
 struct ApiFacts {
@@ -16,7 +23,20 @@ include!(concat!(env!("OUT_DIR"), "/apis.rs"));
 
 impl ApiKey {
     fn facts(self) -> &'static ApiFacts {
-        &FACTS[self as usize]
+        &FACTS[self.place()]
+    }
+
+    /// A number for each key, from 0 on and without gaps.
+    pub fn place(self) -> usize {
+        if !self.is_extension() {
+            return self as usize;
+        }
+        ApiKey::ALL.len() + ApiKey::EXTENSIONS.partition_point(|key| *key < self)
+    }
+
+    /// Whether this is one of Millrace's own APIs.
+    pub const fn is_extension(self) -> bool {
+        self.code() >= FIRST_EXTENSION
     }
 
     /// The number on the wire.
@@ -76,7 +96,7 @@ fn some_versions(versions: (i16, i16)) -> Option<(i16, i16)> {
     (versions.0 <= versions.1).then_some(versions)
 }
 
-/// A number that is not an API key of Kafka 4.4.
+/// A number that is not an API key of Kafka 4.4 or of Millrace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown API key {0}")]
 pub struct UnknownApiKey(pub i16);
@@ -86,7 +106,8 @@ impl TryFrom<i16> for ApiKey {
 
     fn try_from(code: i16) -> Result<ApiKey, UnknownApiKey> {
         let place = usize::try_from(code).map_err(|_| UnknownApiKey(code))?;
-        ApiKey::ALL.get(place).copied().ok_or(UnknownApiKey(code))
+        let extension = || ApiKey::EXTENSIONS.iter().find(|key| key.code() == code);
+        ApiKey::ALL.get(place).or_else(extension).copied().ok_or(UnknownApiKey(code))
     }
 }
 
@@ -96,7 +117,7 @@ mod tests {
 
     #[test]
     fn keys_and_facts_stand_in_the_order_of_the_numbers() {
-        assert_eq!(ApiKey::ALL.len(), FACTS.len());
+        assert_eq!(ApiKey::ALL.len() + ApiKey::EXTENSIONS.len(), FACTS.len());
         for (place, key) in ApiKey::ALL.iter().enumerate() {
             assert_eq!(key.code() as usize, place);
             assert_eq!(ApiKey::try_from(key.code()), Ok(*key));
@@ -104,6 +125,18 @@ mod tests {
         assert!(ApiKey::try_from(-1).is_err());
         assert!(ApiKey::try_from(95).is_err());
         assert_eq!(ApiKey::DescribeCluster.name(), "DescribeCluster");
+    }
+
+    #[test]
+    fn extensions_follow_kafkas_keys_and_are_flexible() {
+        for (place, key) in ApiKey::EXTENSIONS.iter().enumerate() {
+            assert!(key.is_extension());
+            assert_eq!(key.place(), ApiKey::ALL.len() + place);
+            assert_eq!(ApiKey::try_from(key.code()), Ok(*key));
+            assert_eq!((key.request_header_version(0), key.response_header_version(0)), (2, 1));
+        }
+        assert_eq!(ApiKey::LookUpKey.name(), "LookUpKey");
+        assert!(ApiKey::try_from(FIRST_EXTENSION - 1).is_err());
     }
 
     #[test]

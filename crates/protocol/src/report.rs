@@ -44,6 +44,16 @@ macro_rules! reports {
 }
 
 reports! {
+    /// One of Millrace's own APIs that a listener serves. The report of ApiVersions is a list of them.
+    ExtensionApi {
+        /// The API's key.
+        api_key: i16,
+        /// The lowest version that is served.
+        min_version: i16,
+        /// The highest version that is served.
+        max_version: i16,
+    }
+
     /// The answering node, in a response to DescribeCluster. Needs Describe on the cluster.
     NodeReport {
         /// The node's wall clock, in milliseconds since 1970.

@@ -9,7 +9,8 @@
 //! an API borrows the request and returns a `Result`; its `refuse` turns a [`Refusal`] of the
 //! whole request into a response.
 //!
-//! Each row names its [`Access`]. ApiVersions advertises exactly this table.
+//! Each row names its [`Access`]. ApiVersions advertises exactly this table, and Millrace's own
+//! APIs among it in a tagged field.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

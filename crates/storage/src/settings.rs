@@ -26,6 +26,8 @@ pub struct LogSettings {
     pub index_interval_bytes: u64,
     /// `segment.index.bytes`: a new segment begins when an index has this size.
     pub segment_index_bytes: u64,
+    /// `millrace.key.index`: whether segments get an index of their keys.
+    pub key_index: bool,
     /// `millrace.durability`: when a batch counts as durable.
     pub durability: Durability,
     /// `max.message.bytes`: the largest batch that a leader accepts.
@@ -152,6 +154,7 @@ impl Default for CleanerOptions {
 impl Default for LogSettings {
     fn default() -> Self {
         LogSettings {
+            key_index: false,
             segment_bytes: 1 << 30,
             segment_ms: 604_800_000,
             segment_jitter_ms: 0,
@@ -225,6 +228,8 @@ pub struct StoreOptions {
     pub tail_budget_bytes: usize,
     /// Bytes of the newest replicated batches that stay in the page cache, for each directory.
     pub followed_cache_bytes: u64,
+    /// `millrace.key.index.cache.bytes`: memory for the filters of key indexes, for all logs together.
+    pub key_cache_bytes: usize,
     /// Files of segments that stay open while they are not used, for all logs together.
     pub max_open_files: usize,
     /// `num.recovery.threads.per.data.dir`.
@@ -277,6 +282,7 @@ impl StoreOptions {
             events,
             tail_budget_bytes: 64 << 20,
             followed_cache_bytes: 128 << 20,
+            key_cache_bytes: 64 << 20,
             max_open_files: 4096,
             recovery_threads: 2,
             max_concurrent_moves: None,

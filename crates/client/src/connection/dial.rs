@@ -9,6 +9,7 @@ use millrace_model::ErrorCode;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::api_versions_request::ApiVersionsRequest;
 use millrace_protocol::messages::api_versions_response::ApiVersionsResponse;
+use millrace_protocol::report::{self, ExtensionApi};
 
 use super::frames::{decode, encode, read_frame, write_frame};
 use crate::{ClientError, Security};
@@ -53,7 +54,10 @@ impl Dialer {
         let answer: ApiVersionsResponse = decode(&answer, ApiKey::ApiVersions, version)?;
         ClientError::check(answer.error_code, None)?;
         let versions = answer.api_keys.iter().map(|a| (a.api_key, (a.min_version, a.max_version)));
-        Ok((stream, versions.collect()))
+        let extensions: Vec<ExtensionApi> =
+            report::read(&answer.unknown_tagged_fields).unwrap_or_default();
+        let extensions = extensions.iter().map(|a| (a.api_key, (a.min_version, a.max_version)));
+        Ok((stream, versions.chain(extensions).collect()))
     }
 
     async fn ask_versions(
@@ -64,6 +68,11 @@ impl Dialer {
         let asked = ApiVersionsRequest {
             client_software_name: "millrace".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            unknown_tagged_fields: if version >= 3 {
+                report::question()
+            } else {
+                Default::default()
+            },
             ..ApiVersionsRequest::default()
         };
         let written = write_frame(stream, &encode(&asked, version, 0, &self.client_id)?).await;

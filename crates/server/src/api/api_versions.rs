@@ -9,14 +9,17 @@
 //! client does not know yet which versions the broker supports.
 //!
 //! What is served is advertised; the APIs of client metrics only while there is a subscription.
+//! Extension APIs are not in the list. A client that asks for a report gets them in a tagged field.
 
 use millrace_metadata::SUPPORTED_FEATURES;
 use millrace_model::ErrorCode;
+use millrace_protocol::TaggedFields;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::api_versions_request::ApiVersionsRequest;
 use millrace_protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
+use millrace_protocol::report::{self, ExtensionApi};
 
 use super::{Context, ListenerKind, apis_served_on};
 
@@ -34,6 +37,7 @@ pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersio
     context.caller.set_software(&request.client_software_name, &request.client_software_version);
     let image = context.node.image();
     let apis = apis_served_on(context.caller.listener_kind);
+    let apis = apis.filter(|api| !api.key.is_extension());
     let apis = apis.filter(|api| context.node.client_metrics.advertises(api.key, &image));
     let finalized = image.features().filter(|(_, level)| *level > 0);
     let finalized = finalized.map(|(name, level)| FinalizedFeatureKey {
@@ -47,8 +51,23 @@ pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersio
         supported_features: supported(context.api_version),
         finalized_features_epoch: i64::try_from(image.version().get()).unwrap_or(i64::MAX),
         finalized_features: finalized.collect(),
+        unknown_tagged_fields: extensions(context, &request),
         ..Default::default()
     }
+}
+
+/// The tagged field that announces the extension APIs of this listener, if the client asks for it.
+fn extensions(context: &Context, request: &ApiVersionsRequest) -> TaggedFields {
+    if !report::is_asked(&request.unknown_tagged_fields) {
+        return TaggedFields::default();
+    }
+    let apis = apis_served_on(context.caller.listener_kind).filter(|api| api.key.is_extension());
+    let apis = apis.map(|api| ExtensionApi {
+        api_key: api.key.code(),
+        min_version: api.versions.0,
+        max_version: api.versions.1,
+    });
+    report::answer(&apis.collect::<Vec<_>>())
 }
 
 /// The answer to a version that is not served; it has version 0.

@@ -43,6 +43,7 @@ pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
         timestamp_before_max_ms: topic::get(settings, own, topic::MESSAGE_TIMESTAMP_BEFORE_MAX_MS),
         timestamp_after_max_ms: topic::get(settings, own, topic::MESSAGE_TIMESTAMP_AFTER_MAX_MS),
         compression: compression(settings, own),
+        key_index: topic::get(settings, own, topic::MILLRACE_KEY_INDEX),
         preallocate: topic::get(settings, own, topic::PREALLOCATE),
         delete: has_policy("delete"),
         compact: has_policy("compact"),
@@ -84,6 +85,7 @@ pub fn store_options(config: &Config, base: StoreOptions) -> StoreOptions {
     StoreOptions {
         followed_cache_bytes: settings.get(broker::MILLRACE_FOLLOWED_CACHE_BYTES),
         tail_budget_bytes: settings.get(broker::MILLRACE_TAIL_BYTES),
+        key_cache_bytes: settings.get(broker::MILLRACE_KEY_INDEX_CACHE_BYTES),
         max_open_files: settings.get(broker::MILLRACE_OPEN_FILES),
         recovery_threads: settings.get(broker::NUM_RECOVERY_THREADS_PER_DATA_DIR),
         max_concurrent_moves: config.moves_at_a_time,

@@ -276,7 +276,7 @@ impl Metrics {
 }
 
 fn index_of(api: ApiKey) -> usize {
-    api.code().unsigned_abs().into()
+    api.place()
 }
 
 /// Where a partition's new leader came from, if it has a new one.

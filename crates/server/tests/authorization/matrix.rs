@@ -226,10 +226,12 @@ fn rights_of(cases: &[Case], api: &Api) -> BTreeSet<Right> {
     cases.flat_map(|case| &case.needs).map(|(right, _)| *right).collect()
 }
 
-/// The rights that Kafka checks for an API.
+/// The rights that Kafka checks for an API, or that an extension API is meant to need.
 fn matrix(api: &Api) -> BTreeSet<Right> {
     let key = format!("({})", api.key.code());
-    let rows = include_str!("kafka-acl-matrix.tsv").lines().filter_map(|row| row.split_once(&key));
+    let rows = include_str!("kafka-acl-matrix.tsv").lines();
+    let rows = rows.chain(include_str!("extension-acl-matrix.tsv").lines());
+    let rows = rows.filter_map(|row| row.split_once(&key));
     let rows: Vec<_> = rows.map(|(_, right)| right.trim().split_once('\t')).collect();
     assert!(!rows.is_empty(), "the matrix lacks {}", api.key.name());
     rows.into_iter().flatten().collect()

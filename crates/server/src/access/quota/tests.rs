@@ -243,7 +243,11 @@ fn position_in_schema(key: ApiKey, version: i16) -> Option<usize> {
         };
         (from.parse().unwrap()..=to.parse().unwrap_or(i16::MAX)).contains(&version)
     };
-    let schema = include_str!("../../../../protocol/schema/responses.txt");
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../protocol/schema/extensions");
+    let mut schema = include_str!("../../../../protocol/schema/responses.txt").to_owned();
+    for file in std::fs::read_dir(folder).unwrap() {
+        schema += &std::fs::read_to_string(file.unwrap().path()).unwrap();
+    }
     let mut lines = schema.split_once(&format!("\n{}Response ", key.name())).unwrap().1.lines();
     let is_flexible = has(lines.next().unwrap().split(' ').nth(3).unwrap());
     let fields =

@@ -40,6 +40,7 @@ const BY_LOGS: &[(&str, &str, Seen)] = &[
     ("message.timestamp.before.max.ms", "77", |s| s.timestamp_before_max_ms.to_string()),
     ("message.timestamp.type", "LogAppendTime", |s| format!("{:?}", s.timestamp_type)),
     ("millrace.durability", "page-cache", |s| s.durability.to_string()),
+    ("millrace.key.index", "true", |s| s.key_index.to_string()),
     ("min.cleanable.dirty.ratio", "0.7", |s| s.min_cleanable_ppm.to_string()),
     ("min.compaction.lag.ms", "77", |s| s.min_compaction_lag_ms.to_string()),
     ("preallocate", "true", |s| s.preallocate.to_string()),
