@@ -105,7 +105,7 @@ fn explain(code: ErrorCode, message: Option<&str>) -> String {
             "a partition has no leader; are the brokers running that hold its replicas?"
         }
         ErrorCode::KafkaStorageError => {
-            "the broker cannot write to its log directory: the disk is full or has failed"
+            "the broker's disk is full or has failed, or its store of tiered records is unavailable"
         }
         ErrorCode::NotEnoughReplicas | ErrorCode::NotEnoughReplicasAfterAppend => {
             "fewer replicas are in sync than min.insync.replicas asks for"

@@ -140,7 +140,9 @@ impl Search<'_> {
         };
         self.found.fetched_bytes += fetched.size;
         if fetched.offsets.is_empty() {
-            self.found.warn("A quota slows this search.".to_owned());
+            if !fetched.throttle.is_zero() {
+                self.found.warn("A quota slows this search.".to_owned());
+            }
             tokio::time::sleep(fetched.throttle.min(SEARCH_TIME)).await;
             return Ok(VecDeque::new());
         }

@@ -138,6 +138,7 @@ declare namespace Api {
   interface TopicRow extends TopicHead {
     records: Long | null;
     bytes: Long | null;
+    tiered_bytes: Long | null;
   }
   interface Topic extends TopicHead, Rights, Page<Partition> {
     id: string;
@@ -151,6 +152,8 @@ declare namespace Api {
     start: Long | null;
     end: Long | null;
     bytes: Long | null;
+    /** Null also without tiered storage. */
+    tiered_bytes: Long | null;
   }
 
   /** The offsets that emptying deletes. Both are null if the leader does not answer. */

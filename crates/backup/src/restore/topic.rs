@@ -26,6 +26,9 @@ const HELD_MS: i64 = 9_000_000_000_000_000_000;
 /// No snapshot has a later time, so a larger `retention.ms` is an operator's.
 const MAX_TIME_MS: i64 = 10_000_000_000_000;
 
+/// The local retention that follows `retention.ms` or `retention.bytes`.
+const SAME_AS_TOTAL_RETENTION: &str = "-2";
+
 /// A topic to be restored.
 pub struct Target<'a> {
     pub cluster: &'a ClusterClient,
@@ -157,6 +160,15 @@ impl Target<'_> {
     fn held_settings(&self) -> Settings {
         let mut settings = self.saved.settings.clone();
         settings.extend(self.hold().map(|(name, value)| (name.to_owned(), value)));
+        // Brokers refuse these local retentions beside the retention of the hold.
+        let is_read_only = self.saved.value("remote.log.copy.disable").eq_ignore_ascii_case("true");
+        for name in ["local.retention.bytes", "local.retention.ms"] {
+            if let Some(value) = settings.get_mut(name)
+                && (is_read_only || value.trim() == "-1")
+            {
+                *value = SAME_AS_TOTAL_RETENTION.to_owned();
+            }
+        }
         settings
     }
 

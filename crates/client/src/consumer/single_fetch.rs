@@ -11,12 +11,17 @@ use super::{ConsumerOptions, FetchTargets, fetch_request, malformed_batch, visib
 use crate::offsets::LEADER_CHANGE_DELAY;
 use crate::{ClientError, ClusterClient, Refresh, RetryLimit, RetryPolicy};
 
+/// How long a broker may hold a fetch whose records it must first load from its tier. Other calls
+/// wait behind it on the connection.
+const TIER_WAIT: Duration = Duration::from_millis(250);
+
 /// What a fetch with `read_committed` has brought.
 pub struct CommittedBatches {
     /// Runs of whole batches, without markers and aborted transactions.
     pub runs: Vec<Bytes>,
     /// The offsets of which `runs` has every committed record. They include the offset that was
-    /// asked for, unless a quota has left the answer empty.
+    /// asked for, unless the answer is empty: because of a quota, or because the broker still
+    /// loads the records from its tier. The caller then asks again.
     pub offsets: Range<Offset>,
     /// The bytes that the broker has sent.
     pub size: usize,
@@ -25,7 +30,7 @@ pub struct CommittedBatches {
 }
 
 impl ClusterClient {
-    /// Fetches about `max_bytes`, and at least one batch, without waiting for new records.
+    /// Fetches about `max_bytes`, and at least one batch, of records that are committed already.
     ///
     /// # Errors
     /// If `from` is not between the log's start and its last stable offset, or no leader answers.
@@ -38,7 +43,7 @@ impl ClusterClient {
     ) -> Result<CommittedBatches, ClientError> {
         let max_bytes = i32::try_from(max_bytes).unwrap_or(i32::MAX);
         let options = ConsumerOptions {
-            max_wait: Duration::ZERO,
+            max_wait: TIER_WAIT,
             max_bytes,
             max_partition_bytes: max_bytes,
             read_committed: true,
@@ -76,13 +81,16 @@ async fn fetch_once(
         let visible =
             visible::select(&bytes, data.aborted_transactions.as_deref().unwrap_or_default())
                 .map_err(|error| malformed_batch(topic, partition, &error))?;
+        if bytes.is_empty() && from.get() < data.last_stable_offset {
+            return Ok(fetched);
+        }
         fetched.runs = visible.runs.into_iter().map(|run| bytes.slice(run)).collect();
         fetched.size = bytes.len();
         if let Some(Ok(first)) = batch::batches(&bytes).next() {
             fetched.offsets = first.base_offset().min(from)..visible.next_offset;
         }
     }
-    // A new leader may not know yet what is committed, or the log has changed during the read.
+    // A new leader may not know yet what is committed.
     if throttle.is_zero() && !fetched.offsets.contains(&from) {
         return Err(ClientError::of(ErrorCode::OffsetNotAvailable));
     }

@@ -38,7 +38,12 @@ pub async fn resend(Call { state, client, params, .. }: Call) -> Result<Value> {
         fetched => fetched?,
     };
     if fetched.offsets.is_empty() {
-        return Err(Kind::Busy.because("A quota holds the message back; try again in a moment."));
+        let why = if fetched.throttle.is_zero() {
+            "The broker still loads the message from its store; try again in a moment."
+        } else {
+            "A quota holds the message back; try again in a moment."
+        };
+        return Err(Kind::Busy.because(why));
     }
     // The turn lasts until the copy is written, since the copy may be large.
     let (copy, _turn) =

@@ -15,6 +15,7 @@ use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataReq
 use millrace_protocol::messages::metadata_response::{
     MetadataResponsePartition as Partition, MetadataResponseTopic as Topic,
 };
+use millrace_protocol::report::{self, TierSizeReport};
 use serde_json::{Value, json};
 
 use super::{Call, cluster, long, once_shown, operations, sum};
@@ -34,6 +35,15 @@ const SORTS: [(&str, Sort); 3] =
 
 /// A number for each partition whose leader has answered.
 type Figures = BTreeMap<TopicPartition, i64>;
+
+/// The bytes of the partitions whose leaders have answered.
+#[derive(Default)]
+struct Sizes {
+    /// On the leader's disk.
+    local: Figures,
+    /// In the store of objects; only for tiered topics. Recent records count in both.
+    tiered: Figures,
+}
 
 /// Which topics a list has, and which of them are wanted.
 #[derive(Debug)]
@@ -72,16 +82,17 @@ pub async fn list(call: Call) -> Result<Value> {
     let mut topics = client.refresh(Some(&Vec::from_iter(names)), false).await?.topics;
     topics.retain(|topic| ClientError::check(topic.error_code, None).is_ok());
     if listing.sort == Sort::Bytes {
-        let sizes = sizes(client, &topics).await?;
+        let sizes = sizes(client, &topics).await?.local;
         topics.sort_by_cached_key(|topic| sum(keys(topic).map(|key| sizes.get(&key).copied())));
         topics = params.page(topics)?.1;
     }
-    let [starts, ends, sizes] = figures(client, &topics).await?;
+    let ([starts, ends], sizes) = figures(client, &topics).await?;
     let items = topics.iter().map(|topic| {
         let mut item = summary(topic);
         item["records"] =
             long(sum(keys(topic).map(|key| Some(ends.get(&key)? - starts.get(&key)?))));
-        item["bytes"] = long(sum(keys(topic).map(|key| sizes.get(&key).copied())));
+        item["bytes"] = long(sum(keys(topic).map(|key| sizes.local.get(&key).copied())));
+        item["tiered_bytes"] = long(sum(keys(topic).map(|key| sizes.tiered.get(&key).copied())));
         item
     });
     Ok(json!({"total": total, "items": Value::from_iter(items)}))
@@ -158,7 +169,7 @@ pub async fn describe(Call { state, client, principal, params }: Call) -> Result
     topic.partitions.sort_by_key(|partition| partition.partition_index);
     let (total, partitions) = params.page(topic.partitions)?;
     topic.partitions = partitions;
-    let [starts, ends, sizes] = figures(&client, std::slice::from_ref(&topic)).await?;
+    let ([starts, ends], sizes) = figures(&client, std::slice::from_ref(&topic)).await?;
     let items = topic.partitions.iter().zip(keys(&topic)).map(|(partition, key)| {
         json!({
             "partition": partition.partition_index,
@@ -168,7 +179,8 @@ pub async fn describe(Call { state, client, principal, params }: Call) -> Result
             "isr": partition.isr_nodes,
             "start": long(starts.get(&key).copied()),
             "end": long(ends.get(&key).copied()),
-            "bytes": long(sizes.get(&key).copied()),
+            "bytes": long(sizes.local.get(&key).copied()),
+            "tiered_bytes": long(sizes.tiered.get(&key).copied()),
         })
     });
     answer["id"] = topic.topic_id.to_string().into();
@@ -221,18 +233,18 @@ async fn partition_count(
 }
 
 /// The start offsets, end offsets and sizes of partitions.
-async fn figures(client: &ClusterClient, topics: &[Topic]) -> Result<[Figures; 3]> {
+async fn figures(client: &ClusterClient, topics: &[Topic]) -> Result<([Figures; 2], Sizes)> {
     let partitions = &Vec::from_iter(topics.iter().flat_map(keys));
     let offsets = |timestamp| async move {
         let found = client.list_offsets(partitions, timestamp, false).await;
         found.into_iter().map(|(key, (offset, _))| (key, offset.get())).collect()
     };
-    Ok([offsets(EARLIEST).await, offsets(LATEST).await, sizes(client, topics).await?])
+    Ok(([offsets(EARLIEST).await, offsets(LATEST).await], sizes(client, topics).await?))
 }
 
 /// The bytes of the leaders' logs. They need Describe on the cluster.
-async fn sizes(client: &ClusterClient, topics: &[Topic]) -> Result<Figures> {
-    let mut sizes = Figures::new();
+async fn sizes(client: &ClusterClient, topics: &[Topic]) -> Result<Sizes> {
+    let mut sizes = Sizes::default();
     if cluster::rights(client).await? & Operation::Describe.bit() == 0 {
         return Ok(sizes);
     }
@@ -244,13 +256,21 @@ async fn sizes(client: &ClusterClient, topics: &[Topic]) -> Result<Figures> {
     }
     let answers = join_all(by_leader.into_iter().map(|(leader, led)| async move {
         let led = led.into_iter().map(|(name, indexes)| DescribableLogDirTopic::new(name, indexes));
-        let request = DescribeLogDirsRequest { topics: Some(led.collect()), ..Default::default() };
+        let request = DescribeLogDirsRequest {
+            topics: Some(led.collect()),
+            unknown_tagged_fields: report::question(),
+            ..Default::default()
+        };
         client.broker(BrokerId(leader)).await?.call(&request, OPTIONAL_CALL_TIMEOUT).await
     }));
     let directories = answers.await.into_iter().flatten().flat_map(|answer| answer.results);
     for topic in directories.flat_map(|directory| directory.topics) {
         for log in topic.partitions.iter().filter(|log| !log.is_future_key) {
-            sizes.insert((topic.name.clone(), log.partition_index), log.partition_size);
+            let key = (topic.name.clone(), log.partition_index);
+            if let Some(tier) = report::read::<TierSizeReport>(&log.unknown_tagged_fields) {
+                sizes.tiered.insert(key.clone(), tier.bytes);
+            }
+            sizes.local.insert(key, log.partition_size);
         }
     }
     Ok(sizes)

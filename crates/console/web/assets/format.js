@@ -31,6 +31,14 @@ export function bytes(value) {
   return `${Number((Number(value) / 1024 ** power).toFixed(1))} ${SIZE_UNITS[power]}`;
 }
 
+/**
+ * The size of a topic or partition, and that of its tier if it has one.
+ * @param {{ bytes: Api.Long | null, tiered_bytes: Api.Long | null }} row
+ */
+export function sizes({ bytes: local, tiered_bytes: tiered }) {
+  return tiered === null ? bytes(local) : `${bytes(local)} local, ${bytes(tiered)} tiered`;
+}
+
 /** @param {number} ms */
 export function duration(ms) {
   const unit = TIME_UNITS.find(([, length]) => ms >= length);

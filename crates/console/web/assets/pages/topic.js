@@ -1,7 +1,7 @@
 // One topic: its tabs, its partitions, and the changes to the topic as a whole.
 
 import { get, post } from "../api.js";
-import { bytes, count, plural, UNKNOWN } from "../format.js";
+import { count, plural, sizes, UNKNOWN } from "../format.js";
 import { leaderCell, replicaBadge, topicBadge } from "../health.js";
 import { href } from "../route.js";
 import { refusal } from "../session.js";
@@ -75,7 +75,7 @@ function partitionTable(topic) {
         style: "number",
         cell: ({ start, end }) => count(start && end && BigInt(end) - BigInt(start)),
       },
-      { title: "Size", style: "number", cell: (partition) => bytes(partition.bytes) },
+      { title: "Size", style: "number", cell: sizes },
     ],
     search: false,
     filters: [{ param: "unhealthy", label: "Only with problems" }],

@@ -2,7 +2,7 @@
 
 /** @import { Column } from "../ui/table.js" */
 import { get, post } from "../api.js";
-import { bytes, count } from "../format.js";
+import { count, sizes } from "../format.js";
 import { topicBadge } from "../health.js";
 import { href } from "../route.js";
 import { refusal } from "../session.js";
@@ -34,7 +34,7 @@ export const TOPIC_COLUMNS = {
   },
   replicas: { title: "Replication", style: "number", cell: (topic) => topic.replication_factor },
   messages: { title: "Messages", style: "number", cell: (topic) => count(topic.records) },
-  size: { title: "Size", style: "number", sort: "bytes", cell: (topic) => bytes(topic.bytes) },
+  size: { title: "Size", style: "number", sort: "bytes", cell: sizes },
 };
 
 export async function topicsPage() {

@@ -8,6 +8,7 @@ mod nodes;
 mod placement;
 mod quorum;
 mod settings;
+mod tiers;
 mod transactions;
 
 #[cfg(test)]
@@ -32,6 +33,7 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     settings::of_brokers,
     settings::of_topics,
     settings::throttles,
+    tiers::check,
     transactions::check,
 ];
 

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use millrace_client::admin::configs::ConfigEntry;
 use millrace_client::{TopicPartition, TransactionDescription};
 use millrace_model::{BrokerId, Offset, ProducerId, Timestamp};
-use millrace_protocol::report::{DirectoryReport, FencingReport, NodeReport, RebalanceReport};
+use millrace_protocol::report::{
+    DirectoryReport, FencingReport, NodeReport, RebalanceReport, TierReport,
+};
 
 /// The names of the settings that are gathered.
 pub mod keys {
@@ -19,6 +21,7 @@ pub mod keys {
     pub const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
     pub const DURABILITY: &str = "millrace.durability";
     pub const FLUSH_MESSAGES: &str = "flush.messages";
+    pub const TIERED: &str = "remote.storage.enable";
     pub const THROTTLED_REPLICAS: [&str; 2] =
         ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
     pub const VERIFICATION: &str = "transaction.partition.verification.enable";
@@ -64,6 +67,8 @@ pub struct Broker {
     pub report: Option<NodeReport>,
     /// The brokers that it has seen fenced lately. An older version reports none.
     pub fencings: Vec<FencingReport>,
+    /// Its work with the store of objects, if it has one.
+    pub tier: Option<TierReport>,
     pub clock: Option<Clock>,
     pub directories: BTreeMap<String, Directory>,
     /// The highest level of each feature that the broker supports.

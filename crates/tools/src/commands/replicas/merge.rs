@@ -24,7 +24,7 @@ pub trait Logs {
     /// How many replicas there are; at least one.
     fn count(&self) -> usize;
 
-    /// The leader's log start offset now.
+    /// The first offset on the leader's disk now.
     async fn start(&self) -> Result<i64, Unreadable>;
 
     /// The leader's high watermark now.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millrace_client::{ClientError, ClusterClient, Connection};
-use millrace_model::special_timestamps::{EARLIEST, LATEST};
+use millrace_model::special_timestamps::{EARLIEST, EARLIEST_LOCAL, LATEST};
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 use millrace_protocol::batch::{self, BatchError};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
@@ -46,7 +46,8 @@ impl Logs for Remote<'_> {
     }
 
     async fn start(&self) -> Result<i64, Unreadable> {
-        self.offset_of_leader(EARLIEST).await
+        // All replicas share the records of a tier, so those need no comparison.
+        self.offset_of_leader(EARLIEST_LOCAL).await
     }
 
     async fn end(&self) -> Result<i64, Unreadable> {
@@ -54,8 +55,7 @@ impl Logs for Remote<'_> {
     }
 
     async fn start_of(&self, place: usize) -> Result<i64, Unreadable> {
-        let asked = self.cluster.retry(self.topic, || self.ask_start(self.brokers[place]));
-        Box::pin(asked).await.map_err(|error| at(place, &error))
+        self.offset_of(place, EARLIEST).await
     }
 
     async fn read(&self, place: usize, mut from: i64, goal: i64) -> Result<Vec<Batch>, Unreadable> {
@@ -79,7 +79,12 @@ impl Logs for Remote<'_> {
                         return Ok(batches);
                     }
                     let reached = fetched.high_watermark;
-                    (reached < goal).then(|| format!("it stays at offset {reached}, before {goal}"))
+                    if reached < goal {
+                        Some(format!("it stays at offset {reached}, before {goal}"))
+                    } else {
+                        let is_cold = from < self.offset_of(place, EARLIEST_LOCAL).await?;
+                        is_cold.then(|| format!("it does not get offset {from} from its store"))
+                    }
                 }
             };
             match hindrance {
@@ -103,6 +108,11 @@ impl Remote<'_> {
         }
     }
 
+    async fn offset_of(&self, place: usize, which: i64) -> Result<i64, Unreadable> {
+        let asked = self.cluster.retry(self.topic, || self.ask_offset(self.brokers[place], which));
+        Box::pin(asked).await.map_err(|error| at(place, &error))
+    }
+
     async fn connect(&self, broker: BrokerId) -> Result<Connection, ClientError> {
         if self.cluster.nodes().iter().all(|node| node.id != broker) {
             self.cluster.refresh(Some(&[]), false).await?;
@@ -110,10 +120,10 @@ impl Remote<'_> {
         self.cluster.broker(broker).await
     }
 
-    async fn ask_start(&self, broker: BrokerId) -> Result<i64, ClientError> {
+    async fn ask_offset(&self, broker: BrokerId, which: i64) -> Result<i64, ClientError> {
         let wanted = ListOffsetsPartition {
             partition_index: self.index,
-            timestamp: EARLIEST,
+            timestamp: which,
             ..Default::default()
         };
         let request = ListOffsetsRequest {

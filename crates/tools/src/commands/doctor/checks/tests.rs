@@ -2,7 +2,9 @@
 
 use millrace_client::admin::configs::ConfigEntry;
 use millrace_model::BrokerId;
-use millrace_protocol::report::{FencingReport, NodeReport, RebalanceReport};
+use millrace_protocol::report::{
+    FencingReport, NodeReport, RebalanceReport, TierProblem, TierProblemReport, TierReport,
+};
 
 use crate::admin::join;
 use crate::commands::doctor::facts::{Broker, Clock, Facts, Lag, Partition, Quorum, keys};
@@ -286,4 +288,72 @@ fn a_broker_flaps_if_any_broker_has_seen_five_fencings() {
     };
     check("", "", seen([4, 4, 4]));
     check("Warning broker-flaps", "broker 2 was fenced 5 times", seen([0, 0, 5]));
+}
+
+fn tier(facts: &mut Facts, id: i32) -> &mut TierReport {
+    broker(facts, id).tier.get_or_insert_default()
+}
+
+fn store_problem(facts: &mut Facts, id: i32, kind: TierProblem, since_ms: i64) {
+    let message = "cannot read s3://b/1-2.log".to_owned();
+    let topic = "t".to_owned();
+    let problem = TierProblemReport { kind: kind as i8, since_ms, message, topic, partition: 4 };
+    tier(facts, id).problems.push(problem);
+}
+
+fn lag_uploads(facts: &mut Facts, id: i32, lag_ms: i64) {
+    let tier = tier(facts, id);
+    tier.lagging_partitions = 2;
+    tier.lag_bytes = 1 << 30;
+    tier.lag_ms = lag_ms;
+}
+
+#[test]
+fn a_problem_of_the_store_is_one_finding_and_critical_once_topics_need_it() {
+    for (kind, name) in [
+        (TierProblem::WrongBucket, "store-wrong"),
+        (TierProblem::Other, "store-wrong"),
+        (TierProblem::Denied, "store-denied"),
+        (TierProblem::Unavailable, "store-down"),
+    ] {
+        let fail =
+            |facts: &mut Facts| (1..=3).for_each(|id| store_problem(facts, id, kind, 30_000));
+        check(&format!("Warning {name}"), "the store of brokers 1, 2, 3", fail);
+        check(&format!("Critical {name}"), "cannot read s3://b/1-2.log", |facts| {
+            fail(facts);
+            inherit(facts, keys::TIERED, "true");
+        });
+        check(&format!("Critical {name}"), "2.00 GiB of 4 partitions stay", |facts| {
+            fail(facts);
+            (1..=2).for_each(|id| lag_uploads(facts, id, 400_000));
+        });
+    }
+    check("Warning store-down", "for 29 s", |facts| {
+        inherit(facts, keys::TIERED, "true");
+        store_problem(facts, 2, TierProblem::Unavailable, 29_999);
+    });
+}
+
+#[test]
+fn a_lost_object_is_named_with_its_partition() {
+    check("Critical tier-damaged", "missing objects of partition t-4: cannot read s3", |facts| {
+        (1..=2).for_each(|id| store_problem(facts, id, TierProblem::MissingObject, 0));
+    });
+    check("Critical tier-damaged", "damaged objects", |facts| {
+        store_problem(facts, 3, TierProblem::DamagedObject, 0);
+    });
+}
+
+#[test]
+fn late_uploads_are_critical_while_any_disk_fills() {
+    check("", "", |facts| lag_uploads(facts, 1, 299_999));
+    check("Warning uploads-behind", "broker 1 have been behind for 300 s", |facts| {
+        lag_uploads(facts, 1, 300_000);
+    });
+    check("Critical uploads-behind, Warning disk-full", "runs out on broker 2", |facts| {
+        lag_uploads(facts, 1, 300_000);
+        let disk = broker(facts, 2).directories.entry("/data".to_owned()).or_default();
+        disk.total_bytes = 1_000;
+        disk.free_bytes = 99;
+    });
 }

@@ -144,7 +144,16 @@ fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>)
     let directories = directories.collect();
     let features = features.collect();
     let fencings = report::read_fencings(&cluster.unknown_tagged_fields).unwrap_or_default();
-    Broker { report: report.clone(), fencings, clock: *clock, directories, features, ..broker }
+    let tier = report::read_tier(&cluster.unknown_tagged_fields);
+    Broker {
+        report: report.clone(),
+        fencings,
+        tier,
+        clock: *clock,
+        directories,
+        features,
+        ..broker
+    }
 }
 
 async fn add_details(survey: &Survey, id: BrokerId, broker: &mut Broker) {

@@ -1,0 +1,163 @@
+//! The store of objects, as the brokers report it: one finding for each kind of problem, however many
+//! brokers have it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace_model::BrokerId;
+use millrace_protocol::report::{TierProblem, TierProblemReport, TierReport};
+
+use super::causes::{Fault, faults_of};
+use crate::commands::doctor::facts::{Facts, keys};
+use crate::commands::doctor::finding::{Check, Finding, Severity};
+use crate::commands::doctor::wording::{Commands, counted, named, size};
+
+/// A store that is unavailable for this long makes fetches of its records fail.
+const FAILING_AFTER_MS: i64 = 30_000;
+
+/// The brokers that report one kind of problem, each with its report. There is at least one.
+type Reported<'a> = Vec<(BrokerId, &'a TierProblemReport)>;
+
+/// Checks the store, its objects, and the uploads to it.
+pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let mut by_kind: BTreeMap<TierProblem, Reported<'_>> = BTreeMap::new();
+    for (id, tier) in reports(facts) {
+        for problem in &tier.problems {
+            by_kind.entry(problem.problem()).or_default().push((id, problem));
+        }
+    }
+    let mut findings = Vec::new();
+    let mut explained = BTreeSet::new();
+    for (kind, reported) in &by_kind {
+        if matches!(kind, TierProblem::MissingObject | TierProblem::DamagedObject) {
+            findings.push(lost_objects(*kind, reported));
+        } else {
+            findings.push(failing_store(facts, *kind, reported));
+            explained.extend(reported.iter().map(|(id, _)| *id));
+        }
+    }
+    let late = reports(facts).filter(|(id, tier)| {
+        tier.lagging_partitions > 0 && tier.lag_ms >= facts.max_delay_ms && !explained.contains(id)
+    });
+    findings.extend(late_uploads(facts, commands, &Vec::from_iter(late)));
+    findings
+}
+
+fn reports(facts: &Facts) -> impl Iterator<Item = (BrokerId, &TierReport)> {
+    facts.brokers.iter().filter_map(|(id, broker)| Some((*id, broker.tier.as_ref()?)))
+}
+
+fn failing_store(facts: &Facts, kind: TierProblem, reported: &Reported<'_>) -> Finding {
+    let (check, problem, advice) = match kind {
+        TierProblem::WrongBucket => (
+            Check::StoreWrong,
+            "is not this cluster's",
+            "correct millrace.remote.url and the region or endpoint there, and restart; or \
+             create the bucket, or mount the folder",
+        ),
+        TierProblem::Denied => (
+            Check::StoreDenied,
+            "refuses access",
+            "allow reading, writing, listing and deleting below the URL; or correct the keys in \
+             millrace.remote.option.*, and restart",
+        ),
+        TierProblem::Unavailable => (
+            Check::StoreDown,
+            "is unavailable",
+            "check the store and the network path to it; the brokers go on by themselves",
+        ),
+        _ => (Check::StoreWrong, "cannot be used", "correct what the message names"),
+    };
+    let ids = BTreeSet::from_iter(reported.iter().map(|(id, _)| *id));
+    let own = Vec::from_iter(reports(facts).filter(|(id, _)| ids.contains(id)));
+    let longest = reported.iter().map(|(_, one)| *one).max_by_key(|one| one.since_ms);
+    let longest = longest.expect("a kind is listed only with a report");
+    let problem = format!("the store of {} {problem}: {}", named("broker", &ids), longest.message);
+    let backlog = backlog(&own);
+    let is_used =
+        backlog.is_some() || facts.topics.values().any(|topic| topic.is(keys::TIERED, "true"));
+    let may_pass = kind == TierProblem::Unavailable && longest.since_ms < FAILING_AFTER_MS;
+    let is_critical = is_used && (!may_pass || !filling_brokers(facts).is_empty());
+    let mut finding = check.found(Severity::critical_if(is_critical), problem);
+    if is_used {
+        finding = finding.effect(&format!(
+            "for {} s, uploads or reads of tiered records have failed; producers and readers of \
+             local records go on",
+            longest.since_ms / 1_000
+        ));
+    }
+    if let Some(backlog) = backlog {
+        finding.effects.push(backlog);
+        finding.effects.extend(filling_disks(facts));
+    }
+    finding.step(advice, [])
+}
+
+fn lost_objects(kind: TierProblem, reported: &Reported<'_>) -> Finding {
+    let state = if kind == TierProblem::MissingObject { "missing" } else { "damaged" };
+    let partitions = reported.iter().map(|(_, one)| (&one.topic, one.partition));
+    let partitions = BTreeSet::from_iter(partitions).into_iter();
+    let partitions =
+        named("partition", partitions.map(|(topic, index)| format!("{topic}-{index}")));
+    let problem =
+        format!("the store has {state} objects of {partitions}: {}", reported[0].1.message);
+    Check::TierDamaged
+        .found(Severity::Critical, problem)
+        .effect("consumers stop at those records, unless a broker still has them on its disk")
+        .step(
+            "restore the objects from the bucket's versions; the brokers' logs name them. Remove \
+             any lifecycle rule that deletes or archives objects",
+            [],
+        )
+        .step(
+            "as a last resort, LOSE all records up to the end of the damage with millrace \
+             delete-records",
+            [],
+        )
+}
+
+fn late_uploads(
+    facts: &Facts,
+    commands: &Commands,
+    late: &[(BrokerId, &TierReport)],
+) -> Option<Finding> {
+    let seconds = late.iter().map(|(_, tier)| tier.lag_ms).max()? / 1_000;
+    let brokers = named("broker", late.iter().map(|(id, _)| id));
+    let filling = filling_disks(facts);
+    let problem = format!("the uploads of {brokers} have been behind for {seconds} s");
+    let mut finding = Check::UploadsBehind.found(Severity::critical_if(filling.is_some()), problem);
+    finding.effects.extend(backlog(late).into_iter().chain(filling));
+    let arguments = format!("--describe --all --broker {} | grep manager.cop", late[0].0);
+    let advice = "wait if a large topic was just enabled; otherwise check the network to the \
+                  store, and raise the rate and the threads of copying";
+    Some(finding.step(advice, [commands.line("configs", &arguments)]))
+}
+
+/// What waits for an upload on these brokers.
+fn backlog(reports: &[(BrokerId, &TierReport)]) -> Option<String> {
+    let tiers = || reports.iter().map(|(_, tier)| tier);
+    let partitions: usize = tiers().map(|tier| tier.lagging_partitions as usize).sum();
+    let bytes = tiers().fold(0, |sum: i64, tier| sum.saturating_add(tier.lag_bytes));
+    (partitions > 0).then(|| {
+        let partitions = counted(partitions, "partition");
+        format!("{} of {partitions} stay on the disks until they are uploaded", size(bytes))
+    })
+}
+
+/// Followers keep what their leader has not uploaded, so the disks of all brokers count.
+fn filling_brokers(facts: &Facts) -> Vec<BrokerId> {
+    let is_filling = |id: &BrokerId| {
+        let mut faults = faults_of(facts, *id).into_iter();
+        faults.any(|fault| matches!(fault, Fault::DiskFull(_) | Fault::DiskNearlyFull(_)))
+    };
+    facts.brokers.keys().copied().filter(is_filling).collect()
+}
+
+fn filling_disks(facts: &Facts) -> Option<String> {
+    let brokers = filling_brokers(facts);
+    (!brokers.is_empty()).then(|| {
+        format!(
+            "disk space runs out on {}, and local retention cannot free it",
+            named("broker", brokers)
+        )
+    })
+}
