@@ -21,6 +21,7 @@ mod offset_reset;
 mod protocol;
 mod providers;
 mod reasons;
+pub mod remote;
 pub mod rules;
 mod security;
 pub mod settings;
@@ -208,6 +209,7 @@ impl Config {
         let config = obstacles.keep(Config::from_settings(settings));
         let config = config.ok_or_else(|| obstacles.refusal())?;
         warnings.extend(security::check(&config, sources, &mut obstacles));
+        warnings.extend(remote::check(&config, &mut obstacles));
         let config = Config {
             cluster_id: sources.environment.cluster_id.clone(),
             is_http_optional: sources.is_left_to_image(broker::MILLRACE_HTTP_LISTENER.name),

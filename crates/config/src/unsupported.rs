@@ -5,7 +5,7 @@ use crate::names::{fold_case, row_of, split_prefix};
 use crate::security::Layer;
 use crate::sources::Sources;
 use crate::table::{Effect, Property};
-use crate::{Reasons, environment, providers};
+use crate::{Reasons, environment, providers, remote};
 
 /// Prefixes of the settings that guard access in ways that Kafka does not have. A misspelt one
 /// could leave the node open.
@@ -65,7 +65,7 @@ impl<'a> Unsupported<'a> {
     pub(super) fn check(&mut self, name: &str, row: Option<&Property>, value: &str) {
         let has_no_meaning = match row {
             Some(row) => row.is_default(value) || (value.is_empty() && row.default.is_none()),
-            None => value.is_empty() || providers::is_parameter(name),
+            None => value.is_empty() || providers::is_parameter(name) || remote::is_option(name),
         };
         if has_no_meaning {
             return;
@@ -121,9 +121,9 @@ impl<'a> Unsupported<'a> {
         }
         if !self.features.is_empty() {
             advice.push_str(
-                " Millrace loads no Java classes, has no tiered storage, and reads the images' variables \
-                 for users and stores only in a start without a file: correct the names, or remove the \
-                 settings if the node may run without them.",
+                " Millrace loads no Java classes, and reads the images' variables for users and stores \
+                 only in a start without a file: correct the names, or remove the settings if the node \
+                 may run without them.",
             );
         }
         if advice.is_empty() {

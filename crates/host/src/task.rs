@@ -1,6 +1,7 @@
 //! Tasks and worker threads.
 
 mod block_watch;
+mod own_thread;
 mod portable;
 mod simulated_thread;
 
