@@ -125,9 +125,9 @@ fn topics_are_checked_together() {
             "Null value not supported for topic configs: segment.bytes",
         ),
         (
-            vec![("remote.storage.enable", Some("true"))],
-            "The topic config remote.storage.enable=true has no effect in Millrace yet; only its \
-             default false is accepted.",
+            vec![("compression.lz4.level", Some("3"))],
+            "The topic config compression.lz4.level=3 has no effect in Millrace yet; only its \
+             default 9 is accepted.",
         ),
         (
             vec![("min.compaction.lag.ms", Some("100")), ("max.compaction.lag.ms", Some("10"))],

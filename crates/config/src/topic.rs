@@ -1,5 +1,7 @@
 //! The settings of one topic: its own, else those of the broker, else the table's.
 
+mod tiers;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -9,6 +11,7 @@ use crate::key::{FitsIn, Key};
 pub use crate::keys::topic::*;
 use crate::settings::{CLUSTER_WIDE, Settings, Source};
 use crate::table::{Scope, property};
+pub use tiers::TierLimits;
 
 /// A topic's own values by name, in canonical form.
 pub type TopicOverrides = BTreeMap<String, String>;
@@ -100,6 +103,7 @@ pub fn check_topic(
         canonical.insert(name.clone(), row(name)?.check(value.as_deref())?);
     }
     check_together(broker, &canonical)?;
+    tiers::check(broker, &canonical)?;
     for (name, value) in &canonical {
         row(name)?.check_effect("topic config", value)?;
     }

@@ -10,6 +10,10 @@ pub mod names {
     pub const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable";
     /// What an acknowledgement means: `fsync` or `page-cache`.
     pub const DURABILITY: &str = "millrace.durability";
+    /// Whether a topic has a tier.
+    pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
+    /// Whether a topic's tier may be disabled, which deletes it.
+    pub const REMOTE_LOG_DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
     /// Kafka's setting of a topic; 1 means fsync.
     pub const FLUSH_MESSAGES: &str = "flush.messages";
     /// Kafka's setting of a broker; 1 means fsync.

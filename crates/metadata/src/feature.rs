@@ -66,6 +66,10 @@ pub(crate) const VOTER_CHANGES: i16 = 3;
 /// replicas. It changes what brokers keep on disk, so only the operator or a new cluster raises it.
 pub(crate) const SHARED_STATES: i16 = 4;
 
+/// The level of [`RECORDS_FEATURE`] with tiers and erasure. Their first use raises it, but only from
+/// [`SHARED_STATES`].
+pub(crate) const TIERS_AND_ERASURE: i16 = 5;
+
 /// `metadata.version` 4.3-IV0, the highest of the releases without [`KAFKA_4_4_RECORDS`].
 pub(crate) const LEVEL_OF_KAFKA_4_3: i16 = 30;
 
@@ -83,11 +87,17 @@ pub(crate) fn supports(ranges: &[FeatureRange], name: &str, level: i16) -> bool 
 impl FeatureRange {
     /// What this build can run, as a registration carries it.
     pub fn supported() -> Vec<FeatureRange> {
-        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, SHARED_STATES)]);
+        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, TIERS_AND_ERASURE)]);
         let ranges = rows.map(|&(name, min, max)| FeatureRange { name: name.to_owned(), min, max });
         let mut ranges = Vec::from_iter(ranges);
         ranges.sort();
         ranges
+    }
+
+    /// The further range in the registration of a broker that has an object store. It is never
+    /// finalized.
+    pub fn tier_store() -> FeatureRange {
+        FeatureRange { name: "millrace.tier.store".to_owned(), min: 0, max: 1 }
     }
 
     /// Whether `level` lies in the range.

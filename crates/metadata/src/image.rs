@@ -10,6 +10,7 @@ mod security;
 mod settings;
 mod snapshot;
 mod states;
+mod tiers;
 mod validate;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ pub use delta::{Changed, Delta, PartitionDelta, StateDelta};
 pub use index::Load;
 pub use snapshot::SnapshotError;
 pub use states::StateCount;
+pub use tiers::tier_prefix;
 
 type PartitionEntry<'a> = (PartitionId, &'a Partition);
 
@@ -63,6 +65,7 @@ pub struct Image {
     partitions: rows::Rows,
     configs: OrdMap<Resource, Arc<BTreeMap<String, String>>>,
     security: security::Security,
+    tiers: tiers::Tiers,
     next_producer_id: ProducerId,
     /// The greatest broker epoch ever given, so that none is given twice.
     last_broker_epoch: BrokerEpoch,

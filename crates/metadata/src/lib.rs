@@ -33,12 +33,12 @@ pub use decide::{Decision, Refusal, internal_topics};
 pub use feature::{FeatureRange, SUPPORTED_FEATURES, names as feature_names};
 pub use image::{
     ApplyError, Changed, Delta, Image, Load, PartitionDelta, SnapshotError, StateCount, StateDelta,
-    Topic,
+    Topic, tier_prefix,
 };
 pub use partition::{Partition, Recovery, SharedState, UNASSIGNED_DIRECTORY};
 pub use quota::{ClientQuotas, EntityKind, QuotaEntity, QuotaKind, QuotaValue};
 pub use record::{
-    Batch, BatchWriter, DecodeError, PartitionChange, Record, SecurityRecord, TooLarge,
+    Batch, BatchWriter, DecodeError, PartitionChange, Record, SecurityRecord, TierRecord, TooLarge,
     UnknownFields,
 };
 pub use sessions::Sessions;

@@ -9,8 +9,8 @@ mod wire;
 use std::sync::Arc;
 
 use millrace_model::{
-    BrokerEpoch, BrokerId, DirectoryId, ImageVersion, PartitionId, ProducerId, Secret, TopicId,
-    TopicName,
+    BrokerEpoch, BrokerId, DirectoryId, ImageVersion, PartitionId, ProducerId, Secret, Tier,
+    TierId, TopicId, TopicName,
 };
 
 use crate::acl::Acl;
@@ -148,6 +148,39 @@ pub enum Record {
     },
     /// An ACL, credential or quota changed.
     Security(SecurityRecord),
+    /// A tier changed.
+    Tier(TierRecord),
+}
+
+/// A fact about tiered storage. Needs `millrace.records.version` 5.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TierRecord {
+    /// The cluster keeps its objects in this folder of the store.
+    Home(String),
+    /// A topic has a new, empty tier, or no tier any more.
+    Topic {
+        /// The topic's id.
+        topic: TopicId,
+        /// The id of its tier.
+        id: Option<TierId>,
+    },
+    /// The pointer of a partition moved.
+    Pointer {
+        /// Which partition.
+        id: PartitionId,
+        /// The whole pointer.
+        tier: Tier,
+    },
+    /// The objects of a former tier are to be deleted.
+    Removed {
+        /// Their folder below the home.
+        prefix: String,
+    },
+    /// The objects of a former tier are deleted.
+    Forgotten {
+        /// Their folder below the home.
+        prefix: String,
+    },
 }
 
 /// A fact about the rights of clients. Not every release can read these records; see

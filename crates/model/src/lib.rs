@@ -16,6 +16,7 @@ mod principal;
 pub mod release;
 mod secret;
 pub mod special_timestamps;
+mod tier;
 mod time;
 pub mod topic_names;
 mod uuid;
@@ -32,6 +33,7 @@ pub use number::{
 pub use planted::Planted;
 pub use principal::Principal;
 pub use secret::Secret;
+pub use tier::{ObjectName, Tier, TierSettings};
 pub use time::Timestamp;
-pub use uuid::{DirectoryId, Incarnation, ParseUuidError, TopicId, Uuid};
+pub use uuid::{DirectoryId, Incarnation, ParseUuidError, TierId, TopicId, Uuid};
 pub use voter::{NodeAddress, Voter};

@@ -88,6 +88,9 @@ pub const MAX_METADATA_BATCH_BYTES: usize = 16 * 1024 * 1024;
 /// brought, and older releases read none above 16 MiB.
 pub const MAX_METADATA_RECORD_BYTES: usize = 1024 * 1024;
 
+/// The name of a cluster's folder in an object store: its id and a suffix. File systems allow no more.
+pub const MAX_TIER_HOME_BYTES: usize = 255;
+
 /// Partitions of a cluster from `millrace.records.version` 4 on. Every node holds all of them in memory,
 /// and a client may ask for all of them in one Metadata request.
 pub const MAX_CLUSTER_PARTITIONS: usize = 1_200_000;

@@ -91,6 +91,24 @@ planted! {
         CheckpointOfOldList,
         /// A new replica refuses the batch in which the leader's log begins.
         FirstBatchRefused,
+        /// A leader uploads records beyond the last stable offset.
+        UploadsOpenTransaction,
+        /// An upload takes its largest timestamp from the time index, not from the batches.
+        TimeFromIndex,
+        /// The controller moves the pointer of a tier for a deposed leader.
+        CommitInAnyEpoch,
+        /// A broker uploads to a store that lacks the cluster's identity.
+        WrongBucket,
+        /// Local retention deletes segments that the tier's pointer does not cover.
+        TrimsBeforeCommit,
+        /// A replica keeps a log that contradicts the tier.
+        TierDoesNotWin,
+        /// A replica begins at the end of the tier without the snapshot of its producers.
+        RestartWithoutSnapshot,
+        /// Retention by size counts records twice that are both in the tier and in the log.
+        CountedTwice,
+        /// A leader deletes unnamed objects that are newer than its manifest.
+        SweepsNewer,
         /// A voter does not keep its vote.
         VoteNotKept,
         /// The metadata log answers before it has synced.

@@ -131,6 +131,10 @@ identity!(
     DirectoryId
 );
 identity!(
+    /// Identifies the tier of a topic. A tier that is disabled and enabled again has another id.
+    TierId
+);
+identity!(
     /// Names one run of a broker process.
     Incarnation
 );

@@ -7,7 +7,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use bytes::Bytes;
 use millrace_metadata::{
     Acl, Broker, FeatureRange, Listener, Partition, PartitionChange, Record, Recovery,
-    SecurityRecord,
+    SecurityRecord, TierRecord,
 };
 use millrace_model::{
     BrokerEpoch, BrokerId, DirectoryId, Durability, PartitionId, Principal, Uuid,
@@ -134,6 +134,35 @@ fn fields(record: &Record) -> (&'static str, Value) {
             ("ProducerIds", of_broker(broker, broker_epoch, ("nextProducerId", next.get().into())))
         }
         Record::Security(record) => security(record),
+        Record::Tier(record) => tier(record),
+    }
+}
+
+fn tier(record: &TierRecord) -> (&'static str, Value) {
+    match record {
+        TierRecord::Home(home) => ("TierHome", object! {"home": home.as_str()}),
+        TierRecord::Topic { topic, id } => {
+            ("TopicTier", object! {"topicId": topic.0, "tierId": id.map(|id| id.0)})
+        }
+        TierRecord::Pointer { id, tier } => (
+            "Tier",
+            object! {
+                "partitionId": id.index,
+                "topicId": id.topic.0,
+                "tierId": tier.id.0,
+                "manifest": tier.manifest.map(|name| name.to_string()),
+                "checksum": tier.checksum,
+                "start": tier.start.get(),
+                "end": tier.end.get(),
+                "endEpoch": tier.end_epoch.get(),
+                "cleaned": tier.cleaned.get(),
+                "bytes": i64::try_from(tier.bytes).unwrap_or(i64::MAX),
+                "expiresFrom": tier.expires_from.get(),
+                "key": (tier.key != 0).then(|| format!("{:016x}", tier.key)),
+            },
+        ),
+        TierRecord::Removed { prefix } => ("TierRemoved", object! {"prefix": prefix.as_str()}),
+        TierRecord::Forgotten { prefix } => ("TierForgotten", object! {"prefix": prefix.as_str()}),
     }
 }
 

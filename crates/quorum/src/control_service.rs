@@ -144,6 +144,13 @@ impl Control for ControlService {
         self.answer(request).await
     }
 
+    async fn change_tier(
+        &self,
+        request: Request<wire::ChangeTierRequest>,
+    ) -> Reply<wire::ChangeTierReply> {
+        self.answer(request).await
+    }
+
     async fn register_controller(
         &self,
         request: Request<wire::ControllerRegistration>,

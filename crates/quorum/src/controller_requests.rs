@@ -38,9 +38,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(15);
 /// A request that may be done twice is also retried if the connection broke before the answer.
 const IDEMPOTENT: &[Code] = &[Code::Aborted, Code::Unavailable];
 
-type Client = ControlClient<PeerChannel>;
+pub(crate) type Client = ControlClient<PeerChannel>;
 
-type Decide<T> = Box<dyn FnMut(&Image) -> Decision<Result<T, Refusal>> + Send>;
+pub(crate) type Decide<T> = Box<dyn FnMut(&Image) -> Decision<Result<T, Refusal>> + Send>;
 
 /// A message that the active controller answers by a decision.
 pub(crate) trait ControllerRequest: Clone + Send + Sync + 'static {
@@ -246,7 +246,7 @@ impl QuorumInner {
     }
 
     /// Has the active controller answer a request, wherever it is.
-    async fn ask<R: ControllerRequest>(
+    pub(crate) async fn ask<R: ControllerRequest>(
         &self,
         request: R,
     ) -> Result<R::Reply, ControllerRequestError> {

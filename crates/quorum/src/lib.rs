@@ -45,6 +45,7 @@ mod session_server;
 mod start;
 mod state_machine;
 mod tick_control;
+mod tier_requests;
 mod types;
 mod voters;
 mod wire;

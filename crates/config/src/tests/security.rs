@@ -39,7 +39,7 @@ fn a_line_that_kafka_ignores_gets_a_warning() {
 #[test]
 fn a_start_that_would_protect_less_than_kafka_is_refused_with_all_reasons() {
     let lines = [
-        "remote.log.storage.system.enable=true",
+        "alter.config.policy.class.name=a.B",
         "listener.name.out.principal.builder.class=a.B",
         "millrace.node.secert=x",
         "millrace.ssl.optional=true",

@@ -147,7 +147,8 @@ fn change_all<Asked>(
         let result = values(resource.kind, draft.settings(resource), asked)
             .and_then(|values| draft.settings_changed(rules, resource, values))
             .and_then(|records| check_exists(image, resource).map(|()| records))
-            .map(|records| draft.extend(records));
+            .map(|records| draft.extend(records))
+            .map(|()| draft.follow_tier_settings(resource));
         results.push((resource.clone(), result));
     }
     if validate_only {
@@ -204,6 +205,7 @@ impl Draft {
         rules.validate(resource, &settings)?;
         if resource.kind == ResourceKind::Topic {
             internal_topics::check_settings(&resource.name, &known, &settings)?;
+            self.check_tier_settings(&resource.name, &settings)?;
         }
         Ok(records)
     }

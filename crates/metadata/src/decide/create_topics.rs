@@ -122,6 +122,7 @@ impl Draft {
         self.push(Record::Topic { id, name: name.clone(), unknown: UnknownFields::default() });
         self.extend(settings);
         self.add_partitions(id, 0, &assignments);
+        self.follow_tier_settings(&Resource::topic(&name));
         let factor = assignments.first().map_or(0, Vec::len);
         let replication_factor = i16::try_from(factor).unwrap_or(i16::MAX);
         Ok(CreatedTopic { id, name, partitions: assignments.len() as i32, replication_factor })

@@ -59,7 +59,7 @@ pub fn update_features(
             }
             match name.as_str() {
                 _ if image.feature(name) == *level => {}
-                RECORDS_FEATURE => draft.share_states(),
+                RECORDS_FEATURE => draft.finalize_records(*level),
                 _ => draft.push(Record::FeatureLevel { name: name.clone(), level: *level }),
             }
         }
@@ -78,7 +78,7 @@ fn check(image: &Image, local: BrokerId, update: &FeatureUpdate) -> Result<(), S
     }
     if update.name == RECORDS_FEATURE && update.level < SHARED_STATES {
         return Err(format!(
-            "This feature can only be upgraded to {SHARED_STATES}, and never downgraded."
+            "This feature can only be upgraded to {SHARED_STATES} or higher, and never downgraded."
         ));
     }
     check_node(format!("Local controller {local}"), &FeatureRange::supported(), update)?;

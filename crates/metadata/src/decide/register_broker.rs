@@ -64,6 +64,7 @@ pub fn register_broker(
         super::releases::check_transactions(&draft.image, &registration.features)?;
         draft.admit_release(&registration.features)?;
         check_features(&draft.image, registration)?;
+        super::tiers::check_store(image, &registration.features)?;
         match same {
             Some(known) => draft.amend(known, registration),
             None => draft.begin_incarnation(known, registration),

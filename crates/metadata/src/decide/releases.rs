@@ -5,7 +5,8 @@
 //! [`RECORDS_FEATURE`], and from then on an older node cannot register.
 //!
 //! [`SHARED_STATES`] is never raised by a first use. The operator finalizes it, or a new cluster does
-//! once its first voters and a broker have registered, and no older node has.
+//! once its first voters and a broker have registered, and no older node has. So the first use
+//! of [`TIERS_AND_ERASURE`], which lies above it, is refused until then.
 
 use millrace_model::topic_names::{GROUP_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use millrace_model::{BrokerId, ErrorCode, release};
@@ -13,7 +14,7 @@ use millrace_model::{BrokerId, ErrorCode, release};
 use super::{Decision, Draft, Refusal, all_or_nothing, refuse};
 use crate::feature::{
     FeatureRange, KAFKA_4_4_RECORDS, LEVEL_OF_KAFKA_4_3, RECORDS_FEATURE, RECORDS_IN_USE,
-    SECURITY_RECORDS, SHARED_STATES, VOTER_CHANGES, names, supports,
+    SECURITY_RECORDS, SHARED_STATES, TIERS_AND_ERASURE, VOTER_CHANGES, names, supports,
 };
 use crate::image::Image;
 use crate::record::{Record, SecurityRecord};
@@ -104,7 +105,8 @@ fn records_of(level: i16) -> &'static str {
         SECURITY_RECORDS => "ACLs, SCRAM users, delegation tokens and quotas",
         KAFKA_4_4_RECORDS => "address ranges in ACLs and removals of controllers",
         VOTER_CHANGES => "changes of the voters",
-        _ => "dormant replicas",
+        SHARED_STATES => "dormant replicas",
+        _ => "tiers and erasures",
     }
 }
 
@@ -140,6 +142,41 @@ impl Draft {
         let in_use = self.image.records_in_use();
         self.push(Record::FeatureLevel { name: RECORDS_FEATURE.into(), level: SHARED_STATES });
         self.announce_records(in_use);
+    }
+
+    /// Raises [`RECORDS_FEATURE`] to a level from [`SHARED_STATES`] on, which all nodes support.
+    pub(super) fn finalize_records(&mut self, level: i16) {
+        if !self.image.shares_states() {
+            self.share_states();
+        }
+        if self.image.feature(RECORDS_FEATURE) < level {
+            self.push(Record::FeatureLevel { name: RECORDS_FEATURE.into(), level });
+        }
+    }
+
+    /// Raises [`RECORDS_FEATURE`] to [`TIERS_AND_ERASURE`] if it is lower. A refusal adds no record.
+    pub(super) fn require_tiers_and_erasure(&mut self) -> Result<(), Refusal> {
+        self.check_tiers_and_erasure()?;
+        self.finalize_records(TIERS_AND_ERASURE);
+        Ok(())
+    }
+
+    /// Refuses with UNSUPPORTED_VERSION if a node is older, or the operator has not finalized
+    /// [`SHARED_STATES`].
+    pub(super) fn check_tiers_and_erasure(&self) -> Result<(), Refusal> {
+        if self.image.has_tiers_and_erasure() {
+            return Ok(());
+        }
+        let controllers = Vec::from_iter(self.image.controllers().map(|node| node.id));
+        check_readers(&self.image, &controllers, TIERS_AND_ERASURE)?;
+        if self.image.shares_states() {
+            return Ok(());
+        }
+        let why = format!(
+            "Tiers and erasures need a finalized upgrade, which ends the way back to older releases; \
+             run: kafka-features.sh upgrade --feature {RECORDS_FEATURE}={SHARED_STATES}"
+        );
+        refuse(ErrorCode::UnsupportedVersion, why)
     }
 
     /// Finalizes a new cluster once its first voters and a broker have registered.

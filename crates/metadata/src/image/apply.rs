@@ -158,6 +158,10 @@ impl Image {
                 return Err(NOT_ANNOUNCED.to_owned());
             }
             Record::Security(record) => self.security.write(record)?,
+            Record::Tier(_) if !self.has_tiers_and_erasure() => {
+                return Err(NOT_ANNOUNCED.to_owned());
+            }
+            Record::Tier(record) => self.tiers.write(record)?,
         }
         Ok(())
     }
@@ -189,6 +193,7 @@ impl Image {
             | Record::UnfenceBroker { id, .. }
             | Record::ShutDownBroker { id, .. }
             | Record::BrokerDirectories { id, .. } => self.check_broker(*id),
+            Record::Tier(record) => self.check_tier(record),
             _ => Ok(()),
         }
     }

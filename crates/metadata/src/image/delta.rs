@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::ordmap::{DiffItem, OrdMap};
-use millrace_model::{BrokerId, PartitionId};
+use millrace_model::{BrokerId, PartitionId, TopicId};
 
 use super::rows::{Differences, Rows};
 use super::{Image, Topic};
@@ -42,6 +42,12 @@ pub struct Delta {
     pub configs: Vec<Resource>,
     /// Features whose finalized version changed.
     pub features: Vec<String>,
+    /// Partitions whose pointer to the tier moved or is gone.
+    pub tiers: Vec<PartitionId>,
+    /// Topics that got a tier, lost it, or have another one.
+    pub tiered_topics: Vec<TopicId>,
+    /// Whether the cluster's home in the store, or the list of removed tiers, changed.
+    pub tier_store: bool,
 }
 
 /// The partitions that differ between two images. One record can change a million of them, so they
@@ -74,6 +80,10 @@ impl Delta {
             partitions: PartitionDelta { old: old.partitions.clone(), new: new.partitions.clone() },
             configs: changes(&old.configs, &new.configs).map(|c| c.id).collect(),
             features: changes(&old.features, &new.features).map(|c| c.id).collect(),
+            tiers: changes(&old.tiers.pointers, &new.tiers.pointers).map(|c| c.id).collect(),
+            tiered_topics: changes(&old.tiers.topics, &new.tiers.topics).map(|c| c.id).collect(),
+            tier_store: old.tiers.home != new.tiers.home
+                || changes(&old.tiers.removed, &new.tiers.removed).next().is_some(),
             ..Delta::default()
         };
         for change in changes(&old.topics, &new.topics) {
@@ -94,6 +104,9 @@ impl Delta {
             && self.topics_deleted.is_empty()
             && self.configs.is_empty()
             && self.features.is_empty()
+            && self.tiers.is_empty()
+            && self.tiered_topics.is_empty()
+            && !self.tier_store
             && self.partitions.is_empty()
     }
 }

@@ -95,6 +95,7 @@ impl Image {
             .chain(producer_ids)
             .chain(settings)
             .chain(self.security.records().map(Record::Security))
+            .chain(self.tiers.records().map(Record::Tier))
     }
 
     /// The snapshot of this image.

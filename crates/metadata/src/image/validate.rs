@@ -25,6 +25,7 @@ impl Image {
 
     pub(super) fn check_brokers_and_states(&self) -> Result<(), String> {
         self.brokers.keys().try_for_each(|id| self.check_broker(*id))?;
+        self.check_tiers()?;
         self.examples_where(|_| true).into_iter().try_for_each(|id| {
             self.check_partition(id, self.partition(id).expect("an example exists"))
         })

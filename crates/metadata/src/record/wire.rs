@@ -6,13 +6,14 @@
 
 mod convert;
 mod security;
+mod tiers;
 
 use bytes::Bytes;
 use millrace_model::ImageVersion;
 use millrace_model::limits::{MAX_METADATA_BATCH_BYTES, MAX_METADATA_RECORD_BYTES};
 use prost::{Message, length_delimiter_len};
 
-use super::{Batch, DecodeError, Record, SecurityRecord, TooLarge};
+use super::{Batch, DecodeError, Record, SecurityRecord, TierRecord, TooLarge};
 
 /// The error says why the payload is malformed.
 type Decoded<T> = Result<T, Box<dyn std::error::Error>>;
@@ -45,6 +46,11 @@ const NAMES: &[&str] = &[
     "UnregisterController",
     "StateChanges",
     "ListChange",
+    "TierHome",
+    "TopicTier",
+    "Tier",
+    "TierRemoved",
+    "TierForgotten",
 ];
 
 /// The version that every record is written in today.
@@ -271,6 +277,11 @@ impl Record {
             Record::UnregisterController { .. } => 24,
             Record::StateChanges(_) => 25,
             Record::ListChange { .. } => 26,
+            Record::Tier(TierRecord::Home(_)) => 27,
+            Record::Tier(TierRecord::Topic { .. }) => 28,
+            Record::Tier(TierRecord::Pointer { .. }) => 29,
+            Record::Tier(TierRecord::Removed { .. }) => 30,
+            Record::Tier(TierRecord::Forgotten { .. }) => 31,
         }
     }
 

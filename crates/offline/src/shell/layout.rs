@@ -87,6 +87,16 @@ impl Layout {
             "ProducerIds" => {
                 image.at(&["producerIds", "nextProducerId"]).set(data.get("nextProducerId"))
             }
+            "TierHome" => image.at(&["tiers", "home"]).set(data.get("home")),
+            "TopicTier" => image
+                .at(&["topics", "byId", &text("topicId"), "tier", "id"])
+                .set(data.get("tierId")),
+            "Tier" => {
+                describe(&["topics", "byId", &text("topicId"), "tier", &text("partitionId")], tier)
+            }
+            "TierRemoved" => {
+                image.at(&["tiers", "removed", &text("prefix")]).set(data.get("prefix"))
+            }
             _ => {}
         }
     }
@@ -170,6 +180,12 @@ fn feature(data: &Value) -> String {
     let max = data.get("maxSupportedVersion");
     let name = data.get("name").unquoted();
     if min == max { format!("{name}: {min}") } else { format!("{name}: {min}-{max}") }
+}
+
+fn tier(data: &Value) -> String {
+    let names = ["manifest", "start", "end", "endEpoch", "bytes", "expiresFrom"];
+    let fields = names.map(|name| format!("{name}={}", data.get(name).unquoted()));
+    format!("Tier({})", fields.join(", "))
 }
 
 fn partition(data: &Value) -> String {

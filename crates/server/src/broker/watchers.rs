@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use millrace_config::broker;
 use millrace_metadata::decide::Registration;
 use millrace_metadata::{Delta, FeatureRange, Image};
 use millrace_model::BrokerEpoch;
@@ -33,6 +34,9 @@ pub(super) fn register(
     let store = &node.broker().store;
     let (online, offline): (Vec<_>, Vec<_>) =
         store.directories().into_iter().partition(|directory| directory.offline().is_none());
+    let has_store: bool = resources.config.settings.get(broker::REMOTE_LOG_STORAGE_SYSTEM_ENABLE);
+    let mut features = FeatureRange::supported();
+    features.extend(has_store.then(FeatureRange::tier_store));
     let registration = Registration {
         id: node.id,
         cluster_id: node.cluster_id.to_string(),
@@ -40,7 +44,7 @@ pub(super) fn register(
         listeners: advertised(resources, |name| !resources.config.is_controller_listener(name)),
         node_listener: Some(resources.config.inter_broker_listener.clone()),
         rack: resources.config.rack.clone(),
-        features: FeatureRange::supported(),
+        features,
         directories: online.iter().map(|directory| directory.id).collect(),
         has_offline_directories: !offline.is_empty(),
         clean_shutdown_epoch,

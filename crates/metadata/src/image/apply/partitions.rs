@@ -55,6 +55,7 @@ impl Image {
             let row = self.partitions.remove(PartitionId { topic: id, index });
             self.index.remove(&row.expect("a topic has all its partitions").shared, 1);
         }
+        self.tiers.remove_topic(id);
         self.topics_by_name.remove(&topic.name);
         self.index.remove_topic(&topic.name);
         self.take_configs(&Resource::topic(&topic.name));

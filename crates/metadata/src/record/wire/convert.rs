@@ -6,7 +6,7 @@ use millrace_model::{
 };
 use prost::Message;
 
-use super::{Decoded, security};
+use super::{Decoded, security, tiers};
 use crate::broker::{Broker, ControllerRegistration, DegradedDirectories, Listener};
 use crate::config::{Resource, ResourceKind};
 use crate::feature::FeatureRange;
@@ -66,6 +66,7 @@ pub(super) fn payload_of(record: &Record) -> Vec<u8> {
                 .encode_to_vec()
         }
         Record::Security(record) => security::payload_of(record),
+        Record::Tier(record) => tiers::payload_of(record),
     }
 }
 
@@ -118,6 +119,7 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<Record> {
             Record::StateChanges(changes.collect::<Decoded<_>>()?)
         }
         26 => decode_list(payload)?,
+        27..=31 => Record::Tier(tiers::record_of(number, payload)?),
         _ => Record::Security(security::record_of(number, payload)?),
     })
 }
@@ -221,7 +223,7 @@ fn value_of<T: Copy>(table: &[T], code: Option<u32>, what: &str) -> Decoded<Opti
     Ok(Some(*table.get(code as usize).ok_or_else(|| format!("{what} {code} is not known"))?))
 }
 
-fn uuid(bytes: &[u8]) -> Decoded<Uuid> {
+pub(super) fn uuid(bytes: &[u8]) -> Decoded<Uuid> {
     Ok(Uuid(bytes.try_into().map_err(|_| "an id is not 16 bytes long")?))
 }
 

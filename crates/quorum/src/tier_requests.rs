@@ -1,0 +1,122 @@
+//! What brokers ask the active controller about tiers.
+
+use millrace_metadata::decide::{self, TierChange};
+use millrace_model::{ErrorCode, LeaderEpoch, ObjectName, Offset, Tier, TierId, Timestamp};
+use millrace_rpc::PeerIdentity;
+use millrace_rpc::proto::control as wire;
+use millrace_rpc::proto::control::change_tier_request::Change;
+use millrace_rpc::tonic::{Response, Status};
+
+use crate::Quorum;
+use crate::control_wire::{decode_partition, decode_uuid, encode_uuid};
+use crate::controller::Priority;
+use crate::controller_requests::{Client, ControllerRequest, Decide};
+use crate::error::ControllerRequestError;
+use crate::wire::Malformed;
+
+impl Quorum {
+    /// Asks the controller for a change of a tier; see [`decide::change_tier`] for the refusals. This
+    /// node's image may not hold the change yet.
+    ///
+    /// # Errors
+    /// If it is not known whether the change was made. The caller may repeat it.
+    pub async fn change_tier(
+        &self,
+        change: TierChange,
+    ) -> Result<Result<(), ErrorCode>, ControllerRequestError> {
+        match self.0.ask(wire::ChangeTierRequest { change: Some(encode(change)) }).await {
+            Ok(_) => Ok(Ok(())),
+            Err(ControllerRequestError::Refused(refusal)) => Ok(Err(refusal.code)),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl ControllerRequest for wire::ChangeTierRequest {
+    type Reply = wire::ChangeTierReply;
+
+    const PRIORITY: Priority = Priority::Ordinary;
+
+    fn decision(self, from: PeerIdentity) -> Result<Decide<Self::Reply>, Status> {
+        let change = decode(self.change.ok_or(Malformed("change of a tier"))?)?;
+        Ok(Box::new(move |image| {
+            let decided = decide::change_tier(image, from.node, &change);
+            decided.map(|reply| reply.map(|()| wire::ChangeTierReply::default()))
+        }))
+    }
+
+    async fn send(self, client: &mut Client) -> Result<Response<Self::Reply>, Status> {
+        client.change_tier(self).await
+    }
+
+    fn outcome(reply: &mut Self::Reply) -> (&mut u64, &mut Option<wire::Refused>) {
+        (&mut reply.version, &mut reply.refused)
+    }
+}
+
+fn encode(change: TierChange) -> Change {
+    let name = |name: ObjectName| wire::ObjectName { epoch: name.epoch.get(), number: name.number };
+    match change {
+        TierChange::Move { id, leader_epoch, replaces, to } => Change::Pointer(wire::TierMove {
+            topic: encode_uuid(id.topic.0),
+            partition: id.index,
+            leader_epoch: leader_epoch.get(),
+            tier: encode_uuid(to.id.0),
+            replaces: replaces.map(name),
+            manifest: to.manifest.map(name),
+            checksum: to.checksum,
+            start: to.start.get(),
+            end: to.end.get(),
+            end_epoch: to.end_epoch.get(),
+            cleaned: to.cleaned.get(),
+            bytes: to.bytes,
+            expires_from: to.expires_from.get(),
+            key: to.key,
+        }),
+        TierChange::Start { id, leader_epoch, tier, start, epoch_before } => {
+            Change::Start(wire::TierStart {
+                topic: encode_uuid(id.topic.0),
+                partition: id.index,
+                leader_epoch: leader_epoch.get(),
+                tier: encode_uuid(tier.0),
+                start: start.get(),
+                epoch_before: epoch_before.get(),
+            })
+        }
+        TierChange::Home(home) => Change::Home(home),
+        TierChange::Forget(prefix) => Change::Forget(prefix),
+    }
+}
+
+fn decode(change: Change) -> Result<TierChange, Malformed> {
+    let name =
+        |name: wire::ObjectName| ObjectName { epoch: LeaderEpoch(name.epoch), number: name.number };
+    Ok(match change {
+        Change::Pointer(to) => TierChange::Move {
+            id: decode_partition(&to.topic, to.partition)?,
+            leader_epoch: LeaderEpoch(to.leader_epoch),
+            replaces: to.replaces.map(name),
+            to: Tier {
+                id: TierId(decode_uuid(&to.tier)?),
+                manifest: to.manifest.map(name),
+                checksum: to.checksum,
+                start: Offset(to.start),
+                end: Offset(to.end),
+                end_epoch: LeaderEpoch(to.end_epoch),
+                cleaned: Offset(to.cleaned),
+                bytes: to.bytes,
+                expires_from: Timestamp(to.expires_from),
+                key: to.key,
+            },
+        },
+        Change::Start(to) => TierChange::Start {
+            id: decode_partition(&to.topic, to.partition)?,
+            leader_epoch: LeaderEpoch(to.leader_epoch),
+            tier: TierId(decode_uuid(&to.tier)?),
+            start: Offset(to.start),
+            epoch_before: LeaderEpoch(to.epoch_before),
+        },
+        Change::Home(home) => TierChange::Home(home),
+        Change::Forget(prefix) => TierChange::Forget(prefix),
+    })
+}
