@@ -196,6 +196,7 @@ impl Machine {
             network: self.network.clone(),
             clock: Clock::with_wall_clock(wall),
             random: self.random.clone(),
+            keys: None,
             tasks: new_thread(&self.record_micros),
             metadata: beside_control(&self.record_micros),
             reconciler: beside_control(&self.reconciler_micros),

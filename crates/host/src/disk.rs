@@ -6,6 +6,7 @@
 //! until [`DiskDirectory::sync`] of the directory that holds the name.
 
 mod cached_read;
+pub mod encrypted;
 pub mod paced;
 pub mod sim;
 
@@ -20,6 +21,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 use millrace_model::Timestamp;
 use rustix::io::ReadWriteFlags;
+
+use crate::encryption::DirectoryKeys;
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +76,11 @@ pub trait Disk: Send + Sync + 'static {
     fn remove_empty_directory(&self, _path: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
+    /// The keys of the encrypted directory that holds `path`, for a caller that seals its own files.
+    /// Waits for no disk.
+    fn keys_of(&self, _path: &Path) -> Option<DirectoryKeys> {
+        None
+    }
 }
 
 /// Room on a file system, in bytes.
@@ -100,6 +108,10 @@ pub trait DiskFile: Send + Sync + 'static {
     }
     /// Writes all of `bufs`, one after the other, at `offset`.
     fn write_at(&self, bufs: &[Bytes], offset: u64) -> io::Result<()>;
+    /// Whether a write may continue the file. An [`encrypted`] one may refuse that.
+    fn takes_appends(&self) -> io::Result<bool> {
+        Ok(true)
+    }
     /// Makes all writes survive a power cut (fdatasync). After an error the state of the data is
     /// unknown, and a later success does not change that.
     fn sync_data(&self) -> io::Result<()>;

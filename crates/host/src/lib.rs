@@ -4,11 +4,12 @@
 //! cluster: [`Host::real`] is the actual machine, and a simulation provides its own parts. This crate
 //! knows neither partitions nor brokers. [`properties`] and [`providers`] read settings before there
 //! is a host. [`tls`] encrypts streams, [`mod@http`] asks and serves HTTP, and [`gssapi`] logs in with
-//! Kerberos.
+//! Kerberos. [`encryption`] has the keys of encryption at rest.
 
 mod active_clock;
 mod connection_handle;
 pub mod disk;
+pub mod encryption;
 mod essential;
 pub mod gssapi;
 mod histogram;
@@ -51,6 +52,8 @@ pub struct Host {
     pub clock: Clock,
     /// The one source of random numbers.
     pub random: Random,
+    /// The master keys of encryption at rest. A starting node sets them if its settings name any.
+    pub keys: Option<encryption::MasterKeys>,
     /// Where the data path runs.
     pub tasks: Tasks,
     /// Where Raft and broker sessions run. Nothing here may take longer with more partitions or more
@@ -83,6 +86,7 @@ impl Host {
             network: Arc::new(network::RealNetwork),
             clock: Clock::real(),
             random: Random::from_entropy(),
+            keys: None,
             tasks,
             metadata: control.clone(),
             reconciler: control.clone(),

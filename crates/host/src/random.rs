@@ -32,6 +32,13 @@ impl Random {
         self.with(|rng| rng.next_u64())
     }
 
+    /// Random bytes, fit for a key unless the sequence has a seed.
+    pub fn bytes<const COUNT: usize>(&self) -> [u8; COUNT] {
+        let mut bytes = [0; COUNT];
+        self.with(|rng| rng.fill_bytes(&mut bytes));
+        bytes
+    }
+
     /// A number of `range`.
     ///
     /// # Panics

@@ -463,6 +463,15 @@ pub const DECOY_SAMPLE_USERS: usize = 256;
 /// Bytes of a plan that a command reads. A million partitions take about 100 MiB in JSON.
 pub const MAX_PLAN_FILE_BYTES: u64 = 256 << 20;
 
+/// Bytes of the file or of the command's output with the master keys: some hundred keys.
+pub const MAX_MASTER_KEYS_BYTES: u64 = 64 << 10;
+
+/// How long `millrace.encryption.key.command` may run. A key service answers within seconds.
+pub const KEY_COMMAND_LIMIT: std::time::Duration = std::time::Duration::from_secs(30);
+
+/// Keys of an encrypted directory, one for each rotation. Further rotations change only the master key.
+pub const MAX_DIRECTORY_KEYS: usize = 1_000;
+
 /// Group commits of which a log directory reports the median wait.
 pub const RECENT_SYNCS: usize = 31;
 

@@ -109,6 +109,8 @@ planted! {
         CountedTwice,
         /// A leader deletes unnamed objects that are newer than its manifest.
         SweepsNewer,
+        /// An encrypted segment takes appends after a truncation or a start.
+        KeystreamReused,
         /// A voter does not keep its vote.
         VoteNotKept,
         /// The metadata log answers before it has synced.

@@ -1,0 +1,275 @@
+//! The keys of one directory, sealed under a master key in the files `keys` and `keys.copy`.
+//!
+//! Keys are only added. A key is used only when both files have it, so either file is enough.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use millrace_model::limits::MAX_DIRECTORY_KEYS;
+use zeroize::Zeroizing;
+
+use super::key::KEY_BYTES;
+use super::{Key, MasterKeys, UnsealError, checksum, without_checksum};
+use crate::{Disk, Random, RwLock, disk};
+
+/// The names of the two files, which have the same content.
+pub const KEYS_FILES: [&str; 2] = ["keys", "keys.copy"];
+
+/// The first bytes of the files, and the associated data of their content.
+const MARK: &[u8] = b"Millrace-keys-1\n";
+
+/// Bytes of a key's number.
+const NUMBER_BYTES: usize = 8;
+
+/// Bytes of a key with its number.
+const ENTRY_BYTES: usize = NUMBER_BYTES + KEY_BYTES;
+
+/// Largest file that is read.
+const MAX_FILE_BYTES: u64 = (MAX_DIRECTORY_KEYS * ENTRY_BYTES + 1024) as u64;
+
+/// Why the keys of a directory cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum KeysFileError {
+    /// Neither file exists.
+    #[error(
+        "its files keys and keys.copy are missing; put one of them back, or replace the directory with an empty one"
+    )]
+    Missing,
+    /// Neither file is intact.
+    #[error(
+        "its files keys and keys.copy are damaged; put an intact one back, or replace the directory with an empty one"
+    )]
+    Damaged,
+    /// The master key with this id is not given.
+    #[error("it needs the master key '{0}'; add that key")]
+    UnknownKey(String),
+    /// The master key with this id is another one than the one that sealed the files.
+    #[error("the master key '{0}' is not the one that it was encrypted with; give the right key")]
+    WrongKey(String),
+    /// The disk failed.
+    #[error("its file keys cannot be read: {0}")]
+    Disk(io::Error),
+}
+
+/// The keys of a directory. Cheap to clone; all clones see a rotation.
+#[derive(Clone)]
+pub struct DirectoryKeys(Arc<Shared>);
+
+struct Shared {
+    directory: PathBuf,
+    random: Random,
+    ring: RwLock<Arc<Ring>>,
+}
+
+/// One state of the files.
+struct Ring {
+    /// The oldest first; never empty. The last one is current.
+    keys: Vec<NumberedKey>,
+    master_id: String,
+    content: Bytes,
+}
+
+#[derive(Clone)]
+struct NumberedKey {
+    /// Random, so that no key of another directory has the same one.
+    number: u64,
+    key: Key,
+    /// Derived from `key`, for [`DirectoryKeys::seal_into`].
+    sealing: Key,
+}
+
+impl DirectoryKeys {
+    /// Whether a directory has one of the files.
+    pub fn exist(disk: &dyn Disk, directory: &Path) -> bool {
+        KEYS_FILES.iter().any(|name| disk.exists(&directory.join(name)))
+    }
+
+    /// Reads the keys of a directory from the better of its files, and changes nothing.
+    ///
+    /// # Errors
+    /// If neither file can be unsealed.
+    pub fn read(
+        disk: &dyn Disk,
+        directory: &Path,
+        master: &MasterKeys,
+    ) -> Result<DirectoryKeys, KeysFileError> {
+        let ring = match KEYS_FILES.map(|name| Ring::read(disk, &directory.join(name), master)) {
+            [Ok(first), Ok(copy)] if copy.keys.len() > first.keys.len() => copy,
+            [Ok(ring), _] | [_, Ok(ring)] => ring,
+            [Err(KeysFileError::Missing), Err(error)] => return Err(error),
+            [Err(KeysFileError::Damaged), Err(KeysFileError::Missing)] => {
+                return Err(KeysFileError::Damaged);
+            }
+            [Err(KeysFileError::Damaged), Err(error)] | [Err(error), _] => return Err(error),
+        };
+        Ok(DirectoryKeys::new(directory, master, ring))
+    }
+
+    /// Gives a directory without keys its first one, durably.
+    pub fn create(disk: &dyn Disk, directory: &Path, master: &MasterKeys) -> io::Result<Self> {
+        let ring = Ring::extended(Vec::new(), master);
+        ring.save(disk, directory)?;
+        Ok(DirectoryKeys::new(directory, master, ring))
+    }
+
+    /// Removes the files of a directory in which nothing is encrypted any more, durably.
+    pub fn remove(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+        for name in KEYS_FILES {
+            for path in [directory.join(format!("{name}.tmp")), directory.join(name)] {
+                if disk.exists(&path) {
+                    disk.remove_file(&path)?;
+                }
+            }
+        }
+        disk.open_directory(directory)?.sync()
+    }
+
+    /// The id of the master key that a directory needs, from the first intact file.
+    pub fn master_id_in(disk: &dyn Disk, directory: &Path) -> Option<String> {
+        KEYS_FILES.iter().find_map(|name| {
+            let content = disk::read_file(disk, &directory.join(name), MAX_FILE_BYTES).ok()?;
+            MasterKeys::id_of(sealed_part(&content)?).map(str::to_owned)
+        })
+    }
+
+    fn new(directory: &Path, master: &MasterKeys, ring: Ring) -> DirectoryKeys {
+        let ring = RwLock::new(Arc::new(ring));
+        let random = master.random.clone();
+        DirectoryKeys(Arc::new(Shared { directory: directory.to_owned(), random, ring }))
+    }
+
+    /// If another master key has become the current one, adds a key and seals all under that master
+    /// key. Also replaces a file that is damaged, missing or old. One caller at a time; it waits for
+    /// the disk.
+    ///
+    /// # Errors
+    /// If the disk fails. The keys in use stay as they were.
+    pub fn follow(&self, disk: &dyn Disk, master: &MasterKeys) -> io::Result<()> {
+        let mut ring = self.ring();
+        if ring.master_id != master.current_id() {
+            ring = Arc::new(Ring::extended(ring.keys.clone(), master));
+        }
+        ring.save(disk, &self.0.directory)?;
+        *self.0.ring.write() = ring;
+        Ok(())
+    }
+
+    /// The directory.
+    pub fn directory(&self) -> &Path {
+        &self.0.directory
+    }
+
+    /// The id of the master key that the next start needs.
+    pub fn master_id(&self) -> String {
+        self.ring().master_id.clone()
+    }
+
+    /// Encrypts `plain` with the current key, and appends the result to `out`.
+    pub fn seal_into(&self, associated: &[u8], plain: &[u8], out: &mut Vec<u8>) {
+        let ring = self.ring();
+        let current = ring.current();
+        out.extend_from_slice(&current.number.to_be_bytes());
+        current.sealing.seal_into(&self.0.random, associated, plain, out);
+    }
+
+    /// The bytes that [`DirectoryKeys::seal_into`] was given.
+    ///
+    /// # Errors
+    /// [`UnsealError::Damaged`] if `associated` or `sealed` differ, or another directory sealed them.
+    pub fn unseal(&self, associated: &[u8], sealed: &[u8]) -> Result<Vec<u8>, UnsealError> {
+        let (number, sealed) = sealed.split_first_chunk().ok_or(UnsealError::Damaged)?;
+        let ring = self.ring();
+        let found = ring.find(u64::from_be_bytes(*number)).ok_or(UnsealError::Damaged)?;
+        found.sealing.unseal(associated, sealed)
+    }
+
+    /// The current key and its number.
+    pub(crate) fn current(&self) -> (u64, Key) {
+        let ring = self.ring();
+        (ring.current().number, ring.current().key.clone())
+    }
+
+    pub(crate) fn find(&self, number: u64) -> Option<Key> {
+        self.ring().find(number).map(|found| found.key.clone())
+    }
+
+    fn ring(&self) -> Arc<Ring> {
+        self.0.ring.read().clone()
+    }
+}
+
+impl NumberedKey {
+    fn new(number: u64, key: Key) -> NumberedKey {
+        NumberedKey { number, sealing: key.derived(b"sealing"), key }
+    }
+
+    fn decode(entry: &[u8]) -> Option<NumberedKey> {
+        let (number, key) = entry.split_first_chunk::<NUMBER_BYTES>()?;
+        Some(NumberedKey::new(u64::from_be_bytes(*number), Key::from_bytes(key)?))
+    }
+}
+
+impl Ring {
+    /// These keys and, below the limit, a new one, sealed under the current master key.
+    fn extended(mut keys: Vec<NumberedKey>, master: &MasterKeys) -> Ring {
+        if keys.len() < MAX_DIRECTORY_KEYS {
+            keys.push(NumberedKey::new(master.random.u64(), Key::random(&master.random)));
+        }
+        let mut plain = Zeroizing::new(Vec::with_capacity(keys.len() * ENTRY_BYTES));
+        for NumberedKey { number, key, .. } in &keys {
+            plain.extend_from_slice(&number.to_be_bytes());
+            plain.extend_from_slice(key.bytes());
+        }
+        let sealed = master.seal(MARK, &plain);
+        let master_id = MasterKeys::id_of(&sealed).expect("sealed bytes name their key").to_owned();
+        let mut content = [MARK, &sealed[..]].concat();
+        content.extend_from_slice(&checksum(&content));
+        Ring { keys, master_id, content: content.into() }
+    }
+
+    fn read(disk: &dyn Disk, path: &Path, master: &MasterKeys) -> Result<Ring, KeysFileError> {
+        let content = disk::read_file(disk, path, MAX_FILE_BYTES);
+        let content = content.map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => KeysFileError::Missing,
+            io::ErrorKind::InvalidData => KeysFileError::Damaged,
+            _ => KeysFileError::Disk(error),
+        })?;
+        let sealed = sealed_part(&content).ok_or(KeysFileError::Damaged)?;
+        let master_id = MasterKeys::id_of(sealed).ok_or(KeysFileError::Damaged)?.to_owned();
+        let plain = master.unseal(MARK, sealed).map_err(|error| match error {
+            UnsealError::UnknownKey(id) => KeysFileError::UnknownKey(id),
+            UnsealError::Damaged => KeysFileError::WrongKey(master_id.clone()),
+        })?;
+        let plain = Zeroizing::new(plain);
+        let keys: Option<Vec<_>> = plain.chunks(ENTRY_BYTES).map(NumberedKey::decode).collect();
+        let keys = keys.filter(|keys| !keys.is_empty()).ok_or(KeysFileError::Damaged)?;
+        Ok(Ring { keys, master_id, content: content.into() })
+    }
+
+    /// Replaces each file that has another content.
+    fn save(&self, disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+        for path in KEYS_FILES.map(|name| directory.join(name)) {
+            let found = disk::read_file(disk, &path, MAX_FILE_BYTES);
+            if !found.is_ok_and(|found| self.content == found) {
+                disk::replace_file(disk, &path, self.content.clone())?;
+            }
+        }
+        // A process that was killed may have renamed a file, and not synced its name.
+        disk.open_directory(directory)?.sync()
+    }
+
+    fn current(&self) -> &NumberedKey {
+        self.keys.last().expect("a directory has at least one key")
+    }
+
+    fn find(&self, number: u64) -> Option<&NumberedKey> {
+        self.keys.iter().rev().find(|key| key.number == number)
+    }
+}
+
+/// What a master key has sealed in an intact file.
+fn sealed_part(content: &[u8]) -> Option<&[u8]> {
+    without_checksum(content)?.strip_prefix(MARK)
+}
