@@ -15,6 +15,7 @@ mod error;
 mod group_consumer;
 mod groups;
 mod host;
+mod keys;
 mod offsets;
 mod producer;
 mod quorum;
@@ -41,6 +42,7 @@ pub use groups::{
     CommittedOffset, GroupDescription, GroupKind, GroupListing, GroupMember, TopicPartition,
 };
 pub use host::this_host;
+pub use keys::{KeyPage, KeyProgress, KeyQuery, KeyRound, KeySearch};
 pub use millrace_protocol::compression::Compression;
 pub use producer::{
     Acks, Producer, ProducerOptions, ProducerRecord, RecordMetadata, RequestTotals, SendResult,

@@ -89,6 +89,7 @@ pub mod list_groups;
 pub mod list_offsets;
 pub mod list_partition_reassignments;
 pub mod list_transactions;
+pub mod look_up_key;
 pub mod metadata;
 pub mod offset_commit;
 pub mod offset_delete;

@@ -98,6 +98,8 @@ pub struct BrokerServices {
     pub coordinators: Coordinators,
     /// The channels to other nodes.
     pub(crate) channels: PeerChannels,
+    /// A permit for each look-up by key that may read at once.
+    pub(crate) look_ups: tokio::sync::Semaphore,
     /// Held while an internal topic is being made.
     pub(crate) internal_topic_creation: tokio::sync::Mutex<()>,
     /// The session with the controller; set when the broker begins to register.

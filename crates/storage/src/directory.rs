@@ -20,6 +20,8 @@ use crate::agenda::{Agenda, LogRef};
 use crate::checkpoint_contents::CheckpointContents;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
+use crate::keys::cache::KeyCache;
+use crate::keys::indexer::IndexerQueue;
 use crate::names::{self, LogName, SOUND};
 use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
@@ -49,6 +51,8 @@ pub(crate) struct StoreContext {
     pub(crate) changed_logs: Mutex<BTreeSet<PartitionId>>,
     /// Wakes the maintenance task: a log start must become durable, or a full disk must be watched.
     pub(crate) maintenance_wakeup: Notify,
+    pub(crate) indexer: IndexerQueue,
+    pub(crate) key_cache: KeyCache,
 }
 
 impl StoreContext {

@@ -83,6 +83,8 @@ impl LogCopy {
     ) -> Result<(), StorageError> {
         let mut names = source.list()?;
         names.retain(|name| !names::is_leftover(name) && !name.ends_with(SWAP));
+        // The indexer may change a key index meanwhile, and makes it anew in the target.
+        names.retain(|name| !matches!(names::parse_file(name), Some((_, FileKind::KeyIndex))));
         for name in self.target.list()?.iter().filter(|name| names.binary_search(name).is_err()) {
             self.target.remove(name)?;
         }

@@ -4,6 +4,7 @@
 
 mod aborted;
 mod append;
+mod by_key;
 mod disk_read;
 mod listing;
 mod lookup;
@@ -34,6 +35,7 @@ use crate::read_plan::ReadPlan;
 use crate::settings::LogSettings;
 use crate::writer::{Job, Reply, Restart};
 
+pub use by_key::{LogSearch, look_up};
 pub(crate) use disk_read::{DiskRead, SegmentSearch};
 pub use lookup::TimestampLookup;
 pub(crate) use state::{IdleMark, LogMode, LogState, PendingWork, PendingWrite, ReadHint, Waiter};
@@ -118,7 +120,7 @@ impl Log {
         let first_unstable = state.producers.unstable.first().map_or(-1, Offset::get).into();
         let end_when_opened = state.log_end;
         let state = Mutex::new(state);
-        Arc::new_cyclic(|me| Log {
+        let log = Arc::new_cyclic(|me| Log {
             id,
             topic,
             number,
@@ -131,7 +133,9 @@ impl Log {
             listed: AtomicU8::new(0),
             end_when_opened,
             me: me.clone(),
-        })
+        });
+        log.update_key_index(&log.state());
+        log
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, LogState> {
@@ -234,7 +238,11 @@ impl Log {
     /// Applies other settings from the next append on. If durability becomes stricter,
     /// `durable_end` stays where it is: call [`Log::make_durable`].
     pub fn reconfigure(&self, settings: LogSettings) {
-        self.state().settings = Arc::new(settings);
+        let wants_key_index = settings.key_index;
+        let before = std::mem::replace(&mut self.state().settings, Arc::new(settings));
+        if before.key_index != wants_key_index {
+            self.call_indexer();
+        }
         self.list(&Duty::ALL);
     }
 

@@ -65,17 +65,20 @@ pub(crate) enum FileKind {
     TxnIndex,
     /// The checksum of the aborted transactions. Kafka has no such file.
     TxnChecksum,
+    /// Batches by the hashes of their keys. Kafka has no such file.
+    KeyIndex,
     /// The idempotent producers before the segment.
     Snapshot,
 }
 
 impl FileKind {
-    pub(crate) const ALL: [FileKind; 6] = [
+    pub(crate) const ALL: [FileKind; 7] = [
         Self::Log,
         Self::Index,
         Self::TimeIndex,
         Self::TxnIndex,
         Self::TxnChecksum,
+        Self::KeyIndex,
         Self::Snapshot,
     ];
 
@@ -86,6 +89,7 @@ impl FileKind {
             FileKind::TimeIndex => ".timeindex",
             FileKind::TxnIndex => ".txnindex",
             FileKind::TxnChecksum => ".txncrc",
+            FileKind::KeyIndex => ".keyindex",
             FileKind::Snapshot => ".snapshot",
         }
     }

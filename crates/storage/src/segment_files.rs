@@ -16,6 +16,7 @@ use millrace_model::Offset;
 
 use crate::error::{IoContext, StorageError};
 use crate::files::{Folder, NamedFile};
+use crate::keys::index_file::KeyIndex;
 use crate::names::{self, FileKind};
 use crate::open_files::{FileKey, OpenFiles, SegmentNumber};
 
@@ -31,6 +32,8 @@ pub(crate) struct SegmentFiles {
     retired: AtomicBool,
     /// The files of a compacted segment, until they have their final names.
     unnamed: Mutex<Handles>,
+    /// The key index, once it is needed.
+    pub(crate) key_index: Mutex<Option<Arc<KeyIndex>>>,
 }
 
 impl SegmentFiles {
@@ -43,6 +46,7 @@ impl SegmentFiles {
             cache,
             retired: AtomicBool::new(false),
             unnamed: Mutex::default(),
+            key_index: Mutex::default(),
         })
     }
 
@@ -159,6 +163,8 @@ impl SegmentFiles {
     pub(crate) fn close(&self) {
         debug_assert!(self.check().is_err(), "a reader would open the files again");
         self.cache.close(self.number);
+        let key_index = self.key_index.lock().take();
+        drop(key_index);
     }
 }
 

@@ -87,6 +87,7 @@ pub(super) async fn open(
             resources.channels.clone(),
         ),
         channels: resources.channels.clone(),
+        look_ups: tokio::sync::Semaphore::new(millrace_model::limits::MAX_CONCURRENT_LOOK_UPS),
         internal_topic_creation: tokio::sync::Mutex::default(),
         store,
         replicas,

@@ -73,6 +73,7 @@ fn of_records(name: (&str, &str), v: i16, id: Uuid) -> Option<Call> {
         ("OffsetForLeaderEpoch", "") => {
             call!(OffsetForLeaderEpoch v; topics[topic = TOPIC, partitions[]])
         }
+        ("LookUpKey", "") => call!(LookUpKey v; topic = TOPIC, partitions[]),
         ("DescribeProducers", "") => {
             call!(DescribeProducers v; topics[name = TOPIC, partition_indexes[]])
         }

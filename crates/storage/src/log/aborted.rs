@@ -65,7 +65,7 @@ impl Log {
     }
 
     /// Brings the whole index of a segment into memory.
-    async fn load_txn_index(&self, segment: Arc<SegmentFiles>) -> Result<(), ReadError> {
+    pub(super) async fn load_txn_index(&self, segment: Arc<SegmentFiles>) -> Result<(), ReadError> {
         let _one_at_a_time = self.txn_index_loading.lock().await;
         let log = self.arc();
         self.context.host.tasks.blocking(move || log.load_txn_index_now(&segment)).await
@@ -151,7 +151,7 @@ impl Log {
 impl LogState {
     /// Adds the aborted transactions that overlap the offsets from `from` to before `to`. Stops at a
     /// segment whose index is not in memory, and returns its files.
-    fn collect_aborted(
+    pub(super) fn collect_aborted(
         &self,
         generation: u64,
         from: Offset,

@@ -24,6 +24,8 @@ use crate::cleaner::{self, LogCleaner};
 use crate::directory::{Closed, Directory, DirectoryHealth, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
 use crate::files::Folder;
+use crate::keys::cache::KeyCache;
+use crate::keys::indexer::{self, IndexerQueue};
 use crate::log::Log;
 use crate::names::{
     self, CLEAN_SHUTDOWN, CLUSTER_METADATA, DELETED_DIRECTORY, FUTURE_DIRECTORY, LOCK, LogName,
@@ -98,6 +100,7 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
     let host = &inner.context.host;
     host.spawn_essential(&host.tasks, "log maintenance", maintenance::run(Arc::downgrade(&inner)));
     host.spawn_essential(&host.tasks, "log scrub", scrub::run(Arc::downgrade(&inner)));
+    host.spawn_essential(&host.tasks, "key indexer", indexer::run(Arc::downgrade(&inner.context)));
     host.tasks.spawn(super::size_check::run(Arc::downgrade(&inner)));
     cleaner::start(&inner);
     Ok((Store(inner), report))
@@ -117,6 +120,8 @@ fn context(options: &StoreOptions) -> Arc<StoreContext> {
         scrubbed: Mutex::default(),
         changed_logs: Mutex::default(),
         maintenance_wakeup: Notify::new(),
+        indexer: IndexerQueue::default(),
+        key_cache: KeyCache::new(options.key_cache_bytes),
     })
 }
 

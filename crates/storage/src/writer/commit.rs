@@ -14,6 +14,7 @@ use super::{Evictable, Writer, dirty_keys};
 use crate::checkpoints;
 use crate::error::{IoContext, StorageError};
 use crate::index::MAX_UNWRITTEN_ENTRIES;
+use crate::keys::indexer::completes_run;
 use crate::log::{Log, PendingWork, PendingWrite};
 use crate::names::{self, FileKind};
 use crate::segment_files::SegmentFiles;
@@ -235,6 +236,12 @@ impl Writer {
                 segment.written = chunk.position_after();
             }
             state.written_end = chunk.end;
+        }
+        let ends_run = |chunk: &PendingWrite| completes_run(chunk.position, chunk.position_after());
+        if state.settings.key_index
+            && (!work.closing.is_empty() || work.chunks.iter().any(ends_run))
+        {
+            log.call_indexer();
         }
         if let Some((offset, _)) = work.snapshots.last() {
             state.snapshot_end = *offset;

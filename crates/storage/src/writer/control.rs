@@ -99,7 +99,7 @@ impl Writer {
         retired.iter().for_each(|segment| self.close_files(log, segment));
         remove_files(log, |base, kind| match kind {
             FileKind::Snapshot => base > cut.end,
-            FileKind::TxnIndex | FileKind::TxnChecksum => base >= cut.segment,
+            FileKind::TxnIndex | FileKind::TxnChecksum | FileKind::KeyIndex => base >= cut.segment,
             _ => base > cut.segment,
         })?;
         // The same file holds other batches from now on, so it is another segment.
@@ -293,4 +293,5 @@ fn set_end(log: &Log, state: &mut LogState, end: Offset) {
     state.high_watermark = state.high_watermark.min(end);
     state.generation += 1;
     log.publish_unstable(state);
+    log.update_key_index(state);
 }

@@ -126,6 +126,7 @@ impl Writer {
         }
         log.set_place(place);
         log.listed.store(0, Ordering::SeqCst);
+        log.update_key_index(&state);
         drop(state);
 
         self.unremoved.remove(&log.number);

@@ -102,6 +102,7 @@ impl Replacement {
         state.generation += 1;
         state.validate();
         log.note_change();
+        log.update_key_index(&state);
         state.generation
     }
 }
@@ -157,7 +158,7 @@ impl Writer {
         for segment in old {
             // The snapshot of the producers before the segment stays valid.
             let is_first = segment.base() == new.base;
-            let kinds = if is_first { &FileKind::ALL[..5] } else { &FileKind::ALL };
+            let kinds = if is_first { &FileKind::ALL[..6] } else { &FileKind::ALL };
             self.discard(log, &segment.files, kinds)?;
         }
         change_suffix(new, SWAP, "")?;

@@ -80,13 +80,25 @@ impl Meter {
         }
     }
 
+    /// Counts the `bytes` that a look-up by key has read. Returns the throttle time.
+    pub fn looked_up(&self, bytes: u64) -> i32 {
+        let Some(meter) = &self.0 else { return 0 };
+        let now = meter.clock.now();
+        meter.mute(
+            QuotaKind::Fetch,
+            meter.fetch.as_ref().map(|quota| quota.charge(bytes as f64, now)),
+            now,
+        )
+    }
+
     /// Writes the throttle time into the response `body` of any API but Produce and Fetch. If the
     /// active controller has written a longer one, that one stays and mutes the connection.
     pub fn throttle_response(&self, key: ApiKey, version: i16, mut body: Bytes) -> Bytes {
         let Some(meter) = &self.0 else { return body };
         let now = meter.clock.now();
         let found = raise_throttle_time(key, version, &mut body, meter.mute_for_request_time(now));
-        meter.mute(QuotaKind::Mutation, found, now);
+        // A look-up has muted the connection itself, for the fetch quota.
+        meter.mute(QuotaKind::Mutation, found.filter(|_| key != ApiKey::LookUpKey), now);
         body
     }
 

@@ -188,6 +188,7 @@ pub static API_TABLE: &[Api] = &[
         ByResource
     ),
     at_controller!(UnregisterController, unregister_controller, Cluster(Alter)),
+    serial!(LookUpKey, look_up_key, Broker, ByResource),
 ];
 
 /// The APIs that a kind of listener serves.
