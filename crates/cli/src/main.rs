@@ -8,6 +8,7 @@ mod completion;
 mod config;
 mod console;
 mod dev;
+mod encryption;
 mod entrypoint;
 mod format;
 mod gateway_alone;
@@ -60,9 +61,9 @@ enum Command {
     /// Prepare or examine the directories of a node
     Storage(storage::StorageArgs),
     /// Print and check the files of a partition or of the metadata log
-    DumpLog(dump_log::DumpLogArgs),
+    DumpLog(encryption::WithKeys<dump_log::DumpLogArgs>),
     /// Browse the cluster's metadata on this node's disk
-    MetadataShell(shell::ShellArgs),
+    MetadataShell(encryption::WithKeys<shell::ShellArgs>),
     /// Print an id for a new cluster
     RandomUuid(Output),
     /// Start a cluster on this machine, for development
@@ -156,8 +157,8 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::RandomUuid(output) => block_on(Box::pin(async move { random_uuid::run(output) })),
         Command::Dev(args) => block_on(Box::pin(dev::run(args))),
         Command::Storage(args) => block_on(Box::pin(storage::run(args))),
-        Command::DumpLog(args) => dump_log::run(&args),
-        Command::MetadataShell(args) => shell::run(&args),
+        Command::DumpLog(args) => args.run(dump_log::run),
+        Command::MetadataShell(args) => args.run(shell::run),
         Command::Tool(tool) => tool.run(),
         Command::Config(args) => block_on(Box::pin(config::run(args))),
         Command::Backup(args) => millrace_backup::save::run(&args),

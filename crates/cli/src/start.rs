@@ -8,12 +8,13 @@ use clap::{ArgAction, Args};
 use millrace_config::Config;
 use millrace_host::log_group;
 use millrace_model::BrokerId;
+use millrace_server::broker::encryption::check_without_keys;
 use millrace_server::telemetry::logging;
 use millrace_server::{Broker, Host};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::pool::Pool;
-use crate::{dev, memory, node_config, systemd};
+use crate::{dev, encryption, memory, node_config, systemd};
 use millrace_tools::failure::Failure;
 
 /// Start a node: a broker, a controller, or both.
@@ -75,8 +76,13 @@ async fn serve(mut config: Config, host: Host) -> Result<(), Failure> {
     let is_broker = config.is_broker;
     crate::console::check_before_start(&mut config, &host).await;
     crate::gateways::check_before_start(&mut config, &host).await;
+    let metadata = config.metadata_log_dir.clone();
+    let _while_starting = encryption::hold_node(&metadata)?;
+    check_without_keys(&config, &*host.disk).map_err(|error| Failure::new(error.0))?;
     let broker =
         Broker::start(config, host).await.map_err(|error| Failure::new(error.to_string()))?;
+    // A first start has only now made the directory.
+    let _while_running = encryption::hold_node(&metadata)?;
     let services = async {
         let console = crate::console::start(&broker).await?;
         Ok::<_, Failure>((console, crate::gateways::start(&broker).await?))

@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use millrace_offline::convert::Form;
 use millrace_offline::directories;
 use millrace_tools::commands::features::releases;
 use millrace_tools::failure::Failure;
 use millrace_tools::output::Output;
 
-use crate::{format, node_config, random_uuid};
+use crate::{encryption, format, node_config, random_uuid};
 
 /// Prepare or examine the directories of a node.
 #[derive(Args, Debug)]
@@ -29,6 +30,18 @@ enum Action {
     },
     /// Prepare the directories of a node
     Format(format::Options),
+    /// Encrypt the remaining plain files of a stopped node
+    Encrypt {
+        /// The properties of the node, which name its master keys
+        #[arg(short, long, value_name = "FILE")]
+        config: PathBuf,
+    },
+    /// Make all files of a stopped node plain again
+    Decrypt {
+        /// The properties of the node, which name its master keys
+        #[arg(short, long, value_name = "FILE")]
+        config: PathBuf,
+    },
     /// Print the feature levels of a release of Kafka
     VersionMapping {
         /// The release; the newest by default
@@ -54,6 +67,8 @@ pub async fn run(StorageArgs { action, output }: StorageArgs) -> Result<(), Fail
             directories::info(&paths.map(|path| path.display().to_string()).collect(), output)
         }
         Action::Format(options) => format::run(format::FormatArgs { options, output }),
+        Action::Encrypt { config } => encryption::convert(&config, Form::Encrypted, output),
+        Action::Decrypt { config } => encryption::convert(&config, Form::Plain, output),
         Action::VersionMapping { release_version } => {
             releases::version_mapping(release_version.as_deref(), output)
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use millrace_host::disk::RealDisk;
+use millrace_host::encryption::DirectoryKeys;
 use millrace_storage::MetaProperties;
 use millrace_tools::failure::Failure;
 use millrace_tools::output::Output;
@@ -24,8 +25,17 @@ pub fn info(directories: &BTreeSet<String>, output: Output) -> Result<(), Failur
         let pairs = Vec::from_iter(identity.iter().map(|(name, value)| format!("{name}={value}")));
         output.line(format!("Found metadata: {{{}}}\n", pairs.join(", ")));
     }
+    let key_of = |path| Some((path, DirectoryKeys::master_id_in(&RealDisk, Path::new(path))?));
+    let keys: BTreeMap<&String, String> = found.iter().filter_map(key_of).collect();
+    let lines = keys.iter().map(|(path, id)| format!("{path} needs the master key '{id}'"));
+    let lines = Vec::from_iter(lines);
+    print_list("Found encrypted directory:", "Found encrypted directories:", &lines, output);
     print_list("Found problem:", "Found problems:", &problems, output);
-    output.json(&json!({"directories": found, "metadata": identity, "problems": problems}));
+    let mut document = json!({"directories": found, "metadata": identity, "problems": problems});
+    if !keys.is_empty() {
+        document["masterKeys"] = json!(keys);
+    }
+    output.json(&document);
     if problems.is_empty() { Ok(()) } else { Err(Failure::silent(1)) }
 }
 
@@ -52,8 +62,8 @@ fn check(name: &str, first: &mut Option<MetaProperties>) -> Result<(), String> {
 fn properties(identity: MetaProperties) -> BTreeMap<&'static str, String> {
     let directory = identity.directory_id.map(|id| ("directory.id", id.to_string()));
     let node = identity.node_id.to_string();
-    let rest =
-        [("cluster.id", identity.cluster_id), ("node.id", node), ("version", "1".to_owned())];
+    let version = identity.version().to_string();
+    let rest = [("cluster.id", identity.cluster_id), ("node.id", node), ("version", version)];
     rest.into_iter().chain(directory).collect()
 }
 

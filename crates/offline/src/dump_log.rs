@@ -21,6 +21,7 @@ use self::decoder::{Decoder, DecoderArgs};
 use self::findings::Findings;
 use self::printer::Printer;
 use crate::files;
+use crate::keys::NodeKeys;
 
 /// Print and check the files of a partition or of the metadata log.
 #[derive(Args, Debug)]
@@ -55,6 +56,7 @@ pub struct DumpLogArgs {
 /// One run of the command.
 struct Dump<'a> {
     args: &'a DumpLogArgs,
+    keys: &'a NodeKeys,
     /// Without a decoder, keys and values are not printed.
     decoder: Option<Decoder>,
     out: Printer,
@@ -67,10 +69,10 @@ struct Dump<'a> {
 ///
 /// # Errors
 /// At the first file that cannot be read.
-pub fn run(args: &DumpLogArgs) -> Result<(), Failure> {
+pub fn run(args: &DumpLogArgs, keys: &NodeKeys) -> Result<(), Failure> {
     let decoder = args.decoder.chosen()?;
     let out = Printer::new(args.output);
-    let mut dump = Dump { args, decoder, out, findings: Findings::default(), progress: None };
+    let mut dump = Dump { args, keys, decoder, out, findings: Findings::default(), progress: None };
     for file in args.files.iter().filter(|file| !file.is_empty()) {
         dump.file(&PathBuf::from_iter(Path::new(file).components()))?;
         dump.progress = None;
@@ -102,7 +104,7 @@ impl Dump<'_> {
     }
 
     fn open_segment(&mut self, path: &Path) -> Result<files::Segment, Failure> {
-        let segment = files::Segment::open(path)?;
+        let segment = files::Segment::open(&*self.keys.disk, path)?;
         if self.args.verify_index_only || !std::io::stdout().is_terminal() {
             self.progress = Some(Progress::bytes(files::name(path), Some(segment.bytes)));
         }

@@ -5,7 +5,10 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use millrace_host::disk::{OpenMode, encrypted};
+use millrace_host::{Disk, DiskFile};
 use millrace_protocol::batch::RawBatch;
 use millrace_tools::failure::Failure;
 use millrace_tools::java;
@@ -18,7 +21,7 @@ const MIN_SIZE: i32 = 14;
 
 /// A file of record batches.
 pub struct Segment {
-    file: File,
+    file: Arc<dyn DiskFile>,
     path: PathBuf,
     /// The length of the file when it was opened.
     pub bytes: u64,
@@ -26,9 +29,14 @@ pub struct Segment {
 }
 
 impl Segment {
-    pub fn open(path: &Path) -> Result<Segment, Failure> {
-        let file = File::open(path).map_err(|error| cannot_open(path, &error))?;
-        let bytes = file.metadata()?.len();
+    pub fn open(disk: &dyn Disk, path: &Path) -> Result<Segment, Failure> {
+        let file = disk.open(path, OpenMode::Read).map_err(|error| cannot_open(path, &error))?;
+        if encrypted::is_encrypted(&*file).map_err(|error| cannot_read(path, error))? {
+            let why = "it is encrypted; name the node's properties with --config, and keep the \
+                       file's name";
+            return Err(cannot_read(path, why));
+        }
+        let bytes = file.len()?;
         Ok(Segment { file, path: path.to_owned(), bytes, batch: Vec::new() })
     }
 
@@ -40,7 +48,7 @@ impl Segment {
             return Ok(None);
         }
         let failed = |error| cannot_read(&self.path, error);
-        self.file.read_exact_at(&mut start, position).map_err(failed)?;
+        read_exactly(&*self.file, &mut start, position).map_err(failed)?;
         let size = i32::from_be_bytes([start[8], start[9], start[10], start[11]]);
         if size < MIN_SIZE {
             let reason = format!(
@@ -56,9 +64,14 @@ impl Segment {
             return Ok(None);
         }
         self.batch.resize(size as usize, 0);
-        self.file.read_exact_at(&mut self.batch, position).map_err(failed)?;
+        read_exactly(&*self.file, &mut self.batch, position).map_err(failed)?;
         Ok(Some(RawBatch { bytes: &self.batch, magic: start[MAGIC_AT].cast_signed() }))
     }
+}
+
+fn read_exactly(file: &dyn DiskFile, buffer: &mut [u8], position: u64) -> io::Result<()> {
+    let is_whole = file.read_at(buffer, position)? == buffer.len();
+    if is_whole { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
 }
 
 /// The content of an index or a producer snapshot.

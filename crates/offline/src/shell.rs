@@ -13,6 +13,7 @@ use millrace_tools::failure::Failure;
 use millrace_tools::output::Output;
 
 use self::commands::Session;
+use crate::keys::NodeKeys;
 
 /// Browse the cluster's metadata on this node's disk.
 #[derive(Args, Debug)]
@@ -30,14 +31,16 @@ pub struct ShellArgs {
 ///
 /// # Errors
 /// If the metadata cannot be read. A wrong command or path does not end the shell.
-pub fn run(args: &ShellArgs) -> Result<(), Failure> {
+pub fn run(args: &ShellArgs, keys: &NodeKeys) -> Result<(), Failure> {
     let output = args.output;
     if !args.command.is_empty() {
-        Session::new(load::tree(&args.snapshot)?, output).for_one_command().run(&args.command);
+        Session::new(load::tree(&*keys.disk, &args.snapshot)?, output)
+            .for_one_command()
+            .run(&args.command);
         return Ok(());
     }
     output.line("Loading...");
-    let mut session = Session::new(load::tree(&args.snapshot)?, output);
+    let mut session = Session::new(load::tree(&*keys.disk, &args.snapshot)?, output);
     output.line("Starting...\n[ Kafka Metadata Shell ]");
     loop {
         if !output.is_json() {

@@ -18,6 +18,9 @@ const OMISSIONS_TAG: u32 = 10_002;
 /// The tag of the [`TierReport`] beside a [`NodeReport`]. Only a broker with a store sends it.
 const TIER_TAG: u32 = 10_010;
 
+/// The tag of the [`KeysReport`] beside a [`NodeReport`]. Only a node with master keys sends it.
+const KEYS_TAG: u32 = 10_020;
+
 macro_rules! reports {
     ($($(#[$doc:meta])* $name:ident { $($(#[$about:meta])* $field:ident: $type:ty,)* })*) => {$(
         $(#[$doc])*
@@ -114,6 +117,16 @@ reports! {
         since_last_ms: i64,
         /// The most members that the group had in these rebalances.
         most_members: u32,
+    }
+
+    /// The master keys of a node, by their ids.
+    KeysReport {
+        /// The keys that the node has, the current one first.
+        loaded: Vec<String>,
+        /// The keys that seal the node's directories, or a manifest of any tier.
+        needed: Vec<String>,
+        /// Why the keys could not be read or applied last time.
+        problem: Option<String>,
     }
 
     /// A broker's work with its store of objects.
@@ -248,6 +261,11 @@ pub fn add_tier(fields: &mut TaggedFields, tier: &TierReport) {
     push(fields, TIER_TAG, tier);
 }
 
+/// Adds the report of the master keys to the tagged fields that hold a [`NodeReport`].
+pub fn add_keys(fields: &mut TaggedFields, keys: &KeysReport) {
+    push(fields, KEYS_TAG, keys);
+}
+
 fn push(fields: &mut TaggedFields, tag: u32, report: &impl WriteWire) {
     let mut writer = Writer::new();
     if report.write(&mut writer, 0, true).is_ok() {
@@ -268,6 +286,11 @@ pub fn read_fencings(fields: &TaggedFields) -> Option<Vec<FencingReport>> {
 /// The report of the store in the tagged fields of a response; `None` if it is missing or malformed.
 pub fn read_tier(fields: &TaggedFields) -> Option<TierReport> {
     read_tag(fields, TIER_TAG)
+}
+
+/// The report of the master keys in the tagged fields of a response, if it is there and well-formed.
+pub fn read_keys(fields: &TaggedFields) -> Option<KeysReport> {
+    read_tag(fields, KEYS_TAG)
 }
 
 fn read_tag<'a, T: ReadWire<'a>>(fields: &'a TaggedFields, wanted: u32) -> Option<T> {

@@ -13,13 +13,14 @@ use millrace_host::{Disk, disk, log_limited};
 use millrace_rpc::proto::raft;
 use prost::Message;
 
+use crate::sealing::{Kind, Sealing};
 use crate::types::{Snapshot, SnapshotMeta};
 use crate::wire::{self, invalid_data};
 
 pub(crate) const MAGIC: u32 = 0x4d52_4350;
 /// The magic number, and the length and checksum of the header.
 const PREFIX_BYTES: usize = 12;
-const SUFFIX: &str = ".checkpoint";
+pub(crate) const SUFFIX: &str = ".checkpoint";
 const KEPT: usize = 2;
 
 /// Where a checkpoint comes from.
@@ -60,7 +61,7 @@ pub(crate) fn save(
     content.put_slice(&header);
     content.put_slice(image);
     let path = path(directory, &checkpoint.meta);
-    let content = content.freeze();
+    let content = Sealing::of(disk, directory).seal(Kind::Checkpoint, content.freeze());
     disk::replace_file(disk, &path, content.clone())?;
     if source == Source::Leader {
         disk::replace_file(disk, &path.with_extension(format!("copy{SUFFIX}")), content)?;
@@ -92,7 +93,8 @@ pub(crate) fn newest(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Sna
 }
 
 pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Snapshot> {
-    let mut rest = Bytes::from(disk::read_file(disk, path, u64::MAX)?);
+    let stored = Bytes::from(disk::read_file(disk, path, u64::MAX)?);
+    let mut rest = Sealing::of(disk, path).unseal(Kind::Checkpoint, stored)?;
     if rest.len() < PREFIX_BYTES || rest.get_u32() != MAGIC {
         return Err(invalid_data("it does not begin like a checkpoint"));
     }

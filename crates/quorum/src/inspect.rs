@@ -13,6 +13,7 @@ use prost::Message;
 
 use crate::checkpoint;
 use crate::log::segment;
+use crate::sealing::{Kind, Sealing};
 use crate::start::METADATA_FOLDER;
 use crate::types::{Payload, RaftId, Snapshot};
 use crate::wire::{self, invalid_data};
@@ -59,12 +60,15 @@ pub struct StoredImage {
 pub fn entries(disk: &dyn Disk, path: &Path) -> io::Result<(Vec<StoredEntry>, usize)> {
     let content = Bytes::from(disk::read_file(disk, path, segment::MAX_SEGMENT_BYTES)?);
     let (frames, _, unreadable) = segment::split(&content);
-    Ok((frames.into_iter().map(open).collect::<io::Result<_>>()?, unreadable))
+    let sealing = Sealing::of(disk, path);
+    let entries = frames.into_iter().map(|frame| open(frame, &sealing));
+    Ok((entries.collect::<io::Result<_>>()?, unreadable))
 }
 
 /// Whether a file with these first bytes is a checkpoint of Millrace. Kafka's have the same suffix.
 pub fn is_checkpoint(start: &[u8]) -> bool {
     start.starts_with(&checkpoint::MAGIC.to_be_bytes())
+        || start.starts_with(Kind::Checkpoint.mark())
 }
 
 /// The state in a `.checkpoint` file.
@@ -82,6 +86,7 @@ pub fn read_checkpoint(disk: &dyn Disk, path: &Path) -> io::Result<StoredImage> 
 pub fn replay(disk: &dyn Disk, directory: &Path) -> io::Result<StoredImage> {
     let inner = directory.join(METADATA_FOLDER);
     let directory = if disk.exists(&inner) { &inner } else { directory };
+    let sealing = Sealing::of(disk, directory);
     let files = disk.list(directory)?;
     let mut firsts =
         Vec::from_iter(files.iter().filter_map(|file| segment::first_index(&file.name)));
@@ -100,7 +105,7 @@ pub fn replay(disk: &dyn Disk, directory: &Path) -> io::Result<StoredImage> {
         }
         let from = state.end;
         for frame in frames.into_iter().filter(|frame| frame.index >= from) {
-            state.apply(&open(frame)?)?;
+            state.apply(&open(frame, &sealing)?)?;
         }
     }
     Ok(state)
@@ -131,9 +136,10 @@ impl StoredImage {
     }
 }
 
-fn open(frame: segment::Frame) -> io::Result<StoredEntry> {
+fn open(frame: segment::Frame, sealing: &Sealing) -> io::Result<StoredEntry> {
     let size = segment::HEADER_BYTES + frame.entry.len();
-    let entry = wire::decode_entry(raft::Entry::decode(frame.entry).map_err(invalid_data)?)?;
+    let encoded = sealing.unseal(Kind::Entry, frame.entry)?;
+    let entry = wire::decode_entry(raft::Entry::decode(encoded).map_err(invalid_data)?)?;
     let content = match entry.payload {
         Payload::Blank => Content::LeaderChange,
         Payload::Normal(batch) => Content::Batch(Batch::decode(batch.0).map_err(invalid_data)?),

@@ -33,6 +33,7 @@ use tokio::sync::{Notify, oneshot};
 use self::index::{EntryLookup, Index, Queued};
 pub(crate) use self::state::Owner;
 use self::writer::{Job, Update, Write, Writer};
+use crate::sealing::{Kind, Sealing};
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 use crate::wire::{self, invalid_data};
 
@@ -42,6 +43,7 @@ pub(crate) struct LogStore {
     index: Arc<Mutex<Index>>,
     writer: Worker<Job>,
     tasks: Tasks,
+    sealing: Sealing,
     /// The retry task ends when the last clone drops this.
     _alive: Arc<oneshot::Sender<()>>,
 }
@@ -62,6 +64,7 @@ impl LogStore {
         segment_bytes: u64,
     ) -> io::Result<LogStore> {
         let disk = host.disk.clone();
+        let sealing = Sealing::of(&*disk, directory);
         let directory = directory.to_owned();
         let stalled = Arc::new(Notify::new());
         let on_stall = stalled.clone();
@@ -73,7 +76,8 @@ impl LogStore {
         let (alive, ended) = oneshot::channel();
         let retrying = retry(worker.clone(), stalled, ended);
         host.spawn_essential(&host.control, "quorum-log retries", retrying);
-        Ok(LogStore { index, writer: worker, tasks: host.control.clone(), _alive: Arc::new(alive) })
+        let tasks = host.control.clone();
+        Ok(LogStore { index, writer: worker, tasks, sealing, _alive: Arc::new(alive) })
     }
 
     /// From now on, a write to a full disk fails instead of waiting for space.
@@ -149,10 +153,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
     ) -> io::Result<Vec<Entry>> {
         let (found, guard) = self.index.lock().find(indexes(&range));
         if found.iter().all(|found| matches!(found, EntryLookup::Entry(_))) {
-            return found.into_iter().map(load).collect();
+            return load_all(found, &self.sealing);
         }
+        let sealing = self.sealing.clone();
         let read = move || {
-            let entries = found.into_iter().map(load).collect();
+            let entries = load_all(found, &sealing);
             drop(guard);
             entries
         };
@@ -204,13 +209,18 @@ fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
     start..end
 }
 
-fn load(found: EntryLookup) -> io::Result<Entry> {
-    let encoded = match found {
+fn load_all(found: Vec<EntryLookup>, sealing: &Sealing) -> io::Result<Vec<Entry>> {
+    found.into_iter().map(|found| load(found, sealing)).collect()
+}
+
+fn load(found: EntryLookup, sealing: &Sealing) -> io::Result<Entry> {
+    let stored = match found {
         EntryLookup::Entry(entry) => entry,
         EntryLookup::Stored(location, length) => {
             segment::read(&*location.file, location.position, length)?
         }
     };
+    let encoded = sealing.unseal(Kind::Entry, stored)?;
     Ok(wire::decode_entry(raft::Entry::decode(encoded).map_err(invalid_data)?)?)
 }
 
@@ -241,6 +251,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut index = self.index.lock();
         for entry in entries {
             let encoded = Bytes::from(wire::encode_entry(&entry).encode_to_vec());
+            let encoded = self.sealing.seal(Kind::Entry, encoded);
             let ticket = index.push(entry.log_id, encoded.clone());
             queued.push(Queued { ticket, index: entry.log_id.index, entry: encoded });
         }

@@ -9,6 +9,7 @@ mod assignments;
 mod change_log;
 mod controller_client;
 mod directory_failures;
+pub mod encryption;
 pub mod format;
 mod forward;
 mod health;

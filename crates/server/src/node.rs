@@ -76,6 +76,8 @@ pub(crate) struct Lifecycle {
     pub reconciled: watch::Sender<Option<ImageVersion>>,
     /// Why the node must stop, once it has failed.
     pub failed: watch::Sender<Option<String>>,
+    /// Why the master keys could not be renewed last time.
+    pub key_problem: watch::Sender<Option<String>>,
     /// Ends listeners and connections.
     pub closing: CancellationToken,
     /// Ends the tasks that follow the metadata.

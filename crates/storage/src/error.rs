@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use millrace_host::disk::encrypted::UnreadableHeader;
 use millrace_model::{LeaderEpoch, Offset, PartitionId};
 use millrace_protocol::batch::{OversizedRecord, Refusal};
 use thiserror::Error;
@@ -183,6 +184,9 @@ impl StorageError {
     pub(crate) fn io(what: &str, path: &Path, source: io::Error) -> StorageError {
         if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
             return StorageError::NoSpace;
+        }
+        if let Some(why) = UnreadableHeader::of(&source) {
+            return StorageError::corrupt(path, why.to_string());
         }
         StorageError::Io { what: format!("{what} {}", path.display()), source: Arc::new(source) }
     }

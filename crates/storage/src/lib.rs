@@ -43,6 +43,7 @@ mod checkpoints;
 mod cleaner;
 mod damaged_ranges;
 mod directory;
+pub mod encryption;
 mod epochs;
 mod error;
 mod file_copy;

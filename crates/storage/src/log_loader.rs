@@ -404,6 +404,7 @@ impl LogLoader<'_> {
             mut segments, end, scanned, cut_bytes, mut damages, mut suspects, ..
         } = std::mem::take(&mut self.found);
         segments.iter_mut().rev().skip(1).for_each(|closed| closed.is_complete = true);
+        segments.last_mut().map_or(Ok(()), Segment::check_appends)?;
         let extents: Vec<_> = segments.iter().map(Segment::extent).collect();
         let is_beyond = |(offset, kind)| kind == FileKind::Snapshot && offset > end;
         self.remove_where(|name| names::parse_file(name).is_some_and(is_beyond))?;

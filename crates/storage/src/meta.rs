@@ -1,4 +1,5 @@
 //! `meta.properties`: the cluster and node of a directory (Kafka class `MetaProperties`, version 1).
+//! An encrypted directory has version 2, which Kafka and releases without encryption refuse.
 
 use std::path::Path;
 
@@ -18,6 +19,8 @@ pub struct MetaProperties {
     pub node_id: BrokerId,
     /// `directory.id`; Kafka before 3.7 wrote none.
     pub directory_id: Option<DirectoryId>,
+    /// Whether files of the directory may be encrypted.
+    pub is_encrypted: bool,
 }
 
 impl MetaProperties {
@@ -34,6 +37,11 @@ impl MetaProperties {
         text_files::replace(disk, &directory.join(META_PROPERTIES), self.encode())
     }
 
+    /// The `version` in the file.
+    pub fn version(&self) -> u8 {
+        if self.is_encrypted { 2 } else { 1 }
+    }
+
     /// The file's content; a comment at its end holds the checksum.
     pub fn encode(&self) -> String {
         let mut text = String::from("#\n");
@@ -41,7 +49,7 @@ impl MetaProperties {
         if let Some(id) = self.directory_id {
             text.push_str(&format!("directory.id={id}\n"));
         }
-        text.push_str(&format!("node.id={}\nversion=1\n#", self.node_id));
+        text.push_str(&format!("node.id={}\nversion={}\n#", self.node_id, self.version()));
         let checksum = text_files::checksum(&text);
         text + &checksum + "\n"
     }
@@ -53,7 +61,7 @@ impl MetaProperties {
         let properties = properties::parse(text.as_bytes()).map_err(|error| error.to_string())?;
         let property = |name: &str| properties.get(name).map(|value| value.trim());
         let node = match property("version") {
-            Some("1") => property("node.id").ok_or("node.id is missing")?,
+            Some("1" | "2") => property("node.id").ok_or("node.id is missing")?,
             Some("0") | None => property("broker.id").ok_or("broker.id is missing")?,
             Some(other) => return Err(format!("version '{other}' is unknown")),
         };
@@ -61,7 +69,8 @@ impl MetaProperties {
         let parse_id = |id: &str| id.parse().map_err(|_| format!("'{id}' is no directory id"));
         let directory_id = property("directory.id").map(parse_id).transpose()?;
         let cluster_id = property("cluster.id").ok_or("cluster.id is missing")?.to_owned();
-        Ok(MetaProperties { cluster_id, node_id: BrokerId(node_id), directory_id })
+        let is_encrypted = property("version") == Some("2");
+        Ok(MetaProperties { cluster_id, node_id: BrokerId(node_id), directory_id, is_encrypted })
     }
 }
 

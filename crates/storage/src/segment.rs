@@ -51,6 +51,8 @@ pub(crate) struct Segment {
     pub(crate) jitter_ms: i64,
     /// The segment has gaps between its records, as compaction leaves them.
     pub(crate) sparse: bool,
+    /// The next batch needs a new segment, since this one would use its keystream twice or stay plain.
+    pub(crate) refuses_appends: bool,
 }
 
 impl Segment {
@@ -71,6 +73,7 @@ impl Segment {
             created: now,
             jitter_ms,
             sparse: false,
+            refuses_appends: false,
         }
     }
 
@@ -101,11 +104,23 @@ impl Segment {
             _ => now.get().saturating_sub(self.created.get()),
         };
         let limit = settings.segment_bytes.min(MAX_SEGMENT_BYTES);
-        self.size + batch.size as u64 > limit
+        self.refuses_appends
+            || self.size + batch.size as u64 > limit
             || waited > settings.max_segment_ms() - self.jitter_ms
             || self.index.is_full(settings.segment_index_bytes)
             || self.txn_index.aborted.len() >= MAX_ABORTED
             || index::relative(self.base, batch.last_offset()).is_none()
+    }
+
+    /// Asks an encrypted disk whether the file of an active segment takes more batches. A start, a wake
+    /// and a truncation must call this.
+    pub(crate) fn check_appends(&mut self) -> Result<(), StorageError> {
+        let folder = &self.files.folder;
+        if self.size > 0 && folder.disk.keys_of(&folder.path).is_some() {
+            let takes = self.files.read_uncached(FileKind::Log, |file| file.takes_appends())?;
+            self.refuses_appends = !takes;
+        }
+        Ok(())
     }
 
     /// Adds a batch and returns its position (Kafka method `LogSegment.append`).

@@ -217,6 +217,7 @@ fn a_directory_identity_with_a_flipped_bit_is_named_by_the_start() {
         cluster_id: "AAAAAAAAAAAAAAAAAAAAAQ".to_owned(),
         node_id: BrokerId(12),
         directory_id: Some("UaIiCcqORN-zyPdgk9HZHQ".parse().unwrap()),
+        is_encrypted: false,
     };
     identity.write(disk.as_ref(), directory).unwrap();
     let file = directory.join("meta.properties");

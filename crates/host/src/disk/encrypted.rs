@@ -36,6 +36,8 @@ const ENCRYPTED_SUFFIXES: [&str; 2] = [".log", ".keyindex"];
 pub struct EncryptedDisk {
     inner: Arc<dyn Disk>,
     shared: Arc<Shared>,
+    /// The keys for paths outside of all directories.
+    elsewhere: Option<DirectoryKeys>,
 }
 
 /// What all files of a disk use.
@@ -64,7 +66,13 @@ impl EncryptedDisk {
     /// Encrypts the files below these directories.
     pub fn new(inner: Arc<dyn Disk>, directories: Vec<DirectoryKeys>, random: Random) -> Self {
         let stamp = random.u64() | 1;
-        EncryptedDisk { inner, shared: Arc::new(Shared { directories, random, stamp }) }
+        let shared = Arc::new(Shared { directories, random, stamp });
+        EncryptedDisk { inner, shared, elsewhere: None }
+    }
+
+    /// Treats all other paths as those of the last directory, for a command that reads copies of files.
+    pub fn for_all_paths(self) -> Self {
+        EncryptedDisk { elsewhere: self.shared.directories.last().cloned(), ..self }
     }
 
     fn keys_of_file(&self, path: &Path) -> Option<DirectoryKeys> {
@@ -83,7 +91,8 @@ impl Disk for EncryptedDisk {
     fn keys_of(&self, path: &Path) -> Option<DirectoryKeys> {
         let all = self.shared.directories.iter();
         let above = all.filter(|keys| path.starts_with(keys.directory()));
-        above.max_by_key(|keys| keys.directory().as_os_str().len()).cloned()
+        let nearest = above.max_by_key(|keys| keys.directory().as_os_str().len());
+        nearest.or(self.elsewhere.as_ref()).cloned()
     }
 
     fn stat(&self, path: &Path) -> io::Result<(u64, Option<Duration>)> {

@@ -3,7 +3,6 @@
 
 use std::path::Path;
 
-use millrace_host::disk::RealDisk;
 use millrace_metadata::Record;
 use millrace_protocol::values::Value;
 use millrace_quorum::inspect::{self, Content, StoredEntry};
@@ -17,7 +16,7 @@ impl Dump<'_> {
     pub(super) fn own_log(&mut self, path: &Path) -> Result<(), Failure> {
         self.log_start(path)?;
         let (entries, unreadable) =
-            inspect::entries(&RealDisk, path).map_err(|error| cannot_read(path, error))?;
+            inspect::entries(&*self.keys.disk, path).map_err(|error| cannot_read(path, error))?;
         let end = self.args.max_bytes.unwrap_or(u64::MAX);
         for entry in entries.iter().take_while(|entry| entry.position + entry.size as u64 <= end) {
             self.own_entry(entry)?;
@@ -26,8 +25,8 @@ impl Dump<'_> {
     }
 
     pub(super) fn own_checkpoint(&mut self, path: &Path) -> Result<(), Failure> {
-        let state =
-            inspect::read_checkpoint(&RealDisk, path).map_err(|error| cannot_read(path, error))?;
+        let state = inspect::read_checkpoint(&*self.keys.disk, path)
+            .map_err(|error| cannot_read(path, error))?;
         self.snapshot_end(state.end.cast_signed(), state.term.cast_signed())?;
         (0..)
             .zip(state.image.records())

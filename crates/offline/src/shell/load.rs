@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use millrace_host::disk::RealDisk;
+use millrace_host::Disk;
 use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
 use millrace_quorum::inspect;
 use millrace_tools::failure::Failure;
@@ -13,15 +13,15 @@ use crate::files::{self, Segment, cannot_read};
 use crate::metadata_record::MetadataRecord;
 
 /// A segment of Millrace's log stands for its directory, since it needs the entries before it.
-pub fn tree(path: &Path) -> Result<Node, Failure> {
+pub fn tree(disk: &dyn Disk, path: &Path) -> Result<Node, Failure> {
     let stored = if path.is_dir() {
-        inspect::replay(&RealDisk, path)
+        inspect::replay(disk, path)
     } else if path.is_file() && files::name(path).ends_with(".entries") {
-        inspect::replay(&RealDisk, &path.with_file_name("."))
+        inspect::replay(disk, &path.with_file_name("."))
     } else if files::is_own_checkpoint(path) {
-        inspect::read_checkpoint(&RealDisk, path)
+        inspect::read_checkpoint(disk, path)
     } else {
-        return of_kafka(path);
+        return of_kafka(disk, path);
     };
     let stored = stored.map_err(|error| cannot_read(path, error))?;
     let mut layout = Layout::new();
@@ -29,8 +29,8 @@ pub fn tree(path: &Path) -> Result<Node, Failure> {
     Ok(layout.finish(stored.end.cast_signed() - 1, stored.term.cast_signed()))
 }
 
-fn of_kafka(path: &Path) -> Result<Node, Failure> {
-    let mut segment = Segment::open(path)?;
+fn of_kafka(disk: &dyn Disk, path: &Path) -> Result<Node, Failure> {
+    let mut segment = Segment::open(disk, path)?;
     if !files::name(path).ends_with(".checkpoint") {
         return Err(cannot_read(
             path,

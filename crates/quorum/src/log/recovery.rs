@@ -14,6 +14,7 @@ use super::index::{Index, Location};
 use super::segment::{self, Segment};
 use super::state::QuorumState;
 use crate::checkpoint;
+use crate::sealing::{Kind, Sealing};
 use crate::types::LogId;
 use crate::wire::{self, invalid_data};
 
@@ -57,6 +58,7 @@ fn scan_all(disk: &dyn Disk, directory: &Path) -> io::Result<(Vec<Segment>, Vec<
     let mut firsts: Vec<_> =
         files.iter().filter_map(|file| segment::first_index(&file.name)).collect();
     firsts.sort_unstable();
+    let sealing = Sealing::of(disk, directory);
     let mut segments = Vec::new();
     let mut entries: Vec<Stored> = Vec::new();
     // From the newest on, because only the newest segment with entries may have a torn tail.
@@ -71,7 +73,7 @@ fn scan_all(disk: &dyn Disk, directory: &Path) -> io::Result<(Vec<Segment>, Vec<
         for frame in scanned.frames.iter().rev() {
             let is_in_order = entries.last().is_none_or(|newer| frame.index < newer.id.index);
             let is_in_place = frame.position > 0 || frame.index == first;
-            let Some(id) = log_id_of(frame).filter(|_| is_in_order && is_in_place) else {
+            let Some(id) = log_id_of(frame, &sealing).filter(|_| is_in_order && is_in_place) else {
                 let what = format!("entry {} in {} is damaged", frame.index, path.display());
                 return Err(invalid_data(what));
             };
@@ -87,8 +89,9 @@ fn scan_all(disk: &dyn Disk, directory: &Path) -> io::Result<(Vec<Segment>, Vec<
 }
 
 /// The id of a frame's entry; `None` if the entry is not the one that the frame names.
-fn log_id_of(frame: &segment::Frame) -> Option<LogId> {
-    let id = raft::Entry::decode(frame.entry.clone()).ok()?.log_id?;
+fn log_id_of(frame: &segment::Frame, sealing: &Sealing) -> Option<LogId> {
+    let entry = sealing.unseal(Kind::Entry, frame.entry.clone()).ok()?;
+    let id = raft::Entry::decode(entry).ok()?.log_id?;
     Some(wire::decode_log_id(&id)).filter(|id| id.index == frame.index)
 }
 

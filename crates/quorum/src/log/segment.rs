@@ -109,7 +109,7 @@ pub(crate) fn first_index(name: &str) -> Option<u64> {
     name.strip_suffix(SUFFIX)?.parse().ok()
 }
 
-pub(super) fn encode(index: u64, durable: u64, entry: &Bytes) -> Bytes {
+pub(crate) fn encode(index: u64, durable: u64, entry: &Bytes) -> Bytes {
     let mut frame = BytesMut::with_capacity(HEADER_BYTES);
     let length = u32::try_from(entry.len()).expect("a proposal is bounded far below 4 GiB");
     frame.put_u32(MAGIC);
@@ -121,7 +121,7 @@ pub(super) fn encode(index: u64, durable: u64, entry: &Bytes) -> Bytes {
 }
 
 /// The mark that follows the last frame once the file is synced up to `durable`.
-pub(super) fn mark(durable: u64) -> Bytes {
+pub(crate) fn mark(durable: u64) -> Bytes {
     encode(MARK, durable, &Bytes::new())
 }
 

@@ -96,7 +96,7 @@ pub fn format(
 }
 
 /// The directories of a node: its log directories, then the metadata directory.
-fn directories(config: &Config) -> Vec<PathBuf> {
+pub fn directories(config: &Config) -> Vec<PathBuf> {
     let logs = config.log_dirs.iter();
     let logs = logs.filter(|path| config.is_broker && **path != config.metadata_log_dir);
     logs.chain([&config.metadata_log_dir]).cloned().collect()
@@ -187,6 +187,7 @@ fn write_identity(
         cluster_id: cluster_id.to_owned(),
         node_id: config.node_id,
         directory_id: Some(directory),
+        is_encrypted: false,
     };
     identity.write(disk, path).map_err(|error| cannot(error.to_string()))
 }

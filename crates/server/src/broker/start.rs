@@ -14,12 +14,12 @@ use tokio::sync::watch;
 
 use super::forward::ForwardedRequestHandler;
 use super::health::{NodeHealth, follow_catch_up};
-use super::{Broker, StartError, logs, quorum, watchers};
+use super::{Broker, StartError, encryption, logs, quorum, watchers};
 use crate::access::audit::Audit;
 use crate::access::authorize::Authorizer;
 use crate::access::quota::Quotas;
 use crate::api::API_TABLE;
-use crate::broker::format::{self, Formatted};
+use crate::broker::format::Formatted;
 use crate::http;
 use crate::http::agent::Agent;
 use crate::listener::BoundListener;
@@ -53,8 +53,8 @@ impl Broker {
         Box::pin(Broker::open(config, host))
     }
 
-    /// Checks what a start checks before it opens directories and ports: stores, logins and the
-    /// authorizer. It writes nothing.
+    /// Checks what a start checks before it opens directories and ports: stores, logins, master keys and
+    /// the authorizer. It writes nothing.
     ///
     /// # Errors
     /// With all reasons for which a start would be refused.
@@ -62,6 +62,9 @@ impl Broker {
     pub fn check(config: Config, host: Host) -> BoxFuture<'static, Result<(), ConfigError>> {
         Box::pin(async move {
             load_security(&config, &host).await?;
+            let of_node = config.clone();
+            let machine = host.clone();
+            host.control.blocking(move || encryption::master_keys(&of_node, &machine)).await?;
             check_authorizer(&config, &host).await
         })
     }
@@ -70,10 +73,10 @@ impl Broker {
         let mut security = load_security(&config, &host).await.map_err(|why| StartError(why.0))?;
         let opened = host.control.blocking({
             let config = config.clone();
-            let host = host.clone();
-            move || format::open(&config, &host)
+            let mut host = host.clone();
+            move || encryption::open_directories(&config, &mut host).map(|found| (found, host))
         });
-        let directories = opened.await.map_err(|error| StartError(error.0))?;
+        let (directories, host) = opened.await.map_err(|error| StartError(error.0))?;
         security.formatted_users.clone_from(&directories.bootstrap.users);
         let security = Arc::new(security);
         let (bound, http) = bind(&config, &host).await.map_err(StartError)?;
@@ -219,6 +222,9 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
     node.spawn("ACL loading", loading);
     node.spawn("quotas", node.quotas.clone().follow(node.quorum.images()));
     node.spawn("token expiry", crate::broker::token_expiry::run(node.clone()));
+    if let Some(master) = host.keys.clone() {
+        node.spawn_on(&host.service, "master keys", encryption::follow_keys(node.clone(), master));
+    }
     node.spawn_on(&host.service, "quorum watch", watchers::watch_quorum(node.clone()));
     Ok(node)
 }

@@ -1,7 +1,6 @@
 //! Opens a store: locks the directories, reads them, recovers their logs and starts the writers.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
@@ -28,8 +27,8 @@ use crate::keys::cache::KeyCache;
 use crate::keys::indexer::{self, IndexerQueue};
 use crate::log::Log;
 use crate::names::{
-    self, CLEAN_SHUTDOWN, CLUSTER_METADATA, DELETED_DIRECTORY, FUTURE_DIRECTORY, LOCK, LogName,
-    SOUND, STRAY_DIRECTORY,
+    self, CLEAN_SHUTDOWN, CLUSTER_METADATA, DELETED_DIRECTORY, FUTURE_DIRECTORY, LogName, SOUND,
+    STRAY_DIRECTORY,
 };
 use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
@@ -244,10 +243,7 @@ fn lock_directory(
         disk.create_directories(path).doing("making", path)?;
         path.parent().map_or(Ok(()), |parent| context.folder(parent).sync())?;
     }
-    let guard = disk.lock(&path.join(LOCK)).map_err(|error| match error.kind() {
-        io::ErrorKind::WouldBlock => StorageError::Locked(path.to_owned()),
-        _ => StorageError::io("locking", &path.join(LOCK), error),
-    })?;
+    let guard = crate::encryption::lock(disk, path)?;
     let root = disk.open_directory(path).doing("opening", path)?;
     let marker = text_files::read_identity(disk, &path.join(CLEAN_SHUTDOWN))?;
     let clean = marker.map(|text| text_files::decode_clean_shutdown(&text));

@@ -105,6 +105,7 @@ impl Writer {
         // The same file holds other batches from now on, so it is another segment.
         let files = retired[0].sibling(cut.segment);
         let mut active = self.truncate_segment(log, &files, cut)?;
+        active.check_appends()?;
         extents[place] = active.extent();
         let now = self.context.host.clock.wall();
         let (producers, snapshot_end) =

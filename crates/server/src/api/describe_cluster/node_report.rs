@@ -1,7 +1,9 @@
 //! What a node tells `millrace doctor` about itself. It waits for no disk and no other node.
 
+use std::collections::BTreeSet;
+
 use millrace_protocol::TaggedFields;
-use millrace_protocol::report::{self, DirectoryReport, FencingReport, NodeReport};
+use millrace_protocol::report::{self, DirectoryReport, FencingReport, KeysReport, NodeReport};
 use millrace_storage::{DirectoryHealth, Store};
 
 use crate::node::Node;
@@ -12,6 +14,9 @@ pub fn fields(node: &Node) -> TaggedFields {
     let counts = node.metrics.fencings.lock().counts(node.host.clock.now());
     let fencings = counts.into_iter().map(|(id, count)| FencingReport { broker: id.get(), count });
     report::add_fencings(&mut fields, fencings.collect());
+    if let Some(master) = &node.host.keys {
+        report::add_keys(&mut fields, &keys(node, master.ids()));
+    }
     fields
 }
 
@@ -26,6 +31,15 @@ fn of_itself(node: &Node) -> NodeReport {
         directories: store.map(directories).unwrap_or_default(),
         certificates: node.tls.certificates(),
     }
+}
+
+fn keys(node: &Node, loaded: Vec<String>) -> KeysReport {
+    let config = node.config();
+    let paths = config.log_dirs.iter().chain([&config.metadata_log_dir]);
+    let of_directories = paths.filter_map(|path| node.host.disk.keys_of(path));
+    let needed = BTreeSet::from_iter(of_directories.map(|keys| keys.master_id()));
+    let problem = node.lifecycle.key_problem.borrow().clone();
+    KeysReport { loaded, needed: Vec::from_iter(needed), problem }
 }
 
 fn directories(store: &Store) -> Vec<DirectoryReport> {

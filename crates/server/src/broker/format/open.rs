@@ -6,7 +6,7 @@ use millrace_config::{Config, broker};
 use millrace_host::{Disk, Host};
 use millrace_model::DirectoryId;
 use millrace_quorum::METADATA_FOLDER;
-use millrace_storage::{LogDirectory, MetaProperties};
+use millrace_storage::{LogDirectory, MetaProperties, encryption};
 
 use super::{
     Bootstrap, ConfigError, FormatOptions, cannot_read, check_identity, directories, format,
@@ -59,6 +59,9 @@ pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
             Ok(Some(found)) => {
                 let expected = cluster_id.get_or_insert_with(|| found.cluster_id.clone());
                 check_identity(config, expected, &path, &found)?;
+                if found.is_encrypted && host.keys.is_none() {
+                    return refuse(encryption::refusal_without_keys(&path));
+                }
             }
             Ok(None) => empty.push(path),
             Err(error) if error.is_disk_failure() => leave_out(path, error.to_string())?,

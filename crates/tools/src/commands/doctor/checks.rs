@@ -4,6 +4,7 @@ pub mod causes;
 mod faults;
 mod groups;
 mod leaders;
+mod master_keys;
 mod nodes;
 mod placement;
 mod quorum;
@@ -24,6 +25,7 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     groups::dead_letters,
     groups::rebalancing,
     leaders::check,
+    master_keys::check,
     nodes::certificates,
     nodes::clocks,
     nodes::flapping,

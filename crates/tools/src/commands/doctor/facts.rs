@@ -7,7 +7,7 @@ use millrace_client::admin::configs::ConfigEntry;
 use millrace_client::{TopicPartition, TransactionDescription};
 use millrace_model::{BrokerId, Offset, ProducerId, Timestamp};
 use millrace_protocol::report::{
-    DirectoryReport, FencingReport, NodeReport, RebalanceReport, TierReport,
+    DirectoryReport, FencingReport, KeysReport, NodeReport, RebalanceReport, TierReport,
 };
 
 /// The names of the settings that are gathered.
@@ -69,6 +69,8 @@ pub struct Broker {
     pub fencings: Vec<FencingReport>,
     /// Its work with the store of objects, if it has one.
     pub tier: Option<TierReport>,
+    /// Its master keys, if it encrypts.
+    pub keys: Option<KeysReport>,
     pub clock: Option<Clock>,
     pub directories: BTreeMap<String, Directory>,
     /// The highest level of each feature that the broker supports.

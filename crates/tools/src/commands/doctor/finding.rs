@@ -36,6 +36,7 @@ pub enum Check {
     HangingTransaction,
     WeakQuorum,
     Certificate,
+    MasterKey,
     Clock,
     LongTransaction,
     GroupRebalances,

@@ -149,6 +149,7 @@ fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>)
         report: report.clone(),
         fencings,
         tier,
+        keys: report::read_keys(&cluster.unknown_tagged_fields),
         clock: *clock,
         directories,
         features,

@@ -1,0 +1,82 @@
+//! The master keys of encryption at rest, as the brokers report them.
+
+use std::collections::BTreeSet;
+
+use millrace_model::BrokerId;
+use millrace_protocol::report::KeysReport;
+
+use crate::commands::doctor::facts::{Broker, Facts};
+use crate::commands::doctor::finding::{Check, Finding, Severity};
+use crate::commands::doctor::wording::{Commands, named};
+
+/// Checks that all brokers have the keys in use, and names the keys that are not the current one.
+pub fn check(facts: &Facts, _: &Commands) -> Vec<Finding> {
+    let reports = || facts.brokers.values().filter_map(|broker| broker.keys.as_ref());
+    let current = BTreeSet::from_iter(reports().filter_map(|keys| keys.loaded.first()));
+    let all =
+        BTreeSet::from_iter(reports().flat_map(|keys| keys.loaded.iter().chain(&keys.needed)));
+    let mut findings = Vec::from_iter(unreadable(facts));
+    if current.is_empty() {
+        return findings;
+    }
+    let plain = brokers(facts, |broker| broker.report.is_some() && broker.keys.is_none());
+    if !plain.is_empty() {
+        let problem =
+            format!("Encryption at rest is off on {} only", named("broker", plain.iter()));
+        let advice = "set millrace.encryption.key.file there as on the other brokers, and restart";
+        findings.push(Check::MasterKey.warning(problem).step(advice, []));
+    }
+    for id in all {
+        let users = with_keys(facts, |keys| keys.needed.contains(id));
+        let lacking = with_keys(facts, |keys| !keys.loaded.contains(id));
+        if !users.is_empty() && !lacking.is_empty() {
+            let lacking = named("broker", lacking.iter());
+            let problem = format!("The master key '{id}' is in use, and missing on {lacking}");
+            let finding = Check::MasterKey.warning(problem);
+            let finding = finding.effect("what it has sealed cannot be read there");
+            findings.push(finding.step("add the key there, below the first line", []));
+        } else if !current.contains(id) {
+            findings.push(not_current(facts, id, &users));
+        }
+    }
+    findings
+}
+
+fn brokers(facts: &Facts, is_wanted: impl Fn(&Broker) -> bool) -> Vec<BrokerId> {
+    facts.brokers.iter().filter(|(_, broker)| is_wanted(broker)).map(|(id, _)| *id).collect()
+}
+
+fn with_keys(facts: &Facts, is_wanted: impl Fn(&KeysReport) -> bool) -> Vec<BrokerId> {
+    brokers(facts, |broker| broker.keys.as_ref().is_some_and(&is_wanted))
+}
+
+fn unreadable(facts: &Facts) -> Option<Finding> {
+    let first = facts.brokers.values().find_map(|broker| broker.keys.as_ref()?.problem.as_ref())?;
+    let failing = with_keys(facts, |keys| keys.problem.is_some());
+    let problem =
+        format!("The master keys cannot be renewed on {}", named("broker", failing.iter()));
+    let finding = Check::MasterKey.warning(problem).effect(first);
+    Some(finding.step("correct that before the next start, which needs the keys", []))
+}
+
+fn not_current(facts: &Facts, id: &str, users: &[BrokerId]) -> Finding {
+    let note = |problem: String| Check::MasterKey.found(Severity::Note, problem);
+    let silent = brokers(facts, |broker| broker.report.is_none());
+    if !users.is_empty() {
+        let users = named("broker", users.iter());
+        note(format!("The old master key '{id}' is still needed by {users}"))
+            .step("keep it until all directories and tiers have changed to the current key", [])
+    } else if !silent.is_empty() {
+        let silent = named("broker", silent.iter());
+        note(format!("The master key '{id}' may still be needed by {silent}"))
+            .step("keep it until all brokers run", [])
+    } else {
+        note(format!("No broker and no tier uses the master key '{id}'"))
+            .step("if it is the new key, make it the first line on all nodes", [])
+            .step(
+                "if it is the old key, remove it; on a node that is only a controller, first see \
+                 which key it needs",
+                ["millrace storage info -c server.properties".to_owned()],
+            )
+    }
+}
