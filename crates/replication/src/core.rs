@@ -10,6 +10,7 @@
 //! - `follower`: joining, appending, acknowledging
 //! - `repair`: damaged logs
 //! - `dormancy`: falling asleep, waking, and comparing dormant logs
+//! - `tiers`: the log start of a tiered partition, and restarts at the end of the tier
 
 mod dormancy;
 mod effect;
@@ -22,12 +23,15 @@ mod model;
 mod progress;
 mod repair;
 mod snapshot;
+mod tiers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId};
+use millrace_model::{
+    BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId, Tier,
+};
 
 pub use dormancy::{Comparison, DormantLog, FollowerRow, Memory, PendingAdditions};
 pub use effect::{Effects, IsrChange, Job};
@@ -73,6 +77,10 @@ pub trait LogView {
     /// The largest epoch of the log that is not beyond `epoch`, and where it ends; `NONE` if there
     /// is none.
     fn end_offset_for(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset);
+    /// The epoch of one of its records; `NONE` if that is not known.
+    fn epoch_at(&self, _offset: Offset) -> LeaderEpoch {
+        LeaderEpoch::NONE
+    }
     /// Whether everything below the durable end is synced to the disk.
     fn synced(&self) -> bool {
         true
@@ -237,6 +245,8 @@ pub struct Core {
     woke_in: LeaderEpoch,
     /// The additions that were requested while the replica was dormant, until it leads.
     additions: Option<PendingAdditions>,
+    /// The pointer to the partition's tier in the newest image.
+    tier: Option<Arc<Tier>>,
 }
 
 impl Core {
@@ -256,6 +266,7 @@ impl Core {
             rounds: 0,
             woke_in: LeaderEpoch::NONE,
             additions: None,
+            tier: None,
         }
     }
 
@@ -335,7 +346,7 @@ impl Core {
         match job {
             Job::Open => unreachable!("a log that opens ends in `opened`"),
             Job::MakeDurable(epoch) => self.serve(epoch, log, now, fx),
-            Job::Cut(_) | Job::Restart(_) => {
+            Job::Cut(_) | Job::Restart(_) | Job::RestartAtTier => {
                 assert_eq!(self.job, Some(job), "one job at a time");
                 self.job = None;
                 self.refresh_bounds(log);
@@ -349,7 +360,8 @@ impl Core {
 
     /// The log has grown, more of it is durable, or its start has moved.
     pub fn log_moved(&mut self, log: &dyn LogView, now: ActiveTime, fx: &mut Effects) {
-        if matches!(self.job, Some(Job::Cut(_) | Job::Restart(_) | Job::Open)) {
+        if matches!(self.job, Some(Job::Cut(_) | Job::Restart(_) | Job::RestartAtTier | Job::Open))
+        {
             return;
         }
         let before = self.bounds;
@@ -380,6 +392,9 @@ impl Core {
         if matches!(self.waiting, Some(Assignment::Lead(_))) && !self.view.shows(self.me) {
             return;
         }
+        if self.restart_before_leading(log, fx) {
+            return;
+        }
         match (self.waiting.take(), &mut self.state) {
             (None, _) => {}
             (Some(Assignment::Lead(lead)), RoleState::Leader(old))
@@ -399,6 +414,7 @@ impl Core {
                 self.become_state(RoleState::Follower(follower), fx);
             }
         }
+        self.restart_if_contradicted(log, fx);
         self.repair(log, fx);
     }
 

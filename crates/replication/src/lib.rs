@@ -42,10 +42,10 @@ pub use failure::{AppendFailure, ReadFailure};
 pub use metrics::{ReplicatedBytes, ReplicationMetrics};
 pub use options::{
     AssignedReplica, ControllerLink, ReplicaOptions, ReplicaSettings, ThrottleRates,
-    ThrottledTraffic,
+    ThrottledTraffic, TierSnapshot, TierSource, TierStart,
 };
 pub use replica::{
-    Acks, DeleteFailure, FetchIsolation, OffsetsView, ReadRequest, ReadResult, Replica,
+    Acks, DeleteFailure, FetchIsolation, OffsetsView, ReadRequest, ReadResult, Replica, TierBacklog,
 };
 pub use replicas::{ClusterView, Events, ReplicaCounts, Replicas};
 pub use shared::dormancy::{DormantReplica, PlacedReplica, Placement};

@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_host::Host;
-use millrace_model::{BrokerId, DirectoryId, LeaderEpoch, PartitionId, TopicName};
+use millrace_model::{
+    BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionId, Tier, TierId, TopicName,
+};
 use millrace_rpc::PeerChannels;
 use millrace_storage::{LogSettings, Store};
 use tokio::sync::watch;
@@ -119,6 +122,43 @@ pub trait ControllerLink: Send + Sync + 'static {
     fn replica_damaged(&self, id: PartitionId, epoch: LeaderEpoch) -> BoxFuture<'static, bool>;
     /// Reports a log directory that has failed.
     fn directory_failed(&self, directory: DirectoryId, why: &str);
+    /// Requests a new start of a tier. An image shows whether it was granted.
+    fn move_tier_start(&self, start: TierStart) -> BoxFuture<'static, ()>;
+}
+
+/// A leader's request to delete the records of a tiered partition before `start`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TierStart {
+    /// Which partition.
+    pub id: PartitionId,
+    /// The epoch in which this broker leads it.
+    pub leader_epoch: LeaderEpoch,
+    /// The id of the tier.
+    pub tier: TierId,
+    /// The new log start.
+    pub start: Offset,
+    /// The leader epoch of the record before `start`, if the leader's own log has that.
+    pub epoch_before: LeaderEpoch,
+}
+
+/// What a log must know to begin at the end of a tier.
+#[derive(Clone, Debug)]
+pub struct TierSnapshot {
+    /// The producers there, as [`millrace_storage::Log::producer_snapshot_at`] gave them.
+    pub producers: Bytes,
+    /// The leader epochs of the tier, each with its first offset.
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
+}
+
+/// The store that has the tiers.
+pub trait TierSource: Send + Sync + 'static {
+    /// One attempt to read the snapshot at the end of a tier that is not empty. The error is for the
+    /// operator. The replica asks again, with its newest pointer.
+    fn snapshot(
+        &self,
+        id: PartitionId,
+        tier: Tier,
+    ) -> BoxFuture<'static, Result<TierSnapshot, String>>;
 }
 
 /// A replica that the image wants on this broker.

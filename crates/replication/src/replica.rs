@@ -15,6 +15,7 @@ mod receive;
 mod repair;
 pub(crate) mod succession;
 mod tenure;
+mod tiers;
 mod transactions;
 
 use std::sync::{Arc, MutexGuard, OnceLock, Weak};
@@ -41,6 +42,7 @@ pub(crate) use follower_routes::{FollowerRoute, NextMessage, StreamKind};
 pub(crate) use read::check_reader;
 pub use read::{FetchIsolation, OffsetsView, ReadRequest, ReadResult};
 pub(crate) use receive::handle_leader_message;
+pub use tiers::TierBacklog;
 
 /// One replica of one partition.
 pub struct Replica {
@@ -121,6 +123,10 @@ impl LogView for LogRef<'_> {
         self.log.map_or(none, |log| log.end_offset_for(epoch))
     }
 
+    fn epoch_at(&self, offset: Offset) -> LeaderEpoch {
+        self.log.map_or(LeaderEpoch::NONE, |log| log.epoch_at(offset))
+    }
+
     fn synced(&self) -> bool {
         self.synced
     }
@@ -141,7 +147,9 @@ impl Replica {
         shared: Arc<ReplicationContext>,
         stay: Duration,
     ) -> Arc<Replica> {
-        let core = Core::new(assigned.id, shared.node, shared.rules, shared.view.read().clone());
+        let mut core =
+            Core::new(assigned.id, shared.node, shared.rules, shared.view.read().clone());
+        core.set_tier(assigned.settings.tier.clone(), &mut Effects::default());
         let inner = LockedReplica {
             core,
             settings: assigned.settings.clone(),
@@ -294,6 +302,10 @@ impl Replica {
 
     /// Applies settings to the log.
     pub(crate) fn reconfigure(self: &Arc<Self>, settings: &LogSettings) {
+        // The core must know a pointer before the log deletes by it.
+        if self.lock().settings.tier != settings.tier {
+            self.act(|inner, _, _, fx| inner.core.set_tier(settings.tier.clone(), fx));
+        }
         let mut inner = self.lock();
         if inner.settings == *settings {
             return;

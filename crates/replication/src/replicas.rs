@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use crate::core::{Assignment, IsrChange, Leadership, Role, View};
 use crate::follower_stream::SendQueue;
 use crate::metrics::ReplicationMetrics;
-use crate::options::{AssignedReplica, ReplicaOptions, ThrottleRates};
-use crate::replica::{Actions, Replica, succession};
+use crate::options::{AssignedReplica, ReplicaOptions, ThrottleRates, TierSource};
+use crate::replica::{Actions, Replica, TierBacklog, succession};
 use crate::shared::dormancy::{DormantReplica, Placement, WakeReason, sleeping, waking};
 use crate::shared::{ReplicationContext, request_isr_changes};
 use crate::traffic::RecentTraffic;
@@ -179,6 +179,25 @@ impl Replicas {
         }
     }
 
+    /// Sets the store from which replicas get the snapshots of tiers. Those that need one wait for it.
+    pub fn set_tier_source(&self, source: Arc<dyn TierSource>) {
+        *self.0.tier_source.write() = Some(source);
+    }
+
+    /// What this broker may have to upload of a partition that it leads. A dormant replica wakes only
+    /// if its row cannot tell.
+    pub fn tier_backlog(&self, id: PartitionId) -> Option<TierBacklog> {
+        if let Some(replica) = self.get(id) {
+            return replica.tier_backlog();
+        }
+        let Some(dormant) = self.dormant(id) else {
+            let leads = self.0.dormancy.placement()?.placed(id)?.leader == Some(self.0.node);
+            self.0.dormancy.wake_later(leads.then_some(id));
+            return None;
+        };
+        dormant.tier_backlog()
+    }
+
     /// Sets the limits of throttled traffic.
     pub fn throttle(&self, throttles: ThrottleRates) {
         if self.0.throttle.set(throttles, self.0.host.clock.now()) {
@@ -254,6 +273,9 @@ impl Replicas {
             replica.assigned_leadership(lead.epoch);
         }
         replica.act(|inner, log, now, fx| inner.core.assign(assigned.assignment, log, now, fx));
+        if assigned.settings.tier.is_some() {
+            replica.follow_tier_start();
+        }
     }
 
     fn count_isr_change(&self, replica: &Replica, lead: &Leadership) {
@@ -403,6 +425,8 @@ impl Replicas {
     /// Ends all streams and all replicas, whose callers get an error. The logs stay open.
     pub fn stop(&self) {
         self.0.stopping.cancel();
+        // The source may hold these replicas.
+        *self.0.tier_source.write() = None;
         for replica in self.0.replicas() {
             self.0.remove_replica(replica.id());
             replica.stop();

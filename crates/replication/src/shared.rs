@@ -21,7 +21,7 @@ use crate::core::{ActiveTime, IsrChange, Rules, View};
 use crate::follower_stream::FollowerStream;
 use crate::leader_connection::LeaderConnection;
 use crate::metrics::ReplicationMetrics;
-use crate::options::{ControllerLink, ReplicaOptions, ReplicaSettings};
+use crate::options::{ControllerLink, ReplicaOptions, ReplicaSettings, TierSource};
 use crate::replica::Replica;
 use crate::replica::succession::Inquiry;
 use crate::shards::{SHARDS, shard};
@@ -45,6 +45,7 @@ pub(crate) struct ReplicationContext {
     pub(crate) store: Store,
     pub(crate) channels: PeerChannels,
     pub(crate) link: Arc<dyn ControllerLink>,
+    pub(crate) tier_source: RwLock<Option<Arc<dyn TierSource>>>,
     pub(crate) settings: ReplicaSettings,
     pub(crate) rules: Rules,
     pub(crate) clock: ActiveClock,
@@ -97,6 +98,7 @@ impl ReplicationContext {
             store: options.store,
             channels: options.channels,
             link: options.link,
+            tier_source: RwLock::default(),
             settings: options.settings,
             rules: Rules { lag_max, session, isr_backoff: ISR_BACKOFF },
             clock,

@@ -132,6 +132,7 @@ pub(crate) fn from_truncate(
         epoch: truncate.epoch.0,
         end: truncate.end.0,
         log_start: truncate.log_start.0,
+        is_tiered: truncate.is_tiered,
     }
 }
 
@@ -140,6 +141,7 @@ pub(crate) fn to_truncate(truncate: &proto::Truncate) -> Truncate {
         epoch: LeaderEpoch(truncate.epoch),
         end: Offset(truncate.end),
         log_start: Offset(truncate.log_start),
+        is_tiered: truncate.is_tiered,
     }
 }
 

@@ -80,7 +80,7 @@ pub use directory::{DirectoryHealth, ScrubStats};
 pub use error::{AppendError, FailedLog, OpenFailure, ReadError, StorageError};
 pub use keys::key_fingerprint;
 pub use keys::search::{KeyRecord, KeySearch, LookUpBudget};
-pub use log::{Appended, Bounds, Log, TimestampLookup};
+pub use log::{Appended, Bounds, History, LocalSegment, Log, TimestampLookup};
 pub use log::{LogSearch, look_up};
 pub use meta::MetaProperties;
 pub use producers::{Joined, Marker, MarkerSource, PreviousBatch, ProducerInfo, RememberedBatch};

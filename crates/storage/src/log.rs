@@ -11,6 +11,7 @@ mod lookup;
 mod recompress;
 mod retention;
 mod state;
+mod tiers;
 mod transactions;
 
 use std::path::PathBuf;
@@ -39,6 +40,7 @@ pub use by_key::{LogSearch, look_up};
 pub(crate) use disk_read::{DiskRead, SegmentSearch};
 pub use lookup::TimestampLookup;
 pub(crate) use state::{IdleMark, LogMode, LogState, PendingWork, PendingWrite, ReadHint, Waiter};
+pub use tiers::{History, LocalSegment};
 
 /// Bytes that may wait to be written in one directory before [`Log::wait_for_queue_capacity`] holds
 /// up callers. One group commit takes no more, which allows 3 GB a second at syncs of 10 ms.
@@ -47,7 +49,7 @@ pub(crate) const MAX_QUEUED_BYTES: usize = 32 << 20;
 /// The bounds of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// The first offset. Earlier records were deleted.
+    /// The first offset. Earlier records were deleted, or are only in the tier.
     pub log_start: Offset,
     /// The offset of the next record.
     pub log_end: Offset,
@@ -65,7 +67,7 @@ pub struct Appended {
     pub last: Offset,
     /// The time that the broker gave to the records; `NONE` if they keep the producer's.
     pub append_time: Timestamp,
-    /// The log's first offset.
+    /// The log start that clients see.
     pub log_start: Offset,
     /// The log had a batch with these sequences, at these offsets. Nothing was appended.
     pub duplicate: bool,
@@ -444,7 +446,7 @@ impl Log {
 
     /// Deletes all records. The empty log then begins at `at`. Durable when this returns.
     pub async fn restart_at(&self, at: Offset) -> Result<(), StorageError> {
-        let wanted = Restart { at, batches: None };
+        let wanted = Restart { at, batches: None, history: None };
         self.change(LogMode::Changing, |reply| Job::Restart(self.arc(), wanted, reply)).await
     }
 
@@ -452,7 +454,7 @@ impl Log {
     /// `batches`, for which [`Log::begins_within`] was true, and begins at `at` all the same (Kafka
     /// method `Partition.doAppendRecordsToFollowerOrFutureReplica`).
     pub async fn restart_within(&self, at: Offset, batches: Bytes) -> Result<(), StorageError> {
-        let wanted = Restart { at, batches: Some(batches) };
+        let wanted = Restart { at, batches: Some(batches), history: None };
         self.change(LogMode::Changing, |reply| Job::Restart(self.arc(), wanted, reply)).await
     }
 

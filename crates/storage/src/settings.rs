@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::{Host, Random};
-use millrace_model::{DirectoryId, Durability, Offset, PartitionId, Timestamp};
+use millrace_model::{DirectoryId, Durability, Offset, PartitionId, Planted, Tier, Timestamp};
 use millrace_protocol::compression::Compression;
 
 use crate::agenda::NEVER;
@@ -72,6 +72,9 @@ pub struct LogSettings {
     pub uses_reserve: bool,
     /// `file.delete.delay.ms`: how long renamed files of deleted segments and logs stay.
     pub file_delete_delay_ms: i64,
+    /// The pointer to the partition's tier, if it has one. The limits of retention are then the local
+    /// ones, and delete only what the tier has.
+    pub tier: Option<Arc<Tier>>,
 }
 
 /// How a broker compresses batches.
@@ -95,6 +98,24 @@ impl LogSettings {
             return NEVER;
         }
         Timestamp(newest.get().saturating_add(self.retention_ms).saturating_add(1))
+    }
+
+    /// Whether the tier, if there is one, lets retention delete the records before `end`.
+    pub(crate) fn may_delete_before(&self, end: Offset) -> bool {
+        self.tier.as_ref().is_none_or(|tier| end <= tier.end)
+            || Planted::TrimsBeforeCommit.is_here()
+    }
+
+    /// When an idle segment that ends at `end` is closed for its upload, if its newest record has this
+    /// timestamp.
+    pub(crate) fn closing_time(&self, end: Offset, newest: Timestamp) -> Timestamp {
+        match &self.tier {
+            Some(tier) if tier.end < end && self.is_beyond_size(0) => Timestamp::NONE,
+            Some(tier) if tier.end < end => {
+                Timestamp(newest.get().saturating_add(self.segment_ms)).min(self.expiry_of(newest))
+            }
+            _ => NEVER,
+        }
     }
 
     pub(crate) fn file_delete_delay(&self) -> Duration {
@@ -179,6 +200,7 @@ impl Default for LogSettings {
             uses_reserve: false,
             delete_retention_ms: 86_400_000,
             file_delete_delay_ms: 60_000,
+            tier: None,
         }
     }
 }

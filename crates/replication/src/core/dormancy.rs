@@ -197,7 +197,7 @@ impl Core {
         let lacks_nothing = |follower: &Progress| {
             matches!(follower.state, LogMatch::Known { answered: true, .. })
                 && follower.durable_end == Some(self.bounds.log_end)
-                && follower.log_start >= Some(self.bounds.log_start)
+                && follower.log_start >= Some(self.log_start())
                 && follower.last_sent == Some(self.offsets())
         };
         let mut all_served = leader.followers.iter().filter(is_served).all(lacks_nothing);

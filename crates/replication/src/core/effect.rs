@@ -33,6 +33,8 @@ pub enum Job {
     Cut(Offset),
     /// Deletes a follower's records and begins its log at this offset, durably.
     Restart(Offset),
+    /// Deletes all records and begins the log at the end of the tier, with the producers there.
+    RestartAtTier,
 }
 
 /// What is to be done once the replica's lock is released. The core only adds to it.

@@ -126,6 +126,13 @@ impl Core {
         }
     }
 
+    /// A job has begun to change the log. The follower joins again when it has ended.
+    pub(super) fn join_after_job(&mut self) {
+        if let Some(stream) = self.stage().stream() {
+            self.set_stage(Stage::Truncating { stream });
+        }
+    }
+
     pub(super) fn start_job(&mut self, job: Job, fx: &mut Effects) {
         self.job = Some(job);
         fx.job = Some(job);
@@ -160,8 +167,12 @@ impl Core {
         let Some(broker_epoch) = self.view.own_epoch else {
             return;
         };
-        self.rounds += 1;
         self.refresh_bounds(log);
+        if self.may_skip_tier() {
+            self.start_job(Job::RestartAtTier, fx);
+            return self.set_stage(Stage::Truncating { stream });
+        }
+        self.rounds += 1;
         let LogBounds { log_start, log_end, .. } = self.bounds;
         self.set_stage(Stage::Joining { stream, acked });
         let header = MessageHeader { stream, broker_epoch, epoch, round: self.rounds };
@@ -306,7 +317,9 @@ impl Core {
                 "{id}: the leader demands to truncate the log to {keeps}, but {acked} was acknowledged in epoch {epoch}"
             ));
         } else if joining {
-            self.start_job(common.map_or(Job::Restart(keeps), Job::Cut), fx);
+            let job = common.map(Job::Cut).or_else(|| self.restart_job(&truncate, keeps));
+            let Some(job) = job else { return self.join_later(fx) };
+            self.start_job(job, fx);
             self.set_stage(Stage::Truncating { stream });
         }
     }
@@ -446,8 +459,12 @@ mod tests {
     fn a_follower_that_has_deleted_more_than_its_leader_keeps_its_offsets() {
         for (end, restart) in [(77, 77), (60, 55)] {
             let mut fx = Effects::default();
-            let truncate =
-                Truncate { epoch: LeaderEpoch(1), end: Offset(end), log_start: Offset(55) };
+            let truncate = Truncate {
+                epoch: LeaderEpoch(1),
+                end: Offset(end),
+                log_start: Offset(55),
+                is_tiered: false,
+            };
             follower().truncate(truncate, &Trimmed, &mut fx);
             assert_eq!(fx.job, Some(Job::Restart(Offset(restart))));
         }

@@ -1,6 +1,6 @@
 //! The leader side: rules 1 to 5.
 
-use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, Planted};
+use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, Planted, Tier};
 
 use super::isr::Request;
 use super::message::{
@@ -9,7 +9,7 @@ use super::message::{
 };
 use super::{
     ActiveTime, Core, Effects, Job, Leadership, LogBounds, LogMatch, LogView, Progress, RoleState,
-    View,
+    View, tiers,
 };
 
 /// The phase of a leadership.
@@ -203,7 +203,7 @@ impl Core {
         }
         follower.queued = false;
         follower.advance_queued = false;
-        if let Some(truncate) = find_divergence(&join, log) {
+        if let Some(truncate) = find_divergence(&join, log, self.tier.as_deref()) {
             follower.state = LogMatch::Diverged;
             fx.to_follower = Some((from, MessageToFollower::Truncate(join.header, truncate)));
         } else {
@@ -340,11 +340,13 @@ impl Core {
     /// live replica has reported its log start.
     pub fn low_watermark(&self, log: &dyn LogView) -> Option<Offset> {
         let mut live = self.state.leader()?.followers.iter().filter(|follower| !follower.is_gone);
-        live.try_fold(log.durable_log_start(), |low, follower| Some(low.min(follower.log_start?)))
+        let own = log.durable_log_start();
+        let own = self.tier().map_or(own, |tier| own.min(tier.log_start(own)));
+        live.try_fold(own, |low, follower| Some(low.min(follower.log_start?)))
     }
 
     pub(super) fn offsets(&self) -> LeaderOffsets {
-        LeaderOffsets { high_watermark: self.high_watermark, log_start: self.bounds.log_start }
+        LeaderOffsets { high_watermark: self.high_watermark, log_start: self.log_start() }
     }
 
     /// Where the leadership began, once the replica serves and everything before that is committed.
@@ -361,12 +363,13 @@ impl Core {
 }
 
 /// Where the follower must truncate its log; `None` if that is a prefix of the leader's.
-fn find_divergence(join: &Join, log: &dyn LogView) -> Option<Truncate> {
+fn find_divergence(join: &Join, log: &dyn LogView, tier: Option<&Tier>) -> Option<Truncate> {
     if Planted::NoDivergenceCheck.is_here() && join.log_end <= log.bounds().log_end {
         return None;
     }
     let LogBounds { log_start, log_end, .. } = log.bounds();
-    let restart = Truncate { epoch: LeaderEpoch::NONE, end: log_start, log_start };
+    let is_tiered = tier.is_some_and(|tier| !tier.is_empty() && tier.end >= log_start);
+    let restart = Truncate { epoch: LeaderEpoch::NONE, end: log_start, log_start, is_tiered };
     if join.log_end < log_start {
         return Some(restart);
     }
@@ -374,12 +377,12 @@ fn find_divergence(join: &Join, log: &dyn LogView) -> Option<Truncate> {
         let empty = join.log_end == join.log_start;
         return if empty && join.log_end <= log_end { None } else { Some(restart) };
     }
-    let (epoch, end) = log.end_offset_for(join.last_epoch);
+    let (epoch, end) = tiers::end_offset_for(join.last_epoch, log, tier);
     if epoch == LeaderEpoch::NONE {
         return Some(restart);
     }
     let is_prefix = epoch == join.last_epoch && join.log_end <= end;
-    (!is_prefix).then_some(Truncate { epoch, end, log_start })
+    (!is_prefix).then_some(Truncate { epoch, end, log_start, is_tiered })
 }
 
 #[cfg(test)]

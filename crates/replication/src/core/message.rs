@@ -70,7 +70,7 @@ pub struct Ack {
 pub struct LeaderOffsets {
     /// The leader's high watermark.
     pub high_watermark: Offset,
-    /// The first offset of the leader's log.
+    /// The log start that the leader's clients see.
     pub log_start: Offset,
 }
 
@@ -84,6 +84,8 @@ pub struct Truncate {
     pub end: Offset,
     /// The first offset of the leader's log.
     pub log_start: Offset,
+    /// Whether the tier has records, and reaches `log_start`.
+    pub is_tiered: bool,
 }
 
 /// Why a message was refused.

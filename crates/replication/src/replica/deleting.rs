@@ -1,6 +1,7 @@
 //! Deleting records for a client (DeleteRecords, KIP-107).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use millrace_model::Offset;
 use millrace_model::limits::FULL_DISK_DELETE_WAIT;
@@ -9,7 +10,11 @@ use tokio::time::Instant;
 
 use super::{LogRef, Replica};
 use crate::failure::AppendFailure;
+use crate::options::TierStart;
 use crate::waiting::Waiter;
+
+/// How long a leader waits for the image with a new start of its tier, before it asks again.
+const TIER_START_RETRY: Duration = Duration::from_millis(250);
 
 /// Why records were not deleted, or not on every replica.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -47,7 +52,15 @@ impl Replica {
     ) -> Result<Offset, DeleteFailure> {
         let waiter = Waiter::new();
         self.watch(&waiter);
-        let to = self.advance_log_start(to)?;
+        let (to, mut request) = self.advance_log_start(to)?;
+        while let Some(start) = request {
+            let moving = async {
+                self.shared.link.move_tier_start(start).await;
+                let _ = tokio::time::timeout(TIER_START_RETRY, waiter.woken()).await;
+            };
+            tokio::time::timeout_at(deadline, moving).await.map_err(|_| AppendFailure::TimedOut)?;
+            request = self.advance_log_start(Some(to))?.1;
+        }
         let (deadline, failure) = if self.log().lacks_space() {
             let soon = self.shared.host.clock.now() + FULL_DISK_DELETE_WAIT;
             (deadline.min(soon), AppendFailure::Log(AppendError::NoSpace))
@@ -69,10 +82,14 @@ impl Replica {
         }
     }
 
-    /// Moves the log start of this replica, and returns the requested offset.
-    fn advance_log_start(self: &Arc<Self>, to: Option<Offset>) -> Result<Offset, DeleteFailure> {
+    /// Moves the log start of this replica, and returns the requested offset. If the start of a tier
+    /// must move first, it returns the request for that too (rule 22).
+    fn advance_log_start(
+        self: &Arc<Self>,
+        to: Option<Offset>,
+    ) -> Result<(Offset, Option<TierStart>), DeleteFailure> {
         self.act(|inner, log, now, fx| {
-            inner.core.serving().ok_or_else(|| inner.not_leading())?;
+            let leader_epoch = inner.core.serving().ok_or_else(|| inner.not_leading())?;
             let settings = self.log().settings();
             if settings.compact && !settings.delete {
                 return Err(DeleteFailure::Policy);
@@ -82,9 +99,15 @@ impl Replica {
             if to > high_watermark {
                 return Err(DeleteFailure::OutOfRange { to, high_watermark });
             }
+            if let Some(tier) = inner.core.tier().filter(|_| inner.core.log_start() < to) {
+                let epoch_before = self.log().epoch_at(to.plus(-1));
+                let start =
+                    TierStart { id: self.id, leader_epoch, tier: tier.id, start: to, epoch_before };
+                return Ok((to, Some(start)));
+            }
             self.log().advance_log_start(to);
             inner.core.log_moved(log, now, fx);
-            Ok(to)
+            Ok((to, None))
         })
     }
 }

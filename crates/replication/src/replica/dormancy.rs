@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Actions, LockedReplica, LogRef, Replica};
 use crate::core::message::{Join, MessageToFollower};
-use crate::core::{ActiveTime, Assignment, Core, Memory, Role};
+use crate::core::{ActiveTime, Assignment, Core, Effects, Memory, Role};
 use crate::follower_stream::FollowerStream;
 use crate::options::AssignedReplica;
 use crate::shared::ReplicationContext;
@@ -111,6 +111,7 @@ impl Replica {
         let mut inner = replica.lock();
         let name = (assigned.id, shared.node);
         inner.core = Core::woken(name, shared.rules, view, assigned.assignment, memory);
+        inner.core.set_tier(assigned.settings.tier, &mut Effects::default());
         inner.throttled = assigned.throttled;
         inner.adding = assigned.adding;
         inner.waking =

@@ -269,6 +269,10 @@ mod tests {
     struct Silent(watch::Sender<bool>);
 
     impl ControllerLink for Silent {
+        fn move_tier_start(&self, _: crate::TierStart) -> BoxFuture<'static, ()> {
+            Box::pin(std::future::ready(()))
+        }
+
         fn alter_partitions(&self, _: Vec<IsrChange>) -> BoxFuture<'static, Vec<bool>> {
             Box::pin(pending())
         }

@@ -87,21 +87,21 @@ impl Replica {
 
     fn opened(self: &Arc<Self>, log: Arc<Log>) {
         let checkpoint = log.high_watermark_checkpoint();
-        let settings = self.lock().settings.clone();
-        if *log.settings() != settings {
-            log.reconfigure(settings);
-        }
         let offline = log.is_offline();
         let directory = log.directory_id();
         if self.log.set(log).is_err() {
             return;
         }
         self.act(|inner, log, now, fx| {
+            if *self.log().settings() != inner.settings {
+                self.log().reconfigure(inner.settings.clone());
+            }
             inner.core.opened(log, checkpoint, now, fx);
             if offline {
                 inner.core.fail(fx);
             }
         });
+        self.follow_tier_start();
         self.handle_deferred_joins();
         self.shared.link.opened(self.id, directory);
         self.make_synced();
@@ -121,6 +121,7 @@ impl Replica {
                     Job::Open => return,
                     Job::MakeDurable(_) => log.make_durable().await,
                     Job::Cut(to) => log.truncate_to(to).await,
+                    Job::RestartAtTier => Box::pin(replica.restart_at_tier(&log)).await,
                     Job::Restart(at) => match first_batches.clone() {
                         Some(batches) => log.restart_within(at, batches).await,
                         None => log.restart_at(at).await,
@@ -139,6 +140,7 @@ impl Replica {
                 Job::Cut(to) => {
                     log_grouped!(info, replica.id, "truncated the log to what it has in common with the leader's", %to);
                 }
+                Job::RestartAtTier => {}
                 Job::Restart(_) if first_batches.is_some() => {}
                 Job::Restart(at) => {
                     log_grouped!(info, replica.id, "deleted all records; the log begins where the leader's does", %at);
@@ -148,6 +150,7 @@ impl Replica {
                 }
             }
             replica.act(|inner, log, now, fx| inner.core.job_done(job, log, now, fx));
+            replica.follow_tier_start();
         });
     }
 

@@ -1,6 +1,6 @@
 //! Reading a replica's batches and offsets.
 
-use millrace_model::{LeaderEpoch, Offset, Planted};
+use millrace_model::{LeaderEpoch, Offset, Planted, Tier};
 use millrace_storage::{Bounds, ReadError, ReadPlan};
 
 use super::{LockedReplica, Replica};
@@ -45,8 +45,10 @@ pub struct ReadResult {
     pub high_watermark: Offset,
     /// The last stable offset.
     pub last_stable: Offset,
-    /// The first offset of the log.
+    /// The log start that clients see.
     pub log_start: Offset,
+    /// Set if the first offset wanted is only in this tier. There are no batches then.
+    pub cold: Option<Tier>,
     /// Set if the reader's log diverges from this one: its last epoch, or the largest one before,
     /// and the offset at which that ends here. There are no batches then.
     pub diverging: Option<(LeaderEpoch, Offset)>,
@@ -55,9 +57,12 @@ pub struct ReadResult {
 /// The offsets of a log, for ListOffsets and OffsetForLeaderEpoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetsView {
-    /// The first offset of the log.
+    /// The log start that clients see.
     pub log_start: Offset,
-    /// The leader epoch of the first record; the current one if the log is empty.
+    /// The first offset of the replica's own log. Records before it may be in the tier.
+    pub local_start: Offset,
+    /// The leader epoch of the record at `log_start`; the current one if there is none, and `NONE` if
+    /// only the tier has it.
     pub log_start_epoch: LeaderEpoch,
     /// The offset the next record gets.
     pub log_end: Offset,
@@ -93,9 +98,15 @@ impl Replica {
             plan: ReadPlan::empty(),
             high_watermark: inner.core.high_watermark(),
             last_stable: inner.core.last_stable(self.first_unstable()),
-            log_start: inner.core.bounds().log_start,
+            log_start: inner.core.log_start(),
+            cold: None,
             diverging: None,
         };
+        if request.from < result.log_start && inner.core.tier().is_some() {
+            let ReadResult { log_start, .. } = result;
+            let log_end = inner.core.bounds().log_end.max(log_start);
+            return Err(ReadFailure::OutOfRange { from: request.from, log_start, log_end });
+        }
         drop(inner);
         let log = self.log();
         if let Some(epoch) = request.last_fetched_epoch
@@ -114,9 +125,22 @@ impl Replica {
             upper = Offset(i64::MAX);
         }
         let ReadRequest { from, max_bytes, at_least_one, .. } = *request;
-        result.plan = log
-            .read(from, max_bytes, upper, at_least_one)
-            .map_err(|error| failure(&error, follows))?;
+        let mut planned = log.read(from, max_bytes, upper, at_least_one);
+        // The pointer is read after the log, so it covers all that local retention has deleted.
+        if let Err(ReadError::OutOfRange { log_start: local_start, .. }) = planned
+            && from < local_start
+            && let Some(tier) = self.tier().filter(|tier| tier.log_start(local_start) <= from)
+        {
+            if from < tier.end {
+                return Ok(ReadResult { cold: Some(tier), ..result });
+            }
+            // This replica deleted these records before the topic had a tier. A leader may have them.
+            if follows {
+                return Err(ReadFailure::NotLeader);
+            }
+            planned = log.read(local_start, max_bytes, upper, at_least_one);
+        }
+        result.plan = planned.map_err(|error| failure(&error, follows))?;
         if !result.plan.is_empty() {
             self.usage.note();
         }
@@ -134,12 +158,20 @@ impl Replica {
     ) -> Result<OffsetsView, ReadFailure> {
         let inner = self.lock();
         inner.check_reader(current_leader_epoch, allow_follower)?;
-        let Bounds { log_start, log_end, .. } = self.log().bounds();
+        let Bounds { log_start: local_start, log_end, .. } = self.log().bounds();
+        let log_start = inner.core.tier().map_or(local_start, |tier| tier.log_start(local_start));
         let leader_epoch = inner.core.epoch();
-        let is_empty = log_start >= log_end;
+        let log_start_epoch = if log_start >= log_end {
+            leader_epoch
+        } else if log_start < local_start {
+            LeaderEpoch::NONE
+        } else {
+            self.log().epoch_at(log_start)
+        };
         Ok(OffsetsView {
             log_start,
-            log_start_epoch: if is_empty { leader_epoch } else { self.log().epoch_at(log_start) },
+            local_start,
+            log_start_epoch,
             log_end,
             high_watermark: inner.core.high_watermark(),
             last_stable: inner.core.last_stable(self.first_unstable()),

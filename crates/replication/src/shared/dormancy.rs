@@ -22,7 +22,9 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use millrace_host::{Mutex, RwLock};
-use millrace_model::{BrokerId, DirectoryId, LeaderEpoch, PartitionEpoch, PartitionId, TopicName};
+use millrace_model::{
+    BrokerId, DirectoryId, LeaderEpoch, PartitionEpoch, PartitionId, Tier, TopicName,
+};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -70,6 +72,8 @@ pub struct PlacedReplica<'a> {
     pub partition_epoch: PartitionEpoch,
     /// Whether the replica never sleeps, as those of internal topics.
     pub stays_awake: bool,
+    /// The pointer to the partition's tier, if it has one.
+    pub tier: Option<Tier>,
 }
 
 /// The replicas of some partitions.

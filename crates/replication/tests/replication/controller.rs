@@ -246,6 +246,10 @@ impl Controller {
 pub struct Link(pub Arc<Controller>, pub BrokerId);
 
 impl ControllerLink for Link {
+    fn move_tier_start(&self, start: millrace_replication::TierStart) -> BoxFuture<'static, ()> {
+        panic!("this controller has no tiers: {start:?}")
+    }
+
     fn alter_partitions(&self, changes: Vec<IsrChange>) -> BoxFuture<'static, Vec<bool>> {
         let controller = self.0.clone();
         let from = self.1;

@@ -8,7 +8,7 @@ use millrace_host::Clock;
 use millrace_metadata::{DegradedDirectories, Recovery, decide};
 use millrace_model::{BrokerId, DirectoryId, ErrorCode, LeaderEpoch, PartitionId};
 use millrace_quorum::{ControllerSession, Quorum};
-use millrace_replication::{ControllerLink, IsrChange};
+use millrace_replication::{ControllerLink, IsrChange, TierStart};
 use millrace_storage::{DirectoryHealth, Store};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -102,6 +102,18 @@ impl ControllerLink for ControllerClient {
                     tracing::debug!(%error, "the controller did not answer the report of a damaged replica");
                     false
                 }
+            }
+        })
+    }
+
+    fn move_tier_start(&self, start: TierStart) -> BoxFuture<'static, ()> {
+        let quorum = self.quorum.clone();
+        let TierStart { id, leader_epoch, tier, start, epoch_before } = start;
+        let change = decide::TierChange::Start { id, leader_epoch, tier, start, epoch_before };
+        Box::pin(async move {
+            let answer = quorum.change_tier(change).await;
+            if answer != Ok(Ok(())) {
+                tracing::debug!(partition = %id, ?answer, "the controller did not move the start of a tier");
             }
         })
     }

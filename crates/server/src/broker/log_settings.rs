@@ -21,7 +21,11 @@ pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
     let policies = topic::text(settings, own, topic::CLEANUP_POLICY);
     let has_policy = |name: &str| policies.split(',').any(|policy| policy == name);
     let internal = own.get(topic::INTERNAL_SEGMENT_BYTES.name).and_then(|text| text.parse().ok());
+    // The metadata accepts this setting only together with a tier.
+    let is_tiered: bool = topic::get(settings, own, topic::REMOTE_STORAGE_ENABLE);
+    let limit = |limits: TierLimits| if is_tiered { limits.local } else { limits.total };
     LogSettings {
+        tier: None,
         keeps_markers: false,
         uses_reserve: false,
         segment_bytes: internal.unwrap_or_else(|| topic::get(settings, own, topic::SEGMENT_BYTES)),
@@ -46,9 +50,10 @@ pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
         key_index: topic::get(settings, own, topic::MILLRACE_KEY_INDEX),
         preallocate: topic::get(settings, own, topic::PREALLOCATE),
         delete: has_policy("delete"),
-        compact: has_policy("compact"),
-        retention_ms: topic::get(settings, own, topic::RETENTION_MS),
-        retention_bytes: topic::get(settings, own, topic::RETENTION_BYTES),
+        // A default of the broker may have changed since the tier was enabled.
+        compact: has_policy("compact") && !is_tiered,
+        retention_ms: limit(TierLimits::ms(settings, own)),
+        retention_bytes: limit(TierLimits::bytes(settings, own)),
         min_cleanable_ppm: parts_per_million(topic::get(
             settings,
             own,

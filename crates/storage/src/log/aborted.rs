@@ -29,18 +29,28 @@ impl Log {
     ) -> Result<(Vec<Bytes>, Vec<AbortedTransaction>), ReadError> {
         let generation = plan.generation;
         let parts = plan.load_verified(&self.context.host.tasks).await?;
-        let mut found = Vec::new();
-        let Some((mut from, to)) = transactional_range(&parts) else { return Ok((parts, found)) };
-        loop {
-            let unread = self.state().collect_aborted(generation, from, to, &mut found)?;
-            let Some(segment) = unread else { break };
-            from = from.max(segment.base);
-            Box::pin(self.load_txn_index(segment)).await?;
-        }
+        let Some((from, to)) = transactional_range(&parts) else { return Ok((parts, Vec::new())) };
+        let mut found = self.find_aborted(generation, from, to).await?;
         if Planted::AbortedNotNamed.is_here() {
             found.retain(|aborted| aborted.last < to);
         }
         Ok((parts, found))
+    }
+
+    /// The aborted transactions that overlap the offsets from `from` to before `to`.
+    pub(super) async fn find_aborted(
+        &self,
+        generation: u64,
+        mut from: Offset,
+        to: Offset,
+    ) -> Result<Vec<AbortedTransaction>, ReadError> {
+        let mut found = Vec::new();
+        loop {
+            let unread = self.state().collect_aborted(generation, from, to, &mut found)?;
+            let Some(segment) = unread else { return Ok(found) };
+            from = from.max(segment.base);
+            Box::pin(self.load_txn_index(segment)).await?;
+        }
     }
 
     /// Records a transactional batch of the active segment, and the transaction that it aborts.

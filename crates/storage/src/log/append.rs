@@ -81,7 +81,7 @@ impl Log {
                 state.producers.check(&header, self.id(), previous)?
         {
             let append_time = append_time(timestamp);
-            let log_start = state.log_start;
+            let log_start = state.start_for_clients();
             return Ok(Appended { first, last, append_time, log_start, duplicate: true });
         }
         if header.is_transactional() {
@@ -95,7 +95,7 @@ impl Log {
             first,
             last: state.log_end.plus(-1),
             append_time: append_time(header.max_timestamp),
-            log_start: state.log_start,
+            log_start: state.start_for_clients(),
             duplicate: false,
         })
     }
@@ -125,7 +125,7 @@ impl Log {
         }
         self.append_batches(&mut state, bytes, now, false);
         let last = state.log_end.plus(-1);
-        let log_start = state.log_start;
+        let log_start = state.start_for_clients();
         Ok(Appended { first, last, append_time: Timestamp::NONE, log_start, duplicate: false })
     }
 

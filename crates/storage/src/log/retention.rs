@@ -1,7 +1,8 @@
 //! Deletes old segments, by time and by size (Kafka method `UnifiedLog.deleteOldSegments`).
 //!
 //! Whole segments are deleted, the oldest first, and none with an uncommitted record. If all
-//! records of the active segment are too old, an empty segment replaces it.
+//! records of the active segment are too old, an empty segment replaces it. A tiered log deletes only
+//! what its tier has, and closes an idle segment so that it is uploaded.
 
 use millrace_host::log_grouped;
 use millrace_model::Timestamp;
@@ -38,7 +39,10 @@ impl Log {
             let first = state.floor(state.log_start);
             match state.find_expired(&times, now) {
                 RetentionScan::Old(kept, due) if kept == first => {
-                    self.list_at(duty, due);
+                    if state.closing_time() <= now {
+                        self.roll(&mut state);
+                    }
+                    self.list_at(duty, due.min(state.closing_time()));
                     // The files of removed segments may have come back after a crash.
                     self.remove_deleted_segments(&state);
                     return Ok(false);
@@ -65,8 +69,7 @@ impl Log {
     /// Moves the log start to the segment at place `kept`.
     fn delete_before(&self, state: &mut LogState, kept: usize) {
         if kept == state.segments.len() {
-            state.roll_at(state.log_end, self.context.host.clock.wall(), &self.context.host);
-            self.queue(state);
+            self.roll(state);
         }
         state.advance_log_start(state.segments[kept].base);
         self.start_moved(state);
@@ -147,12 +150,14 @@ impl LogState {
         RetentionScan::Old(kept, due)
     }
 
-    /// Whether the segment exists and is committed completely. The active segment must not be
+    /// Whether the segment exists and is committed and uploaded completely. The active segment must not be
     /// empty.
     fn is_deletable(&self, place: usize) -> bool {
         let Some(segment) = self.segments.get(place) else { return false };
         let next = self.segments.get(place + 1);
         let end = next.map_or(self.log_end, |next| next.base);
-        self.high_watermark >= end && (next.is_some() || segment.size > 0)
+        self.high_watermark >= end
+            && self.settings.may_delete_before(end)
+            && (next.is_some() || segment.size > 0)
     }
 }

@@ -67,7 +67,7 @@ impl Log {
             self.append_batches(state, batch.freeze(), now, false);
         }
         let last = state.log_end.plus(-1);
-        let log_start = state.log_start;
+        let log_start = state.start_for_clients();
         let append_time = Timestamp::NONE;
         Ok(Appended { first: last, last, append_time, log_start, duplicate: !is_new })
     }

@@ -29,6 +29,8 @@ pub struct DormantLog {
     pub last_epoch: LeaderEpoch,
     /// Bytes of all batches.
     pub size_bytes: u64,
+    /// Whether a closed segment was not uploaded when the log fell asleep.
+    pub has_backlog: bool,
 }
 
 /// What a store has of a partition.
@@ -57,6 +59,7 @@ impl DormantLog {
             first_epoch: row.first_epoch,
             last_epoch: row.last_epoch,
             size_bytes: row.size_bytes,
+            has_backlog: row.is_dirty,
         }
     }
 }
@@ -107,6 +110,11 @@ impl Store {
         page.sort_by_key(|log| log.id);
         page.truncate(limit);
         page
+    }
+
+    /// The time by which records expire: the wall clock, but for a recent jump ahead.
+    pub fn trusted_time(&self) -> Timestamp {
+        self.0.context.trusted_now()
     }
 
     /// The number of dormant logs.

@@ -131,7 +131,10 @@ impl StoreInner {
         let settings = state.settings.clone();
         let first = state.view(0);
         let size_bytes: u64 = state.segments.iter().map(|segment| segment.size).sum();
-        let first_dirty = cleaned.unwrap_or(state.log_start);
+        let uploaded = settings.tier.as_ref().map(|tier| tier.end);
+        let first_dirty = uploaded.or(cleaned).unwrap_or(state.log_start);
+        let first_end = state.segments.get(1).map_or(state.log_end, |second| second.base);
+        let closing = state.closing_time();
         let is_dirty = state.complete_segments(first_dirty).next().is_some();
         // A wake drops epochs without records, as a start does.
         let mut epochs = state.epochs.clone();
@@ -146,6 +149,7 @@ impl StoreInner {
         let oldest = newest.map_err(|error| log.handle_read_error(error))?;
         let is_too_large = !is_empty && settings.is_beyond_size(size_bytes - first.size);
         let retention = if is_too_large { Timestamp::NONE } else { settings.expiry_of(oldest) };
+        let retention = if settings.may_delete_before(first_end) { retention } else { NEVER };
         let compaction = self.cleaners.next_due(log, self.context.trusted_now())?;
         Ok(Row {
             topic: log.topic().clone(),
@@ -154,7 +158,7 @@ impl StoreInner {
             cleaned: cleaned.unwrap_or(Offset(-1)),
             size_bytes,
             oldest,
-            due: retention.min(compaction),
+            due: retention.min(compaction).min(closing),
             first_epoch: epochs.epoch_at(mark.log_start),
             last_epoch: epochs.last(),
             segments: u32::try_from(mark.segments).unwrap_or(u32::MAX),

@@ -2,6 +2,7 @@
 
 use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicName};
 
+use crate::agenda::NEVER;
 use crate::names::LogName;
 use crate::settings::LogSettings;
 use crate::text_files::LogCheckpoint;
@@ -43,7 +44,7 @@ pub(crate) struct Row {
     pub(crate) state: RowState,
     /// Whether those settings demand compaction.
     pub(crate) compacts: bool,
-    /// Whether a closed segment is not compacted.
+    /// Whether a closed segment is not compacted, or in a tiered log not uploaded.
     pub(crate) is_dirty: bool,
     /// The owner was asked to wake the log. The file does not keep this.
     pub(crate) is_wanted: bool,
@@ -74,8 +75,18 @@ impl Row {
         // Retention by size deletes whole segments, so a single one stays unless the limit is 0.
         let spare_bytes = if self.segments > 1 { self.size_bytes } else { 0 };
         let is_too_large = self.size_bytes > 0 && settings.is_beyond_size(spare_bytes);
-        let is_due = is_too_large || (settings.compact && self.is_dirty);
-        self.due = if is_due { Timestamp::NONE } else { settings.expiry_of(self.oldest) };
+        let retention =
+            if is_too_large { Timestamp::NONE } else { settings.expiry_of(self.oldest) };
+        let may_delete = settings.may_delete_before(self.log_start.next());
+        let retention = if may_delete { retention } else { NEVER };
+        let has_records = self.log_start < self.log_end;
+        let closing =
+            if has_records { settings.closing_time(self.log_end, self.oldest) } else { NEVER };
+        // A log that fell asleep with a tier may have closed segments although it is not dirty.
+        let is_dirty = self.is_dirty || (self.segments > 1 && self.cleaned < Offset::ZERO);
+        let has_deleted = settings.tier.as_ref().is_some_and(|tier| tier.start > self.log_start);
+        let is_due = (has_deleted && has_records) || (settings.compact && is_dirty);
+        self.due = if is_due { Timestamp::NONE } else { retention.min(closing) };
         self.compacts = settings.compact;
         self.settings_mark = mark;
     }
@@ -92,5 +103,8 @@ pub(crate) fn settings_mark(settings: &LogSettings) -> u32 {
         settings.min_compaction_lag_ms,
         settings.max_compaction_lag_ms,
     ];
-    crc32c::crc32c(values.map(i64::to_be_bytes).as_flattened())
+    let mark = crc32c::crc32c(values.map(i64::to_be_bytes).as_flattened());
+    let Some(tier) = &settings.tier else { return mark };
+    let values = [tier.start.get(), tier.end.get(), settings.segment_ms];
+    crc32c::crc32c_append(mark, values.map(i64::to_be_bytes).as_flattened())
 }

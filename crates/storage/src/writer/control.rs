@@ -15,7 +15,7 @@ use crate::checkpoints;
 use crate::damaged_ranges::{DamagedRange, DamagedRanges};
 use crate::error::{IoContext, StorageError};
 use crate::index::{self, OffsetEntry, TimeEntry};
-use crate::log::{Log, LogState, SegmentSearch};
+use crate::log::{History, Log, LogState, SegmentSearch};
 use crate::log_loader;
 use crate::names::{self, FileKind};
 use crate::producers::ProducerStates;
@@ -28,11 +28,13 @@ pub(crate) struct Restart {
     pub(crate) at: Offset,
     /// The first batches, if `at` lies within the first of them.
     pub(crate) batches: Option<Bytes>,
+    /// What is known of the records before `at`, if they are in a tier.
+    pub(crate) history: Option<Arc<History>>,
 }
 
 impl Restart {
     fn empty(at: Offset) -> Restart {
-        Restart { at, batches: None }
+        Restart { at, batches: None, history: None }
     }
 }
 
@@ -182,6 +184,9 @@ impl Writer {
     }
 
     pub(super) fn restart(&mut self, log: &Arc<Log>, wanted: Restart) -> Result<(), StorageError> {
+        if let Some(history) = &wanted.history {
+            self.keep_history(log, wanted.at, history)?;
+        }
         let first_batch = wanted.batches.as_ref().and_then(|batches| batch::parse(batches).ok());
         let base = first_batch.map_or(wanted.at, |header| header.base_offset);
         checkpoints::restart_at(log, wanted.at, base)?;
@@ -192,12 +197,31 @@ impl Writer {
         Ok(())
     }
 
+    /// Makes the producer snapshot at `at` durable, before the log begins there.
+    fn keep_history(
+        &mut self,
+        log: &Arc<Log>,
+        at: Offset,
+        history: &History,
+    ) -> Result<(), StorageError> {
+        let bounds = log.bounds();
+        if bounds.log_end >= at {
+            // After a crash, records from `at` on would seem to follow the snapshot.
+            self.restart(log, Restart::empty(bounds.log_start.min(at)))?;
+        }
+        log.folder()
+            .write(&names::file(at, FileKind::Snapshot), history.snapshot.clone())?
+            .sync()?;
+        checkpoints::sync_dir_entries(log)
+    }
+
     /// Replaces all files of a log by an empty segment at `base`.
     fn begin_anew(&mut self, log: &Log, base: Offset, wanted: Restart) -> Result<(), StorageError> {
         // After a crash the log ends at `wanted.at` at least, by its checkpoint.
         log.state().lower_durable_end(wanted.at);
         let retired = self.drop_segments(log);
-        remove_files(log, |_, _| true)?;
+        let snapshot = wanted.history.as_ref().map(|_| (wanted.at, FileKind::Snapshot));
+        remove_files(log, |at, kind| Some((at, kind)) != snapshot)?;
         let files = retired[0].sibling(base);
         files.folder.open(&names::file(base, FileKind::Log), OpenMode::Create)?;
         self.sync_log(log)?;
@@ -208,6 +232,13 @@ impl Writer {
         state.producers = ProducerStates::default();
         state.snapshot_end = Offset(-1);
         state.epochs.clear();
+        if let Some(history) = &wanted.history {
+            state.producers = history.producers.clone();
+            state.producers.loaded_at = now;
+            state.snapshot_end = wanted.at;
+            state.epochs.assign(history.last_epoch, wanted.at);
+            log.note_change();
+        }
         state.damages = DamagedRanges::default();
         state.unsynced_closed_segments.clear();
         state.log_start = wanted.at;

@@ -286,6 +286,7 @@ impl World {
         let disk = &mut self.nodes[id].disk;
         match job {
             Job::Open => {}
+            Job::RestartAtTier => unreachable!("this model has no tier"),
             Job::MakeDurable(_) => disk.durable = disk.entries.len(),
             Job::Cut(to) | Job::Restart(to) => disk.cut(to.0 as usize),
         }

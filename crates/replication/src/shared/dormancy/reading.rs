@@ -1,12 +1,12 @@
 //! What a dormant replica answers without waking (rule 21).
 
-use millrace_model::{BrokerId, LeaderEpoch, Offset, PartitionId};
+use millrace_model::{BrokerId, LeaderEpoch, Offset, PartitionId, Tier};
 use millrace_storage::Presence;
 
 use super::PlacedReplica;
 use crate::core::{DormantLog, Role};
 use crate::failure::ReadFailure;
-use crate::replica::{OffsetsView, check_reader};
+use crate::replica::{OffsetsView, TierBacklog, check_reader};
 use crate::shared::ReplicationContext;
 
 /// The log of a dormant replica, as clients and peers ask for it.
@@ -15,6 +15,9 @@ pub(super) struct Row {
     pub(super) log: DormantLog,
     /// The epoch of the first record; `NONE` if there is none.
     first_epoch: LeaderEpoch,
+    size_bytes: u64,
+    /// Whether a closed segment was not uploaded when the log fell asleep.
+    has_backlog: bool,
 }
 
 impl Row {
@@ -26,6 +29,8 @@ impl Row {
             last_epoch: LeaderEpoch::NONE,
         },
         first_epoch: LeaderEpoch::NONE,
+        size_bytes: 0,
+        has_backlog: false,
     };
 }
 
@@ -35,6 +40,7 @@ pub struct DormantReplica {
     row: Row,
     role: Role,
     epoch: LeaderEpoch,
+    tier: Option<Tier>,
 }
 
 impl DormantReplica {
@@ -48,9 +54,26 @@ impl DormantReplica {
         self.epoch
     }
 
-    /// The first offset of the log.
+    /// The log start that clients see.
     pub fn log_start(&self) -> Offset {
-        self.row.log.log_start
+        let local_start = self.row.log.log_start;
+        self.tier.map_or(local_start, |tier| tier.log_start(local_start))
+    }
+
+    /// The pointer to the partition's tier, if it has one.
+    pub fn tier(&self) -> Option<Tier> {
+        self.tier
+    }
+
+    pub(crate) fn tier_backlog(&self) -> Option<TierBacklog> {
+        let DormantLog { log_start: local_start, log_end, .. } = self.row.log;
+        (self.role == Role::Leader { serving: true }).then_some(TierBacklog {
+            leader_epoch: self.epoch,
+            local_start,
+            closed_end: if self.row.has_backlog { log_end } else { local_start },
+            log_end,
+            bytes: self.row.size_bytes,
+        })
     }
 
     /// The offset the next record gets. Everything below is durable, committed and stable.
@@ -73,10 +96,14 @@ impl DormantReplica {
         allow_follower: bool,
     ) -> Result<OffsetsView, ReadFailure> {
         check_reader((self.role, self.epoch), current_leader_epoch, allow_follower)?;
-        let DormantLog { log_start, log_end, .. } = self.row.log;
+        let DormantLog { log_start: local_start, log_end, .. } = self.row.log;
+        let log_start = self.log_start();
+        let first_epoch =
+            if log_start == local_start { self.row.first_epoch } else { LeaderEpoch::NONE };
         Ok(OffsetsView {
             log_start,
-            log_start_epoch: if log_start < log_end { self.row.first_epoch } else { self.epoch },
+            local_start,
+            log_start_epoch: if log_start < log_end { first_epoch } else { self.epoch },
             log_end,
             high_watermark: log_end,
             last_stable: log_end,
@@ -102,7 +129,12 @@ impl ReplicationContext {
         let placement = self.dormancy.placement()?;
         let placed = placement.placed(id)?;
         let row = self.row(id, &placed)?;
-        Some(DormantReplica { row, role: self.role_under(placed.leader), epoch: placed.epoch })
+        Some(DormantReplica {
+            row,
+            role: self.role_under(placed.leader),
+            epoch: placed.epoch,
+            tier: placed.tier,
+        })
     }
 
     /// The row of a replica that is not awake. `None` if only a wake can tell what the log holds. The
@@ -111,7 +143,7 @@ impl ReplicationContext {
         if self.is_deleting(id) {
             return None;
         }
-        match self.store.presence(id, placed.topic, placed.directory) {
+        let row = match self.store.presence(id, placed.topic, placed.directory) {
             // A wake reports the directory. Until then its failure would go unnoticed.
             Presence::Dormant(row) if placed.directory != Some(row.directory) => None,
             Presence::Dormant(row) => {
@@ -120,11 +152,17 @@ impl ReplicationContext {
                     log_end: row.log_end,
                     last_epoch: row.last_epoch,
                 };
-                Some(Row { log, first_epoch: row.first_epoch })
+                Some(Row {
+                    log,
+                    first_epoch: row.first_epoch,
+                    size_bytes: row.size_bytes,
+                    has_backlog: row.has_backlog,
+                })
             }
             Presence::Empty => Some(Row::EMPTY),
             Presence::Awake(_) | Presence::Unavailable => None,
-        }
+        };
+        row.filter(|row| placed.tier.is_none_or(|tier| row.log.agrees_with(&tier)))
     }
 
     fn role_under(&self, leader: Option<BrokerId>) -> Role {

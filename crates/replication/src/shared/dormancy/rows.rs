@@ -194,9 +194,15 @@ fn compare(shared: &ReplicationContext, id: PartitionId, row: &FollowerRow) -> O
     let assigned = placement.assigned(id)?;
     let Assignment::Lead(lead) = &assigned.assignment else { return None };
     let view = shared.view.read().clone();
-    let own = shared.row(id, &placement.placed(id)?);
+    let placed = placement.placed(id)?;
+    let own = shared.row(id, &placed).map(|own| {
+        // Each replica has its own local start.
+        let local_start = own.log.log_start;
+        let log_start = placed.tier.map_or(local_start, |tier| tier.log_start(local_start));
+        DormantLog { log_start, ..own.log }
+    });
     let replica = (id, shared.node);
-    match own.map_or(Comparison::Wake, |own| lead.compare(replica, &view, own.log, row)) {
+    match own.map_or(Comparison::Wake, |own| lead.compare(replica, &view, own, row)) {
         Comparison::Wait => None,
         Comparison::Wake => {
             shared.dormancy.wake_later([id]);

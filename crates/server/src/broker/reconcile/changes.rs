@@ -1,7 +1,7 @@
 //! Finds the replicas that an image changes.
 //!
 //! Once dormant replicas are allowed, a change of a leader or an ISR visits only the awake replicas. A
-//! dormant one is visited when it is placed here, when its settings change, and once at the start.
+//! dormant one is visited when it is placed here, when its settings or its tier change, and once at the start.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -113,6 +113,7 @@ impl Comparison<'_> {
     pub(super) fn notify_watchers(&self) {
         let watchers = self.broker.replicas.watchers();
         let changed = self.delta.partitions.iter().map(|change| change.id);
+        self.delta.tiers.iter().for_each(|id| watchers.moved(*id));
         let changed = Vec::from_iter(changed.take(FEW_CHANGES + 1));
         if changed.len() <= FEW_CHANGES {
             changed.into_iter().for_each(|id| watchers.moved(id));
@@ -209,7 +210,7 @@ impl Comparison<'_> {
         partition.is_some_and(|partition| partition.replicas.contains(&self.placement.me))
     }
 
-    /// The partitions of this broker whose settings may have changed, except those of new topics.
+    /// The partitions of this broker whose settings or tier may have changed, except those of new topics.
     fn reconfigured(&self) -> Vec<PartitionId> {
         let ImagePlacement { me, image, .. } = self.placement;
         let is_old = |id: &PartitionId| {
@@ -221,9 +222,11 @@ impl Comparison<'_> {
         let resources = self.delta.configs.iter();
         let topics = resources.filter(|resource| resource.kind == ResourceKind::Topic);
         let topics = topics.filter_map(|resource| image.topic_named(&resource.name));
-        let ids: BTreeSet<TopicId> = topics.map(|topic| topic.id).collect();
+        let ids: BTreeSet<TopicId> =
+            topics.map(|topic| topic.id).chain(self.delta.tiered_topics.iter().copied()).collect();
         let partitions = ids.into_iter().flat_map(|id| image.partitions_of(id));
-        let hosted = partitions.filter(|(_, partition)| self.hosts(Some(partition)));
+        let moved = self.delta.tiers.iter().filter_map(|id| Some((*id, image.partition(*id)?)));
+        let hosted = partitions.chain(moved).filter(|(_, partition)| self.hosts(Some(partition)));
         hosted.map(|(id, _)| id).filter(is_old).collect()
     }
 }

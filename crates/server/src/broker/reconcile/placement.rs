@@ -104,6 +104,7 @@ impl Placement for ImagePlacement {
             millrace_config::topic::overrides(&self.settings.config.settings, topic.as_str(), own);
         let mut settings = self.settings.of(&own);
         settings.keeps_markers = partition.isr.len() < partition.replicas.len();
+        settings.tier = self.image.tier(id).map(Arc::new);
         settings.uses_reserve = is_internal(topic.as_str());
         if self.image.configured_durability(topic) == Durability::Fsync {
             // The controller assumes that this topic is synced, so no broker setting may weaken that.
@@ -129,6 +130,7 @@ impl Placement for ImagePlacement {
             epoch: partition.leader_epoch,
             partition_epoch: partition.partition_epoch,
             stays_awake: is_internal(topic.as_str()),
+            tier: self.image.tier(id),
         })
     }
 

@@ -1,0 +1,234 @@
+//! What a log does for its tier: it describes what is to be uploaded, closes idle segments, and begins
+//! anew at the tier's end.
+//!
+//! In a tiered log, `log_start` is the local start. Clients see [`Tier::log_start`].
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use millrace_host::DiskFile;
+use millrace_model::{LeaderEpoch, Offset, Tier, Timestamp};
+
+use super::{Log, LogMode, LogState, SegmentSearch};
+use crate::agenda::NEVER;
+use crate::error::{IfExists, ReadError, StorageError};
+use crate::names::FileKind;
+use crate::producers::{self, MAX_SNAPSHOT_BYTES, ProducerStates};
+use crate::scan::{Scanner, Step};
+use crate::segment::{Extent, Segment};
+use crate::txn_index::AbortedTransaction;
+use crate::writer::{Job, Restart};
+use crate::{batch, files};
+
+/// A segment of a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LocalSegment {
+    /// The offset in its name.
+    pub base: Offset,
+    /// The offset that follows its last record.
+    pub end: Offset,
+    /// Bytes of its batches.
+    pub bytes: u64,
+    /// Whether a later segment takes the appends.
+    pub closed: bool,
+}
+
+/// What a log must know of the records before its start.
+pub struct History {
+    pub(crate) snapshot: Bytes,
+    pub(crate) producers: ProducerStates,
+    pub(crate) last_epoch: LeaderEpoch,
+}
+
+impl History {
+    /// From the result of [`Log::producer_snapshot_at`], and the leader epoch of the last record.
+    ///
+    /// # Errors
+    /// Why the snapshot cannot be read.
+    pub fn new(snapshot: Bytes, last_epoch: LeaderEpoch) -> Result<History, String> {
+        Ok(History { producers: producers::decode(&snapshot)?, snapshot, last_epoch })
+    }
+}
+
+impl Log {
+    /// The pointer in the log's settings.
+    pub fn tier(&self) -> Option<Tier> {
+        self.state().settings.tier.as_deref().copied()
+    }
+
+    /// The segments that end behind `from` and behind the local start, and the active one.
+    pub fn segments_from(&self, from: Offset) -> Vec<LocalSegment> {
+        let state = self.state();
+        let segments = &state.segments[state.floor(from.max(state.log_start))..];
+        let describe = |(place, segment): (usize, &Segment)| {
+            let next = segments.get(place + 1);
+            let end = next.map_or(state.log_end, |next| next.base);
+            LocalSegment { base: segment.base, end, bytes: segment.size, closed: next.is_some() }
+        };
+        segments.iter().enumerate().map(describe).collect()
+    }
+
+    /// The base of the active segment.
+    pub fn closed_end(&self) -> Offset {
+        self.state().active().base
+    }
+
+    /// Bytes of the batches from the one that holds `from` on.
+    ///
+    /// # Errors
+    /// If the disk fails, or the log changes meanwhile.
+    pub async fn bytes_from(&self, from: Offset) -> Result<u64, ReadError> {
+        let (search, bytes) = {
+            let state = self.state();
+            let from = from.max(state.log_start);
+            let segments = &state.segments[state.floor(from)..];
+            let bytes: u64 = segments.iter().map(|segment| segment.size).sum();
+            if from >= state.log_end {
+                return Ok(0);
+            }
+            if from <= segments[0].base {
+                return Ok(bytes);
+            }
+            (SegmentSearch::new(&state, from), bytes)
+        };
+        let written = search.segment.size;
+        let found = self.context.host.tasks.blocking(move || search.run()).await;
+        let found = found.map_err(|error| self.handle_read_error(error))?;
+        Ok(bytes - found.map_or(written, |(position, _)| position))
+    }
+
+    /// The aborted transactions that overlap the offsets from `from` to before `to`, which must be
+    /// stable. After a start this may read whole segments, so ask only where there are transactions.
+    ///
+    /// # Errors
+    /// [`ReadError::Changed`] if the log is truncated meanwhile, or no longer has `from`.
+    pub async fn aborted_between(
+        &self,
+        from: Offset,
+        to: Offset,
+    ) -> Result<Vec<AbortedTransaction>, ReadError> {
+        let generation = self.state().generation;
+        self.find_aborted(generation, from, to).await
+    }
+
+    /// The leader epochs of the records from `from` to before `to`, each with its first offset there.
+    pub fn epochs_between(&self, from: Offset, to: Offset) -> Vec<(LeaderEpoch, Offset)> {
+        let mut epochs = self.state().epochs.clone();
+        epochs.truncate_from_start(from);
+        epochs.truncate_from_end(to);
+        epochs.entries().to_vec()
+    }
+
+    /// The content of a `.snapshot` file with the producers of the batches before `end`, which must be
+    /// written. At the end of a segment it is a copy; elsewhere the segment's headers are read.
+    ///
+    /// # Errors
+    /// [`ReadError::Changed`] if the log is truncated meanwhile, or does not have `end`.
+    pub async fn producer_snapshot_at(&self, end: Offset) -> Result<Bytes, ReadError> {
+        let (extents, generation) = {
+            let state = self.state();
+            if end < state.segments[0].base || end > state.written_end {
+                return Err(ReadError::Changed);
+            }
+            let written = |segment: &Segment| (segment.files.clone(), segment.written);
+            let extents = Vec::from_iter(state.segments[..=state.floor(end)].iter().map(written));
+            (extents, state.generation)
+        };
+        let replayed = self.context.host.tasks.blocking(move || snapshot_at(&extents, end)).await;
+        if self.state().generation != generation {
+            return Err(ReadError::Changed);
+        }
+        Ok(replayed.map_err(|error| self.handle_read_error(error))?)
+    }
+
+    /// Closes the active segment, unless it is empty or the log is being changed.
+    pub fn close_active_segment(&self) -> bool {
+        let mut state = self.state();
+        let closes = state.mode == LogMode::Open && state.active().size > 0 && !self.is_offline();
+        if closes {
+            self.roll(&mut state);
+        }
+        closes
+    }
+
+    /// Like [`Log::restart_at`], but the log knows the producers of the records before `at`. No crash
+    /// leaves a log that begins at `at` without them.
+    ///
+    /// # Errors
+    /// As [`Log::restart_at`].
+    pub async fn restart_after(
+        &self,
+        at: Offset,
+        history: Arc<History>,
+    ) -> Result<(), StorageError> {
+        let wanted = Restart { at, batches: None, history: Some(history) };
+        self.change(LogMode::Changing, |reply| Job::Restart(self.arc(), wanted, reply)).await
+    }
+
+    /// Begins a new segment at the log end. The active one must not be empty.
+    pub(super) fn roll(&self, state: &mut LogState) {
+        state.roll_at(state.log_end, self.context.host.clock.wall(), &self.context.host);
+        self.queue(state);
+    }
+}
+
+impl LogState {
+    /// The log start that clients see.
+    pub(crate) fn start_for_clients(&self) -> Offset {
+        self.settings.tier.as_ref().map_or(self.log_start, |tier| tier.log_start(self.log_start))
+    }
+
+    /// When the active segment must be closed so that its records are uploaded, if no batch comes.
+    pub(crate) fn closing_time(&self) -> Timestamp {
+        let active = self.active();
+        if active.size == 0 || self.log_start == self.log_end {
+            return NEVER;
+        }
+        let newest = active.max_timestamp.map(|(timestamp, _)| timestamp);
+        let newest = newest.filter(|newest| *newest >= Timestamp(0)).unwrap_or(active.created);
+        self.settings.closing_time(self.log_end, newest)
+    }
+}
+
+/// Encodes the producers at `end`, which lies in the last of `segments` or at its end.
+fn snapshot_at(segments: &[Extent], end: Offset) -> Result<Bytes, StorageError> {
+    let mut first = 0;
+    let mut producers = ProducerStates::default();
+    for (place, (segment, _)) in segments.iter().enumerate().rev() {
+        let read = |file: &dyn DiskFile| files::read_whole(file, MAX_SNAPSHOT_BYTES);
+        let content = segment.read_uncached(FileKind::Snapshot, read).if_exists()?.flatten();
+        if let Some(known) = content.and_then(|content| producers::decode(&content).ok()) {
+            (first, producers) = (place, known);
+            break;
+        }
+    }
+    producers.unstable.note_high_watermark(end);
+    for (segment, size) in &segments[first..] {
+        let note = |file: &dyn DiskFile| note_before(file, *size, end, &mut producers);
+        if segment.base < end && *size > 0 && !segment.read_uncached(FileKind::Log, note)? {
+            let why = "a header of a batch is damaged".to_owned();
+            return Err(StorageError::corrupt(&segment.path(FileKind::Log), why));
+        }
+    }
+    Ok(producers::encode(&producers))
+}
+
+/// Records the producers of a segment's batches before `end`. False if a header is damaged.
+fn note_before(
+    file: &dyn DiskFile,
+    size: u64,
+    end: Offset,
+    producers: &mut ProducerStates,
+) -> io::Result<bool> {
+    let mut scanner = Scanner::headers(file, 0, size);
+    loop {
+        match scanner.next_header()? {
+            Step::Batch(position, header) if header.base_offset < end => {
+                let control = header.is_control().then(|| scanner.batch(position, &header));
+                producers.note(&header, control.transpose()?.and_then(batch::control_marker), None);
+            }
+            step => return Ok(!matches!(step, Step::Torn(_))),
+        }
+    }
+}
