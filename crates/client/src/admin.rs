@@ -2,6 +2,7 @@
 
 pub mod acls;
 pub mod configs;
+pub mod erasures;
 pub mod features;
 pub mod log_dirs;
 pub mod nodes;

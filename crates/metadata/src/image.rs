@@ -4,6 +4,7 @@
 
 mod apply;
 mod delta;
+mod erasures;
 mod index;
 mod rows;
 mod security;
@@ -66,6 +67,7 @@ pub struct Image {
     configs: OrdMap<Resource, Arc<BTreeMap<String, String>>>,
     security: security::Security,
     tiers: tiers::Tiers,
+    erasures: erasures::Erasures,
     next_producer_id: ProducerId,
     /// The greatest broker epoch ever given, so that none is given twice.
     last_broker_epoch: BrokerEpoch,

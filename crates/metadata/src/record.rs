@@ -17,6 +17,7 @@ use crate::acl::Acl;
 use crate::broker::{Broker, ControllerRegistration};
 use crate::config::Resource;
 use crate::credential::{DelegationToken, ScramMechanism, ScramUser};
+use crate::erasure::ErasureRecord;
 use crate::partition::Partition;
 use crate::quota::{QuotaEntity, QuotaKind, QuotaValue};
 
@@ -150,6 +151,8 @@ pub enum Record {
     Security(SecurityRecord),
     /// A tier changed.
     Tier(TierRecord),
+    /// An erasure changed.
+    Erasure(ErasureRecord),
 }
 
 /// A fact about tiered storage. Needs `millrace.records.version` 5.

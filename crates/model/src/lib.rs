@@ -6,6 +6,7 @@
 
 mod acl;
 mod durability;
+mod erasure;
 mod error;
 mod id;
 pub mod limits;
@@ -24,6 +25,7 @@ mod voter;
 
 pub use acl::{CLUSTER_RESOURCE, Operation, PatternKind, Permission, ResourceKind};
 pub use durability::Durability;
+pub use erasure::{ErasedKeys, ErasureEnd};
 pub use error::ErrorCode;
 pub use id::{PartitionId, TopicName, TopicNameError};
 pub use number::{

@@ -442,6 +442,24 @@ pub const MAX_CLIENT_PATTERN_BYTES: usize = 1 << 20;
 /// A push of client metrics after decompression, unless `telemetry.max.bytes` is larger.
 pub const MAX_UNPACKED_TELEMETRY_BYTES: usize = 4 << 20;
 
+/// Erasures that are not complete. Logs check each record that they copy against all of them.
+pub const MAX_OPEN_ERASURES: usize = 16;
+
+/// Complete erasures that the cluster remembers. A further one replaces the oldest.
+pub const MAX_COMPLETE_ERASURES: usize = 1_000;
+
+/// Topics of one erasure.
+pub const MAX_ERASURE_TOPICS: usize = 100;
+
+/// Partitions of one erasure. With the other limits, an order fits one record of the metadata.
+pub const MAX_ERASURE_PARTITIONS: usize = 10_000;
+
+/// The keys of one erasure times its topics.
+pub const MAX_ERASURE_KEYS: usize = 10_000;
+
+/// Partitions that the status of an erasure names for one broker and one reason.
+pub const MAX_AWAITED_PARTITIONS: usize = 10;
+
 /// Clients whose metrics one broker shows; as many as Kafka keeps track of.
 pub const MAX_PUSHING_CLIENTS: usize = 16_384;
 

@@ -207,6 +207,14 @@ planted! {
         ArchivedBeforeDeadLetter,
         /// A new leader does not write the dead letters that its predecessor left.
         ArchivingNotResumed,
+        /// An erasure leaves the active segment as it is.
+        ErasureSkipsActive,
+        /// An erasure leaves deleted files, and deleted or stray folders.
+        ErasureKeepsLeftovers,
+        /// An erasure is complete without a replica whose broker is fenced.
+        ErasureForgetsOffline,
+        /// An erasure also takes records that were written after its order.
+        ErasureIgnoresEnd,
     }
     model_check_only {
         /// A replica becomes dormant with records that are not committed.

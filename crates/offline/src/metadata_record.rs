@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 use millrace_metadata::{
-    Acl, Broker, FeatureRange, Listener, Partition, PartitionChange, Record, Recovery,
+    Acl, Broker, ErasureRecord, FeatureRange, Listener, Partition, PartitionChange, Record, Recovery,
     SecurityRecord, TierRecord,
 };
 use millrace_model::{
@@ -135,6 +135,38 @@ fn fields(record: &Record) -> (&'static str, Value) {
         }
         Record::Security(record) => security(record),
         Record::Tier(record) => tier(record),
+        Record::Erasure(record) => erasure(record),
+    }
+}
+
+/// The hashes of the keys are left out.
+fn erasure(record: &ErasureRecord) -> (&'static str, Value) {
+    let count = |records: u64| i64::try_from(records).unwrap_or(i64::MAX);
+    match record {
+        ErasureRecord::Order(order) => {
+            let topics = Vec::from_iter(order.topics.iter().map(|topic| topic.name.as_str()));
+            let data = object! {
+                "erasureId": order.id,
+                "principal": order.principal.as_str(),
+                "orderedAt": order.ordered_at.get(),
+                "completedAt": order.completed_at.map(|at| at.get()),
+                "topics": topics.join(",").as_str(),
+                "keys": order.keys,
+                "records": count(order.records),
+            };
+            ("Erasure", data)
+        }
+        ErasureRecord::Report(report) => (
+            "ErasureReport",
+            object! {
+                "erasureId": report.id,
+                "brokerId": report.broker.map(BrokerId::get),
+                "tiers": count(report.tiers.len() as u64),
+                "records": count(report.records),
+            },
+        ),
+        ErasureRecord::Forgotten(id) => ("ErasureForgotten", object! {"erasureId": *id}),
+        ErasureRecord::Topic(id) => ("ErasedTopic", object! {"topicId": id.0}),
     }
 }
 

@@ -1,4 +1,18 @@
-//! The hashes by which keys and groups find their partitions.
+//! The hashes by which keys and groups find their partitions, and those that stand for a key.
+
+use millrace_model::Uuid;
+use siphasher::{sip, sip128};
+
+/// The hash by which key indexes know a key. It is keyed with the topic's id, so all replicas and the
+/// tier agree on it.
+pub fn key_fingerprint(topic_id: Uuid, key: &[u8]) -> u64 {
+    sip::SipHasher13::new_with_key(&topic_id.0).hash(key)
+}
+
+/// The hash by which an erasure knows a key. The random id of the order is its salt.
+pub fn erasure_digest(order: Uuid, key: &[u8]) -> u128 {
+    sip128::SipHasher24::new_with_key(&order.0).hash(key).as_u128()
+}
 
 /// Kafka's murmur2 (class `Utils`), by which producers spread keys.
 pub fn murmur2(data: &[u8]) -> i32 {

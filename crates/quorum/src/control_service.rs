@@ -151,6 +151,13 @@ impl Control for ControlService {
         self.answer(request).await
     }
 
+    async fn report_erasure(
+        &self,
+        request: Request<wire::ReportErasureRequest>,
+    ) -> Reply<wire::ReportErasureReply> {
+        self.answer(request).await
+    }
+
     async fn register_controller(
         &self,
         request: Request<wire::ControllerRegistration>,

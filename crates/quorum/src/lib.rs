@@ -27,6 +27,7 @@ mod convert;
 mod describe;
 mod discovery;
 mod elections;
+mod erasure_reports;
 mod error;
 mod formation;
 mod hello;

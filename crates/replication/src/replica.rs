@@ -7,6 +7,7 @@ mod actions;
 mod append;
 mod deleting;
 mod dormancy;
+mod erasure;
 mod follower_routes;
 mod jobs;
 mod read;

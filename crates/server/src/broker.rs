@@ -10,6 +10,7 @@ mod change_log;
 mod controller_client;
 mod directory_failures;
 pub mod encryption;
+mod erasures;
 pub mod format;
 mod forward;
 mod health;

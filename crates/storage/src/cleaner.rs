@@ -8,8 +8,10 @@ mod backoff;
 mod cleanable_range;
 mod cleaned_segment;
 mod cleaning;
+mod erasing;
 mod filter;
 mod offset_map;
+mod segment_pass;
 mod throttle;
 mod transactions;
 
@@ -33,6 +35,7 @@ use crate::writer::Job;
 use backoff::CleanerBackoff;
 use cleanable_range::Range;
 use cleaning::{Cleaning, Step};
+pub(crate) use erasing::Erasing;
 use offset_map::OffsetMap;
 use throttle::Throttle;
 

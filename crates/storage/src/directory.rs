@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::agenda::{Agenda, LogRef};
 use crate::checkpoint_contents::CheckpointContents;
+use crate::erasures::Erasures;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::keys::cache::KeyCache;
@@ -45,6 +46,8 @@ pub(crate) struct StoreContext {
     pub(crate) trusted_clock: Mutex<TrustedClock>,
     /// Number of writes of appended batches since the start.
     pub(crate) writes: AtomicU64,
+    /// The open orders to erase keys.
+    pub(crate) erasures: Erasures,
     /// Counters of the scrub.
     pub(crate) scrubbed: Mutex<ScrubStats>,
     /// The logs that the metrics must measure again.

@@ -11,14 +11,7 @@ pub(crate) mod indexer;
 pub(crate) mod run;
 pub(crate) mod search;
 
-use millrace_model::Uuid;
-use siphasher::sip::SipHasher13;
-
-/// The hash by which key indexes know a key. It is keyed with the topic's id, so all replicas and the
-/// tier agree on it.
-pub fn key_fingerprint(topic_id: Uuid, key: &[u8]) -> u64 {
-    SipHasher13::new_with_key(&topic_id.0).hash(key)
-}
+pub use millrace_protocol::hash::key_fingerprint;
 
 /// The part of a fingerprint that an index stores.
 pub(crate) fn short_hash(fingerprint: u64) -> u32 {

@@ -45,6 +45,7 @@ mod damaged_ranges;
 mod directory;
 pub mod encryption;
 mod epochs;
+mod erasures;
 mod error;
 mod file_copy;
 mod files;
@@ -77,6 +78,7 @@ mod writer;
 
 pub use cleaner::CleanerMetrics;
 pub use directory::{DirectoryHealth, ScrubStats};
+pub use erasures::{ErasureRule, ErasureStage};
 pub use error::{AppendError, FailedLog, OpenFailure, ReadError, StorageError};
 pub use keys::key_fingerprint;
 pub use keys::search::{KeyRecord, KeySearch, LookUpBudget};

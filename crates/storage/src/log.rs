@@ -6,6 +6,7 @@ mod aborted;
 mod append;
 mod by_key;
 mod disk_read;
+mod erased;
 mod listing;
 mod lookup;
 mod recompress;
@@ -27,6 +28,7 @@ use tokio::sync::oneshot;
 
 use crate::agenda::Duty;
 use crate::directory::{Directory, StoreContext};
+use crate::erasures;
 use crate::error::{ReadError, StorageError};
 use crate::files::Folder;
 use crate::index::ALL_IN_FILE;
@@ -378,7 +380,11 @@ impl Log {
         }
         if state.tail.start().is_some_and(|start| start <= from) {
             let parts = state.tail.read(from, upper, max_bytes, at_least_one);
-            return Ok(ReadPlan::of(parts, state.generation));
+            let generation = state.generation;
+            let erasing = self.pending_erasures();
+            drop(state);
+            let parts = parts.into_iter().map(|part| erasures::filtered(&erasing, part));
+            return Ok(ReadPlan::of(parts.collect(), generation));
         }
         let upper = match state.damages.from(from) {
             Some(run) if run.from <= from => {

@@ -154,6 +154,17 @@ pub(crate) fn retired(topic: &TopicName, index: i32, unique: Uuid, suffix: &str)
     format!("{}{rest}", &topic[..topic.len().min(room)])
 }
 
+/// For a name that [`retired`] has made: whether it is that of a topic. Long names were cut.
+pub(crate) fn retired_topic(name: &str) -> Option<impl Fn(&TopicName) -> bool> {
+    let suffixes = [DELETED_DIRECTORY, FUTURE_DIRECTORY, STRAY_DIRECTORY];
+    let rest = suffixes.into_iter().find_map(|suffix| name.strip_suffix(suffix))?;
+    let (shown, _) = parse_partition(rest.rsplit_once('.')?.0)?;
+    let is_cut = name.len() == MAX_NAME_LENGTH;
+    Some(move |topic: &TopicName| {
+        *topic == shown || (is_cut && topic.as_str().starts_with(shown.as_str()))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

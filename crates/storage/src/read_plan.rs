@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use millrace_host::{DiskFile, Tasks};
 
+use crate::erasures::{Task, filtered};
 use crate::error::ReadError;
 use crate::log::DiskRead;
 
@@ -110,6 +111,10 @@ impl ReadPlan {
     /// new damage through [`crate::StoreEvents::damaged`].
     pub async fn load_verified(self, tasks: &Tasks) -> Result<Vec<Bytes>, ReadError> {
         let Some(read) = self.disk_read else { return Ok(self.parts) };
+        let erasing = read.log.pending_erasures();
+        if !erasing.is_empty() {
+            return without_erased(tasks, erasing, move || read.load_verified()).await;
+        }
         match read.load_from_page_cache() {
             Some(bytes) if read.is_intact(&bytes) => Ok(vec![bytes]),
             _ => tasks.blocking(move || read.load_verified()).await.map(Vec::from_iter),
@@ -125,9 +130,23 @@ impl ReadPlan {
     /// Returns the batches: at once from memory or the page cache, else from a blocking thread.
     pub async fn load(self, tasks: &Tasks) -> Result<Vec<Bytes>, ReadError> {
         let Some(read) = self.disk_read else { return Ok(self.parts) };
+        let erasing = read.log.pending_erasures();
+        if !erasing.is_empty() {
+            return without_erased(tasks, erasing, move || read.load()).await;
+        }
         match read.load_from_page_cache() {
             Some(bytes) => Ok(vec![bytes]),
             None => tasks.blocking(move || read.load()).await.map(Vec::from_iter),
         }
     }
+}
+
+/// Loads batches of a log that is not rewritten yet, and leaves the erased records out.
+async fn without_erased(
+    tasks: &Tasks,
+    erasing: Vec<Task>,
+    load: impl FnOnce() -> Result<Option<Bytes>, ReadError> + Send + 'static,
+) -> Result<Vec<Bytes>, ReadError> {
+    let loading = move || Ok(Vec::from_iter(load()?.map(|read| filtered(&erasing, read))));
+    tasks.blocking(loading).await
 }

@@ -2,6 +2,7 @@
 
 mod awaiting_space;
 pub(crate) mod dormant;
+mod erasing;
 mod maintenance;
 mod making;
 mod matching;

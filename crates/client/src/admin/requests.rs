@@ -27,10 +27,13 @@ admin_requests! {
         => delete_acls_response::DeleteAclsResponse;
     describe_client_quotas_request::DescribeClientQuotasRequest
         => describe_client_quotas_response::DescribeClientQuotasResponse;
+    describe_erasures_request::DescribeErasuresRequest
+        => describe_erasures_response::DescribeErasuresResponse;
     describe_log_dirs_request::DescribeLogDirsRequest
         => describe_log_dirs_response::DescribeLogDirsResponse;
     describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest
         => describe_user_scram_credentials_response::DescribeUserScramCredentialsResponse;
+    erase_keys_request::EraseKeysRequest => erase_keys_response::EraseKeysResponse;
     expire_delegation_token_request::ExpireDelegationTokenRequest
         => expire_delegation_token_response::ExpireDelegationTokenResponse;
     list_config_resources_request::ListConfigResourcesRequest

@@ -158,10 +158,11 @@ impl Image {
                 return Err(NOT_ANNOUNCED.to_owned());
             }
             Record::Security(record) => self.security.write(record)?,
-            Record::Tier(_) if !self.has_tiers_and_erasure() => {
+            Record::Tier(_) | Record::Erasure(_) if !self.has_tiers_and_erasure() => {
                 return Err(NOT_ANNOUNCED.to_owned());
             }
             Record::Tier(record) => self.tiers.write(record)?,
+            Record::Erasure(record) => self.erasures.write(record)?,
         }
         Ok(())
     }

@@ -96,6 +96,7 @@ impl Image {
             .chain(settings)
             .chain(self.security.records().map(Record::Security))
             .chain(self.tiers.records().map(Record::Tier))
+            .chain(self.erasures.records().map(Record::Erasure))
     }
 
     /// The snapshot of this image.

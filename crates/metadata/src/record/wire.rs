@@ -5,6 +5,7 @@
 //! both. Where that message has a list inside a message, absence means "unchanged".
 
 mod convert;
+mod erasures;
 mod security;
 mod tiers;
 
@@ -14,6 +15,7 @@ use millrace_model::limits::{MAX_METADATA_BATCH_BYTES, MAX_METADATA_RECORD_BYTES
 use prost::{Message, length_delimiter_len};
 
 use super::{Batch, DecodeError, Record, SecurityRecord, TierRecord, TooLarge};
+use crate::erasure::ErasureRecord;
 
 /// The error says why the payload is malformed.
 type Decoded<T> = Result<T, Box<dyn std::error::Error>>;
@@ -51,6 +53,10 @@ const NAMES: &[&str] = &[
     "Tier",
     "TierRemoved",
     "TierForgotten",
+    "Erasure",
+    "ErasureReport",
+    "ErasureForgotten",
+    "ErasedTopic",
 ];
 
 /// The version that every record is written in today.
@@ -282,6 +288,10 @@ impl Record {
             Record::Tier(TierRecord::Pointer { .. }) => 29,
             Record::Tier(TierRecord::Removed { .. }) => 30,
             Record::Tier(TierRecord::Forgotten { .. }) => 31,
+            Record::Erasure(ErasureRecord::Order(_)) => 32,
+            Record::Erasure(ErasureRecord::Report(_)) => 33,
+            Record::Erasure(ErasureRecord::Forgotten(_)) => 34,
+            Record::Erasure(ErasureRecord::Topic(_)) => 35,
         }
     }
 

@@ -216,7 +216,8 @@ impl Core {
         }
     }
 
-    fn join_later(&mut self, fx: &mut Effects) {
+    /// Joins again, and drops all that the leader has sent for the earlier join.
+    pub(crate) fn join_later(&mut self, fx: &mut Effects) {
         if let Stage::Following { stream, acked } | Stage::Joining { stream, acked } = self.stage()
         {
             self.set_stage(Stage::Joining { stream, acked });

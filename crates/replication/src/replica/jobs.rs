@@ -23,6 +23,7 @@ impl Replica {
         if !self.shared.is_deleting(self.id)
             && let Some(log) = self.shared.store.log(self.id)
             && log.missing_records_end().is_none()
+            && !log.awaits_erasure()
         {
             return self.opened(log);
         }
@@ -31,6 +32,7 @@ impl Replica {
             replica.shared.wait_until_deleted(replica.id).await;
             match replica.make_log().await {
                 Ok(Some(log)) if replica.is_current() => {
+                    replica.wait_for_erasure(&log).await;
                     replica.wait_for_missing_records(&log).await;
                     if replica.is_current() {
                         replica.opened(log);

@@ -110,7 +110,7 @@ impl Replica {
                     across_start = None;
                 }
                 if let Some(first) = across_start {
-                    inner.first_batches = Some(first.clone());
+                    inner.first_batches = Some(self.log().without_erased(first.clone()));
                     return inner.core.restart_with_batch(fx);
                 }
                 let appended = batches.into_iter().try_fold(base, |base, batch| {

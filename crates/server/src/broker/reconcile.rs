@@ -24,6 +24,7 @@ use millrace_replication::{ClusterView, PeerView};
 use millrace_rpc::{PeerChannels, PeerListener};
 use tokio::sync::watch;
 
+use crate::broker::erasures::Erasures;
 use crate::broker::log_settings::{rate, reconfigure_store};
 use crate::node::Node;
 use changes::Comparison;
@@ -57,21 +58,25 @@ impl Reconciler {
         let settings = ResolvedSettings::new(self.node.config());
         let mut derived = Derived { settings, throttled: ThrottledTopics::default() };
         let mut applied: Option<(Arc<Image>, Option<BrokerEpoch>)> = None;
+        let erasures = Erasures::start(&self.node);
         let mut records_seen = 0;
         loop {
             let image = images.borrow_and_update().clone();
             let records_before = replace(&mut records_seen, self.node.quorum.records_applied());
             self.node.host.spend_on_records(records_seen - records_before).await;
             let version = image.version();
+            let newest = image.clone();
             let own_epoch = status.borrow_and_update().epoch;
             if let Some((applied_image, applied_epoch)) = &applied {
                 let delta = Delta::between(applied_image, &image);
+                erasures.begin(&self.node, &image, false);
                 if !delta.is_empty() || *applied_epoch != own_epoch {
                     self.apply(&delta, &image, own_epoch, &mut derived);
                     self.rename_unusable_strays(&image).await;
                     applied = Some((image, own_epoch));
                 }
             } else if image.broker(self.node.id).is_some_and(|own| Some(own.epoch) == own_epoch) {
+                erasures.begin(&self.node, &image, true);
                 self.apply(
                     &Delta::between(&Image::default(), &image),
                     &image,
@@ -83,6 +88,7 @@ impl Reconciler {
                 applied = Some((image, own_epoch));
             }
             if applied.is_some() {
+                erasures.end(&self.node, &newest);
                 self.node.lifecycle.reconciled.send_replace(Some(version));
             }
             tokio::select! {

@@ -119,6 +119,7 @@ async fn prepare(bench: &mut Bench) -> Uuid {
     let add = call!(AddPartitionsToTxn 3; v3_and_below_transactional_id = OPEN_ID,
         v3_and_below_producer_id: producer, v3_and_below_topics[name = TOPIC, partitions[]]);
     until(&[], add, admin).await;
+    until(&[], request("EraseKeys", "", 0, id), admin).await;
     request("CreateDelegationToken", "", 2, id)
         .by(&mut bench.login("alice").await)
         .await

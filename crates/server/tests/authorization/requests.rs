@@ -22,6 +22,7 @@ const ID: &str = "id-a";
 const WORKERS: &str = "group-workers";
 const IDLE: &str = "group-idle";
 
+const ERASURE: Uuid = Uuid([7; 16]);
 const TIMEOUT: i32 = 10_000;
 const ANY: i8 = 1;
 
@@ -272,8 +273,12 @@ fn of_security(name: (&str, &str), v: i16, _: Uuid) -> Option<Call> {
     })
 }
 
-fn of_cluster(name: (&str, &str), v: i16, _: Uuid) -> Option<Call> {
+fn of_cluster(name: (&str, &str), v: i16, id: Uuid) -> Option<Call> {
     Some(match name {
+        ("EraseKeys", "") => call!(EraseKeys v; erasure_id: ERASURE, digests: vec![Uuid::ONE],
+            topics[name = TOPIC, topic_id: id, fingerprints: vec![1], ends[]]),
+        ("DescribeErasures", "") => call!(DescribeErasures v; erasure_id: ERASURE),
+        ("DescribeErasures", "all") => call!(DescribeErasures v;),
         ("ApiVersions", "") => {
             call!(ApiVersions v; client_software_name = "wire", client_software_version = "1")
         }

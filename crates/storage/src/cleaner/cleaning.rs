@@ -31,7 +31,7 @@ use crate::settings::LogSettings;
 use crate::writer::{Replacement, remove_cleaned};
 
 /// Bytes between two yields of the processor: a tenth of a millisecond of work.
-const YIELD_INTERVAL_BYTES: u64 = 64 << 10;
+pub(super) const YIELD_INTERVAL_BYTES: u64 = 64 << 10;
 
 /// Pages are released in ranges of this size, the largest that the kernel uses.
 const RELEASE_BYTES: u64 = 2 << 20;

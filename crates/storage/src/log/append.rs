@@ -195,6 +195,8 @@ impl Log {
         now: Timestamp,
         followed: bool,
     ) {
+        // Under the lock, so that an erasure either finds the batches in the log or is known here.
+        let batches = if followed { self.without_erased(batches) } else { batches };
         let base = state.log_end;
         // A run of batches for one segment: its start in `batches`, its segment and position.
         let mut start = 0;

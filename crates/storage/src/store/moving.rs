@@ -109,6 +109,11 @@ impl Moves {
         }
     }
 
+    /// Whether a move that is not cancelled copies to this folder.
+    pub(super) fn copies_to(&self, path: &Path) -> bool {
+        self.known.lock().values().any(|moving| moving.future.path == path)
+    }
+
     /// Cancels the move of a log, if there is one.
     pub(crate) fn cancel(&self, id: PartitionId) {
         if let Some(moving) = self.known.lock().remove(&id) {
@@ -162,6 +167,16 @@ impl Store {
         drop(moves);
         self.0.context.host.tasks.spawn(run(self.0.clone(), log, moving));
         Ok(())
+    }
+
+    /// Begins the move of a log anew, if there is one, so that it keeps nothing that it has copied.
+    pub(super) fn restart_move(&self, id: PartitionId) {
+        let target = self.0.moves.known.lock().get(&id).map(|moving| moving.to.path.clone());
+        if let Some(path) = target {
+            self.0.moves.cancel(id);
+            // If the directory or the log is gone, the former move would have failed too.
+            let _ = self.move_log(id, &path);
+        }
     }
 
     /// Checks that a log directory with this path exists and works.

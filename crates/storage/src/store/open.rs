@@ -116,6 +116,7 @@ fn context(options: &StoreOptions) -> Arc<StoreContext> {
         next_log: AtomicU64::new(0),
         trusted_clock: Mutex::default(),
         writes: AtomicU64::new(0),
+        erasures: Default::default(),
         scrubbed: Mutex::default(),
         changed_logs: Mutex::default(),
         maintenance_wakeup: Notify::new(),

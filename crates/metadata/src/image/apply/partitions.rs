@@ -56,6 +56,7 @@ impl Image {
             self.index.remove(&row.expect("a topic has all its partitions").shared, 1);
         }
         self.tiers.remove_topic(id);
+        self.erasures.remove_topic(id);
         self.topics_by_name.remove(&topic.name);
         self.index.remove_topic(&topic.name);
         self.take_configs(&Resource::topic(&topic.name));

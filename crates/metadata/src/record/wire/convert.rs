@@ -6,7 +6,7 @@ use millrace_model::{
 };
 use prost::Message;
 
-use super::{Decoded, security, tiers};
+use super::{Decoded, erasures, security, tiers};
 use crate::broker::{Broker, ControllerRegistration, DegradedDirectories, Listener};
 use crate::config::{Resource, ResourceKind};
 use crate::feature::FeatureRange;
@@ -67,6 +67,7 @@ pub(super) fn payload_of(record: &Record) -> Vec<u8> {
         }
         Record::Security(record) => security::payload_of(record),
         Record::Tier(record) => tiers::payload_of(record),
+        Record::Erasure(record) => erasures::payload_of(record),
     }
 }
 
@@ -120,6 +121,7 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<Record> {
         }
         26 => decode_list(payload)?,
         27..=31 => Record::Tier(tiers::record_of(number, payload)?),
+        32..=35 => Record::Erasure(erasures::record_of(number, payload)?),
         _ => Record::Security(security::record_of(number, payload)?),
     })
 }

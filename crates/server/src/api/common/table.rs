@@ -189,6 +189,8 @@ pub static API_TABLE: &[Api] = &[
     ),
     at_controller!(UnregisterController, unregister_controller, Cluster(Alter)),
     serial!(LookUpKey, look_up_key, Broker, ByResource),
+    at_controller!(EraseKeys, erase_keys, ByResource),
+    at_controller!(DescribeErasures, describe_erasures, ByResource),
 ];
 
 /// The APIs that a kind of listener serves.

@@ -56,7 +56,10 @@ impl Comparison<'_> {
         }
         let logs = self.broker.store.logs().into_iter();
         let waiting = logs.filter(|log| log.first_unstable().is_some());
-        let assigned = waiting.filter_map(|log| self.placement.assigned(log.id()));
+        let erased = image.erased_topics().flat_map(|topic| image.partitions_of(topic));
+        let erased = erased.filter(|(_, partition)| partition.adding.contains(me));
+        let ids = BTreeSet::from_iter(waiting.map(|log| log.id()).chain(erased.map(|(id, _)| id)));
+        let assigned = ids.into_iter().filter_map(|id| self.placement.assigned(id));
         assigned.filter(|replica| self.must_copy_anew(replica)).map(|replica| replica.id).collect()
     }
 
@@ -188,9 +191,11 @@ impl Comparison<'_> {
 
     /// Whether compaction may have removed the marker for which a log waits, because the partition left
     /// this broker and came back unseen (`TRANSACTIONS.md` rule 23). A dormant log waits for none.
+    /// Such a log may also have missed an erasure (`ERASURE.md`).
     fn must_copy_anew(&self, replica: &AssignedReplica) -> bool {
         let own = &self.placement.me;
-        if !replica.adding.contains(own) || !replica.settings.compact {
+        let was_erased = self.placement.image.was_erased(replica.id.topic);
+        if !replica.adding.contains(own) || !(replica.settings.compact || was_erased) {
             return false;
         }
         let Some(change) = self.delta.partitions.get(replica.id) else { return false };

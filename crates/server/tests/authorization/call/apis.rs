@@ -68,6 +68,9 @@ apis! {
         describe_configs_response::DescribeConfigsResponse;
     DescribeDelegationToken: describe_delegation_token_request::DescribeDelegationTokenRequest,
         describe_delegation_token_response::DescribeDelegationTokenResponse;
+    DescribeErasures: describe_erasures_request::DescribeErasuresRequest,
+        describe_erasures_response::DescribeErasuresResponse;
+    EraseKeys: erase_keys_request::EraseKeysRequest, erase_keys_response::EraseKeysResponse;
     DescribeGroups: describe_groups_request::DescribeGroupsRequest,
         describe_groups_response::DescribeGroupsResponse;
     DescribeLogDirs: describe_log_dirs_request::DescribeLogDirsRequest,

@@ -1,0 +1,206 @@
+//! The task that erases keys from this broker's disks, and reports to the controller.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use millrace_host::log_limited;
+use millrace_metadata::{Erasure, ErasureReport, Image, UNASSIGNED_DIRECTORY};
+use millrace_model::{ImageVersion, PartitionId, TopicId, TopicName, Uuid};
+use millrace_storage::Presence;
+use tokio::time::Instant;
+
+use super::Erasures;
+use crate::node::Node;
+
+/// The delay before unfinished work is looked at again.
+const RETRY: Duration = Duration::from_millis(200);
+
+/// A log that cannot be erased is tried again after twice the former delay, up to this one.
+const LONGEST_RETRY: Duration = Duration::from_secs(30);
+
+/// How long a round waits for a replica to get its log.
+const LOG_WAIT: Duration = Duration::from_secs(1);
+
+/// The delay before looking again whether a replica has its log.
+const LOG_RETRY: Duration = Duration::from_millis(2);
+
+struct Work {
+    node: Arc<Node>,
+    erasures: Erasures,
+    /// When each log that has failed is tried again, and after which delay.
+    retries: BTreeMap<PartitionId, (Instant, Duration)>,
+    /// The open orders for which the disks are done.
+    erased: BTreeSet<Uuid>,
+    /// The newest complete order when the copies of all erased topics were last removed.
+    swept_for: Option<Uuid>,
+}
+
+/// Follows the images that the replicas follow.
+pub(super) async fn run(node: Arc<Node>, erasures: Erasures) {
+    let mut reconciled = node.lifecycle.reconciled.subscribe();
+    let mut work = Work {
+        node,
+        erasures,
+        retries: BTreeMap::new(),
+        erased: BTreeSet::new(),
+        swept_for: None,
+    };
+    // Until the stray logs are renamed, the node may still be replaying old images.
+    let _ = reconciled.wait_for(|version| *version > Some(ImageVersion::default())).await;
+    loop {
+        let image = work.node.image();
+        if reconciled.wait_for(|version| *version >= Some(image.version())).await.is_err() {
+            return;
+        }
+        let is_done = work.round(&image).await;
+        drop(image);
+        if !is_done {
+            tokio::time::sleep(RETRY).await;
+        } else if reconciled.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+impl Work {
+    /// Does what an image asks for. Returns false if something is left.
+    async fn round(&mut self, image: &Image) -> bool {
+        let open = image.open_erasures();
+        self.erased.retain(|id| open.iter().any(|order| order.id == *id));
+        if open.is_empty() {
+            self.retries.clear();
+        }
+        // All disks come first, since replicas may wait for them and the controller may not answer.
+        for order in open {
+            let is_known = order.brokers.contains(&self.node.id) || self.erased.contains(&order.id);
+            if is_known || self.erase_disks(image, order).await {
+                self.erased.insert(order.id);
+            }
+        }
+        let mut is_done = self.sweep(image).await;
+        for order in open {
+            is_done &= self.erased.contains(&order.id) && self.report(image, order).await;
+        }
+        is_done
+    }
+
+    /// Returns whether no disk of this broker holds a record of the order any more.
+    async fn erase_disks(&mut self, image: &Image, order: &Erasure) -> bool {
+        let node = self.node.clone();
+        let broker = node.broker();
+        let mut is_done = true;
+        for (id, topic, _) in order.partitions() {
+            if broker.store.must_erase(id, order.id) {
+                is_done &= self.erase_replica(image, order.id, id, &topic.name).await;
+            }
+        }
+        let topics = order.topics.iter().map(|topic| (topic.id, topic.name.clone()));
+        is_done && self.remove_copies(topics.collect()).await
+    }
+
+    async fn erase_replica(
+        &mut self,
+        image: &Image,
+        order: Uuid,
+        id: PartitionId,
+        topic: &TopicName,
+    ) -> bool {
+        let node = self.node.clone();
+        let store = &node.broker().store;
+        let recorded = image.partition(id).and_then(|partition| partition.directory(node.id));
+        let place = recorded.filter(|directory| *directory != UNASSIGNED_DIRECTORY);
+        match (store.presence(id, topic, place), recorded) {
+            // A former log goes with the other copies, or at the start that finds its directory.
+            (Presence::Empty, _) | (Presence::Unavailable, None) => {
+                store.note_nothing_to_erase(id, order);
+                return true;
+            }
+            // The log is about to be deleted, or a newer image has given it back to this broker.
+            (_, None) => return false,
+            (_, Some(_)) => {}
+        }
+        let retry = self.retries.get(&id).copied();
+        if retry.is_some_and(|(due, _)| node.host.clock.now() < due) {
+            return false;
+        }
+        let Err(why) = erase_log(&node, id).await else {
+            self.retries.remove(&id);
+            return true;
+        };
+        let delay = retry.map_or(RETRY, |(_, delay)| (delay * 2).min(LONGEST_RETRY));
+        self.retries.insert(id, (node.host.clock.now() + delay, delay));
+        log_limited!(warn, id, erasure = %order, %topic, partition = id.index, why,
+            "cannot erase keys from a replica yet; if this goes on, check its disk or move it to another broker");
+        false
+    }
+
+    /// A broker that was offline and without a replica is not waited for. It removes its old copies
+    /// when it learns that an order is complete, and at each start.
+    async fn sweep(&mut self, image: &Image) -> bool {
+        let newest = image.complete_erasures().last().map(|order| order.id);
+        if newest != self.swept_for
+            && self.remove_copies(image.erased_topic_names().into_iter().collect()).await
+        {
+            self.swept_for = newest;
+        }
+        newest == self.swept_for
+    }
+
+    async fn remove_copies(
+        &self,
+        topics: Vec<(TopicId, TopicName)>,
+    ) -> bool {
+        let broker = self.node.broker();
+        broker.replicas.wait_for_deletions().await;
+        let Err(error) = broker.store.remove_copies(topics).await else { return true };
+        log_limited!(warn, self.node.id, %error,
+            "cannot remove the deleted or stray folders of an erased topic yet; if this goes on, check the log directories");
+        false
+    }
+
+    /// Reports the disks if the order waits for that. Returns false if that is still to do.
+    async fn report(&self, image: &Image, order: &Erasure) -> bool {
+        let node = &self.node;
+        let Some(removed) = self.erasures.removed(order.id) else { return true };
+        if order.brokers.contains(&node.id) {
+            if !image.erasure_waits(order).is_empty() {
+                return true;
+            }
+        } else if !image.unerased_tiers(order).is_empty() || self.has_open_transaction(order) {
+            return false;
+        }
+        let records = removed.load(Ordering::Relaxed);
+        let report =
+            ErasureReport { id: order.id, broker: Some(node.id), tiers: Vec::new(), records };
+        node.quorum.report_erasure(&report).await.is_ok()
+    }
+
+    /// Whether a transaction that began before the order has not ended.
+    fn has_open_transaction(&self, order: &Erasure) -> bool {
+        let store = &self.node.broker().store;
+        order.partitions().any(|(id, _, end)| {
+            let first = store.log(id).and_then(|log| log.first_unstable());
+            first.is_some_and(|first| first < end.offset)
+        })
+    }
+}
+
+/// Wakes a replica, and erases its log. The error says why not.
+async fn erase_log(node: &Node, id: PartitionId) -> Result<(), String> {
+    let broker = node.broker();
+    broker.replicas.wake(id);
+    // The replica stays awake while it is held.
+    let _replica = broker.replicas.get(id);
+    let deadline = node.host.clock.now() + LOG_WAIT;
+    loop {
+        if let Some(log) = broker.store.log(id) {
+            return broker.store.erase(&log).await.map_err(|error| error.to_string());
+        }
+        if node.host.clock.now() >= deadline {
+            return Err("its log is not open".to_owned());
+        }
+        tokio::time::sleep(LOG_RETRY).await;
+    }
+}

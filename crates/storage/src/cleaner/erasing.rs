@@ -1,0 +1,183 @@
+//! Erases keys from the files of one log: searches each segment, and has the writer replace those
+//! that hold such a record, as it does for compaction.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use millrace_model::{Offset, Planted};
+
+use super::backoff::CleanerBackoff;
+use super::segment_pass::SegmentPass;
+use crate::agenda::Duty;
+use crate::erasures::Task;
+use crate::error::StorageError;
+use crate::log::{Log, LogMode};
+use crate::names::CLEANED_SUFFIX;
+use crate::segment_view::{CompleteSegment, SegmentView};
+use crate::store::StoreInner;
+use crate::writer::Job;
+
+/// Most bytes that one step reads.
+const STEP_BYTES: u64 = 512 << 10;
+
+/// The pause while the writer or the cleaner is at work on the log.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// After so many pauses in a row the attempt ends, so that other logs get their turn.
+const MAX_PAUSES: u32 = 500;
+
+/// One attempt to erase. No compaction of the log runs meanwhile.
+pub(crate) struct Erasing<'a> {
+    store: &'a Arc<StoreInner>,
+    log: &'a Arc<Log>,
+    tasks: Arc<[Task]>,
+    backoff: CleanerBackoff,
+    /// The segments before this offset are done.
+    from: Offset,
+    /// Why a segment was left out.
+    damage: Option<StorageError>,
+}
+
+impl<'a> Erasing<'a> {
+    /// Takes the log from the cleaner. A running compaction gives up, and begins anew later.
+    pub(crate) async fn claim(
+        store: &'a Arc<StoreInner>,
+        log: &'a Arc<Log>,
+        tasks: Arc<[Task]>,
+    ) -> Result<Erasing<'a>, StorageError> {
+        for _ in 0..MAX_PAUSES {
+            if store.cleaners.in_progress.lock().insert(log.number) {
+                let backoff = CleanerBackoff::default();
+                return Ok(Erasing { store, log, tasks, backoff, from: Offset::ZERO, damage: None });
+            }
+            log.state().generation += 1;
+            tokio::time::sleep(PAUSE).await;
+        }
+        Err(StorageError::Busy)
+    }
+
+    /// Returns when no file in the log's folder holds an erased record, also after a power cut.
+    pub(crate) async fn run(mut self) -> Result<(), StorageError> {
+        // Later batches come from a producer after the order, or have passed the filter.
+        let end = self.log.bounds().log_end;
+        let mut pauses = 0;
+        loop {
+            match self.erase_next(end).await {
+                Ok(true) => pauses = 0,
+                Ok(false) => break,
+                Err(StorageError::Busy | StorageError::Replaced) if pauses < MAX_PAUSES => {
+                    pauses += 1;
+                    tokio::time::sleep(PAUSE).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        self.log.remove_deleted_segments(&self.log.state());
+        self.log.ask(Job::Barrier).await?;
+        if self.log.has_deleted_segments() {
+            return Err(StorageError::Busy);
+        }
+        self.remove_leftovers().await?;
+        self.damage.take().map_or(Ok(()), Err)
+    }
+
+    /// Erases from the next segment. Returns false if that was the last one before `end`.
+    async fn erase_next(&mut self, end: Offset) -> Result<bool, StorageError> {
+        if self.log.state().written_end < end {
+            self.log.make_durable().await?;
+        }
+        let (view, is_active) = {
+            let state = self.log.state();
+            match state.mode {
+                LogMode::Open => {}
+                LogMode::Changing | LogMode::Moving => return Err(StorageError::Busy),
+                LogMode::Closed => return Err(StorageError::closed()),
+                LogMode::Deleted | LogMode::Dormant => return Err(StorageError::Deleted),
+            }
+            let place = state.floor(self.from.max(state.log_start));
+            (state.view(place), place + 1 == state.segments.len())
+        };
+        if Planted::ErasureSkipsActive.is_here() && is_active {
+            return Ok(false);
+        }
+        match self.erase_from(&view).await {
+            Ok(()) => {}
+            Err(error @ StorageError::Corrupt { .. }) => self.damage = Some(error),
+            Err(error) => return Err(error),
+        }
+        self.from = view.end;
+        Ok(!is_active && view.end < end)
+    }
+
+    async fn erase_from(&mut self, view: &SegmentView) -> Result<(), StorageError> {
+        let search = SegmentPass::search(self.log.clone(), self.tasks.clone(), view.clone());
+        if !self.complete(search).await?.has_found() {
+            return Ok(());
+        }
+        let (source, generation) = self.close(view).await?;
+        let rewrite = SegmentPass::rewrite(self.log.clone(), self.tasks.clone(), &source);
+        let rewrite = self.complete(rewrite).await?;
+        let finishing = self.store.blocking(move |_| rewrite.finish(source, generation));
+        let (replacement, removed) = finishing.await?;
+        self.log.ask(|reply| Job::Replace(Box::new(replacement), reply)).await?;
+        self.log.evict_written();
+        for (task, removed) in self.tasks.iter().zip(removed) {
+            task.removed.fetch_add(removed, Ordering::Relaxed);
+        }
+        self.remove_leftovers().await
+    }
+
+    /// Rolls the log if this segment is active, and waits until the writer has completed it. Returns
+    /// it with the generation of the log.
+    async fn close(&self, view: &SegmentView) -> Result<(CompleteSegment, u64), StorageError> {
+        for _ in 0..MAX_PAUSES {
+            if let Some(closed) = self.log.close_segment(&view.files)? {
+                return Ok(closed);
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        Err(if self.log.lacks_space() { StorageError::NoSpace } else { StorageError::Busy })
+    }
+
+    /// Runs a pass to its end, with the pauses that compaction makes for producers.
+    async fn complete(&mut self, mut pass: SegmentPass) -> Result<SegmentPass, StorageError> {
+        let context = &self.store.context;
+        loop {
+            let began = context.host.clock.now();
+            let bytes = self.backoff.step_bytes(STEP_BYTES, began);
+            let has_more;
+            (has_more, pass) = context.host.tasks.blocking(move || (pass.step(bytes), pass)).await;
+            let ended = context.host.clock.now();
+            let took = (ended - began).saturating_sub(std::mem::take(&mut pass.yielded_time));
+            let writes = context.writes.load(Ordering::Relaxed);
+            if let Some(pause) = self.backoff.pause(took, writes, ended) {
+                tokio::time::sleep(pause).await;
+            }
+            if !has_more? {
+                return Ok(pass);
+            }
+        }
+    }
+
+    /// Removes the files that wait for `file.delete.delay.ms`, and those of unfinished compactions.
+    async fn remove_leftovers(&self) -> Result<(), StorageError> {
+        if Planted::ErasureKeepsLeftovers.is_here() {
+            return Ok(());
+        }
+        let folder = self.log.folder();
+        let removing = self.store.blocking(move |_| {
+            let is_left = |name: &&String| name.ends_with(".deleted") || name.ends_with(CLEANED_SUFFIX);
+            folder.list()?.iter().filter(is_left).try_for_each(|name| folder.remove(name))?;
+            folder.sync()
+        });
+        removing.await.map_err(|error| self.log.handle_read_error(error))
+    }
+}
+
+impl Drop for Erasing<'_> {
+    fn drop(&mut self) {
+        self.store.cleaners.in_progress.lock().remove(&self.log.number);
+        self.log.list(&[Duty::Compaction]);
+    }
+}

@@ -1,0 +1,171 @@
+//! One pass of an erasure over one segment, in steps that may wait for the disk: a search for the
+//! first erased record, or a copy without such records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::cleaned_segment::CleanedSegment;
+use super::cleaning::YIELD_INTERVAL_BYTES;
+use crate::batch::BatchPlace;
+use crate::erasures::Task;
+use crate::error::StorageError;
+use crate::log::Log;
+use crate::names::FileKind;
+use crate::producers::TxnIndexBuilder;
+use crate::scan::{ReadBuffer, Scanner, Step};
+use crate::segment_view::{CompleteSegment, SegmentView};
+use crate::txn_index::TxnIndex;
+use crate::writer::{Replacement, remove_cleaned};
+
+pub(super) struct SegmentPass {
+    log: Arc<Log>,
+    tasks: Arc<[Task]>,
+    source: SegmentView,
+    at: u64,
+    window: ReadBuffer,
+    place: BatchPlace,
+    /// The records that each task has met.
+    found: Vec<u64>,
+    copies: bool,
+    output: Option<CleanedSegment>,
+    /// Time in which other tasks ran.
+    pub(super) yielded_time: Duration,
+}
+
+impl SegmentPass {
+    pub(super) fn search(log: Arc<Log>, tasks: Arc<[Task]>, source: SegmentView) -> SegmentPass {
+        SegmentPass {
+            log,
+            found: vec![0; tasks.len()],
+            tasks,
+            at: 0,
+            window: ReadBuffer::default(),
+            place: BatchPlace { limit: source.end, ..BatchPlace::at(source.base()) },
+            source,
+            copies: false,
+            output: None,
+            yielded_time: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn rewrite(log: Arc<Log>, tasks: Arc<[Task]>, source: &CompleteSegment) -> Self {
+        SegmentPass { copies: true, ..SegmentPass::search(log, tasks, SegmentView::clone(source)) }
+    }
+
+    pub(super) fn has_found(&self) -> bool {
+        self.found.iter().any(|count| *count > 0)
+    }
+
+    /// Reads about `limit` bytes. Returns false at the end of the pass.
+    pub(super) fn step(&mut self, limit: u64) -> Result<bool, StorageError> {
+        self.walk(limit).map_err(|error| {
+            if let Some(output) = self.output.take() {
+                // The next attempt or start removes what remains.
+                let _ = remove_cleaned(&output.segment.files);
+            }
+            match self.log.handle_read_error(error) {
+                // The log records the damage, so that the replica is repaired.
+                damage @ StorageError::Corrupt { .. } => {
+                    self.log.verify_segment(&self.source.files).err().unwrap_or(damage)
+                }
+                other => other,
+            }
+        })
+    }
+
+    fn walk(&mut self, limit: u64) -> Result<bool, StorageError> {
+        let files = self.source.files.clone();
+        let corrupt = |why: String| StorageError::corrupt(&files.path(FileKind::Log), why);
+        if self.source.size == 0 {
+            return Ok(false);
+        }
+        if self.at == 0 && self.copies {
+            let now = self.log.context.host.clock.wall();
+            self.output = Some(CleanedSegment::create(&self.log, &files, now)?);
+        }
+        let file = files.open(FileKind::Log)?;
+        let window = std::mem::take(&mut self.window);
+        let mut scanner = Scanner::resume(file.as_ref(), self.at, self.source.size, window);
+        let mut yielded_at = self.at;
+        while scanner.position() < self.at + limit {
+            if scanner.position() - yielded_at >= YIELD_INTERVAL_BYTES {
+                yielded_at = scanner.position();
+                self.yield_thread();
+            }
+            let (position, header) = match files.checked(FileKind::Log, scanner.next_verified())? {
+                Step::Batch(position, header) => (position, header),
+                Step::End if self.source.must_reach_end && self.place.expected < self.source.end => {
+                    return Err(corrupt("it ends before the next segment".to_owned()));
+                }
+                Step::End => return Ok(false),
+                Step::Torn(why) => return Err(corrupt(why)),
+            };
+            let knows_epoch = self.log.state().knows_epoch(&header);
+            self.place.advance(&header, knows_epoch).map_err(corrupt)?;
+            let bytes = files.checked(FileKind::Log, scanner.batch(position, &header))?;
+            let left = self.erase(bytes).map_err(corrupt)?;
+            if let Some(output) = &mut self.output {
+                output.add(left.as_deref().unwrap_or(bytes), &mut TxnIndexBuilder::default())?;
+            } else if left.is_some() {
+                return Ok(false);
+            }
+        }
+        self.at = scanner.position();
+        self.window = scanner.buffer;
+        Ok(true)
+    }
+
+    fn yield_thread(&mut self) {
+        let host = &self.log.context.host;
+        let began = host.clock.now();
+        host.tasks.yield_thread();
+        self.yielded_time += host.clock.now() - began;
+    }
+
+    /// What remains of a batch; `None` if all of it does.
+    fn erase(&mut self, bytes: &[u8]) -> Result<Option<Bytes>, String> {
+        let mut left: Option<Bytes> = None;
+        for (task, found) in self.tasks.iter().zip(&mut self.found) {
+            if let Some((rest, count)) = task.rule.apply(left.as_deref().unwrap_or(bytes))? {
+                left = Some(rest);
+                *found += count;
+            }
+        }
+        Ok(left)
+    }
+
+    /// Completes the copy. Returns it with the number of records that each task has removed.
+    pub(super) fn finish(
+        self,
+        source: CompleteSegment,
+        generation: u64,
+    ) -> Result<(Replacement, Vec<u64>), StorageError> {
+        let SegmentPass { log, output, found, .. } = self;
+        let output = output.ok_or(StorageError::Replaced)?;
+        let files = output.segment.files.clone();
+        let finished = output.finish(&mut TxnIndexBuilder::default()).and_then(|mut segment| {
+            segment.txn_index = transactions(&log, &source, segment.size)?;
+            Ok(segment)
+        });
+        let segment = finished.map_err(|error| {
+            let _ = remove_cleaned(&files);
+            log.handle_read_error(error)
+        })?;
+        let replaced = vec![source];
+        Ok((Replacement { log, segment, replaced, generation, dropped_marker: false }, found))
+    }
+}
+
+/// The index of aborted transactions for a copy of `size` bytes. The copy has every header of its
+/// source, so it has the same entries.
+fn transactions(log: &Log, source: &SegmentView, size: u64) -> Result<TxnIndex, StorageError> {
+    let known = log.state().segment_of(&source.files)?.txn_index.clone();
+    let whole = match known.unread_bytes {
+        0 => Some(known),
+        _ => TxnIndex::read(&source.files, source.size)?,
+    };
+    let unwritten = |index| TxnIndex { written: 0, sealed_bytes: 0, ..index };
+    Ok(whole.map_or_else(|| TxnIndex::unread(size), unwritten))
+}

@@ -1,0 +1,123 @@
+//! What the owner of a store calls to erase keys. `crates/ERASURE.md` has the rules.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use millrace_model::{PartitionId, Planted, TopicId, TopicName, Uuid};
+
+use super::{Store, StoreInner};
+use crate::cleaner::Erasing;
+use crate::directory::Directory;
+use crate::erasures::{ErasureRule, ErasureStage, Task};
+use crate::error::{IoContext, StorageError};
+use crate::log::Log;
+use crate::names::{self, FUTURE_DIRECTORY, PARTITION_METADATA};
+use crate::{text_files, trash};
+
+impl Store {
+    /// Applies an order to the logs of these partitions, also to logs that are made later. Returns
+    /// the count of the records that [`Store::erase`] removes for it.
+    pub fn begin_erasure(
+        &self,
+        rules: impl IntoIterator<Item = (PartitionId, ErasureRule)>,
+        stage: ErasureStage,
+    ) -> Arc<AtomicU64> {
+        let removed = Arc::new(AtomicU64::new(0));
+        for (id, rule) in rules {
+            self.0.context.erasures.add(id, Task { rule, stage, removed: removed.clone() });
+        }
+        removed
+    }
+
+    /// Forgets an order and its hashes.
+    pub fn end_erasure(&self, order: Uuid) {
+        self.0.context.erasures.remove(order);
+    }
+
+    /// Whether the log of a partition may still hold records that an order erases.
+    pub fn must_erase(&self, id: PartitionId, order: Uuid) -> bool {
+        let pending = self.0.context.erasures.up_to(id, ErasureStage::Pending);
+        pending.iter().any(|task| task.rule.order == order)
+    }
+
+    /// Notes that the store has no record of this partition.
+    pub fn note_nothing_to_erase(&self, id: PartitionId, order: Uuid) {
+        self.0.context.erasures.set_stage(id, order, ErasureStage::Done);
+    }
+
+    /// Removes the records of all orders from a log's memory and folder, durably. One call at a time.
+    ///
+    /// # Errors
+    /// If the log is damaged, lacks space, or keeps changing. The caller tries again. The replica may
+    /// open meanwhile, since repair and retention need it, and reads leave the records out.
+    pub async fn erase(&self, log: &Arc<Log>) -> Result<(), StorageError> {
+        let tasks: Arc<[Task]> = log.pending_erasures().into();
+        if tasks.is_empty() {
+            return Ok(());
+        }
+        let erased = async { Erasing::claim(&self.0, log, tasks.clone()).await?.run().await }.await;
+        if erased.is_ok() {
+            self.restart_move(log.id());
+        }
+        let stage = if erased.is_ok() { ErasureStage::Done } else { ErasureStage::Pending };
+        for task in tasks.iter() {
+            self.0.context.erasures.set_stage(log.id(), task.rule.order, stage);
+        }
+        erased
+    }
+
+    /// Removes the deleted and the stray folders of these topics from all working directories, durably.
+    ///
+    /// # Errors
+    /// [`StorageError::Busy`] while a cancelled move still has its folder.
+    pub async fn remove_copies(
+        &self,
+        topics: Vec<(TopicId, TopicName)>,
+    ) -> Result<(), StorageError> {
+        if Planted::ErasureKeepsLeftovers.is_here() {
+            return Ok(());
+        }
+        let removing = self.0.blocking(move |store| {
+            store.working_directories().try_for_each(|directory| {
+                store.remove_copies_in(directory, &topics)?;
+                directory.sync_names().inspect_err(|error| directory.fail_if_broken(error))
+            })
+        });
+        removing.await
+    }
+}
+
+impl StoreInner {
+    fn remove_copies_in(
+        &self,
+        directory: &Directory,
+        topics: &[(TopicId, TopicName)],
+    ) -> Result<(), StorageError> {
+        let disk = self.context.host.disk.as_ref();
+        for entry in disk.list(&directory.path).doing("listing", &directory.path)? {
+            let Some(is_of) = names::retired_topic(&entry.name) else { continue };
+            if !topics.iter().any(|(_, name)| is_of(name)) {
+                continue;
+            }
+            let path = directory.path.join(&entry.name);
+            if entry.name.ends_with(FUTURE_DIRECTORY) {
+                // Only its mover removes such a folder, since it may be about to become the log.
+                if self.moves.copies_to(&path) {
+                    continue;
+                }
+                return Err(StorageError::Busy);
+            }
+            let identity = text_files::read_identity(disk, &path.join(PARTITION_METADATA));
+            let identity = identity.ok().flatten();
+            let id = identity.and_then(|text| text_files::decode_partition_metadata(&text).ok());
+            // The folder may be that of a former topic of the same name.
+            if id.is_none_or(|id| topics.iter().any(|(erased, _)| *erased == id)) {
+                trash::remove(disk, &[(path.clone(), trash::Kind::Directory)])?;
+                if disk.exists(&path) {
+                    return Err(StorageError::Busy);
+                }
+            }
+        }
+        Ok(())
+    }
+}
