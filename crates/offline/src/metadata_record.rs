@@ -6,8 +6,8 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 use millrace_metadata::{
-    Acl, Broker, ErasureRecord, FeatureRange, Listener, Partition, PartitionChange, Record, Recovery,
-    SecurityRecord, TierRecord,
+    Acl, Broker, ErasureRecord, FeatureRange, Listener, Partition, PartitionChange, Record,
+    Recovery, SecurityRecord, TierRecord,
 };
 use millrace_model::{
     BrokerEpoch, BrokerId, DirectoryId, Durability, PartitionId, Principal, Uuid,

@@ -11,6 +11,7 @@ pub(crate) mod cub;
 pub(crate) mod delegation_tokens;
 pub mod doctor;
 pub(crate) mod e2e_latency;
+pub(crate) mod erase;
 pub mod features;
 pub(crate) mod get_offsets;
 pub(crate) mod groups;

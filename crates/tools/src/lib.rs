@@ -37,7 +37,7 @@ use futures::future::LocalBoxFuture;
 
 use crate::commands::{
     acls, api_versions, client_metrics, cluster, configs, consume, consumer_perf, cub,
-    delegation_tokens, doctor, e2e_latency, features, get_offsets, groups, leader_election,
+    delegation_tokens, doctor, e2e_latency, erase, features, get_offsets, groups, leader_election,
     log_dirs, moves, produce, producer_perf, queue, quorum, reassign_partitions, records,
     replica_verification, replicas, streams_reset, topics, transactions, txn, verifiable,
 };
@@ -88,6 +88,8 @@ verbs! {
     /// Delete the oldest records of partitions
     #[command(alias = "delete-records")]
     Records(records::RecordsArgs) => records::run,
+    /// Remove all records of a key from every replica and from the tier
+    Erase(erase::EraseArgs) => erase::run,
     /// Print which API versions each broker speaks
     #[command(alias = "broker-api-versions")]
     ApiVersions(api_versions::ApiVersionsArgs) => api_versions::run,

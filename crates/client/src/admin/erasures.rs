@@ -220,7 +220,9 @@ fn awaited_of(wait: ErasureWait) -> Awaited {
             4 => WaitReason::Tier,
             _ => WaitReason::Erasing,
         },
-        partitions: partitions.map(|partition| (partition.topic, partition.partition_index)).collect(),
+        partitions: partitions
+            .map(|partition| (partition.topic, partition.partition_index))
+            .collect(),
         more_partitions: wait.more_partitions,
     }
 }

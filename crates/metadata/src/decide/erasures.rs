@@ -19,7 +19,8 @@ pub fn order_erasure(image: &Image, order: &Erasure) -> Decision<Result<bool, Re
     all_or_nothing(image, |draft| {
         check_size(order)?;
         if let Some(known) = image.erasure(order.id) {
-            let topics = |order: &Erasure| Vec::from_iter(order.topics.iter().map(|topic| topic.id));
+            let topics =
+                |order: &Erasure| Vec::from_iter(order.topics.iter().map(|topic| topic.id));
             let is_same = match known.completed_at {
                 None => known.topics == order.topics,
                 Some(_) => topics(known) == topics(order),
@@ -91,7 +92,8 @@ fn check_size(order: &Erasure) -> Result<(), Refusal> {
         ("keys times topics", order.keys as usize * topics.len(), MAX_ERASURE_KEYS),
     ] {
         if count > limit {
-            let why = format!("This erasure has {count} {what}, and {limit} are allowed; split it.");
+            let why =
+                format!("This erasure has {count} {what}, and {limit} are allowed; split it.");
             return refuse(ErrorCode::PolicyViolation, why);
         }
     }

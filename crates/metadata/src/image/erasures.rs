@@ -93,7 +93,8 @@ impl Image {
 
     /// The names of those topics, and of the deleted ones that a remembered erasure names.
     pub fn erased_topic_names(&self) -> BTreeSet<(TopicId, TopicName)> {
-        let existing = self.erased_topics().filter_map(|id| Some((id, self.topic(id)?.name.clone())));
+        let existing =
+            self.erased_topics().filter_map(|id| Some((id, self.topic(id)?.name.clone())));
         let named = self.erasures().flat_map(|order| order.topics.iter());
         existing.chain(named.map(|topic| (topic.id, topic.name.clone()))).collect()
     }

@@ -3,9 +3,10 @@
 use crate::common::*;
 use bytes::Bytes;
 use millrace_metadata::{
-    Batch, Broker, ControllerRegistration, EntityKind, ErasedTopic, Erasure, ErasureRecord, ErasureReport, FeatureRange, Listener, Partition,
-    PartitionChange, QuotaEntity, QuotaKind, QuotaValue, Record, Recovery, Resource,
-    ScramMechanism, SecurityRecord, SharedState, TierRecord, UnknownFields,
+    Batch, Broker, ControllerRegistration, EntityKind, ErasedTopic, Erasure, ErasureRecord,
+    ErasureReport, FeatureRange, Listener, Partition, PartitionChange, QuotaEntity, QuotaKind,
+    QuotaValue, Record, Recovery, Resource, ScramMechanism, SecurityRecord, SharedState,
+    TierRecord, UnknownFields,
 };
 use millrace_model::*;
 

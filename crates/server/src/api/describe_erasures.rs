@@ -30,7 +30,8 @@ pub async fn handle(
     let newest = |image: &Image| Decision::unchanged(Ok(image.clone()));
     let image = security_decisions::change(context, newest).await?;
     let id = request.erasure_id;
-    let mut orders = Vec::from_iter(image.erasures().filter(|order| id.is_zero() || order.id == id));
+    let mut orders =
+        Vec::from_iter(image.erasures().filter(|order| id.is_zero() || order.id == id));
     let names = BTreeSet::from_iter(orders.iter().flat_map(|order| names_of(order)));
     if id.is_zero() {
         let grants = context.filter(Operation::Delete, ResourceKind::Topic, names).await;
@@ -60,7 +61,8 @@ fn describe(image: &Image, order: &Erasure) -> DescribedErasure {
         // Brokers report only after the tiers are rewritten.
         waits.retain(|wait| wait.reason != WaitReason::Erasing);
     }
-    let groups = waits.chunk_by(|one, other| (one.broker, one.reason) == (other.broker, other.reason));
+    let groups =
+        waits.chunk_by(|one, other| (one.broker, one.reason) == (other.broker, other.reason));
     DescribedErasure {
         erasure_id: order.id,
         principal: order.principal.clone(),

@@ -54,7 +54,11 @@ pub async fn handle(
 
 /// The response to a request that failed.
 pub fn refuse(_request: &EraseKeysRequest, why: Refusal) -> EraseKeysResponse {
-    EraseKeysResponse { error_code: why.code.code(), error_message: why.message, ..Default::default() }
+    EraseKeysResponse {
+        error_code: why.code.code(),
+        error_message: why.message,
+        ..Default::default()
+    }
 }
 
 fn order_of(context: &Context, request: &EraseKeysRequest) -> Result<Erasure, Refusal> {

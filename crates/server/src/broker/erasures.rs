@@ -43,7 +43,8 @@ impl Erasures {
                     (false, true) => ErasureStage::Blocking,
                     (false, false) => ErasureStage::Pending,
                 };
-                let rules = order.partitions().map(|(id, topic, end)| (id, rule(order, topic, end)));
+                let rules =
+                    order.partitions().map(|(id, topic, end)| (id, rule(order, topic, end)));
                 let removed = node.broker().store.begin_erasure(rules, stage);
                 Applied { order: order.clone(), removed }
             });

@@ -49,7 +49,14 @@ impl<'a> Erasing<'a> {
         for _ in 0..MAX_PAUSES {
             if store.cleaners.in_progress.lock().insert(log.number) {
                 let backoff = CleanerBackoff::default();
-                return Ok(Erasing { store, log, tasks, backoff, from: Offset::ZERO, damage: None });
+                return Ok(Erasing {
+                    store,
+                    log,
+                    tasks,
+                    backoff,
+                    from: Offset::ZERO,
+                    damage: None,
+                });
             }
             log.state().generation += 1;
             tokio::time::sleep(PAUSE).await;
@@ -167,7 +174,8 @@ impl<'a> Erasing<'a> {
         }
         let folder = self.log.folder();
         let removing = self.store.blocking(move |_| {
-            let is_left = |name: &&String| name.ends_with(".deleted") || name.ends_with(CLEANED_SUFFIX);
+            let is_left =
+                |name: &&String| name.ends_with(".deleted") || name.ends_with(CLEANED_SUFFIX);
             folder.list()?.iter().filter(is_left).try_for_each(|name| folder.remove(name))?;
             folder.sync()
         });

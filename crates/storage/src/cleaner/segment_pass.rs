@@ -78,7 +78,7 @@ impl SegmentPass {
     fn walk(&mut self, limit: u64) -> Result<bool, StorageError> {
         let files = self.source.files.clone();
         let corrupt = |why: String| StorageError::corrupt(&files.path(FileKind::Log), why);
-        if self.source.size == 0 {
+        if self.source.size == 0 || (self.at == 0 && !self.copies && !self.may_find()) {
             return Ok(false);
         }
         if self.at == 0 && self.copies {
@@ -96,7 +96,9 @@ impl SegmentPass {
             }
             let (position, header) = match files.checked(FileKind::Log, scanner.next_verified())? {
                 Step::Batch(position, header) => (position, header),
-                Step::End if self.source.must_reach_end && self.place.expected < self.source.end => {
+                Step::End
+                    if self.source.must_reach_end && self.place.expected < self.source.end =>
+                {
                     return Err(corrupt("it ends before the next segment".to_owned()));
                 }
                 Step::End => return Ok(false),
@@ -115,6 +117,12 @@ impl SegmentPass {
         self.at = scanner.position();
         self.window = scanner.buffer;
         Ok(true)
+    }
+
+    /// False if the segment's key index rules all keys out.
+    fn may_find(&self) -> bool {
+        let topic = self.log.id().topic.0;
+        self.tasks.iter().any(|task| self.source.may_hold_any(topic, &task.rule.keys.fingerprints))
     }
 
     fn yield_thread(&mut self) {

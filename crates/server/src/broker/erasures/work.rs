@@ -40,13 +40,8 @@ struct Work {
 /// Follows the images that the replicas follow.
 pub(super) async fn run(node: Arc<Node>, erasures: Erasures) {
     let mut reconciled = node.lifecycle.reconciled.subscribe();
-    let mut work = Work {
-        node,
-        erasures,
-        retries: BTreeMap::new(),
-        erased: BTreeSet::new(),
-        swept_for: None,
-    };
+    let mut work =
+        Work { node, erasures, retries: BTreeMap::new(), erased: BTreeSet::new(), swept_for: None };
     // Until the stray logs are renamed, the node may still be replaying old images.
     let _ = reconciled.wait_for(|version| *version > Some(ImageVersion::default())).await;
     loop {
@@ -148,10 +143,7 @@ impl Work {
         newest == self.swept_for
     }
 
-    async fn remove_copies(
-        &self,
-        topics: Vec<(TopicId, TopicName)>,
-    ) -> bool {
+    async fn remove_copies(&self, topics: Vec<(TopicId, TopicName)>) -> bool {
         let broker = self.node.broker();
         broker.replicas.wait_for_deletions().await;
         let Err(error) = broker.store.remove_copies(topics).await else { return true };

@@ -1,0 +1,253 @@
+//! `millrace erase`: shows the records of some keys, asks, orders their erasure, and waits for it.
+//!
+//! No output repeats a key, since it may end in a log. Keys are named by their place among the options.
+
+mod status;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Args;
+use millrace_client::admin::pages::name_of;
+use millrace_client::{ClusterClient, KeyQuery, Producer, ProducerOptions, ProducerRecord};
+use millrace_model::limits::{MAX_ERASURE_KEYS, MAX_ERASURE_TOPICS};
+use millrace_model::{ErrorCode, Offset, Uuid};
+use serde_json::json;
+
+use crate::connect::Bootstrap;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::table::Table;
+use crate::topic_filter::TopicFilter;
+
+/// How long a new order is waited for, unless `--wait` says it.
+const DEFAULT_WAIT_SECONDS: u32 = 60;
+
+/// Remove all records of a key from every replica and from the tier.
+#[derive(Args, Debug)]
+pub struct EraseArgs {
+    /// The topics, as a name or a regular expression over whole names
+    #[arg(long, value_name = "REGEX", required_unless_present = "status")]
+    topic: Option<String>,
+    /// A key to erase; may be repeated
+    #[arg(long, allow_hyphen_values = true)]
+    key: Vec<String>,
+    /// A key that is no text, in hexadecimal digits; may be repeated
+    #[arg(long, value_name = "HEX", value_parser = from_hex)]
+    key_hex: Vec<Bytes>,
+    /// Do not ask
+    #[arg(short, long)]
+    yes: bool,
+    /// Then write a tombstone wherever the key was, so that consumers' tables drop it; it holds the key
+    #[arg(long)]
+    tombstone: bool,
+    /// Show whether an erasure is complete, or what it waits for; without an id, list all
+    #[arg(long, value_name = "ID", conflicts_with_all = ["topic", "key", "key_hex", "yes", "tombstone"])]
+    #[allow(clippy::option_option, reason = "the option may come without its value")]
+    status: Option<Option<Uuid>>,
+    /// How long to wait for completion [default: 60, with --status 0]
+    #[arg(long, value_name = "SECONDS")]
+    wait: Option<u32>,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// The records of one key in one partition.
+struct Found {
+    records: u64,
+    first: Offset,
+    last: Offset,
+}
+
+/// By topic, place of the key, and partition.
+type Findings<'a> = BTreeMap<(&'a str, usize, i32), Found>;
+
+/// Runs `millrace erase`.
+pub async fn run(args: EraseArgs) -> Result<(), Failure> {
+    let output = args.output;
+    let seconds = |default| Duration::from_secs(args.wait.unwrap_or(default).into());
+    let texts = args.key.iter().map(|key| Bytes::from(key.clone()));
+    let keys = Vec::from_iter(texts.chain(args.key_hex.iter().cloned()));
+    if args.status.is_none() && keys.is_empty() {
+        return Err(Failure::missing("key"));
+    }
+    let cluster = args.bootstrap.cluster("erase")?;
+    match args.status {
+        Some(Some(id)) => return status::show(&cluster, id, seconds(0), output).await,
+        Some(None) => return status::list(&cluster, output).await,
+        None => {}
+    }
+    let topics = matching_topics(&cluster, args.topic.as_deref().unwrap_or_default()).await?;
+    if topics.len() > MAX_ERASURE_TOPICS || topics.len() * keys.len() > MAX_ERASURE_KEYS {
+        return Err(Failure::new(format!(
+            "One erasure takes {MAX_ERASURE_TOPICS} topics, and {MAX_ERASURE_KEYS} keys times topics; \
+             this one has {} topics and {} keys. Split it.",
+            topics.len(),
+            keys.len()
+        )));
+    }
+    let findings = search(&cluster, &topics, &keys, &args).await?;
+    print_findings(&topics, &findings, output);
+    if !args.yes {
+        confirm()?;
+    }
+    let plan = cluster.plan_erasure(&topics, &keys).await?;
+    let id = plan.id;
+    cluster.order_erasure(&plan).await.map_err(|error| match error.is_temporary() {
+        true => {
+            Failure::new(format!("{error}; `millrace erase --status {id}` says if it is ordered"))
+        }
+        false => error.into(),
+    })?;
+    output.print(format!("Ordered erasure {id}."), &json!({"ordered": id.to_string()}));
+    if args.tombstone {
+        write_tombstones(&cluster, &keys, &findings, output).await?;
+    }
+    match seconds(DEFAULT_WAIT_SECONDS) {
+        Duration::ZERO => Ok(()),
+        wait => status::show(&cluster, id, wait, output).await,
+    }
+}
+
+fn from_hex(text: &str) -> Result<Bytes, String> {
+    let digits: Option<Vec<u32>> = text.chars().map(|digit| digit.to_digit(16)).collect();
+    let digits = digits.filter(|digits| digits.len() % 2 == 0);
+    let digits = digits.ok_or("give two hexadecimal digits for each byte")?;
+    Ok(digits.chunks(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect())
+}
+
+/// The topics that match, without internal ones.
+async fn matching_topics(cluster: &ClusterClient, pattern: &str) -> Result<Vec<String>, Failure> {
+    let filter = TopicFilter::new(pattern)?;
+    let mut names = Vec::new();
+    let mut internal = None;
+    let mut pages = cluster.topic_pages(filter.prefix());
+    while let Some(page) = pages.next_page().await? {
+        for topic in page.iter().filter(|topic| filter.matches(name_of(topic))) {
+            let name = name_of(topic).to_owned();
+            if topic.is_internal { internal = Some(name) } else { names.push(name) }
+        }
+    }
+    match internal {
+        _ if !names.is_empty() => Ok(names),
+        Some(name) => {
+            Err(Failure::new(format!("Keys cannot be erased from the internal topic {name}.")))
+        }
+        None => Err(Failure::new(format!(
+            "No topic matches {pattern}; `millrace topics list` shows them."
+        ))),
+    }
+}
+
+/// Looks each key up in each topic. That needs Read, which the erasure itself does not.
+async fn search<'a>(
+    cluster: &ClusterClient,
+    topics: &'a [String],
+    keys: &[Bytes],
+    args: &EraseArgs,
+) -> Result<Findings<'a>, Failure> {
+    let mut findings = Findings::new();
+    for topic in topics {
+        let searching = async {
+            for (place, key) in keys.iter().enumerate() {
+                let mut history = cluster.key_history(&KeyQuery::new(topic, key.clone())).await?;
+                while let Some(page) = history.next_page().await? {
+                    for record in page {
+                        let new = Found { records: 0, first: record.offset, last: record.offset };
+                        let found = findings.entry((topic, place, record.partition)).or_insert(new);
+                        found.records += 1;
+                        found.last = record.offset;
+                    }
+                }
+            }
+            Ok::<(), millrace_client::ClientError>(())
+        };
+        match searching.await {
+            Err(error)
+                if error.code() == Some(ErrorCode::TopicAuthorizationFailed) && !args.tombstone =>
+            {
+                eprintln!(
+                    "WARN: the records of {topic} are not shown, since that needs Read on it."
+                );
+            }
+            searched => {
+                searched.map_err(|error| Failure::new(format!("cannot search {topic}: {error}")))?
+            }
+        }
+    }
+    Ok(findings)
+}
+
+fn print_findings(topics: &[String], findings: &Findings<'_>, output: Output) {
+    let mut table = Table::new(&["TOPIC", "KEY", "PARTITION", "RECORDS", "OFFSETS"]);
+    for ((topic, place, partition), Found { records, first, last }) in findings {
+        let key = place + 1;
+        table.row([
+            (*topic).to_owned(),
+            format!("#{key}"),
+            partition.to_string(),
+            records.to_string(),
+            format!("{first}..{last}"),
+        ]);
+        output.json(&json!({
+            "topic": topic, "key": key, "partition": partition, "records": records,
+            "first": first.get(), "last": last.get(),
+        }));
+    }
+    if !findings.is_empty() {
+        table.spaced(&[]).lines().for_each(|line| output.line(line.trim_end()));
+    }
+    let total: u64 = findings.values().map(|found| found.records).sum();
+    let noun = if total == 1 { "record" } else { "records" };
+    output.line(format!(
+        "Found {total} {noun} in {}. Those of open and aborted transactions are erased too.",
+        topics.join(", ")
+    ));
+}
+
+fn confirm() -> Result<(), Failure> {
+    eprint!("Erase them from all replicas? This cannot be undone. [y/N] ");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
+        return Ok(());
+    }
+    Err(Failure::new("Nothing was erased; answer y, or give --yes."))
+}
+
+/// Writes a tombstone to each partition in which a key was found. It lies behind the order's end.
+async fn write_tombstones(
+    cluster: &ClusterClient,
+    keys: &[Bytes],
+    findings: &Findings<'_>,
+    output: Output,
+) -> Result<(), Failure> {
+    let producer = Producer::new(cluster, ProducerOptions::default());
+    for (topic, place, partition) in findings.keys() {
+        let key = Some(keys[*place].clone());
+        let record = ProducerRecord { partition: Some(*partition), key, ..Default::default() };
+        producer.send_and_wait(topic, record).await.map_err(|error| {
+            Failure::new(format!(
+                "The erasure goes on, but {topic}-{partition} and the later rows got no tombstone: {error}"
+            ))
+        })?;
+    }
+    let count = findings.len();
+    let noun = if count == 1 { "tombstone" } else { "tombstones" };
+    output.print(format!("Wrote {count} {noun}."), &json!({"tombstones": count}));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_key_in_hexadecimal_has_two_digits_for_each_byte() {
+        assert_eq!(super::from_hex("00fF1a").unwrap(), [0, 255, 26].as_slice());
+        for bad in ["0", "0g", "+1", "ä"] {
+            assert!(super::from_hex(bad).is_err(), "{bad}");
+        }
+    }
+}
