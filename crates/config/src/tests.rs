@@ -178,3 +178,28 @@ fn a_topic_is_described_with_its_synonyms() {
     }
     assert!(!described.iter().any(|entry| entry.name == "internal.segment.bytes"));
 }
+
+/// The words are those of stock Kafka 4.3.1, but for the copy lag, which is newer.
+#[test]
+fn a_tiered_topic_has_no_compaction_and_no_local_limit_above_the_total() {
+    let (config, _) = load(&format!("{BASE}{LISTENERS}"));
+    let check = |words: &str| {
+        let pairs = words.split(' ').filter_map(|word| word.split_once('='));
+        let pairs = pairs.map(|(name, value)| (name.to_owned(), Some(value.to_owned())));
+        topic::check_topic(&config.settings, &pairs.collect()).err().unwrap_or_default()
+    };
+    for (settings, words) in [
+        ("cleanup.policy=compact,delete", "only supports topics with cleanup.policy=delete or"),
+        ("retention.ms=1 local.retention.ms=2", "more than retention.ms property value: 1"),
+        ("retention.bytes=1 local.retention.bytes=-1", "-1 as retention.bytes value is set as 1."),
+        ("remote.log.copy.disable=true local.retention.ms=5", "must be set to the identical value"),
+        ("local.retention.ms=5 remote.copy.lag.ms=6", "local.retention.ms (effective value: 5)"),
+    ] {
+        assert_eq!(check(settings), "");
+        let refusal = check(&format!("remote.storage.enable=true {settings}"));
+        assert!(refusal.contains(words), "{settings}: {refusal}");
+    }
+    for settings in ["local.retention.ms=1", "remote.log.copy.disable=true", "cleanup.policy="] {
+        assert_eq!(check(&format!("remote.storage.enable=true {settings}")), "");
+    }
+}

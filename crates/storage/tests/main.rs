@@ -22,4 +22,5 @@ mod starts;
 mod store;
 mod support;
 mod tails;
+mod tiers;
 mod transactions;

@@ -17,4 +17,5 @@ mod releases;
 mod security_limits;
 mod settings;
 mod states;
+mod tiers;
 mod topics;

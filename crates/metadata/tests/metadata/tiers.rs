@@ -1,0 +1,207 @@
+//! Enabling, moving and removing tiers.
+
+use std::time::Duration;
+
+use millrace_metadata::decide::*;
+use millrace_metadata::feature_names::RECORDS;
+use millrace_metadata::*;
+use millrace_model::{ErrorCode, LeaderEpoch, ObjectName, Offset, Planted, Tier, TopicName};
+
+use crate::brokers::registration;
+use crate::common::*;
+
+const ENABLE: (&str, &str) = ("remote.storage.enable", "true");
+const DISABLE: (&str, &str) = ("remote.storage.enable", "false");
+const DELETE: (&str, &str) = ("remote.log.delete.on.disable", " TRUE");
+
+fn with_store() -> Vec<FeatureRange> {
+    [FeatureRange::supported(), vec![FeatureRange::tier_store()]].concat()
+}
+
+fn older() -> Vec<FeatureRange> {
+    vec![FeatureRange { name: RECORDS.into(), min: 0, max: 4 }]
+}
+
+/// Brokers with these features, and the topic `t`, which broker 1 leads in epoch 0.
+fn cluster_of(features: [Vec<FeatureRange>; 2]) -> Image {
+    let register =
+        |(id, features)| Record::RegisterBroker(Broker { features, ..broker(id, id.into()) });
+    let image = after(&cluster(&[]), (1..).zip(features).map(register).collect());
+    with_topic(&image, 1, "t", vec![partition(&[1, 2], &[1, 2]); 2])
+}
+
+fn alter(image: &mut Image, topic: &str, values: &[(&str, &str)]) -> Result<(), Refusal> {
+    let set = |(name, value): &(&str, &str)| ((*name).to_owned(), ConfigOp::Set((*value).into()));
+    let resource = Resource::topic(&TopicName::new(topic).unwrap());
+    let changes = [(resource, values.iter().map(set).collect())];
+    commit(image, |image| alter_configs(image, &AnyConfig, &changes, false)).remove(0).1
+}
+
+fn ask(image: &mut Image, broker: i32, change: &TierChange) -> Result<(), ErrorCode> {
+    commit(image, |image| change_tier(image, b(broker), change)).map_err(|why| why.code)
+}
+
+fn tiered() -> Image {
+    let mut image = sharing_states(&cluster_of([with_store(), with_store()]));
+    alter(&mut image, "t", &[ENABLE]).unwrap();
+    ask(&mut image, 2, &TierChange::Home("home".into())).unwrap();
+    image
+}
+
+fn pointer(image: &Image) -> Tier {
+    image.tier(pid(1, 0)).unwrap()
+}
+
+fn offsets(image: &Image) -> (i64, i64, i32) {
+    let Tier { start, end, end_epoch, .. } = pointer(image);
+    (start.0, end.0, end_epoch.0)
+}
+
+/// A move from the pointer of `image` to the manifest `epoch`-`number`.
+fn moving(image: &Image, (epoch, number): (i32, u64), start: i64, end: i64) -> TierChange {
+    let (known, epoch) = (pointer(image), LeaderEpoch(epoch));
+    let manifest = Some(ObjectName { epoch, number });
+    let to = Tier { manifest, start: Offset(start), end: Offset(end), end_epoch: epoch, ..known };
+    TierChange::Move { id: pid(1, 0), leader_epoch: epoch, replaces: known.manifest, to }
+}
+
+fn move_to(image: &mut Image, number: u64, start: i64, end: i64) -> Result<(), ErrorCode> {
+    let change = moving(image, (0, number), start, end);
+    ask(image, 1, &change)
+}
+
+fn start_at(image: &mut Image, broker: i32, start: i64) -> Result<(), ErrorCode> {
+    let change = TierChange::Start {
+        id: pid(1, 0),
+        leader_epoch: LeaderEpoch(0),
+        tier: pointer(image).id,
+        start: Offset(start),
+        epoch_before: LeaderEpoch(7),
+    };
+    ask(image, broker, &change)
+}
+
+#[test]
+fn enabling_needs_a_finalized_upgrade_and_a_store_on_every_broker() {
+    let plain = FeatureRange::supported;
+    let unsupported = ErrorCode::UnsupportedVersion;
+    for (features, is_finalized, code, words) in [
+        ([plain(), plain()], true, ErrorCode::InvalidConfig, "functionality is disabled"),
+        ([with_store(), plain()], true, unsupported, "broker 2 has none"),
+        ([with_store(), older()], true, unsupported, "node 2 runs an older release"),
+        ([with_store(), with_store()], false, unsupported, "millrace.records.version=4"),
+    ] {
+        let before = cluster_of(features);
+        let before = if is_finalized { sharing_states(&before) } else { before };
+        let mut image = before.clone();
+        let refusal = alter(&mut image, "t", &[ENABLE]).unwrap_err();
+        assert!(refusal.code == code && refusal.to_string().contains(words), "{refusal}");
+        assert_eq!(image, before);
+    }
+    let mut image = with_topic(&tiered(), 2, "__consumer_offsets", vec![partition(&[1], &[1])]);
+    let refusal = alter(&mut image, "__consumer_offsets", &[ENABLE]).unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::InvalidConfig);
+}
+
+#[test]
+fn a_tier_keeps_older_brokers_out_and_those_without_a_store() {
+    let join = |image: &mut Image, features| {
+        let node = Registration { features, ..registration(3, 3) };
+        let sessions = Sessions::new(Duration::from_secs(1));
+        commit(image, |image| register_broker(image, &sessions, &node, Duration::ZERO)).is_ok()
+    };
+    let image = &mut tiered();
+    assert_eq!(image.feature(RECORDS), 5);
+    assert!(!join(image, older()) && !join(image, FeatureRange::supported()));
+    assert!(join(&mut image.clone(), with_store()));
+    alter(image, "t", &[DISABLE, DELETE]).unwrap();
+    assert!(!join(image, older()) && join(image, FeatureRange::supported()));
+}
+
+#[test]
+fn the_pointer_moves_only_for_the_leader_and_from_the_current_manifest() {
+    let image = &mut tiered();
+    let (first, rival) = (moving(image, (0, 4), 10, 20), moving(image, (0, 9), 10, 30));
+    let of_other_epoch = moving(image, (1, 4), 10, 20);
+    assert_eq!(ask(image, 2, &first), Err(ErrorCode::FencedLeaderEpoch));
+    assert_eq!(ask(image, 1, &of_other_epoch), Err(ErrorCode::FencedLeaderEpoch));
+    let lenient = || ask(&mut image.clone(), 2, &first);
+    assert_eq!(Planted::during(Some(Planted::CommitInAnyEpoch), lenient), Ok(()));
+
+    let before = image.clone();
+    ask(image, 1, &first).unwrap();
+    let delta = Delta::between(&before, image);
+    assert!(!delta.is_empty() && delta.tiers == [pid(1, 0)] && delta.partitions.is_empty());
+    assert_eq!(change_tier(image, b(1), &first), Decision::unchanged(Ok(())));
+    assert_eq!(ask(image, 1, &rival), Err(ErrorCode::InvalidUpdateVersion));
+    assert_eq!(move_to(image, 3, 10, 30), Err(ErrorCode::InvalidRequest), "an older name");
+    assert_eq!(move_to(image, 5, 10, 19), Err(ErrorCode::InvalidRequest), "an earlier end");
+    move_to(image, 5, 0, 20).unwrap();
+    assert_eq!(offsets(image), (10, 20, 0));
+    assert_eq!(image.tier(pid(1, 1)), Some(Tier::new(pointer(image).id)));
+    assert_eq!(image.tier(pid(1, 2)), None);
+}
+
+#[test]
+fn the_start_may_move_during_an_upload_and_takes_the_end_along() {
+    for (start, before, after) in [
+        (15, (15, 20, 0), (15, 40, 0)),
+        (30, (30, 30, 7), (30, 40, 0)),
+        (50, (50, 50, 7), (50, 50, 7)),
+    ] {
+        let image = &mut tiered();
+        move_to(image, 1, 10, 20).unwrap();
+        let upload = moving(image, (0, 2), 10, 40);
+        assert_eq!(start_at(image, 2, start), Err(ErrorCode::FencedLeaderEpoch));
+        start_at(image, 1, start).unwrap();
+        start_at(image, 1, 12).unwrap();
+        assert_eq!(offsets(image), before);
+        ask(image, 1, &upload).unwrap();
+        assert_eq!(offsets(image), after);
+    }
+}
+
+#[test]
+fn disabling_and_deleting_leave_a_prefix_to_empty_and_fence_late_uploads() {
+    let image = &mut tiered();
+    move_to(image, 1, 0, 20).unwrap();
+    let late = moving(image, (0, 2), 0, 40);
+    let first = image.tier_prefix(topic_id(1)).unwrap();
+    let refusal = alter(image, "t", &[DISABLE]).unwrap_err();
+    assert!(refusal.to_string().contains("It is invalid to disable remote storage"), "{refusal}");
+    let before = image.clone();
+    alter(image, "t", &[DISABLE, DELETE]).unwrap();
+    assert_eq!(image.tier(pid(1, 0)), None);
+    let delta = Delta::between(&before, image);
+    assert!(delta.tier_store && delta.tiered_topics == [topic_id(1)]);
+
+    alter(image, "t", &[ENABLE]).unwrap();
+    assert_eq!(offsets(image), (0, 0, -1));
+    assert_eq!(ask(image, 1, &late), Err(ErrorCode::UnknownTopicId));
+    let second = image.tier_prefix(topic_id(1)).unwrap();
+    commit(image, |image| delete_topics(image, &[topic_id(1)])).remove(0).unwrap();
+    assert_eq!((image.removed_tiers().count(), image.tiered_topics().count()), (2, 0));
+    for _ in 0..2 {
+        ask(image, 2, &TierChange::Forget(first.clone())).unwrap();
+        assert_eq!(Vec::from_iter(image.removed_tiers()), [second.as_str()]);
+    }
+}
+
+#[test]
+fn a_new_topic_gets_its_tier_and_the_first_home_stays() {
+    let image = &mut tiered();
+    let topic = NewTopic {
+        name: "new".into(),
+        partitions: 1,
+        replication_factor: 1,
+        configs: vec![(ENABLE.0.into(), Some(ENABLE.1.into()))],
+        ..NewTopic::default()
+    };
+    let defaults = TopicDefaults { partitions: 1, replication_factor: 1 };
+    let create =
+        |image: &Image| create_topics(image, &AnyConfig, &[topic], defaults, false, &mut || 77);
+    let created = commit(image, create).remove(0).unwrap();
+    assert!(image.tier_prefix(created.id).unwrap().starts_with("new-"));
+    ask(image, 1, &TierChange::Home("other".into())).unwrap();
+    assert_eq!(image.tier_home(), Some("home"));
+}
