@@ -5,6 +5,7 @@
 //! - `controller`: rules 10 to 13, over one partition;
 //! - `disk`: what a node keeps, and what of it is damaged;
 //! - `dormancy`: nodes that sleep, wake and compare their rows;
+//! - `tiers`: uploads, local retention, and restarts at the end of the tier;
 //! - `world`: nodes, messages under way, and the steps;
 //! - `invariants`: what must hold;
 //! - `setup`: what is walked through;
@@ -18,6 +19,7 @@ mod dormancy;
 mod exhaustive;
 mod invariants;
 mod setup;
+mod tiers;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -146,6 +148,18 @@ fn dormant_replicas_break_no_invariant() {
         check_safe(Setup { sleeps: true, damages, ..Setup::new(replicas, min_isr) }, 700);
     }
     check_all(Setup { sleeps: true, ..Setup::new(2, 1) }, 4, 10_000);
+}
+
+#[test]
+fn tiers_break_no_invariant() {
+    for (replicas, min_isr, sleeps) in [(2, 1, false), (3, 1, false), (3, 2, false), (2, 1, true)] {
+        check_safe(Setup { tiers: true, sleeps, ..Setup::new(replicas, min_isr) }, 400);
+    }
+    let restarts = (0..400).any(|seed| {
+        let mut world = World::new(Setup { tiers: true, ..Setup::new(2, 1) }, seed);
+        (0..400).all(|_| world.step().is_ok()) && world.restarts_at_tier > 0
+    });
+    assert!(restarts, "no walk needs the tier");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 
+use super::disk::Entry;
 use crate::core::{Assignment, Following, IsrChange, Leadership, PeerView, View};
 
 /// A rule that a test leaves out.
@@ -29,6 +30,8 @@ pub(super) struct Image {
     pub(super) epoch: LeaderEpoch,
     pub(super) partition_epoch: PartitionEpoch,
     pub(super) min_isr: usize,
+    /// The records in the tier.
+    pub(super) uploaded: Vec<Entry>,
 }
 
 pub(super) fn index(id: BrokerId) -> usize {
@@ -46,6 +49,7 @@ impl Image {
             epoch: LeaderEpoch(1),
             partition_epoch: PartitionEpoch(1),
             min_isr,
+            uploaded: Vec::new(),
         }
     }
 

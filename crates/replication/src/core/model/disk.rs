@@ -13,6 +13,8 @@ pub(super) struct Entry {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Disk {
     pub(super) entries: Vec<Entry>,
+    /// The local start. The core does not see the entries before it.
+    pub(super) start: usize,
     pub(super) durable: usize,
     pub(super) high_watermark: Offset,
     /// From here on it cannot be read.
@@ -31,20 +33,27 @@ impl Disk {
 impl LogView for Disk {
     fn bounds(&self) -> LogBounds {
         LogBounds {
-            log_start: Offset::ZERO,
+            log_start: Offset(self.start as i64),
             log_end: Offset(self.entries.len() as i64),
             durable_end: Offset(self.durable as i64),
         }
     }
 
     fn last_epoch(&self) -> LeaderEpoch {
-        self.entries.last().map_or(LeaderEpoch::NONE, |entry| entry.epoch)
+        self.entries[self.start..].last().map_or(LeaderEpoch::NONE, |entry| entry.epoch)
     }
 
     fn end_offset_for(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         let below = self.entries.partition_point(|entry| entry.epoch <= epoch);
-        let found = below.checked_sub(1).map(|last| self.entries[last].epoch);
+        let found = below
+            .checked_sub(1)
+            .filter(|last| *last >= self.start)
+            .map(|last| self.entries[last].epoch);
         (found.unwrap_or(LeaderEpoch::NONE), Offset(below as i64))
+    }
+
+    fn epoch_at(&self, offset: Offset) -> LeaderEpoch {
+        self.entries[offset.0 as usize].epoch
     }
 
     fn damaged_from(&self) -> Option<Offset> {

@@ -53,6 +53,8 @@ impl World {
         node.core = Some(Core::woken(replica, rules(), Arc::new(view), assignment, memory));
         node.is_dormant = false;
         self.note(|_| format!("node {id} wakes"));
+        let tier = self.tier_seen_by(id);
+        self.with_core(id, |core, _, _, fx| core.set_tier(tier, fx));
         self.with_core(id, |core, disk, now, fx| core.opened(disk, disk.high_watermark, now, fx));
         self.show_image(id);
     }

@@ -19,6 +19,7 @@ pub(super) fn check(world: &mut World) -> Result<(), String> {
     committed_is_for_ever(world)?;
     isr_is_honest(world)?;
     dormant_is_committed(world)?;
+    super::tiers::no_hole(world)?;
     logs_agree(world)
 }
 

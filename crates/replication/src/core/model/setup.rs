@@ -22,6 +22,8 @@ pub(super) struct Setup {
     pub(super) damages: bool,
     /// Whether replicas become dormant.
     pub(super) sleeps: bool,
+    /// Whether leaders upload, and replicas trim their logs.
+    pub(super) tiers: bool,
 }
 
 impl Setup {
@@ -35,6 +37,7 @@ impl Setup {
             crash_share: 3,
             damages: false,
             sleeps: false,
+            tiers: false,
         }
     }
 }

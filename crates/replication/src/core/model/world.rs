@@ -65,6 +65,7 @@ pub(super) struct World {
     pub(super) next_value: u64,
     pub(super) next_epoch: i64,
     pub(super) crashes: usize,
+    pub(super) restarts_at_tier: usize,
     pub(super) now: ActiveTime,
     fatal: Option<String>,
     pub(super) traces: bool,
@@ -98,6 +99,7 @@ impl World {
             committed: Vec::new(),
             next_value: 0,
             crashes: 0,
+            restarts_at_tier: 0,
             now: ActiveTime::ZERO,
             fatal: None,
             traces: false,
@@ -128,6 +130,10 @@ impl World {
         if self.setup.sleeps && self.below(5) == 0 {
             let action = Action::OF_DORMANCY[self.below(Action::OF_DORMANCY.len())];
             return self.act(action, id);
+        }
+        if self.setup.tiers && self.below(8) == 0 {
+            self.upload_or_trim(id);
+            return invariants::check(self);
         }
         let action = Action::drawn(&mut self.chance);
         self.act(action, id)
@@ -226,6 +232,8 @@ impl World {
         let view = image.view(self.nodes[id].epoch);
         let part = image.assignment(me);
         self.with_core(id, |core, disk, now, fx| core.set_view(Arc::new(view), disk, now, fx));
+        let tier = self.tier_seen_by(id);
+        self.with_core(id, |core, _, _, fx| core.set_tier(tier, fx));
         self.with_core(id, |core, disk, now, fx| core.assign(part, disk, now, fx));
         if let Some(leader) = image.leader.filter(|leader| *leader != me)
             && let Some(stream) = self.nodes[id].streams.get(&leader).copied()
@@ -286,9 +294,17 @@ impl World {
         let disk = &mut self.nodes[id].disk;
         match job {
             Job::Open => {}
-            Job::RestartAtTier => unreachable!("this model has no tier"),
+            Job::RestartAtTier => self.restart_at_tier(id),
             Job::MakeDurable(_) => disk.durable = disk.entries.len(),
-            Job::Cut(to) | Job::Restart(to) => disk.cut(to.0 as usize),
+            Job::Cut(to) => disk.cut(to.0 as usize),
+            Job::Restart(at) => {
+                disk.cut(0);
+                disk.start = at.0 as usize;
+            }
+        }
+        if self.nodes[id].disk.start > self.nodes[id].disk.entries.len() {
+            self.fatal = Some(format!("node {id} restarts without the history of the tier"));
+            return;
         }
         self.with_core(id, |core, disk, now, fx| core.job_done(job, disk, now, fx));
     }
@@ -368,7 +384,8 @@ impl World {
         node.jobs.clear();
         node.streams.clear();
         let seen = node.seen;
-        self.nodes[id].seen = self.below(seen + 1);
+        // A broker skips the images before its registration, and tiers rely on that.
+        self.nodes[id].seen = if self.setup.tiers { seen } else { self.below(seen + 1) };
         self.note(|_| format!("node {id} crashes and keeps {kept}"));
         if self.below(2) == 0 {
             self.restart(id);
@@ -408,7 +425,7 @@ impl World {
         self.change(|image| image.set_min_isr(min_isr, lapse), "min ISR", min_isr);
     }
 
-    fn change(&mut self, change: impl FnOnce(&mut Image), what: &str, about: usize) {
+    pub(super) fn change(&mut self, change: impl FnOnce(&mut Image), what: &str, about: usize) {
         let mut image = self.images.last().expect("there is a first image").clone();
         change(&mut image);
         self.note(|world| {
@@ -428,10 +445,13 @@ impl World {
         };
         let take = 1 + self.below(3);
         let mut out = None;
-        self.with_core(id, |core, disk, _, _| match core.next_for(to, stream) {
+        self.with_core(id, |core, disk, _, fx| match core.next_for(to, stream) {
             None => {}
             Some(Outgoing { header, offsets, from, upper }) if from >= upper => {
                 out = Some(Message::Advance(header, offsets));
+            }
+            Some(next) if next.from < Offset(disk.start as i64) => {
+                core.out_of_range(to, stream.1, fx)
             }
             Some(Outgoing { header, offsets, from, upper }) => {
                 let from = from.0 as usize;
