@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use crate::cluster::PARALLEL_SEEDS;
+use crate::encryption::ENCRYPTED_SEEDS;
 use crate::speed::Speed;
 use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
 use crate::workload::dormancy::DORMANT_SEEDS;
@@ -36,6 +37,7 @@ const CASES: &[Case] = &[
     ("transaction_seeds", transaction_seeds),
     ("transaction_scenarios", transaction_scenarios),
     ("churn_seeds", churn_seeds),
+    ("encrypted_seeds", encrypted_seeds),
     ("dormant_seeds", || sound(DORMANT_SEEDS.take(DORMANT))),
     ("queue_seeds", || sound((FIRST_QUEUE_SEED..).take(2).chain((FIRST_SHORT_SEED..).take(10)))),
     ("group_scenarios", group_scenarios),
@@ -167,6 +169,9 @@ const LEAN: usize = 20;
 /// The number of lean seeds with churn that are the same every time, and of new ones.
 const CHURN: usize = 50;
 
+/// The number of fixed seeds of each kind with encryption.
+const ENCRYPTED: [usize; 3] = [2, 1, 12];
+
 /// The number of fixed seeds in which replicas become dormant within milliseconds.
 const DORMANT: usize = 6;
 
@@ -270,6 +275,19 @@ fn large_cluster() -> Result<String, String> {
 /// Seeds with the settings of a machine with many cores are sound.
 fn parallel_seeds() -> Result<String, String> {
     sound(PARALLEL_SEEDS.into_iter().zip(PARALLEL).flat_map(|(seeds, count)| seeds.take(count)))
+}
+
+/// Seeds with encryption are sound and repeat, and find a keystream that is used twice.
+fn encrypted_seeds() -> Result<String, String> {
+    let [first, again] = [ENCRYPTED_SEEDS[2].start; 2].map(|seed| child::run(seed, &[]).report);
+    if first.lines().next() != again.lines().next() {
+        return Err(format!("one seed, two runs:\n{first}\n{again}"));
+    }
+    let how = planted::look_for("KeystreamReused", ENCRYPTED[2] as u64).how;
+    if !how.as_ref().is_some_and(|how| how.starts_with("no keystream is reused")) {
+        return Err(format!("KeystreamReused was not found by its invariant: {how:?}"));
+    }
+    sound(ENCRYPTED_SEEDS.into_iter().zip(ENCRYPTED).flat_map(|(seeds, count)| seeds.take(count)))
 }
 
 /// Seeds that found a bug stay sound.

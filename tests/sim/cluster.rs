@@ -19,6 +19,7 @@ use rand::{Rng, SeedableRng};
 use tokio::sync::oneshot;
 
 use crate::churn::{self, Ledger};
+use crate::encryption::{self, Encryption};
 use crate::invariants::durable_survives;
 use crate::machine::{Machine, SharedClock, TICK};
 use crate::rot::{Batch, Rot};
@@ -108,6 +109,8 @@ pub struct Cluster {
     pub ledger: Arc<Mutex<Ledger>>,
     /// Whether brokers that end stay down.
     is_over: bool,
+    /// The keys and the watched writes of a seed with encryption.
+    pub encryption: Option<Encryption>,
     /// Whether all faults and their effects are over.
     pub is_calm: bool,
     /// Random numbers for faults.
@@ -182,6 +185,7 @@ impl Cluster {
             churn: None,
             ledger: Arc::default(),
             is_over: false,
+            encryption: Encryption::of(seed, &clock),
             is_calm: false,
             rng,
             now: Duration::ZERO,
@@ -238,7 +242,7 @@ impl Cluster {
         broker.machine.power_off();
         broker.known_crashes = broker.machine.disk.crashes();
         if self.damaged != Some(id) {
-            let disk = self.broker(id).machine.disk.mount();
+            let disk = encryption::decrypted(&self.broker(id).machine.disk);
             let lost = durable_survives::lost(&*disk, &expected.unwrap_or_default());
             let lost = lost.into_iter().map(|what| format!("broker {id}: {what}"));
             self.findings.extend(lost.collect::<Vec<_>>());
@@ -267,6 +271,7 @@ impl Cluster {
     /// A disk changes the byte at this position of a batch.
     pub fn flip(&mut self, id: i32, batch: Batch, at: u64) -> Option<()> {
         let disk = &self.broker(id).machine.disk;
+        let at = encryption::header_bytes(disk, &batch.path)? + at;
         disk.flip_bit(&batch.path, batch.at + at).ok()?;
         self.rot = Some(Rot::of(id, batch));
         self.damaged = Some(id);
@@ -404,13 +409,18 @@ impl Cluster {
         self.rot_small_file(id);
         event!("broker {id} starts");
         let stalls = self.has_transactions.then(|| self.stalls.clone());
+        let encryption = self.encryption.clone();
         let broker = self.broker(id);
+        encryption.iter().for_each(|keys| keys.rot(&broker.machine.disk, id));
         let (stop, stopped) = oneshot::channel();
         let status = broker.status.clone();
         set(&status, Status::Starting);
         broker.stop = Some(stop);
         broker.restart_at = None;
         broker.machine.start(|mut host| {
+            if let Some(encryption) = encryption {
+                host.disk = encryption.around(host.disk, id);
+            }
             if let Some(stalls) = stalls {
                 host.network = stalls.around(host.network, id);
             }

@@ -6,6 +6,8 @@ mod groups_keep_their_place;
 mod history_is_sound;
 mod images_agree;
 mod isr_has_what_is_committed;
+mod no_keystream_reused;
+pub mod no_known_value;
 mod nothing_hangs;
 mod one_leader_an_epoch;
 mod one_outcome;
@@ -136,6 +138,15 @@ pub trait Invariant {
     fn judge(&mut self, _: &Cluster, _: &Book) -> Vec<String> {
         Vec::new()
     }
+}
+
+/// The invariants of encryption, if the cluster has it.
+pub fn of_encryption(cluster: &Cluster) -> Vec<(&'static str, Box<dyn Invariant>)> {
+    let Some(encryption) = &cluster.encryption else { return Vec::new() };
+    vec![
+        ("no keystream is reused", Box::new(no_keystream_reused::Check(encryption.clone()))),
+        ("no known value is on any disk", Box::new(no_known_value::Check(encryption.clone()))),
+    ]
 }
 
 /// The invariants that visit only awake replicas, for clusters of any size.

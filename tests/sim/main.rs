@@ -5,6 +5,7 @@ mod cases;
 mod child;
 mod cluster;
 mod drill;
+mod encryption;
 mod faults;
 mod invariants;
 mod jobs;

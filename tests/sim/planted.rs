@@ -11,6 +11,7 @@ use std::process::ExitCode;
 
 use millrace_model::Planted;
 
+use crate::encryption::ENCRYPTED_SEEDS;
 use crate::workload::churn::FIRST_CHURN_SEED;
 use crate::workload::dormancy::DORMANT_SEEDS;
 use crate::workload::scenarios;
@@ -82,6 +83,7 @@ pub fn look_for(name: &str, most_seeds: u64) -> Found {
     arguments.extend(IN_DRILLS.iter().filter(|(bug, _)| *bug == name).map(|(_, flag)| *flag));
     let first = match scenario {
         Some(_) => FIRST_LEAN_SEED,
+        None if is_named(&Planted::KeystreamReused) => ENCRYPTED_SEEDS[2].start,
         None if is_in_churn(name) => FIRST_CHURN_SEED + SKIPPED_CHURN_SEEDS as u64,
         None if IN_DORMANCY.iter().any(is_named) => DORMANT_SEEDS.start,
         None => 1,

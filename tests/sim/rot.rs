@@ -13,6 +13,7 @@ use millrace_host::disk::sim::SimDisk;
 use millrace_protocol::batch;
 
 use crate::cluster::folder_of;
+use crate::encryption::decrypted;
 
 /// More than a file of the simulation ever has.
 const FILE_LIMIT: u64 = 1 << 30;
@@ -41,7 +42,7 @@ pub struct Rot {
 
 /// The segments of the log with the changed batch, with their lengths, for the report.
 pub fn files(disk: &SimDisk, rot: &Rot) -> String {
-    let disk = disk.mount();
+    let disk = decrypted(disk);
     let folder = &rot.folder(&*disk);
     let entries = disk.list(folder).unwrap_or_default().into_iter();
     let names = entries.map(|entry| entry.name);
@@ -66,7 +67,7 @@ impl Rot {
 
     /// Whether the log has the original batch again, in any segment.
     pub fn is_mended(&self, disk: &SimDisk) -> bool {
-        let disk = disk.mount();
+        let disk = decrypted(disk);
         let batches = batches(&*disk, &self.folder(&*disk));
         batches.iter().any(|batch| batch.base == self.was.base && batch.bytes == self.was.bytes)
     }
@@ -86,7 +87,7 @@ pub fn committed(disk: &SimDisk, topic: &str, partition: i32) -> Vec<Batch> {
     let directory = folder.parent().expect("a folder lies in a log directory");
     let remembered = disk.synced_copy();
     let limit = high_watermark(&*remembered.mount(), directory, topic, partition);
-    let mut batches = batches(&*disk.mount(), &folder);
+    let mut batches = batches(&*decrypted(disk), &folder);
     batches.retain(|batch| {
         let header = batch::BatchHeader::parse(&batch.bytes);
         header.is_ok_and(|header| header.next_offset().get() <= limit)

@@ -176,6 +176,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         Some(_) => 0,
         None => plan.most_faults.unwrap_or(usize::MAX),
     };
+    run.invariants.extend(invariants::of_encryption(&run.cluster));
     let mut weather = Weather::new(plan.seed, most_faults);
     note_draws(&mut run.book.open(), plan.seed, &weather);
     run.book.open().ledger = run.cluster.ledger.clone();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use millrace_config::Config;
 
 use super::{CLIENT_PORT, Cluster, OFFSETS_PARTITIONS, broker_name};
+use crate::encryption::Encryption;
 use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
 use crate::workload::dormancy;
 use crate::workload::transactions::{FIRST_LEAN_SEED, STATE_PARTITIONS};
@@ -121,7 +122,8 @@ impl Cluster {
              group.consumer.min.heartbeat.interval.ms=50\n\
              group.consumer.heartbeat.interval.ms=300\n"
         );
-        let config = Config::parse(&text).expect("the simulation's own settings are valid");
+        let keys = self.encryption.as_ref().map(Encryption::properties).unwrap_or_default();
+        let config = Config::parse(&(text + &keys)).expect("the simulation's own settings are valid");
         Config { cluster_id: Some(CLUSTER_ID.to_owned()), ..config }
     }
 }

@@ -9,6 +9,7 @@ use super::Invariant;
 use super::replicas_are_identical::segments;
 use crate::book::Book;
 use crate::cluster::Cluster;
+use crate::encryption::decrypted;
 use crate::workload::transactions::{LEDGERS, label_of, marker_of};
 
 /// The outcome of each transaction, by its number.
@@ -24,7 +25,7 @@ impl Invariant for Check {
             for broker in
                 cluster.brokers.iter().filter(|broker| hosts.iter().any(|id| id.get() == broker.id))
             {
-                let log = segments(&*broker.machine.disk.mount(), &name).map_err(|e| e.to_string());
+                let log = segments(&*decrypted(&broker.machine.disk), &name).map_err(|e| e.to_string());
                 let wrong = log.and_then(|log| self.read(&log.concat())).err();
                 findings
                     .extend(wrong.map(|what| format!("{name} on broker {}: {what}", broker.id)));

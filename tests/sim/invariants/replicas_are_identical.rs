@@ -11,6 +11,7 @@ use millrace_testkit::replicas::differences_between;
 use super::Invariant;
 use crate::book::Book;
 use crate::cluster::{Cluster, folder_of};
+use crate::encryption::decrypted;
 use crate::workload::{TOPICS, Topic};
 
 /// More than a segment ever has.
@@ -31,7 +32,7 @@ impl Invariant for Check {
                 let mut replicas = Vec::new();
                 for broker in &cluster.brokers {
                     let is_host = hosts.contains(&BrokerId(broker.id));
-                    match segments(&*broker.machine.disk.mount(), &name) {
+                    match segments(&*decrypted(&broker.machine.disk), &name) {
                         Ok(_) if !is_host => {
                             findings.push(format!(
                                 "{name} is still on broker {}, which should not have it any more",

@@ -9,6 +9,7 @@ use millrace_model::topic_names::SHARE_GROUP_STATE;
 use super::{ARRIVING, HEALING, READING, Run, verdict};
 use crate::churn::files::{self, BrokerDisk, Partition};
 use crate::cluster::{GROUP_OFFSETS, broker_name};
+use crate::encryption::decrypted;
 use crate::trace::event;
 use crate::workload::{churn, transactions};
 use crate::{seal, trace};
@@ -43,7 +44,7 @@ impl Run {
     fn disks(&self) -> Vec<BrokerDisk> {
         Vec::from_iter(self.cluster.brokers.iter().map(|broker| BrokerDisk {
             broker: broker.id,
-            disk: broker.machine.disk.mount(),
+            disk: decrypted(&broker.machine.disk),
             directories: self.cluster.directories().iter().map(Into::into).collect(),
         }))
     }
