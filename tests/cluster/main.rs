@@ -19,6 +19,7 @@ mod data_of_released_versions_opened;
 mod disk_full;
 mod doctor;
 mod durability_changed_under_faults;
+mod encrypted_at_rest;
 mod events_are_logged_once;
 mod every_node_replaced;
 mod fetch_from_a_follower_that_lags;

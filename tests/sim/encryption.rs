@@ -63,7 +63,8 @@ pub fn is_in(seed: u64) -> bool {
         return TIER_SEEDS.contains(&seed) && seed % 2 == 1;
     }
     let is_new = NEW_SEEDS.contains(&(seed % NEW_SEEDS.end));
-    ENCRYPTED_SEEDS.iter().any(|seeds| seeds.contains(&seed)) || is_new && matches!(seed % 17, 7..=10)
+    ENCRYPTED_SEEDS.iter().any(|seeds| seeds.contains(&seed))
+        || is_new && matches!(seed % 17, 7..=10)
 }
 
 /// All master keys of any time of a run.
@@ -138,7 +139,8 @@ impl Encryption {
         let (length, second) = HEADER_COPY;
         let mut segments = small_files::of_kind(disk, ".log");
         segments.retain(|file| {
-            file.bytes[0] == 0x89 && file.bytes.get(..length) == file.bytes.get(second..second + length)
+            file.bytes[0] == 0x89
+                && file.bytes.get(..length) == file.bytes.get(second..second + length)
         });
         if !segments.is_empty() {
             let file = &segments[self.random.range(0..segments.len() as u64) as usize];
@@ -158,7 +160,11 @@ pub fn decrypted(disk: &SimDisk) -> Arc<dyn Disk> {
     let directories = CHURN_DIRECTORIES.map(PathBuf::from).into_iter();
     let encrypted = directories.filter(|directory| DirectoryKeys::exist(&*disk, directory));
     let keys = Vec::from_iter(encrypted.filter_map(read));
-    if keys.is_empty() { disk } else { Arc::new(EncryptedDisk::new(disk, keys, Random::from_seed(0))) }
+    if keys.is_empty() {
+        disk
+    } else {
+        Arc::new(EncryptedDisk::new(disk, keys, Random::from_seed(0)))
+    }
 }
 
 /// The bytes that a segment's file has before its first batch.

@@ -123,7 +123,8 @@ impl Cluster {
              group.consumer.heartbeat.interval.ms=300\n"
         );
         let keys = self.encryption.as_ref().map(Encryption::properties).unwrap_or_default();
-        let config = Config::parse(&(text + &keys)).expect("the simulation's own settings are valid");
+        let config =
+            Config::parse(&(text + &keys)).expect("the simulation's own settings are valid");
         Config { cluster_id: Some(CLUSTER_ID.to_owned()), ..config }
     }
 }

@@ -25,7 +25,8 @@ impl Invariant for Check {
             for broker in
                 cluster.brokers.iter().filter(|broker| hosts.iter().any(|id| id.get() == broker.id))
             {
-                let log = segments(&*decrypted(&broker.machine.disk), &name).map_err(|e| e.to_string());
+                let log =
+                    segments(&*decrypted(&broker.machine.disk), &name).map_err(|e| e.to_string());
                 let wrong = log.and_then(|log| self.read(&log.concat())).err();
                 findings
                     .extend(wrong.map(|what| format!("{name} on broker {}: {what}", broker.id)));

@@ -3,7 +3,8 @@
 use millrace_client::admin::configs::ConfigEntry;
 use millrace_model::BrokerId;
 use millrace_protocol::report::{
-    FencingReport, NodeReport, RebalanceReport, TierProblem, TierProblemReport, TierReport,
+    FencingReport, KeysReport, NodeReport, RebalanceReport, TierProblem, TierProblemReport,
+    TierReport,
 };
 
 use crate::admin::join;
@@ -355,5 +356,37 @@ fn late_uploads_are_critical_while_any_disk_fills() {
         let disk = broker(facts, 2).directories.entry("/data".to_owned()).or_default();
         disk.total_bytes = 1_000;
         disk.free_bytes = 99;
+    });
+}
+
+/// Gives the brokers 1 to 3 these master keys, and the needed ones.
+fn give_keys(facts: &mut Facts, keys: [(&str, &str); 3]) {
+    let ids = |text: &str| Vec::from_iter(text.split_whitespace().map(str::to_owned));
+    for (id, (loaded, needed)) in (1..).zip(keys) {
+        let report = KeysReport { loaded: ids(loaded), needed: ids(needed), problem: None };
+        broker(facts, id).report = Some(NodeReport::default());
+        broker(facts, id).keys = Some(report).filter(|keys| !keys.loaded.is_empty());
+    }
+}
+
+#[test]
+fn an_old_master_key_is_unused_only_if_every_broker_says_so() {
+    let done = ("new old", "new");
+    check("", "", |facts| give_keys(facts, [("new", "new"); 3]));
+    check("Note master-key", "no tier uses the master key 'old'", |facts| {
+        give_keys(facts, [done; 3])
+    });
+    check("Note master-key", "still needed by broker 2", |facts| {
+        give_keys(facts, [done, ("new old", "new old"), done]);
+    });
+    check("Note master-key", "may still be needed by broker 3", |facts| {
+        give_keys(facts, [done, done, ("", "")]);
+        broker(facts, 3).report = None;
+    });
+    check("Warning master-key", "'new' is in use, and missing on broker 3", |facts| {
+        give_keys(facts, [done, done, ("old", "old")]);
+    });
+    check("Warning master-key", "is off on broker 1", |facts| {
+        give_keys(facts, [("", ""), ("new", "new"), ("new", "new")]);
     });
 }
