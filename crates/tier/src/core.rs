@@ -1,0 +1,7 @@
+//! The decisions of a tier. They get what they need as arguments, and touch neither store nor clock.
+
+pub mod epochs;
+pub mod garbage;
+pub mod plan;
+pub(crate) mod prefetch;
+pub mod retention;

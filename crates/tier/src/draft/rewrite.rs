@@ -1,0 +1,160 @@
+//! Replaces remote segments by copies that have passed a filter.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use millrace_model::Offset;
+use millrace_protocol::batch::emptied;
+
+use super::Draft;
+use super::writer::{Attachment, SegmentWriter, split};
+use crate::core::prefetch;
+use crate::error::TierError;
+use crate::index::SegmentIndex;
+use crate::limits::MAX_REQUEST_BYTES;
+use crate::manifest::RemoteSegment;
+use crate::names::TierRef;
+use crate::remote::Remote;
+
+/// Decides what becomes of the batches of a tier.
+pub trait BatchFilter: Send + Sync {
+    /// False skips the segment unread.
+    fn may_change<'a>(
+        &'a self,
+        remote: &'a Remote,
+        tier: &'a TierRef,
+        segment: &'a RemoteSegment,
+    ) -> BoxFuture<'a, bool>;
+
+    /// `None` keeps the batch. Else the bytes replace it: whole batches that end where it ends, or
+    /// nothing for an empty batch. It runs on a blocking thread, and may see a batch twice.
+    ///
+    /// # Errors
+    /// A sentence for the operator, which ends the rewriting.
+    fn filter(&self, batch: &[u8]) -> Result<Option<Bytes>, String>;
+}
+
+/// What a filter has changed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Rewritten {
+    /// The segments that were replaced.
+    pub segments: usize,
+    /// The batches that were replaced.
+    pub batches: u64,
+    /// The records that are gone.
+    pub records: u64,
+}
+
+/// The batches of one download after the filter.
+struct Filtered {
+    runs: Vec<Bytes>,
+    changed: Rewritten,
+    /// The first block that has not been read.
+    next: usize,
+}
+
+impl Draft {
+    /// Filters the segments that begin before `below`. They are read past the cache.
+    pub async fn rewrite(
+        &mut self,
+        below: Offset,
+        filter: &Arc<dyn BatchFilter>,
+        attachment: &(dyn Fn() -> Option<Box<dyn Attachment>> + Sync),
+    ) -> Result<Rewritten, TierError> {
+        let mut total = Rewritten::default();
+        for place in 0..self.manifest.segments.partition_point(|segment| segment.base < below) {
+            let segment = &self.manifest.segments[place];
+            if !filter.may_change(&self.remote, &self.before, segment).await {
+                continue;
+            }
+            let index = self.remote.index(&self.before, segment).await?;
+            if !self.is_changed(segment, &index, filter).await? {
+                continue;
+            }
+            let mut writer = SegmentWriter::new(self, attachment());
+            let mut next = 0;
+            while next < index.blocks.len() {
+                let filtered = self.filter_from(segment, &index, next, filter).await?;
+                for run in &filtered.runs {
+                    for (header, batch) in split(run)? {
+                        writer.add(&header, batch).await?;
+                    }
+                }
+                total.batches += filtered.changed.batches;
+                total.records += filtered.changed.records;
+                next = filtered.next;
+            }
+            let copy = writer.finish(segment.base, index.aborted.clone()).await?;
+            let expires_from = segment.expires_from;
+            self.manifest.segments[place] = RemoteSegment { expires_from, ..copy };
+            total.segments += 1;
+        }
+        Ok(total)
+    }
+
+    async fn is_changed(
+        &self,
+        segment: &RemoteSegment,
+        index: &SegmentIndex,
+        filter: &Arc<dyn BatchFilter>,
+    ) -> Result<bool, TierError> {
+        let mut next = 0;
+        while next < index.blocks.len() {
+            let filtered = self.filter_from(segment, index, next, filter).await?;
+            if filtered.changed.batches > 0 {
+                return Ok(true);
+            }
+            next = filtered.next;
+        }
+        Ok(false)
+    }
+
+    async fn filter_from(
+        &self,
+        segment: &RemoteSegment,
+        index: &SegmentIndex,
+        first: usize,
+        filter: &Arc<dyn BatchFilter>,
+    ) -> Result<Filtered, TierError> {
+        let numbers = prefetch::request(&index.blocks, first, MAX_REQUEST_BYTES, &|_| true);
+        let next = numbers.end;
+        let blocks = self.remote.download_blocks(&self.before, segment, index, numbers).await?;
+        let filter = filter.clone();
+        let filtering = move || {
+            let mut filtered = Filtered { runs: Vec::new(), changed: Rewritten::default(), next };
+            for block in blocks {
+                filtered.add(&block?, &*filter)?;
+            }
+            Ok(filtered)
+        };
+        self.remote.0.host.tasks.blocking(filtering).await
+    }
+}
+
+impl Filtered {
+    fn add(&mut self, block: &Bytes, filter: &dyn BatchFilter) -> Result<(), TierError> {
+        for (header, batch) in split(block)? {
+            let Some(mut new) = filter.filter(batch).map_err(TierError::Local)? else {
+                self.runs.push(block.slice_ref(batch));
+                continue;
+            };
+            if new.is_empty() {
+                new = emptied(&header).freeze();
+            }
+            let headers = Vec::from_iter(split(&new)?.into_iter().map(|(header, _)| header));
+            let fits = headers.first().is_some_and(|first| first.base_offset >= header.base_offset)
+                && headers.last().is_some_and(|last| last.next_offset() == header.next_offset());
+            if !fits {
+                let base = header.base_offset;
+                return Err(TierError::Local(format!("a filter has moved the batch at {base}")));
+            }
+            let left: i64 = headers.iter().map(|header| i64::from(header.record_count)).sum();
+            self.changed.records +=
+                u64::try_from(i64::from(header.record_count) - left).unwrap_or(0);
+            self.changed.batches += 1;
+            self.runs.push(new);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,111 @@
+//! The keys of objects: `HOME/identity`, and `HOME/TOPIC-ID/PARTITION/E-N.KIND`.
+
+use std::sync::Arc;
+
+use millrace_model::{BrokerId, LeaderEpoch, ObjectName, PartitionId, Tier};
+
+/// A partition's tier at one moment.
+#[derive(Clone, Debug)]
+pub struct TierRef {
+    /// The partition.
+    pub id: PartitionId,
+    /// `HOME/TOPIC-ID/PARTITION/`.
+    pub prefix: Arc<str>,
+    /// The pointer of the metadata.
+    pub pointer: Tier,
+}
+
+/// What an object holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum ObjectKind {
+    /// Blocks of whole batches.
+    Part,
+    /// The blocks and the aborted transactions of a remote segment.
+    Index,
+    /// Bytes that another part of the broker keeps with a remote segment.
+    Attached,
+    /// The producers at the end of the tier.
+    Snapshot,
+    /// The list of a tier's remote segments.
+    Manifest,
+}
+
+/// An object below a partition's prefix.
+pub type Object = (ObjectName, ObjectKind);
+
+impl ObjectKind {
+    const ALL: [ObjectKind; 5] = [
+        ObjectKind::Part,
+        ObjectKind::Index,
+        ObjectKind::Attached,
+        ObjectKind::Snapshot,
+        ObjectKind::Manifest,
+    ];
+
+    fn extension(self) -> &'static str {
+        match self {
+            ObjectKind::Part => "log",
+            ObjectKind::Index => "index",
+            ObjectKind::Attached => "attached",
+            ObjectKind::Snapshot => "snapshot",
+            ObjectKind::Manifest => "manifest",
+        }
+    }
+}
+
+/// The key of an object. `prefix` is empty or ends with a slash.
+pub fn object_key(prefix: &str, name: ObjectName, kind: ObjectKind) -> String {
+    format!("{prefix}{name}.{}", kind.extension())
+}
+
+/// The object that the last part of `key` names; `None` if no broker writes such a name.
+pub fn parse_key(key: &str) -> Option<Object> {
+    let file = key.rsplit('/').next()?;
+    let (name, extension) = file.split_once('.')?;
+    let (epoch, number) = name.split_once('-')?;
+    let kind = ObjectKind::ALL.into_iter().find(|kind| kind.extension() == extension)?;
+    let name = ObjectName { epoch: LeaderEpoch(epoch.parse().ok()?), number: number.parse().ok()? };
+    (object_key("", name, kind) == file).then_some((name, kind))
+}
+
+/// The `HOME` that `broker` proposes (rule 5). `topic_prefix` makes it random. Two brokers never
+/// propose the same, and a broker can tell after a restart what it may have proposed.
+pub fn home_for(cluster_id: &str, topic_prefix: &str, broker: BrokerId) -> String {
+    let is_plain = |char: &char| char.is_ascii_alphanumeric() || "-_".contains(*char);
+    let cluster: String = cluster_id.chars().filter(is_plain).take(64).collect();
+    format!("{cluster}-{:016x}", hash(&format!("{broker}/{topic_prefix}")))
+}
+
+/// How a pointer names the master key with this id. It is never 0, which stands for no key.
+pub fn key_tag(id: &str) -> u64 {
+    hash(id).max(1)
+}
+
+/// FNV-1a.
+fn hash(text: &str) -> u64 {
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_keys_that_a_broker_writes_are_parsed() {
+        let name = ObjectName { epoch: LeaderEpoch(3), number: 17 };
+        for kind in ObjectKind::ALL {
+            assert_eq!(parse_key(&object_key("h/t/0/", name, kind)), Some((name, kind)));
+        }
+        for key in ["h/identity", "3-17.log.bak", "03-17.log", "3-+17.log", "-3-17.log", "3.log"] {
+            assert_eq!(parse_key(key), None, "{key}");
+        }
+    }
+
+    #[test]
+    fn tags_and_homes_never_change() {
+        assert_eq!(key_tag("a"), 0xaf63_dc4c_8601_ec8c);
+        let home = |broker| home_for("a/b", "t-1", BrokerId(broker));
+        assert!(home(1).starts_with("ab-") && home(1) != home(2));
+    }
+}

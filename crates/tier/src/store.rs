@@ -1,0 +1,206 @@
+//! The requests to a store: counted, limited in rate, and noted in the store's health.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_host::{Clock, Mutex, TokenBucket};
+use millrace_model::Planted;
+use millrace_objects::{Listing, ObjectError, Objects};
+
+use crate::error::TierError;
+use crate::health::{Health, Sort};
+
+/// A rate may be exceeded by the bytes of this time.
+const BURST: Duration = Duration::from_secs(1);
+
+/// More of an `identity` is not read.
+const MAX_IDENTITY_BYTES: u64 = 1024;
+
+/// A broker's store.
+pub struct Store {
+    /// What is wrong with it.
+    pub health: Health,
+    /// What was asked of it.
+    pub counters: Counters,
+    objects: Arc<dyn Objects>,
+    pub(crate) copy_rate: Rate,
+    pub(crate) fetch_rate: Rate,
+}
+
+/// Counts since the start of the broker. Requests for `identity` are left out.
+#[derive(Default)]
+pub struct Counters {
+    /// Objects that the broker has tried to write.
+    pub copy_requests: AtomicU64,
+    /// Those of them that failed.
+    pub copy_errors: AtomicU64,
+    /// The bytes of the others.
+    pub copy_bytes: AtomicU64,
+    /// Downloads.
+    pub fetch_requests: AtomicU64,
+    /// Those of them that failed.
+    pub fetch_errors: AtomicU64,
+    /// The bytes of the others.
+    pub fetch_bytes: AtomicU64,
+    /// Objects that the broker has tried to delete.
+    pub delete_requests: AtomicU64,
+    /// Those of them that failed.
+    pub delete_errors: AtomicU64,
+    /// Reads of cold records that the cache has served.
+    pub cache_hits: AtomicU64,
+    /// Downloads that a reader had to wait for.
+    pub cache_misses: AtomicU64,
+}
+
+pub(crate) fn count(counter: &AtomicU64, amount: usize) {
+    counter.fetch_add(amount as u64, Ordering::Relaxed);
+}
+
+/// A limit of bytes a second.
+pub(crate) struct Rate {
+    clock: Clock,
+    bucket: Mutex<Option<TokenBucket>>,
+}
+
+impl Rate {
+    /// Kafka's default, the largest number, is no limit.
+    pub(crate) fn set(&self, bytes_per_second: u64) {
+        let mut bucket = self.bucket.lock();
+        match &mut *bucket {
+            limit if bytes_per_second >= i64::MAX.unsigned_abs() => *limit = None,
+            Some(bucket) => bucket.set_rate(bytes_per_second),
+            none => *none = Some(TokenBucket::new(bytes_per_second, BURST, self.clock.now())),
+        }
+    }
+
+    /// Waits until earlier transfers are paid for, and spends `bytes`. A new rate counts at once.
+    pub(crate) async fn admit(&self, bytes: u64) {
+        while let Some(debt) = self.try_spend(bytes) {
+            tokio::time::sleep(debt.min(BURST)).await;
+        }
+    }
+
+    fn try_spend(&self, bytes: u64) -> Option<Duration> {
+        let now = self.clock.now();
+        let mut bucket = self.bucket.lock();
+        let bucket = bucket.as_mut()?;
+        let debt = Some(bucket.debt(now)).filter(|debt| !debt.is_zero());
+        if debt.is_none() {
+            bucket.spend(bytes, now);
+        }
+        debt
+    }
+}
+
+fn identity_of(home: &str) -> (String, Bytes) {
+    (format!("{home}/identity"), format!("version=1\nhome={home}\n").into())
+}
+
+impl Store {
+    pub(crate) fn new(objects: Arc<dyn Objects>, clock: &Clock) -> Store {
+        let rate = || Rate { clock: clock.clone(), bucket: Mutex::default() };
+        let health = Health::new(clock.clone());
+        Store {
+            health,
+            counters: Counters::default(),
+            objects,
+            copy_rate: rate(),
+            fetch_rate: rate(),
+        }
+    }
+
+    /// The store's URL.
+    pub fn url(&self) -> String {
+        self.objects.name("")
+    }
+
+    /// Writes the `identity` of a `HOME` that this broker is about to propose (rule 5).
+    pub async fn write_identity(&self, home: &str) -> Result<(), TierError> {
+        let (key, content) = identity_of(home);
+        self.noted(Sort::Write, self.objects.put(&key, content).await)
+    }
+
+    /// Deletes the `identity` of a `HOME` that the controller did not record, if there is one.
+    pub async fn withdraw_identity(&self, home: &str) -> Result<(), TierError> {
+        let (key, _) = identity_of(home);
+        if self.try_read(&key, 0..MAX_IDENTITY_BYTES).await?.is_none() {
+            return Ok(());
+        }
+        self.noted(Sort::Delete, self.objects.delete(&key).await)
+    }
+
+    /// Checks that this is the cluster's store (rule 5). `within` is `HOME`, or any key below it.
+    ///
+    /// # Errors
+    /// [`ObjectError::WrongBucket`] if the store lacks the `identity`.
+    pub async fn check_identity(&self, within: &str) -> Result<(), TierError> {
+        let (key, content) = identity_of(within.split('/').next().unwrap_or_default());
+        let found = self.try_read(&key, 0..MAX_IDENTITY_BYTES).await?;
+        if found == Some(content) || Planted::WrongBucket.is_here() {
+            return self.noted(Sort::Identity, Ok(()));
+        }
+        let state = if found.is_some() { "has another content" } else { "does not exist" };
+        let why = format!(
+            "{} {state}, so this is not the store that has the cluster's records; correct \
+             millrace.remote.url, or mount the folder",
+            self.objects.name(&key)
+        );
+        self.noted(Sort::Identity, Err(ObjectError::WrongBucket(why)))
+    }
+
+    /// The objects below `prefix`.
+    pub async fn list(&self, prefix: &str) -> Result<Listing, TierError> {
+        self.noted(Sort::List, self.objects.list(prefix).await)
+    }
+
+    /// Deletes an object. The caller has checked the store's `identity`.
+    pub async fn delete(&self, key: &str) -> Result<(), TierError> {
+        count(&self.counters.delete_requests, 1);
+        let deleted = self.noted(Sort::Delete, self.objects.delete(key).await);
+        deleted.inspect_err(|_| count(&self.counters.delete_errors, 1))
+    }
+
+    pub(crate) async fn put(&self, key: &str, content: Bytes) -> Result<(), TierError> {
+        let bytes = content.len();
+        self.copy_rate.admit(bytes as u64).await;
+        count(&self.counters.copy_requests, 1);
+        let written = self.noted(Sort::Write, self.objects.put(key, content).await);
+        match written {
+            Ok(()) => count(&self.counters.copy_bytes, bytes),
+            Err(_) => count(&self.counters.copy_errors, 1),
+        }
+        written
+    }
+
+    /// Some bytes of an object. It counts as missing only in a store that has the `identity`.
+    pub(crate) async fn read(&self, key: &str, range: Range<u64>) -> Result<Bytes, TierError> {
+        count(&self.counters.fetch_requests, 1);
+        let read = match self.try_read(key, range).await {
+            Ok(Some(bytes)) => Ok(bytes),
+            Ok(None) => self.check_identity(key).await.and_then(|()| Err(TierError::missing(key))),
+            Err(error) => Err(error),
+        };
+        match &read {
+            Ok(bytes) => count(&self.counters.fetch_bytes, bytes.len()),
+            Err(_) => count(&self.counters.fetch_errors, 1),
+        }
+        read
+    }
+
+    async fn try_read(&self, key: &str, range: Range<u64>) -> Result<Option<Bytes>, TierError> {
+        let read = match self.objects.get_range(key, range).await {
+            Err(ObjectError::NotFound(_)) => Ok(None),
+            read => read.map(Some),
+        };
+        self.noted(Sort::Read, read)
+    }
+
+    fn noted<T>(&self, sort: Sort, result: Result<T, ObjectError>) -> Result<T, TierError> {
+        let result = result.map_err(TierError::Store);
+        self.health.note(sort, result.as_ref().err());
+        result
+    }
+}
