@@ -6,6 +6,7 @@ mod commands {
     mod config_check;
     mod console;
     mod dev;
+    mod erase;
     mod explain;
     mod files;
     mod old_broker;

@@ -5,6 +5,7 @@ mod acls;
 mod brokers;
 mod common;
 mod credentials;
+mod erasures;
 mod images;
 mod isr_changes;
 mod large_clusters;

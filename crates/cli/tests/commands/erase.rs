@@ -1,0 +1,125 @@
+//! `millrace erase`, as a person uses it.
+
+use millrace_testkit::{Process, wait};
+
+use crate::{MINUTE, Node, shell};
+
+const AT: &str = "--bootstrap-server $SERVER";
+
+fn produce(node: &Node, topic: &str, lines: &str) {
+    node.expect(&format!(
+        "printf '{lines}' | millrace produce {AT} --topic {topic} --property parse.key=true \
+         --property key.separator=:"
+    ));
+}
+
+/// The files of a node, with its log, that hold the erased key or value.
+fn leaks(node: &Node) -> String {
+    node.run("grep -rlaE 'student-17|a-secret' .").output
+}
+
+fn id_in(text: &str) -> &str {
+    text.split("Ordered erasure ").nth(1).unwrap().split('.').next().unwrap()
+}
+
+fn start_again(node: &mut Node) {
+    let folder = node.folder.path();
+    let line = shell(folder, "", "exec millrace start server.properties");
+    node.process = Process::start(line, &folder.join("log"));
+}
+
+fn reassign(node: &Node, topic: &str, replicas: &str) {
+    node.expect(&format!(
+        "echo '{{\"version\":1,\"partitions\":[{{\"topic\":\"{topic}\",\"partition\":0,\"replicas\":[{replicas}]}}]}}' > plan && \
+         millrace reassign-partitions {AT} --reassignment-json-file plan --execute --additional"
+    ));
+}
+
+#[test]
+fn it_shows_asks_erases_and_keeps_all_other_offsets() {
+    let node = Node::start("");
+    for topic in ["grades", "events", "others"] {
+        node.expect(&format!("millrace topics {AT} --create --topic {topic} --partitions 1"));
+    }
+    produce(&node, "grades", "a:1\\nstudent-17:a-secret\\nb:2\\nstudent-17:a-secret\\n");
+    produce(&node, "events", "student-17:a-secret\\n");
+    let erase = format!("millrace erase {AT} --topic 'grades|events' --key student-17");
+    let found = ["events #1 0 1 0..0 grades #1 0 2 1..3", "Found 3 records in events, grades."];
+    node.check(&format!("echo n | {erase}"), 1, &[found[0], found[1], "Nothing was erased"]);
+    node.check(&format!("{erase} < /dev/null"), 1, &["Nothing was erased"]);
+    assert_ne!(leaks(&node), "");
+
+    let done = "is complete: 3 copies of records were removed.";
+    let printed = node.check(&format!("echo y | {erase}"), 0, &[found[0], done]);
+    assert!(!printed.contains("student-17"));
+    assert_eq!(leaks(&node), "");
+    let id = id_in(&printed);
+    node.check(&format!("millrace erase {AT} --status {id}"), 0, &[done]);
+    node.check(
+        &format!("millrace erase {AT} --status"),
+        0,
+        &[id, "User:ANONYMOUS 1 3 events,grades"],
+    );
+    node.check(&format!("millrace erase {AT} --status {id} -o json"), 0, &["\"copies\":3"]);
+
+    produce(&node, "grades", "student-17:new\\n");
+    let consume = format!(
+        "millrace consume {AT} --topic grades --from-beginning --property print.offset=true --max-messages"
+    );
+    node.check(&format!("{consume} 3"), 0, &["Offset:0 1 Offset:2 2 Offset:4 new"]);
+    node.check(
+        &format!("millrace erase {AT} --topic grades --key-hex 61 --yes --tombstone"),
+        0,
+        &["Wrote 1 tombstone."],
+    );
+    node.check(&format!("{consume} 3"), 0, &["Offset:2 2 Offset:4 new Offset:5 null"]);
+
+    node.expect(&format!("{consume} 1 --group g"));
+    for (options, words) in [
+        ("--topic __consumer_offsets --key g --yes", "internal topic __consumer_offsets"),
+        ("--topic nothing --key a --yes", "No topic matches nothing"),
+        ("--topic '(' --key a --yes", "invalid regex"),
+        ("--topic grades", "--key is missing"),
+        ("--status AAAAAAAAAAAAAAAAAAAAAQ", "knows no erasure"),
+    ] {
+        node.check(&format!("millrace erase {AT} {options}"), 1, &[words]);
+    }
+}
+
+#[test]
+fn an_offline_replica_is_named_and_no_old_copy_comes_back() {
+    let mut nodes = Node::cluster::<3>("");
+    for topic in ["kept", "left", "back"] {
+        nodes[0].expect(&format!(
+            "millrace topics {AT} --create --topic {topic} --replica-assignment 1:3"
+        ));
+        produce(&nodes[0], topic, "a:1\\nstudent-17:a-secret\\n");
+    }
+    nodes[2].process.terminate(MINUTE);
+    let erase =
+        |topics| format!("millrace erase {AT} --topic '{topics}' --key student-17 --yes --wait 0");
+    let status = |printed: &str| format!("millrace erase {AT} --status {}", id_in(printed));
+    let waiting = status(&nodes[0].check(&erase("kept"), 0, &[]));
+    let moved = status(&nodes[0].check(&erase("left|back"), 0, &[]));
+    nodes[0].check(&waiting, 1, &["is not complete", "broker 3 (offline): kept-0"]);
+    for topic in ["left", "back"] {
+        reassign(&nodes[0], topic, "1,2");
+    }
+    nodes[0].check(&format!("{moved} --wait 50"), 0, &["is complete"]);
+    // Broker 3 has missed this order, and gets the partition back before it has seen it go.
+    reassign(&nodes[0], "back", "1,3");
+    nodes[0].check(&waiting, 1, &["broker 3 (offline): kept-0"]);
+    assert_eq!(leaks(&nodes[2]).lines().count(), 3);
+
+    start_again(&mut nodes[2]);
+    nodes[0].check(&format!("{waiting} --wait 50"), 0, &["is complete: 2 copies"]);
+    wait::until("broker 3 is in sync and has no old copy", MINUTE, || {
+        let listed = nodes[0].expect(&format!("millrace reassign-partitions {AT} --list"));
+        let found = nodes.iter().map(leaks).collect::<String>();
+        if found.is_empty() && !listed.contains("back") { Ok(()) } else { Err(listed + &found) }
+    });
+    assert_eq!(
+        nodes[2].expect("cat data/back-0/*.log | wc -c"),
+        nodes[0].expect("cat data/back-0/*.log | wc -c")
+    );
+}

@@ -1,0 +1,178 @@
+//! The life of an erasure: what an order must be, whom it waits for, and what remains of it.
+
+use millrace_metadata::decide::{
+    Reassignment, delete_topics, fence, order_erasure, reassign, report_erasure, unregister_broker,
+};
+use millrace_metadata::{
+    ErasedTopic, Erasure, ErasureReport, Image, Record, TierRecord, WaitReason,
+};
+use millrace_model::limits::{
+    MAX_COMPLETE_ERASURES, MAX_ERASURE_KEYS, MAX_ERASURE_PARTITIONS, MAX_OPEN_ERASURES,
+};
+use millrace_model::*;
+
+use crate::common::*;
+
+/// Brokers 1 to 3, and the topic `t` on the first two.
+fn image() -> Image {
+    with_topic(&sharing_states(&cluster(&[1, 2, 3])), 7, "t", vec![partition(&[1, 2], &[1, 2])])
+}
+
+fn erased_topic() -> ErasedTopic {
+    ErasedTopic {
+        id: topic_id(7),
+        name: TopicName::new("t").unwrap(),
+        keys: ErasedKeys { digests: [1].into(), fingerprints: [2].into() },
+        ends: vec![ErasureEnd { epoch: LeaderEpoch(0), offset: Offset(10) }],
+    }
+}
+
+fn order(number: u128) -> Erasure {
+    Erasure {
+        id: uuid(number),
+        principal: "User:a".into(),
+        ordered_at: Timestamp(1),
+        completed_at: None,
+        topics: [erased_topic()].into(),
+        keys: 1,
+        records: 0,
+        brokers: [].into(),
+        tiers: [].into(),
+    }
+}
+
+fn ordered(mut image: Image) -> Image {
+    assert_eq!(commit(&mut image, |image| order_erasure(image, &order(1))), Ok(true));
+    image
+}
+
+fn report_of(number: u128, broker: i32) -> ErasureReport {
+    ErasureReport { id: uuid(number), broker: Some(b(broker)), tiers: Vec::new(), records: 5 }
+}
+
+fn report(image: &mut Image, broker: i32) {
+    commit(image, |image| report_erasure(image, &report_of(1, broker), Timestamp(9)));
+}
+
+/// The brokers that the first order waits for, each with the reason and whether it has a replica.
+fn waits(image: &Image) -> Vec<(i32, WaitReason, bool)> {
+    let waits = image.erasure_waits(image.erasure(uuid(1)).unwrap()).into_iter();
+    waits.map(|wait| (wait.broker.unwrap().0, wait.reason, wait.partition.is_some())).collect()
+}
+
+fn is_complete(image: &Image) -> bool {
+    image.erasure(uuid(1)).unwrap().completed_at.is_some()
+}
+
+#[test]
+fn an_order_shrinks_when_all_running_brokers_have_reported() {
+    let mut image = ordered(image());
+    assert!(image.has_tiers_and_erasure() && image.was_erased(topic_id(7)));
+    assert_eq!(commit(&mut image, |image| order_erasure(image, &order(1))), Ok(false));
+    [1, 1, 2].into_iter().for_each(|broker| report(&mut image, broker));
+    assert_eq!(waits(&image), [(3, WaitReason::Erasing, false)]);
+    report(&mut image, 3);
+    report(&mut image, 3);
+    let topic = ErasedTopic { keys: ErasedKeys::default(), ends: Vec::new(), ..erased_topic() };
+    let completed_at = Some(Timestamp(9));
+    let shrunk = Erasure { completed_at, topics: [topic].into(), records: 15, ..order(1) };
+    assert_eq!(**image.erasure(uuid(1)).unwrap(), shrunk);
+    assert_eq!(commit(&mut image, |image| order_erasure(image, &order(1))), Ok(false));
+}
+
+#[test]
+fn an_absent_replica_is_waited_for_until_it_is_reassigned() {
+    let mut image = ordered(image());
+    commit(&mut image, |image| fence(image, &ids(&[2, 3])));
+    report(&mut image, 1);
+    assert_eq!(waits(&image), [(2, WaitReason::Offline, true)]);
+    commit(&mut image, |image| unregister_broker(image, b(2))).unwrap();
+    report(&mut image, 1);
+    assert_eq!(waits(&image), [(2, WaitReason::Unregistered, true)]);
+    let replicas = Some(ids(&[1]));
+    let away = Reassignment { topic: "t".into(), index: 0, replicas, may_change_factor: true };
+    assert_eq!(commit(&mut image, |image| reassign(image, &[away])), [Ok(())]);
+    assert!(waits(&image).is_empty() && !is_complete(&image));
+    report(&mut image, 1);
+    assert!(is_complete(&image));
+}
+
+#[test]
+fn the_files_of_a_deleted_topic_are_waited_for_and_its_name_is_remembered() {
+    let mut image = ordered(image());
+    assert_eq!(commit(&mut image, |image| delete_topics(image, &[topic_id(7)])), [Ok(())]);
+    assert_eq!(waits(&image), [1, 2, 3].map(|id| (id, WaitReason::Erasing, false)));
+    [1, 2, 3].into_iter().for_each(|broker| report(&mut image, broker));
+    assert!(is_complete(&image) && !image.was_erased(topic_id(7)));
+    assert_eq!(image.erased_topic_names(), [(topic_id(7), erased_topic().name)].into());
+}
+
+#[test]
+fn a_tier_is_waited_for() {
+    let tier = TierRecord::Topic { topic: topic_id(7), id: Some(TierId(uuid(8))) };
+    let setting = Record::Config {
+        resource: millrace_metadata::Resource::topic(&erased_topic().name),
+        name: "remote.storage.enable".into(),
+        value: Some("true".into()),
+    };
+    let mut image = after(&ordered(image()), vec![setting, Record::Tier(tier)]);
+    [1, 2, 3].into_iter().for_each(|broker| report(&mut image, broker));
+    assert_eq!(waits(&image), [(1, WaitReason::Tier, true)]);
+    let tiers = ErasureReport { broker: None, tiers: vec![pid(7, 0)], ..report_of(1, 1) };
+    commit(&mut image, |image| report_erasure(image, &tiers, Timestamp(9)));
+    assert!(is_complete(&image));
+}
+
+#[test]
+fn a_bad_order_changes_nothing() {
+    let internal = with_topic(&image(), 8, "__consumer_offsets", vec![partition(&[1], &[1])]);
+    let check = |image: &Image, order: Erasure, code: ErrorCode| {
+        let decided = order_erasure(image, &order);
+        assert_eq!((decided.reply.unwrap_err().code, decided.records.len()), (code, 0));
+    };
+    let with = |topic: ErasedTopic| Erasure { topics: [topic].into(), ..order(1) };
+    let name = TopicName::new("__consumer_offsets").unwrap();
+    let topic = ErasedTopic { id: topic_id(8), name, ..erased_topic() };
+    check(&internal, with(topic), ErrorCode::InvalidTopicException);
+    // The right was checked for the name, so the id must not name another topic.
+    check(
+        &internal,
+        with(ErasedTopic { id: topic_id(8), ..erased_topic() }),
+        ErrorCode::UnknownTopicId,
+    );
+    let image = image();
+    let ending = |epoch, count| {
+        let ends = vec![ErasureEnd { epoch: LeaderEpoch(epoch), offset: Offset(0) }; count];
+        with(ErasedTopic { ends, ..erased_topic() })
+    };
+    check(&image, ending(1, 1), ErrorCode::InvalidRequest);
+    check(&image, ending(0, 2), ErrorCode::InvalidPartitions);
+    check(&image, ending(0, MAX_ERASURE_PARTITIONS + 1), ErrorCode::PolicyViolation);
+    check(&image, Erasure { keys: 2, ..order(1) }, ErrorCode::InvalidRequest);
+    check(&image, order(0), ErrorCode::InvalidRequest);
+    let count = MAX_ERASURE_KEYS + 1;
+    let keys = ErasedKeys { digests: vec![0; count].into(), fingerprints: vec![0; count].into() };
+    let many = Erasure { keys: count as u32, ..with(ErasedTopic { keys, ..erased_topic() }) };
+    check(&image, many, ErrorCode::PolicyViolation);
+    check(&ordered(image), ending(0, 1), ErrorCode::InvalidRequest);
+    let older = with_topic(&cluster(&[1, 2]), 7, "t", vec![partition(&[1, 2], &[1, 2])]);
+    check(&older, order(1), ErrorCode::UnsupportedVersion);
+}
+
+#[test]
+fn open_and_complete_orders_have_limits() {
+    let mut image =
+        with_topic(&sharing_states(&cluster(&[1])), 7, "t", vec![partition(&[1], &[1])]);
+    let last = MAX_COMPLETE_ERASURES as u128 + 1;
+    for number in 1..=last {
+        image = after(&image, order_erasure(&image, &order(number)).records);
+        image = after(&image, report_erasure(&image, &report_of(number, 1), Timestamp(9)).records);
+    }
+    assert_eq!(image.complete_erasures().len(), MAX_COMPLETE_ERASURES);
+    assert!(image.erasure(uuid(1)).is_none() && image.erasure(uuid(2)).is_some());
+    for number in (last + 1..).take(MAX_OPEN_ERASURES) {
+        image = after(&image, order_erasure(&image, &order(number)).records);
+    }
+    let refused = commit(&mut image, |image| order_erasure(image, &order(1)));
+    assert_eq!(refused.unwrap_err().code, ErrorCode::PolicyViolation);
+}
