@@ -89,6 +89,31 @@ def transactions(cluster: Cluster, topic: str) -> set[int]:
     return committed
 
 
+def erased(cluster: Cluster, topic: str) -> tuple[set[int], dict[int, int]]:
+    """Three logs from which a key is erased. Also returns their end offsets."""
+    cluster.create([topic])
+    plain = Writer(cluster, {})
+    packed = Writer(cluster, {"enable.idempotence": True, "compression.type": "gzip", "linger.ms": 1000})
+    # A word is a batch, and `x` is a record of the erased key.
+    logs = [(plain, "x x o x x x o o x x"), (plain, "x x x x x"), (packed, "xo xxx oxo xx oxx")]
+    kept = set()
+    for partition, (writer, batches) in enumerate(logs):
+        for batch in batches.split():
+            numbers = [(key, writer.write(topic, partition, key, 200)) for key in batch]
+            kept |= {number for key, number in numbers if key != "x"}
+            writer.flush()
+    cluster.command("erase", "--topic", topic, "--key", "x", "--yes", "--wait", str(STATE_LIMIT))
+    return kept, {partition: len(batches.replace(" ", "")) for partition, (_, batches) in enumerate(logs)}
+
+
+def afterwards(cluster: Cluster, topic: str) -> set[int]:
+    """A record of the erased key in each partition."""
+    writer = Writer(cluster, {})
+    numbers = {writer.write(topic, partition, "x") for partition in range(3)}
+    writer.flush()
+    return numbers
+
+
 def read(cluster: Cluster, topic: str) -> set[int]:
     """The committed records of a topic, as librdkafka reads them without a group."""
     consumer: Any = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "history", "log_level": 0,

@@ -7,6 +7,10 @@ from brokers import Cluster, Node, Shape, until
 from stage import Stage
 
 TABLE = "table"
+# The other consumers commit the offset behind the last record that they have delivered.
+COMMIT_THEIR_POSITION = ["java", "kafka-python-2.0", "kafka-python", "aiokafka"]
+# Kafka cannot play these scenarios, so no harm at all is allowed in them.
+WITHOUT_KAFKA = ["erased"]
 
 
 def new_topic(stage: Stage) -> None:
@@ -46,6 +50,20 @@ def aborted(stage: Stage) -> None:
     history = histories.transactions(stage.cluster, "transactions")
     stage.start("read-committed", "transactions")
     stage.consume(history)
+
+
+def erased(stage: Stage) -> None:
+    """Consumers stay at the erased ends until those that commit their position have committed the end offsets."""
+    history, ends = histories.erased(stage.cluster, "erased")
+    stage.start(topic="erased")
+    stage.consume(history)
+    stage.catch_up()
+    for application in stage.wait_for(lambda application: application.report.client not in COMMIT_THEIR_POSITION
+                                      or stage.cluster.committed(application.group) == ends):
+        application.is_stuck = True
+    later = histories.afterwards(stage.cluster, "erased")
+    for application in stage.applications:
+        application.report.history = history | later
 
 
 def election(stage: Stage) -> None:
@@ -157,6 +175,7 @@ SCENARIOS: dict[str, tuple[Shape, Callable[[Stage], None]]] = {
     "compacted": (THREE, compacted),
     "restored": (THREE, restored),
     "aborted": (THREE, aborted),
+    "erased": (THREE, erased),
     "election": (THREE, election),
     "drain": (THREE, drain),
     "new-topic": (THREE, new_topic),
