@@ -77,14 +77,21 @@ fn read(cluster: &Cluster) -> BTreeSet<Record> {
         all.add_partition_offset(topic, partition, Offset::Offset(0)).expect("it is valid");
     }
     consumer.assign(&all).expect("the partitions exist");
-    let text = |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
+    let text =
+        |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
     let mut records = BTreeSet::new();
     let mut ended = 0;
     while ended < all.count() {
         match consumer.poll(MINUTE).expect("each partition is read to its end") {
             Ok(record) => {
                 let (key, value) = (text(record.key()), text(record.payload()));
-                records.insert((record.topic().to_owned(), record.partition(), record.offset(), key, value));
+                records.insert((
+                    record.topic().to_owned(),
+                    record.partition(),
+                    record.offset(),
+                    key,
+                    value,
+                ));
             }
             Err(KafkaError::PartitionEOF(_)) => ended += 1,
             Err(error) => panic!("{error}"),
@@ -140,7 +147,10 @@ fn key_erased() {
     let status = format!("erase --status {}", id.expect("the id is printed"));
     wait::until("the order to wait for broker 3 alone", MINUTE, || {
         let text = cluster.tool_output(&status).expect_err("the order is not complete");
-        assert!(text.contains("broker 3 (offline): events-0, events-1, grades-0, grades-1"), "{text}");
+        assert!(
+            text.contains("broker 3 (offline): events-0, events-1, grades-0, grades-1"),
+            "{text}"
+        );
         if text.contains("broker 1") || text.contains("broker 2") { Err(text) } else { Ok(()) }
     });
     assert!(!files_with(cluster.node(3).data(), SECRET).is_empty());
@@ -149,7 +159,9 @@ fn key_erased() {
     let complete = cluster.tool_output(&format!("{status} --wait 60"));
     assert!(complete.as_ref().is_ok_and(|text| text.contains("is complete")), "{complete:?}");
     // The cluster's folder has the data, the metadata and the output of every node.
-    for (folder, text) in [cluster.folder(), tier.path()].into_iter().flat_map(|at| [(at, KEY), (at, SECRET)]) {
+    for (folder, text) in
+        [cluster.folder(), tier.path()].into_iter().flat_map(|at| [(at, KEY), (at, SECRET)])
+    {
         assert_eq!(files_with(folder, text), [] as [PathBuf; 0], "{text}");
     }
     let mut expected = BTreeSet::from_iter(before.into_iter().filter(|record| record.3 != KEY));
@@ -164,7 +176,9 @@ fn key_erased() {
         });
     }
     write(&cluster, "none", [17].into_iter(), "new");
-    let new = |(topic, index): (&str, i32)| (topic.to_owned(), index, 401, KEY.to_owned(), "new".to_owned());
+    let new = |(topic, index): (&str, i32)| {
+        (topic.to_owned(), index, 401, KEY.to_owned(), "new".to_owned())
+    };
     expected.extend(partitions().map(new));
     assert_eq!(read(&cluster), expected);
 }

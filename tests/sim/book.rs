@@ -14,6 +14,7 @@ use millrace_testkit::history::{History, Mark, Placed};
 
 use crate::churn::Ledger;
 use crate::trace;
+use crate::workload::erasure;
 
 /// How a topic is written to, and so what is promised of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +95,8 @@ pub struct Book {
     pub administered: u64,
     /// What the clients of churn know.
     pub ledger: Arc<Mutex<Ledger>>,
+    /// What the clients of erasure know.
+    pub erasure: Arc<Mutex<erasure::Ledger>>,
     /// Whether clients of churn are at work.
     pub churns: bool,
 }

@@ -9,6 +9,7 @@ use crate::encryption::ENCRYPTED_SEEDS;
 use crate::speed::Speed;
 use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
 use crate::workload::dormancy::DORMANT_SEEDS;
+use crate::workload::erasure;
 use crate::workload::queues::{FIRST_QUEUE_SEED, FIRST_SHORT_SEED};
 use crate::workload::scenarios::{OF_GROUPS, Scenario};
 use crate::workload::streams::FIRST_STREAMS_SEED;
@@ -42,6 +43,8 @@ const CASES: &[Case] = &[
     ("queue_seeds", || sound((FIRST_QUEUE_SEED..).take(2).chain((FIRST_SHORT_SEED..).take(10)))),
     ("group_scenarios", group_scenarios),
     ("parallel_seeds", parallel_seeds),
+    ("erasure_seeds", erasure_seeds),
+    ("erasure_bugs", erasure_bugs),
 ];
 
 /// Seeds that found a bug in Millrace, and what it was.
@@ -177,6 +180,11 @@ const DORMANT: usize = 6;
 
 /// The number of fixed seeds of each kind with the settings of a machine with many cores.
 const PARALLEL: [usize; 3] = [3, 2, 10];
+
+/// The number of seeds with erasure that are the same every time.
+const ERASURE: usize = 12;
+/// A bug in erasure must be found within so many seeds.
+const ERASURE_BUG_SEEDS: u64 = 60;
 
 /// Runs the cases whose names contain `filter`.
 pub fn run(filter: Option<&str>) -> ExitCode {
@@ -336,6 +344,31 @@ fn churn_seeds() -> Result<String, String> {
     let lean = lean.map(|(first, count)| (FIRST_CHURN_SEED + first..).take(count));
     let mixed = [FIRST_MIXED_CHURN_SEED, FIRST_MIXED_CHURN_SEED + 3];
     sound(mixed.into_iter().chain(lean.into_iter().flatten()))
+}
+
+/// Seeds with erasure. One with tiers gives the same run twice, in which records are erased and looked for.
+fn erasure_seeds() -> Result<String, String> {
+    let seed = erasure::SEEDS.start + 2;
+    let [first, again] = [seed; 2].map(|seed| child::run(seed, &[]).report);
+    if first.lines().next() != again.lines().next() {
+        return Err(format!("one seed, two runs:\n{first}\n{again}"));
+    }
+    sound(erasure::SEEDS.take(ERASURE))
+}
+
+/// Each planted bug of erasure is found, in a seed that is sound without it.
+fn erasure_bugs() -> Result<String, String> {
+    let mut lines = Vec::new();
+    for bug in planted::IN_ERASURE {
+        let found = planted::look_for(&format!("{bug:?}"), ERASURE_BUG_SEEDS);
+        let how = found
+            .how
+            .ok_or_else(|| format!("{bug:?} was not found in {ERASURE_BUG_SEEDS} seeds"))?;
+        let number = found.seeds - 1;
+        sound([erasure::SEEDS.start + number].into_iter())?;
+        lines.push(format!("\n    {bug:?} in erasure seed {number}: {how:.100}"));
+    }
+    Ok(format!("{} planted bugs found{}", lines.len(), lines.concat()))
 }
 
 /// The scenarios of transactions.

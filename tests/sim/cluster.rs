@@ -314,7 +314,10 @@ impl Cluster {
         }
         self.looked_for_rot = self.now;
         let broker = self.brokers.iter().find(|broker| broker.id == rot.broker);
-        let is_mended = broker.is_some_and(|broker| rot.is_mended(&broker.machine.disk));
+        let is_mended = broker.is_some_and(|broker| {
+            let disk = &broker.machine.disk;
+            rot.is_mended(disk) || (workload::erasure::is_in(self.seed) && rot.is_replaced(disk))
+        });
         if is_mended {
             event!("what rotted on broker {} is mended", rot.broker);
             self.rot = None;

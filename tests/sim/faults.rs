@@ -27,7 +27,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::cluster::Cluster;
 use crate::trace::event;
-use crate::workload::{churn, transactions};
+use crate::workload::{churn, erasure, transactions};
 
 /// Undoes a fault.
 pub type Heal = Box<dyn FnOnce(&mut Cluster)>;
@@ -155,7 +155,7 @@ impl Weather {
         let mut kinds: Vec<&Kind> = kinds.into_iter().map(|place| &KINDS[place]).collect();
         kinds.extend(transactions::are_in(seed).then_some(&STALLS));
         // Starts read the checkpoints, and leave followers behind.
-        kinds.extend(churn::is_in(seed).then_some(&KINDS[0]));
+        kinds.extend((churn::is_in(seed) || erasure::is_in(seed)).then_some(&KINDS[0]));
         let haste = if transactions::is_lean(seed) {
             LEAN_HASTE
         } else if crate::workload::queues::is_short(seed) {
@@ -167,7 +167,7 @@ impl Weather {
         let names: Vec<&str> = kinds.iter().map(|kind| kind.name).collect();
         event!("faults of this run, in 1/{haste} of the times named: {}", names.join(", "));
         // Files change only while the cluster works, so churn needs time between faults.
-        let (next, pause) = if churn::is_alone(seed) {
+        let (next, pause) = if churn::is_alone(seed) || erasure::is_in(seed) {
             (Duration::from_millis(rng.random_range(CHURN_FIRST_FAULT)), CHURN_PAUSE)
         } else {
             (Duration::ZERO, 200..slowest)

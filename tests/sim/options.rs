@@ -6,6 +6,7 @@ use crate::drill::Drill;
 use crate::run::Alone;
 use crate::soak::fresh_seed;
 use crate::workload::churn::{self, FIRST_CHURN_SEED};
+use crate::workload::erasure;
 use crate::workload::transactions::{FIRST_LEAN_SEED, is_lean};
 
 /// What is to be done.
@@ -66,7 +67,7 @@ sim --seed N [--aloud]          one seed; --faults K leaves out all faults after
 sim --seed N --large B P        B brokers with P partitions lose a rack and restart in turn;
                                 other drills are --slow-metadata and --slow-reconciler
 sim --seed N --shrink           looks for the fewest faults with which it fails
-sim --soak MINUTES [--seeds N] [--from N] [--jobs N] [--lean | --churn]
+sim --soak MINUTES [--seeds N] [--from N] [--jobs N] [--lean | --churn | --erasure]
 sim --scenario NAME [--seed N]  one scenario of transactions or of groups
 sim --planted [NAME] [--seeds N] all planted bugs, or one; with --seed N: that seed with that bug";
 
@@ -90,7 +91,7 @@ impl Options {
         let mut drill = None;
         let mut shrink = false;
         let mut lean = false;
-        let mut only_churn = false;
+        let mut to_range: Option<fn(u64) -> u64> = None;
         let mut scenario = None;
         while let Some(word) = words.next() {
             let mut number = |what: &str| -> Result<u64, String> {
@@ -106,7 +107,8 @@ impl Options {
                 "--faults" => most_faults = usize::try_from(number("--faults")?).ok(),
                 "--test-threads" => _ = number("--test-threads")?,
                 "--aloud" => aloud = true,
-                "--churn" => only_churn = true,
+                "--churn" => to_range = Some(to_churn),
+                "--erasure" => to_range = Some(to_erasure),
                 "--lean" => lean = true,
                 "--scenario" => scenario = words.next(),
                 "--shrink" => shrink = true,
@@ -129,9 +131,9 @@ impl Options {
             seed = seed.or_else(|| scenario.is_some().then_some(0)).map(to_lean);
             from = Some(to_lean(from.unwrap_or_else(fresh_seed)));
         }
-        if only_churn {
-            seed = seed.map(to_churn);
-            from = Some(to_churn(from.unwrap_or_else(fresh_seed)));
+        if let Some(to_range) = to_range {
+            seed = seed.map(to_range);
+            from = Some(to_range(from.unwrap_or_else(fresh_seed)));
         }
         let task = match (seed, soak, &planted) {
             (Some(seed), _, _) if shrink => Task::Shrink(seed),
@@ -168,4 +170,9 @@ fn large(brokers: u64, partitions: u64) -> Drill {
 /// Moves a seed into the range of those that run churn alone, unless it is there already.
 fn to_churn(seed: u64) -> u64 {
     if churn::is_alone(seed) { seed } else { FIRST_CHURN_SEED + seed }
+}
+
+/// Moves a seed into the range of those with erasure, unless it is there already.
+fn to_erasure(seed: u64) -> u64 {
+    if erasure::is_in(seed) { seed } else { erasure::SEEDS.start + seed }
 }

@@ -14,8 +14,8 @@ use millrace_model::Planted;
 use crate::encryption::ENCRYPTED_SEEDS;
 use crate::workload::churn::FIRST_CHURN_SEED;
 use crate::workload::dormancy::DORMANT_SEEDS;
-use crate::workload::scenarios;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED};
+use crate::workload::{erasure, scenarios};
 use crate::{child, invariants};
 
 /// The search in seeds with churn begins behind so many. `ReadSkipsDeleted` needs a rare order of jobs,
@@ -42,6 +42,14 @@ const IN_DRILLS: [(&str, &str); 2] =
 /// The bugs that show only where replicas become dormant.
 const IN_DORMANCY: [Planted; 3] =
     [Planted::RowsNotCompared, Planted::WakeForgetsAddition, Planted::WakeNotSent];
+
+/// The bugs of erasure.
+pub const IN_ERASURE: [Planted; 4] = [
+    Planted::ErasureSkipsActive,
+    Planted::ErasureKeepsLeftovers,
+    Planted::ErasureForgetsOffline,
+    Planted::ErasureIgnoresEnd,
+];
 
 /// Plants the bug of this name on this thread.
 ///
@@ -85,6 +93,7 @@ pub fn look_for(name: &str, most_seeds: u64) -> Found {
         Some(_) => FIRST_LEAN_SEED,
         None if is_named(&Planted::KeystreamReused) => ENCRYPTED_SEEDS[2].start,
         None if is_in_churn(name) => FIRST_CHURN_SEED + SKIPPED_CHURN_SEEDS as u64,
+        None if IN_ERASURE.iter().any(is_named) => erasure::SEEDS.start,
         None if IN_DORMANCY.iter().any(is_named) => DORMANT_SEEDS.start,
         None => 1,
     };

@@ -71,6 +71,37 @@ impl Rot {
         let batches = batches(&*disk, &self.folder(&*disk));
         batches.iter().any(|batch| batch.base == self.was.base && batch.bytes == self.was.bytes)
     }
+
+    /// Whether the log has left the broker, or is sound and reaches beyond the batch. Erasure may have
+    /// changed that batch since, and a tier may have taken it.
+    pub fn is_replaced(&self, disk: &SimDisk) -> bool {
+        let disk = disk.mount();
+        let folder = self.folder(&*disk);
+        let found = batches(&*disk, &folder);
+        let was = batch::BatchHeader::parse(&self.was.bytes).expect("the batch was sound");
+        let mut end = 0;
+        let mut parsed_bytes = 0;
+        for batch in &found {
+            let Ok(header) = batch::check_crc(&batch.bytes) else { return false };
+            let has_other_epoch =
+                batch.base == self.was.base && header.leader_epoch != was.leader_epoch;
+            if (end > 0 && batch.base != end) || has_other_epoch {
+                return false;
+            }
+            end = header.next_offset().get();
+            parsed_bytes += batch.bytes.len();
+        }
+        let segments = disk
+            .list(&folder)
+            .unwrap_or_default()
+            .into_iter()
+            .filter(|entry| entry.name.ends_with(".log"));
+        let read = segments.map(|entry| {
+            read_file(&*disk, &folder.join(entry.name), FILE_LIMIT).unwrap_or_default()
+        });
+        let is_parsed = read.map(|bytes| bytes.len()).sum::<usize>() == parsed_bytes;
+        is_parsed && (found.is_empty() || end > self.was.base)
+    }
 }
 
 impl fmt::Display for Rot {

@@ -5,6 +5,7 @@
 //! seen is judged.
 
 mod alone;
+mod erasure;
 mod files;
 mod transactions;
 
@@ -128,6 +129,7 @@ struct Run {
     invariants: Vec<(&'static str, Box<dyn Invariant>)>,
     looked: Duration,
     looked_at_files: Duration,
+    search: erasure::Search,
 }
 
 /// How long faults strike in the run of this seed.
@@ -171,11 +173,15 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         invariants: invariants::all(plan.seed),
         looked: Duration::ZERO,
         looked_at_files: Duration::ZERO,
+        search: erasure::Search::default(),
     };
     let most_faults = match plan.alone {
         Some(_) => 0,
         None => plan.most_faults.unwrap_or(usize::MAX),
     };
+    if workload::erasure::is_in(plan.seed) {
+        return erasure::run(run, plan);
+    }
     run.invariants.extend(invariants::of_encryption(&run.cluster));
     let mut weather = Weather::new(plan.seed, most_faults);
     note_draws(&mut run.book.open(), plan.seed, &weather);
@@ -354,6 +360,7 @@ impl Run {
         let mut findings = std::mem::take(&mut self.cluster.findings);
         findings.append(&mut self.book.open().findings);
         findings.append(&mut self.findings_about_files());
+        findings.append(&mut self.findings_about_erasure());
         self.cluster.restart_for_failed_directories();
         let view = View::of(&self.cluster);
         transactions::note_leaders(&view, &mut self.book.open().transactions);

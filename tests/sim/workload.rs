@@ -5,6 +5,7 @@ pub mod churn;
 mod consumers;
 pub mod dormancy;
 mod drill;
+pub mod erasure;
 mod groups;
 mod moves;
 mod pipelines;
@@ -93,6 +94,7 @@ pub const TOPICS: &[Topic] = &[
 pub fn topics(seed: u64) -> Vec<&'static Topic> {
     let plain = TOPICS.iter().filter(|_| !transactions::is_lean(seed));
     let plain = plain.chain(queues::TOPICS.iter().filter(|_| queues::are_in(seed)));
+    let plain = plain.chain(erasure::TOPICS.iter().filter(|_| erasure::is_in(seed)));
     plain.chain(transactions::TOPICS.iter().filter(|_| transactions::are_in(seed))).collect()
 }
 

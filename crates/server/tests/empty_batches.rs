@@ -4,11 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_model::limits::{MAX_SKIPPED_BYTES, MIN_SKIPPED_BYTES};
-use millrace_model::{Offset, ProducerEpoch, ProducerId, Timestamp};
+use millrace_model::{Offset, ProducerEpoch, ProducerId, Timestamp, TopicId, Uuid};
 use millrace_protocol::batch::{
     BatchBuilder, BatchHeader, BatchOptions, ControlType, HEADER_BYTES, RecordSet, batches,
     check_crc, emptied, restored,
 };
+use millrace_protocol::messages::erase_keys_request::{
+    EraseKeysEnd, EraseKeysRequest, EraseKeysTopic,
+};
+use millrace_protocol::messages::erase_keys_response::EraseKeysResponse;
 use millrace_protocol::messages::fetch_request::FetchRequest;
 use millrace_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use millrace_protocol::messages::produce_request::{
@@ -121,11 +125,27 @@ async fn only_the_last_empty_batch_reaches_a_consumer_from_memory_or_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn up_to_version_11_a_lone_empty_batch_comes_at_once_as_a_stand_in() {
+async fn up_to_version_11_an_erased_topic_has_a_stand_in_for_a_lone_empty_batch() {
     let node = TestNode::start(KEEP).await;
     let wire = &mut node.connect().await;
-    create(wire, "t", 1).await;
+    let topic_id = create(wire, "t", 1).await;
     append(wire, 0, "eem", 0).await;
+    let response: FetchResponse = wire.ask(11, &at(0, 1 << 20)).await;
+    assert_eq!(bytes(&response.responses[0].partitions[0]).len(), HEADER_BYTES);
+
+    let ends = vec![EraseKeysEnd { offset: 3, ..Default::default() }];
+    let name = "t".to_owned();
+    let topic =
+        EraseKeysTopic { name, topic_id, fingerprints: vec![1], ends, ..Default::default() };
+    let order = EraseKeysRequest {
+        erasure_id: Uuid([1; 16]),
+        digests: vec![Uuid([2; 16])],
+        topics: vec![topic],
+        ..Default::default()
+    };
+    let ordered: EraseKeysResponse = wire.ask(0, &order).await;
+    assert_eq!(ordered.error_code, 0, "{ordered:?}");
+    until(|| node.broker.node().image().was_erased(TopicId(topic_id))).await;
     for from in 0..3 {
         let request = FetchRequest { max_wait_ms: 600_000, ..at(from, 1 << 20) };
         let response: FetchResponse = wire.ask(11, &request).await;

@@ -9,7 +9,7 @@ use millrace_model::topic_names::SHARE_GROUP_STATE;
 
 use super::{CHURN_DIRECTORIES, Cluster, GROUP_OFFSETS};
 use crate::trace::event;
-use crate::workload::transactions;
+use crate::workload::{erasure, transactions};
 
 /// The folder of a partition, such as `exact-0`. If there is none, where it would be in the first log
 /// directory.
@@ -21,7 +21,11 @@ pub fn folder_of(disk: &dyn Disk, partition: &str) -> PathBuf {
 impl Cluster {
     /// `log.dirs` of each broker.
     pub fn directories(&self) -> &'static [&'static str] {
-        if self.churn.is_some() { &CHURN_DIRECTORIES } else { &CHURN_DIRECTORIES[..1] }
+        if self.churn.is_some() || erasure::is_in(self.seed) {
+            &CHURN_DIRECTORIES
+        } else {
+            &CHURN_DIRECTORIES[..1]
+        }
     }
 
     /// Sets whether blocking jobs of brokers stall now and then.
@@ -33,7 +37,7 @@ impl Cluster {
     /// the disk explains that; otherwise the broker's report of it is a finding.
     pub fn restart_for_failed_directories(&mut self) {
         for (id, node) in
-            self.nodes().into_iter().filter(|_| self.churn.is_some()).collect::<Vec<_>>()
+            self.nodes().into_iter().filter(|_| self.directories().len() > 1).collect::<Vec<_>>()
         {
             let directories = node.broker().store.directories();
             let has_failed = directories.iter().any(|directory| directory.offline().is_some());

@@ -8,8 +8,8 @@ use millrace_config::Config;
 use super::{CLIENT_PORT, Cluster, OFFSETS_PARTITIONS, broker_name};
 use crate::encryption::Encryption;
 use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
-use crate::workload::dormancy;
 use crate::workload::transactions::{FIRST_LEAN_SEED, STATE_PARTITIONS};
+use crate::workload::{dormancy, erasure};
 
 /// The cluster's identity; Kafka's form of it is 22 characters of base64.
 const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0cg";
@@ -95,6 +95,7 @@ impl Cluster {
         // These come later, so they replace the lines above.
         let churn = self.churn.iter().flat_map(|plan| &plan.properties);
         let churn: String = churn.map(|(name, value)| format!("{name}={value}\n")).collect();
+        let erasure = erasure::properties(self.seed);
         let dormancy = dormancy::properties(self.seed, id);
         let parallel = parallel_properties(self.seed, id);
         let directories = self.directories().join(",");
@@ -103,7 +104,7 @@ impl Cluster {
         // A large cluster waits for its leaders to return after each restart.
         let rebalance = if self.racks.is_some() { 1 } else { 5 };
         let text = format!(
-            "{rack}{times}{scrub}{snapshots}{transactions}{churn}{dormancy}{parallel}\
+            "{rack}{times}{scrub}{snapshots}{transactions}{churn}{erasure}{dormancy}{parallel}\
              transaction.state.log.num.partitions={STATE_PARTITIONS}\n\
              share.coordinator.state.topic.num.partitions=2\n\
              group.share.session.timeout.ms=3500\ngroup.share.record.lock.duration.ms=1500\n\

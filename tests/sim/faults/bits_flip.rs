@@ -10,6 +10,7 @@ use super::{Struck, seconds};
 use crate::churn::Plan;
 use crate::cluster::Cluster;
 use crate::rot;
+use crate::workload::erasure;
 use crate::workload::queues::LETTERS;
 
 /// The fields that no checksum covers: base offset, length, leader epoch, magic. They are a
@@ -25,12 +26,14 @@ fn batch(cluster: &mut Cluster, rng: &mut StdRng, id: i32) -> Option<Struck> {
     // A compacted log may be repaired without the batch.
     let mut topics = cluster.topics.clone();
     topics.retain(|topic| !topic.configs.contains(&("cleanup.policy", "compact")));
+    // A batch before the log start is not repaired.
+    topics.retain(|topic| topic.name != erasure::TRIMMED);
     let mut topics = Vec::from_iter(topics.iter().map(|topic| (topic.name, topic.partitions)));
     topics.extend(cluster.churn.is_some().then_some((Plan::PLAIN, 1)));
     let (topic, partitions) = topics[rng.random_range(0..topics.len())];
     let partition = rng.random_range(0..partitions);
     let mut batches = rot::committed(&cluster.broker(id).machine.disk, topic, partition);
-    if topic == Plan::PLAIN || topic == LETTERS {
+    if [Plan::PLAIN, LETTERS, erasure::PLAIN].contains(&topic) {
         // The scrub reads closed segments only, and this log may end the run without closing another.
         // Dead letters have the time of a broker, and close no segment after its clock went back.
         let newest = batches.last()?.path.clone();

@@ -13,11 +13,11 @@ use millrace_host::disk::read_file;
 use millrace_host::{Disk, Mutex};
 use millrace_model::{BrokerId, PartitionId};
 
-use super::{ARRIVING, FORMATION, HEALING, LEAN_TROUBLE, Run, verdict};
+use super::{ARRIVING, FORMATION, Figures, HEALING, LEAN_TROUBLE, Plan, Run, dormancy, verdict};
 use crate::book::transactions::Place;
 use crate::faults::Weather;
-use crate::trace::event;
-use crate::workload::erasure::{Clients, Ledger, PLACES, records};
+use crate::trace::{self, event};
+use crate::workload::erasure::{Clients, Ledger, Outcome, PLACES, records};
 
 /// Between two searches of the disks.
 const SEARCH_PAUSE: Duration = Duration::from_millis(500);
@@ -37,9 +37,34 @@ pub(super) struct Search {
     strays: BTreeSet<(i32, Place)>,
 }
 
+/// Takes a cluster that has not started to its verdict.
+pub(super) fn run(mut run: Run, plan: &Plan) -> Result<Figures, String> {
+    let mut weather = Weather::new(plan.seed, plan.most_faults.unwrap_or(usize::MAX));
+    run.book.open().ledger = run.cluster.ledger.clone();
+    run.erase(plan.seed, &mut weather)?;
+    run.judge()?;
+    let dormancy = dormancy(&run.cluster);
+    run.read_files()?;
+    verdict(run.search_disks(&BTreeSet::new()))?;
+    trace::fold(run.cluster.network.digest());
+    let shared = run.erasure_ledger();
+    let ledger = shared.lock();
+    let committed = ledger.transactions.iter().filter(|outcome| **outcome == Outcome::Committed);
+    Ok(Figures {
+        digest: trace::digest(),
+        simulated: run.cluster.now,
+        acked: ledger.placed_records() as u64,
+        transactions: (ledger.transactions.len(), committed.count()),
+        faults: weather.struck(),
+        dormancy,
+        segments: run.cluster.network.delivered_segments(),
+        files: ledger.to_string(),
+    })
+}
+
 impl Run {
     /// Everything from the start of the brokers to the last answer.
-    pub(super) fn erase(&mut self, seed: u64, weather: &mut Weather) -> Result<(), String> {
+    fn erase(&mut self, seed: u64, weather: &mut Weather) -> Result<(), String> {
         for id in Vec::from_iter(self.cluster.brokers.iter().map(|broker| broker.id)) {
             self.cluster.start(id);
         }
@@ -68,7 +93,8 @@ impl Run {
         self.start_erasers(seed, Clients::conclude);
         self.await_erasers("all orders to complete, and every replica to be read", HEALING)?;
         let none = BTreeSet::new();
-        let gone = self.until("old copies to go", HEALING, |run| run.search_disks(&none).is_empty());
+        let gone =
+            self.until("old copies to go", HEALING, |run| run.search_disks(&none).is_empty());
         gone.or_else(|why| verdict(self.search_disks(&none)).and(Err(why)))?;
         self.search.strays = none;
         Ok(())
@@ -108,7 +134,9 @@ impl Run {
         for broker in self.cluster.brokers.iter().filter(|_| !erased.is_empty()) {
             let disk = &broker.machine.disk;
             let mut searched = BTreeSet::new();
-            for (when, disk) in [("", disk.mount()), (" after a power cut", disk.synced_copy().mount())] {
+            for (when, disk) in
+                [("", disk.mount()), (" after a power cut", disk.synced_copy().mount())]
+            {
                 let directories = self.cluster.directories().iter();
                 for path in directories.flat_map(|directory| files(&*disk, Path::new(directory))) {
                     let bytes = read_file(&*disk, &path, FILE_LIMIT).unwrap_or_default();

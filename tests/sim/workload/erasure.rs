@@ -24,7 +24,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use tokio::time::sleep;
 
-pub use self::ledger::Ledger;
+pub use self::ledger::{Ledger, Outcome};
 use super::{Client, Topic, transactions};
 use crate::book::transactions::Place;
 use crate::book::{Promise, SharedBook};
@@ -35,7 +35,7 @@ use crate::trace::event;
 pub const SEEDS: Range<u64> = 4_000_000_000_000_000..5_000_000_000_000_000;
 
 /// The topic that keeps all records.
-const PLAIN: &str = "people";
+pub const PLAIN: &str = "people";
 /// The compacted topic.
 const COMPACTED: &str = "people-latest";
 /// The topic that gets DeleteRecords.

@@ -78,7 +78,7 @@ pub fn is_lean(seed: u64) -> bool {
 pub fn are_in(seed: u64) -> bool {
     let one_in = if super::queues::is_short(seed) { 8 } else { 2 };
     let is_mixed = seed >= FIRST_MIXED_SEED && seed.is_multiple_of(one_in);
-    !super::churn::is_alone(seed) && (is_lean(seed) || is_mixed)
+    seed < super::churn::FIRST_CHURN_SEED && (is_lean(seed) || is_mixed)
 }
 
 /// The names of all topics that transactions write to.

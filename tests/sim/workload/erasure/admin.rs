@@ -56,7 +56,11 @@ pub async fn run(clients: Clients, at: usize) {
     }
 }
 
-async fn relocate(duty: Duty, cluster: &ClusterClient, rng: &mut StdRng) -> Result<(), ClientError> {
+async fn relocate(
+    duty: Duty,
+    cluster: &ClusterClient,
+    rng: &mut StdRng,
+) -> Result<(), ClientError> {
     let (topic, index) = *PLACES.choose(rng).expect("there are partitions");
     let name = (topic.to_owned(), index);
     let metadata = cluster.fetch_topic(topic, false).await?;
@@ -81,7 +85,11 @@ async fn relocate(duty: Duty, cluster: &ClusterClient, rng: &mut StdRng) -> Resu
     results.into_values().collect()
 }
 
-async fn trim(clients: &Clients, cluster: &ClusterClient, rng: &mut StdRng) -> Result<(), ClientError> {
+async fn trim(
+    clients: &Clients,
+    cluster: &ClusterClient,
+    rng: &mut StdRng,
+) -> Result<(), ClientError> {
     cluster.fetch_topic(TRIMMED, false).await?;
     let (_, connection) = cluster.partition_leader(TRIMMED, 0).await?;
     let offset = {

@@ -119,7 +119,17 @@ impl Ledger {
 
     /// Counts a success.
     pub fn count(&mut self, what: &'static str) {
-        *self.counts.entry(what).or_default() += 1;
+        self.add(what, 1);
+    }
+
+    /// Adds to a number in the figures of the run.
+    pub fn add(&mut self, what: &'static str, count: u64) {
+        *self.counts.entry(what).or_default() += count;
+    }
+
+    /// How many records were acknowledged or read.
+    pub fn placed_records(&self) -> usize {
+        self.placed.len()
     }
 
     /// The orders that no status has called complete, each with its place in [`Ledger::orders`].
@@ -222,7 +232,9 @@ impl Ledger {
     pub fn lost(&self, offset: i64, number: usize) -> String {
         let sent = &self.sent[number];
         match self.orders.iter().find(|order| order.has_key_of(sent)) {
-            Some(order) => format!("a record that came after its order is lost: {offset}, {order:?}"),
+            Some(order) => {
+                format!("a record that came after its order is lost: {offset}, {order:?}")
+            }
             None => format!("a record with another key is lost: {offset}"),
         }
     }
@@ -239,9 +251,8 @@ impl Ledger {
     fn must_stay(&self, number: usize) -> bool {
         let sent = &self.sent[number];
         let Some((offset, _)) = sent.placed else { return false };
-        let may_replace = |other: &usize| {
-            self.sent[*other].placed.is_none_or(|(at, _)| at > offset)
-        };
+        let may_replace =
+            |other: &usize| self.sent[*other].placed.is_none_or(|(at, _)| at > offset);
         let may_be_compacted = sent.place.0 == COMPACTED
             && (self.outcome(number) != Outcome::Committed
                 || self.by_key[&(sent.place, sent.key)].iter().any(may_replace));
@@ -253,7 +264,8 @@ impl Ledger {
     /// The numbers of the records that complete orders cover.
     pub fn erased(&self) -> BTreeSet<usize> {
         let complete = Vec::from_iter(self.orders.iter().filter(|order| order.completed.is_some()));
-        let is_erased = |number: &usize| complete.iter().any(|order| order.covers(&self.sent[*number]));
+        let is_erased =
+            |number: &usize| complete.iter().any(|order| order.covers(&self.sent[*number]));
         (0..self.sent.len()).filter(is_erased).collect()
     }
 
@@ -261,14 +273,15 @@ impl Ledger {
     pub fn describe(&self, number: usize) -> String {
         let sent = &self.sent[number];
         let offset = sent.placed.map(|(offset, _)| offset);
-        let order = self.orders.iter().find(|order| order.completed.is_some() && order.covers(sent));
+        let order =
+            self.orders.iter().find(|order| order.completed.is_some() && order.covers(sent));
         format!("{:?} at {offset:?}, of {order:?}", sent.place)
     }
 }
 
 impl fmt::Display for Ledger {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} of {} records erased", self.erased().len(), self.sent.len())?;
+        write!(out, "counted: {} erased records", self.erased().len())?;
         self.counts.iter().try_for_each(|(what, count)| write!(out, ", {count} {what}"))
     }
 }

@@ -116,9 +116,13 @@ fn draw_keys(clients: &Clients, topics: &[&str], rng: &mut StdRng) -> Vec<u32> {
 
 async fn ask_for_status(clients: &Clients, cluster: &ClusterClient) {
     sleep(BACKOFF).await;
-    let accepted = Vec::from_iter(clients.ledger.lock().open_orders().filter_map(|(at, order)| {
-        order.accepted.map(|_| (at, order.id))
-    }));
+    let accepted = Vec::from_iter(
+        clients
+            .ledger
+            .lock()
+            .open_orders()
+            .filter_map(|(at, order)| order.accepted.map(|_| (at, order.id))),
+    );
     for (at, id) in accepted {
         let name = format!("order {id}");
         match cluster.describe_erasure(id).await {

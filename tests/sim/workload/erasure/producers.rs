@@ -118,7 +118,8 @@ impl Producer {
             ..Default::default()
         };
         let cluster = self.cluster.clone();
-        let asking = cluster.call_transaction_coordinator(ID, &request, 4, |given| given.error_code);
+        let asking =
+            cluster.call_transaction_coordinator(ID, &request, 4, |given| given.error_code);
         let (_, given) = asking.await?;
         ClientError::check(given.error_code, None)?;
         let mut identity = Identity::new(given.producer_id, given.producer_epoch);
@@ -163,7 +164,8 @@ impl Producer {
             ..Default::default()
         };
         note(Outcome::Unknown);
-        let asking = self.cluster.call_transaction_coordinator(ID, &request, 5, |end| end.error_code);
+        let asking =
+            self.cluster.call_transaction_coordinator(ID, &request, 5, |end| end.error_code);
         let (_, ended) = asking.await?;
         ClientError::check(ended.error_code, None)?;
         note(Outcome::Committed);
@@ -195,8 +197,11 @@ impl Producer {
         let batch = records::encode(options, self.clients.host.clock.wall(), &drafts);
         let data =
             PartitionProduceData { index: place.1, records: Some(&batch), ..Default::default() };
-        let data =
-            TopicProduceData { topic_id: topic.0, partition_data: vec![data], ..Default::default() };
+        let data = TopicProduceData {
+            topic_id: topic.0,
+            partition_data: vec![data],
+            ..Default::default()
+        };
         let request = ProduceRequest {
             transactional_id: transaction.map(|_| ID),
             acks: -1,

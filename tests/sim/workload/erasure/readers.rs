@@ -39,7 +39,8 @@ pub async fn fetch(clients: Clients) {
         // Also a broker that should have no replica is asked.
         let broker = BrokerId(rng.random_range(1..=3));
         let is_read_committed = rng.random();
-        let source = Source { clients: &clients, cluster: &cluster, place, broker, is_read_committed };
+        let source =
+            Source { clients: &clients, cluster: &cluster, place, broker, is_read_committed };
         let mut from = {
             let ledger = clients.ledger.lock();
             let start = ledger.trimmed.get(&place).copied().unwrap_or(0);
@@ -61,7 +62,12 @@ pub async fn look_up(clients: Clients) {
     let mut rng = clients.rng();
     while clients.goes_on() {
         clients.pause(&mut rng, 100).await;
-        let order = clients.ledger.lock().orders.choose(&mut rng).map(|order| (order.topics[0], order.keys[0]));
+        let order = clients
+            .ledger
+            .lock()
+            .orders
+            .choose(&mut rng)
+            .map(|order| (order.topics[0], order.keys[0]));
         if let Some((topic, key)) = order
             && history(&clients, &cluster, topic, key).await.is_err()
         {
@@ -126,8 +132,9 @@ async fn history(
             let number = headers.find_map(|(_, value)| records::number_in(value.as_ref()?));
             let number = number.expect("each record has a mark");
             let place = (topic, record.partition);
-            let checked = ledger.check_served(asked, place, (record.offset, number));
-            let checked = checked.and_then(|()| check_visible(&ledger, record.offset, number, true));
+            let checked = ledger.check_served(asked, place, (record.offset.get(), number));
+            let checked =
+                checked.and_then(|()| check_visible(&ledger, record.offset.get(), number, true));
             let finding = checked.err().map(|what| format!("{what}; in a look-up in {place:?}"));
             ledger.findings.extend(finding);
             found.insert(number);
@@ -172,7 +179,8 @@ impl Source<'_> {
             ..Default::default()
         };
         let topic_id = self.cluster.topic(place.0).await?.id.0;
-        let topics = vec![FetchTopic { topic_id, partitions: vec![partition], ..Default::default() }];
+        let topics =
+            vec![FetchTopic { topic_id, partitions: vec![partition], ..Default::default() }];
         let isolation_level = i8::from(self.is_read_committed);
         let request = FetchRequest { isolation_level, topics, ..Default::default() };
         let connection = self.cluster.broker(broker).await?;
@@ -182,14 +190,16 @@ impl Source<'_> {
         let data = &answer.responses[0].partitions[0];
         let judged = self.judge(asked, from, data);
         let next = judged.unwrap_or_else(|what| {
-            self.clients.find(format!("{what}; the fetch at {from} of {place:?} from broker {broker}"));
+            self.clients
+                .find(format!("{what}; the fetch at {from} of {place:?} from broker {broker}"));
             from
         });
         ClientError::check(data.error_code, None).map(|()| next)
     }
 
     fn judge(&self, asked: Asked, from: i64, data: &PartitionData) -> Result<i64, String> {
-        if data.error_code == ErrorCode::CorruptMessage.code() && self.clients.is_sound(self.broker) {
+        if data.error_code == ErrorCode::CorruptMessage.code() && self.clients.is_sound(self.broker)
+        {
             return Err("a sound broker answered with CORRUPT_MESSAGE".to_owned());
         }
         let mut ledger = self.clients.ledger.lock();
@@ -210,7 +220,8 @@ impl Source<'_> {
             if marker_of(&batch) == Some(ControlType::Abort) {
                 aborting.remove(&producer);
             }
-            let records = if header.is_control() { Vec::new() } else { records::decode(batch.bytes)? };
+            let records =
+                if header.is_control() { Vec::new() } else { records::decode(batch.bytes)? };
             for (offset, number) in records {
                 ledger.check_served(asked, self.place, (offset, number))?;
                 if offset >= from {
@@ -232,10 +243,17 @@ impl Source<'_> {
 }
 
 /// Judges whether a `read_committed` consumer gets a record, or drops it as aborted.
-fn check_visible(ledger: &Ledger, offset: i64, number: usize, is_visible: bool) -> Result<(), String> {
+fn check_visible(
+    ledger: &Ledger,
+    offset: i64,
+    number: usize,
+    is_visible: bool,
+) -> Result<(), String> {
     match (ledger.outcome(number), is_visible) {
         (Outcome::Uncommitted, true) => Err(format!("an uncommitted record is visible: {offset}")),
-        (Outcome::Committed, false) => Err(format!("a committed record counts as aborted: {offset}")),
+        (Outcome::Committed, false) => {
+            Err(format!("a committed record counts as aborted: {offset}"))
+        }
         _ => Ok(()),
     }
 }

@@ -70,7 +70,8 @@ pub fn decode(batch: &[u8]) -> Result<Vec<(i64, usize)>, String> {
         let record = record.map_err(|error| error.to_string())?;
         let marked = record.headers().find_map(|header| number_in(header.value?));
         let number = marked.filter(|_| record.value.is_none_or(|value| number_in(value) == marked));
-        let number = number.ok_or_else(|| format!("the record at {} has no mark", record.offset))?;
+        let number =
+            number.ok_or_else(|| format!("the record at {} has no mark", record.offset))?;
         found.push((record.offset.get(), number));
     }
     Ok(found)

@@ -23,7 +23,8 @@ use crate::api::{Context, known_epoch};
 use crate::net::connection::records::ResponseRecords;
 use crate::node::fetch_sessions::{FetchContext, FetchPartition, SessionFetch};
 
-/// The clients that use this version or a later one all pass a lone empty batch.
+/// The clients that use this version or a later one all pass a lone empty batch. Older ones get a
+/// stand-in for it in erased topics, and elsewhere what Kafka sends.
 const FIRST_VERSION_WITH_EMPTY_BATCHES: i16 = 12;
 
 /// The result of a fetch.
@@ -188,7 +189,8 @@ async fn read_partition(
         Err(error) => return (reader.failed(error), None),
     };
     let mut read = reader.read(&target.next_read(&replica, max_bytes, seen), budget).await;
-    if context.api_version < FIRST_VERSION_WITH_EMPTY_BATCHES && target.is_rewound() {
+    let is_old = context.api_version < FIRST_VERSION_WITH_EMPTY_BATCHES;
+    if is_old && target.is_rewound() && reader.image.was_erased(id.topic) {
         read.replace_lone_empty_batch(target.next);
     }
     (read, Some(replica))
