@@ -66,7 +66,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("client", &["model", "protocol", "security", "host"]),
     ("tools", &["client", "model", "protocol", "security", "host"]),
-    ("offline", &["tools", "decode", "model", "protocol", "metadata", "host", "storage", "quorum"]),
+    (
+        "offline",
+        &["tools", "decode", "model", "protocol", "metadata", "host", "tier", "storage", "quorum"],
+    ),
     ("backup", &["tools", "client", "objects", "model", "protocol", "host"]),
     ("decode", &["model", "protocol"]),
     ("edge", &["client", "model", "security", "host"]),

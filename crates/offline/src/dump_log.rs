@@ -1,4 +1,4 @@
-//! `millrace dump-log`: prints and checks segments, indexes, producer snapshots and the metadata log
+//! `millrace dump-log`: prints and checks segments, indexes, producer snapshots, tiers and the metadata log
 //! (Kafka class `DumpLogSegments`). As with Kafka's tool, findings in a file leave the exit code at 0.
 
 mod batches;
@@ -8,6 +8,7 @@ mod indexes;
 mod metadata_log;
 mod printer;
 mod producers;
+mod tier;
 
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
@@ -23,7 +24,7 @@ use self::printer::Printer;
 use crate::files;
 use crate::keys::NodeKeys;
 
-/// Print and check the files of a partition or of the metadata log.
+/// Print and check the files of a partition, of its tier, or of the metadata log.
 #[derive(Args, Debug)]
 pub struct DumpLogArgs {
     /// The files, between commas
@@ -87,6 +88,9 @@ impl Dump<'_> {
         let name = path.display().to_string();
         self.out.say("file", format!("Dumping {name}"), object! {"path": name.as_str()})?;
         self.out.flush()?;
+        if let Some(object) = millrace_tier::parse_key(files::name(path)) {
+            return self.object(path, object);
+        }
         match name.rsplit('.').next().unwrap_or_default() {
             "log" => self.log(path),
             "entries" => self.own_log(path),

@@ -17,6 +17,7 @@ mod draft;
 mod error;
 mod health;
 mod index;
+mod inspect;
 pub mod limits;
 mod manifest;
 mod names;

@@ -43,24 +43,36 @@ impl Dump<'_> {
         let mut position = 0;
         let mut previous = -1_i64;
         while let Some(batch) = segment.batch(position, self.args.max_bytes.unwrap_or(u64::MAX))? {
-            let broken = |error| cannot_read(path, format!("batch at byte {position}: {error}"));
-            let clock = self.add_header(batch, position).map_err(broken)?;
-            self.out.end("batch")?;
-            if self.prints_records() {
-                for record in batch.records(MAX_DECOMPRESSED_BATCH_BYTES).map_err(broken)?.iter() {
-                    let record = record.map_err(broken)?;
-                    let offset = record.offset.get();
-                    if previous.wrapping_add(1) != offset {
-                        self.findings.add(Finding::OffsetGap, path, previous, offset);
-                    }
-                    previous = offset;
-                    self.record(batch, clock, &record)?;
-                }
-            }
+            self.batch(path, batch, position, &mut previous)?;
             position += batch.bytes.len() as u64;
             self.reached(position);
         }
         self.invalid_end(path, segment.bytes - position)
+    }
+
+    /// `previous` is the offset of the last record that was printed.
+    pub(super) fn batch(
+        &mut self,
+        path: &Path,
+        batch: RawBatch<'_>,
+        position: u64,
+        previous: &mut i64,
+    ) -> Result<(), Failure> {
+        let broken = |error| cannot_read(path, format!("batch at byte {position}: {error}"));
+        let clock = self.add_header(batch, position).map_err(broken)?;
+        self.out.end("batch")?;
+        if self.prints_records() {
+            for record in batch.records(MAX_DECOMPRESSED_BATCH_BYTES).map_err(broken)?.iter() {
+                let record = record.map_err(broken)?;
+                let offset = record.offset.get();
+                if previous.wrapping_add(1) != offset {
+                    self.findings.add(Finding::OffsetGap, path, *previous, offset);
+                }
+                *previous = offset;
+                self.record(batch, clock, &record)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the name of the batch's timestamp type.

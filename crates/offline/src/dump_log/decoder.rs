@@ -66,7 +66,8 @@ impl DecoderArgs {
             Decoder::Metadata
         } else if self.remote_log_metadata_decoder {
             return Err(Failure::new(
-                "--remote-log-metadata-decoder is not supported: Millrace has no tiered storage",
+                "--remote-log-metadata-decoder is not supported: Millrace has no topic with \
+                 the metadata of tiers; dump a tier's .manifest instead",
             ));
         } else if self.share_group_state_decoder {
             Decoder::Coordinator(Coordinator::Share)

@@ -14,7 +14,11 @@ const CHECKED_FROM: usize = 2 + 4;
 
 impl Dump<'_> {
     pub(super) fn producer_snapshot(&mut self, path: &Path) -> Result<(), Failure> {
-        let snapshot = decode(&files::read(path)?).inspect_err(|why| eprintln!("{why}"));
+        self.producers(&files::read(path)?)
+    }
+
+    pub(super) fn producers(&mut self, content: &[u8]) -> Result<(), Failure> {
+        let snapshot = decode(content).inspect_err(|why| eprintln!("{why}"));
         for producer in snapshot.unwrap_or_default().producer_entries {
             self.out.add(object! {
                 "producerId": producer.producer_id,

@@ -6,6 +6,7 @@
 //! A directory that failed is listed with KAFKA_STORAGE_ERROR and nothing else. For a replica that
 //! is moving to a directory, the offset lag is estimated from the fraction of its bytes that is not
 //! copied yet. A replica that never had a record is listed with size 0, although it has no files.
+//! Sizes are local, as in Kafka. Our console asks for a report, and gets the size of each tier beside them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use millrace_protocol::messages::describe_log_dirs_request::DescribeLogDirsReque
 use millrace_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
+use millrace_protocol::report::{self, TierSizeReport};
 use millrace_storage::{DirectoryState, FutureLog, Log, Presence, Store};
 
 use super::Context;
@@ -57,6 +59,7 @@ struct ListedLog {
     size_bytes: u64,
     /// The offset lag of a log that is moving to the directory.
     future_lag: Option<i64>,
+    tier: Option<TierSizeReport>,
 }
 
 impl Listing {
@@ -78,8 +81,22 @@ impl Listing {
         logs.sort_by(|one, other| {
             (one.directory, &one.topic).cmp(&(other.directory, &other.topic))
         });
+        if report::is_asked(&request.unknown_tagged_fields) {
+            for log in &mut logs {
+                log.tier = self.tier_of(log);
+            }
+        }
         let directories = logs.chunk_by(|one, next| one.directory == next.directory);
         directories.map(|logs| (logs[0].directory, by_topic(logs))).collect()
+    }
+
+    fn tier_of(&self, log: &ListedLog) -> Option<TierSizeReport> {
+        let topic = self.image.topic_named(log.topic.as_str())?.id;
+        let tier = self.image.tier(PartitionId { topic, index: log.index })?;
+        Some(TierSizeReport {
+            bytes: tier.bytes.try_into().unwrap_or(i64::MAX),
+            end: tier.end.get(),
+        })
     }
 
     /// The partitions of the request, in the order of their ids.
@@ -114,7 +131,14 @@ impl Listing {
             Presence::Empty if self.image.allows_dormant_replicas() => (place?, 0),
             Presence::Empty | Presence::Unavailable => return None,
         };
-        Some(ListedLog { directory, topic, index: id.index, size_bytes, future_lag: None })
+        Some(ListedLog {
+            directory,
+            topic,
+            index: id.index,
+            size_bytes,
+            future_lag: None,
+            tier: None,
+        })
     }
 }
 
@@ -126,6 +150,7 @@ impl ListedLog {
             index: log.id().index,
             size_bytes: log.size_bytes(),
             future_lag: None,
+            tier: None,
         }
     }
 }
@@ -167,7 +192,7 @@ fn by_topic(logs: &[ListedLog]) -> Vec<DescribeLogDirsTopic> {
         partition_size: i64::try_from(log.size_bytes).unwrap_or(i64::MAX),
         offset_lag: log.future_lag.unwrap_or(0),
         is_future_key: log.future_lag.is_some(),
-        ..Default::default()
+        unknown_tagged_fields: log.tier.as_ref().map(report::answer).unwrap_or_default(),
     };
     let topic = |logs: &[ListedLog]| {
         DescribeLogDirsTopic::new(logs[0].topic.to_string(), logs.iter().map(partition).collect())
