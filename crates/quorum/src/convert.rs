@@ -95,3 +95,66 @@ impl Conversion<'_> {
         Ok(true)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use millrace_host::Random;
+    use millrace_host::disk::encrypted::EncryptedDisk;
+    use millrace_host::disk::sim::SimDisk;
+    use millrace_host::encryption::{DirectoryKeys, MasterKeys};
+
+    use super::*;
+    use crate::checkpoint::Source;
+    use crate::types::{Snapshot, SnapshotMeta, log_id};
+
+    const VALUE: &[u8] = b"a known value";
+
+    /// Two segments, of which the last one is torn, and a checkpoint; all plain.
+    fn metadata(sim: &SimDisk, root: &Path) {
+        let disk = sim.mount();
+        for (first, tail) in [(0, &b""[..]), (1, b"torn")] {
+            let frame = segment::encode(first, 0, &Bytes::from_static(VALUE));
+            let content = [&frame[..], VALUE, tail].concat();
+            disk::replace_file(&*disk, &segment::path(root, first), content.into()).unwrap();
+        }
+        let meta = SnapshotMeta { last_log_id: Some(log_id(1, 0)), ..SnapshotMeta::default() };
+        let snapshot = Snapshot { meta, snapshot: Bytes::from_static(VALUE) };
+        checkpoint::save(&*disk, root, &snapshot, Source::OwnLog).unwrap();
+    }
+
+    /// Checks that all can be read. Returns the number of files that show the value.
+    fn read_back(disk: &dyn Disk, root: &Path) -> usize {
+        let content = |path: &Path| Bytes::from(disk::read_file(disk, path, 1000).unwrap());
+        for first in [0, 1] {
+            let frame = segment::split(&content(&segment::path(root, first))).0.remove(0);
+            assert_eq!(Sealing::of(disk, root).unseal(Kind::Entry, frame.entry).unwrap(), VALUE);
+        }
+        assert_eq!(checkpoint::newest(disk, root).unwrap().unwrap().snapshot, VALUE);
+        let files = disk.list(root).unwrap().into_iter().map(|file| content(&root.join(file.name)));
+        files.filter(|bytes| bytes.windows(VALUE.len()).any(|found| found == VALUE)).count()
+    }
+
+    #[test]
+    fn a_power_cut_at_any_step_loses_nothing_and_the_next_run_finishes() {
+        let root = Path::new("/");
+        for (seed, changes) in (0..100).zip((0..20).cycle()) {
+            let sim = SimDisk::new(seed);
+            metadata(&sim, root);
+            let random = Random::from_seed(seed);
+            let text = b"one=AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
+            let master = MasterKeys::parse(text, random.clone()).unwrap();
+            let keys = DirectoryKeys::create(&*sim.mount(), root, &master).unwrap();
+            let start = || EncryptedDisk::new(sim.mount(), vec![keys.clone()], random.clone());
+            for (sealed, readable) in [(true, 0), (false, 3)] {
+                sim.crash_after(changes);
+                let _ = convert(&start(), root, sealed);
+                sim.crash();
+                read_back(&start(), root);
+                convert(&start(), root, sealed).unwrap();
+                sim.crash();
+                assert_eq!(read_back(&start(), root), readable);
+            }
+            read_back(&*sim.mount(), root);
+        }
+    }
+}

@@ -47,7 +47,7 @@ impl Machine {
     }
 
     pub async fn on(sim: SimDisk, paths: &'static [&'static str]) -> Machine {
-        let (host, _) = host_with_clock(&sim, 1);
+        let host = crate::encrypted::with_keys(host_with_clock(&sim, 1).0, &sim);
         let told = Arc::new(Told::default());
         let directory = |(path, number): (&&str, u8)| LogDirectory {
             path: path.into(),

@@ -8,6 +8,7 @@ mod damage;
 mod dormant;
 mod dormant_crash;
 mod dormant_files;
+mod encrypted;
 mod erasure;
 mod failures;
 mod flipped_bits;

@@ -1,0 +1,100 @@
+//! Logs on a disk that encrypts: when they need a new segment, and what a damaged header costs.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use millrace_host::disk::encrypted::{EncryptedDisk, HEADER_BYTES};
+use millrace_host::disk::read_file;
+use millrace_host::disk::sim::SimDisk;
+use millrace_host::encryption::{DirectoryKeys, MasterKeys};
+use millrace_host::{Host, Random};
+use millrace_model::Offset;
+use millrace_storage::OpenFailure;
+
+use crate::dormant::Machine;
+use crate::support::*;
+
+const DATA: &str = "/data";
+const FIRST: &str = "/data/t-0/00000000000000000000.log";
+
+fn master(random: Random) -> MasterKeys {
+    MasterKeys::parse(b"one=AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=", random).unwrap()
+}
+
+/// The host of a new process on `sim`, whose disk encrypts if `/data` has keys.
+pub fn with_keys(host: Host, sim: &SimDisk) -> Host {
+    if !DirectoryKeys::exist(&*host.disk, Path::new(DATA)) {
+        return host;
+    }
+    let random = Random::from_seed(sim.crashes());
+    let keys = DirectoryKeys::read(&*host.disk, Path::new(DATA), &master(random.clone())).unwrap();
+    Host { disk: Arc::new(EncryptedDisk::new(sim.mount(), vec![keys], random)), ..host }
+}
+
+async fn switch_on(machine: Machine) -> Machine {
+    let create = |machine: &Machine| {
+        let master = master(Random::from_seed(7));
+        DirectoryKeys::create(&*machine.sim.mount(), Path::new(DATA), &master).unwrap();
+    };
+    machine.restart(create).await
+}
+
+/// The bases of the segments, and whether each is encrypted.
+fn segments(machine: &Machine) -> Vec<(i64, bool)> {
+    let disk = machine.sim.mount();
+    let folder = Path::new("/data/t-0");
+    let describe = |name: &str| {
+        let base = name.strip_suffix(".log")?.parse().ok()?;
+        Some((base, read_file(&*disk, &folder.join(name), u64::MAX).unwrap()[0] == 0x89))
+    };
+    disk.list(folder).unwrap().iter().filter_map(|entry| describe(&entry.name)).collect()
+}
+
+#[test]
+fn a_start_and_a_truncation_need_a_new_segment_and_a_wake_does_not() {
+    simulate(async {
+        let machine = Machine::new().await;
+        machine.write(0, 1).await;
+        let machine = switch_on(machine).await;
+        for _ in 0..3 {
+            machine.write_and_sleep(0, 1).await;
+        }
+        assert_eq!(segments(&machine), [(0, false), (3, true)]);
+
+        let machine = machine.crash().await;
+        machine.write(0, 2).await.truncate_to(Offset(15)).await.unwrap();
+        machine.write(0, 2).await.truncate_to(Offset(18)).await.unwrap();
+        // The cut is remembered while the log sleeps.
+        machine.write_and_sleep(0, 0).await;
+        let log = machine.write(0, 1).await;
+        assert_eq!(segments(&machine), [(0, false), (3, true), (12, true), (15, true), (18, true)]);
+
+        log.truncate_to(Offset(18)).await.unwrap();
+        let before = machine.write(0, 1).await;
+        let written = read_all(&before, &machine.host, Offset(0), Offset(21), 1000).await;
+        let machine = machine.crash().await;
+        let log = machine.wake(0).await.unwrap();
+        assert_eq!(read_all(&log, &machine.host, Offset(0), Offset(21), 1000).await, written);
+        assert_eq!(segments(&machine).len(), 5);
+    });
+}
+
+#[test]
+fn a_damaged_header_is_never_taken_for_a_torn_end() {
+    simulate(async {
+        let machine = switch_on(Machine::new().await).await;
+        machine.write(0, 2).await;
+        machine.sim.flip_bit(Path::new(FIRST), 3).unwrap();
+        let machine = machine.crash().await;
+        assert_eq!(machine.report.cut_bytes, 0);
+        assert_eq!(machine.wake(0).await.unwrap().bounds().log_end, Offset(6));
+
+        machine.sim.flip_bit(Path::new(FIRST), HEADER_BYTES / 2 + 40).unwrap();
+        let before = read_file(&*machine.sim.mount(), Path::new(FIRST), u64::MAX).unwrap();
+        let machine = machine.crash().await;
+        let [failed] = &machine.report.failed[..] else { panic!("the log must stay closed") };
+        assert_eq!(failed.flaw, Some(OpenFailure::Damaged));
+        assert!(failed.why.contains("both copies of its encryption header"), "{}", failed.why);
+        assert_eq!(read_file(&*machine.sim.mount(), Path::new(FIRST), u64::MAX).unwrap(), before);
+    });
+}
