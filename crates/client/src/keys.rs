@@ -147,10 +147,10 @@ impl ClusterClient {
         };
         let topic = query.topic.as_str();
         let policy = RetryPolicy { refresh: Refresh::Topic(topic), ..self.retry_policy(topic) };
-        self.retry_with(&policy, || Box::pin(self.ask_leaders(&request, cursors))).await
+        self.retry_with(&policy, || Box::pin(self.ask_leaders_for_key(&request, cursors))).await
     }
 
-    async fn ask_leaders(
+    async fn ask_leaders_for_key(
         &self,
         request: &LookUpKeyRequest,
         cursors: &[(i32, Option<Offset>)],
