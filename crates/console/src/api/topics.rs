@@ -259,7 +259,6 @@ async fn sizes(client: &ClusterClient, topics: &[Topic]) -> Result<Sizes> {
         let request = DescribeLogDirsRequest {
             topics: Some(led.collect()),
             unknown_tagged_fields: report::question(),
-            ..Default::default()
         };
         client.broker(BrokerId(leader)).await?.call(&request, OPTIONAL_CALL_TIMEOUT).await
     }));
