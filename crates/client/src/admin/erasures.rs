@@ -169,7 +169,8 @@ impl ClusterClient {
         let topic = self.fetch_topic(name, false).await?;
         let mut by_leader: BTreeMap<BrokerId, Vec<ListOffsetsPartition>> = BTreeMap::new();
         for partition in &topic.partitions {
-            let leader = partition.leader.ok_or(ClientError::of(ErrorCode::LeaderNotAvailable))?;
+            let leader =
+                partition.leader.ok_or_else(|| ClientError::of(ErrorCode::LeaderNotAvailable))?;
             // With the epoch, a broker that no longer leads refuses.
             by_leader.entry(leader).or_default().push(ListOffsetsPartition {
                 partition_index: partition.index,
