@@ -76,8 +76,8 @@ fn come_back(run: &mut Run, id: NodeId) {
 /// Replaces the file in one step, as an editor on Windows would write it.
 fn set_keys(file: &Path, lines: &[&str]) {
     let new = file.with_extension("new");
-    fs::write(&new, format!("\u{feff}{}\r\n", lines.join("\r\n"))).unwrap();
-    fs::rename(new, file).unwrap();
+    fs::write(&new, format!("\u{feff}{}\r\n", lines.join("\r\n"))).expect("the folder is writable");
+    fs::rename(new, file).expect("the folder is writable");
 }
 
 fn rotate(cluster: &Cluster, keys: &Path) {
@@ -100,7 +100,7 @@ fn rotate(cluster: &Cluster, keys: &Path) {
 /// Runs a command that reads files, in a node's directory. Returns all that it printed.
 fn command(cluster: &Cluster, id: NodeId, words: &[&str]) -> Result<String, String> {
     let System::Millrace { binary } = System::millrace() else { unreachable!("it is ours") };
-    let mut command = Command::new(binary.canonicalize().unwrap());
+    let mut command = Command::new(binary.canonicalize().expect("the binary is there"));
     command.args(words).current_dir(cluster.node(id).data());
     let ended = output_within(command, MINUTE);
     let printed = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
@@ -111,20 +111,20 @@ fn command(cluster: &Cluster, id: NodeId, words: &[&str]) -> Result<String, Stri
 fn offline(cluster: &Cluster, id: NodeId, line: &str) -> Result<String, String> {
     let properties = cluster.node(id).properties_file();
     let mut words = Vec::from_iter(line.split(' '));
-    words.extend(["--config", properties.to_str().unwrap()]);
+    words.extend(["--config", properties.to_str().expect("the path is text")]);
     command(cluster, id, &words)
 }
 
 fn read_with_commands(cluster: &Cluster) {
     let dump = format!("dump-log --print-data-log --max-bytes 100000 --files {}", first_segment());
-    assert!(has_known_value(offline(cluster, 1, &dump).unwrap().as_bytes()));
+    assert!(has_known_value(offline(cluster, 1, &dump).expect("a dump").as_bytes()));
     let shell = "metadata-shell -s . ls /image/topics/byName";
-    assert!(offline(cluster, 1, shell).unwrap().contains(TOPIC));
+    assert!(offline(cluster, 1, shell).expect("a list").contains(TOPIC));
     for line in [&dump, shell] {
-        let refusal = command(cluster, 1, &Vec::from_iter(line.split(' '))).unwrap_err();
+        let refusal = command(cluster, 1, &Vec::from_iter(line.split(' '))).expect_err(line);
         assert!(refusal.contains("is encrypted") && refusal.contains("--config"), "{refusal}");
     }
-    let info = offline(cluster, 1, "storage info").unwrap();
+    let info = offline(cluster, 1, "storage info").expect("a report");
     assert!(info.contains("version=2") && info.contains("needs the master key 'new'"), "{info}");
 }
 
@@ -139,23 +139,23 @@ fn refuse_wrong_keys(cluster: &mut Cluster, keys: &Path) {
     ];
     for (line, words) in cases {
         set_keys(&other, line.as_slice());
-        node.set_property(KEY_FILE, line.map_or("", |_| other.to_str().unwrap()));
+        node.set_property(KEY_FILE, line.map_or("", |_| other.to_str().expect("the path is text")));
         node.start();
         assert!(!node.wait_ended(MINUTE).expect("the start is refused").success());
         assert!(node.output().contains(words), "{}", node.output());
         assert!(files(node.data()) == before, "a refused start has changed a file");
     }
-    node.set_property(KEY_FILE, keys.to_str().unwrap());
+    node.set_property(KEY_FILE, keys.to_str().expect("the path is text"));
 }
 
 /// All files below a folder, with their content.
 fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
-    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+    for path in fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("a name").path()) {
         if path.is_dir() {
             found.append(&mut files(&path));
         } else {
-            found.insert(path.clone(), fs::read(path).unwrap());
+            found.insert(path.clone(), fs::read(path).expect("the node is stopped"));
         }
     }
     found

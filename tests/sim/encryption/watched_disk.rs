@@ -103,7 +103,7 @@ impl WatchedFile {
     /// The keystream of a write: from the header that it has, or that the file has.
     fn keystream(&self, bytes: &[u8], offset: u64) -> io::Result<Keystream> {
         let in_write = bytes.first_chunk().filter(|_| offset == 0).copied();
-        let known = in_write.or(*self.keystream.lock());
+        let known = in_write.or_else(|| *self.keystream.lock());
         let mut keystream = known.unwrap_or([0; _]);
         if known.is_none() {
             self.inner.read_at(&mut keystream, 0)?;
