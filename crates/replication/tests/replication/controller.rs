@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use futures::future::BoxFuture;
 use millrace_model::{
-    BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, PartitionEpoch, PartitionId, TopicName,
+    BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, PartitionEpoch, PartitionId, Tier, TopicName,
 };
 use millrace_replication::{
     AssignedReplica, Assignment, ClusterView, ControllerLink, Following, IsrChange, Leadership,
-    PeerView, Replicas, ThrottledTraffic,
+    PeerView, Replicas, ThrottledTraffic, TierStart,
 };
 use millrace_storage::LogSettings;
 use tokio::sync::watch;
@@ -215,6 +215,13 @@ impl Controller {
         });
     }
 
+    /// Sets the pointer to a partition's tier.
+    pub fn point(&self, id: PartitionId, tier: Option<Tier>) {
+        self.change(|image| {
+            image.partitions.get_mut(&id).unwrap().settings.tier = tier.map(Arc::new)
+        });
+    }
+
     /// The broker leaves every ISR, and leads nothing any more where another broker can.
     pub fn fence(&self, broker: i32) {
         let broker = BrokerId(broker);
@@ -246,8 +253,12 @@ impl Controller {
 pub struct Link(pub Arc<Controller>, pub BrokerId);
 
 impl ControllerLink for Link {
-    fn move_tier_start(&self, start: millrace_replication::TierStart) -> BoxFuture<'static, ()> {
-        panic!("this controller has no tiers: {start:?}")
+    fn move_tier_start(&self, start: TierStart) -> BoxFuture<'static, ()> {
+        let TierStart { id, start, epoch_before, .. } = start;
+        let tier = *self.0.partition(id).settings.tier.unwrap();
+        let end_epoch = if start > tier.end { epoch_before } else { tier.end_epoch };
+        self.0.point(id, Some(Tier { start, end: tier.end.max(start), end_epoch, ..tier }));
+        Box::pin(std::future::ready(()))
     }
 
     fn alter_partitions(&self, changes: Vec<IsrChange>) -> BoxFuture<'static, Vec<bool>> {

@@ -16,4 +16,5 @@ mod missing_records;
 mod network;
 mod records;
 mod succession;
+mod tiers;
 mod transactions;
