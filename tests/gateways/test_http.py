@@ -80,6 +80,22 @@ def test_curl_writes_values_and_lines_and_reads_them(one: Caller) -> None:
     assert len(one.values("curl", "since=6")) == 4
 
 
+def test_curl_looks_keys_up_at_any_gateway(nodes: Nodes, one: Caller) -> None:
+    for partition, timestamp, value in ((0, 7, b"newest"), (1, 5, b"older"), (2, 6, b"old")):
+        one.ok("POST", f"/v1/topics/keys?key=meters/1&partition={partition}&timestamp={timestamp}", value)
+    one.ok("POST", "/v1/topics/keys?key=gone&tombstone")
+    for _, caller in nodes:
+        until("the gateway knows the topic", lambda: caller.gets("/topics/keys"))
+        found = output_of("curl", "-sSf", "--noproxy", "*", f"http://127.0.0.1:{caller.port}/v1/topics/keys/keys/meters%2F1")
+        assert json.loads(found) == {"partition": 0, "offset": 0, "timestamp": 7, "encoding": "text", "key": "meters/1", "value": "newest", "headers": []}
+    assert one.ok("GET", "/v1/topics/keys/keys/bWV0ZXJzLzE=?key_encoding=base64&partition=2&encoding=base64")["value"] == "b2xk"
+    for rest, status, words in [("keys/keys/other", 404, "no record"), ("keys/keys/gone", 410, "deleted"), ("no-keys/keys/k", 404, "does not exist"),
+                                ("keys/keys/k?partition=3", 404, "no partition 3"), ("keys/keys/k!?key_encoding=base64", 400, "not base64"),
+                                ("keys/keys/k?all", 400, "no parameter"), ("keys/keys/%FF", 400, "UTF-8")]:
+        answer = one.call("GET", f"/v1/topics/{rest}")
+        assert answer.status == status and words in answer.json["detail"], (rest, answer.body)
+
+
 def test_pages_go_on_at_any_gateway_and_never_skip_silently(nodes: Nodes, one: Caller) -> None:
     for partition in range(3):
         one.ok("POST", f"/v1/topics/pages?lines&partition={partition}", "".join(f"{partition}-{n}\n" for n in range(150)).encode())

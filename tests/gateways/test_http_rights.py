@@ -66,6 +66,7 @@ def test_a_user_without_rights_gets_nothing_from_any_route(secured: Secured) -> 
     place = {"topic": "secret", "partition": 0, "offset": 0}
     routes: list[tuple[str, str, object]] = [
         ("POST", "/v1/topics/secret", b"x"), ("POST", "/v1/topics/secret?partition=0", b"x"), ("GET", "/v1/topics/secret/records", None),
+        ("GET", "/v1/topics/secret/keys/k", None), ("GET", "/v1/topics/secret/keys/k?partition=0", None),
         ("POST", "/v1/queues/work/receive?topic=work", None), ("POST", "/v1/queues/work/ack", {"receipt": receipt}),
         ("POST", "/topics/secret", records), ("POST", "/topics/secret/partitions/0", records), ("POST", "/consumers/g", {}),
         *(("GET", f"/topics/secret{rest}", None) for rest in ("", "/partitions", "/partitions/0", "/partitions/0/offsets")),

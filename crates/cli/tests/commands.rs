@@ -9,6 +9,7 @@ mod commands {
     mod erase;
     mod explain;
     mod files;
+    mod get;
     mod old_broker;
     mod own_name;
     mod policy_service;

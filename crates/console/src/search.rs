@@ -5,6 +5,7 @@
 //! page of 50 records fetches from about 50 partitions, however many the topic has. A [`Position`] holds
 //! only the offsets that remain, so the next call neither repeats nor skips a record.
 
+mod by_key;
 mod cursors;
 mod position;
 mod query;
@@ -14,6 +15,7 @@ mod scan;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::future::join_all;
 use millrace_client::{ClientError, ClusterClient};
 use millrace_model::special_timestamps::EARLIEST;
@@ -40,6 +42,8 @@ pub struct Search<'a> {
     pub filter: Arc<Filter>,
     /// The search's turn. Its scans hold the turn too, since they go on if the browser hangs up.
     pub turn: Arc<OwnedSemaphorePermit>,
+    /// The key that brokers look up. `None` if the search must compare every record.
+    pub exact_key: Option<Bytes>,
     pub found: Found,
 }
 
@@ -124,6 +128,12 @@ impl Search<'_> {
         order: Order,
         wanted: usize,
     ) -> std::result::Result<VecDeque<Match>, ClientError> {
+        if let Some(key) = self.exact_key.clone() {
+            match Box::pin(self.read_key(key, unread, order, wanted)).await {
+                Err(ClientError::NeedsMillrace { .. }) => self.exact_key = None,
+                read => return read,
+            }
+        }
         let (from, max_bytes) = unread.next_fetch(order);
         let fetch =
             self.client.fetch_committed(self.topic, unread.partition, Offset(from), max_bytes);
@@ -148,13 +158,19 @@ impl Search<'_> {
         }
         let Some(offsets) = unread.accept(order, &fetched) else { return Ok(VecDeque::new()) };
         let scan = Scan { partition: unread.partition, runs: fetched.runs, offsets, order, wanted };
-        let scanned = self.scan_with_schemas(Arc::new(scan)).await;
+        Ok(self.scan(unread, Arc::new(scan)).await)
+    }
+
+    /// Compares records with the filter, and moves `unread` behind them.
+    async fn scan(&mut self, unread: &mut Unread, scan: Arc<Scan>) -> VecDeque<Match> {
+        let order = scan.order;
+        let scanned = self.scan_with_schemas(scan).await;
         unread.resume_at(order, scanned.next_offset);
         unread.time = scanned.last_time.unwrap_or(unread.time);
         self.found.scanned += scanned.records;
         self.found.match_bytes += scanned.notes.shown_bytes;
         scanned.notes.warnings.into_iter().for_each(|warning| self.found.warn(warning));
-        Ok(scanned.matches)
+        scanned.matches
     }
 
     /// Scans again as long as that brings schemas which the last scan lacked.

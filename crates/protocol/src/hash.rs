@@ -45,6 +45,16 @@ pub fn partition_for_key(key: &[u8], partitions: i32) -> i32 {
     (murmur2(key) & i32::MAX) % partitions
 }
 
+/// The partition of a key among `partitions`, as the default partitioner of librdkafka chooses it.
+///
+/// # Panics
+/// If there are no partitions.
+pub fn partition_by_crc32(key: &[u8], partitions: i32) -> i32 {
+    let mut crc = flate2::Crc::new();
+    crc.update(key);
+    (crc.sum() % partitions.unsigned_abs()).cast_signed()
+}
+
 /// Java's `String.hashCode`, which counts UTF-16 units.
 pub fn java_string_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()))

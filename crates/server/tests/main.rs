@@ -17,6 +17,7 @@ mod groups;
 mod internal_topics;
 mod log_dirs;
 mod logins;
+mod look_up;
 mod metadata;
 mod metrics;
 mod producing;

@@ -15,6 +15,7 @@ mod flipped_bits;
 mod gaps;
 mod idle_logs;
 mod kafka;
+mod key_index;
 mod moving;
 mod overlap;
 mod pausing;

@@ -13,6 +13,7 @@ pub mod doctor;
 pub(crate) mod e2e_latency;
 pub(crate) mod erase;
 pub mod features;
+pub(crate) mod get;
 pub(crate) mod get_offsets;
 pub(crate) mod groups;
 pub(crate) mod leader_election;

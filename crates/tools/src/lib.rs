@@ -37,9 +37,9 @@ use futures::future::LocalBoxFuture;
 
 use crate::commands::{
     acls, api_versions, client_metrics, cluster, configs, consume, consumer_perf, cub,
-    delegation_tokens, doctor, e2e_latency, erase, features, get_offsets, groups, leader_election,
-    log_dirs, moves, produce, producer_perf, queue, quorum, reassign_partitions, records,
-    replica_verification, replicas, streams_reset, topics, transactions, txn, verifiable,
+    delegation_tokens, doctor, e2e_latency, erase, features, get, get_offsets, groups,
+    leader_election, log_dirs, moves, produce, producer_perf, queue, quorum, reassign_partitions,
+    records, replica_verification, replicas, streams_reset, topics, transactions, txn, verifiable,
 };
 use crate::failure::Failure;
 
@@ -72,6 +72,8 @@ verbs! {
     /// Print the records of a topic
     #[command(alias = "console-consumer")]
     Consume(consume::ConsumeArgs) => consume::run,
+    /// Print the newest record of a key, or its history
+    Get(get::GetArgs) => get::run,
     /// List, describe or delete groups of consumers, or move their offsets
     #[command(alias = "consumer-groups")]
     Groups(groups::GroupsArgs) => groups::run,

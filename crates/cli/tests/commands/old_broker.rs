@@ -119,6 +119,7 @@ fn commands_work_with_the_versions_of_kafka_2_1_or_say_what_is_missing() {
     check("configs --broker 1 --describe --all", 0, &["node.id=1"]);
     check("cluster cluster-id", 0, &["pdsRlKyZQWSKJHVWdtpZqg"]);
     check("log-dirs --describe", 0, &["t-0"]);
+    check("get --topic t --key k", 2, &["this needs Millrace"]);
     check("get-offsets --topic t", 0, &["t:0:3"]);
     check("get-offsets --topic t --time max-timestamp", 1, &["too old for offsets at the special"]);
     check("groups --list --state Empty", 1, &["too old for StatesFilter"]);

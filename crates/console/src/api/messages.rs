@@ -53,6 +53,7 @@ pub async fn search(Call { state, client, params, .. }: Call) -> Result<Value> {
         topic: &topic.name,
         filter: filter.clone(),
         turn,
+        exact_key: filter.exact_key(),
         found: Found::default(),
     };
     let mut position = match params.optional_text("cursor")? {

@@ -97,6 +97,7 @@ impl From<&ClientError> for Error {
         let code = match error {
             // The client's own words name a property that the caller does not have.
             ClientError::Login { .. } => return LoginError::Refused.into(),
+            ClientError::NeedsMillrace { .. } => 501,
             ClientError::Broker { code, .. } => match code {
                 ErrorCode::TopicAuthorizationFailed
                 | ErrorCode::GroupAuthorizationFailed

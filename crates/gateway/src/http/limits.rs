@@ -56,6 +56,11 @@ pub const TAIL_PULSE: Duration = Duration::from_secs(10);
 /// A message from a WebSocket's client, which has nothing to say.
 pub const MAX_SOCKET_MESSAGE_BYTES: usize = 1024;
 
+/// Bytes that brokers read for one look-up by key. A topic with an index needs a few thousand.
+pub const MAX_LOOK_UP_BYTES: u64 = 1 << 30;
+/// The longest time of a look-up by key, which holds the place of a reader.
+pub const LOOK_UP_TIME: Duration = Duration::from_secs(30);
+
 /// Receipts of queues that are open. Each is a share session, of which a broker has 2,000 by default.
 pub const MAX_LEASES: usize = 500;
 /// Open receipts of one principal that has logged in.

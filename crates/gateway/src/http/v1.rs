@@ -1,6 +1,7 @@
 //! Our own routes. Their description is generated from the handlers.
 
 mod cursor;
+mod keys;
 mod page;
 mod produce;
 mod queues;
@@ -30,6 +31,7 @@ fn described() -> (Router, OpenApi) {
     let (routes, mut description) = OpenApiRouter::with_openapi(OpenApi::new(info, Paths::new()))
         .routes(routes!(produce::produce))
         .routes(routes!(page::read))
+        .routes(routes!(keys::look_up))
         .routes(routes!(queues::receive))
         .routes(routes!(queues::acknowledge))
         .split_for_parts();

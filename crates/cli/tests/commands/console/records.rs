@@ -78,6 +78,9 @@ async fn pages_have_each_committed_record_once() {
         ("partition=1&offset=2", vec![7, 4, 1]),
         ("partition=1&offset=198&order=oldest", vec![595, 598]),
         ("key=k7&limit=1", vec![507, 407, 307, 207, 107, 7]),
+        ("key=k7&limit=4&order=oldest", vec![7, 107, 207, 307, 407, 507]),
+        ("key=k7&text=207&time=400", vec![207]),
+        ("key=k0&limit=2", vec![500, 400, 300, 200, 100, 0]),
         ("text=GR%C3%96%C3%9FE+47.", vec![47]),
         ("text=H5!&time=9223372036854775807", vec![5]),
     ] {
