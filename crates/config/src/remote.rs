@@ -7,7 +7,7 @@ const OPTION_PREFIX: &str = "millrace.remote.option.";
 
 /// Whether a broker with these settings has a store.
 pub fn is_enabled(settings: &Settings) -> bool {
-    settings.value_by_name("remote.log.storage.system.enable") == Some("true")
+    settings.get(broker::REMOTE_LOG_STORAGE_SYSTEM_ENABLE)
 }
 
 /// The options of the store, by their names without the prefix.

@@ -100,6 +100,12 @@ fn validate_broker(name: &str, stored: &Properties, settings: &Properties) -> Re
         needs_restart(name, row) && stored.get(name) != settings.get(name)
     };
     forbid(&changes_fixed, "Cannot update these configs dynamically")?;
+    // The metadata would keep the store's secret, and no broker would use it.
+    let is_new_option =
+        |name: &&String| crate::remote::is_option(name) && !stored.contains_key(*name);
+    if let Some(name) = settings.keys().find(is_new_option) {
+        return Err(invalid_request(format!("Cannot update these configs dynamically: [{name}]")));
+    }
     forbid(
         &|_, row| name.is_empty() && row.update == Update::PerBroker,
         "Cannot update these configs at default cluster level, broker id must be specified",

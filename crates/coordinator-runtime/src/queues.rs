@@ -6,6 +6,7 @@
 //! - `fetch`: what a ShareFetch does with a window, and whose turn it is;
 //! - `sync`: loads and saves windows;
 //! - `dead_letters`: writes the records that a group has given up to its dead-letter topic;
+//! - `cold`: reads the records that only a tier has;
 //! - `refresh`: compares windows with the state shard when no session would.
 //!
 //! As the coordinator of groups:
@@ -17,6 +18,7 @@
 //! Locks are taken in this order: all sessions, one session, all partitions, one partition, its
 //! replica.
 
+mod cold;
 mod dead_letters;
 mod fetch;
 mod offsets;
@@ -29,7 +31,7 @@ mod sync;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use millrace_config::{Config, broker};
@@ -50,6 +52,7 @@ use crate::service::Coordinator;
 use crate::share_settings::AllQueueSettings;
 pub use crate::share_settings::QueueSettings;
 use crate::{Groups, ShardId, ShareStates};
+pub use cold::ColdRecords;
 pub use dead_letters::check_topic_name;
 pub use fetch::{NextRead, SessionPartition, Turn};
 pub use offsets::Progress;
@@ -92,6 +95,8 @@ pub struct Queues {
     sessions: Mutex<BTreeMap<InGroup<Arc<str>>, Weak<ShareSession>>>,
     /// The task of a partition owns it.
     partitions: Mutex<BTreeMap<InGroup<PartitionId>, Weak<SharePartition>>>,
+    /// Set on a broker with a store.
+    cold: OnceLock<Arc<dyn ColdRecords>>,
     stopping: CancellationToken,
 }
 
@@ -144,6 +149,7 @@ impl Queues {
             config: RwLock::new(config),
             sessions: Mutex::default(),
             partitions: Mutex::default(),
+            cold: OnceLock::new(),
             stopping: CancellationToken::new(),
         });
         let this = queues.clone();

@@ -20,6 +20,7 @@ mod logs;
 mod quorum;
 mod reconcile;
 mod start;
+mod tiers;
 mod token_expiry;
 mod watchers;
 

@@ -1,6 +1,7 @@
 //! The state that the request handlers and tasks of one node share.
 
 pub(crate) mod fetch_sessions;
+pub mod tiers;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -98,6 +99,8 @@ pub struct BrokerServices {
     pub producer_ids: ProducerIds,
     /// The coordinators of groups and transactions.
     pub coordinators: Coordinators,
+    /// The store of tiered topics, if the broker has one.
+    pub tiers: Option<Arc<tiers::Tiers>>,
     /// The channels to other nodes.
     pub(crate) channels: PeerChannels,
     /// A permit for each look-up by key that may read at once.

@@ -84,7 +84,11 @@ fn table(text: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_metric_is_explained_and_every_bean_names_one_that_is_served() {
-    let node = TestNode::start(&format!("{ALONE}{SHARE_ALONE}{HTTP}max.connections=10\n")).await;
+    let folder = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", folder.path().display());
+    let more = format!("remote.log.storage.system.enable=true\nmillrace.remote.url={url}\n");
+    let properties = format!("{ALONE}{SHARE_ALONE}{HTTP}{more}max.connections=10\n");
+    let node = TestNode::start(&properties).await;
     // Some metrics are served only once they have a value.
     quotas::set(&node, &[("user", None)], "producer_byte_rate", 1e9).await;
     let mut wire = node.connect().await;

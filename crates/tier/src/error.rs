@@ -32,7 +32,8 @@ impl TierError {
         matches!(self, TierError::Missing(_) | TierError::Damaged(_))
     }
 
-    pub(crate) fn missing(key: &str) -> TierError {
+    /// The object `key` does not exist.
+    pub fn missing(key: &str) -> TierError {
         TierError::Missing(format!(
             "the object {key} is missing from the store; restore it, or pass its records with \
              kafka-delete-records.sh"

@@ -47,6 +47,12 @@ pub const MAX_UNREADABLE: usize = 16;
 /// The most objects that wait for their deletion. A later listing finds the others.
 pub const MAX_GARBAGE: usize = 200_000;
 
+/// How many objects are deleted between two checks of the store's `identity`.
+pub const MAX_DELETIONS_OF_A_ROUND: usize = 1000;
+
+/// How many partitions a leader looks at before other tasks get its thread.
+pub const MAX_LOOKS_OF_A_ROUND: usize = 1000;
+
 /// The longest time between two looks at an idle tier. A look needs neither disk nor store.
 pub const MAX_IDLE_LOOK: Duration = Duration::from_secs(3600);
 

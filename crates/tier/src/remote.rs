@@ -114,6 +114,13 @@ impl Remote {
         cache.offer(item(manifest.id), manifest, self.0.host.clock.now());
     }
 
+    /// Makes all later names of that epoch greater than `name`.
+    pub fn skip_names_to(&self, name: ObjectName) {
+        // A foreign object must not use up the numbers.
+        let number = name.number.min(u64::MAX / 2);
+        self.0.next_number.fetch_max(number + 1, Ordering::Relaxed);
+    }
+
     /// A name that no object of this leadership has had, and that lies above the tier's manifest.
     pub(crate) fn next_name(&self, tier: &TierRef, epoch: LeaderEpoch) -> ObjectName {
         if let Some(manifest) = tier.pointer.manifest.filter(|manifest| manifest.epoch == epoch) {

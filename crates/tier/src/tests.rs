@@ -42,7 +42,8 @@ fn time_of(offset: i64) -> Timestamp {
 
 impl Numbers {
     fn batch(&self, base: i64) -> Bytes {
-        let mut builder = BatchBuilder::new(BatchOptions::default());
+        let transactional = (ABORTED.first..ABORTED.last).contains(&Offset(base));
+        let mut builder = BatchBuilder::new(BatchOptions { transactional, ..Default::default() });
         for offset in base..base + 2 {
             let mut value = format!("value-{offset:04}").into_bytes();
             value.resize(self.0, b'.');

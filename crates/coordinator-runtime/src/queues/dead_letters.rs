@@ -14,7 +14,7 @@ use millrace_protocol::batch::{
 use millrace_protocol::compression::{Compression, output_limit};
 use millrace_queue::limits::{MAX_DEAD_LETTER_BATCH_BYTES, MAX_DEAD_LETTERS_AT_ONCE};
 use millrace_queue::{Cause, DeadLetter};
-use millrace_replication::{Acks, FetchIsolation, ReadFailure, ReadRequest, Replica};
+use millrace_replication::{Acks, FetchIsolation, ReadFailure, ReadRequest, ReadResult, Replica};
 use millrace_rpc::proto::queues::exchange_request::Kind;
 use millrace_rpc::proto::queues::{Append, Outcome};
 use millrace_storage::PreviousBatch;
@@ -195,6 +195,10 @@ impl SharePartition {
         let cannot_read =
             |why: String| format!("cannot read offset {from} of {}: {why}", replica.topic());
         let plan = match replica.read(&request) {
+            Ok(ReadResult { cold: Some(tier), .. }) => {
+                let cold = self.queues.cold()?.batch_at(self.id, tier, from);
+                return cold.await.map_err(cannot_read);
+            }
             Ok(read) => read.plan,
             Err(ReadFailure::OutOfRange { log_start, .. }) if from < log_start => return Ok(None),
             Err(failure) => return Err(cannot_read(failure.to_string())),

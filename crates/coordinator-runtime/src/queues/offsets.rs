@@ -137,8 +137,8 @@ impl Queues {
             _ if !view.is_settled() => return None,
             LATEST => end,
             _ => {
-                let found = replica?.log().offset_for_timestamp(Timestamp(timestamp)).await.ok()?;
-                found.map_or(end, |(offset, ..)| offset.min(end))
+                let found = self.first_at(&*replica?, Timestamp(timestamp)).await.ok()?;
+                found.map_or(end, |offset| offset.min(end))
             }
         };
         Some(Outcome {

@@ -17,6 +17,8 @@
 //! - 15: replica state (KIP-903); 16: addresses of current leaders (KIP-951);
 //! - 17: directory ids (KIP-853); 18: high watermark of followers (KIP-1166).
 //!
+//! Offsets before the local log come from the tier (`partition_reader/cold`).
+//!
 //! Within a session, only partitions that may have changed are read (`node/fetch_sessions`).
 //!
 //! Each request needs Read on all topics of its session. A client beyond its quota gets an empty
@@ -24,8 +26,7 @@
 //!
 //! Left out: fetches by Kafka brokers as followers (a replica id of 0 or more) are refused with
 //! CLUSTER_AUTHORIZATION_FAILED: Millrace has its own replication protocol. The replica id -2 of
-//! Kafka's replica verification tool is a consumer that may ask followers. Tiered storage: there is
-//! none.
+//! Kafka's replica verification tool is a consumer that may ask followers.
 
 mod preferred;
 mod read;

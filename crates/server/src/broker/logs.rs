@@ -17,6 +17,7 @@ use super::directory_failures::{fatal_failure, no_usable_directory};
 use super::start::NodeResources;
 use crate::broker::log_settings::store_options;
 use crate::node::fetch_sessions::FetchSessionCache;
+use crate::node::tiers::Tiers;
 use crate::node::{BrokerServices, Node};
 
 /// Opens the logs, which may take a while after a crash. If the broker stopped cleanly, returns the
@@ -27,6 +28,7 @@ use crate::node::{BrokerServices, Node};
 pub(super) async fn open(
     resources: &NodeResources,
     node: &Node,
+    tiers: Option<Arc<Tiers>>,
 ) -> Result<Option<BrokerEpoch>, StartError> {
     let NodeResources { config, host, directories, .. } = resources;
     let events = Arc::new(Events::default());
@@ -89,6 +91,7 @@ pub(super) async fn open(
         channels: resources.channels.clone(),
         look_ups: tokio::sync::Semaphore::new(millrace_model::limits::MAX_CONCURRENT_LOOK_UPS),
         internal_topic_creation: tokio::sync::Mutex::default(),
+        tiers,
         store,
         replicas,
         session,

@@ -8,13 +8,14 @@ use millrace_config::{Config, ConfigError, Reasons, Settings, broker, unless_neg
 use millrace_host::Host;
 use millrace_model::Incarnation;
 use millrace_model::limits::{MAX_RECORDS_BYTES_IN_FLIGHT, MAX_REQUEST_BYTES_IN_FLIGHT};
+use millrace_objects::Objects;
 use millrace_quorum::Quorum;
-use millrace_rpc::{NodeIdentity, PeerChannels, PeerServer};
+use millrace_rpc::{NodeIdentity, PeerChannels, PeerServer, Routes};
 use tokio::sync::watch;
 
 use super::forward::ForwardedRequestHandler;
 use super::health::{NodeHealth, follow_catch_up};
-use super::{Broker, StartError, encryption, logs, quorum, watchers};
+use super::{Broker, StartError, encryption, logs, quorum, tiers, watchers};
 use crate::access::audit::Audit;
 use crate::access::authorize::Authorizer;
 use crate::access::quota::Quotas;
@@ -50,7 +51,20 @@ impl Broker {
     // Boxed, since an `async fn` and all that it awaits are compiled again in each crate that calls it.
     #[inline(never)]
     pub fn start(config: Config, host: Host) -> BoxFuture<'static, Result<Broker, StartError>> {
-        Box::pin(Broker::open(config, host))
+        Box::pin(Broker::open(config, host, None))
+    }
+
+    /// Like [`Broker::start`], with `store` in place of the one that `millrace.remote.url` names.
+    ///
+    /// # Errors
+    /// As [`Broker::start`].
+    #[inline(never)]
+    pub fn start_with_store(
+        config: Config,
+        host: Host,
+        store: Arc<dyn Objects>,
+    ) -> BoxFuture<'static, Result<Broker, StartError>> {
+        Box::pin(Broker::open(config, host, Some(store)))
     }
 
     /// Checks what a start checks before it opens directories and ports: stores, logins, master keys and
@@ -69,7 +83,11 @@ impl Broker {
         })
     }
 
-    async fn open(config: Config, host: Host) -> Result<Broker, StartError> {
+    async fn open(
+        config: Config,
+        host: Host,
+        store: Option<Arc<dyn Objects>>,
+    ) -> Result<Broker, StartError> {
         let mut security = load_security(&config, &host).await.map_err(|why| StartError(why.0))?;
         let opened = host.control.blocking({
             let config = config.clone();
@@ -108,17 +126,10 @@ impl Broker {
         resources.security.start(&node, &peers[0]);
         agent.start(&node);
         if resources.config.is_broker {
-            let clean_shutdown = logs::open(&resources, &node).await?;
-            // Only one of two merged routers may have a fallback.
-            let replication = node.broker().replicas.routes().into_axum_router().reset_fallback();
-            let coordinators = node.broker().coordinators.routes().into_axum_router();
-            let routes = replication.merge(coordinators.reset_fallback());
-            let activity = http::activity::routes(&node).into_axum_router();
-            let routes = routes.merge(activity.reset_fallback());
-            let commits = crate::api::offset_commit::relay::routes(&node).into_axum_router();
-            let routes = routes.merge(commits.reset_fallback());
-            let routes = routes.merge(node.quorum.routes().into_axum_router());
-            peers.push(serve(of_brokers, routes.into()));
+            let tiers = tiers::open(&node, store).await?;
+            let clean_shutdown = logs::open(&resources, &node, tiers).await?;
+            tiers::start(&node);
+            peers.push(serve(of_brokers, broker_routes(&node)));
             watchers::register(&resources, &node, clean_shutdown);
         } else {
             node.spawn("dynamic settings", watchers::follow_dynamic_settings(node.clone()));
@@ -140,11 +151,26 @@ impl Broker {
     }
 }
 
+/// What a broker serves to other nodes.
+fn broker_routes(node: &Arc<Node>) -> Routes {
+    // Only one of two merged routers may have a fallback.
+    let replication = node.broker().replicas.routes().into_axum_router().reset_fallback();
+    let coordinators = node.broker().coordinators.routes().into_axum_router();
+    let routes = replication.merge(coordinators.reset_fallback());
+    let activity = http::activity::routes(node).into_axum_router();
+    let routes = routes.merge(activity.reset_fallback());
+    let commits = crate::api::offset_commit::relay::routes(node).into_axum_router();
+    let routes = routes.merge(commits.reset_fallback());
+    let routes = routes.merge(node.quorum.routes().into_axum_router());
+    routes.into()
+}
+
 /// Opens the stores and logins. A refusal also has the reasons that the authorizer would give later.
 async fn load_security(config: &Config, host: &Host) -> Result<Security, ConfigError> {
     let mut reasons = Reasons::default();
     let security = reasons.keep(Security::load(config, host).await);
-    if security.is_none() {
+    reasons.keep(tiers::check(config, host).await);
+    if !reasons.is_empty() {
         reasons.keep(check_authorizer(config, host).await);
     }
     reasons.finish(security)

@@ -53,6 +53,9 @@ fn write(
     partitions::write(node, health, &store, with_names, &mut page);
     coordinators.write(node, &store, &mut page);
     queues.write(node, &mut page);
+    if let Some(tiers) = node.broker.get().and_then(|broker| broker.tiers.as_ref()) {
+        tiers.write_metrics(&health.image, node.id, &mut page);
+    }
     node.metrics.gateways.write(&mut page);
     if with_names {
         node.quotas.write_metrics(&mut page);

@@ -61,7 +61,11 @@ impl Draft {
             self.pointer.cleaned = self.pointer.start;
         }
         for offsets in segments {
-            assert!(self.manifest.end <= offsets.start, "remote segments must not overlap");
+            if offsets.is_empty() || offsets.start < self.manifest.end {
+                let why =
+                    format!("the local segment at offset {} does not fit the tier", offsets.start);
+                return Err(TierError::Local(why));
+            }
             self.upload_segment(source, offsets.clone(), attachment()).await?;
         }
         let plain = source.producers(self.manifest.end).await?;
@@ -82,7 +86,7 @@ impl Draft {
         offsets: Range<Offset>,
         attachment: Option<Box<dyn Attachment>>,
     ) -> Result<(), TierError> {
-        let aborted = source.aborted(offsets.clone()).await?;
+        let mut has_transactions = false;
         let mut epochs = self.manifest.epochs.clone();
         let mut end_epoch = self.pointer.end_epoch;
         let mut writer = SegmentWriter::new(self, attachment);
@@ -96,6 +100,7 @@ impl Draft {
                         epochs.push((end_epoch, header.base_offset.max(offsets.start)));
                     }
                     next = header.next_offset();
+                    has_transactions |= header.is_transactional();
                     writer.add(&header, batch).await?;
                 }
             }
@@ -106,6 +111,8 @@ impl Draft {
             // Reads from the page cache never wait, and downloads share this thread.
             tokio::task::yield_now().await;
         }
+        let aborted =
+            if has_transactions { source.aborted(offsets.clone()).await? } else { Vec::new() };
         let segment = writer.finish(offsets.start, aborted).await?;
         self.manifest.end = segment.end;
         self.manifest.segments.push(segment);

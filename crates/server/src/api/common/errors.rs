@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use millrace_metadata::Image;
-use millrace_model::{ErrorCode, PartitionId};
+use millrace_model::{ErrorCode, PartitionId, Tier};
 use millrace_protocol::batch::{RecordValidationError, Refusal};
 use millrace_replication::{AppendFailure, DormantReplica, ReadFailure, Replica};
 use millrace_storage::AppendError;
+use millrace_tier::limits::MAX_CONCURRENT_SEARCHES;
 
 use crate::access::authorize::Granted;
 use crate::api::Context;
@@ -88,6 +89,21 @@ fn find_id(image: &Image, topic: Granted<'_>, index: i32) -> Result<PartitionId,
 pub fn find_dormant(context: &Context, topic: Granted<'_>, index: i32) -> Option<DormantReplica> {
     let id = find_id(&context.node.image(), topic, index).ok()?;
     context.node.broker().replicas.dormant(id)
+}
+
+/// The id and the pointer of a partition that is named in a request, if it has a tier.
+pub fn find_tier(context: &Context, topic: Granted<'_>, index: i32) -> Option<(PartitionId, Tier)> {
+    context.node.broker().tiers.as_ref()?;
+    let image = context.node.image();
+    let id = find_id(&image, topic, index).ok()?;
+    Some((id, image.tier(id)?))
+}
+
+/// How many partitions of a topic a request searches at a time. Tiers wait for the store together.
+pub fn searches_at_a_time(context: &Context, topic: &str) -> usize {
+    let image = context.node.image();
+    let tier = image.topic_named(topic).and_then(|topic| image.tier_id(topic.id));
+    if tier.is_some() { MAX_CONCURRENT_SEARCHES } else { 1 }
 }
 
 /// The replica of a partition that is named in a request, if it is on this broker. A dormant one wakes.

@@ -1,8 +1,9 @@
 //! Reads the records of one partition for a consumer. It knows no request or response of an API.
 //!
-//! Records in the log's memory are shared, not copied; others are read from the disk. Each read
-//! reserves its records in the node's memory budget, and gets smaller as that budget fills.
+//! Records in the log's memory are shared, not copied; others are read from the disk or the tier.
+//! Each read reserves its records in the node's memory budget, and gets smaller as that budget fills.
 
+mod cold;
 mod empty_batches;
 
 use bytes::Bytes;
@@ -17,6 +18,7 @@ use millrace_storage::{AbortedTransaction, ReadError, ReadPlan};
 use super::errors::code_of_read;
 use crate::net::connection::memory::MemoryReservation;
 use crate::node::Node;
+pub use cold::{Origin, or_download};
 use empty_batches::Bounds;
 pub use empty_batches::{Selection, SkipBudget};
 
@@ -69,6 +71,8 @@ pub struct PartitionRead {
     pub reservation: MemoryReservation,
     /// Whether the consumer must be answered at once, since a wait would not bring more records.
     pub must_answer: bool,
+    /// Where the batches come from.
+    pub origin: Origin,
 }
 
 /// A partition at the time of a read.
@@ -227,7 +231,8 @@ impl PartitionReader<'_> {
         let memory = &self.node.records_memory;
         let share = (memory.free_bytes() / 2).max(RECORDS_PIECE_BYTES);
         let max_bytes = request.max_bytes.min(share);
-        let read = match replica.read(&self.read_request(request, from, max_bytes, is_redirected)) {
+        let asked = self.read_request(request, from, max_bytes, is_redirected);
+        let read = match replica.read(&asked) {
             Ok(read) => read,
             Err(failure) => return Ok(self.failed(code_of_read(&failure))),
         };
@@ -240,6 +245,9 @@ impl PartitionReader<'_> {
             aborted: Vec::new(),
         };
         let mut found = self.without_records(Ok(status), is_redirected || read.diverging.is_some());
+        if let Some(pointer) = read.cold.filter(|_| !is_redirected) {
+            return Ok(self.read_cold((replica, pointer), &asked, found));
+        }
         if read.plan.is_empty() {
             return Ok(found);
         }
@@ -356,6 +364,13 @@ impl PartitionReader<'_> {
         must_answer: bool,
     ) -> PartitionRead {
         let reservation = MemoryReservation::empty(&self.node.records_memory);
-        PartitionRead { outcome, batches: Selection::default(), bytes: 0, reservation, must_answer }
+        PartitionRead {
+            outcome,
+            batches: Selection::default(),
+            bytes: 0,
+            reservation,
+            must_answer,
+            origin: Origin::Log,
+        }
     }
 }

@@ -14,6 +14,9 @@ pub fn fields(node: &Node) -> TaggedFields {
     let counts = node.metrics.fencings.lock().counts(node.host.clock.now());
     let fencings = counts.into_iter().map(|(id, count)| FencingReport { broker: id.get(), count });
     report::add_fencings(&mut fields, fencings.collect());
+    if let Some(tiers) = node.broker.get().and_then(|broker| broker.tiers.as_ref()) {
+        report::add_tier(&mut fields, &tiers.report(&node.image(), node.id));
+    }
     if let Some(master) = &node.host.keys {
         report::add_keys(&mut fields, &keys(node, master.ids()));
     }

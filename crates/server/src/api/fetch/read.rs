@@ -4,22 +4,25 @@
 //! only what was appended since, then reads everything once more for its answer.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use millrace_config::broker;
 use millrace_metadata::Image;
 use millrace_model::limits::{MAX_WAKES_OF_A_REQUEST, MIN_SEGMENT_BYTES};
 use millrace_model::{ErrorCode, Offset, PartitionId};
 use millrace_protocol::messages::fetch_response::PartitionData;
 use millrace_protocol::{Records, Segment};
 use millrace_replication::{PartitionWatcher, Replica};
+use millrace_tier::Pending;
 use tokio::time::{Instant, timeout_at};
 
 use super::request::FetchParams;
 use super::{preferred, response, rights};
 use crate::api::common::errors::replica_of;
 use crate::api::common::partition_reader::{
-    PartitionRead, PartitionReader, PartitionRequest, Selection, SkipBudget,
+    PartitionRead, PartitionReader, PartitionRequest, Selection, SkipBudget, or_download,
 };
-use crate::api::{Context, known_epoch};
+use crate::api::{Context, known_epoch, timeout_from_ms};
 use crate::net::connection::records::ResponseRecords;
 use crate::node::fetch_sessions::{FetchContext, FetchPartition, SessionFetch};
 
@@ -98,9 +101,13 @@ pub async fn read_when_ready(
     loop {
         let reads = read_all(context, &reader, &targets.list, max_bytes, seen_before).await;
         let bytes = seen_before + reads.iter().map(|(read, _)| read.record_bytes()).sum::<usize>();
+        let downloads = Vec::from_iter(reads.iter().filter_map(|(read, _)| read.origin.pending()));
+        let awaits_store = bytes == 0 && !downloads.is_empty();
+        let deadline =
+            if awaits_store { cold_deadline(context, params, deadline) } else { deadline };
         let is_late = context.node.host.clock.now() >= deadline;
         let must_answer = !can_wait || is_late || reads.iter().any(|(read, _)| read.must_answer);
-        if must_answer || bytes >= min_bytes {
+        if must_answer || (bytes >= min_bytes && !awaits_store) {
             if is_late && params.max_wait_ms > 0 && bytes < min_bytes {
                 context.node.metrics.fetch_expired();
             }
@@ -114,17 +121,23 @@ pub async fn read_when_ready(
         }
         targets.list.iter_mut().zip(reads).for_each(|(target, (read, _))| target.advance(&read));
         seen_before = bytes;
-        targets.wait(deadline).await?;
+        targets.wait(deadline, downloads).await?;
     }
+}
+
+/// A request that has no records yet waits for the store at least `remote.fetch.max.wait.ms`.
+fn cold_deadline(context: &Context, params: &FetchParams, deadline: Instant) -> Instant {
+    let least: Duration = context.node.config().settings.get(broker::REMOTE_FETCH_MAX_WAIT_MS);
+    deadline + least.saturating_sub(timeout_from_ms(params.max_wait_ms))
 }
 
 impl Targets<'_> {
     /// Waits until another read may find more, at most until the deadline.
-    async fn wait(&mut self, deadline: Instant) -> Result<(), ErrorCode> {
+    async fn wait(&mut self, deadline: Instant, downloads: Vec<Pending>) -> Result<(), ErrorCode> {
         let broker = self.context.node.broker();
         let FetchContext::Incremental { id, next_epoch } = self.session else {
             if let Some(watcher) = &self.watcher {
-                let _ = timeout_at(deadline, watcher.moved()).await;
+                let _ = timeout_at(deadline, or_download(watcher.moved(), downloads)).await;
                 watcher.take_moved();
                 return Ok(());
             }
@@ -134,7 +147,7 @@ impl Targets<'_> {
             return Ok(());
         };
         let watcher = broker.fetch_sessions.watcher(id)?;
-        let _ = timeout_at(deadline, watcher.moved()).await;
+        let _ = timeout_at(deadline, or_download(watcher.moved(), downloads)).await;
         let due = broker.fetch_sessions.due(id, next_epoch)?;
         let mut known = std::mem::take(&mut self.list).into_iter().peekable();
         self.list.extend(due.into_iter().map(|requested| {
@@ -210,7 +223,7 @@ fn answer(
     context.node.metrics.batches_fetched(reads.len(), bytes);
     let mut records = Vec::new();
     let partitions = targets.into_iter().zip(reads).map(|(target, (read, replica))| {
-        let PartitionRead { outcome, batches, bytes, reservation, .. } = read;
+        let PartitionRead { outcome, batches, bytes, reservation, origin, .. } = read;
         let mut data =
             response::partition_data(target.requested.index, outcome, params.read_committed);
         let Selection { parts, omitted, record_count, .. } = batches;
@@ -219,8 +232,7 @@ fn answer(
         }
         data.records = Some(match replica {
             Some(replica) if bytes >= MIN_SEGMENT_BYTES => {
-                let log = replica.log().clone();
-                records.push(ResponseRecords::new(log, parts, omitted, reservation));
+                records.push(origin.records(replica.log(), (parts, omitted), reservation));
                 Records::of_parts(vec![Segment::Hole(bytes)])
             }
             _ => Records::from(parts),

@@ -14,15 +14,15 @@ use millrace_protocol::messages::share_fetch_request::ShareFetchRequest;
 use millrace_protocol::messages::share_fetch_response::AcquiredRecords;
 use millrace_protocol::{Records, Segment};
 use millrace_queue::{Demand, Selection};
+use millrace_tier::Pending;
 
 use super::batches::ReadBatches;
 use super::{Answer, RECORD_LIMIT};
 use crate::api::common::partition_reader::{
-    PartitionRead, PartitionReader, PartitionRequest, SkipBudget,
+    PartitionRead, PartitionReader, PartitionRequest, SkipBudget, or_download,
 };
 use crate::api::common::share_sessions::{check_partition, wait_for_verdicts};
 use crate::api::{Context, timeout_from_ms};
-use crate::net::connection::records::ResponseRecords;
 
 /// How often a request looks again while the available records are fewer than its MinBytes. It does
 /// not take a turn meanwhile, since it would keep these records from the requests behind it.
@@ -47,6 +47,8 @@ struct Acquisition<'a> {
     has_moved: bool,
     /// Whether the client must go to another broker for a partition.
     is_redirected: bool,
+    /// What this round has begun to read from tiers.
+    downloads: Vec<Pending>,
 }
 
 /// Adds records and errors of the partitions `ids` to `answer`, once there are any or the request's
@@ -83,7 +85,8 @@ pub(super) async fn acquire(
             turn = None;
             tokio::time::sleep_until(deadline.min(clock.now() + MIN_BYTES_INTERVAL)).await;
         } else if let Some(turn) = &turn {
-            let _ = tokio::time::timeout_at(deadline, turn.comes()).await;
+            let downloads = std::mem::take(&mut fetch.downloads);
+            let _ = tokio::time::timeout_at(deadline, or_download(turn.comes(), downloads)).await;
         } else {
             // Later records wake the request. One more round finds the earlier ones.
             turn = Some(Turn::wait_for(windows.iter().map(|(_, window)| &**window)));
@@ -116,6 +119,7 @@ impl<'a> Acquisition<'a> {
             declined_bytes: 0,
             has_moved: false,
             is_redirected: false,
+            downloads: Vec::new(),
         }
     }
 
@@ -138,6 +142,7 @@ impl<'a> Acquisition<'a> {
     async fn round(&mut self, windows: &mut Vec<(PartitionId, Arc<SessionPartition>)>) {
         self.declined_bytes = 0;
         self.has_moved = false;
+        self.downloads.clear();
         let mut budget = SkipBudget::default();
         let mut has_failures = false;
         for (id, window) in windows.iter() {
@@ -184,6 +189,10 @@ impl<'a> Acquisition<'a> {
     ) -> Result<(), ErrorCode> {
         let Some(next) = window.next_read(self.settings, self.demand)? else { return Ok(()) };
         let read = self.read(&next, budget).await;
+        if let Some(pending) = read.origin.pending() {
+            self.downloads.push(pending);
+            return Ok(());
+        }
         let aborted = match &read.outcome {
             Ok(status) => &status.aborted[..],
             // The log start has passed the offset. The window follows it below.
@@ -271,8 +280,7 @@ impl<'a> Acquisition<'a> {
             return;
         }
         data.records = Some(Records::of_parts(vec![Segment::Hole(bytes)]));
-        let records =
-            ResponseRecords::new(next.replica.log().clone(), parts, omitted, read.reservation);
+        let records = read.origin.records(next.replica.log(), (parts, omitted), read.reservation);
         self.answer.partitions.entry(id).and_modify(|(_, hole)| *hole = Some(records));
     }
 }

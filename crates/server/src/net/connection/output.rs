@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use millrace_host::BoxStream;
 use millrace_model::limits::{MAX_SOCKET_SLICES, RECORDS_HOLD_LIMIT, STALLED_ANSWER_BYTES};
+use millrace_tier::limits::COLD_STALL_LIMIT;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
@@ -54,6 +55,10 @@ impl ResponseSegment {
         }
     }
 
+    fn is_cold(&self) -> bool {
+        matches!(self, ResponseSegment::Records(records) if records.is_cold())
+    }
+
     fn can_release(&self) -> bool {
         matches!(self, ResponseSegment::Records(records) if records.can_release())
     }
@@ -63,13 +68,17 @@ impl ResponseSegment {
 /// is released.
 ///
 /// # Errors
-/// `TimedOut` if the client takes nothing for `connections.max.idle.ms`, as in Kafka.
+/// `TimedOut` if the client takes nothing for `connections.max.idle.ms`, as in Kafka. For records of a
+/// tier, which cannot be released, the time is shorter.
 pub async fn write_segments(
     stream: &mut BoxStream,
     mut segments: VecDeque<ResponseSegment>,
     limits: &ConnectionLimits,
 ) -> io::Result<()> {
-    let max_idle = limits.max_idle.unwrap_or(Duration::MAX);
+    let mut max_idle = limits.max_idle.unwrap_or(Duration::MAX);
+    if segments.iter().any(ResponseSegment::is_cold) {
+        max_idle = max_idle.min(COLD_STALL_LIMIT);
+    }
     let hold_limit = RECORDS_HOLD_LIMIT.min(max_idle);
     let mut interval = hold_limit;
     let mut idle = Duration::ZERO;

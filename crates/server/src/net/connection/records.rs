@@ -3,7 +3,7 @@
 //! They are in memory while the client takes them. If it stops, the memory is given back, and only
 //! their place in the segment files is kept. Once the socket takes bytes again, they are read from
 //! there in small pieces. The files stay open, so that the answer remains whole when its segments are
-//! deleted or compacted meanwhile.
+//! deleted or compacted meanwhile. Records of a tier have no file, and stay in memory.
 
 use std::collections::VecDeque;
 use std::io;
@@ -38,6 +38,8 @@ enum Source {
     Log { log: Arc<Log>, from: Offset, len: usize, omitted: Vec<Range<usize>> },
     /// A piece of a segment file.
     File(FileRange),
+    /// A tier. The records hold this share of the memory for cold records.
+    Tier { _share: MemoryReservation },
 }
 
 /// Bytes that are read again when the client is ready for them.
@@ -71,6 +73,28 @@ impl ResponseRecords {
         }
     }
 
+    /// Whole batches that were read from a tier.
+    pub fn cold(
+        parts: Vec<Bytes>,
+        reservation: MemoryReservation,
+        share: MemoryReservation,
+    ) -> ResponseRecords {
+        let len = parts.iter().map(Bytes::len).sum();
+        ResponseRecords {
+            held: join_small(parts, len).into(),
+            held_bytes: len,
+            source: Source::Tier { _share: share },
+            reservation,
+            stored: VecDeque::new(),
+            stored_bytes: 0,
+        }
+    }
+
+    /// Whether the records came from a tier.
+    pub fn is_cold(&self) -> bool {
+        matches!(self.source, Source::Tier { .. })
+    }
+
     /// Bytes that have not been sent.
     pub fn len(&self) -> usize {
         self.held_bytes + self.stored_bytes
@@ -93,7 +117,7 @@ impl ResponseRecords {
 
     /// Whether there is memory to give back.
     pub fn can_release(&self) -> bool {
-        self.held_bytes > 0 && !self.reservation.is_empty()
+        self.held_bytes > 0 && !self.reservation.is_empty() && !self.is_cold()
     }
 
     /// Drops the next `len` bytes, which the socket has taken.
@@ -147,6 +171,7 @@ impl ResponseRecords {
     async fn locate(&self) -> Option<Vec<FileRange>> {
         let mut ranges = match &self.source {
             Source::File(range) => vec![range.clone()],
+            Source::Tier { .. } => return None,
             Source::Log { log, from, len, omitted } => {
                 without(log.locate(*from, *len).await.ok()??, omitted)
             }

@@ -1,0 +1,80 @@
+//! The cluster's `HOME` in the store, and whether this broker finds it (rule 5).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use millrace_metadata::Image;
+use millrace_metadata::decide::TierChange;
+use millrace_tier::home_for;
+use millrace_tier::limits::MAX_PROPOSED_HOMES;
+
+use super::is_first_broker;
+use crate::node::Node;
+use crate::node::tiers::Tiers;
+
+/// What is listed to try a store in which the cluster has no `HOME` yet. No broker writes there.
+const PROBED_PREFIX: &str = "probe/";
+
+/// Proposes a `HOME` once a topic has a tier. Then it deletes the `identity` of each proposal of this
+/// broker that has lost, also of those before a restart.
+pub(super) async fn establish(node: Arc<Node>, tiers: Arc<Tiers>) {
+    let mut images = node.quorum.images();
+    let mut proposed = None;
+    let mut attempts: u32 = 0;
+    let image = loop {
+        let is_due = |image: &Arc<Image>| {
+            image.tier_home().is_some() || image.tiered_topics().next().is_some()
+        };
+        let Ok(image) = images.wait_for(is_due).await.map(|image| Arc::clone(&image)) else {
+            return;
+        };
+        if image.tier_home().is_some() {
+            break image;
+        }
+        // The others step in only if the first broker does not succeed.
+        let is_turn = is_first_broker(&node) || attempts >= 3;
+        if is_turn && let Some(own) = own_homes(&node, &image).into_iter().next() {
+            let home: &String = proposed.get_or_insert(own);
+            if tiers.remote.store().write_identity(home).await.is_ok() {
+                // The next image shows the outcome, also if the answer is lost.
+                let _ = node.quorum.change_tier(TierChange::Home(home.clone())).await;
+            }
+        }
+        let recorded = images.wait_for(|image| image.tier_home().is_some());
+        let _ = tokio::time::timeout(tiers.times.pause(attempts), recorded).await;
+        attempts = attempts.saturating_add(1);
+    };
+    let mut strays = BTreeSet::from_iter(own_homes(&node, &image));
+    strays.extend(proposed);
+    strays.remove(image.tier_home().unwrap_or_default());
+    if !strays.is_empty() {
+        // A write whose answer was lost may still be on its way.
+        tokio::time::sleep(tiers.times.delete_delay).await;
+    }
+    for stray in strays {
+        while tiers.remote.store().withdraw_identity(&stray).await.is_err() {
+            tokio::time::sleep(tiers.times.interval).await;
+        }
+    }
+}
+
+/// What this broker would propose, the first for choice.
+fn own_homes(node: &Node, image: &Image) -> Vec<String> {
+    let tiered = image.tiered_topics().filter_map(|(topic, _)| image.tier_prefix(topic));
+    let prefixes = tiered.chain(image.removed_tiers().map(str::to_owned)).take(MAX_PROPOSED_HOMES);
+    prefixes.map(|prefix| home_for(&node.cluster_id, &prefix, node.id)).collect()
+}
+
+/// Tries the store each interval, so that the log and `doctor` name a fault before an upload is due.
+/// The store's health keeps the result.
+pub(super) async fn probe(node: Arc<Node>, tiers: Arc<Tiers>) {
+    let store = tiers.remote.store();
+    loop {
+        let home = node.image().tier_home().map(str::to_owned);
+        let _ = match home {
+            Some(home) => store.check_identity(&home).await,
+            None => store.list(PROBED_PREFIX).await.map(drop),
+        };
+        tokio::time::sleep(tiers.times.interval).await;
+    }
+}

@@ -1,0 +1,171 @@
+//! One round of a leader's work on a tier: retention, and then one change with an upload, without
+//! expired segments, and under the current master key.
+
+use std::sync::Arc;
+
+use millrace_model::{LeaderEpoch, Offset, PartitionId, Tier, TierId, TierSettings, Timestamp};
+use millrace_replication::{OffsetsView, Replica};
+use millrace_storage::LocalSegment;
+use millrace_tier::core::plan::{self, Backlog};
+use millrace_tier::core::retention::expiry;
+use millrace_tier::{TierError, key_tag};
+
+use super::expiry::{NEVER, OldRecords, expire};
+use crate::node::Node;
+use crate::node::tiers::attachment::attachment_for;
+use crate::node::tiers::{Change, Tiers, led_epoch, with_pointer};
+
+/// The work on one partition.
+#[derive(Clone, Copy)]
+pub(super) struct Visit {
+    pub id: PartitionId,
+    pub epoch: LeaderEpoch,
+    pub settings: TierSettings,
+    /// Whether the work may need the local log. Else a dormant replica stays dormant.
+    pub reads_log: bool,
+}
+
+pub(super) enum Outcome {
+    /// The pointer has moved, and more segments are due.
+    Unfinished,
+    /// The pointer has moved.
+    Changed,
+    /// Nothing was to do, and the age of local records does not change that before this time.
+    Settled(Timestamp),
+}
+
+/// The leader's replica, which stays awake meanwhile, and its offsets at one moment.
+pub(super) struct Local {
+    pub replica: Arc<Replica>,
+    pub offsets: OffsetsView,
+}
+
+impl Local {
+    pub fn of(replica: Arc<Replica>, epoch: LeaderEpoch) -> Result<Local, TierError> {
+        let offsets = replica.offsets(Some(epoch), false).map_err(|_| TierError::Changed)?;
+        Ok(Local { replica, offsets })
+    }
+
+    /// The first local offset that the tier lacks.
+    pub fn first_pending(&self, pointer: Tier) -> Offset {
+        pointer.end.max(self.offsets.local_start)
+    }
+
+    /// The segments that are due for an upload, if the records before `old_end` have waited enough.
+    pub fn due(
+        &self,
+        pointer: Tier,
+        settings: &TierSettings,
+        old_end: Offset,
+    ) -> Vec<LocalSegment> {
+        if settings.copy_disabled {
+            return Vec::new();
+        }
+        let backlog = Backlog {
+            segments: &self.replica.log().segments_from(self.first_pending(pointer)),
+            last_stable: self.offsets.last_stable,
+            high_watermark: self.offsets.high_watermark,
+            old_end,
+            lag_bytes: settings.copy_lag_bytes,
+        };
+        plan::due(&backlog).to_vec()
+    }
+}
+
+/// Whether a closed segment is due at any age.
+pub(super) fn copies_at_once(settings: &TierSettings) -> bool {
+    settings.copy_lag_ms == 0 || settings.copy_lag_bytes == 0
+}
+
+/// Whether the manifest has deleted records, or is sealed under a former master key.
+pub(super) fn needs_manifest(node: &Node, pointer: Tier) -> bool {
+    let has_former_key = pointer.key != 0
+        && node.host.keys.as_ref().is_some_and(|keys| key_tag(&keys.current_id()) != pointer.key);
+    pointer.manifest.is_some() && (pointer.cleaned < pointer.start || has_former_key)
+}
+
+impl Visit {
+    /// It ends early if this broker loses the leadership, or the topic loses this `tier`.
+    pub async fn run(
+        &self,
+        node: &Node,
+        tiers: &Tiers,
+        tier: TierId,
+    ) -> Result<Outcome, TierError> {
+        let mut images = node.quorum.images();
+        let lost = async {
+            let _ = images
+                .wait_for(|image| {
+                    led_epoch(image, self.id, node.id) != Some(self.epoch)
+                        || image.tier_id(self.id.topic) != Some(tier)
+                })
+                .await;
+        };
+        tokio::select! {
+            biased;
+            () = lost => Err(TierError::Changed),
+            outcome = Box::pin(self.work(node, tiers)) => outcome,
+        }
+    }
+
+    async fn work(&self, node: &Node, tiers: &Tiers) -> Result<Outcome, TierError> {
+        let _turn = tiers.turn(self.id).await;
+        let mut local = None;
+        if self.reads_log {
+            let replica = node.broker().replicas.awake(self.id).await.ok_or(TierError::Changed)?;
+            local = Some(Local::of(replica, self.epoch)?);
+        }
+        let local = local.as_ref();
+        // The pointer is read after the local start, so it covers all that local retention has deleted.
+        let pointer = || node.image().tier(self.id).ok_or(TierError::Changed);
+        let before = pointer()?;
+        let (due, _) = self.due(node, local, before).await?;
+        tiers.note_lag(self.id, &due);
+        let expires = expire(node, tiers, self, local, before).await?;
+        let pointer = pointer()?;
+        let (due, ages) = self.due(node, local, pointer).await?;
+        tiers.note_lag(self.id, &due);
+        if due.is_empty() && !needs_manifest(node, pointer) {
+            let settled = Outcome::Settled(expires.min(ages));
+            return Ok(if pointer == before { settled } else { Outcome::Changed });
+        }
+        let image = node.image();
+        let tier = with_pointer(&image, self.id, pointer).ok_or(TierError::Changed)?;
+        let mut change = Change::begin(node, tiers, &tier, self.epoch).await?;
+        let taken = plan::of_one_change(&due);
+        if let Some(local) = local {
+            let from = local.first_pending(pointer);
+            let segments = Vec::from_iter(taken.iter().map(|one| one.base.max(from)..one.end));
+            let attachment = || attachment_for(node, &image, self.id);
+            change.draft.upload(local.replica.log(), &segments, &attachment).await?;
+        }
+        change.commit(node).await?;
+        let left = &due[taken.len()..];
+        tiers.note_lag(self.id, &[]);
+        tiers.note_lag(self.id, left);
+        Ok(if left.is_empty() { Outcome::Changed } else { Outcome::Unfinished })
+    }
+
+    /// The segments that are due for an upload, and when age may make a further one due.
+    async fn due(
+        &self,
+        node: &Node,
+        local: Option<&Local>,
+        pointer: Tier,
+    ) -> Result<(Vec<LocalSegment>, Timestamp), TierError> {
+        let settings = &self.settings;
+        let Some(local) = local.filter(|_| !settings.copy_disabled) else {
+            return Ok((Vec::new(), NEVER));
+        };
+        if copies_at_once(settings) {
+            return Ok((local.due(pointer, settings, Offset(i64::MAX)), NEVER));
+        }
+        let now = node.broker().store.trusted_time();
+        let old = OldRecords::find(local.replica.log(), settings.copy_lag_ms, now).await?;
+        // A timestamp in the future must not keep all later records on the disk.
+        let is_ahead = old.next.is_some_and(|next| next > now);
+        let old_end = if is_ahead { Offset(i64::MAX) } else { old.end };
+        let ages = old.next.and_then(|next| expiry(next, settings.copy_lag_ms));
+        Ok((local.due(pointer, settings, old_end), ages.unwrap_or(NEVER)))
+    }
+}

@@ -1,0 +1,134 @@
+//! This broker's part in tiers, as handlers and tasks share it. "Rule 11" and the like refer to
+//! `crates/tier/TIERS.md`. The tasks are in `broker/tiers`.
+
+pub(crate) mod agenda;
+pub(crate) mod attachment;
+mod change;
+mod report;
+mod rewrite;
+mod search;
+mod sweep;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use millrace_config::{Settings, broker};
+use millrace_host::{Clock, Mutex, Tasks};
+use millrace_metadata::{Image, tier_prefix};
+use millrace_model::limits::MAX_RECORDS_BYTES_IN_FLIGHT;
+use millrace_model::{Offset, PartitionId, Tier};
+use millrace_tier::{Object, Remote, TierRef, key_tag};
+use tokio::sync::Notify;
+
+use crate::net::connection::memory::MemoryBudget;
+use agenda::Agenda;
+pub(crate) use change::{Change, led_epoch};
+use report::Lag;
+pub(crate) use search::is_confirmed;
+
+/// A broker's store, and the work that waits for it.
+pub struct Tiers {
+    /// The store and the cache.
+    pub remote: Remote,
+    /// The thread `millrace-tier`.
+    pub tasks: Tasks,
+    pub(crate) times: Times,
+    /// The share of cold records in the memory for answers (rule 16).
+    pub(crate) cold_memory: Arc<MemoryBudget>,
+    /// The bytes in the tiers that this broker leads.
+    pub(crate) led_bytes: AtomicU64,
+    /// The objects to delete, each with its prefix.
+    pub(crate) garbage: Mutex<Agenda<(Arc<str>, Object)>>,
+    /// The partitions whose prefix is to be listed.
+    pub(crate) sweeps: Mutex<Agenda<(PartitionId, Arc<str>)>>,
+    clock: Clock,
+    /// The partitions that have a change under way (rule 3).
+    changing: Mutex<BTreeSet<PartitionId>>,
+    change_ended: Notify,
+    /// The led partitions that have segments which are due for an upload.
+    lags: Mutex<BTreeMap<PartitionId, Lag>>,
+}
+
+/// The times that do not change while a broker runs.
+#[derive(Clone, Copy)]
+pub(crate) struct Times {
+    /// Between two rounds of each task.
+    pub interval: Duration,
+    /// How long garbage stays for its readers.
+    pub delete_delay: Duration,
+    pub listing_interval: Duration,
+    pub removal_repeat: Duration,
+    first_pause: Duration,
+    longest_pause: Duration,
+}
+
+impl Times {
+    pub fn of(settings: &Settings) -> Times {
+        let interval = settings.get(broker::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS);
+        let longest: Duration = settings.get(broker::REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS);
+        Times {
+            interval,
+            delete_delay: settings.get(broker::MILLRACE_REMOTE_DELETE_DELAY_MS),
+            listing_interval: settings.get(broker::MILLRACE_REMOTE_LISTING_INTERVAL_MS),
+            removal_repeat: settings.get(broker::MILLRACE_REMOTE_REMOVAL_REPEAT_MS),
+            first_pause: settings.get(broker::REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MS),
+            longest_pause: longest.min(interval),
+        }
+    }
+
+    /// The pause after a failure that so many others have preceded.
+    pub fn pause(&self, earlier_failures: u32) -> Duration {
+        self.first_pause.saturating_mul(1 << earlier_failures.min(20)).min(self.longest_pause)
+    }
+}
+
+impl Tiers {
+    pub(crate) fn new(remote: Remote, tasks: Tasks, clock: Clock, times: Times) -> Tiers {
+        Tiers {
+            remote,
+            tasks,
+            times,
+            cold_memory: MemoryBudget::new(MAX_RECORDS_BYTES_IN_FLIGHT / 4),
+            led_bytes: AtomicU64::new(0),
+            garbage: Mutex::default(),
+            sweeps: Mutex::default(),
+            clock,
+            changing: Mutex::default(),
+            change_ended: Notify::new(),
+            lags: Mutex::default(),
+        }
+    }
+}
+
+/// A partition's tier in `image`. `None` if its topic has none, or the cluster has no `HOME` yet.
+pub fn tier_of(image: &Image, id: PartitionId) -> Option<TierRef> {
+    with_pointer(image, id, image.tier(id)?)
+}
+
+/// The tier that `pointer` describes, which may be older than `image`.
+pub(crate) fn with_pointer(image: &Image, id: PartitionId, pointer: Tier) -> Option<TierRef> {
+    let topic = tier_prefix(&image.topic(id.topic)?.name, pointer.id);
+    let prefix = format!("{}/{topic}/{}/", image.tier_home()?, id.index);
+    Some(TierRef { id, prefix: prefix.into(), pointer })
+}
+
+/// The log start that clients see on a replica whose own log begins at `local_start`.
+pub fn log_start(image: &Image, id: PartitionId, local_start: Offset) -> Offset {
+    image.tier(id).map_or(local_start, |tier| tier.log_start(local_start))
+}
+
+/// Those of the master keys `ids` that seal a manifest of the cluster. It visits all tiered partitions.
+pub fn master_keys_in_use(image: &Image, ids: &[String]) -> Vec<String> {
+    let partitions = image.tiered_topics().flat_map(|(topic, _)| image.partitions_of(topic));
+    let tags = BTreeSet::from_iter(partitions.filter_map(|(id, _)| Some(image.tier(id)?.key)));
+    ids.iter().filter(|id| tags.contains(&key_tag(id))).cloned().collect()
+}
+
+/// How log lines name a partition.
+pub(crate) fn name_of(image: &Image, id: PartitionId) -> String {
+    image
+        .topic(id.topic)
+        .map_or_else(|| id.to_string(), |topic| format!("{}-{}", topic.name, id.index))
+}

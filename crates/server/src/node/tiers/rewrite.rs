@@ -1,0 +1,59 @@
+//! Replaces the records of a tier through a filter, and leaves no copy of the old ones in the store.
+
+use std::sync::Arc;
+
+use millrace_model::{Offset, PartitionId};
+use millrace_tier::{BatchFilter, Rewritten, TierError, object_key};
+
+use super::attachment::attachment_for;
+use super::{Change, Tiers, led_epoch, tier_of};
+use crate::node::Node;
+
+impl Tiers {
+    /// Filters the remote segments that begin before `below`, once the partition's running change
+    /// has ended. Then it deletes at once all objects that the manifest does not name, and drops the
+    /// partition from this broker's cache. It goes on if its caller is dropped.
+    ///
+    /// # Errors
+    /// [`TierError::Changed`] if this broker does not lead. After any error, call it again.
+    pub async fn rewrite(
+        &self,
+        node: &Arc<Node>,
+        id: PartitionId,
+        below: Offset,
+        filter: Arc<dyn BatchFilter>,
+    ) -> Result<Rewritten, TierError> {
+        let tiers = node.broker().tiers.clone().ok_or(TierError::Changed)?;
+        let node = node.clone();
+        let rewriting = Box::pin(async move {
+            let _turn = tiers.turn(id).await;
+            let rewritten = tiers.rewrite_in_turn(&node, id, below, &filter).await;
+            tiers.remote.forget(id);
+            rewritten
+        });
+        self.tasks.run(rewriting).await
+    }
+
+    async fn rewrite_in_turn(
+        &self,
+        node: &Node,
+        id: PartitionId,
+        below: Offset,
+        filter: &Arc<dyn BatchFilter>,
+    ) -> Result<Rewritten, TierError> {
+        let image = node.image();
+        let epoch = led_epoch(&image, id, node.id).ok_or(TierError::Changed)?;
+        let Some(tier) = tier_of(&image, id) else { return Ok(Rewritten::default()) };
+        let mut change = Change::begin(node, self, &tier, epoch).await?;
+        let attachment = || attachment_for(node, &image, id);
+        let rewritten = change.draft.rewrite(below, filter, &attachment).await?;
+        // Also without a new segment: the commit drops expired ones, and proves the leadership.
+        change.commit(node).await?;
+        let listed = self.list(&tier.prefix).await?;
+        let orphans = self.all_orphans(node, id, &tier.prefix, &listed).await?;
+        let keys = orphans.into_iter().map(|(name, kind)| object_key(&tier.prefix, name, kind));
+        let keys = Vec::from_iter(keys);
+        self.delete_all(node, keys).await?;
+        Ok(rewritten)
+    }
+}

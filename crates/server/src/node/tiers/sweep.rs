@@ -1,0 +1,148 @@
+//! Finds and deletes the objects that no manifest names (rule 11).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use millrace_config::broker;
+use millrace_host::log_limited;
+use millrace_model::{LeaderEpoch, PartitionId};
+use millrace_tier::core::garbage::{self, Findings};
+use millrace_tier::limits::MAX_GARBAGE;
+use millrace_tier::{Object, TierError, TierRef, object_key, parse_key};
+
+use super::{Change, Tiers, led_epoch, name_of, tier_of};
+use crate::node::Node;
+
+/// A listing, compared with one image.
+struct Judged {
+    findings: Findings,
+    /// The tier and the epoch, if this broker leads the partition.
+    led: Option<(TierRef, LeaderEpoch)>,
+}
+
+impl Tiers {
+    /// Has these objects deleted once their readers have had their time.
+    pub(crate) fn discard(&self, prefix: &Arc<str>, objects: Vec<Object>) {
+        let due = self.clock.now() + self.times.delete_delay;
+        let mut garbage = self.garbage.lock();
+        let room = MAX_GARBAGE.saturating_sub(garbage.len());
+        objects
+            .into_iter()
+            .take(room)
+            .for_each(|object| garbage.add((prefix.clone(), object), due));
+    }
+
+    /// Has a tier's prefix listed once late uploads have had their time.
+    pub(crate) fn sweep_soon(&self, tier: &TierRef) {
+        let due = self.clock.now() + self.times.delete_delay;
+        self.sweeps.lock().add((tier.id, tier.prefix.clone()), due);
+    }
+
+    /// Lists a prefix, discards its orphans, and reports its missing objects. Returns false if a
+    /// running change has left some objects undecided. The caller has checked the store's identity.
+    pub(crate) async fn sweep(
+        &self,
+        node: &Node,
+        id: PartitionId,
+        prefix: &Arc<str>,
+    ) -> Result<bool, TierError> {
+        let before = node.image().tier(id).and_then(|tier| tier.manifest);
+        let listed = self.list(prefix).await?;
+        let Judged { findings, led } = self.judge(node, id, prefix, &listed).await?;
+        self.discard(prefix, findings.garbage);
+        let Some((tier, _)) = led else { return Ok(true) };
+        if tier.pointer.manifest == before {
+            self.report_missing(node, &tier, &listed, &findings.missing);
+        }
+        if findings.undecided.is_empty() {
+            return Ok(true);
+        }
+        let Some(_turn) = self.try_turn(id) else { return Ok(false) };
+        let orphans = self.all_orphans(node, id, prefix, &listed).await?;
+        self.discard(prefix, orphans);
+        Ok(true)
+    }
+
+    /// The objects below a partition's prefix. Names that no broker writes are left alone.
+    pub(super) async fn list(&self, prefix: &str) -> Result<BTreeSet<Object>, TierError> {
+        let listing = self.remote.store().list(prefix).await?;
+        let names = listing.keys().filter_map(|key| key.strip_prefix(prefix));
+        Ok(names.filter(|name| !name.contains('/')).filter_map(parse_key).collect())
+    }
+
+    /// The garbage among the `listed` objects. If some are newer than the manifest, it first commits
+    /// a manifest above them. The caller holds the partition's turn.
+    pub(super) async fn all_orphans(
+        &self,
+        node: &Node,
+        id: PartitionId,
+        prefix: &str,
+        listed: &BTreeSet<Object>,
+    ) -> Result<Vec<Object>, TierError> {
+        let Judged { findings, led } = self.judge(node, id, prefix, listed).await?;
+        let (tier, epoch) = led.ok_or(TierError::Changed)?;
+        let Some((newest, _)) = findings.undecided.last() else { return Ok(findings.garbage) };
+        self.remote.skip_names_to(*newest);
+        Change::begin(node, self, &tier, epoch).await?.commit(node).await?;
+        Ok(self.judge(node, id, prefix, listed).await?.findings.garbage)
+    }
+
+    async fn judge(
+        &self,
+        node: &Node,
+        id: PartitionId,
+        prefix: &str,
+        listed: &BTreeSet<Object>,
+    ) -> Result<Judged, TierError> {
+        let image = node.image();
+        let tier = tier_of(&image, id).filter(|tier| *tier.prefix == *prefix);
+        let Some((tier, partition)) = tier.zip(image.partition(id)) else {
+            // The prefix came from an earlier image, and the id of a removed tier never returns.
+            let garbage = listed.iter().copied().collect();
+            return Ok(Judged { findings: Findings { garbage, ..Findings::default() }, led: None });
+        };
+        let named = self.remote.manifest(&tier).await?.objects();
+        let findings =
+            garbage::judge(listed, &named, tier.pointer.manifest, partition.leader_epoch);
+        Ok(Judged { findings, led: led_epoch(&image, id, node.id).map(|epoch| (tier, epoch)) })
+    }
+
+    fn report_missing(
+        &self,
+        node: &Node,
+        tier: &TierRef,
+        listed: &BTreeSet<Object>,
+        missing: &[Object],
+    ) {
+        let health = &self.remote.store().health;
+        health.note_listed(tier.id, &|object| listed.contains(object));
+        let error =
+            |object: &Object| TierError::missing(&object_key(&tier.prefix, object.0, object.1));
+        for object in missing {
+            health.note_object(tier, *object, Some(&error(object)));
+        }
+        if let Some(first) = missing.first() {
+            let partition = name_of(&node.image(), tier.id);
+            log_limited!(error, partition, partition, objects = missing.len(), error = %error(first),
+                "the store lacks objects of a tier");
+        }
+    }
+
+    /// Deletes objects, several at a time. The caller has checked the store's identity.
+    pub(crate) async fn delete_all(&self, node: &Node, keys: Vec<String>) -> Result<(), TierError> {
+        let limit: usize =
+            node.config().settings.get(broker::REMOTE_LOG_MANAGER_EXPIRATION_THREAD_POOL_SIZE);
+        let store = self.remote.store();
+        let mut running = FuturesUnordered::new();
+        for key in keys {
+            if running.len() >= limit {
+                running.next().await.transpose()?;
+            }
+            running.push(async move { store.delete(&key).await });
+        }
+        while running.next().await.transpose()?.is_some() {}
+        Ok(())
+    }
+}
