@@ -27,6 +27,7 @@ const RESTRICTIONS = {
 };
 const LEVELS = ["FATAL", "ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
 const DELETES_MESSAGES = /^(log\.)?(retention\.(ms|bytes)|cleanup\.policy)$/;
+const DELETES_TIER = /^remote\.(storage\.enable|log\.delete\.on\.disable)$/;
 
 /**
  * The defaults of all brokers. They list only what is set, so one broker supplies the other rows.
@@ -180,7 +181,7 @@ function summary({ kind, name }, config) {
       ["Applies to", scope],
       ["Now", valueOf(config)],
     ]),
-    DELETES_MESSAGES.test(config.name) &&
+    (DELETES_MESSAGES.test(config.name) || DELETES_TIER.test(config.name)) &&
       banner("warn", "A change of this setting can delete messages for good."),
   ];
 }
