@@ -13,6 +13,7 @@ use crate::workload::erasure;
 use crate::workload::queues::{FIRST_QUEUE_SEED, FIRST_SHORT_SEED};
 use crate::workload::scenarios::{OF_GROUPS, Scenario};
 use crate::workload::streams::FIRST_STREAMS_SEED;
+use crate::workload::tiers::FIRST_TIER_SEED;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
 use crate::{child, planted, seal, soak};
 
@@ -45,6 +46,8 @@ const CASES: &[Case] = &[
     ("parallel_seeds", parallel_seeds),
     ("erasure_seeds", erasure_seeds),
     ("erasure_bugs", erasure_bugs),
+    ("tier_seeds", tier_seeds),
+    ("tier_bugs", tier_bugs),
 ];
 
 /// Seeds that found a bug in Millrace, and what it was.
@@ -185,6 +188,11 @@ const PARALLEL: [usize; 3] = [3, 2, 10];
 const ERASURE: usize = 12;
 /// A bug in erasure must be found within so many seeds.
 const ERASURE_BUG_SEEDS: u64 = 60;
+
+/// The number of tier seeds that are the same every time.
+const TIERS: usize = 16;
+/// A bug in tiers must be found within so many seeds.
+const TIER_BUG_SEEDS: u64 = 200;
 
 /// Runs the cases whose names contain `filter`.
 pub fn run(filter: Option<&str>) -> ExitCode {
@@ -367,6 +375,33 @@ fn erasure_bugs() -> Result<String, String> {
         let number = found.seeds - 1;
         sound([erasure::SEEDS.start + number].into_iter())?;
         lines.push(format!("\n    {bug:?} in erasure seed {number}: {how:.100}"));
+    }
+    Ok(format!("{} planted bugs found{}", lines.len(), lines.concat()))
+}
+
+/// Tier seeds. One gives the same run twice, in which records are uploaded, trimmed and read cold.
+fn tier_seeds() -> Result<String, String> {
+    let [first, again] = [FIRST_TIER_SEED + 1; 2].map(|seed| child::run(seed, &[]).report);
+    if first.lines().next() != again.lines().next() {
+        return Err(format!("one seed, two runs:\n{first}\n{again}"));
+    }
+    for wanted in ["uploads", "trims", "cold reads"] {
+        if !soak::counts(&first).any(|(what, count)| what == wanted && count >= 3) {
+            return Err(format!("a tier seed has too few {wanted}:\n{first}"));
+        }
+    }
+    sound((FIRST_TIER_SEED..).take(TIERS))
+}
+
+/// Each planted bug of tiers is found, in a seed that is sound without it.
+fn tier_bugs() -> Result<String, String> {
+    let mut lines = Vec::new();
+    for (bug, skipped) in planted::IN_TIERS {
+        let found = planted::look_for(&format!("{bug:?}"), TIER_BUG_SEEDS);
+        let how = found.how.ok_or(format!("{bug:?} was not found in {TIER_BUG_SEEDS} seeds"))?;
+        let number = skipped + found.seeds - 1;
+        sound([FIRST_TIER_SEED + number].into_iter())?;
+        lines.push(format!("\n    {bug:?} in tier seed {number}: {how:.100}"));
     }
     Ok(format!("{} planted bugs found{}", lines.len(), lines.concat()))
 }

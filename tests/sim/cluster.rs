@@ -2,17 +2,16 @@
 
 mod logs;
 mod paths;
+mod process;
 mod settings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_config::Config;
+use millrace_host::Mutex;
 use millrace_host::network::sim::SimNetwork;
-use millrace_host::{Host, Mutex};
 use millrace_metadata::Image;
-use millrace_server::Broker;
 use millrace_server::node::Node;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -25,6 +24,7 @@ use crate::machine::{Machine, SharedClock, TICK};
 use crate::rot::{Batch, Rot};
 use crate::stalls::Stalls;
 use crate::trace::event;
+use crate::workload::tiers::Tiers;
 use crate::workload::transactions;
 use crate::{faults, seal, trace, workload};
 
@@ -107,6 +107,8 @@ pub struct Cluster {
     pub churn: Option<Arc<churn::Plan>>,
     /// What the clients of churn know, and which disks got a fault.
     pub ledger: Arc<Mutex<Ledger>>,
+    /// The bucket and all else of a tier seed.
+    pub tiers: Option<Arc<Tiers>>,
     /// Whether brokers that end stay down.
     is_over: bool,
     /// The keys and the watched writes of a seed with encryption.
@@ -184,6 +186,7 @@ impl Cluster {
             has_transactions: transactions::are_in(seed),
             churn: None,
             ledger: Arc::default(),
+            tiers: workload::tiers::is_in(seed).then(|| Arc::new(Tiers::new(seed))),
             is_over: false,
             encryption: Encryption::of(seed, &clock),
             is_calm: false,
@@ -411,6 +414,7 @@ impl Cluster {
         let config = self.config(id);
         self.rot_small_file(id);
         event!("broker {id} starts");
+        let bucket = self.tiers.as_ref().map(|tiers| tiers.bucket_of(id));
         let stalls = self.has_transactions.then(|| self.stalls.clone());
         let encryption = self.encryption.clone();
         let broker = self.broker(id);
@@ -427,7 +431,7 @@ impl Cluster {
             if let Some(stalls) = stalls {
                 host.network = stalls.around(host.network, id);
             }
-            process(config, host, status, stopped)
+            process::run(config, host, bucket, status, stopped)
         });
     }
 
@@ -572,25 +576,3 @@ impl BrokerMachine {
 
 /// The reason of a broker that ended because of [`BrokerMachine::terminate`].
 const TOLD: &str = "it was told to stop";
-
-/// What a broker's process does from its start to its end.
-async fn process(config: Config, host: Host, status: SharedStatus, stopped: oneshot::Receiver<()>) {
-    let broker = match Broker::start(config, host).await {
-        Ok(broker) => broker,
-        Err(error) => return set(&status, Status::Ended(error.to_string())),
-    };
-    set(&status, Status::Running(broker.node().clone()));
-    let why = tokio::select! {
-        biased;
-        error = broker.wait() => error.to_string(),
-        told = stopped => match told {
-            Ok(()) => {
-                broker.stop().await;
-                TOLD.to_owned()
-            }
-            // Killed: this is never reached.
-            Err(_) => return,
-        },
-    };
-    set(&status, Status::Ended(why));
-}

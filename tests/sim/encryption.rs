@@ -21,14 +21,12 @@ use crate::machine::SharedClock;
 use crate::small_files;
 use crate::trace::event;
 use crate::workload::churn::FIRST_CHURN_SEED;
+use crate::workload::tiers::TIER_SEEDS;
 use watched_disk::{WatchedDisk, Writes};
 
 /// Seeds that all have encryption: ordinary ones, ones with dormant replicas, and lean ones with churn.
 pub const ENCRYPTED_SEEDS: [Range<u64>; 3] =
     [200_000..300_000, 750_000..800_000, FIRST_CHURN_SEED + 2_000..FIRST_CHURN_SEED + 100_000];
-
-/// The seeds with tiers. The odd ones have encryption, from the first start on.
-const TIER_SEEDS: Range<u64> = 3_000_000_000_000_000..4_000_000_000_000_000;
 
 /// New seeds come from the time. So they are at least so far behind the first one of their kind, which
 /// is a multiple of the second number.

@@ -3,6 +3,7 @@
 
 mod all_lose_power;
 mod bits_flip;
+mod bucket_wrong;
 mod clock_wrong;
 mod connections_reset;
 mod crash_in_write;
@@ -17,6 +18,8 @@ mod partitioned;
 mod paused;
 mod power_lost;
 pub mod small_files_rot;
+mod stale_replica_leads;
+mod store_bad;
 mod stream_stalls;
 mod terminated;
 
@@ -27,7 +30,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::cluster::Cluster;
 use crate::trace::event;
-use crate::workload::{churn, erasure, transactions};
+use crate::workload::{churn, erasure, tiers, transactions};
 
 /// Undoes a fault.
 pub type Heal = Box<dyn FnOnce(&mut Cluster)>;
@@ -102,6 +105,19 @@ pub const KINDS: &[Kind] = &[
 const STALLS: Kind =
     Kind { name: "stream stalls", weight: 5, loses_disks: false, strike: stream_stalls::strike };
 
+/// Every tier seed has these kinds too.
+const OF_TIERS: &[Kind] = &[
+    Kind { name: "store bad", weight: 10, loses_disks: false, strike: store_bad::strike },
+    Kind { name: "bucket wrong", weight: 2, loses_disks: false, strike: bucket_wrong::strike },
+    Kind { name: "disk wiped", weight: 3, loses_disks: true, strike: disk_wiped::strike },
+    Kind {
+        name: "stale replica leads",
+        weight: 5,
+        loses_disks: false,
+        strike: stale_replica_leads::strike,
+    },
+];
+
 /// Draws faults and ends them.
 pub struct Weather {
     rng: StdRng,
@@ -137,6 +153,8 @@ const SHORT_HASTE: u32 = 2;
 const CHURN_FIRST_FAULT: std::ops::Range<u64> = 500..2_500;
 /// Milliseconds between its faults, before the haste.
 const CHURN_PAUSE: std::ops::Range<u64> = 200..8_000;
+/// The same in a tier seed.
+const TIER_PAUSE: std::ops::Range<u64> = 200..5_000;
 /// How many faults may last at the same time.
 const MOST_ACTIVE: usize = 4;
 
@@ -156,6 +174,7 @@ impl Weather {
         kinds.extend(transactions::are_in(seed).then_some(&STALLS));
         // Starts read the checkpoints, and leave followers behind.
         kinds.extend((churn::is_in(seed) || erasure::is_in(seed)).then_some(&KINDS[0]));
+        kinds.extend(OF_TIERS.iter().filter(|_| tiers::is_in(seed)));
         let haste = if transactions::is_lean(seed) {
             LEAN_HASTE
         } else if crate::workload::queues::is_short(seed) {
@@ -169,6 +188,8 @@ impl Weather {
         // Files change only while the cluster works, so churn needs time between faults.
         let (next, pause) = if churn::is_alone(seed) || erasure::is_in(seed) {
             (Duration::from_millis(rng.random_range(CHURN_FIRST_FAULT)), CHURN_PAUSE)
+        } else if tiers::is_in(seed) {
+            (Duration::ZERO, TIER_PAUSE)
         } else {
             (Duration::ZERO, 200..slowest)
         };
@@ -261,7 +282,7 @@ impl Weather {
 
 /// Whether disks change bytes of logs in the run of this seed.
 pub fn bits_flip(seed: u64) -> bool {
-    matches!(seed % 7, 0 | 2)
+    matches!(seed % 7, 0 | 2) && !tiers::is_in(seed)
 }
 
 /// Whether disks change bytes of other files in the run of this seed: indexes, checkpoints,

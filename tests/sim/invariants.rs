@@ -6,13 +6,18 @@ mod groups_keep_their_place;
 mod history_is_sound;
 mod images_agree;
 mod isr_has_what_is_committed;
+mod no_hole;
 mod no_keystream_reused;
 pub mod no_known_value;
+mod nothing_expires_early;
 mod nothing_hangs;
+pub mod nothing_leaks;
 mod one_leader_an_epoch;
 mod one_outcome;
+mod pointer_is_whole;
 mod queues_keep_their_word;
 mod replicas_are_identical;
+mod sealed_is_unreadable;
 mod stable_stays_stable;
 mod stays_within_limits;
 mod tasks_have_one_holder;
@@ -154,6 +159,19 @@ pub fn of_replicas() -> Vec<(&'static str, Box<dyn Invariant>)> {
     vec![
         ("the ISR has what is committed", Box::new(isr_has_what_is_committed::Check)),
         ("high watermarks rise", Box::<watermarks_rise::Check>::default()),
+    ]
+}
+
+/// The invariants of tiers, if the cluster has them.
+pub fn of_tiers(cluster: &Cluster) -> Vec<(&'static str, Box<dyn Invariant>)> {
+    let Some(tiers) = &cluster.tiers else { return Vec::new() };
+    let expiry = nothing_expires_early::Check::new(tiers.clone(), cluster.ledger.clone());
+    vec![
+        ("the pointer is whole", Box::new(pointer_is_whole::Check::new(tiers.clone()))),
+        ("no hole", Box::new(no_hole::Check::new(tiers.clone()))),
+        ("nothing expires early", Box::new(expiry)),
+        ("nothing leaks", Box::new(nothing_leaks::Check(tiers.clone()))),
+        ("sealed is unreadable", Box::new(sealed_is_unreadable::Check::new(tiers.clone()))),
     ]
 }
 

@@ -1,6 +1,7 @@
 //! Whole clusters on one thread from one seed: see `README.md` beside this file.
 
 mod book;
+mod bucket;
 mod cases;
 mod child;
 mod cluster;

@@ -7,6 +7,7 @@ use crate::run::Alone;
 use crate::soak::fresh_seed;
 use crate::workload::churn::{self, FIRST_CHURN_SEED};
 use crate::workload::erasure;
+use crate::workload::tiers::{self, FIRST_TIER_SEED};
 use crate::workload::transactions::{FIRST_LEAN_SEED, is_lean};
 
 /// What is to be done.
@@ -67,7 +68,7 @@ sim --seed N [--aloud]          one seed; --faults K leaves out all faults after
 sim --seed N --large B P        B brokers with P partitions lose a rack and restart in turn;
                                 other drills are --slow-metadata and --slow-reconciler
 sim --seed N --shrink           looks for the fewest faults with which it fails
-sim --soak MINUTES [--seeds N] [--from N] [--jobs N] [--lean | --churn | --erasure]
+sim --soak MINUTES [--seeds N] [--from N] [--jobs N] [--lean | --churn | --erasure | --tiers]
 sim --scenario NAME [--seed N]  one scenario of transactions or of groups
 sim --planted [NAME] [--seeds N] all planted bugs, or one; with --seed N: that seed with that bug";
 
@@ -109,6 +110,7 @@ impl Options {
                 "--aloud" => aloud = true,
                 "--churn" => to_range = Some(to_churn),
                 "--erasure" => to_range = Some(to_erasure),
+                "--tiers" => to_range = Some(to_tiers),
                 "--lean" => lean = true,
                 "--scenario" => scenario = words.next(),
                 "--shrink" => shrink = true,
@@ -175,4 +177,9 @@ fn to_churn(seed: u64) -> u64 {
 /// Moves a seed into the range of those with erasure, unless it is there already.
 fn to_erasure(seed: u64) -> u64 {
     if erasure::is_in(seed) { seed } else { erasure::SEEDS.start + seed }
+}
+
+/// Moves a seed into the range of tier seeds, unless it is there already.
+fn to_tiers(seed: u64) -> u64 {
+    if tiers::is_in(seed) { seed } else { FIRST_TIER_SEED + seed }
 }

@@ -14,6 +14,7 @@ use millrace_model::Planted;
 use crate::encryption::ENCRYPTED_SEEDS;
 use crate::workload::churn::FIRST_CHURN_SEED;
 use crate::workload::dormancy::DORMANT_SEEDS;
+use crate::workload::tiers::FIRST_TIER_SEED;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED};
 use crate::workload::{erasure, scenarios};
 use crate::{child, invariants};
@@ -49,6 +50,19 @@ pub const IN_ERASURE: [Planted; 4] = [
     Planted::ErasureKeepsLeftovers,
     Planted::ErasureForgetsOffline,
     Planted::ErasureIgnoresEnd,
+];
+
+/// The bugs of tiers, each with the number of the tier seed where the search for it begins.
+pub const IN_TIERS: [(Planted, u64); 9] = [
+    (Planted::UploadsOpenTransaction, 0),
+    (Planted::TimeFromIndex, 0),
+    (Planted::CommitInAnyEpoch, 0),
+    (Planted::WrongBucket, 0),
+    (Planted::TrimsBeforeCommit, 0),
+    (Planted::TierDoesNotWin, 0),
+    (Planted::RestartWithoutSnapshot, 0),
+    (Planted::CountedTwice, 0),
+    (Planted::SweepsNewer, 0),
 ];
 
 /// Plants the bug of this name on this thread.
@@ -95,7 +109,10 @@ pub fn look_for(name: &str, most_seeds: u64) -> Found {
         None if is_in_churn(name) => FIRST_CHURN_SEED + SKIPPED_CHURN_SEEDS as u64,
         None if IN_ERASURE.iter().any(is_named) => erasure::SEEDS.start,
         None if IN_DORMANCY.iter().any(is_named) => DORMANT_SEEDS.start,
-        None => 1,
+        None => {
+            let in_tiers = IN_TIERS.iter().find(|(bug, _)| is_named(bug));
+            in_tiers.map_or(1, |(_, skipped)| FIRST_TIER_SEED + skipped)
+        }
     };
     for (seeds, seed) in (1..=most_seeds).zip(first..) {
         let outcome = child::run(seed, &arguments);

@@ -7,6 +7,7 @@
 mod alone;
 mod erasure;
 mod files;
+mod tiers;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ use crate::drill::{self, Drill};
 use crate::faults::{Weather, bits_flip};
 use crate::invariants::{self, Invariant, View};
 use crate::trace::event;
+use crate::workload::tiers::TierClient;
 use crate::workload::transactions::is_lean;
 use crate::workload::{self, Client, GROUPS, Stage, TOPICS};
 use crate::{cases, planted, rot, seal, trace};
@@ -68,7 +70,7 @@ pub struct Figures {
     pub dormancy: (u64, u64),
     /// Segments that arrived.
     pub segments: u64,
-    /// What the clients of churn got done, and how many replicas were read from files.
+    /// What the clients of churn or of tiers got done, and how many replicas were read from files.
     pub files: String,
 }
 
@@ -130,6 +132,7 @@ struct Run {
     looked: Duration,
     looked_at_files: Duration,
     search: erasure::Search,
+    freshness: BTreeMap<i32, tiers::Freshness>,
 }
 
 /// How long faults strike in the run of this seed.
@@ -174,7 +177,9 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         looked: Duration::ZERO,
         looked_at_files: Duration::ZERO,
         search: erasure::Search::default(),
+        freshness: BTreeMap::new(),
     };
+    run.invariants.extend(invariants::of_tiers(&run.cluster));
     let most_faults = match plan.alone {
         Some(_) => 0,
         None => plan.most_faults.unwrap_or(usize::MAX),
@@ -195,6 +200,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         alone.prepare(&mut run.cluster);
     }
     run.form(plan.seed)?;
+    run.prepare_tiers()?;
     match &plan.scenario {
         Some(name) => run.play(name)?,
         None => run.endure(plan, &mut weather)?,
@@ -205,6 +211,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
     if run.cluster.has_transactions {
         run.conclude_transactions()?;
     }
+    run.conclude_tiers()?;
     run.judge()?;
     run.conclude_churn(plan.seed)?;
     let dormancy = dormancy(&run.cluster);
@@ -219,7 +226,10 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         faults: weather.struck(),
         dormancy,
         segments: run.cluster.network.delivered_segments(),
-        files: book.ledger.lock().to_string(),
+        files: match &run.cluster.tiers {
+            Some(tiers) => tiers.ledger().to_string(),
+            None => book.ledger.lock().to_string(),
+        },
     })
 }
 
@@ -258,6 +268,7 @@ impl Run {
     /// Load and faults, until everything is whole again.
     fn endure(&mut self, plan: &Plan, weather: &mut Weather) -> Result<(), String> {
         self.load(plan.seed);
+        self.start_tier_clients(TierClient::load);
         if let Some(alone) = plan.alone {
             self.suffer(alone, plan.seed)?;
         }
@@ -270,6 +281,7 @@ impl Run {
         self.cluster.allow_stalls(false);
         weather.clear(&mut self.cluster);
         self.end_churn()?;
+        self.end_tier_load()?;
         self.until("everything to be whole", HEALING, |run| {
             run.cluster.is_whole() && run.cluster.is_mended()
         })?;
@@ -349,6 +361,7 @@ impl Run {
     /// One step of time, and a look now and then.
     fn step(&mut self) -> Result<(), String> {
         self.cluster.tick();
+        self.observe_tiers();
         let panics = trace::take_panics();
         if !panics.is_empty() {
             return Err(panics.join("\n"));
@@ -361,6 +374,7 @@ impl Run {
         findings.append(&mut self.book.open().findings);
         findings.append(&mut self.findings_about_files());
         findings.append(&mut self.findings_about_erasure());
+        findings.extend(self.cluster.tiers.iter().flat_map(|tiers| tiers.take_findings()));
         self.cluster.restart_for_failed_directories();
         let view = View::of(&self.cluster);
         transactions::note_leaders(&view, &mut self.book.open().transactions);

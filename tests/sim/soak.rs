@@ -2,6 +2,7 @@
 //! collected.
 #![allow(clippy::print_stdout, reason = "this is the report")]
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,6 +14,9 @@ use crate::speed::Speed;
 /// Time between two lines about the progress.
 const TELL: Duration = Duration::from_secs(60);
 
+/// In the figures of a run, what follows this is a list such as `3 uploads, 5 trims`.
+pub const COUNTS: &str = "counted: ";
+
 struct Soak {
     began: Instant,
     limit: Duration,
@@ -23,6 +27,7 @@ struct Soak {
     failed: Mutex<Vec<u64>>,
     speed: Mutex<Speed>,
     told: Mutex<Instant>,
+    counts: Mutex<BTreeMap<String, u64>>,
 }
 
 /// A new seed: the time in milliseconds.
@@ -44,6 +49,7 @@ pub fn run(limit: Duration, seeds: Option<u64>, first: Option<u64>, jobs: usize)
         failed: Mutex::default(),
         speed: Mutex::default(),
         told: Mutex::new(Instant::now()),
+        counts: Mutex::default(),
     };
     std::thread::scope(|scope| {
         for _ in 0..jobs {
@@ -55,7 +61,19 @@ pub fn run(limit: Duration, seeds: Option<u64>, first: Option<u64>, jobs: usize)
     let took = soak.began.elapsed().as_secs();
     println!("{done} seeds from {first} on in {took} s, {} failed: {failed:?}", failed.len());
     println!("{}", soak.speed.into_inner().unwrap_or_default());
+    for (what, count) in soak.counts.into_inner().unwrap_or_default() {
+        println!("{count:>9} {what}, {:.1} a seed", count as f64 / done as f64);
+    }
     if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// What a sound run has counted.
+pub fn counts(report: &str) -> impl Iterator<Item = (&str, u64)> {
+    let lists = report.lines().filter_map(|line| Some(line.split_once(COUNTS)?.1));
+    lists.flat_map(|list| list.split(", ")).filter_map(|entry| {
+        let (count, what) = entry.split_once(' ')?;
+        Some((what, count.parse().ok()?))
+    })
 }
 
 impl Soak {
@@ -70,6 +88,10 @@ impl Soak {
             if let Some(speed) = outcome.speed {
                 let mut sum = self.speed.lock().expect("no worker panics");
                 *sum = sum.plus(speed);
+            }
+            for (what, count) in counts(&outcome.report) {
+                let mut sums = self.counts.lock().expect("no worker panics");
+                *sums.entry(what.to_owned()).or_default() += count;
             }
             let mut failed = self.failed.lock().expect("no worker panics");
             if !outcome.sound {

@@ -13,6 +13,7 @@ mod producers;
 pub mod queues;
 pub mod scenarios;
 pub mod streams;
+pub mod tiers;
 pub mod transactions;
 
 use std::collections::BTreeMap;

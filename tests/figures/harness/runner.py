@@ -160,7 +160,7 @@ def parse(usage: str | None, names: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--systems", type=lambda words: words.split(","), default=[])
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--out", type=Path)
-    for option, default in {"seconds": 5, "warm-up": 900, "limit": 300, "gb": 0.5}.items():
+    for option, default in {"seconds": 5, "warm-up": 900, "limit": 300, "gb": 0.5, "tier-gib": 10}.items():
         parser.add_argument(f"--{option}", type=positive, default=default)
     for option, default in {"partitions": 1000, "connections": 2000, "groups": 1000, "commits": 1_000_000,
                             "ids": 10_000, "acls": 10_000}.items():

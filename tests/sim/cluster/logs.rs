@@ -66,8 +66,10 @@ impl Cluster {
             partitions.all(|(_, partition)| holds(partition))
         };
         let mut churned = self.churn.iter().flat_map(|plan| &plan.topics);
+        let mut tiered = self.tiers.iter().flat_map(|tiers| &tiers.plan.topics);
         self.topics.iter().all(|topic| image.topic_named(topic.name).is_some_and(hold))
             && churned.all(|topic| image.topic_named(topic.name).map_or(topic.is_remade, hold))
+            && tiered.all(|topic| image.topic_named(topic.name).is_none_or(hold))
             && image.topic_named(GROUP_OFFSETS).is_none_or(hold)
             && image.topic_named(SHARE_GROUP_STATE).is_none_or(hold)
             && image.topic_named(transactions::STATE).is_none_or(hold)

@@ -96,6 +96,7 @@ impl Cluster {
         let churn = self.churn.iter().flat_map(|plan| &plan.properties);
         let churn: String = churn.map(|(name, value)| format!("{name}={value}\n")).collect();
         let erasure = erasure::properties(self.seed);
+        let tiers = self.tiers.as_ref().map_or("", |tiers| &tiers.plan.properties);
         let dormancy = dormancy::properties(self.seed, id);
         let parallel = parallel_properties(self.seed, id);
         let directories = self.directories().join(",");
@@ -104,7 +105,7 @@ impl Cluster {
         // A large cluster waits for its leaders to return after each restart.
         let rebalance = if self.racks.is_some() { 1 } else { 5 };
         let text = format!(
-            "{rack}{times}{scrub}{snapshots}{transactions}{churn}{erasure}{dormancy}{parallel}\
+            "{rack}{times}{scrub}{snapshots}{transactions}{churn}{erasure}{tiers}{dormancy}{parallel}\
              transaction.state.log.num.partitions={STATE_PARTITIONS}\n\
              share.coordinator.state.topic.num.partitions=2\n\
              group.share.session.timeout.ms=3500\ngroup.share.record.lock.duration.ms=1500\n\

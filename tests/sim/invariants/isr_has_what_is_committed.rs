@@ -5,6 +5,7 @@ use millrace_replication::Role;
 use millrace_storage::Bounds;
 
 use super::{BrokerView, Invariant, View};
+use crate::workload::tiers::UNCLEAN;
 
 /// The check.
 pub struct Check;
@@ -23,6 +24,12 @@ impl Invariant for Check {
                 let Some(partition) = image.partition(*id) else {
                     continue;
                 };
+                // An unclean election gives up what a deposed leader has committed.
+                if state.leader_epoch < partition.leader_epoch
+                    && image.topic(id.topic).is_some_and(|topic| topic.name.as_str() == UNCLEAN)
+                {
+                    continue;
+                }
                 for member in &view.brokers {
                     let registered = image.broker(millrace_model::BrokerId(member.id));
                     let is_this_process = registered.is_some_and(|registration| {

@@ -5,6 +5,7 @@ use super::{Invariant, View};
 use crate::book::Book;
 use crate::cluster::Cluster;
 use crate::encryption::Encryption;
+use crate::workload::tiers::KNOWN_VALUE;
 
 /// The metadata has this in the registration of each broker.
 const LISTENER: &[u8] = b"PLAINTEXT";
@@ -27,13 +28,16 @@ impl Invariant for Check {
     }
 }
 
-/// Whether these bytes show a listener, a value of churn (one byte many times), or a value of the
-/// ordinary producers (`PRODUCER:SEQUENCE:` and letters).
+/// Whether these bytes show a listener, a value of tiers or of churn (one byte many times), or a value of
+/// the ordinary producers (`PRODUCER:SEQUENCE:` and letters).
 pub fn has_known_value(bytes: &[u8]) -> bool {
     bytes.windows(RUN).any(|run| match run {
         [b'0'..=b'9', b':', letters @ ..] => letters.iter().all(u8::is_ascii_lowercase),
         // Numbers are padded with these two, and text files have spaces and tabs.
         [0 | 0xff | b' ' | b'\t', ..] => false,
-        _ => run.iter().all(|byte| *byte == run[0]) || run.starts_with(LISTENER),
+        _ => {
+            run.iter().all(|byte| *byte == run[0])
+                || [LISTENER, KNOWN_VALUE].iter().any(|known| run.starts_with(known))
+        }
     })
 }

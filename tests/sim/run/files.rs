@@ -98,6 +98,8 @@ impl Run {
             .iter()
             .map(|topic| (topic.name, topic.configs.contains(&compacted)));
         let churned = self.cluster.churn.iter().flat_map(|plan| &plan.topics);
+        let tiered = self.cluster.tiers.iter().flat_map(|tiers| &tiers.plan.topics);
+        let ordinary = ordinary.chain(tiered.map(|topic| (topic.name, false)));
         let internal =
             [(GROUP_OFFSETS, true), (transactions::STATE, true), (SHARE_GROUP_STATE, true)];
         let mut partitions = Vec::new();

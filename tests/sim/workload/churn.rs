@@ -25,7 +25,7 @@ const ORDINARY_INTERNAL_SEGMENT_BYTES: u64 = 8 << 10;
 
 /// Whether the run of this seed has churn and nothing else.
 pub fn is_alone(seed: u64) -> bool {
-    (FIRST_CHURN_SEED..super::erasure::SEEDS.start).contains(&seed)
+    (FIRST_CHURN_SEED..super::tiers::FIRST_TIER_SEED).contains(&seed)
 }
 
 /// Whether the run of this seed has churn.

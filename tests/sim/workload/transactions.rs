@@ -28,6 +28,7 @@ use crate::cluster::{GROUP_OFFSETS, OFFSETS_PARTITIONS};
 use producer::Producer;
 pub use producer::{is_replaceable, label_of};
 pub use readers::marker_of;
+pub use wire::Wire;
 use wire::{Delivery, TxnResponse};
 
 /// Seeds from here on are lean: short, with one workload alone, and with faults in quick succession.

@@ -1,0 +1,35 @@
+//! Once the faults have ended, the bucket comes to hold only what pointers name. A wrong bucket gets nothing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::Invariant;
+use crate::book::Book;
+use crate::bucket::Named;
+use crate::cluster::Cluster;
+use crate::workload::tiers::Tiers;
+
+/// The check.
+pub struct Check(pub Arc<Tiers>);
+
+impl Invariant for Check {
+    fn judge(&mut self, _: &Cluster, _: &Book) -> Vec<String> {
+        let mut findings = leftovers(&self.0);
+        let misplaced = self.0.wrong_bucket.content().into_keys();
+        findings.extend(misplaced.map(|key| format!("{key} is in the wrong bucket")));
+        findings
+    }
+}
+
+/// A sentence for each object that no pointer names, and for each removed tier that is not forgotten.
+pub fn leftovers(tiers: &Tiers) -> Vec<String> {
+    let ledger = tiers.ledger();
+    let Some(image) = &ledger.image else { return Vec::new() };
+    let mut named = BTreeSet::from_iter(image.tier_home().map(|home| format!("{home}/identity")));
+    for (_, id, tier) in ledger.pointers(&tiers.plan) {
+        named.extend(Named::of(tiers, image, id, tier).ok().flatten().iter().flat_map(Named::keys));
+    }
+    let orphans = tiers.bucket.content().into_keys().filter(|key| !named.contains(key));
+    let removed = image.removed_tiers().map(|prefix| format!("{prefix} is still to be emptied"));
+    orphans.map(|key| format!("no pointer names {key}")).chain(removed).collect()
+}
