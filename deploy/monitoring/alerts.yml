@@ -137,6 +137,32 @@ groups:
           summary: '{{ $value }} logs on {{ $labels.instance }} cannot be compacted, and grow.'
           action: 'Search its log for "cannot compact a log", remove the cause, and restart it.'
 
+  - name: millrace-tiers
+    rules:
+      - alert: MillraceStoreFailing
+        expr: millrace_tier_store_usable == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} cannot use its store, so old records are unreadable or disks fill.'
+          action: '`millrace doctor` says whether the bucket is wrong, a right is missing, or the store is down.'
+      - alert: MillraceUploadsBehind
+        expr: >-
+          (millrace_tier_copy_lag_seconds > 900
+          or millrace_tier_copy_lag_bytes > 10e9 and millrace_tier_copy_lag_bytes > millrace_tier_copy_lag_bytes offset 15m)
+          unless millrace_tier_store_usable == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The uploads of {{ $labels.instance }} stand still or fall behind, so disks fill.'
+          action: 'Check the network to the store, and raise remote.log.manager.copy.max.bytes.per.second and the copier threads.'
+      - alert: MillraceTierDamaged
+        expr: millrace_tier_unreadable_objects > 0
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has found {{ $value }} objects missing or damaged.'
+          action: '`millrace doctor` names them. Restore them from the bucket''s versions, and remove lifecycle rules.'
+
   - name: millrace-security
     rules:
       - alert: MillraceCertificateExpiring

@@ -43,6 +43,10 @@ CASES: dict[str, list[tuple[str, str, str]]] = {
     "DiskFailed": [("log_directory_offline", "0", "1")],
     "ReplicasDamaged": [("damaged_replicas", "0", "1")],
     "CompactionStopped": [("uncleanable_replicas", "0", "1")],
+    "StoreFailing": [("tier_store_usable", "1", "0"), ("tier_copy_lag_seconds", "0", "0+60")],
+    "UploadsBehind": [("tier_copy_lag_seconds", "600", "0+60"), ("tier_store_usable", "1", "1")],
+    "UploadsBehind ": [("tier_copy_lag_bytes", "20000000000", "10000000000+1000000")],
+    "TierDamaged": [("tier_unreadable_objects", "0", "1")],
     "CertificateExpiring": [("certificate_remaining_seconds", "2700000", "2500000")],
     "CertificateExpiring CertificateAboutToExpire": [("certificate_remaining_seconds", "2700000", "250000")],
     "CertificateRefused": [("tls_stores_refused", "0", "1")],
@@ -72,11 +76,12 @@ class Rig:
         subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=node", "-days", "90",
                         "-keyout", "key", "-out", "certificate"], cwd=folder, check=True, capture_output=True)
         (folder / "node.pem").write_text((folder / "key").read_text() + (folder / "certificate").read_text())
+        (folder / "store").mkdir()
         self.brokers = {node: self.start_broker(node) for node in self.nodes}
         until_none("brokers that lack others",
                    lambda: [node for node in self.nodes if "\nmillrace_active_brokers 3\n" not in self.page(node)])
         self.tool("client-metrics --alter --name all --metrics * --interval 500")
-        self.tool("topics --create --topic orders --partitions 3")
+        self.tool("topics --create --topic orders --partitions 3 --config remote.storage.enable=true --config segment.ms=1000")
         self.tool("topics --create --topic strict --replica-assignment 1:3")
         self.tool("topics --create --topic lonely --replica-assignment 3")
         until_none("brokers that lack topics",
@@ -114,6 +119,8 @@ class Rig:
             "millrace.http.listener": at["http"], "millrace.http.token": TOKEN, "millrace.durability": "fsync",
             "default.replication.factor": 3, "min.insync.replicas": 2, "offsets.topic.replication.factor": 3,
             "offsets.topic.num.partitions": 3, "group.initial.rebalance.delay.ms": 0,
+            "remote.log.storage.system.enable": "true", "millrace.remote.url": f"file://{self.folder}/store",
+            "remote.log.manager.task.interval.ms": 200,
             "share.coordinator.state.topic.num.partitions": 1, "broker.session.timeout.ms": 3000})
         broker.start()
         return broker
@@ -225,6 +232,20 @@ def its_return_ends_them(rig: Rig) -> None:
     rig.expect("millrace_isr_expands_total > 0")
 
 
+def a_lost_store_raises_its_alert_until_it_is_back(rig: Rig) -> None:
+    def write() -> None:
+        rig.producer.produce("orders", b"late")
+        rig.producer.flush(30)
+
+    store = rig.folder / "store"
+    rig.expect("sum(millrace_tier_bytes) > 0", meanwhile=write)
+    store.rename(rig.folder / "unmounted")
+    rig.expect('ALERTS{alertname="MillraceStoreFailing"}', "millrace_tier_copy_lag_bytes > 0", meanwhile=write)
+    shutil.rmtree(store, ignore_errors=True)
+    (rig.folder / "unmounted").rename(store)
+    rig.expect_alerts("")
+
+
 def a_move_and_a_changed_minimum_are_seen(rig: Rig) -> None:
     plan = rig.folder / "plan.json"
     plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "strict", "partition": 0, "replicas": [1, 2]}]}))
@@ -250,7 +271,7 @@ def main() -> None:
     folder = Path(tempfile.mkdtemp(prefix="millrace-monitoring-"))
     tests = [each_alert_fires_for_its_cause_alone, every_query_of_the_dashboard_returns_data,
              a_healthy_cluster_raises_no_alert, a_killed_broker_raises_its_alerts, its_return_ends_them,
-             a_move_and_a_changed_minimum_are_seen, an_unclean_election_raises_its_alert]
+             a_lost_store_raises_its_alert_until_it_is_back, a_move_and_a_changed_minimum_are_seen, an_unclean_election_raises_its_alert]
     print(f"after a failure the logs stay in {folder}", flush=True)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:

@@ -137,7 +137,7 @@ reports! {
         lagging_partitions: u32,
         /// The bytes of those records.
         lag_bytes: i64,
-        /// For how long the longest of those partitions has had such records without a break.
+        /// For how long the longest of those partitions has had such records without an upload.
         lag_ms: i64,
         /// What is wrong now. The list may be cut short, but has each kind that occurs.
         problems: Vec<TierProblemReport>,

@@ -36,6 +36,24 @@ tls:
   # Whether clients need a certificate: none, requested or required.
   clientAuth: none
 
+# The store of tiered topics.
+tiers:
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. It cannot be removed once a topic is tiered.
+  url: ""
+  # Options that are no secret, for instance `region: eu-west-1` or `endpoint: http://store:8333`.
+  options: {}
+  # A Secret whose entries are further options, and the names of those entries. Google's store takes
+  # service_account_key, and Azure's account_key. Changed entries need `kubectl rollout restart`.
+  secretName: ""
+  secretEntries: [access_key_id, secret_access_key]
+  # With `machine`, the pods use the identity that the cloud gives to serviceAccountName, and need no Secret.
+  credentials: keys
+
+encryption:
+  # A Secret whose entry `keys` has lines ID=BASE64 of master keys. It turns encryption at rest on.
+  # Nodes read a change without a restart. Keep a copy elsewhere: without the keys, all records are lost.
+  secretName: ""
+
 # A Secret whose entry `secret` lets nodes log in at each other. By default the chart makes one and keeps it.
 # Name your own if you deploy the output of `helm template`, which would make a new one each time.
 nodeSecretName: ""
@@ -67,6 +85,8 @@ nodeSelector: {}
 tolerations: []
 topologySpreadConstraints: []
 podAnnotations: {}
+podLabels: {}
+serviceAccountName: ""
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []

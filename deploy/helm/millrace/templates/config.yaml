@@ -7,6 +7,10 @@
 {{- if and (not $tls.secretName) (or $tls.combinedFile (ne $tls.clientAuth "none")) }}
   {{- fail "tls.clientAuth and tls.combinedFile need tls.secretName" }}
 {{- end }}
+{{- $tiers := .Values.tiers }}
+{{- if and (not $tiers.url) (or $tiers.secretName $tiers.options (ne $tiers.credentials "keys")) }}
+  {{- fail "tiers.secretName, tiers.options and tiers.credentials need tiers.url" }}
+{{- end }}
 {{- $controllers := toString (int .Values.controllers) }}
 {{- $installed := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "controllers" $controllers }}
 {{- if ne $installed $controllers }}
@@ -60,6 +64,22 @@ data:
     ssl.truststore.location=/etc/millrace/tls/ca.crt
     ssl.client.auth=required
     listener.name.client.ssl.client.auth={{ $tls.clientAuth }}
+    {{- end }}
+    {{- if $tiers.url }}
+    remote.log.storage.system.enable=true
+    millrace.remote.url={{ $tiers.url }}
+    millrace.remote.credentials={{ $tiers.credentials }}
+    {{- range $key, $value := $tiers.options }}
+    millrace.remote.option.{{ $key }}={{ kindIs "string" $value | ternary $value (toJson $value) | replace "\\" "\\\\" | replace "\n" "\\n" }}
+    {{- end }}
+    {{- if $tiers.secretName }}
+    {{- range $tiers.secretEntries }}
+    millrace.remote.option.{{ . }}={{ printf "${dir:/etc/millrace/store:%s}" . }}
+    {{- end }}
+    {{- end }}
+    {{- end }}
+    {{- if .Values.encryption.secretName }}
+    millrace.encryption.key.file=/etc/millrace/encryption/keys
     {{- end }}
     {{- range $key, $value := .Values.config }}
     {{- /* Without toJson, Helm prints 604800000 as 6.048e+08. */}}

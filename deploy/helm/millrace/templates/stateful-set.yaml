@@ -16,10 +16,14 @@ spec:
   template:
     metadata:
       labels: {{- include "millrace.selector" . | nindent 8 }}
+        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
         checksum/config: {{ include (print .Template.BasePath "/config.yaml") . | sha256sum | quote }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
@@ -96,6 +100,12 @@ spec:
             {{- if .Values.tls.secretName }}
             - {name: tls, mountPath: /etc/millrace/tls, readOnly: true}
             {{- end }}
+            {{- if .Values.tiers.secretName }}
+            - {name: store, mountPath: /etc/millrace/store, readOnly: true}
+            {{- end }}
+            {{- if .Values.encryption.secretName }}
+            - {name: encryption, mountPath: /etc/millrace/encryption, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: config
@@ -103,6 +113,16 @@ spec:
             name: {{ $name }}
         {{- with .Values.tls.secretName }}
         - name: tls
+          secret:
+            secretName: {{ . }}
+        {{- end }}
+        {{- with .Values.tiers.secretName }}
+        - name: store
+          secret:
+            secretName: {{ . }}
+        {{- end }}
+        {{- with .Values.encryption.secretName }}
+        - name: encryption
           secret:
             secretName: {{ . }}
         {{- end }}

@@ -348,11 +348,11 @@ fn a_lost_object_is_named_with_its_partition() {
 #[test]
 fn late_uploads_are_critical_while_any_disk_fills() {
     check("", "", |facts| lag_uploads(facts, 1, 299_999));
-    check("Warning uploads-behind", "broker 1 have been behind for 300 s", |facts| {
+    check("Warning uploads-behind", "has had none for 300 s", |facts| {
         lag_uploads(facts, 1, 300_000);
     });
     check("Critical uploads-behind, Warning disk-full", "runs out on broker 2", |facts| {
-        lag_uploads(facts, 1, 300_000);
+        lag_uploads(facts, 1, 0);
         let disk = broker(facts, 2).directories.entry("/data".to_owned()).or_default();
         disk.total_bytes = 1_000;
         disk.free_bytes = 99;

@@ -35,15 +35,23 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
             explained.extend(reported.iter().map(|(id, _)| *id));
         }
     }
-    let late = reports(facts).filter(|(id, tier)| {
-        tier.lagging_partitions > 0 && tier.lag_ms >= facts.max_delay_ms && !explained.contains(id)
-    });
+    let late = reports(facts).filter(|(id, tier)| !explained.contains(id) && is_late(facts, tier));
     findings.extend(late_uploads(facts, commands, &Vec::from_iter(late)));
     findings
 }
 
 fn reports(facts: &Facts) -> impl Iterator<Item = (BrokerId, &TierReport)> {
     facts.brokers.iter().filter_map(|(id, broker)| Some((*id, broker.tier.as_ref()?)))
+}
+
+/// Whether uploads stand still, or are so slow that more waits for them than a filling disk has free.
+fn is_late(facts: &Facts, tier: &TierReport) -> bool {
+    let outgrows = |id: &BrokerId| {
+        let mut disks = facts.brokers[id].directories.values();
+        disks.any(|disk| (0..tier.lag_bytes).contains(&disk.free_bytes))
+    };
+    tier.lagging_partitions > 0
+        && (tier.lag_ms >= facts.max_delay_ms || filling_brokers(facts).iter().any(outgrows))
 }
 
 fn failing_store(facts: &Facts, kind: TierProblem, reported: &Reported<'_>) -> Finding {
@@ -123,7 +131,7 @@ fn late_uploads(
     let seconds = late.iter().map(|(_, tier)| tier.lag_ms).max()? / 1_000;
     let brokers = named("broker", late.iter().map(|(id, _)| id));
     let filling = filling_disks(facts);
-    let problem = format!("the uploads of {brokers} have been behind for {seconds} s");
+    let problem = format!("the uploads of {brokers} are behind; a partition has had none for {seconds} s");
     let mut finding = Check::UploadsBehind.found(Severity::critical_if(filling.is_some()), problem);
     finding.effects.extend(backlog(late).into_iter().chain(filling));
     let arguments = format!("--describe --all --broker {} | grep manager.cop", late[0].0);
