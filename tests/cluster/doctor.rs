@@ -3,4 +3,4 @@
 mod flapping;
 mod machines;
 mod mistakes;
-mod patient;
+pub mod patient;

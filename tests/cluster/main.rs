@@ -50,6 +50,7 @@ mod replicas_moved_between_directories;
 mod rolling_restart;
 mod stopped_while_acks_one;
 mod thirty_brokers_restarted;
+mod tiers_operated;
 mod too_few_in_sync_replicas;
 mod topic_deleted_and_made_anew;
 mod topic_for_each_device;

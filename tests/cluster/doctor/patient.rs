@@ -23,6 +23,11 @@ pub struct Patient {
 impl Patient {
     /// Starts the nodes, each with two log directories.
     pub fn start(options: Options) -> Patient {
+        Patient::start_after(options, |_| {})
+    }
+
+    /// Like [`Patient::start`], with a change to the formatted nodes before they start.
+    pub fn start_after(options: Options, change: impl FnOnce(&mut Cluster)) -> Patient {
         let disks = Vec::from_iter((0..3).map(|_| SmallDisk::of_kilobytes(128 << 10)));
         let mut options = options
             .with("offsets.topic.num.partitions", "3")
@@ -31,7 +36,10 @@ impl Patient {
             options.data.insert(id, disk.path().join("first"));
             options.more_data.insert(id, vec![disk.path().join("second")]);
         }
-        Patient { cluster: Cluster::start(&options), disks, options: "" }
+        let mut cluster = Cluster::format(&options);
+        change(&mut cluster);
+        cluster.start_all();
+        Patient { cluster, disks, options: "" }
     }
 
     /// Runs a line until it succeeds: the asked broker may not know of the last change yet. `$AT`

@@ -131,7 +131,8 @@ fn late_uploads(
     let seconds = late.iter().map(|(_, tier)| tier.lag_ms).max()? / 1_000;
     let brokers = named("broker", late.iter().map(|(id, _)| id));
     let filling = filling_disks(facts);
-    let problem = format!("the uploads of {brokers} are behind; a partition has had none for {seconds} s");
+    let problem =
+        format!("the uploads of {brokers} are behind; a partition has had none for {seconds} s");
     let mut finding = Check::UploadsBehind.found(Severity::critical_if(filling.is_some()), problem);
     finding.effects.extend(backlog(late).into_iter().chain(filling));
     let arguments = format!("--describe --all --broker {} | grep manager.cop", late[0].0);
