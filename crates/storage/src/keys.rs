@@ -2,9 +2,11 @@
 //!
 //! - `run`: the format of an index; `entries`: what it is made from; `index_file`: one segment's index.
 //! - `indexer`: the task that writes indexes; `cache`: what look-ups keep of them.
+//! - `detached`: an index outside of a log, for the tier.
 //! - `search`: one look-up's place and findings. `log/by_key.rs` leads it through a log.
 
 pub(crate) mod cache;
+pub(crate) mod detached;
 pub(crate) mod entries;
 pub(crate) mod index_file;
 pub(crate) mod indexer;

@@ -80,6 +80,7 @@ pub use cleaner::CleanerMetrics;
 pub use directory::{DirectoryHealth, ScrubStats};
 pub use erasures::{ErasureRule, ErasureStage};
 pub use error::{AppendError, FailedLog, OpenFailure, ReadError, StorageError};
+pub use keys::detached::{KeyIndexBuilder, batches_by_index};
 pub use keys::key_fingerprint;
 pub use keys::search::{KeyRecord, KeySearch, LookUpBudget};
 pub use log::{Appended, Bounds, History, LocalSegment, Log, TimestampLookup};

@@ -124,7 +124,8 @@ impl ReadPlan {
     /// Like [`ReadPlan::load_verified`], on a thread that may wait for the disk.
     pub(crate) fn load_verified_here(self) -> Result<Vec<Bytes>, ReadError> {
         let Some(read) = self.disk_read else { return Ok(self.parts) };
-        read.load_verified().map(Vec::from_iter)
+        let erasing = read.log.pending_erasures();
+        Ok(Vec::from_iter(read.load_verified()?.map(|read| filtered(&erasing, read))))
     }
 
     /// Returns the batches: at once from memory or the page cache, else from a blocking thread.

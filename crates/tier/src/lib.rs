@@ -36,6 +36,6 @@ pub use health::{Health, Problem, Unreadable};
 pub use index::{Block, SegmentIndex};
 pub use manifest::{Manifest, RemoteSegment, SnapshotRef};
 pub use names::{Object, ObjectKind, TierRef, home_for, key_tag, object_key, parse_key};
-pub use remote::{ColdRead, ColdRequest, Options, Pending, Remote, Scan, ScannedBlock};
+pub use remote::{ColdRead, ColdRequest, Options, Pending, Remote};
 pub use segment::read_segment;
 pub use store::{Counters, Store};

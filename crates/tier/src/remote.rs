@@ -1,9 +1,9 @@
 //! Reads tiers through the cache. A fetch only looks into it (`read`); other readers wait (`wait`).
 
+mod by_key;
 mod download;
 mod gate;
 mod read;
-mod scan;
 mod search;
 mod wait;
 
@@ -23,7 +23,6 @@ use crate::store::Store;
 pub use download::Pending;
 use gate::Gate;
 pub use read::{ColdRead, ColdRequest};
-pub use scan::{Scan, ScannedBlock};
 
 /// The settings that do not change while a broker runs.
 #[derive(Clone, Copy, Debug)]

@@ -2,6 +2,7 @@
 
 mod changes;
 mod formats;
+mod keys;
 mod reading;
 
 use std::ops::Range;

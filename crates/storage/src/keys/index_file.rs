@@ -47,7 +47,14 @@ impl IndexFile {
         (read.ok()? == bytes.len()).then_some(bytes)
     }
 
-    pub(crate) fn size(&self) -> Option<u64> {
+    /// Whether the file ends at `position`, and can be appended to. An encrypted file cannot after a
+    /// restart.
+    pub(crate) fn takes_run_at(&self, position: u64) -> bool {
+        let appends = self.0.read(FileKind::KeyIndex, |file| file.takes_appends());
+        self.size() == Some(position) && appends.unwrap_or(false)
+    }
+
+    fn size(&self) -> Option<u64> {
         self.0.read(FileKind::KeyIndex, |file| file.len()).ok()
     }
 }

@@ -140,10 +140,8 @@ fn step(topic: Uuid, segment: &SegmentView, is_complete: bool) -> Result<(), Sto
         };
     }
     let position = index.runs.last().map_or(0, Run::next_position);
-    if index.file.as_ref().is_some_and(|file| file.size() != Some(position)) {
-        // The end is torn. Files are only appended to, since encryption allows nothing else.
-        segment.files.distrust_key_index(&index);
-        return Ok(());
+    if index.file.as_ref().is_some_and(|file| !file.takes_run_at(position)) {
+        return merge(topic, segment, &index);
     }
     let mut entries = Entries::behind(end);
     entries.read(topic, segment, STEP_BYTES)?;
@@ -157,7 +155,7 @@ fn step(topic: Uuid, segment: &SegmentView, is_complete: bool) -> Result<(), Sto
     Ok(())
 }
 
-/// Replaces the many runs of a segment that has grown slowly by a few, which are quicker to ask.
+/// Writes the runs into a new file, as few large ones, which are quicker to ask.
 fn merge(topic: Uuid, segment: &SegmentView, index: &KeyIndex) -> Result<(), StorageError> {
     let mut runs = index.runs.iter().peekable();
     let merged = std::iter::from_fn(|| {

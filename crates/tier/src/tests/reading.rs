@@ -64,20 +64,6 @@ async fn searches_by_time_leave_out_deleted_records() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_scan_gives_each_block_once_from_the_newest() {
-    let mut bench = Bench::filled(Some(FIRST_KEY)).await;
-    bench.tier.pointer.start = Offset(40);
-    let mut scan = bench.remote.newest_first(&bench.tier, Offset(100)).await.unwrap();
-    let mut blocks = Vec::new();
-    while scan.next_segment().is_some() {
-        while let Some(block) = scan.next_block().await.unwrap() {
-            blocks.insert(0, block.batches);
-        }
-    }
-    assert_eq!(blocks.concat(), NUMBERS.between(40..100));
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_dead_store_fails_a_reader_only_after_the_patience_and_never_for_good() {
     let bench = Bench::filled(None).await;
     bench.bucket.set_faults(Faults { is_dead: true, ..Faults::default() });
