@@ -398,7 +398,8 @@ fn tier_bugs() -> Result<String, String> {
     let mut lines = Vec::new();
     for (bug, skipped) in planted::IN_TIERS {
         let found = planted::look_for(&format!("{bug:?}"), TIER_BUG_SEEDS);
-        let how = found.how.ok_or(format!("{bug:?} was not found in {TIER_BUG_SEEDS} seeds"))?;
+        let how =
+            found.how.ok_or_else(|| format!("{bug:?} was not found in {TIER_BUG_SEEDS} seeds"))?;
         let number = skipped + found.seeds - 1;
         sound([FIRST_TIER_SEED + number].into_iter())?;
         lines.push(format!("\n    {bug:?} in tier seed {number}: {how:.100}"));

@@ -200,7 +200,6 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         alone.prepare(&mut run.cluster);
     }
     run.form(plan.seed)?;
-    run.prepare_tiers()?;
     match &plan.scenario {
         Some(name) => run.play(name)?,
         None => run.endure(plan, &mut weather)?,
@@ -262,7 +261,7 @@ impl Run {
         })?;
         event!("the cluster is there");
         self.cluster.clients[0].kill();
-        Ok(())
+        self.prepare_tiers()
     }
 
     /// Load and faults, until everything is whole again.
