@@ -22,8 +22,8 @@ struct Tiered {
 
 impl Tiered {
     fn start() -> Tiered {
-        let place = tempfile::tempdir().unwrap();
-        fs::create_dir(place.path().join("store")).unwrap();
+        let place = tempfile::tempdir().expect("a temporary folder can be made");
+        fs::create_dir(place.path().join("store")).expect("the folder is new");
         let options = Options::three()
             .with("remote.log.storage.system.enable", "true")
             .with("millrace.remote.url", &format!("file://{}/store", place.path().display()))
@@ -51,13 +51,16 @@ impl Tiered {
     }
 
     fn console(&self, path: &str) -> Value {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.console_port)).unwrap();
+        let mut stream =
+            TcpStream::connect(("127.0.0.1", self.console_port)).expect("the console listens");
         let head = "host: localhost\r\nx-millrace-console: 1\r\nconnection: close";
-        write!(stream, "GET /api/{path} HTTP/1.1\r\n{head}\r\n\r\n").unwrap();
+        write!(stream, "GET /api/{path} HTTP/1.1\r\n{head}\r\n\r\n")
+            .expect("the console takes a request");
         let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
+        stream.read_to_string(&mut answer).expect("the console answers");
         assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-        serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap()
+        serde_json::from_str(answer.split_once("\r\n\r\n").expect("an answer has a body").1)
+            .expect("the body is JSON")
     }
 
     /// The objects with this ending, the oldest first.
@@ -75,7 +78,7 @@ impl Tiered {
 
 fn expect_numbers(cluster: &Cluster, last: u32) {
     let line = format!("consume events --partition 0 --offset 0 --max-messages {last}");
-    let read = cluster.tool_output(&line).unwrap();
+    let read = cluster.tool_output(&line).expect("the topic is readable");
     assert!(read.lines().eq((1..=last).map(|number| number.to_string())), "{read}");
 }
 
@@ -147,7 +150,7 @@ fn a_tiered_topic_is_browsed_drained_saved_and_restored() {
 }
 
 fn objects_are_dumped(tiered: &Tiered) {
-    let manifest = tiered.dump(tiered.objects("manifest").last().unwrap());
+    let manifest = tiered.dump(tiered.objects("manifest").last().expect("the tier has a manifest"));
     assert!(manifest.contains("topic: events partition: 0"), "{manifest}");
     assert!(manifest.contains("endOffset: 1000"), "{manifest}");
     let index = tiered.dump(&tiered.objects("index")[0]);
@@ -157,7 +160,11 @@ fn objects_are_dumped(tiered: &Tiered) {
 }
 
 fn console_shows_the_tier(tiered: &Tiered) {
-    let stored: u64 = tiered.objects("log").iter().map(|part| part.metadata().unwrap().len()).sum();
+    let stored: u64 = tiered
+        .objects("log")
+        .iter()
+        .map(|part| part.metadata().expect("the part exists").len())
+        .sum();
     wait::until("the sizes of the topic", MINUTE, || {
         let topic = tiered.console("topics")["items"][0].take();
         let is_right = topic["records"] == "1000"
