@@ -31,6 +31,7 @@ mod resent_batches;
 mod share_groups;
 mod streams_groups;
 mod support;
+mod tiers;
 mod topics;
 mod transaction_coordinator;
 mod transactional_log;

@@ -106,7 +106,7 @@ async fn a_client_deletes_records() {
 }
 
 /// The largest epoch that is not above `epoch`, and its end offset.
-async fn end_of_epoch(wire: &mut Wire, topic: &str, epoch: i32) -> (i16, i32, i64) {
+pub async fn end_of_epoch(wire: &mut Wire, topic: &str, epoch: i32) -> (i16, i32, i64) {
     let partition = OffsetForLeaderPartition {
         current_leader_epoch: -1,
         leader_epoch: epoch,

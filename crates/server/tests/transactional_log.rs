@@ -28,7 +28,7 @@ use crate::transaction_coordinator::start;
 const OK: ErrorCode = ErrorCode::None;
 
 /// Sends one transactional record to partition 0.
-async fn write(
+pub async fn write(
     producer: &mut Producer,
     version: i16,
     transactional_id: Option<&str>,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use millrace_config::Config;
 use millrace_host::Disk;
 use millrace_host::disk::RealDisk;
+use millrace_objects::sim::SimBucket;
 use millrace_server::{Broker, Host, Tasks};
 use tempfile::TempDir;
 use tokio::runtime::Handle;
@@ -18,6 +19,7 @@ pub struct TestNode {
     pub broker: Broker,
     config: Config,
     disk: Arc<dyn Disk>,
+    bucket: Option<SimBucket>,
     // The directory is removed when the node is dropped.
     directory: TempDir,
 }
@@ -32,7 +34,14 @@ impl TestNode {
     pub async fn start_on(disk: impl Disk, properties: &str) -> TestNode {
         let directory = TempDir::new().unwrap();
         let config = config(directory.path(), properties);
-        TestNode::serve(config, directory, Arc::new(disk), None).await
+        TestNode::serve(config, directory, Arc::new(disk), None, None).await
+    }
+
+    /// Like [`TestNode::start`], with `bucket` in place of the store that the properties name.
+    pub async fn start_with(bucket: SimBucket, properties: &str) -> TestNode {
+        let directory = TempDir::new().unwrap();
+        let config = config(directory.path(), properties);
+        TestNode::serve(config, directory, Arc::new(RealDisk), Some(bucket), None).await
     }
 
     /// Stops the node in order and starts it again on what it left.
@@ -44,19 +53,20 @@ impl TestNode {
     pub async fn restart_after(self, meanwhile: impl Future<Output = ()>) -> TestNode {
         self.broker.stop().await;
         meanwhile.await;
-        TestNode::serve(self.config, self.directory, self.disk, None).await
+        TestNode::serve(self.config, self.directory, self.disk, self.bucket, None).await
     }
 
     /// Like [`TestNode::restart`], but the node then acts on its metadata on `reconciler`.
     pub async fn restart_on(self, reconciler: Tasks) -> TestNode {
         self.broker.stop().await;
-        TestNode::serve(self.config, self.directory, self.disk, Some(reconciler)).await
+        TestNode::serve(self.config, self.directory, self.disk, self.bucket, Some(reconciler)).await
     }
 
     async fn serve(
         config: Config,
         directory: TempDir,
         disk: Arc<dyn Disk>,
+        bucket: Option<SimBucket>,
         reconciler: Option<Tasks>,
     ) -> TestNode {
         let tasks = Tasks::on(Handle::current());
@@ -64,9 +74,13 @@ impl TestNode {
         let control = Tasks::on_watched(Handle::current(), Arc::default());
         let reconciler = reconciler.unwrap_or_else(|| control.clone());
         let host = Host { disk: disk.clone(), reconciler, ..Host::real(tasks, control) };
-        let broker = Broker::start(config.clone(), host).await.unwrap();
+        let starting = match bucket.as_ref().map(|bucket| bucket.store(&host)) {
+            Some(store) => Broker::start_with_store(config.clone(), host, store),
+            None => Broker::start(config.clone(), host),
+        };
+        let broker = starting.await.unwrap();
         broker.ready().await.unwrap();
-        TestNode { broker, config, disk, directory }
+        TestNode { broker, config, disk, bucket, directory }
     }
 
     /// The directory of the node's logs.

@@ -1,0 +1,75 @@
+//! The bucket ends up with what the pointers name, and nothing else.
+
+use bytes::Bytes;
+use millrace_model::ObjectName;
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failures_and_lost_answers_leave_no_orphans() {
+    let bucket = SimBucket::default();
+    bucket.set_faults(Faults { fail_percent: 5, lose_answer_percent: 10, ..Faults::default() });
+    let mut tiered = Tiered::start_in(bucket, "", &[]).await;
+    for round in 0..6 {
+        tiered.produce(round * 6..round * 6 + 6).await;
+        wait_for_local_start(&tiered.node, round * 6).await;
+    }
+    tiered.bucket.set_faults(Faults::default());
+    tiered.wait_until_tidy().await;
+    assert_eq!(tiered.read_from(0).await, every_third(0..36));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_orphan_above_the_manifest_of_an_idle_tier_goes_and_a_foreign_object_stays() {
+    let tiered = Tiered::filled("millrace.remote.listing.interval.ms=50\n").await;
+    tiered.wait_until_tidy().await;
+    let (prefix, manifest) = tiered.manifest().unwrap();
+    let late = ObjectName { number: manifest.id.number + 100, ..manifest.id };
+    let orphan = object_key(&prefix, late, ObjectKind::Part);
+    let foreign = format!("{prefix}notes.txt");
+    for key in [&foreign, &orphan] {
+        tiered.bucket.set_object(key, Some(Bytes::from_static(b"x")));
+    }
+    until(|| tiered.bucket.object(&orphan).is_none()).await;
+    assert!(tiered.pointer().manifest > Some(late) && tiered.bucket.object(&foreign).is_some());
+    tiered.bucket.set_object(&foreign, None);
+    tiered.wait_until_tidy().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disabled_tier_is_emptied_and_a_new_one_begins_at_the_local_start() {
+    let mut tiered = Tiered::filled("").await;
+    let (former, _) = tiered.manifest().unwrap();
+    let disable = [("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")];
+    set(&tiered.node, &disable).await;
+    assert_eq!(tiered.offsets([-2, -5]).await, [24, -1]);
+    until(|| tiered.node.broker.node().image().removed_tiers().next().is_none()).await;
+    assert_eq!(tiered.bucket.content().len(), 1, "only the identity is left");
+
+    set(&tiered.node, &TIERED).await;
+    tiered.produce(27..33).await;
+    wait_for_local_start(&tiered.node, 30).await;
+    tiered.wait_until_tidy().await;
+    assert_ne!(tiered.manifest().unwrap().0, former);
+    assert_eq!(tiered.read_from(24).await, every_third(24..33));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rotation_reaches_the_manifest_of_an_idle_tier() {
+    let first = "one=AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n";
+    let second = "two=AQECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n";
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), first).unwrap();
+    let properties = format!("millrace.encryption.key.file={}\n", file.path().display());
+    let tiered = Tiered::filled(&properties).await;
+    let has_value = |content: &Bytes| content.windows(100).any(|bytes| bytes == [2; 100]);
+    assert!(!tiered.bucket.content().values().any(has_value));
+
+    let both = format!("{second}{first}");
+    std::fs::write(file.path(), &both).unwrap();
+    tiered.node.broker.node().host.keys.as_ref().unwrap().replace(both.as_bytes()).unwrap();
+    until(|| tiered.pointer().key == millrace_tier::key_tag("two")).await;
+    let mut tiered = tiered.restart().await;
+    assert_eq!(tiered.read_from(0).await, every_third(0..27));
+    tiered.wait_until_tidy().await;
+}
