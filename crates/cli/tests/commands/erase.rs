@@ -1,5 +1,7 @@
 //! `millrace erase`, as a person uses it.
 
+use millrace_client::{ClusterClient, this_host};
+use millrace_model::BrokerId;
 use millrace_testkit::{Process, wait};
 
 use crate::{MINUTE, Node, shell};
@@ -28,11 +30,18 @@ fn start_again(node: &mut Node) {
     node.process = Process::start(line, &folder.join("log"));
 }
 
-fn reassign(node: &Node, topic: &str, replicas: &str) {
-    node.expect(&format!(
-        "echo '{{\"version\":1,\"partitions\":[{{\"topic\":\"{topic}\",\"partition\":0,\"replicas\":[{replicas}]}}]}}' > plan && \
-         millrace reassign-partitions {AT} --reassignment-json-file plan --execute --additional"
-    ));
+/// Unlike the command, the client takes a broker that is offline.
+fn reassign(node: &Node, topic: &str, replicas: [i32; 2]) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let server = format!("127.0.0.1:{}", node.client_port);
+        let cluster = ClusterClient::new(&this_host(), &server, "test", MINUTE).unwrap();
+        let partition = (topic.to_owned(), 0);
+        let replicas = replicas.map(BrokerId);
+        let targets = [(&partition, Some(replicas.as_slice()))];
+        let results = cluster.alter_reassignments(&targets, true).await.unwrap();
+        assert!(results.into_iter().all(|(_, result)| result.is_ok()));
+    });
 }
 
 #[test]
@@ -103,11 +112,11 @@ fn an_offline_replica_is_named_and_no_old_copy_comes_back() {
     let moved = status(&nodes[0].check(&erase("left|back"), 0, &[]));
     nodes[0].check(&waiting, 1, &["is not complete", "broker 3 (offline): kept-0"]);
     for topic in ["left", "back"] {
-        reassign(&nodes[0], topic, "1,2");
+        reassign(&nodes[0], topic, [1, 2]);
     }
     nodes[0].check(&format!("{moved} --wait 50"), 0, &["is complete"]);
     // Broker 3 has missed this order, and gets the partition back before it has seen it go.
-    reassign(&nodes[0], "back", "1,3");
+    reassign(&nodes[0], "back", [1, 3]);
     nodes[0].check(&waiting, 1, &["broker 3 (offline): kept-0"]);
     assert_eq!(leaks(&nodes[2]).lines().count(), 3);
 

@@ -1,8 +1,9 @@
 //! This broker's part in erasures. `crates/ERASURE.md` has the rules.
 //!
 //! The reconciler gives each order to the store before any replica follows the image that has it, and
-//! takes it back after they follow the one that completes it. The task in `work` does the rest.
+//! takes it back after they follow the one that completes it. The tasks in `work` and `tiers` do the rest.
 
+mod tiers;
 mod work;
 
 use std::collections::BTreeMap;
@@ -11,8 +12,9 @@ use std::sync::atomic::AtomicU64;
 
 use millrace_host::Mutex;
 use millrace_metadata::{ErasedTopic, Erasure, Image};
-use millrace_model::{ErasureEnd, Uuid};
+use millrace_model::{ErasureEnd, ImageVersion, Uuid};
 use millrace_storage::{ErasureRule, ErasureStage};
+use tokio::sync::watch;
 
 use crate::node::Node;
 
@@ -24,13 +26,18 @@ struct Applied {
     order: Arc<Erasure>,
     /// The records that the store has removed.
     removed: Arc<AtomicU64>,
+    /// Whether the tiers are rewritten, and this broker has no old block or upload of them.
+    has_left_tiers: bool,
 }
 
 impl Erasures {
-    /// Starts the task that erases and reports.
+    /// Starts the tasks that erase and report.
     pub(super) fn start(node: &Arc<Node>) -> Erasures {
         let erasures = Erasures::default();
         node.spawn("erasures", work::run(node.clone(), erasures.clone()));
+        if let Some(tiers) = node.broker().tiers.clone() {
+            node.spawn("erasures of tiers", tiers::run(node.clone(), tiers, erasures.clone()));
+        }
         erasures
     }
 
@@ -46,7 +53,11 @@ impl Erasures {
                 let rules =
                     order.partitions().map(|(id, topic, end)| (id, rule(order, topic, end)));
                 let removed = node.broker().store.begin_erasure(rules, stage);
-                Applied { order: order.clone(), removed }
+                Applied {
+                    order: order.clone(),
+                    removed,
+                    has_left_tiers: node.broker().tiers.is_none(),
+                }
             });
         }
     }
@@ -67,9 +78,29 @@ impl Erasures {
         }
     }
 
+    fn has_left_tiers(&self, id: Uuid) -> bool {
+        self.0.lock().get(&id).is_none_or(|applied| applied.has_left_tiers)
+    }
+
+    fn note_left_tiers(&self, id: Uuid, has_left: bool) {
+        self.0.lock().entry(id).and_modify(|applied| applied.has_left_tiers = has_left);
+    }
+
     fn removed(&self, id: Uuid) -> Option<Arc<AtomicU64>> {
         self.0.lock().get(&id).map(|applied| applied.removed.clone())
     }
+}
+
+/// The newest image, once the store has its orders and the replicas follow it.
+async fn reconciled_image(
+    node: &Node,
+    reconciled: &mut watch::Receiver<Option<ImageVersion>>,
+) -> Option<Arc<Image>> {
+    // Until the stray logs are renamed, the node may still be replaying old images.
+    reconciled.wait_for(|version| *version > Some(ImageVersion::default())).await.ok()?;
+    let image = node.image();
+    reconciled.wait_for(|version| *version >= Some(image.version())).await.ok()?;
+    Some(image)
 }
 
 fn rule(order: &Erasure, topic: &ErasedTopic, end: ErasureEnd) -> ErasureRule {

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use millrace_host::log_limited;
 use millrace_metadata::{Erasure, ErasureReport, Image, UNASSIGNED_DIRECTORY};
-use millrace_model::{ImageVersion, PartitionId, TopicId, TopicName, Uuid};
+use millrace_model::{PartitionId, TopicId, TopicName, Uuid};
 use millrace_storage::Presence;
 use tokio::time::Instant;
 
-use super::Erasures;
+use super::{Erasures, reconciled_image};
 use crate::node::Node;
 
 /// The delay before unfinished work is looked at again.
@@ -42,13 +42,7 @@ pub(super) async fn run(node: Arc<Node>, erasures: Erasures) {
     let mut reconciled = node.lifecycle.reconciled.subscribe();
     let mut work =
         Work { node, erasures, retries: BTreeMap::new(), erased: BTreeSet::new(), swept_for: None };
-    // Until the stray logs are renamed, the node may still be replaying old images.
-    let _ = reconciled.wait_for(|version| *version > Some(ImageVersion::default())).await;
-    loop {
-        let image = work.node.image();
-        if reconciled.wait_for(|version| *version >= Some(image.version())).await.is_err() {
-            return;
-        }
+    while let Some(image) = reconciled_image(&work.node, &mut reconciled).await {
         let is_done = work.round(&image).await;
         drop(image);
         if !is_done {
@@ -160,7 +154,7 @@ impl Work {
             if !image.erasure_waits(order).is_empty() {
                 return true;
             }
-        } else if !image.unerased_tiers(order).is_empty() || self.has_open_transaction(order) {
+        } else if !self.erasures.has_left_tiers(order.id) || self.has_open_transaction(order) {
             return false;
         }
         let records = removed.load(Ordering::Relaxed);

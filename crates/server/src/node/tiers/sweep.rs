@@ -65,6 +65,28 @@ impl Tiers {
         Ok(true)
     }
 
+    /// Waits for this broker's running change of a tier, and deletes the tier's garbage at once. A
+    /// former leader may have uploaded records after its successor has erased them.
+    pub(crate) async fn delete_late_uploads(
+        self: &Arc<Self>,
+        node: &Arc<Node>,
+        id: PartitionId,
+    ) -> Result<(), TierError> {
+        let tiers = self.clone();
+        let node = node.clone();
+        let deleting = Box::pin(async move {
+            drop(tiers.turn(id).await);
+            let Some(TierRef { prefix, .. }) = tier_of(&node.image(), id) else { return Ok(()) };
+            tiers.remote.store().check_identity(&prefix).await?;
+            let listed = tiers.list(&prefix).await?;
+            let garbage = tiers.judge(&node, id, &prefix, &listed).await?.findings.garbage;
+            let keys = garbage.into_iter().map(|(name, kind)| object_key(&prefix, name, kind));
+            let keys = Vec::from_iter(keys);
+            tiers.delete_all(&node, keys).await
+        });
+        self.tasks.run(deleting).await
+    }
+
     /// The objects below a partition's prefix. Names that no broker writes are left alone.
     pub(super) async fn list(&self, prefix: &str) -> Result<BTreeSet<Object>, TierError> {
         let listing = self.remote.store().list(prefix).await?;
