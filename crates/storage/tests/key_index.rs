@@ -312,7 +312,10 @@ async fn live(seed: u64, is_large: bool) {
     let mut machine = Machine::start(&SimDisk::new(seed), settings, cache_bytes).await;
     let mut outdated = BTreeMap::new();
     for step in 0..if is_large { 50 } else { 150 } {
-        match random.range(0..24) {
+        let action = random.range(0..24);
+        let (bounds, epoch) = (machine.log.bounds(), machine.epoch());
+        eprintln!("seed {seed}, step {step}: action {action} at {bounds:?} in epoch {epoch}");
+        match action {
             0..=7 => (0..4).for_each(|_| machine.write_at_random(&random, value_bytes)),
             8..=11 => machine.end_transaction(random.range(0..2) == 0),
             12..=14 => machine.commit().await,
