@@ -53,11 +53,10 @@ impl Erasures {
                 let rules =
                     order.partitions().map(|(id, topic, end)| (id, rule(order, topic, end)));
                 let removed = node.broker().store.begin_erasure(rules, stage);
-                Applied {
-                    order: order.clone(),
-                    removed,
-                    has_left_tiers: node.broker().tiers.is_none(),
-                }
+                // A tier that begins later gets only filtered batches.
+                let has_left_tiers =
+                    order.topics.iter().all(|topic| image.tier_id(topic.id).is_none());
+                Applied { order: order.clone(), removed, has_left_tiers }
             });
         }
     }
