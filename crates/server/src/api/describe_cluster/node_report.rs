@@ -7,6 +7,7 @@ use millrace_protocol::report::{self, DirectoryReport, FencingReport, KeysReport
 use millrace_storage::{DirectoryHealth, Store};
 
 use crate::node::Node;
+use crate::node::tiers::master_keys_in_use;
 
 /// The tagged fields with all that this node reports.
 pub fn fields(node: &Node) -> TaggedFields {
@@ -40,7 +41,11 @@ fn keys(node: &Node, loaded: Vec<String>) -> KeysReport {
     let config = node.config();
     let paths = config.log_dirs.iter().chain([&config.metadata_log_dir]);
     let of_directories = paths.filter_map(|path| node.host.disk.keys_of(path));
-    let needed = BTreeSet::from_iter(of_directories.map(|keys| keys.master_id()));
+    let mut needed = BTreeSet::from_iter(of_directories.map(|keys| keys.master_id()));
+    // This visits all tiers, so it is left out unless a rotation is under way.
+    if loaded.len() > 1 {
+        needed.extend(master_keys_in_use(&node.image(), &loaded));
+    }
     let problem = node.lifecycle.key_problem.borrow().clone();
     KeysReport { loaded, needed: Vec::from_iter(needed), problem }
 }

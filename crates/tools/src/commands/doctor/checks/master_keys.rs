@@ -64,7 +64,7 @@ fn not_current(facts: &Facts, id: &str, users: &[BrokerId]) -> Finding {
     let silent = brokers(facts, |broker| broker.report.is_none());
     if !users.is_empty() {
         let users = named("broker", users.iter());
-        note(format!("The old master key '{id}' is still needed by {users}"))
+        note(format!("The old master key '{id}' is still needed by {users}, for a disk or a tier"))
             .step("keep it until all directories and tiers have changed to the current key", [])
     } else if !silent.is_empty() {
         let silent = named("broker", silent.iter());
