@@ -25,7 +25,7 @@ pub(crate) struct Item {
     id: PartitionId,
     name: ObjectName,
     kind: ObjectKind,
-    number: usize,
+    pub(crate) number: usize,
     tier: TierId,
 }
 

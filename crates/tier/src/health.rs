@@ -46,6 +46,8 @@ pub struct Unreadable {
     pub manifest: Option<ObjectName>,
     /// What is wrong with the object.
     pub problem: Problem,
+    /// The block or piece that has failed; `None` for the whole object.
+    piece: Option<usize>,
 }
 
 /// The problems that this broker has met.
@@ -78,16 +80,36 @@ impl Health {
 
     /// Notes what became of reading an object that the manifest of `tier` names.
     pub fn note_object(&self, tier: &TierRef, object: Object, error: Option<&TierError>) {
+        self.note_piece(tier, (object, None), error);
+    }
+
+    /// The same for one block or piece. Only the piece that was damaged shows that it is mended.
+    pub(crate) fn note_piece(
+        &self,
+        tier: &TierRef,
+        (object, piece): (Object, Option<usize>),
+        error: Option<&TierError>,
+    ) {
         let key = (tier.id, object);
         let mut objects = self.of_objects.lock();
-        let Some(error) = error else { return drop(objects.remove(&key)) };
-        if error.is_of_object() && (objects.len() < MAX_UNREADABLE || objects.contains_key(&key)) {
+        let known = objects.get(&key);
+        let Some(error) = error else {
+            if known.is_some_and(|known| known.piece.is_none() || known.piece == piece) {
+                objects.remove(&key);
+            }
+            return;
+        };
+        if error.is_of_object() && (objects.len() < MAX_UNREADABLE || known.is_some()) {
             let at = self.clock.now();
-            let since = objects.get(&key).map_or(at, |known| known.problem.since);
-            let problem = Problem { error: error.clone(), since, at };
-            let manifest = tier.pointer.manifest;
-            objects
-                .insert(key, Unreadable { id: tier.id, tier: tier.pointer.id, manifest, problem });
+            let since = known.map_or(at, |known| known.problem.since);
+            let unreadable = Unreadable {
+                id: tier.id,
+                tier: tier.pointer.id,
+                manifest: tier.pointer.manifest,
+                problem: Problem { error: error.clone(), since, at },
+                piece: piece.filter(|_| matches!(error, TierError::Damaged(_))),
+            };
+            objects.insert(key, unreadable);
         }
     }
 

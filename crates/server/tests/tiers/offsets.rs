@@ -98,8 +98,8 @@ async fn a_segment_waits_for_the_lag_of_its_topic_and_an_idle_one_is_closed() {
     ];
     let mut tiered = Tiered::start("", &lags).await;
     tiered.produce(0..21).await;
-    until(|| tiered.pointer().end.get() > 0).await;
-    assert_eq!((tiered.pointer().end.get(), tiered.report().lag_bytes), (6, 0));
+    until(|| tiered.pointer().end.get() > 0 && tiered.report().lag_bytes == 0).await;
+    assert_eq!(tiered.pointer().end.get(), 6);
     set(&tiered.node, &[("remote.copy.lag.ms", "1000"), ("segment.ms", "100")]).await;
     until(|| tiered.pointer().end.get() == 21).await;
     assert_eq!(tiered.offsets([-5, -6]).await, [20, -1]);

@@ -169,13 +169,9 @@ impl Remote {
             };
             let values = remote.download(&tier, &download).await;
             let values = values.unwrap_or_else(|error| vec![Err(error); items.len()]);
-            let error = values.iter().find_map(|value| value.as_ref().err());
-            // Other blocks of a part may be damaged, so only a whole object clears its report.
-            let health = &remote.0.store.health;
-            if error.is_some() || matches!(download, Download::Manifest(_) | Download::Index(_)) {
-                health.note_object(&tier, download.object(), error);
-            } else {
-                health.note_listed(tier.id, &|object| *object == download.object());
+            for ((item, _), value) in items.iter().zip(&values) {
+                let piece = (download.object(), Some(item.number));
+                remote.0.store.health.note_piece(&tier, piece, value.as_ref().err());
             }
             let now = remote.0.host.clock.now();
             let mut cache = remote.0.cache.lock();

@@ -95,6 +95,22 @@ async fn an_object_is_missing_only_from_a_store_with_the_identity() {
     assert!(Draft::begin(&bench.remote, &bench.tier, EPOCH, TopicFacts::default()).await.is_err());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_damaged_object_is_reported_until_its_block_is_read_well() {
+    let bench = Bench::filled(None).await;
+    let reported = || bench.remote.store().health.unreadable(&|_| true).len();
+    let key = "home/t/0/9-1.log";
+    let whole = bench.bucket.object(key).unwrap();
+    bench.bucket.set_object(key, Some([&[1][..], &whole[1..]].concat().into()));
+    assert!(matches!(bench.read_from(0, 1).await, Err(TierError::Damaged(_))));
+    assert_eq!(bench.read_from(10, 1).await.unwrap(), NUMBERS.between(10..100));
+    assert_eq!(reported(), 1);
+    bench.bucket.set_object(key, Some(whole));
+    tokio::time::sleep(SMALL.retry_pause).await;
+    assert_eq!(bench.read_from(0, 1).await.unwrap(), NUMBERS.between(0..100));
+    assert_eq!(reported(), 0);
+}
+
 const LARGE: Options = Options { part_bytes: 16 << 20, block_bytes: 256 << 10, ..SMALL };
 
 #[tokio::test(start_paused = true)]

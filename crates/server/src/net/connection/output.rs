@@ -76,7 +76,8 @@ pub async fn write_segments(
     limits: &ConnectionLimits,
 ) -> io::Result<()> {
     let mut max_idle = limits.max_idle.unwrap_or(Duration::MAX);
-    if segments.iter().any(ResponseSegment::is_cold) {
+    let is_cold = segments.iter().any(ResponseSegment::is_cold);
+    if is_cold {
         max_idle = max_idle.min(COLD_STALL_LIMIT);
     }
     let hold_limit = RECORDS_HOLD_LIMIT.min(max_idle);
@@ -117,7 +118,7 @@ pub async fn write_segments(
                     release(&mut segments, limits).await?;
                 }
                 has_progress = false;
-                let holds_memory = segments.iter().any(ResponseSegment::can_release);
+                let holds_memory = is_cold || segments.iter().any(ResponseSegment::can_release);
                 interval = if holds_memory { hold_limit } else { max_idle };
                 next_check.set(sleep(interval));
             }
@@ -199,7 +200,42 @@ async fn release(
 
 #[cfg(test)]
 mod tests {
+    use millrace_host::network::RealNetwork;
+    use millrace_host::{Clock, Network, Tasks};
+
+    use super::super::memory::{MemoryBudget, MemoryReservation};
     use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_takes_no_cold_records_is_disconnected_and_their_memory_is_freed() {
+        let limits = ConnectionLimits {
+            max_frame_bytes: 100,
+            max_idle: None,
+            clock: Clock::real(),
+            memory: MemoryBudget::new(1 << 20),
+            records_memory: MemoryBudget::new(1 << 20),
+            tasks: Tasks::simulated(Duration::ZERO),
+        };
+        let cold_memory = MemoryBudget::new(1 << 20);
+        let [reservation, share] = [&limits.records_memory, &cold_memory].map(|memory| {
+            let mut reservation = MemoryReservation::empty(memory);
+            reservation.grow_to(1_000);
+            reservation
+        });
+        // More than sockets take while the client reads nothing.
+        let records = ResponseRecords::cold(vec![vec![0; 64 << 20].into()], reservation, share);
+        let listener = RealNetwork.listen("127.0.0.1", 0).await.unwrap();
+        let port = listener.local_address().unwrap().port();
+        let mut stream = RealNetwork.connect("127.0.0.1", port).await.unwrap();
+        tokio::time::pause();
+        let began = limits.clock.now();
+        let written =
+            write_segments(&mut stream, [ResponseSegment::Records(records)].into(), &limits);
+        assert_eq!(written.await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        let waited = limits.clock.now() - began;
+        assert!((COLD_STALL_LIMIT..COLD_STALL_LIMIT * 2).contains(&waited), "{waited:?}");
+        assert_eq!((limits.records_memory.used_bytes(), cold_memory.used_bytes()), (0, 0));
+    }
 
     #[test]
     fn advancing_drops_what_was_written() {
