@@ -356,10 +356,15 @@ fn churn_seeds() -> Result<String, String> {
 
 /// Seeds with erasure. One with tiers gives the same run twice, in which records are erased and looked for.
 fn erasure_seeds() -> Result<String, String> {
-    let seed = erasure::SEEDS.start + 2;
+    let seed = erasure::SEEDS.start + 1;
     let [first, again] = [seed; 2].map(|seed| child::run(seed, &[]).report);
     if first.lines().next() != again.lines().next() {
         return Err(format!("one seed, two runs:\n{first}\n{again}"));
+    }
+    for wanted in ["erased records", "objects", "fetches", "look-ups"] {
+        if !soak::counts(&first).any(|(what, count)| what == wanted && count >= 3) {
+            return Err(format!("a seed with erasure has too few {wanted}:\n{first}"));
+        }
     }
     sound(erasure::SEEDS.take(ERASURE))
 }

@@ -174,6 +174,7 @@ impl Weather {
         kinds.extend(transactions::are_in(seed).then_some(&STALLS));
         // Starts read the checkpoints, and leave followers behind.
         kinds.extend((churn::is_in(seed) || erasure::is_in(seed)).then_some(&KINDS[0]));
+        kinds.extend(erasure::has_tiers(seed).then_some(&OF_TIERS[0]));
         kinds.extend(OF_TIERS.iter().filter(|_| tiers::is_in(seed)));
         let haste = if transactions::is_lean(seed) {
             LEAN_HASTE

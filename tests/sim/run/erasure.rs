@@ -1,7 +1,7 @@
 //! The run of a seed with erasure, and the search of the disks for erased records.
 //!
 //! The search reads every file of every broker, whether it runs or not: as the file is now, and as a
-//! power cut would leave it. It is made as soon as a client hears that an order is complete, and then
+//! power cut would leave it. It reads every object too. It is made as soon as a client hears that an order is complete, and then
 //! again and again, since a copy could come back.
 
 use std::collections::BTreeSet;
@@ -17,7 +17,8 @@ use super::{ARRIVING, FORMATION, Figures, HEALING, LEAN_TROUBLE, Plan, Run, dorm
 use crate::book::transactions::Place;
 use crate::faults::Weather;
 use crate::trace::{self, event};
-use crate::workload::erasure::{Clients, Ledger, Outcome, PLACES, records};
+use crate::workload::erasure::{Clients, Ledger, Outcome, PLACES, has_tiers, records};
+use crate::workload::tiers::Tiers;
 
 /// Between two searches of the disks.
 const SEARCH_PAUSE: Duration = Duration::from_millis(500);
@@ -41,6 +42,7 @@ pub(super) struct Search {
 pub(super) fn run(mut run: Run, plan: &Plan) -> Result<Figures, String> {
     let mut weather = Weather::new(plan.seed, plan.most_faults.unwrap_or(usize::MAX));
     run.book.open().ledger = run.cluster.ledger.clone();
+    run.cluster.tiers = has_tiers(plan.seed).then(|| Arc::new(Tiers::new(plan.seed)));
     run.erase(plan.seed, &mut weather)?;
     run.judge()?;
     let dormancy = dormancy(&run.cluster);
@@ -89,6 +91,9 @@ impl Run {
                 && run.cluster.is_mended()
         })?;
         event!("everything is whole again");
+        if let Some(tiers) = &self.cluster.tiers {
+            self.erasure_ledger().lock().add("objects", tiers.bucket.content().len() as u64);
+        }
 
         self.start_erasers(seed, Clients::conclude);
         self.await_erasers("all orders to complete, and every replica to be read", HEALING)?;
@@ -125,7 +130,7 @@ impl Run {
         findings
     }
 
-    /// A sentence for each file with an erased record, and for each file of the metadata with a key.
+    /// A sentence for each file and object with an erased record, and for each file of the metadata with a key.
     fn search_disks(&self, strays: &BTreeSet<(i32, Place)>) -> Vec<String> {
         let shared = self.erasure_ledger();
         let ledger = shared.lock();
@@ -157,6 +162,13 @@ impl Run {
                     }
                 }
             }
+        }
+        for (key, bytes) in self.cluster.tiers.iter().flat_map(|tiers| tiers.bucket.content()) {
+            let found =
+                records::numbers_in_file(&bytes).into_iter().find(|number| erased.contains(number));
+            findings.extend(found.map(|number| {
+                format!("an object holds an erased record: {key}; {}", ledger.describe(number))
+            }));
         }
         findings
     }

@@ -64,6 +64,13 @@ const SETTINGS: &[(&str, &[&str])] = &[
     ("millrace.key.index", &["false", "true"]),
 ];
 
+/// The same for tiered topics.
+const TIER_SETTINGS: &[(&str, &[&str])] = &[
+    ("remote.storage.enable", &["true"]),
+    ("internal.segment.bytes", &["1200", "2500"]),
+    ("local.retention.bytes", &["1", "3000", "1000000"]),
+];
+
 /// How long a client waits for one answer.
 const TIMEOUT: Duration = Duration::from_millis(700);
 /// The pause before a client asks again, and the longest time in which it misses the end of the load.
@@ -72,6 +79,11 @@ const BACKOFF: Duration = Duration::from_millis(20);
 /// Whether the run of this seed has erasure.
 pub fn is_in(seed: u64) -> bool {
     SEEDS.contains(&seed)
+}
+
+/// Whether the topics of this seed are tiered, but for the compacted one.
+pub fn has_tiers(seed: u64) -> bool {
+    is_in(seed) && seed % 3 == 2
 }
 
 /// The properties of all brokers: those that churn draws, for a busy cleaner and frequent checkpoints.
@@ -112,7 +124,9 @@ impl Plan {
     fn new(seed: u64) -> Plan {
         let rng = &mut StdRng::seed_from_u64(seed ^ 0xe2a5_e0ff);
         let settings = TOPICS.iter().map(|topic| {
-            let drawn = SETTINGS.iter().map(|(name, values)| (*name, one_of(rng, values)));
+            let is_tiered = has_tiers(seed) && topic.name != COMPACTED;
+            let tables = SETTINGS.iter().chain(TIER_SETTINGS.iter().filter(|_| is_tiered));
+            let drawn = tables.map(|(name, values)| (*name, one_of(rng, values)));
             let all = drawn.chain(topic.configs.iter().copied());
             all.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
         });

@@ -14,6 +14,7 @@ use millrace_model::Uuid;
 
 use super::COMPACTED;
 use crate::book::transactions::Place;
+use crate::soak::COUNTS;
 
 /// The events of all clients are numbered.
 pub type Tick = u64;
@@ -281,7 +282,7 @@ impl Ledger {
 
 impl fmt::Display for Ledger {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "counted: {} erased records", self.erased().len())?;
+        write!(out, "{COUNTS}{} erased records", self.erased().len())?;
         self.counts.iter().try_for_each(|(what, count)| write!(out, ", {count} {what}"))
     }
 }
