@@ -35,6 +35,8 @@ pub struct Batch {
     pub leader_epoch: i32,
     /// Whether it belongs to a transaction, or ends one.
     pub is_transactional: bool,
+    /// Whether its records are compressed.
+    pub is_compressed: bool,
     /// The batch's records by offset; none if it is compressed.
     pub records: Vec<(i64, Record)>,
 }
@@ -105,6 +107,7 @@ fn parse_batch(bytes: &[u8]) -> Option<(Batch, usize)> {
         end: base + i64::from(int(at::LAST_OFFSET_DELTA)?) + 1,
         leader_epoch: int(LEADER_EPOCH)?,
         is_transactional: attributes & TRANSACTIONAL != 0,
+        is_compressed: attributes & COMPRESSION != 0,
         records: records.collect::<Option<_>>()?,
     };
     Some((batch, size))
