@@ -40,7 +40,7 @@ async fn send(wire: &mut Wire, topic: &str, id: Option<&str>, batch: BatchBuilde
 }
 
 /// Appends keys and values to partition 0, in one batch.
-async fn write(wire: &mut Wire, topic: &str, records: &[(&str, Option<&str>)]) {
+pub async fn write(wire: &mut Wire, topic: &str, records: &[(&str, Option<&str>)]) {
     let mut batch = BatchBuilder::new(BatchOptions::default());
     let headers = [RecordHeader { key: b"unit", value: Some(b"W") }];
     for (key, value) in records {
@@ -50,16 +50,16 @@ async fn write(wire: &mut Wire, topic: &str, records: &[(&str, Option<&str>)]) {
 }
 
 /// A request for the newest record of a key in partition 0.
-fn newest(topic: &str, key: &'static str) -> LookUpKeyRequest {
+pub fn newest(topic: &str, key: &'static str) -> LookUpKeyRequest {
     let partitions = vec![LookUpPartition::new(0, -1)];
     LookUpKeyRequest { topic: topic.to_owned(), key: key.into(), partitions, ..Default::default() }
 }
 
-async fn ask(wire: &mut Wire, request: &LookUpKeyRequest) -> LookUpResult {
+pub async fn ask(wire: &mut Wire, request: &LookUpKeyRequest) -> LookUpResult {
     wire.ask::<_, LookUpKeyResponse>(0, request).await.partitions.remove(0)
 }
 
-fn offsets(result: &LookUpResult) -> Vec<i64> {
+pub fn offsets(result: &LookUpResult) -> Vec<i64> {
     assert_eq!(result.error_code, 0);
     result.records.iter().map(|record| record.offset).collect()
 }

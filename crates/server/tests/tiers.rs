@@ -2,6 +2,7 @@
 
 mod consumers;
 mod faults;
+mod keys;
 mod objects;
 mod offsets;
 

@@ -7,9 +7,10 @@
 //! in a partition, and when the request has read or found its limit of bytes. The client then sends the
 //! answer's `Cursor` to go on, until `IsComplete`. A cursor is the first offset that is left going
 //! forward, and the end of those that are left going back; -1 begins a search. `PartitionCount` shows a
-//! client that the topic has grown.
+//! client that the topic has grown. Offsets before the local log are searched in the tier.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use millrace_host::log_limited;
 use millrace_model::limits::{MAX_LOOK_UP_RECORDS, MAX_WAKES_OF_A_REQUEST};
@@ -20,13 +21,20 @@ use millrace_protocol::messages::look_up_key_response::{
     FoundHeader, FoundRecord, LookUpKeyResponse, LookUpResult,
 };
 use millrace_replication::{OffsetsView, Replica};
-use millrace_storage::{KeyRecord, KeySearch, LogSearch, LookUpBudget, ReadError, look_up};
+use millrace_storage::{KeyRecord, KeySearch, Log, LogSearch, LookUpBudget, ReadError, look_up};
+use tokio::time::Instant;
 
 use super::Context;
 use crate::api::common::errors::{code_of_read, replica_of};
+use crate::node::Node;
+use crate::node::tiers::tier_of;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
+
+/// A request begins no further step in a tier after this long, so that a slow store does not make the
+/// client's request time out.
+const TIER_TIME: Duration = Duration::from_secs(3);
 
 /// How the search of a partition begins.
 enum Start {
@@ -95,21 +103,55 @@ async fn search(
     let turn = broker.look_ups.acquire().await;
     let searches = look_up(&context.node.host.tasks, searches, &mut budget).await;
     drop(turn);
+    let deadline = context.node.host.clock.now() + TIER_TIME;
     let mut read_bytes = 0;
-    for ((place, replica, view), LogSearch { search, failure, .. }) in
+    for ((place, replica, view), LogSearch { log, mut search, failure }) in
         leading.into_iter().zip(searches)
     {
-        read_bytes += search.read_bytes;
         let index = ids[place].index;
+        let mut failure = failure.map(|error| unreadable(&request.topic, index, &error));
+        if failure.is_none() {
+            let cold = search_tier(&context.node, &log, &mut search, &mut budget, deadline);
+            failure = cold.await.err();
+        }
+        read_bytes += search.read_bytes;
         // A replica that has stopped leading may have been truncated meanwhile.
         let now = replica.offsets(Some(view.leader_epoch), false);
         results[place] = match (now, failure) {
             (Err(_), _) => failed(index, ErrorCode::NotLeaderOrFollower),
-            (Ok(_), Some(error)) => failed(index, unreadable(&request.topic, index, &error)),
+            (Ok(_), Some(error)) => failed(index, error),
             (Ok(now), None) => result(index, search, now.log_start, view.last_stable),
         };
     }
     read_bytes
+}
+
+/// Goes on in the partition's tier, if the next offset lies before the local log.
+async fn search_tier(
+    node: &Node,
+    log: &Log,
+    search: &mut KeySearch,
+    budget: &mut LookUpBudget,
+    deadline: Instant,
+) -> Result<(), ErrorCode> {
+    let Some(tiers) = &node.broker().tiers else { return Ok(()) };
+    // The pointer is read after the local start, so it covers all that local retention has deleted.
+    let local_start = log.bounds().log_start;
+    let Some(tier) = tier_of(&node.image(), log.id()) else { return Ok(()) };
+    search.offsets.start = search.offsets.start.max(tier.pointer.log_start(local_start));
+    let is_cold = search.next_offset(budget).is_some_and(|at| at < local_start);
+    if !is_cold || node.host.clock.now() >= deadline {
+        return Ok(());
+    }
+    let searching = tiers.remote.look_up((&tier, local_start), search, budget, deadline);
+    // The client asks again after either code. An object may have been replaced meanwhile.
+    Box::pin(searching).await.map_err(|error| {
+        let topic = log.topic().as_str();
+        let partition = log.id().index;
+        log_limited!(warn, format!("{topic}-{partition}"), topic, partition, %error,
+            "cannot read the tier for a look-up by key");
+        if error.is_of_object() { ErrorCode::CorruptMessage } else { ErrorCode::KafkaStorageError }
+    })
 }
 
 /// Begins to wake the first dormant replicas with records, so that they share a sync. Returns how many
