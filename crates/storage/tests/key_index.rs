@@ -87,6 +87,8 @@ impl Machine {
         let machine =
             Machine::start(&self.sim, (*self.log.settings()).clone(), self.cache_bytes).await;
         machine.log.note_high_watermark(committed);
+        // A start forgets an epoch without records, and no leader goes back to an older one.
+        machine.log.start_epoch(LeaderEpoch(self.epoch().get() + 1));
         machine
     }
 
@@ -171,33 +173,7 @@ impl Machine {
             let plan = self.log.read(from, 1 << 20, self.last_stable(), true).unwrap();
             let (parts, aborted) = match self.log.load_with_aborted(plan).await {
                 Err(ReadError::Changed) => continue,
-                loaded => loaded.unwrap_or_else(|error| {
-                    for (path, content) in self.files("") {
-                        if path.extension().is_some_and(|e| e == "log") {
-                            let all = batches(&content).map(|b| b.unwrap().header().unwrap());
-                            let all = all.map(|h| {
-                                format!("{}-{}e{}", h.base_offset, h.next_offset(), h.leader_epoch)
-                            });
-                            eprintln!("DUMP {path:?} {:?}", Vec::from_iter(all));
-                        } else if path.ends_with("leader-epoch-checkpoint") {
-                            eprintln!("DUMP {content:?}");
-                        }
-                    }
-                    for file in
-                        ["/a", "/b"].map(|d| format!("{d}/recovery-point-offset-checkpoint"))
-                    {
-                        let text = millrace_host::disk::read_file(
-                            &*self.sim.mount(),
-                            Path::new(&file),
-                            9999,
-                        );
-                        eprintln!("DUMP {:?}", text.map(Bytes::from));
-                    }
-                    panic!(
-                        "DUMP {error} {:?}",
-                        self.log.epochs_between(start, self.log.bounds().log_end)
-                    )
-                }),
+                loaded => loaded.unwrap(),
             };
             for batch in parts.iter().flat_map(|part| batches(part)).map(Result::unwrap) {
                 let header = batch.header().unwrap();
