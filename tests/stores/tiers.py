@@ -272,12 +272,16 @@ def orphans(cluster: Cluster) -> set[str]:
     named = {key for key in keys if re.fullmatch(rf"{PREFIX}/[^/]+/identity", key)}
     by_age = sorted((key for key in keys if key.endswith(".manifest")), key=lambda key: list(map(int, re.findall(r"\d+", key)[-2:])))
     newest = {key.rpartition("/")[0]: key for key in by_age}
-    assert len(named) == 1 and len(newest) == PARTITIONS, sorted(keys)
+    if len(named) != 1 or len(newest) != PARTITIONS:
+        return keys or {"identity"}
     for prefix, key in newest.items():
         copy = cluster.folder / "copies" / key
         copy.parent.mkdir(parents=True, exist_ok=True)
-        copy.write_bytes(cluster.store.read(key))
-        dump = output_of(BINARY, "dump-log", "--config", cluster.brokers[1].properties, "--files", copy)
+        try:
+            copy.write_bytes(cluster.store.read(key))
+        except FileNotFoundError:
+            return {key}
+        dump = output_of(BINARY, "dump-log", "--files", copy)
         named |= {key, *(f"{prefix}/{name}" for name in re.findall(r"\d+-\d+\.(?:log|index|snapshot|attached)", dump))}
     return keys ^ named
 
