@@ -154,7 +154,7 @@ const CHURN_FIRST_FAULT: std::ops::Range<u64> = 500..2_500;
 /// Milliseconds between its faults, before the haste.
 const CHURN_PAUSE: std::ops::Range<u64> = 200..8_000;
 /// The same in a tier seed.
-const TIER_PAUSE: std::ops::Range<u64> = 200..5_000;
+const TIER_PAUSE: std::ops::Range<u64> = 200..4_000;
 /// How many faults may last at the same time.
 const MOST_ACTIVE: usize = 4;
 

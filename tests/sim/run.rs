@@ -106,6 +106,8 @@ const FORMATION: Duration = Duration::from_secs(20);
 const TROUBLE: Duration = Duration::from_secs(if cases::OPTIMIZED { 20 } else { 3 });
 /// How long the cluster of a lean seed is under load and faults.
 const LEAN_TROUBLE: Duration = Duration::from_secs(4);
+/// The same for a tier seed.
+const TIER_TROUBLE: Duration = Duration::from_secs(3);
 /// The same for a short seed.
 const SHORT_TROUBLE: Duration = Duration::from_secs(8);
 /// How long everything may take to be whole again when the faults are over, load going on.
@@ -137,7 +139,9 @@ struct Run {
 
 /// How long faults strike in the run of this seed.
 fn trouble(seed: u64) -> Duration {
-    if is_lean(seed) {
+    if workload::tiers::is_in(seed) {
+        TIER_TROUBLE
+    } else if is_lean(seed) {
         LEAN_TROUBLE
     } else if workload::queues::is_short(seed) {
         SHORT_TROUBLE

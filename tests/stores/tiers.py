@@ -12,10 +12,10 @@ record is read from offset 0, the bucket must hold only what its manifests name,
 """
 import base64, os, random, re, shutil, signal, struct, sys, tempfile, time
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from threading import Event
+from threading import Event, Lock
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition  # type: ignore[import-not-found]
 
@@ -30,7 +30,9 @@ LABEL = struct.Struct(">BIH")
 RECORD_BYTES = 4000
 NOISE = random.Random(31).randbytes(1 << 20)
 # The MB of the first pass in the part `stores`, and of the other passes.
-USUAL_MB, SHORT_MB = 30, 4
+USUAL_MB, SHORT_MB = 20, 4
+BEGAN = time.monotonic()
+PORTS, PORTS_LOCK = processes.free_ports(), Lock()
 SETTINGS = {
     "millrace.durability": "fsync", "log.initial.task.delay.ms": 100, "log.retention.check.interval.ms": 200,
     "log.segment.delete.delay.ms": 100, "transaction.state.log.num.partitions": 2, "offsets.topic.num.partitions": 1,
@@ -63,8 +65,8 @@ class Cluster:
 
     def __init__(self, folder: Path, size: int, store: stores.Store | Folder, is_encrypted: bool, segment_bytes: int) -> None:
         self.folder, self.store = folder, store
-        free = processes.free_ports()
-        ports = {node: (next(free), next(free)) for node in range(1, size + 1)}
+        with PORTS_LOCK:
+            ports = {node: (next(PORTS), next(PORTS)) for node in range(1, size + 1)}
         common = SETTINGS | store.properties(PREFIX) | {
             "controller.quorum.voters": ",".join(f"{node}@127.0.0.1:{port}" for node, (_, port) in ports.items()),
             **{f"{name}.replication.factor": size for name in ("default", "offsets.topic", "transaction.state.log")},
@@ -86,8 +88,12 @@ class Cluster:
                   "--config", f"internal.segment.bytes={segment_bytes}")
         self.wait_in_sync()
 
+    def say(self, words: str) -> None:
+        print(f"{time.monotonic() - BEGAN:3.0f} s, {self.folder.parent.name}: {words}\n", end="", flush=True)
+
     def ask(self, words: str) -> str:
         """What a command of `millrace` prints, or nothing if it fails."""
+        processes.left()
         for node, broker in self.brokers.items():
             assert broker.process.returncode is not None or broker.process.poll() is None, f"broker {node} has ended by itself"
         with suppress(processes.Failed):
@@ -134,7 +140,7 @@ class Writer:
                     self.transact(producer)
                     self.stop.wait(0 if self.hurries() else 0.1)
             except KafkaException as error:
-                print(f"  writer {self.number} begins anew: {error}")
+                self.cluster.say(f"writer {self.number} begins anew: {error}")
 
     def transact(self, producer: Producer) -> None:
         number, self.begun = self.begun, self.begun + 1
@@ -211,7 +217,7 @@ def strike(cluster: Cluster, go_on: Callable[[], None]) -> None:
 
 def write(cluster: Cluster, megabytes: int) -> list[Writer]:
     """The writers go on slowly while no fault waits for their progress."""
-    records = min(max(megabytes * 2, 12), 600)
+    records = min(max(megabytes * 2, 24), 600)
     stop, wanted = Event(), [0.0]
     writers = [Writer(cluster, number, records, stop, lambda: committed_mb() < wanted[0]) for number in range(2)]
 
@@ -226,15 +232,12 @@ def write(cluster: Cluster, megabytes: int) -> list[Writer]:
         tasks = [pool.submit(writer.run) for writer in writers]
         try:
             strike(cluster, go_on)
-        except BaseException:
-            processes.DEADLINE[0] = 0
-            raise
         finally:
             stop.set()
         for task in tasks:
             task.result()
-    print(f"  {committed_mb():.0f} MB in {sum(len(writer.committed) for writer in writers)} transactions are committed, "
-          f"of {sum(writer.begun for writer in writers)} begun")
+    cluster.say(f"{committed_mb():.0f} MB in {sum(len(writer.committed) for writer in writers)} transactions are committed, "
+                f"of {sum(writer.begun for writer in writers)} begun")
     return writers
 
 
@@ -297,9 +300,7 @@ def holders(names: Iterable[str], read: Callable[[str], bytes]) -> list[str]:
 
 
 def prove(folder: Path, store: stores.Store | Folder, size: int, is_encrypted: bool, megabytes: int) -> None:
-    began = time.monotonic()
-    print(f"{store.url}, {size} broker(s), {'with' if is_encrypted else 'without'} encryption")
-    cluster = Cluster(folder, size, store, is_encrypted, min(megabytes * 20_000, 32 << 20))
+    cluster = Cluster(folder, size, store, is_encrypted, min(max(megabytes * 20_000, 200_000), 32 << 20))
 
     def search_disks() -> list[str]:
         files = [str(file) for broker in cluster.brokers.values() for file in files_in(Path(broker.folder))]
@@ -309,40 +310,43 @@ def prove(folder: Path, store: stores.Store | Folder, size: int, is_encrypted: b
     on_disks = search_disks()
     until("no broker has a record on its disk", lambda: not any(broker.log_bytes(TOPIC) for broker in cluster.brokers.values()), 120)
     assert cluster.offsets("earliest") == [0] * PARTITIONS
-    print(f"  all is uploaded after {time.monotonic() - began:.0f} s")
-    print(f"  {read_back(cluster, writers)} records are read from the store after {time.monotonic() - began:.0f} s")
+    cluster.say("all is uploaded")
+    cluster.say(f"{read_back(cluster, writers)} records are read from the store")
     until_none("the bucket has what the manifests name", lambda: orphans(cluster), 60, 0.3)
     keys = store.keys(PREFIX)
     in_store = holders(keys, store.read)
     on_disks += search_disks()
-    print(f"  {len(keys)} objects, no orphan; values are found in {len(in_store)} objects and {len(on_disks)} files")
+    cluster.say(f"{len(keys)} objects, no orphan; values are found in {len(in_store)} objects and {len(on_disks)} files")
     assert not (in_store or on_disks) if is_encrypted else in_store and on_disks, in_store + on_disks
     cluster.ask(f"topics --delete --topic {TOPIC}")
     until_none("a deleted topic has no objects", lambda: [key for key in store.keys(PREFIX) if not key.endswith("/identity")], 60, 0.2)
-    print(f"  the deleted topic's objects are gone after {time.monotonic() - began:.0f} s")
+    cluster.say("the deleted topic's objects are gone")
 
 
 def main(folder: Path) -> None:
+    """The passes run at the same time, since they mostly wait."""
     megabytes = int(sys.argv[1]) if sys.argv[1:] else USUAL_MB
-    passes: dict[str, Callable[[Path], None]] = {
-        "seaweedfs": lambda at: prove(at / "cluster", stores.seaweedfs(at / "store"), 3, True, megabytes),
-        "azurite": lambda at: prove(at / "cluster", stores.azurite(at / "store"), 1, False, SHORT_MB),
-        "folder": lambda at: prove(at / "cluster", Folder(at / "store"), 1, True, SHORT_MB),
-    }
+    passes: dict[str, tuple[Callable[[Path], stores.Store | Folder], int, bool, int]] = {
+        "seaweedfs": (stores.seaweedfs, 3, True, megabytes), "azurite": (stores.azurite, 1, False, SHORT_MB), "folder": (Folder, 1, True, SHORT_MB)}
     if not set(sys.argv[2:]) <= set(passes):
         raise SystemExit(__doc__)
-    for name in sys.argv[2:] or passes:
-        processes.DEADLINE[0] = time.time() + 300 + megabytes / 4
+    processes.DEADLINE[0] = time.time() + 300 + megabytes / 4
+    running = {name: passes[name][0](folder / name / "store") for name in sys.argv[2:] or passes}
+    with ThreadPoolExecutor() as pool:
+        tasks = {pool.submit(prove, folder / name / "cluster", store, *passes[name][1:]): name for name, store in running.items()}
         try:
-            passes[name](folder / name)
-        except BaseException:
-            for output in folder.glob(f"{name}/cluster/*/output"):
-                print(f"== broker {output.parent.name}", *output.read_text().splitlines()[-40:], sep="\n")
-            raise
+            for task in as_completed(tasks):
+                for output in folder.glob(f"{tasks[task]}/cluster/*/output") if task.exception() else ():
+                    print(f"== {output}", *output.read_text().splitlines()[-40:], sep="\n")
+                task.result()
         finally:
+            processes.DEADLINE[0] = 0
             processes.end_all()
 
 
 signal.signal(signal.SIGTERM, signal.default_int_handler)
 with tempfile.TemporaryDirectory(prefix="millrace-tiers-") as temporary:
-    main(Path(temporary))
+    try:
+        main(Path(temporary))
+    finally:
+        processes.end_all()

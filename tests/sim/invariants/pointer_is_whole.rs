@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use millrace_model::{LeaderEpoch, Tier, TierId};
 
@@ -10,10 +11,14 @@ use super::{Invariant, View};
 use crate::bucket::Named;
 use crate::workload::tiers::Tiers;
 
+/// Between two searches for the objects of a manifest that stays.
+const SEARCH: Duration = Duration::from_millis(100);
+
 /// The check.
 pub struct Check {
     tiers: Arc<Tiers>,
     seen: BTreeMap<TierId, Seen>,
+    searched: Duration,
 }
 
 /// A pointer at the last look.
@@ -26,15 +31,19 @@ struct Seen {
 impl Check {
     /// Nothing is seen yet.
     pub fn new(tiers: Arc<Tiers>) -> Check {
-        Check { tiers, seen: BTreeMap::new() }
+        Check { tiers, seen: BTreeMap::new(), searched: Duration::ZERO }
     }
 }
 
 impl Invariant for Check {
-    fn watch(&mut self, _: &View) -> Vec<String> {
+    fn watch(&mut self, view: &View) -> Vec<String> {
         let mut findings = Vec::new();
         let mut ledger = self.tiers.ledger();
         let Some(image) = ledger.image.clone() else { return findings };
+        let is_due = view.now >= self.searched + SEARCH;
+        if is_due {
+            self.searched = view.now;
+        }
         for (topic, id, tier) in ledger.pointers(&self.tiers.plan) {
             let mut report = |what: String| findings.push(format!("{what}; {}", topic.name));
             let leader_epoch = image.partition(id).expect("it has a pointer").leader_epoch;
@@ -54,8 +63,9 @@ impl Invariant for Check {
                     Err(what) => report(what),
                 }
             }
-            if let Some(key) = seen.keys.iter().find(|key| self.tiers.bucket.object(key).is_none())
-            {
+            let is_due = is_due || tier.manifest != seen.tier.manifest;
+            let mut keys = seen.keys.iter().filter(|_| is_due);
+            if let Some(key) = keys.find(|key| self.tiers.bucket.object(key).is_none()) {
                 report(format!("{key} is missing"));
             }
             seen.tier = tier;

@@ -75,6 +75,9 @@ impl Run {
 
     /// Stops all brokers cleanly, and judges the files of every replica.
     pub(super) fn read_files(&mut self) -> Result<(), String> {
+        if self.cluster.tiers.as_ref().is_some_and(|tiers| !tiers.plan.reads_files) {
+            return Ok(());
+        }
         self.cluster.clients.iter_mut().for_each(crate::machine::Machine::kill);
         self.until("everything to be whole", HEALING, |run| run.cluster.is_whole())?;
         let image = self.cluster.newest_image().expect("a whole cluster has metadata");

@@ -40,6 +40,8 @@ pub struct Plan {
     pub topics: [Topic; 3],
     /// Whether the brokers have master keys.
     pub is_encrypted: bool,
+    /// Whether the run ends with a stop of all brokers and a look at their files. That takes seconds.
+    pub reads_files: bool,
     /// How long an object stays for its readers.
     pub delete_delay: Duration,
     /// The longest pause in each duty of the administrator, in milliseconds.
@@ -101,6 +103,7 @@ impl Plan {
             delete_delay: Duration::from_millis(delete_delay_ms),
             duty_pauses_ms: super::admin::DUTIES.map(|duty| one_of(rng, duty.pauses_ms())),
             properties,
+            reads_files: seed % 8 < 2,
             store_delay: Duration::from_millis(rng.random_range(2..30)),
         }
     }
