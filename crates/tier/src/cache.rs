@@ -219,7 +219,9 @@ impl Cache {
             State::Failed(_) | State::Loading { .. } => (Queue::Descriptions, ENTRY_BYTES),
         };
         let is_ahead = is_ahead && queue == Queue::Unread;
-        let bytes = bytes + ENTRY_BYTES;
+        // Counted whole, a huge manifest or index would leave no room for the blocks that it names.
+        let most = if queue == Queue::Descriptions { self.capacity / 4 } else { usize::MAX };
+        let bytes = (bytes + ENTRY_BYTES).min(most);
         self.remove(&item);
         self.insert(
             item,

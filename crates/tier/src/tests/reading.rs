@@ -111,6 +111,15 @@ async fn a_damaged_object_is_reported_until_its_block_is_read_well() {
     assert_eq!(reported(), 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_manifest_that_is_larger_than_the_cache_does_not_starve_its_reader() {
+    let mut bench = Bench::new(Options { cache_bytes: 4_000, ..SMALL }).await;
+    bench.upload(&NUMBERS, &Vec::from_iter((0..=100).step_by(2))).await;
+    bench.restart(None);
+    let read = tokio::time::timeout(Duration::from_secs(600), bench.read_from(0, 1)).await;
+    assert_eq!(read.unwrap().unwrap(), NUMBERS.between(0..100));
+}
+
 const LARGE: Options = Options { part_bytes: 16 << 20, block_bytes: 256 << 10, ..SMALL };
 
 #[tokio::test(start_paused = true)]
