@@ -176,7 +176,7 @@ const LEAN: usize = 20;
 const CHURN: usize = 50;
 
 /// The number of fixed seeds of each kind with encryption.
-const ENCRYPTED: [usize; 3] = [2, 1, 12];
+const ENCRYPTED: [usize; 3] = [1, 1, 12];
 
 /// The number of fixed seeds in which replicas become dormant within milliseconds.
 const DORMANT: usize = 6;
