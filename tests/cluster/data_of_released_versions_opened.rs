@@ -4,6 +4,9 @@
 //! users, quotas and ended transactions. Delegation tokens and open transactions would expire.
 //! Format 3 has `metadata.version` 4.4-IV2, and an ACL for a range of addresses.
 //! Format 4 has dormant replicas in a replica table.
+//! Format 5 has a tier, an erasure and encrypted files.
+
+mod tiered;
 
 use std::fmt::Write;
 use std::fs;
@@ -114,6 +117,9 @@ fn open(archive: &Path) {
         fs::read_to_string(folder.path().join("expected")).expect("it is in the archive");
     // What was compacted then is compared record by record.
     let mut options = options(format).with("log.cleaner.enable", "false");
+    if format >= 5 {
+        options = tiered::with_key(tiered::with_store(options, folder.path()), folder.path());
+    }
     options.data.insert(1, folder.path().join("data"));
     let cluster_id = expected.lines().next().unwrap_or_default().trim_start_matches("cluster ");
     let mut cluster = Cluster::around_data(&options, cluster_id);
@@ -137,7 +143,9 @@ fn open(archive: &Path) {
 fn write(archive: &Path) {
     let format = format_of(archive);
     let options = options(format).with("log.cleaner.backoff.ms", "100");
-    let cluster = Cluster::start(&options.with("millrace.replica.idle.ms", "500"));
+    let beside = tempfile::tempdir().expect("a temporary folder");
+    let options = if format >= 5 { tiered::with_store(options, beside.path()) } else { options };
+    let mut cluster = Cluster::start(&options.with("millrace.replica.idle.ms", "500"));
     for (name, partitions, codec, configs) in TOPICS {
         let mut configs = configs.to_vec();
         configs.push(("retention.ms", "-1"));
@@ -179,16 +187,21 @@ fn write(archive: &Path) {
         cluster.wait_in_sync(LEDGER, MINUTE);
         write_transactions(&cluster, 10);
     }
+    if format >= 5 {
+        tiered::write(&mut cluster, beside.path());
+    }
     let expected = describe(&cluster, format);
     if format >= 4 {
         wait_for_rows(&cluster);
     }
-    let mut cluster = cluster;
     cluster.stop(1);
     let folder = cluster.node(1).data().parent().expect("it is below the node's").to_owned();
     fs::write(folder.join("expected"), expected).expect("the folder is ours");
     let mut pack = Command::new("tar");
     pack.arg("-czf").arg(archive).arg("-C").arg(&folder).args(["data", "expected"]);
+    if format >= 5 {
+        pack.arg("-C").arg(beside.path()).args(tiered::FILES);
+    }
     assert!(output_within(pack, MINUTE).status.success(), "cannot write {}", archive.display());
 }
 
@@ -389,6 +402,9 @@ fn describe(cluster: &Cluster, format: u32) -> String {
         text += &describe_security(cluster);
         text += &records(cluster, LEDGER, 1);
         let _ = writeln!(text, "committed {LEDGER}-0 {:?}", ledger_offset(cluster));
+    }
+    if format >= 5 {
+        text += &tiered::describe(cluster);
     }
     text
 }
