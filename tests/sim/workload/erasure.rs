@@ -193,6 +193,7 @@ impl Clients {
     /// For a cluster that is whole again: each log takes records, a last order follows, all orders
     /// complete, and everything is read back. Never gives up; [`Ledger::pending`] says what is missing.
     pub async fn conclude(self) {
+        self.ledger.lock().pending.clear();
         let mut producer = producers::Producer::new(&self);
         for at in 0..PLACES.len() {
             producer.write_one(at).await;

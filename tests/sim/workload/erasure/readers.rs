@@ -95,6 +95,7 @@ pub async fn look_up_all(clients: &Clients) {
         keys.extend(order.topics.iter().map(|topic| (*topic, order.keys[0])));
     }
     for (topic, key) in keys {
+        clients.wait_for("a look-up", format!("the key {key} in {topic}"));
         let found = loop {
             match history(clients, &cluster, topic, key).await {
                 Ok(found) => break found,

@@ -19,7 +19,7 @@ use super::errors::code_of_read;
 use crate::net::connection::memory::MemoryReservation;
 use crate::node::Node;
 pub use cold::{Origin, or_download};
-use empty_batches::Bounds;
+use empty_batches::{Bounds, needs_stand_in};
 pub use empty_batches::{Selection, SkipBudget};
 
 /// How often one read of a partition is planned, if each plan is outdated before it is loaded.
@@ -104,18 +104,20 @@ impl PartitionRead {
         last.header().ok().map(|header| header.next_offset())
     }
 
-    /// If the read at `from` has only an empty batch, replaces that by its [`stand_in`].
+    /// If the read at `from` has only a batch that is empty from there on, replaces that by its
+    /// [`stand_in`].
     ///
     /// At a lone empty batch KafkaJS stays for ever, kafka-python 2.0 raises an error, and kafka-go
-    /// may go back to offset 1. All of them pass a stand-in, but kafka-go only before its deadline.
+    /// may go back to offset 1. kafka-go also stays in a compressed batch that has lost its last records.
+    /// All of them pass a stand-in, but kafka-go only before its deadline.
     pub fn replace_lone_empty_batch(&mut self, from: Offset) {
-        let ([batch], false) = (self.batches.parts.as_slice(), self.batches.has_records) else {
-            return;
-        };
+        let [batch] = self.batches.parts.as_slice() else { return };
         let Ok(header) = BatchHeader::parse(batch) else { return };
+        if header.size != batch.len() || !needs_stand_in(&header, batch, from) {
+            return;
+        }
         let Some(batch) = stand_in(&header, from) else { return };
-        self.bytes = batch.len();
-        self.batches.parts = vec![batch.freeze()];
+        self.hold(Selection { parts: vec![batch.freeze()], ..Selection::default() }, 0);
         // kafka-python 2.0 takes a last offset of 0 for none. It stays, and must not spin.
         let last = header.last_offset().get();
         self.must_answer |= last > 0 && last - from.get() < MAX_STEPPED_OFFSETS;

@@ -10,8 +10,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use millrace_model::Offset;
-use millrace_model::limits::{MAX_SKIPPED_BYTES, MIN_SKIPPED_BYTES};
-use millrace_protocol::batch::{BatchHeader, batches};
+use millrace_model::limits::{MAX_DECOMPRESSED_BATCH_BYTES, MAX_SKIPPED_BYTES, MIN_SKIPPED_BYTES};
+use millrace_protocol::batch::{BatchHeader, RecordSet, batches};
+use millrace_protocol::compression::Compression;
 
 /// How much of one read an answer may take.
 #[derive(Clone, Copy)]
@@ -121,6 +122,20 @@ impl Selection {
             _ => self.omitted.push(bytes),
         }
     }
+}
+
+/// Whether a batch is empty, or is compressed and has no record from this offset on. Only a batch with
+/// a gap that a consumer has read in part is decompressed.
+pub fn needs_stand_in(header: &BatchHeader, batch: &[u8], from: Offset) -> bool {
+    let may_end_early = from > header.base_offset
+        && header.record_count <= header.last_offset_delta
+        && header.compression().is_ok_and(|codec| codec != Compression::None);
+    let ends_early = |records: RecordSet<'_>| {
+        records.iter().all(|record| record.is_ok_and(|record| record.offset < from))
+    };
+    header.record_count == 0
+        || (may_end_early
+            && RecordSet::of_batch(batch, MAX_DECOMPRESSED_BATCH_BYTES).is_ok_and(ends_early))
 }
 
 /// The records of all batches; `None` if a batch is empty.
