@@ -19,6 +19,9 @@ const BURST: Duration = Duration::from_secs(1);
 /// More of an `identity` is not read.
 const MAX_IDENTITY_BYTES: u64 = 1024;
 
+/// What is listed to try a store. No broker writes there.
+const PROBED_PREFIX: &str = "probe/";
+
 /// A broker's store.
 pub struct Store {
     /// What is wrong with it.
@@ -149,6 +152,12 @@ impl Store {
             self.objects.name(&key)
         );
         self.noted(Sort::Identity, Err(ObjectError::WrongBucket(why)))
+    }
+
+    /// Tries a store in which the cluster has no `HOME` yet. It counts as a read, so that a later check
+    /// of the `identity` ends its problem.
+    pub async fn probe(&self) -> Result<(), TierError> {
+        self.noted(Sort::Read, self.objects.list(PROBED_PREFIX).await).map(drop)
     }
 
     /// The objects below `prefix`.

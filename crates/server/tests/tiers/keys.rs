@@ -8,7 +8,9 @@ use crate::look_up::{ask, newest, offsets, write};
 /// Key `a` is at the offsets 0, 2, 4 and so on up to 18, and key `old` only at 1. Each batch of two
 /// records fills a segment.
 async fn keyed(is_indexed: &str) -> Tiered {
-    let mut tiered = Tiered::start("", &[("millrace.key.index", is_indexed)]).await;
+    // The records are of 1970. After a restart their age would close the active segment.
+    let settings = [("millrace.key.index", is_indexed), ("segment.ms", "9000000000000")];
+    let mut tiered = Tiered::start("", &settings).await;
     let value = "x".repeat(300);
     for other in ["old"].into_iter().chain(["b"; 9]) {
         write(&mut tiered.wire, "t", &[("a", Some(&value)), (other, Some(&value))]).await;

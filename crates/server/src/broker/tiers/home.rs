@@ -12,9 +12,6 @@ use super::is_first_broker;
 use crate::node::Node;
 use crate::node::tiers::Tiers;
 
-/// What is listed to try a store in which the cluster has no `HOME` yet. No broker writes there.
-const PROBED_PREFIX: &str = "probe/";
-
 /// Proposes a `HOME` once a topic has a tier. Then it deletes the `identity` of each proposal of this
 /// broker that has lost, also of those before a restart.
 pub(super) async fn establish(node: Arc<Node>, tiers: Arc<Tiers>) {
@@ -73,7 +70,7 @@ pub(super) async fn probe(node: Arc<Node>, tiers: Arc<Tiers>) {
         let home = node.image().tier_home().map(str::to_owned);
         let _ = match home {
             Some(home) => store.check_identity(&home).await,
-            None => store.list(PROBED_PREFIX).await.map(drop),
+            None => store.probe().await,
         };
         tokio::time::sleep(tiers.times.interval).await;
     }
