@@ -91,6 +91,9 @@ pub const MAX_METADATA_RECORD_BYTES: usize = 1024 * 1024;
 /// The name of a cluster's folder in an object store: its id and a suffix. File systems allow no more.
 pub const MAX_TIER_HOME_BYTES: usize = 255;
 
+/// So much of a topic's name is in the name of its tier's folder. A hyphen and an id of 22 bytes follow.
+pub const MAX_TIER_TOPIC_BYTES: usize = 232;
+
 /// Partitions of a cluster from `millrace.records.version` 4 on. Every node holds all of them in memory,
 /// and a client may ask for all of them in one Metadata request.
 pub const MAX_CLUSTER_PARTITIONS: usize = 1_200_000;

@@ -158,6 +158,25 @@ fn an_upload_learns_sizes_epochs_and_aborted_transactions_of_any_range() {
 }
 
 #[test]
+fn a_segment_that_ends_in_a_gap_is_uploaded_with_the_next() {
+    const FAR: i64 = 5_000_000_000;
+    simulate(async {
+        let machine = Machine::new().await;
+        let log = machine.write(0, 1).await;
+        let places = || {
+            let segments = log.segments_from(Offset::ZERO);
+            Vec::from_iter(segments.iter().map(|one| (one.base.0, one.end.0, one.closed)))
+        };
+        log.append_as_follower(Offset(3), Batch::default().stored(FAR, 9)).unwrap();
+        assert_eq!(log.closed_end(), Offset(FAR));
+        assert_eq!(places(), [(0, FAR + 3, false)]);
+        assert!(log.close_active_segment());
+        assert_eq!(places(), [(0, FAR + 3, true), (FAR + 3, FAR + 3, false)]);
+        assert_eq!(log.segments_from(Offset::ZERO)[0].bytes, log.size_bytes());
+    });
+}
+
+#[test]
 fn a_restarted_log_has_the_producers_and_open_transactions_of_its_history() {
     for (end, producers, first_open) in
         [(1, 1, Some(0)), (2, 1, Some(0)), (4, 2, Some(2)), (5, 2, None)]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use millrace_model::limits::MAX_TIER_TOPIC_BYTES;
 use millrace_model::{PartitionId, Tier, TierId, TopicId, TopicName};
 
 use super::Image;
@@ -18,9 +19,10 @@ pub(super) struct Tiers {
     pub removed: OrdMap<String, ()>,
 }
 
-/// The folder of a topic's tier below the cluster's home.
+/// The folder of a topic's tier below the cluster's home. A long name is cut, since the id is unique.
 pub fn tier_prefix(name: &TopicName, id: TierId) -> String {
-    format!("{name}-{id}")
+    let name = name.as_str();
+    format!("{name:.MAX_TIER_TOPIC_BYTES$}-{id}")
 }
 
 impl Image {

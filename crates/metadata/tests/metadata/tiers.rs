@@ -205,3 +205,10 @@ fn a_new_topic_gets_its_tier_and_the_first_home_stays() {
     ask(image, 1, &TierChange::Home("other".into())).unwrap();
     assert_eq!(image.tier_home(), Some("home"));
 }
+
+#[test]
+fn the_folder_of_a_tier_fits_a_file_system_whatever_the_name_of_its_topic() {
+    let id = pointer(&tiered()).id;
+    let prefix = tier_prefix(&TopicName::new(&"x".repeat(249)).unwrap(), id);
+    assert!(prefix.len() == 255 && prefix.ends_with(&format!("x-{id}")), "{prefix}");
+}

@@ -100,9 +100,22 @@ impl Core {
 fn contradicts(tier: &Tier, log: &dyn LogView) -> bool {
     let LogBounds { log_start, log_end, .. } = log.bounds();
     let has_offset = log_start < tier.end && tier.end <= log_end;
+    // A log that was copied after a compaction may lack that record, and begin its epoch later.
+    let goes_on_in_epoch = || {
+        let (epoch, end) = log.end_offset_for(tier.end_epoch);
+        epoch == tier.end_epoch && end >= tier.end
+    };
     has_offset
         && tier.end_epoch != LeaderEpoch::NONE
         && ![tier.end_epoch, LeaderEpoch::NONE].contains(&log.epoch_at(tier.end.plus(-1)))
+        && !goes_on_in_epoch()
+        && !had_whole(tier, log.last_epoch())
+}
+
+/// Whether the leader of `epoch` had the whole tier: it wrote the manifest, or came later. That is not
+/// known where a start took the end along.
+fn had_whole(tier: &Tier, epoch: LeaderEpoch) -> bool {
+    !tier.is_empty() && tier.manifest.is_some_and(|manifest| epoch >= manifest.epoch)
 }
 
 /// Like [`LogView::end_offset_for`]. A log that begins at the end of the tier also knows the epoch
@@ -124,10 +137,7 @@ pub(super) fn end_offset_for(
 impl DormantLog {
     /// Whether the row shows that the log agrees with the tier, and reaches its end (rule 25).
     pub fn agrees_with(&self, tier: &Tier) -> bool {
-        // A leader of the manifest's epoch, or of a later one, had the whole tier. That is not known
-        // where a start took the end along.
-        let is_later =
-            !tier.is_empty() && tier.manifest.is_some_and(|m| self.last_epoch >= m.epoch);
+        let is_later = had_whole(tier, self.last_epoch);
         let matches = self.log_start >= tier.end || self.last_epoch == tier.end_epoch || is_later;
         self.log_end >= tier.end && matches
     }

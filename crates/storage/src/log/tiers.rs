@@ -57,16 +57,20 @@ impl Log {
         self.state().settings.tier.as_deref().copied()
     }
 
-    /// The segments that end behind `from` and behind the local start, and the active one.
+    /// The segments that end behind `from` and behind the local start, and the active one. One that ends
+    /// in a gap counts as a part of the next, so that each closed one ends with a batch.
     pub fn segments_from(&self, from: Offset) -> Vec<LocalSegment> {
         let state = self.state();
         let segments = &state.segments[state.floor(from.max(state.log_start))..];
-        let describe = |(place, segment): (usize, &Segment)| {
-            let next = segments.get(place + 1);
+        let mut place = 0;
+        let describe = |run: &[Segment]| {
+            place += run.len();
+            let next = segments.get(place);
             let end = next.map_or(state.log_end, |next| next.base);
-            LocalSegment { base: segment.base, end, bytes: segment.size, closed: next.is_some() }
+            let bytes = run.iter().map(|segment| segment.size).sum();
+            LocalSegment { base: run[0].base, end, bytes, closed: next.is_some() }
         };
-        segments.iter().enumerate().map(describe).collect()
+        segments.chunk_by(|one, _| one.ends_early).map(describe).collect()
     }
 
     /// The base of the active segment.

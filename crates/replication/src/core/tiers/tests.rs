@@ -127,6 +127,19 @@ fn a_follower_that_is_empty_or_contradicts_the_tier_restarts_before_it_joins() {
     assert!(fx.job.is_none() && joins(&fx), "a log that only lags is kept");
 }
 
+/// Compaction has removed the tier's last record from these logs, so an earlier epoch seems to cover it.
+#[test]
+fn a_log_with_a_gap_at_the_end_of_the_tier_keeps_its_later_records() {
+    for log in [Records(0, &[1, 1, 1, 1, 2, 3]), Records(0, &[1, 1, 1, 1, 5])] {
+        assert_eq!(leader(&log, tier(0, 3)).1.job, Some(Job::MakeDurable(EPOCH)));
+        let (_, fx) = follower(&log, Some(tier(0, 3)));
+        assert!(fx.job.is_none() && joins(&fx), "{fx:?}");
+    }
+    for log in [Records(0, &[1, 1, 1, 1, 4]), Records(0, &[1, 2, 4, 4])] {
+        assert_eq!(leader(&log, tier(0, 3)).1.job, Some(Job::RestartAtTier));
+    }
+}
+
 #[test]
 fn a_follower_before_the_local_start_needs_an_image_whose_tier_reaches_it() {
     let log = Records(0, &[1, 2]);

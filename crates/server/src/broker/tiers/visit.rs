@@ -13,7 +13,7 @@ use millrace_tier::{TierError, key_tag};
 use super::expiry::{NEVER, OldRecords, expire};
 use crate::node::Node;
 use crate::node::tiers::attachment::attachment_for;
-use crate::node::tiers::{Change, Tiers, led_epoch, with_pointer};
+use crate::node::tiers::{Change, Tiers, led_epoch, name_of, with_pointer};
 
 /// The work on one partition.
 #[derive(Clone, Copy)]
@@ -140,6 +140,15 @@ impl Visit {
             change.draft.upload(local.replica.log(), &segments, &attachment).await?;
         }
         change.commit(node).await?;
+        if let Some(to) = local.map(|local| local.first_pending(pointer))
+            && to > pointer.end
+            && !pointer.is_empty()
+            && !taken.is_empty()
+        {
+            let (partition, from) = (name_of(&image, self.id), pointer.end);
+            tracing::warn!(partition, %from, %to,
+                "a tier skips these offsets, because its leader had deleted them already");
+        }
         let left = &due[taken.len()..];
         tiers.note_lag(self.id, &[]);
         tiers.note_lag(self.id, left);
