@@ -312,6 +312,10 @@ def prove(folder: Path, store: stores.Store | Folder, size: int, is_encrypted: b
     assert cluster.offsets("earliest") == [0] * PARTITIONS
     cluster.say("all is uploaded")
     cluster.say(f"{read_back(cluster, writers)} records are read from the store")
+    if isinstance(store, Folder):
+        # A kill in the middle of a write leaves such a file, but not in every run.
+        beside = next(key for key in store.keys(PREFIX) if key.endswith(".log"))
+        (store.path / beside).with_name("0-0.log.0a1b.tmp").touch()
     until_none("the bucket has what the manifests name", lambda: orphans(cluster), 60, 0.3)
     keys = store.keys(PREFIX)
     in_store = holders(keys, store.read)

@@ -35,7 +35,9 @@ pub use error::TierError;
 pub use health::{Health, Problem, Unreadable};
 pub use index::{Block, SegmentIndex};
 pub use manifest::{Manifest, RemoteSegment, SnapshotRef};
-pub use names::{Object, ObjectKind, TierRef, home_for, key_tag, object_key, parse_key};
+pub use names::{
+    Object, ObjectKind, TierRef, home_for, key_tag, object_key, parse_key, parse_unfinished,
+};
 pub use remote::{ColdRead, ColdRequest, Options, Pending, Remote};
 pub use segment::read_segment;
 pub use store::{Counters, Store};

@@ -68,6 +68,11 @@ pub fn parse_key(key: &str) -> Option<Object> {
     (object_key("", name, kind) == file).then_some((name, kind))
 }
 
+/// The object that a folder's unfinished file `OBJECT.RANDOM.tmp` was to become. A crash leaves such files.
+pub fn parse_unfinished(key: &str) -> Option<Object> {
+    parse_key(key.strip_suffix(".tmp")?.rsplit_once('.')?.0)
+}
+
 /// The `HOME` that `broker` proposes (rule 5). `topic_prefix` makes it random. Two brokers never
 /// propose the same, and a broker can tell after a restart what it may have proposed.
 pub fn home_for(cluster_id: &str, topic_prefix: &str, broker: BrokerId) -> String {
@@ -99,6 +104,15 @@ mod tests {
         }
         for key in ["h/identity", "3-17.log.bak", "03-17.log", "3-+17.log", "-3-17.log", "3.log"] {
             assert_eq!(parse_key(key), None, "{key}");
+        }
+    }
+
+    #[test]
+    fn an_unfinished_file_names_its_object() {
+        let name = ObjectName { epoch: LeaderEpoch(3), number: 17 };
+        assert_eq!(parse_unfinished("h/t/0/3-17.log.0a1b.tmp"), Some((name, ObjectKind::Part)));
+        for key in ["3-17.log", "3-17.log.tmp", "3-17.log.0a.bak", "identity.0a.tmp"] {
+            assert_eq!(parse_unfinished(key), None, "{key}");
         }
     }
 

@@ -49,7 +49,7 @@ impl Tiers {
         let rewritten = change.draft.rewrite(below, filter, &attachment).await?;
         // Also without a new segment: the commit drops expired ones, and proves the leadership.
         change.commit(node).await?;
-        let listed = self.list(&tier.prefix).await?;
+        let listed = self.list(node, id, &tier.prefix).await?;
         let orphans = self.all_orphans(node, id, &tier.prefix, &listed).await?;
         let keys = orphans.into_iter().map(|(name, kind)| object_key(&tier.prefix, name, kind));
         let keys = Vec::from_iter(keys);

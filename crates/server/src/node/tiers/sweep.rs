@@ -10,7 +10,7 @@ use millrace_host::log_limited;
 use millrace_model::{LeaderEpoch, PartitionId};
 use millrace_tier::core::garbage::{self, Findings};
 use millrace_tier::limits::MAX_GARBAGE;
-use millrace_tier::{Object, TierError, TierRef, object_key, parse_key};
+use millrace_tier::{Object, TierError, TierRef, object_key, parse_key, parse_unfinished};
 
 use super::{Change, Tiers, led_epoch, name_of, tier_of};
 use crate::node::Node;
@@ -49,7 +49,7 @@ impl Tiers {
         prefix: &Arc<str>,
     ) -> Result<bool, TierError> {
         let before = node.image().tier(id).and_then(|tier| tier.manifest);
-        let listed = self.list(prefix).await?;
+        let listed = self.list(node, id, prefix).await?;
         let Judged { findings, led } = self.judge(node, id, prefix, &listed).await?;
         self.discard(prefix, findings.garbage);
         let Some((tier, _)) = led else { return Ok(true) };
@@ -88,8 +88,23 @@ impl Tiers {
     }
 
     /// The objects below a partition's prefix. Names that no broker writes are left alone.
-    pub(super) async fn list(&self, prefix: &str) -> Result<BTreeSet<Object>, TierError> {
+    /// It deletes the unfinished files that ended changes have left in a folder; they have no readers.
+    pub(super) async fn list(
+        &self,
+        node: &Node,
+        id: PartitionId,
+        prefix: &str,
+    ) -> Result<BTreeSet<Object>, TierError> {
         let listing = self.remote.store().list(prefix).await?;
+        let image = node.image();
+        let manifest = image.tier(id).and_then(|tier| tier.manifest);
+        let leader_epoch = image.partition(id).map(|partition| partition.leader_epoch);
+        let has_ended =
+            |(name, _): Object| Some(name) < manifest || Some(name.epoch) < leader_epoch;
+        let unfinished = listing.keys().filter(|key| parse_unfinished(key).is_some_and(has_ended));
+        let unfinished = Vec::from_iter(unfinished.cloned());
+        drop(image);
+        self.delete_all(node, unfinished).await?;
         let names = listing.keys().filter_map(|key| key.strip_prefix(prefix));
         Ok(names.filter(|name| !name.contains('/')).filter_map(parse_key).collect())
     }
