@@ -78,7 +78,7 @@ impl Tiers {
             drop(tiers.turn(id).await);
             let Some(TierRef { prefix, .. }) = tier_of(&node.image(), id) else { return Ok(()) };
             tiers.remote.store().check_identity(&prefix).await?;
-            let listed = tiers.list(&prefix).await?;
+            let listed = tiers.list(&node, id, &prefix).await?;
             let garbage = tiers.judge(&node, id, &prefix, &listed).await?.findings.garbage;
             let keys = garbage.into_iter().map(|(name, kind)| object_key(&prefix, name, kind));
             let keys = Vec::from_iter(keys);
