@@ -4,7 +4,7 @@ use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use millrace_config::Config;
+use millrace_config::{Config, broker};
 use millrace_host::encryption::MasterKeys;
 use millrace_host::{Host, Tasks};
 use millrace_offline::convert::{self, Form, StoppedNode};
@@ -76,6 +76,13 @@ pub fn convert(file: &Path, form: Form, output: Output) -> Result<(), Failure> {
              its properties, or it encrypts again."
         ),
     });
+    let has_store: bool = config.settings.get(broker::REMOTE_LOG_STORAGE_SYSTEM_ENABLE);
+    if form == Form::Plain && has_store {
+        output.line(
+            "Objects in the store stay encrypted. Without the master keys this broker can neither \
+             read nor extend their tiers.",
+        );
+    }
     output.json(&json!({"encrypted": form == Form::Encrypted, "rewrittenFiles": count}));
     Ok(())
 }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use millrace_host::disk::OpenMode;
-use millrace_host::disk::encrypted::{EncryptedDisk, is_encrypted, is_encrypted_name};
+use millrace_host::disk::encrypted::{EncryptedDisk, is_encrypted_name};
 use millrace_host::encryption::{DirectoryKeys, MasterKeys};
 use millrace_host::{Disk, Random};
 use millrace_quorum::METADATA_FOLDER;
@@ -69,8 +69,10 @@ impl StoppedNode {
             });
         }
         let encrypted = EncryptedDisk::new(self.disk.clone(), all.clone(), self.random.clone());
+        // An operator may have moved an encrypted folder into a directory that has no keys yet.
+        let encrypted = encrypted.for_all_paths();
         let mut rewriter = Rewriter { plain: disk, encrypted: &encrypted, form, count: 0, report };
-        all.iter().try_for_each(|keys| rewriter.directory(keys.directory()))?;
+        self.directories.iter().try_for_each(|path| rewriter.directory(path))?;
         if form == Form::Plain {
             for path in all.iter().map(DirectoryKeys::directory) {
                 encryption::switch_off(disk, path).map_err(|error| failed(path, error))?;
@@ -163,8 +165,10 @@ impl Rewriter<'_> {
     }
 
     fn file(&mut self, path: &Path) -> io::Result<()> {
-        let stored = self.plain.open(path, OpenMode::Read)?;
-        if stored.is_empty()? || is_encrypted(&*stored)? == (self.form == Form::Encrypted) {
+        let stored = self.plain.stat(path)?.0;
+        // Only a disk with keys knows every header that is half damaged.
+        let is_encrypted = self.encrypted.stat(path)?.0 != stored;
+        if stored == 0 || is_encrypted == (self.form == Form::Encrypted) {
             return Ok(());
         }
         let new = PathBuf::from(format!("{}{UNFINISHED}", path.display()));

@@ -123,6 +123,8 @@ reports! {
     KeysReport {
         /// The keys that the node has, the current one first.
         loaded: Vec<String>,
+        /// For each of `loaded`, a number that differs between nodes if the key does.
+        fingerprints: Vec<i64>,
         /// The keys that seal the node's directories, or a manifest of any tier.
         needed: Vec<String>,
         /// Why the keys could not be read or applied last time.

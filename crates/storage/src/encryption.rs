@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use millrace_host::Disk;
-use millrace_host::encryption::{DirectoryKeys, KeysFileError, MasterKeys};
+use millrace_host::encryption::{DirectoryKeys, KEYS_FILES, KeysFileError, MasterKeys};
 
 use crate::error::{IoContext, StorageError};
 use crate::meta::MetaProperties;
@@ -26,6 +26,12 @@ pub fn lock(disk: &dyn Disk, directory: &Path) -> Result<Box<dyn Send + Sync>, S
     })
 }
 
+/// Whether a directory has keys. An operator's own file of the name `keys` does not count.
+pub fn has_keys(disk: &dyn Disk, directory: &Path) -> bool {
+    let [first, copy] = KEYS_FILES.map(|name| disk.exists(&directory.join(name)));
+    copy || (first && DirectoryKeys::master_id_in(disk, directory).is_some())
+}
+
 /// The keys of a directory; `None` if it is not encrypted. Changes nothing.
 ///
 /// # Errors
@@ -39,13 +45,20 @@ pub fn read_keys(
     let is_marked = || identity(disk, directory).is_ok_and(|identity| identity.is_encrypted);
     match DirectoryKeys::read(disk, directory, master) {
         Err(KeysFileError::Missing) if !is_marked() => Ok(None),
+        Err(KeysFileError::Damaged) if !is_marked() && !has_keys(disk, directory) => {
+            Err(KeysFileError::Foreign)
+        }
         keys => keys.map(Some),
     }
 }
 
 /// The sentence for a directory whose keys cannot be unsealed.
 pub fn refusal(directory: &Path, why: &KeysFileError) -> String {
-    format!("The directory {} is encrypted, and {why}.", directory.display())
+    let path = directory.display();
+    match why {
+        KeysFileError::Foreign => format!("The directory {path} cannot be encrypted, since {why}."),
+        _ => format!("The directory {path} is encrypted, and {why}."),
+    }
 }
 
 /// The sentence for an encrypted directory of a node without master keys.

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use millrace_host::disk::encrypted::{EncryptedDisk, HEADER_BYTES};
-use millrace_host::disk::read_file;
 use millrace_host::disk::sim::SimDisk;
+use millrace_host::disk::{read_file, replace_file};
 use millrace_host::encryption::{DirectoryKeys, MasterKeys};
 use millrace_host::{Host, Random};
 use millrace_model::Offset;
-use millrace_storage::OpenFailure;
+use millrace_storage::{OpenFailure, encryption};
 
 use crate::dormant::Machine;
 use crate::support::*;
@@ -97,4 +97,20 @@ fn a_damaged_header_is_never_taken_for_a_torn_end() {
         assert!(failed.why.contains("both copies of its encryption header"), "{}", failed.why);
         assert_eq!(read_file(&*machine.sim.mount(), Path::new(FIRST), u64::MAX).unwrap(), before);
     });
+}
+
+#[test]
+fn an_operators_file_named_keys_does_not_make_a_directory_encrypted() {
+    let root = Path::new("/");
+    let sim = SimDisk::new(1);
+    let disk = sim.mount();
+    let master = master(Random::from_seed(1));
+    replace_file(&*disk, &root.join("keys"), "notes".into()).unwrap();
+    assert!(!encryption::has_keys(&*disk, root));
+    let why = encryption::read_keys(&*disk, root, &master).err().unwrap();
+    assert!(encryption::refusal(root, &why).ends_with("move that file elsewhere."));
+
+    DirectoryKeys::create(&*disk, root, &master).unwrap();
+    disk.remove_file(&root.join("keys.copy")).unwrap();
+    assert!(encryption::has_keys(&*disk, root));
 }

@@ -11,7 +11,7 @@ use millrace_model::limits::MAX_DIRECTORY_KEYS;
 use zeroize::Zeroizing;
 
 use super::key::KEY_BYTES;
-use super::{Key, MasterKeys, UnsealError, checksum, without_checksum};
+use super::{Key, MasterKeys, SEAL_OVERHEAD, UnsealError, checksum, without_checksum};
 use crate::{Disk, Random, RwLock, disk};
 
 /// The names of the two files, which have the same content.
@@ -42,6 +42,9 @@ pub enum KeysFileError {
         "its files keys and keys.copy are damaged; put an intact one back, or replace the directory with an empty one"
     )]
     Damaged,
+    /// The directory is plain, and another program's file has the name `keys`.
+    #[error("it has a file keys that Millrace has not written; move that file elsewhere")]
+    Foreign,
     /// The master key with this id is not given.
     #[error("it needs the master key '{0}'; add that key")]
     UnknownKey(String),
@@ -89,7 +92,7 @@ impl DirectoryKeys {
     /// Reads the keys of a directory from the better of its files, and changes nothing.
     ///
     /// # Errors
-    /// If neither file can be unsealed.
+    /// If neither file can be unsealed, or only the one with fewer keys.
     pub fn read(
         disk: &dyn Disk,
         directory: &Path,
@@ -97,6 +100,13 @@ impl DirectoryKeys {
     ) -> Result<DirectoryKeys, KeysFileError> {
         let ring = match KEYS_FILES.map(|name| Ring::read(disk, &directory.join(name), master)) {
             [Ok(first), Ok(copy)] if copy.keys.len() > first.keys.len() => copy,
+            // The older file would replace the newer one, and the keys that only that one has.
+            [Ok(ring), Err(error)] | [Err(error), Ok(ring)]
+                if matches!(error, KeysFileError::UnknownKey(_) | KeysFileError::WrongKey(_))
+                    && most_keys(disk, directory) > ring.keys.len() =>
+            {
+                return Err(error);
+            }
             [Ok(ring), _] | [_, Ok(ring)] => ring,
             [Err(KeysFileError::Missing), Err(error)] => return Err(error),
             [Err(KeysFileError::Damaged), Err(KeysFileError::Missing)] => {
@@ -267,6 +277,17 @@ impl Ring {
     fn find(&self, number: u64) -> Option<&NumberedKey> {
         self.keys.iter().rev().find(|key| key.number == number)
     }
+}
+
+/// The largest number of keys in an intact file of a directory. Needs no master key.
+fn most_keys(disk: &dyn Disk, directory: &Path) -> usize {
+    let count = |name: &str| {
+        let content = disk::read_file(disk, &directory.join(name), MAX_FILE_BYTES).ok()?;
+        let sealed = sealed_part(&content)?;
+        let overhead = 1 + MasterKeys::id_of(sealed)?.len() + SEAL_OVERHEAD;
+        Some(sealed.len().saturating_sub(overhead) / ENTRY_BYTES)
+    };
+    KEYS_FILES.into_iter().filter_map(count).max().unwrap_or(0)
 }
 
 /// What a master key has sealed in an intact file.

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use zeroize::Zeroizing;
 
-use super::{Key, KeyError, KeySource, UnsealError};
+use super::{Key, KeyError, KeySource, UnsealError, checksum};
 use crate::{Disk, Random, RwLock};
 
 /// Longest id of a master key.
@@ -76,6 +76,13 @@ impl MasterKeys {
     /// The ids of all keys, the current one first.
     pub fn ids(&self) -> Vec<String> {
         self.keys.read().iter().map(|(id, _)| id.clone()).collect()
+    }
+
+    /// The ids as [`MasterKeys::ids`] gives them, each with a number by which nodes compare the key. The
+    /// number reveals nothing of the key.
+    pub fn fingerprints(&self) -> Vec<(String, i64)> {
+        let of_key = |key: &Key| i64::from_be_bytes(checksum(key.derived(b"fingerprint").bytes()));
+        self.keys.read().iter().map(|(id, key)| (id.clone(), of_key(key))).collect()
     }
 
     /// Encrypts `plain` with the current key. The result names that key.

@@ -156,3 +156,27 @@ fn a_power_cut_at_any_step_of_a_rotation_loses_no_key() {
         }
     }
 }
+
+#[test]
+fn an_old_file_with_its_old_key_never_replaces_the_newer_file() {
+    let root = Path::new("/");
+    for name in KEYS_FILES {
+        let (sim, master, keys) = directory_with_keys(1);
+        let disk = sim.mount();
+        let old = read_file(&*disk, &root.join(name), 1000).unwrap();
+        master.replace(format!("two={TWO}").as_bytes()).unwrap();
+        keys.follow(&*disk, &master).unwrap();
+        crate::disk::replace_file(&*disk, &root.join(name), old.into()).unwrap();
+        let read = DirectoryKeys::read(&*disk, root, &parse(&format!("one={ONE}")).unwrap());
+        assert!(matches!(read, Err(KeysFileError::UnknownKey(id)) if id == "two"));
+        let found = DirectoryKeys::read(&*disk, root, &master).unwrap();
+        assert_eq!(found.unseal(b"place", &sealed_by(&keys)).unwrap(), b"text");
+    }
+}
+
+#[test]
+fn a_fingerprint_depends_on_the_key_alone() {
+    let found = parse(&format!("a={ONE}\nb={TWO}\nc={ONE}")).unwrap().fingerprints();
+    assert_eq!(found[0], ("a".to_owned(), found[2].1));
+    assert_ne!(found[0].1, found[1].1);
+}

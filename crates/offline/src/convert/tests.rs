@@ -107,3 +107,22 @@ fn a_directory_in_use_or_a_wrong_key_changes_nothing() {
     assert!(refusal.message.ends_with("give the right key."), "{refusal}");
     assert_eq!(sim.changes(), before);
 }
+
+#[test]
+fn no_key_is_removed_while_a_moved_or_half_damaged_file_needs_it() {
+    let sim = plain_node(1);
+    let disk = sim.mount();
+    let first = StoppedNode { directories: vec!["/one".into()], ..node(&sim, 1) };
+    first.convert(Form::Encrypted, &|_| {}).unwrap();
+    let moved = Path::new("/two/t-1/00000000000000000007.log.swap");
+    disk.rename(Path::new(SEGMENTS[1]), moved).unwrap();
+    // The first sector looks like that of a plain segment.
+    let damaged = Path::new(SEGMENTS[0]);
+    let mut content = read_file(&*disk, damaged, u64::MAX).unwrap();
+    content[..512].fill(2);
+    replace_file(&*disk, damaged, content.into()).unwrap();
+
+    assert_eq!(node(&sim, 2).convert(Form::Plain, &|_| {}).unwrap(), 2);
+    assert_eq!(read_file(&*disk, damaged, u64::MAX).unwrap(), text(SEGMENTS[0]));
+    assert_eq!(read_file(&*disk, moved, u64::MAX).unwrap(), text(SEGMENTS[1]));
+}

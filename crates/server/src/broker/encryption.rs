@@ -40,7 +40,7 @@ pub fn check_without_keys(config: &Config, disk: &dyn Disk) -> Result<(), Config
     if source(config)?.is_some() {
         return Ok(());
     }
-    match format::directories(config).iter().find(|path| DirectoryKeys::exist(disk, path)) {
+    match format::directories(config).iter().find(|path| encryption::has_keys(disk, path)) {
         Some(path) => refuse(encryption::refusal_without_keys(path)),
         None => Ok(()),
     }

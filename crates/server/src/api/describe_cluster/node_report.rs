@@ -19,7 +19,7 @@ pub fn fields(node: &Node) -> TaggedFields {
         report::add_tier(&mut fields, &tiers.report(&node.image(), node.id));
     }
     if let Some(master) = &node.host.keys {
-        report::add_keys(&mut fields, &keys(node, master.ids()));
+        report::add_keys(&mut fields, &keys(node, master.fingerprints()));
     }
     fields
 }
@@ -37,7 +37,8 @@ fn of_itself(node: &Node) -> NodeReport {
     }
 }
 
-fn keys(node: &Node, loaded: Vec<String>) -> KeysReport {
+fn keys(node: &Node, master: Vec<(String, i64)>) -> KeysReport {
+    let (loaded, fingerprints): (Vec<_>, Vec<_>) = master.into_iter().unzip();
     let config = node.config();
     let paths = config.log_dirs.iter().chain([&config.metadata_log_dir]);
     let of_directories = paths.filter_map(|path| node.host.disk.keys_of(path));
@@ -47,7 +48,7 @@ fn keys(node: &Node, loaded: Vec<String>) -> KeysReport {
         needed.extend(master_keys_in_use(&node.image(), &loaded));
     }
     let problem = node.lifecycle.key_problem.borrow().clone();
-    KeysReport { loaded, needed: Vec::from_iter(needed), problem }
+    KeysReport { loaded, fingerprints, needed: Vec::from_iter(needed), problem }
 }
 
 fn directories(store: &Store) -> Vec<DirectoryReport> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use millrace_model::BrokerId;
-use millrace_protocol::report::KeysReport;
+use millrace_protocol::report::{KeysReport, NodeReport};
 
 use crate::commands::doctor::facts::{Broker, Facts};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
@@ -29,7 +29,9 @@ pub fn check(facts: &Facts, _: &Commands) -> Vec<Finding> {
     for id in all {
         let users = with_keys(facts, |keys| keys.needed.contains(id));
         let lacking = with_keys(facts, |keys| !keys.loaded.contains(id));
-        if !users.is_empty() && !lacking.is_empty() {
+        if let Some(finding) = differing(facts, id) {
+            findings.push(finding);
+        } else if !users.is_empty() && !lacking.is_empty() {
             let lacking = named("broker", lacking.iter());
             let problem = format!("The master key '{id}' is in use, and missing on {lacking}");
             let finding = Check::MasterKey.warning(problem);
@@ -59,9 +61,32 @@ fn unreadable(facts: &Facts) -> Option<Finding> {
     Some(finding.step("correct that before the next start, which needs the keys", []))
 }
 
+/// Brokers with a store read what the others have sealed, so one id must be one key.
+fn differing(facts: &Facts, id: &str) -> Option<Finding> {
+    let fingerprint = |broker: &Broker| {
+        let keys = broker.keys.as_ref().filter(|_| broker.tier.is_some())?;
+        keys.fingerprints.get(keys.loaded.iter().position(|loaded| loaded == id)?).copied()
+    };
+    let (first, wanted) =
+        facts.brokers.iter().find_map(|(first, broker)| Some((first, fingerprint(broker)?)))?;
+    let others = brokers(facts, |broker| fingerprint(broker).is_some_and(|own| own != wanted));
+    if others.is_empty() {
+        return None;
+    }
+    let others = named("broker", others.iter());
+    let problem = format!("The master key '{id}' of broker {first} is another key on {others}");
+    let finding = Check::MasterKey.warning(problem);
+    let finding =
+        finding.effect("the tiers that one broker seals with it cannot be read by another");
+    Some(finding.step("keep these keys, and rotate to a new id with one key for all nodes", []))
+}
+
 fn not_current(facts: &Facts, id: &str, users: &[BrokerId]) -> Finding {
     let note = |problem: String| Check::MasterKey.found(Severity::Note, problem);
-    let silent = brokers(facts, |broker| broker.report.is_none());
+    // A broker does not know the key of a directory that it could not read at its start.
+    let is_unsure =
+        |report: &NodeReport| report.directories.iter().any(|one| one.failure.is_some());
+    let silent = brokers(facts, |broker| broker.report.as_ref().is_none_or(is_unsure));
     if !users.is_empty() {
         let users = named("broker", users.iter());
         note(format!("The old master key '{id}' is still needed by {users}, for a disk or a tier"))
@@ -69,7 +94,7 @@ fn not_current(facts: &Facts, id: &str, users: &[BrokerId]) -> Finding {
     } else if !silent.is_empty() {
         let silent = named("broker", silent.iter());
         note(format!("The master key '{id}' may still be needed by {silent}"))
-            .step("keep it until all brokers run", [])
+            .step("keep it until all brokers run, with all their disks", [])
     } else {
         note(format!("No broker and no tier uses the master key '{id}'"))
             .step("if it is the new key, make it the first line on all nodes", [])

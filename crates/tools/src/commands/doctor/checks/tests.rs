@@ -363,7 +363,8 @@ fn late_uploads_are_critical_while_any_disk_fills() {
 fn give_keys(facts: &mut Facts, keys: [(&str, &str); 3]) {
     let ids = |text: &str| Vec::from_iter(text.split_whitespace().map(str::to_owned));
     for (id, (loaded, needed)) in (1..).zip(keys) {
-        let report = KeysReport { loaded: ids(loaded), needed: ids(needed), problem: None };
+        let report =
+            KeysReport { loaded: ids(loaded), needed: ids(needed), ..KeysReport::default() };
         broker(facts, id).report = Some(NodeReport::default());
         broker(facts, id).keys = Some(report).filter(|keys| !keys.loaded.is_empty());
     }
@@ -388,5 +389,30 @@ fn an_old_master_key_is_unused_only_if_every_broker_says_so() {
     });
     check("Warning master-key", "is off on broker 1", |facts| {
         give_keys(facts, [("", ""), ("new", "new"), ("new", "new")]);
+    });
+}
+
+#[test]
+fn a_failed_directory_may_need_an_old_master_key() {
+    check("Note master-key", "'old' may still be needed by broker 2", |facts| {
+        give_keys(facts, [("new old", "new"); 3]);
+        let directories = &mut broker(facts, 2).report.as_mut().unwrap().directories;
+        directories.resize_with(1, Default::default);
+        directories[0].failure = Some("Input/output error".to_owned());
+    });
+}
+
+#[test]
+fn brokers_with_a_store_need_the_same_key_under_one_id() {
+    let differ = |facts: &mut Facts, tier: Option<TierReport>| {
+        give_keys(facts, [("one", "one"); 3]);
+        for (id, fingerprint) in [(1, 7), (2, 7), (3, 8)] {
+            broker(facts, id).keys.as_mut().unwrap().fingerprints = vec![fingerprint];
+            broker(facts, id).tier.clone_from(&tier);
+        }
+    };
+    check("", "", |facts| differ(facts, None));
+    check("Warning master-key", "'one' of broker 1 is another key on broker 3", |facts| {
+        differ(facts, Some(TierReport::default()));
     });
 }
