@@ -4,7 +4,7 @@
 
 mod status;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use clap::Args;
 use millrace_client::admin::pages::name_of;
 use millrace_client::{ClusterClient, KeyQuery, Producer, ProducerOptions, ProducerRecord};
 use millrace_model::limits::{MAX_ERASURE_KEYS, MAX_ERASURE_TOPICS};
-use millrace_model::{ErrorCode, Offset, Uuid};
+use millrace_model::{ErrorCode, Offset, TopicName, Uuid};
 use serde_json::json;
 
 use crate::connect::Bootstrap;
@@ -27,7 +27,7 @@ const DEFAULT_WAIT_SECONDS: u32 = 60;
 /// Remove all records of a key from every replica and from the tier.
 #[derive(Args, Debug)]
 pub struct EraseArgs {
-    /// The topics, as a name or a regular expression over whole names
+    /// The topics, as names between `|`, or else as a regular expression over whole names
     #[arg(long, value_name = "REGEX", required_unless_present = "status")]
     topic: Option<String>,
     /// A key to erase; may be repeated
@@ -74,6 +74,10 @@ pub async fn run(args: EraseArgs) -> Result<(), Failure> {
     if args.status.is_none() && keys.is_empty() {
         return Err(Failure::missing("key"));
     }
+    // An unset variable of a script would erase all records of producers that send empty keys.
+    if let Some(place) = keys.iter().position(Bytes::is_empty) {
+        return Err(Failure::new(format!("Key #{} is empty; give the key to erase.", place + 1)));
+    }
     let cluster = args.bootstrap.cluster("erase")?;
     match args.status {
         Some(Some(id)) => return status::show(&cluster, id, seconds(0), output).await,
@@ -119,10 +123,20 @@ fn from_hex(text: &str) -> Result<Bytes, String> {
     Ok(digits.chunks(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect())
 }
 
-/// The topics that match, without internal ones.
+/// The names in a pattern that is only a list of names.
+fn listed_names(pattern: &str) -> Option<Vec<&str>> {
+    let names = Vec::from_iter(pattern.split(['|', ',']).map(str::trim));
+    names.iter().all(|name| TopicName::new(name).is_ok()).then_some(names)
+}
+
+/// The topics that match, without internal ones. In a list of names, a dot matches only itself.
 async fn matching_topics(cluster: &ClusterClient, pattern: &str) -> Result<Vec<String>, Failure> {
-    let filter = TopicFilter::new(pattern)?;
-    let mut names = Vec::new();
+    let listed = listed_names(pattern);
+    let filter = match listed {
+        Some(_) => TopicFilter::new(&pattern.replace('.', "\\."))?,
+        None => TopicFilter::new(pattern)?,
+    };
+    let mut names: Vec<String> = Vec::new();
     let mut internal = None;
     let mut pages = cluster.topic_pages(filter.prefix());
     while let Some(page) = pages.next_page().await? {
@@ -132,7 +146,13 @@ async fn matching_topics(cluster: &ClusterClient, pattern: &str) -> Result<Vec<S
         }
     }
     match internal {
-        _ if !names.is_empty() => Ok(names),
+        _ if !names.is_empty() => {
+            let is_left = |name: &&str| names.iter().all(|found| found.as_str() != *name);
+            for name in listed.into_iter().flatten().filter(is_left) {
+                eprintln!("WARN: {name} is left out: it is unknown, internal, or hidden from you.");
+            }
+            Ok(names)
+        }
         Some(name) => {
             Err(Failure::new(format!("Keys cannot be erased from the internal topic {name}.")))
         }
@@ -152,7 +172,11 @@ async fn search<'a>(
     let mut findings = Findings::new();
     for topic in topics {
         let searching = async {
+            let mut seen = BTreeSet::<&[u8]>::new();
             for (place, key) in keys.iter().enumerate() {
+                if !seen.insert(key.as_ref()) {
+                    continue;
+                }
                 let mut history = cluster.key_history(&KeyQuery::new(topic, key.clone())).await?;
                 while let Some(page) = history.next_page().await? {
                     for record in page {
