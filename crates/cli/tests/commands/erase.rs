@@ -44,6 +44,82 @@ fn reassign(node: &Node, topic: &str, replicas: [i32; 2]) {
     });
 }
 
+/// Three nodes whose first new log goes to the directory `second`.
+fn with_two_directories() -> [Node; 3] {
+    Node::cluster("log.dirs=second,data\nmetadata.log.dir=data\n")
+}
+
+/// Waits until at least so many partitions of a topic are described with these words.
+fn wait_described(node: &Node, topic: &str, words: &str, partitions: usize) {
+    wait::until(words, MINUTE, || {
+        let text = node.run(&format!("millrace topics {AT} --describe --topic {topic}")).output;
+        if text.matches(words).count() >= partitions { Ok(()) } else { Err(text) }
+    });
+}
+
+#[test]
+fn a_slip_in_the_options_erases_nothing_else() {
+    let node = Node::start("");
+    for topic in ["a.b", "a-b"] {
+        node.expect(&format!("millrace topics {AT} --create --topic {topic} --partitions 1"));
+        produce(&node, topic, "k:1\\n:2\\n");
+    }
+    let erase = format!("millrace erase {AT} --yes --topic");
+    node.check(&format!("{erase} a-b --key k --key ''"), 1, &["Key #2 is empty"]);
+    node.check(&format!("{erase} a-b --key-hex ''"), 1, &["Key #1 is empty"]);
+    let words = ["typo is left out", "Found 1 record in a.b.", "complete: 1 copies"];
+    node.check(&format!("{erase} 'a.b|typo' --key k --key k"), 0, &words);
+    node.check(&format!("{erase} 'a.*' --key k"), 0, &["a-b #1 0 1 0..0", "complete: 1 copies"]);
+}
+
+#[test]
+fn a_repaired_disk_brings_no_erased_record_back() {
+    let mut nodes = with_two_directories();
+    nodes[0].expect(&format!("millrace topics {AT} --create --topic t --replica-assignment 1:3"));
+    produce(&nodes[0], "t", "a:1\\nstudent-17:a-secret\\n");
+    nodes[2].process.terminate(MINUTE);
+    assert!(leaks(&nodes[2]).contains("second/t-0/"));
+    nodes[2].expect("mv second away && touch second");
+    start_again(&mut nodes[2]);
+    reassign(&nodes[0], "t", [1, 2]);
+    wait_described(&nodes[0], "t", "Replicas: 1,2\t", 1);
+    let erase = format!("millrace erase {AT} --topic t --key student-17 --yes --wait 50");
+    nodes[0].check(&erase, 0, &["is complete"]);
+    reassign(&nodes[0], "t", [1, 3]);
+    let in_sync = "Replicas: 1,3\tIsr: 1,3\t";
+    wait_described(&nodes[0], "t", in_sync, 1);
+
+    // The old log ends where the new one does, and the start finds it first.
+    nodes[2].process.terminate(MINUTE);
+    wait_described(&nodes[0], "t", "Isr: 1\t", 1);
+    nodes[2].expect("rm second && mv away second");
+    start_again(&mut nodes[2]);
+    wait_described(&nodes[0], "t", in_sync, 1);
+    wait::until("broker 3 has the new copy alone", MINUTE, || {
+        let found = leaks(&nodes[2]);
+        let size = |node: &Node| node.run("cat */t-0/*.log | wc -c").output;
+        if found.is_empty() && size(&nodes[2]) == size(&nodes[0]) { Ok(()) } else { Err(found) }
+    });
+}
+
+#[test]
+fn a_failed_directory_does_not_keep_the_other_replicas_closed() {
+    let mut nodes = with_two_directories();
+    // A second for each lost replica would be more than the test waits.
+    let assignment = ["1:3"; 160].join(",");
+    nodes[0].expect(&format!(
+        "millrace topics {AT} --create --topic t --replica-assignment {assignment}"
+    ));
+    produce(&nodes[0], "t", &String::from_iter((0..2000).map(|key| format!("{key}:1\\n"))));
+    nodes[2].process.terminate(MINUTE);
+    wait_described(&nodes[0], "t", "Isr: 1\t", 160);
+    let sound = nodes[2].expect("ls -d data/t-*").lines().count();
+    nodes[0].check(&format!("millrace erase {AT} --topic t --key 7 --yes --wait 0"), 0, &[]);
+    nodes[2].expect("mv second away && touch second");
+    start_again(&mut nodes[2]);
+    wait_described(&nodes[0], "t", "Isr: 1,3\t", sound);
+}
+
 #[test]
 fn it_shows_asks_erases_and_keeps_all_other_offsets() {
     let node = Node::start("");

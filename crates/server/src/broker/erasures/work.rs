@@ -100,7 +100,7 @@ impl Work {
         let store = &node.broker().store;
         let recorded = image.partition(id).and_then(|partition| partition.directory(node.id));
         let place = recorded.filter(|directory| *directory != UNASSIGNED_DIRECTORY);
-        match (store.presence(id, topic, place), recorded) {
+        let wait = match (store.presence(id, topic, place), recorded) {
             // A former log goes with the other copies, or at the start that finds its directory.
             (Presence::Empty, _) | (Presence::Unavailable, None) => {
                 store.note_nothing_to_erase(id, order);
@@ -108,13 +108,15 @@ impl Work {
             }
             // The log is about to be deleted, or a newer image has given it back to this broker.
             (_, None) => return false,
-            (_, Some(_)) => {}
-        }
+            // A failed directory may have thousands of logs, and the closed replicas of others wait.
+            (Presence::Unavailable, Some(_)) => Duration::ZERO,
+            (_, Some(_)) => LOG_WAIT,
+        };
         let retry = self.retries.get(&id).copied();
         if retry.is_some_and(|(due, _)| node.host.clock.now() < due) {
             return false;
         }
-        let Err(why) = erase_log(&node, id).await else {
+        let Err(why) = erase_log(&node, id, wait).await else {
             self.retries.remove(&id);
             return true;
         };
@@ -174,12 +176,12 @@ impl Work {
 }
 
 /// Wakes a replica, and erases its log. The error says why not.
-async fn erase_log(node: &Node, id: PartitionId) -> Result<(), String> {
+async fn erase_log(node: &Node, id: PartitionId, wait: Duration) -> Result<(), String> {
     let broker = node.broker();
     broker.replicas.wake(id);
     // The replica stays awake while it is held.
     let _replica = broker.replicas.get(id);
-    let deadline = node.host.clock.now() + LOG_WAIT;
+    let deadline = node.host.clock.now() + wait;
     loop {
         if let Some(log) = broker.store.log(id) {
             return broker.store.erase(&log).await.map_err(|error| error.to_string());
