@@ -88,6 +88,27 @@ async fn a_missing_or_damaged_object_costs_only_its_offsets() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damage_in_the_only_replica_stops_neither_earlier_uploads_nor_retention() {
+    let mut tiered = Tiered::start("", &[]).await;
+    tiered.bucket.set_faults(Faults { fail_percent: 100, ..Faults::default() });
+    tiered.produce(0..27).await;
+    let second = tiered.node.path().join("t-0/00000000000000000006.log");
+    let damage = async {
+        let mut content = std::fs::read(&second).unwrap();
+        content[100] ^= 1;
+        std::fs::write(&second, content).unwrap();
+    };
+    let node = tiered.node.restart_after(damage).await;
+    let tiered = Tiered { wire: node.connect().await, node, ..tiered };
+    tiered.bucket.set_faults(Faults::default());
+    wait_for_local_start(&tiered.node, 6).await;
+    assert_eq!((tiered.pointer().start.get(), tiered.pointer().end.get()), (0, 6));
+
+    set(&tiered.node, &[("retention.ms", "1000")]).await;
+    until(|| tiered.pointer().start.get() == 27).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_that_cannot_work_stops_the_start_and_its_options_are_static() {
     let tasks = Tasks::on(Handle::current());
     let host = Host::real(tasks.clone(), tasks);

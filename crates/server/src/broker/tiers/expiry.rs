@@ -6,7 +6,7 @@ use std::sync::Arc;
 use millrace_host::{Tasks, log_grouped};
 use millrace_model::{LeaderEpoch, Offset, Planted, Tier, Timestamp};
 use millrace_protocol::batch::batches;
-use millrace_storage::Log;
+use millrace_storage::{Log, ReadError};
 use millrace_tier::core::retention::{self, Retained, expiry};
 use millrace_tier::{Source, TierError};
 
@@ -111,6 +111,8 @@ async fn never_uploaded(local: &Local, pointer: Tier) -> Result<(Vec<Retained>, 
 
 /// Reads the ages of the first local `segments` from their batches, as far as the time indexes call
 /// them expired. They begin at `from`. Returns when the next one may expire.
+///
+/// The age of damaged records is not known. As in a local log, they go with the next intact segment.
 async fn learn_ages(
     local: &Local,
     from: Offset,
@@ -121,29 +123,43 @@ async fn learn_ages(
     let log = local.replica.log();
     let old = OldRecords::find(log, retention_ms, now).await?;
     let mut from = from.max(local.offsets.local_start);
-    for segment in segments {
-        if segment.end > old.end {
-            break;
+    let ends = segments.iter().map(|segment| segment.end).take_while(|end| *end <= old.end);
+    let ends = Vec::from_iter(ends);
+    let (mut first, mut newest) = (0, Timestamp::NONE);
+    for (place, end) in ends.into_iter().enumerate() {
+        let (own, is_intact) = newest_timestamp(log, from..end, tasks).await?;
+        (from, newest) = (end, newest.max(own));
+        if !is_intact {
+            continue;
         }
-        let newest = newest_timestamp(log, from..segment.end, tasks).await?;
-        segment.expires_from = Some(newest).filter(|newest| newest.get() >= 0);
-        match segment.expires_from.and_then(|newest| expiry(newest, retention_ms)) {
-            Some(at) if at <= now => from = segment.end,
+        let age = Some(newest).filter(|newest| newest.get() >= 0);
+        segments[first..=place].iter_mut().for_each(|segment| segment.expires_from = age);
+        match age.and_then(|newest| expiry(newest, retention_ms)) {
+            Some(at) if at <= now => (first, newest) = (place + 1, Timestamp::NONE),
             later => return Ok(later.unwrap_or(NEVER)),
         }
     }
     Ok(old.next.and_then(|next| expiry(next, retention_ms)).unwrap_or(NEVER))
 }
 
+/// The largest timestamp of the intact batches, and whether all are intact.
 async fn newest_timestamp(
     log: &Arc<Log>,
     mut offsets: Range<Offset>,
     tasks: &Tasks,
-) -> Result<Timestamp, TierError> {
-    let mut newest = Timestamp::NONE;
+) -> Result<(Timestamp, bool), TierError> {
+    let (mut newest, mut is_intact) = (Timestamp::NONE, true);
     while !offsets.is_empty() {
         let from = offsets.start;
-        for read in Source::batches(log, offsets.clone(), tasks).await? {
+        let reads = match Source::batches(log, offsets.clone(), tasks).await {
+            Err(ReadError::Damaged { to, .. }) => {
+                offsets.start = to;
+                is_intact = false;
+                Vec::new()
+            }
+            reads => reads?,
+        };
+        for read in reads {
             for header in batches(&read).filter_map(|batch| batch.ok()?.header().ok()) {
                 newest = newest.max(header.max_timestamp);
                 offsets.start = header.next_offset();
@@ -154,5 +170,5 @@ async fn newest_timestamp(
         }
         tokio::task::yield_now().await;
     }
-    Ok(newest)
+    Ok((newest, is_intact))
 }

@@ -84,6 +84,22 @@ pub(super) fn needs_manifest(node: &Node, pointer: Tier) -> bool {
     pointer.manifest.is_some() && (pointer.cleaned < pointer.start || has_former_key)
 }
 
+/// The segments that end before the `damaged` offset. An upload that is bound to fail writes nothing.
+fn before_damage(
+    segments: &[LocalSegment],
+    damaged: Option<Offset>,
+) -> Result<&[LocalSegment], TierError> {
+    let Some(at) = damaged else { return Ok(segments) };
+    let intact = segments.partition_point(|one| one.end <= at);
+    if intact == 0 && !segments.is_empty() {
+        return Err(TierError::Local(format!(
+            "the local log is damaged at offset {at}, so later records stay on the disk until another \
+             replica leads or the damaged ones expire; see \"Damaged data\" in the manual"
+        )));
+    }
+    Ok(&segments[..intact])
+}
+
 impl Visit {
     /// It ends early if this broker loses the leadership, or the topic loses this `tier`.
     pub async fn run(
@@ -131,8 +147,10 @@ impl Visit {
         }
         let image = node.image();
         let tier = with_pointer(&image, self.id, pointer).ok_or(TierError::Changed)?;
+        let damaged = local.and_then(|local| local.replica.log().damaged_from());
+        let taken =
+            before_damage(plan::of_one_change(&due), damaged.filter(|at| *at >= pointer.end))?;
         let mut change = Change::begin(node, tiers, &tier, self.epoch).await?;
-        let taken = plan::of_one_change(&due);
         if let Some(local) = local {
             let from = local.first_pending(pointer);
             let segments = Vec::from_iter(taken.iter().map(|one| one.base.max(from)..one.end));
