@@ -75,6 +75,32 @@ async fn retention_counts_each_byte_once_and_goes_by_the_times_of_the_records() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn work_that_has_waited_does_not_apply_a_retention_that_was_taken_back() {
+    let mut tiered = Tiered::filled("remote.log.manager.copier.thread.pool.size=1\n").await;
+    // An upload of another topic holds the only turn.
+    tiered.delay(600_000);
+    create_with(&mut tiered.wire, "u", &TIERED).await;
+    for _ in 0..3 {
+        produce(&mut tiered.wire, "u", tiered.began).await;
+    }
+    until(|| tiered.report().lagging_partitions == 1).await;
+    set(&tiered.node, &[("retention.ms", "1000")]).await;
+    tiered.produce(27..39).await;
+    until(|| tiered.report().lagging_partitions == 2).await;
+    set(&tiered.node, &[("retention.ms", "-1")]).await;
+
+    tiered.bucket.set_faults(Faults::default());
+    let disable = [
+        ("remote.storage.enable", 0, Some("false")),
+        ("remote.log.delete.on.disable", 0, Some("true")),
+    ];
+    let answer = alter(&mut tiered.wire, false, &[(2, "u", &disable)]).await;
+    assert!(answer[0].starts_with('0'), "{answer:?}");
+    until(|| tiered.pointer().end.get() >= 30).await;
+    assert_eq!(tiered.pointer().start.get(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_that_are_not_copied_expire_without_a_store() {
     let mut tiered = Tiered::start("", &[]).await;
     tiered.bucket.set_faults(Faults { fail_percent: 100, ..Faults::default() });

@@ -11,9 +11,9 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use millrace_config::{Config, broker, configs_of};
+use millrace_config::{Config, broker};
 use millrace_host::log_limited;
-use millrace_metadata::{Delta, Image, Resource, ResourceKind};
+use millrace_metadata::{Delta, Image, ResourceKind};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, Tier, TierId, TierSettings, Timestamp};
 use millrace_replication::{PartitionWatcher, TierBacklog};
 use millrace_tier::core::retention::expiry;
@@ -21,8 +21,7 @@ use millrace_tier::limits::{MAX_IDLE_LOOK, MAX_LOOKS_OF_A_ROUND};
 use millrace_tier::{TierError, key_tag};
 use tokio::time::Instant;
 
-use super::visit::{Local, Outcome, Visit, copies_at_once, needs_manifest};
-use crate::broker::log_settings::tier_settings;
+use super::visit::{Local, Outcome, Visit, copies_at_once, needs_manifest, settings_of};
 use crate::node::Node;
 use crate::node::tiers::agenda::Agenda;
 use crate::node::tiers::{Tiers, led_epoch, name_of, tier_of};
@@ -198,8 +197,8 @@ impl Leaderships {
     fn look(&mut self, id: PartitionId, now: Instant) {
         let broker = self.node.broker();
         let times = &self.tiers.times;
-        let known = self.image.tier(id).zip(self.image.topic(id.topic));
-        let Some((led, (pointer, topic))) = self.led.get_mut(&id).zip(known) else { return };
+        let known = self.image.tier(id).zip(settings_of(&self.node, &self.image, id));
+        let Some((led, (pointer, settings))) = self.led.get_mut(&id).zip(known) else { return };
         let backlog = broker.replicas.tier_backlog(id).filter(|log| log.leader_epoch == led.epoch);
         let Some(backlog) = backlog else {
             // The replica has not taken up the leadership yet.
@@ -217,8 +216,6 @@ impl Leaderships {
             led.is_swept = true;
             self.tiers.sweep_soon(&tier);
         }
-        let own = configs_of(&self.image, &Resource::topic(&topic.name));
-        let settings = tier_settings(&self.node.config().settings, own);
         // While the store fails, visits are few and slow. The lag must grow all the same.
         if copies_at_once(&settings)
             && let Some(local) =

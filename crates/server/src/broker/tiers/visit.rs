@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use millrace_config::configs_of;
+use millrace_metadata::{Image, Resource};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, Tier, TierId, TierSettings, Timestamp};
 use millrace_replication::{OffsetsView, Replica};
 use millrace_storage::LocalSegment;
@@ -11,6 +13,7 @@ use millrace_tier::core::retention::expiry;
 use millrace_tier::{TierError, key_tag};
 
 use super::expiry::{NEVER, OldRecords, expire};
+use crate::broker::log_settings::tier_settings;
 use crate::node::Node;
 use crate::node::tiers::attachment::attachment_for;
 use crate::node::tiers::{Change, Tiers, led_epoch, name_of, with_pointer};
@@ -70,6 +73,12 @@ impl Local {
         };
         plan::due(&backlog).to_vec()
     }
+}
+
+/// The settings of a partition's tier; `None` if its topic is gone.
+pub(super) fn settings_of(node: &Node, image: &Image, id: PartitionId) -> Option<TierSettings> {
+    let own = configs_of(image, &Resource::topic(&image.topic(id.topic)?.name));
+    Some(tier_settings(&node.config().settings, own))
 }
 
 /// Whether a closed segment is due at any age.
@@ -132,6 +141,10 @@ impl Visit {
             local = Some(Local::of(replica, self.epoch)?);
         }
         let local = local.as_ref();
+        // The visit may have waited long, and a retention that was raised meanwhile must hold.
+        if settings_of(node, &node.image(), self.id) != Some(self.settings) {
+            return Err(TierError::Changed);
+        }
         // The pointer is read after the local start, so it covers all that local retention has deleted.
         let pointer = || node.image().tier(self.id).ok_or(TierError::Changed);
         let before = pointer()?;
