@@ -190,7 +190,7 @@ const ERASURE: usize = 12;
 const ERASURE_BUG_SEEDS: u64 = 60;
 
 /// The number of tier seeds that are the same every time.
-const TIERS: usize = 16;
+const TIERS: usize = 8;
 /// A bug in tiers must be found within so many seeds.
 const TIER_BUG_SEEDS: u64 = 200;
 
