@@ -88,7 +88,12 @@ pub fn failure(error: &clap::Error, line: &[OsString]) -> Failure {
     {
         return Failure::new(format!("error: millrace has no command '{word}'; {tip}"));
     }
-    arguments::failure(error)
+    let failure = arguments::failure(error);
+    // The status 1 of `get` says that a key has no record.
+    if error.use_stderr() && line.get(1).is_some_and(|verb| verb == "get") {
+        return failure.with_exit_code(2);
+    }
+    failure
 }
 
 #[cfg(test)]

@@ -129,6 +129,18 @@ async fn pages_go_both_ways_with_and_without_an_index() {
     expect(&node, "requests_total{api='LookUpKey'} 24").await;
 }
 
+#[tokio::test]
+async fn a_request_that_names_a_partition_twice_is_refused() {
+    let node = TestNode::start("").await;
+    let mut wire = node.connect().await;
+    create_with(&mut wire, "t", INDEXED).await;
+    let partitions = Vec::from_iter([0, 1, 0].map(|index| LookUpPartition::new(index, -1)));
+    let request = LookUpKeyRequest { partitions, ..newest("t", "a") };
+    let answer: LookUpKeyResponse = wire.ask(0, &request).await;
+    let codes = Vec::from_iter(answer.partitions.iter().map(|result| code(result.error_code)));
+    assert_eq!(codes, [ErrorCode::InvalidRequest; 3]);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn open_and_aborted_transactions_are_not_seen() {
     let (node, mut producer) = transaction_coordinator::start("").await;

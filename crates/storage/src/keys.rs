@@ -15,6 +15,10 @@ pub(crate) mod search;
 
 pub use millrace_protocol::hash::key_fingerprint;
 
+/// One step of a search or of the indexer takes no further batch once decompression has added so many
+/// bytes. A batch may grow more than a thousandfold, so stored bytes do not bound the work.
+pub(crate) const STEP_UNPACKED_BYTES: u64 = 32 << 20;
+
 /// The part of a fingerprint that an index stores.
 pub(crate) fn short_hash(fingerprint: u64) -> u32 {
     (fingerprint >> 32) as u32

@@ -17,7 +17,7 @@ use crate::support::*;
 const DATA: &str = "/data";
 const FIRST: &str = "/data/t-0/00000000000000000000.log";
 
-fn master(random: Random) -> MasterKeys {
+pub fn master(random: Random) -> MasterKeys {
     MasterKeys::parse(b"one=AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=", random).unwrap()
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_host::disk::OpenMode;
 use millrace_host::disk::sim::SimDisk;
+use millrace_host::encryption::DirectoryKeys;
 use millrace_host::{Host, Random};
 use millrace_model::{
     BrokerEpoch, DirectoryId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Uuid,
@@ -20,9 +21,10 @@ use millrace_storage::{
 };
 use millrace_testkit::cases;
 
+use crate::encrypted::{master, with_keys};
 use crate::support::*;
 
-const DIRECTORIES: [&str; 2] = ["/a", "/b"];
+const DIRECTORIES: [&str; 2] = ["/data", "/b"];
 const KEYS: u64 = 12;
 
 /// The offset and the value of each record of a key, oldest first.
@@ -59,7 +61,7 @@ async fn pause(millis: u64) {
 
 impl Machine {
     async fn start(sim: &SimDisk, settings: LogSettings, cache_bytes: usize) -> Machine {
-        let host = host_with_clock(sim, 1).0;
+        let host = with_keys(host_with_clock(sim, 1).0, sim);
         let mut options = options(Path::new(DIRECTORIES[0]), host.clone(), Arc::default());
         let id = DirectoryId(Uuid([8; 16]));
         options.directories.push(LogDirectory { path: DIRECTORIES[1].into(), id });
@@ -369,7 +371,13 @@ fn a_look_up_agrees_with_a_full_scan_of_segments_with_several_runs() {
 /// its 11,000 records has a key of its own.
 async fn filled(settings: LogSettings) -> Machine {
     let machine = Machine::start(&SimDisk::new(1), settings, 1 << 20).await;
-    for batch in 0..1_100 {
+    fill(&machine, 0..1_100).await;
+    machine
+}
+
+/// Writes batches of 10 kB, each with the next ten keys.
+async fn fill(machine: &Machine, batches: std::ops::Range<u64>) {
+    for batch in batches {
         let records = Vec::from_iter((0..10).map(|n| (10 * batch + n, Some(vec![7; 1_000]))));
         machine.write(None, Compression::None, &records);
         if batch % 50 == 49 {
@@ -377,7 +385,6 @@ async fn filled(settings: LogSettings) -> Machine {
             pause(10).await;
         }
     }
-    machine
 }
 
 impl Machine {
@@ -468,4 +475,63 @@ async fn a_damaged_batch_is_an_error_and_never_a_missing_key() {
             done[0].failure
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_index_on_an_encrypted_disk_is_encrypted_and_outlives_starts() {
+    let machine = Machine::start(&SimDisk::new(1), indexed(6 << 20), 1 << 20).await;
+    let switch_on = |stopped: &Machine| {
+        let master = master(Random::from_seed(7));
+        DirectoryKeys::create(&*stopped.sim.mount(), Path::new(DIRECTORIES[0]), &master).unwrap();
+    };
+    let mut machine = machine.restart(true, switch_on).await;
+    // A start closes the active segment. Its index then lacks a run, and takes no append.
+    for (batches, clean) in [(0..300, true), (300..600, false), (600..1_100, true)] {
+        fill(&machine, batches).await;
+        machine = machine.restart(clean, |_| {}).await;
+    }
+    // These look-ups notice what the power cut has left of an index.
+    machine.most_read().await;
+    pause(100).await;
+    assert!(machine.most_read().await < 30_000);
+    let files = machine.files(".keyindex");
+    assert!(files.len() >= 3, "{:?}", files.keys());
+    assert!(files.values().all(|file| !file.windows(4).any(|part| part == b"MKI1")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_look_up_counts_what_it_decompresses_and_pauses_at_its_limit() {
+    const BATCH_BYTES: u64 = 8 << 20;
+    for key_index in [false, true] {
+        let settings = LogSettings { key_index, ..indexed(6 << 20) };
+        let machine = Machine::start(&SimDisk::new(1), settings, 1 << 20).await;
+        for number in 0..10 {
+            let large = (0, Some(vec![0; BATCH_BYTES as usize]));
+            machine.write(None, Compression::Zstd, &[large, (1 + number % 2, None)]);
+        }
+        machine.commit().await;
+        for forward in [false, true] {
+            let search = KeySearch::new(key(1), forward, Offset(0)..Offset(20), 100);
+            let searches = vec![LogSearch { log: machine.log.clone(), search, failure: None }];
+            let mut budget = LookUpBudget { read_bytes: 1 << 20, ..LookUpBudget::default() };
+            let search = look_up(&machine.host.tasks, searches, &mut budget).await.remove(0).search;
+            assert!(!search.offsets.is_empty() && search.read_bytes >= BATCH_BYTES, "{search:?}");
+            let (history, _) = machine.look_up(key(1), forward, 100, 1 << 20).await;
+            let offsets = Vec::from_iter(history.iter().map(|record| record.0.get()));
+            assert_eq!(offsets, [1, 5, 9, 13, 17]);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn searches_for_different_keys_share_a_call() {
+    let machine = filled(indexed(6 << 20)).await;
+    let [one, other] = [key(3_333), key(7_777)];
+    let searches = [one.clone(), one, other].map(|key| {
+        let search = KeySearch::new(key, false, Offset(0)..Offset(11_000), 1);
+        LogSearch { log: machine.log.clone(), search, failure: None }
+    });
+    let done = look_up(&machine.host.tasks, searches.into(), &mut LookUpBudget::default()).await;
+    let found = Vec::from_iter(done.iter().map(|one| one.search.found[0].offset.get()));
+    assert_eq!(found, [3_333, 3_333, 7_777]);
 }

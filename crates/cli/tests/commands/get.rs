@@ -87,6 +87,11 @@ async fn get_finds_a_key_in_any_partition() {
     let expected = json!({"topic": "t", "partition": 1, "offset": 0, "timestamp": 1000, "encoding": "base64",
         "key": "/wA=", "value": "YmluYXJ5", "deleted": false, "headers": []});
     assert_eq!(document, expected);
+    assert_eq!(get("--key _wA --key-format base64", 0, &[]), "binary");
+    get("", 2, &["--key <KEY>"]);
+    get("--key a --max-read-mib x", 2, &["invalid value"]);
+    get("--help", 0, &["2 after a failure"]);
+    check(&node, "get --topic 'a b' --key a", 2, &["'a b' is not a valid name"]);
     get("--key f --key-format hex", 2, &["not hex"]);
     get("--key a --partition 7", 2, &["topic t has no partition 7"]);
     check(&node, "get --topic missing --key a", 2, &["Topic missing does not exist"]);

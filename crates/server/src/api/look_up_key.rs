@@ -7,8 +7,10 @@
 //! in a partition, and when the request has read or found its limit of bytes. The client then sends the
 //! answer's `Cursor` to go on, until `IsComplete`. A cursor is the first offset that is left going
 //! forward, and the end of those that are left going back; -1 begins a search. `PartitionCount` shows a
-//! client that the topic has grown. Offsets before the local log are searched in the tier.
+//! client that the topic has grown. Offsets before the local log are searched in the tier. A
+//! request that names a partition twice is invalid.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +51,11 @@ pub async fn handle(context: &Context, request: LookUpKeyRequest) -> LookUpKeyRe
     let image = context.node.image();
     let granted = context.authorize(Operation::Read, ResourceKind::Topic, &request.topic).await;
     let topic = granted.and_then(|topic| {
+        // An index answers from memory, which no limit of bytes would stop.
+        let mut named = BTreeSet::new();
+        if !request.partitions.iter().all(|asked| named.insert(asked.partition_index)) {
+            return Err(ErrorCode::InvalidRequest);
+        }
         image.topic_named(topic.name()).ok_or(ErrorCode::UnknownTopicOrPartition)
     });
     let topic = match topic {

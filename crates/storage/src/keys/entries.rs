@@ -5,7 +5,7 @@ use std::ops::Range;
 use millrace_model::limits::KEY_RUN_ENTRIES;
 use millrace_model::{Offset, Uuid};
 
-use super::{key_fingerprint, short_hash};
+use super::{STEP_UNPACKED_BYTES, key_fingerprint, short_hash};
 use crate::batch::{self, BatchPlace, Header};
 use crate::error::StorageError;
 use crate::names::FileKind;
@@ -68,31 +68,41 @@ impl Entries {
         self.pairs.len() >= KEY_RUN_ENTRIES
     }
 
-    /// Adds the keys of the next batch. Records of aborted transactions count, markers do not.
-    pub(crate) fn add(&mut self, topic: Uuid, header: &Header, whole: &[u8]) -> Result<(), String> {
+    /// Adds the keys of the next batch. Records of aborted transactions count, markers do not. Returns
+    /// the bytes that decompression has added.
+    pub(crate) fn add(
+        &mut self,
+        topic: Uuid,
+        header: &Header,
+        whole: &[u8],
+    ) -> Result<u64, String> {
+        let mut unpacked = 0usize;
         let distance = u32::try_from(header.base_offset.get() - self.from.get());
         let distance = distance.map_err(|_| "a batch has a wrong offset".to_owned())?;
         if !header.is_control() {
             let records = batch::records(whole)?;
             for record in records.iter() {
-                if let Some(key) = record.map_err(|error| error.to_string())?.key {
+                let record = record.map_err(|error| error.to_string())?;
+                unpacked += record.size;
+                if let Some(key) = record.key {
                     let hash = short_hash(key_fingerprint(topic, key));
                     self.pairs.push(u64::from(hash) << 32 | u64::from(distance));
                 }
             }
         }
         self.end = Mark::behind(self.end.position, header);
-        Ok(())
+        Ok(unpacked.saturating_sub(whole.len()) as u64)
     }
 
     /// Adds the next batches of a segment, about `bytes` of them at most; waits for the disk. After an
-    /// error the entries must not be used.
+    /// error the entries must not be used. Returns the bytes that decompression has added.
     pub(crate) fn read(
         &mut self,
         topic: Uuid,
         segment: &SegmentView,
         bytes: u64,
-    ) -> Result<(), StorageError> {
+    ) -> Result<u64, StorageError> {
+        let mut unpacked = 0;
         let until = self.end.position.saturating_add(bytes);
         let flaw = segment.files.read(FileKind::Log, |file| {
             let buffer = ReadBuffer::default();
@@ -108,15 +118,16 @@ impl Entries {
                 if let Err(why) = place.check(&header) {
                     return Ok(Some(why));
                 }
-                if position >= until || self.is_full() {
+                if position >= until || self.is_full() || unpacked >= STEP_UNPACKED_BYTES {
                     return Ok(None);
                 }
-                if let Err(why) = self.add(topic, &header, scanner.batch(position, &header)?) {
-                    return Ok(Some(why));
+                match self.add(topic, &header, scanner.batch(position, &header)?) {
+                    Ok(added) => unpacked += added,
+                    Err(why) => return Ok(Some(why)),
                 }
             }
         })?;
-        flaw.map_or(Ok(()), |why| {
+        flaw.map_or(Ok(unpacked), |why| {
             Err(StorageError::corrupt(&segment.files.path(FileKind::Log), why))
         })
     }

@@ -1,13 +1,15 @@
 //! One look-up in one partition: which offsets are left, and what it has found. It is given batches,
 //! from a log or from the tier.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
 use millrace_model::limits::{MAX_LOOK_UP_ANSWER_BYTES, MAX_LOOK_UP_READ_BYTES};
 use millrace_model::{Offset, Timestamp};
-use millrace_protocol::batch::{Record, TimestampType};
+use millrace_protocol::batch::{BatchError, Record, RecordSet, TimestampType};
 
+use super::STEP_UNPACKED_BYTES;
 use crate::batch::{self, Header};
 use crate::error::{ReadError, StorageError};
 use crate::txn_index::AbortedTransaction;
@@ -33,7 +35,7 @@ pub struct KeyRecord {
 /// What the look-ups of one request may still use. The last step may take more.
 #[derive(Clone, Copy, Debug)]
 pub struct LookUpBudget {
-    /// Bytes of batches and indexes to read.
+    /// Bytes of batches and indexes to read. Batches count as they are after decompression.
     pub read_bytes: u64,
     /// Bytes of records to find.
     pub answer_bytes: usize,
@@ -93,7 +95,7 @@ impl KeySearch {
 
     /// Searches whole batches, which are all that can hold the key among the offsets `covered`. These
     /// must be next in the order of the search. It may decompress, so it must not run on a thread that
-    /// serves sockets.
+    /// serves sockets. It stops early only if the search must pause.
     ///
     /// # Errors
     /// If a batch is malformed.
@@ -104,18 +106,19 @@ impl KeySearch {
         aborted: &[AbortedTransaction],
         budget: &mut LookUpBudget,
     ) -> Result<(), ReadError> {
-        self.search_with(parts, covered, budget, |header| Ok(is_aborted(header, aborted)))
+        self.search_with(parts, covered, budget, |header| Ok(is_aborted(header, aborted))).map(drop)
     }
 
     /// Like [`KeySearch::search_batches`]. `is_aborted` is asked only about transactional batches with
-    /// the key. After its error the search can go on from where it is.
+    /// the key. After its error the search can go on from where it is. Returns whether it has passed
+    /// all of `covered`.
     pub(crate) fn search_with<E: From<ReadError>>(
         &mut self,
         parts: &[Bytes],
         covered: &Range<Offset>,
         budget: &mut LookUpBudget,
         mut is_aborted: impl FnMut(&Header) -> Result<bool, E>,
-    ) -> Result<(), E> {
+    ) -> Result<bool, E> {
         let mut batches = Vec::new();
         for part in parts {
             self.count_read(part.len() as u64, budget);
@@ -126,37 +129,64 @@ impl KeySearch {
             batches.reverse();
         }
         let wanted = self.offsets.start.max(covered.start)..self.offsets.end.min(covered.end);
+        let mut unpacked = 0;
         for (header, whole) in batches {
             let is_wanted = header.base_offset < wanted.end && header.next_offset() > wanted.start;
             if !is_wanted || header.is_control() {
                 continue;
             }
             let records = batch::records(whole).map_err(|why| malformed(&header, why))?;
-            let mut matching = Vec::new();
-            for record in records.iter() {
-                let record = record.map_err(|error| malformed(&header, error.to_string()))?;
-                if record.key == Some(&self.key[..]) && wanted.contains(&record.offset) {
-                    matching.push(record);
+            let (matching, bytes) = self
+                .matching(&records, &wanted)
+                .map_err(|error| malformed(&header, error.to_string()))?;
+            let added = bytes.saturating_sub(whole.len()) as u64;
+            self.count_read(added, budget);
+            unpacked += added;
+            let is_skipped =
+                matching.is_empty() || header.is_transactional() && is_aborted(&header)?;
+            if !is_skipped {
+                for record in matching {
+                    self.keep(&header, &record, budget);
+                    if !self.takes_more(budget) {
+                        return Ok(false);
+                    }
                 }
             }
-            if matching.is_empty() || header.is_transactional() && is_aborted(&header)? {
-                continue;
-            }
-            if !self.oldest_first {
-                matching.reverse();
-            }
-            for record in matching {
-                self.keep(&header, &record, budget);
-                if !self.takes_more(budget) {
-                    return Ok(());
-                }
+            if unpacked >= STEP_UNPACKED_BYTES && budget.read_bytes == 0 {
+                let start = header.base_offset.max(wanted.start);
+                self.pass(&(start..header.next_offset().min(wanted.end)));
+                return Ok(false);
             }
         }
         self.pass(covered);
-        Ok(())
+        Ok(true)
     }
 
-    pub(crate) fn takes_more(&self, budget: &LookUpBudget) -> bool {
+    /// As many records with the key as the search still takes, in its order, and the bytes of all
+    /// records.
+    fn matching<'a>(
+        &self,
+        records: &'a RecordSet<'_>,
+        wanted: &Range<Offset>,
+    ) -> Result<(VecDeque<Record<'a>>, usize), BatchError> {
+        let room = self.max_records.saturating_sub(self.found.len()).max(1);
+        let (mut matching, mut bytes) = (VecDeque::new(), 0);
+        for record in records.iter() {
+            let record = record?;
+            bytes += record.size;
+            if record.key == Some(&self.key[..]) && wanted.contains(&record.offset) {
+                if self.oldest_first {
+                    matching.push_back(record);
+                } else {
+                    matching.push_front(record);
+                }
+                matching.truncate(room);
+            }
+        }
+        Ok((matching, bytes))
+    }
+
+    fn takes_more(&self, budget: &LookUpBudget) -> bool {
         self.found.len() < self.max_records && budget.answer_bytes > 0
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_host::{Tasks, log_limited};
-use millrace_model::Offset;
+use millrace_model::{Offset, Uuid};
 
 use super::Log;
 use crate::batch::{self, Header};
@@ -64,9 +64,11 @@ pub async fn look_up(
         let mut left = *budget;
         let round = tasks.blocking(move || {
             let mut stops = Vec::new();
+            let mut last = LastHash::default();
             let going = searches.iter_mut().enumerate().filter(|(_, one)| one.failure.is_none());
             for (place, LogSearch { log, search, .. }) in going {
-                let stopped = Walk { log, search, budget: &mut left }.run();
+                let hash = last.of(log.id().topic.0, &search.key);
+                let stopped = Walk { log, search, budget: &mut left }.run(hash);
                 stops.extend(stopped.err().map(|stop| (place, stop)));
             }
             (searches, left, stops)
@@ -91,6 +93,20 @@ pub async fn look_up(
     searches
 }
 
+/// The hash of the last search's key. The searches of a request share one key, which may be long.
+#[derive(Default)]
+struct LastHash(Option<(Uuid, Bytes, u32)>);
+
+impl LastHash {
+    fn of(&mut self, topic: Uuid, key: &Bytes) -> u32 {
+        self.0.take_if(|(other_topic, other, _)| {
+            (*other_topic, other.as_ptr_range()) != (topic, key.as_ptr_range())
+        });
+        let hashed = || (topic, key.clone(), short_hash(key_fingerprint(topic, key)));
+        self.0.get_or_insert_with(hashed).2
+    }
+}
+
 /// A search at work, on a thread that may wait for the disk.
 struct Walk<'a> {
     log: &'a Log,
@@ -99,9 +115,7 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    fn run(&mut self) -> Result<(), Stop> {
-        let topic = self.log.id().topic.0;
-        let hash = short_hash(key_fingerprint(topic, &self.search.key));
+    fn run(&mut self, hash: u32) -> Result<(), Stop> {
         while let Some(at) = self.next_offset() {
             let state = self.log.state();
             if at < state.log_start {
@@ -195,11 +209,11 @@ impl Walk<'_> {
             return Some(known);
         }
         let mut longer = Entries::clone(&known);
-        longer.read(self.log.id().topic.0, segment, MAX_RECENT_BYTES).ok()?;
+        let unpacked = longer.read(self.log.id().topic.0, segment, MAX_RECENT_BYTES).ok()?;
         longer.pairs.shrink_to_fit();
         let longer = Arc::new(longer);
         cache.insert(place, Item::Recent(longer.clone()));
-        self.search.count_read(longer.end.position - known.end.position, self.budget);
+        self.search.count_read(longer.end.position - known.end.position + unpacked, self.budget);
         Some(longer)
     }
 
@@ -274,8 +288,7 @@ impl Walk<'_> {
                 Some(unread) => Err(Stop::NeedsAborted(unread)),
                 None => Ok(search::is_aborted(header, &aborted)),
             }
-        })?;
-        Ok(self.search.takes_more(self.budget))
+        })
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::io::{ErrorKind, Write};
 
-use base64::prelude::{BASE64_STANDARD, Engine};
+use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use millrace_client::{ClientError, ClusterClient, ConsumerRecord, KeyQuery, KeySearch};
@@ -148,6 +148,9 @@ fn explain(topic: &str, error: ClientError) -> Failure {
         ClientError::Broker { code: ErrorCode::UnknownTopicOrPartition, message: None } => {
             Failure::new(format!("Topic {topic} does not exist."))
         }
+        ClientError::Broker { code: ErrorCode::InvalidTopicException, .. } => {
+            Failure::new(format!("'{topic}' is not a valid name of a topic."))
+        }
         error => Failure::new(format!("Cannot look the key up in topic {topic}: {error}.")),
     }
 }
@@ -156,9 +159,15 @@ fn key_bytes(text: &str, format: KeyFormat) -> Result<Bytes, Failure> {
     let (bytes, expected) = match format {
         KeyFormat::Text => return Ok(Bytes::copy_from_slice(text.as_bytes())),
         KeyFormat::Hex => (from_hex(text), "hex; write two digits for each byte, as in 00ff1a"),
-        KeyFormat::Base64 => (BASE64_STANDARD.decode(text.trim()).ok(), "base64, such as AP8a"),
+        KeyFormat::Base64 => (from_base64(text), "base64, such as AP8a"),
     };
     bytes.map(Bytes::from).ok_or_else(|| Failure::new(format!("The --key is not {expected}.")))
+}
+
+/// The bytes of base64 in either alphabet, with or without padding.
+fn from_base64(text: &str) -> Option<Vec<u8>> {
+    let text = text.trim().trim_end_matches('=');
+    BASE64_STANDARD_NO_PAD.decode(text).or_else(|_| BASE64_URL_SAFE_NO_PAD.decode(text)).ok()
 }
 
 /// The bytes of hex digits, which may begin with `0x` and have spaces or dashes between them.
