@@ -147,10 +147,11 @@ fn key_erased() {
     let status = format!("erase --status {}", id.expect("the id is printed"));
     wait::until("the order to wait for broker 3 alone", MINUTE, || {
         let text = cluster.tool_output(&status).expect_err("the order is not complete");
-        assert!(
-            text.contains("broker 3 (offline): events-0, events-1, grades-0, grades-1"),
-            "{text}"
-        );
+        let line = text.lines().find(|line| line.contains("broker 3 (offline): "));
+        let is_named = |(topic, index): (&str, i32)| {
+            line.is_some_and(|line| line.contains(&format!("{topic}-{index}")))
+        };
+        assert!(partitions().all(is_named), "{text}");
         if text.contains("broker 1") || text.contains("broker 2") { Err(text) } else { Ok(()) }
     });
     assert!(!files_with(cluster.node(3).data(), SECRET).is_empty());

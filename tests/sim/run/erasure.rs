@@ -181,7 +181,10 @@ impl Run {
                 continue;
             }
             let is_elsewhere = |(topic, index): &Place| {
-                let topic = image.topic_named(topic).expect("the topics stay").id;
+                // The only running broker may have a new disk, and no metadata yet.
+                let Some(topic) = image.topic_named(topic).map(|topic| topic.id) else {
+                    return false;
+                };
                 let partition = image.partition(PartitionId { topic, index: *index });
                 partition.is_some_and(|partition| !partition.replicas.contains(&id))
             };
