@@ -47,6 +47,7 @@ def ports(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[int, int, 
         "listeners": f"OWN://127.0.0.1:{own},STOCK://127.0.0.1:{behind},CONTROLLER://127.0.0.1:{controller}",
         "advertised.listeners": f"OWN://127.0.0.1:{own},STOCK://127.0.0.1:{relay}", "inter.broker.listener.name": "OWN",
         "listener.security.protocol.map": "OWN:PLAINTEXT,STOCK:PLAINTEXT,CONTROLLER:PLAINTEXT",
+        "millrace.gateway.broker.listener.name": "OWN",
         "controller.quorum.voters": f"1@127.0.0.1:{controller}", "millrace.gateway.http.listener": f"http://127.0.0.1:{gateway}"})
     broker.start()
     until("the broker serves", lambda: Caller(gateway).gets("/brokers"))
@@ -69,7 +70,7 @@ def test_a_look_up_in_another_cluster_says_that_it_needs_millrace(ports: tuple[i
 def test_a_look_up_ends_at_its_limit_however_small_compression_makes_a_topic(ports: tuple[int, int, int], tmp_path: Path) -> None:
     caller = Caller(ports[1])
     (tmp_path / "zeros").write_text("0" * 1_000_000)
-    output_of(BINARY, "producer-perf-test", "--topic", "t", "--num-records", "1300", "--throughput", "-1", "--payload-file", tmp_path / "zeros",
+    output_of(BINARY, "producer-perf-test", "--topic", "t", "--num-records", "1200", "--throughput", "-1", "--payload-file", tmp_path / "zeros",
               "--command-property", "compression.type=zstd", "--bootstrap-server", f"127.0.0.1:{ports[0]}")
     answer = caller.call("GET", "/v1/topics/t/keys/k")
     assert answer.status == 422 and "millrace.key.index=true" in answer.json["detail"], answer.body
