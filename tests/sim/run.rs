@@ -184,10 +184,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         freshness: BTreeMap::new(),
     };
     run.invariants.extend(invariants::of_tiers(&run.cluster));
-    let most_faults = match plan.alone {
-        Some(_) => 0,
-        None => plan.most_faults.unwrap_or(usize::MAX),
-    };
+    let most_faults = if plan.alone.is_some() { 0 } else { plan.most_faults.unwrap_or(usize::MAX) };
     if workload::erasure::is_in(plan.seed) {
         return erasure::run(run, plan);
     }

@@ -181,7 +181,7 @@ impl Run {
                 continue;
             }
             let is_elsewhere = |(topic, index): &Place| {
-                // The only running broker may have a new disk, and no metadata yet.
+                // The running brokers may have just started, and have no metadata yet.
                 let Some(topic) = image.topic_named(topic).map(|topic| topic.id) else {
                     return false;
                 };
