@@ -50,7 +50,7 @@ async fn get_finds_a_key_in_any_partition() {
     check(&node, "topics create t --partitions 7 --config millrace.key.index=true", 0, &[]);
     let value = |text: &'static str| Some(Bytes::from(text));
     let records: [(i32, i64, &[u8], _); 7] = [
-        // The CRC32 of this key is 0xcbf43926.
+        // The CRC32 of this key is 0xcbf43926, which means partition 5.
         (0xcbf4_3926_u32.rem_euclid(7) as i32, 1_000, b"123456789", value("by crc32")),
         (2, 3_000, b"a", value("first")),
         (2, 1_000, b"a", value("second, with an older time")),
@@ -67,7 +67,7 @@ async fn get_finds_a_key_in_any_partition() {
     assert_eq!(get("--key a --partition 1,2", 0, &[]), "second, with an older time");
     assert_eq!(
         get("--key a --all | cut -f 3,4", 0, &[]),
-        "offset 0 elsewhere offset 0 first offset 1 second, with an older time"
+        "offset 1 elsewhere offset 0 first offset 1 second, with an older time"
     );
     assert_eq!(get("--key 123456789 --partitioner crc32", 0, &[]), "by crc32");
     check(
