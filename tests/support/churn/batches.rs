@@ -1,6 +1,8 @@
 //! Writes and parses record batches without the broker's code, so that the checker shares none of its
-//! mistakes.
+//! mistakes. Only the codecs are the broker's.
 
+use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
+use millrace_protocol::compression::{Compression, decompress_bounded};
 use millrace_testkit::batch::{at, seal};
 
 /// Bits of `attributes`.
@@ -35,9 +37,7 @@ pub struct Batch {
     pub leader_epoch: i32,
     /// Whether it belongs to a transaction, or ends one.
     pub is_transactional: bool,
-    /// Whether its records are compressed.
-    pub is_compressed: bool,
-    /// The batch's records by offset; none if it is compressed.
+    /// The batch's records by offset.
     pub records: Vec<(i64, Record)>,
 }
 
@@ -100,14 +100,19 @@ fn parse_batch(bytes: &[u8]) -> Option<(Batch, usize)> {
     }
     let base = i64::from_be_bytes(*bytes.first_chunk()?);
     let attributes = bytes[at::ATTRIBUTES + 1];
-    let count = if attributes & COMPRESSION == 0 { int(at::RECORDS_COUNT)? } else { 0 };
+    let count = int(at::RECORDS_COUNT)?;
+    let decompressed;
+    if attributes & COMPRESSION != 0 && count > 0 {
+        let codec = Compression::from_id(attributes & COMPRESSION).ok()?;
+        decompressed = decompress_bounded(codec, rest, MAX_DECOMPRESSED_BATCH_BYTES).ok()?;
+        rest = &decompressed;
+    }
     let records = (0..count).map(|_| parse_record(take_field(&mut rest)??, base));
     let batch = Batch {
         base,
         end: base + i64::from(int(at::LAST_OFFSET_DELTA)?) + 1,
         leader_epoch: int(LEADER_EPOCH)?,
         is_transactional: attributes & TRANSACTIONAL != 0,
-        is_compressed: attributes & COMPRESSION != 0,
         records: records.collect::<Option<_>>()?,
     };
     Some((batch, size))

@@ -271,9 +271,6 @@ impl Replica {
             self.batches.iter().flat_map(|batch| &batch.records).map(|(at, record)| (at, record)),
         );
         let newest = BTreeMap::from_iter(own.iter().map(|(offset, record)| (&record.key, *offset)));
-        // The keys of a compressed batch are not read. It may replace any record before it.
-        let unread =
-            self.batches.iter().rfind(|batch| batch.is_compressed).map(|batch| &batch.base);
         for other in all.iter().filter(|other| other.broker != self.broker) {
             let shared =
                 self.log_start.max(other.log_start)..self.high_watermark.min(other.high_watermark);
@@ -281,8 +278,7 @@ impl Replica {
             let batches =
                 other.batches.iter().filter(|batch| !(compacts && batch.is_transactional));
             for (offset, record) in batches.flat_map(|batch| &batch.records) {
-                let is_replaced =
-                    compacts && newest.get(&record.key).copied().max(unread) > Some(offset);
+                let is_replaced = compacts && newest.get(&record.key) > Some(&offset);
                 if shared.contains(offset) && !is_replaced && own.get(offset) != Some(&record) {
                     let broker = other.broker;
                     return Err(format!(
