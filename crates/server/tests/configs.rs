@@ -165,8 +165,13 @@ const REFUSED: &[(Change<'_>, &str)] = &[
     ((TOPIC, "t", &[("no.such", SET, Some("1"))]), "40 Unknown topic config name: no.such"),
     (
         (TOPIC, "t", &[("remote.storage.enable", SET, Some("true"))]),
-        "40 The topic config remote.storage.enable=true has no effect in Millrace yet; only its \
-         default false is accepted.",
+        "40 Tiered Storage functionality is disabled in the broker. Topic cannot be configured with \
+         remote log storage.",
+    ),
+    (
+        (TOPIC, "t", &[("compression.lz4.level", SET, Some("10"))]),
+        "40 The topic config compression.lz4.level=10 has no effect in Millrace yet; only its \
+         default 9 is accepted.",
     ),
     (
         (TOPIC, "t", &[("retention.ms", SET, None)]),

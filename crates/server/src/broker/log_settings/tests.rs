@@ -68,18 +68,20 @@ const BY_REPLICATION: &[&str] =
 /// The property that lets share groups write dead letters; see `coordinator_runtime::queues`.
 const BY_QUEUES: &str = "errors.deadletterqueue.group.enable";
 
-/// Properties that are refused unless they are at their defaults: tiered storage is not there,
-/// and the packer of lz4 knows no levels.
-const REFUSED: &[(&str, &str)] = &[
-    ("compression.lz4.level", "10"),
+/// Properties that change the settings of a tiered topic's log, or of its tier.
+const BY_TIERS: &[(&str, &str)] = &[
     ("local.retention.bytes", "77"),
     ("local.retention.ms", "77"),
     ("remote.copy.lag.bytes", "77"),
     ("remote.copy.lag.ms", "77"),
     ("remote.log.copy.disable", "true"),
-    ("remote.log.delete.on.disable", "true"),
-    ("remote.storage.enable", "true"),
 ];
+
+/// Properties by which the controller makes and removes tiers; see `metadata::decide::tiers`.
+const TIER_SWITCHES: &[&str] = &["remote.log.delete.on.disable", "remote.storage.enable"];
+
+/// Properties that are refused unless they are at their defaults: the packer of lz4 knows no levels.
+const REFUSED: &[(&str, &str)] = &[("compression.lz4.level", "10")];
 
 /// All topic properties of Kafka 4.4.0, as its classes `TopicConfig` and `LogConfig` define them.
 const KAFKAS: &str = "cleanup.policy compression.gzip.level compression.lz4.level compression.type \
@@ -116,6 +118,8 @@ fn every_topic_property_is_known_here() {
     let replication = BY_REPLICATION.iter().copied();
     let mut ours: Vec<&str> = logs.chain(controller).chain(replication).collect();
     ours.extend(refused);
+    ours.extend(BY_TIERS.iter().map(|(name, _)| *name));
+    ours.extend(TIER_SWITCHES);
     ours.push(BY_QUEUES);
     ours.sort_unstable();
     let rows = properties(Scope::Topic);
@@ -143,6 +147,22 @@ fn a_property_of_a_topic_reaches_its_logs() {
         let plain = seen(&log_settings(broker, &plain));
         let set = seen(&log_settings(broker, &set));
         assert_ne!(plain, set, "{name}={value} changes nothing");
+    }
+}
+
+#[test]
+fn a_property_of_a_tiered_topic_reaches_its_log_or_its_tier() {
+    let store = "remote.log.storage.system.enable=true\nmillrace.remote.url=file:///tier\n";
+    let config = Config::parse(&format!("{NODE}{store}")).expect("the properties are right");
+    let seen = |pairs: &[(&str, &str)]| {
+        let own = checked(&config, pairs).unwrap_or_else(|why| panic!("{pairs:?}: {why}"));
+        let log = log_settings(&config.settings, &own);
+        let tier = tier_settings(&config.settings, &own);
+        format!("{} {} {tier:?}", log.retention_ms, log.retention_bytes)
+    };
+    let tiered = ("remote.storage.enable", "true");
+    for property in BY_TIERS {
+        assert_ne!(seen(&[tiered]), seen(&[tiered, *property]), "{property:?} changes nothing");
     }
 }
 
