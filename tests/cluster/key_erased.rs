@@ -84,7 +84,8 @@ fn read(cluster: &Cluster) -> BTreeSet<Record> {
     while ended < all.count() {
         match consumer.poll(MINUTE).expect("each partition is read to its end") {
             Ok(record) => {
-                let (key, value) = (text(record.key()), text(record.payload()));
+                let key = text(record.key());
+                let value = text(record.payload());
                 records.insert((
                     record.topic().to_owned(),
                     record.partition(),

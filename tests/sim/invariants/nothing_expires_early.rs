@@ -46,7 +46,8 @@ impl Invariant for Check {
             let has_retention =
                 log.topic.retention_ms.is_some() || log.topic.retention_bytes.is_some();
             let passed = log.batches.range(..log.start).map(|(_, batch)| batch);
-            let early = passed.filter(|batch| batch.end > before).find(|it| !is_due(log, it, now));
+            let early =
+                passed.filter(|batch| batch.end > before).find(|batch| !is_due(log, batch, now));
             if early.is_some() || !has_retention {
                 let Log { start, topic, log_end, .. } = log;
                 findings.push(format!(
@@ -61,8 +62,9 @@ impl Invariant for Check {
 
 fn is_due(log: &Log, batch: &Batch, now: i64) -> bool {
     let later = log.batches.range(batch.end..).map(|(_, later)| later);
-    let (bytes, offsets) =
-        later.fold((0, 0), |(bytes, offsets), it| (bytes + it.bytes, offsets + it.end - it.base));
+    let (bytes, offsets) = later.fold((0, 0), |(bytes, offsets), next| {
+        (bytes + next.bytes, offsets + next.end - next.base)
+    });
     let unread = (log.log_end - batch.end - offsets).max(0).cast_unsigned();
     log.topic.retention_ms.is_some_and(|limit| batch.timestamp + limit <= now)
         || log

@@ -31,7 +31,8 @@ async fn write(
     client.wait_topic_ready("t", false).await.unwrap();
     let producer = Producer::new(&client, ProducerOptions::default());
     for (partition, time, key, value) in records {
-        let (partition, timestamp) = (Some(partition), Some(Timestamp(time)));
+        let partition = Some(partition);
+        let timestamp = Some(Timestamp(time));
         let record = ProducerRecord {
             partition,
             key: Some(key.into()),
@@ -108,7 +109,8 @@ async fn long_histories_come_in_pages_and_new_partitions_are_asked() {
     let times = check(&node, "get --topic t --key a --all | cut -f 4", 0, &[]);
     assert_eq!(times, Vec::from_iter((0..3_000).map(|time| time.to_string())).join(" "));
 
-    let (client, query) = (client(&node), KeyQuery::new("t", "a"));
+    let client = client(&node);
+    let query = KeyQuery::new("t", "a");
     let newest = async || client.newest_record(&query).await.unwrap().unwrap().timestamp;
     assert_eq!(newest().await, Timestamp(2_999));
     check(&node, "topics --alter --topic t --partitions 3", 0, &[]);

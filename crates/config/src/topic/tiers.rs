@@ -1,10 +1,7 @@
 //! The settings of a tiered topic that depend on each other (Kafka class `LogConfig`).
 
-use super::{
-    CLEANUP_POLICY, LOCAL_RETENTION_BYTES, LOCAL_RETENTION_MS, REMOTE_COPY_LAG_BYTES,
-    REMOTE_COPY_LAG_MS, REMOTE_LOG_COPY_DISABLE, REMOTE_STORAGE_ENABLE, RETENTION_BYTES,
-    RETENTION_MS, TopicOverrides, get, text,
-};
+use super::{TopicOverrides, get, text};
+use crate::keys::topic;
 use crate::settings::Settings;
 
 /// The value of a local retention that stands for the total one.
@@ -28,18 +25,18 @@ impl TierLimits {
     /// The limits in milliseconds.
     pub fn ms(broker: &Settings, own: &TopicOverrides) -> TierLimits {
         TierLimits::resolved(
-            get(broker, own, RETENTION_MS),
-            get(broker, own, LOCAL_RETENTION_MS),
-            get(broker, own, REMOTE_COPY_LAG_MS),
+            get(broker, own, topic::RETENTION_MS),
+            get(broker, own, topic::LOCAL_RETENTION_MS),
+            get(broker, own, topic::REMOTE_COPY_LAG_MS),
         )
     }
 
     /// The limits in bytes.
     pub fn bytes(broker: &Settings, own: &TopicOverrides) -> TierLimits {
         TierLimits::resolved(
-            get(broker, own, RETENTION_BYTES),
-            get(broker, own, LOCAL_RETENTION_BYTES),
-            get(broker, own, REMOTE_COPY_LAG_BYTES),
+            get(broker, own, topic::RETENTION_BYTES),
+            get(broker, own, topic::LOCAL_RETENTION_BYTES),
+            get(broker, own, topic::REMOTE_COPY_LAG_BYTES),
         )
     }
 
@@ -77,16 +74,16 @@ impl TierLimits {
 /// Refuses settings that a tiered topic cannot have. The controller's decision knows whether the
 /// brokers have a store, and whether the topic had a tier before.
 pub(super) fn check(broker: &Settings, own: &TopicOverrides) -> Result<(), String> {
-    let is_enabled: bool = get(broker, own, REMOTE_STORAGE_ENABLE);
+    let is_enabled: bool = get(broker, own, topic::REMOTE_STORAGE_ENABLE);
     if !is_enabled {
         return Ok(());
     }
-    if text(broker, own, CLEANUP_POLICY).split(',').any(|policy| policy == "compact") {
+    if text(broker, own, topic::CLEANUP_POLICY).split(',').any(|policy| policy == "compact") {
         let why = "Remote log storage only supports topics with cleanup.policy=delete or \
                    cleanup.policy being an empty list.";
         return Err(why.to_owned());
     }
-    let copy_disabled = get(broker, own, REMOTE_LOG_COPY_DISABLE);
+    let copy_disabled = get(broker, own, topic::REMOTE_LOG_COPY_DISABLE);
     TierLimits::bytes(broker, own).check("bytes", copy_disabled)?;
     TierLimits::ms(broker, own).check("ms", copy_disabled)
 }

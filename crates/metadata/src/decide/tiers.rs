@@ -115,8 +115,10 @@ fn check_leader(
     epoch: LeaderEpoch,
 ) -> Result<(), Refusal> {
     let partition = find_partition(image, id)?;
-    let leads = partition.leader == Some(broker) && partition.leader_epoch == epoch;
-    if leads || Planted::CommitInAnyEpoch.is_here() {
+    if Planted::CommitInAnyEpoch.is_here() {
+        return Ok(());
+    }
+    if partition.leader == Some(broker) && partition.leader_epoch == epoch {
         return Ok(());
     }
     Err(ErrorCode::FencedLeaderEpoch.into())

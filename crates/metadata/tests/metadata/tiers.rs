@@ -59,7 +59,8 @@ fn offsets(image: &Image) -> (i64, i64, i32) {
 
 /// A move from the pointer of `image` to the manifest `epoch`-`number`.
 fn moving(image: &Image, (epoch, number): (i32, u64), start: i64, end: i64) -> TierChange {
-    let (known, epoch) = (pointer(image), LeaderEpoch(epoch));
+    let known = pointer(image);
+    let epoch = LeaderEpoch(epoch);
     let manifest = Some(ObjectName { epoch, number });
     let to = Tier { manifest, start: Offset(start), end: Offset(end), end_epoch: epoch, ..known };
     TierChange::Move { id: pid(1, 0), leader_epoch: epoch, replaces: known.manifest, to }
@@ -121,7 +122,8 @@ fn a_tier_keeps_older_brokers_out_and_those_without_a_store() {
 #[test]
 fn the_pointer_moves_only_for_the_leader_and_from_the_current_manifest() {
     let image = &mut tiered();
-    let (first, rival) = (moving(image, (0, 4), 10, 20), moving(image, (0, 9), 10, 30));
+    let first = moving(image, (0, 4), 10, 20);
+    let rival = moving(image, (0, 9), 10, 30);
     let of_other_epoch = moving(image, (1, 4), 10, 20);
     assert_eq!(ask(image, 2, &first), Err(ErrorCode::FencedLeaderEpoch));
     assert_eq!(ask(image, 1, &of_other_epoch), Err(ErrorCode::FencedLeaderEpoch));

@@ -53,7 +53,10 @@ impl Core {
         };
         let leads = self.state.leader().is_some_and(|leader| leader.image.epoch == lead.epoch);
         let lacks_end = log.bounds().log_end < tier.end || contradicts(tier, log);
-        if leads || !lacks_end || Planted::TierDoesNotWin.is_here() {
+        if leads || !lacks_end {
+            return false;
+        }
+        if Planted::TierDoesNotWin.is_here() {
             return false;
         }
         self.become_state(RoleState::Idle, fx);
@@ -65,7 +68,10 @@ impl Core {
     pub(super) fn restart_if_contradicted(&mut self, log: &dyn LogView, fx: &mut Effects) {
         let is_wrong = self.tier().is_some_and(|tier| contradicts(tier, log));
         let follows = matches!(self.state, RoleState::Follower(_));
-        if is_wrong && follows && self.job.is_none() && !Planted::TierDoesNotWin.is_here() {
+        if is_wrong && follows && self.job.is_none() {
+            if Planted::TierDoesNotWin.is_here() {
+                return;
+            }
             self.start_job(Job::RestartAtTier, fx);
             self.join_after_job();
         }

@@ -64,7 +64,11 @@ impl Replica {
             if !self.is_current() {
                 return Err(StorageError::Deleted);
             }
-            let restarted = if tier.is_empty() || Planted::RestartWithoutSnapshot.is_here() {
+            let mut is_bare = tier.is_empty();
+            if Planted::RestartWithoutSnapshot.is_here() {
+                is_bare = true;
+            }
+            let restarted = if is_bare {
                 log.restart_at(tier.end).await
             } else {
                 match self.fetch_history(tier).await {

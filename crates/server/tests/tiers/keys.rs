@@ -20,7 +20,8 @@ async fn keyed(is_indexed: &str) -> Tiered {
 }
 
 async fn history(wire: &mut Wire, key: &'static str, oldest_first: bool) -> Vec<i64> {
-    let (mut all, mut cursor) = (Vec::new(), -1);
+    let mut all = Vec::new();
+    let mut cursor = -1;
     loop {
         let partitions = vec![LookUpPartition::new(0, cursor)];
         let request =

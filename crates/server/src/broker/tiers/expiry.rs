@@ -125,7 +125,8 @@ async fn learn_ages(
     let mut from = from.max(local.offsets.local_start);
     let ends = segments.iter().map(|segment| segment.end).take_while(|end| *end <= old.end);
     let ends = Vec::from_iter(ends);
-    let (mut first, mut newest) = (0, Timestamp::NONE);
+    let mut first = 0;
+    let mut newest = Timestamp::NONE;
     for (place, end) in ends.into_iter().enumerate() {
         let (own, is_intact) = newest_timestamp(log, from..end, tasks).await?;
         (from, newest) = (end, newest.max(own));
@@ -148,7 +149,8 @@ async fn newest_timestamp(
     mut offsets: Range<Offset>,
     tasks: &Tasks,
 ) -> Result<(Timestamp, bool), TierError> {
-    let (mut newest, mut is_intact) = (Timestamp::NONE, true);
+    let mut newest = Timestamp::NONE;
+    let mut is_intact = true;
     while !offsets.is_empty() {
         let from = offsets.start;
         let reads = match Source::batches(log, offsets.clone(), tasks).await {

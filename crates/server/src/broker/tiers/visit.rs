@@ -176,7 +176,8 @@ impl Visit {
             && !pointer.is_empty()
             && !taken.is_empty()
         {
-            let (partition, from) = (name_of(&image, self.id), pointer.end);
+            let partition = name_of(&image, self.id);
+            let from = pointer.end;
             tracing::warn!(partition, %from, %to,
                 "a tier skips these offsets, because its leader had deleted them already");
         }
