@@ -23,7 +23,7 @@ RECORDS = "".join(f"a known value {number:01000}\n" for number in range(2500))
 
 
 def compose_services() -> Json:
-    files = ["--file", TOP / "docker-compose.yml", "--file", TOP / "deploy/compose/tiers.yml"]
+    files: list[str | Path] = ["--file", TOP / "docker-compose.yml", "--file", TOP / "deploy/compose/tiers.yml"]
     return json.loads(run("docker-compose", *files, "config", "--format", "json"))["services"]
 
 

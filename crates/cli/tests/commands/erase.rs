@@ -1,6 +1,6 @@
 //! `millrace erase`, as a person uses it.
 
-use millrace_client::{ClusterClient, this_host};
+use millrace_client::{ClusterClient, Producer, ProducerOptions, ProducerRecord, this_host};
 use millrace_model::BrokerId;
 use millrace_testkit::{Process, wait};
 
@@ -70,6 +70,36 @@ fn a_slip_in_the_options_erases_nothing_else() {
     let words = ["typo is left out", "Found 1 record in a.b.", "complete: 1 copies"];
     node.check(&format!("{erase} 'a.b|typo' --key k --key k"), 0, &words);
     node.check(&format!("{erase} 'a.*' --key k"), 0, &["a-b #1 0 1 0..0", "complete: 1 copies"]);
+}
+
+#[tokio::test]
+async fn records_behind_an_open_transaction_are_announced_and_get_a_tombstone() {
+    let node = Node::start(
+        "transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
+         transaction.state.log.num.partitions=1\n",
+    );
+    node.expect(&format!("millrace topics {AT} --create --topic t --partitions 1"));
+    produce(&node, "t", "a:1\n");
+    let server = format!("127.0.0.1:{}", node.client_port);
+    let cluster = ClusterClient::new(&this_host(), &server, "test", MINUTE).unwrap();
+    let open =
+        Producer::transactional(&cluster, ProducerOptions::default(), "x", MINUTE).await.unwrap();
+    let record = ProducerRecord { value: Some("2".into()), ..Default::default() };
+    open.send_and_wait("t", record).await.unwrap();
+    produce(&node, "t", "student-17:a-secret\n");
+
+    let erase = format!("millrace erase {AT} --topic t --key student-17 --key absent");
+    let warning = "t-0 has an open transaction. Records from offset 1 on are not shown";
+    node.check(&format!("echo n | {erase}"), 1, &[warning, "Found 0 records"]);
+    let printed =
+        node.check(&format!("{erase} --yes --tombstone --wait 0"), 0, &["Wrote 1 tombstone."]);
+    open.commit_transaction().await.unwrap();
+    let status = format!("millrace erase {AT} --status {} --wait 50", id_in(&printed));
+    node.check(&status, 0, &["is complete: 1 copies"]);
+    let consume = format!(
+        "millrace consume {AT} --topic t --from-beginning --property print.offset=true --max-messages 3"
+    );
+    node.check(&consume, 0, &["Offset:0 1 Offset:1 2 Offset:3 null"]);
 }
 
 #[test]

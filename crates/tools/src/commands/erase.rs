@@ -3,6 +3,7 @@
 //! No output repeats a key, since it may end in a log. Keys are named by their place among the options.
 
 mod status;
+mod unstable;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,6 +21,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::table::Table;
 use crate::topic_filter::TopicFilter;
+use unstable::StableOffsets;
 
 /// How long a new order is waited for, unless `--wait` says it.
 const DEFAULT_WAIT_SECONDS: u32 = 60;
@@ -93,12 +95,17 @@ pub async fn run(args: EraseArgs) -> Result<(), Failure> {
             keys.len()
         )));
     }
+    let stable = Box::pin(StableOffsets::read(&cluster, &topics)).await?;
     let findings = search(&cluster, &topics, &keys, &args).await?;
     print_findings(&topics, &findings, output);
     if !args.yes {
         confirm()?;
     }
     let plan = cluster.plan_erasure(&topics, &keys).await?;
+    let mut holders = BTreeSet::from_iter(findings.into_keys());
+    if args.tombstone {
+        holders.extend(stable.keys_behind(&cluster, &plan, &keys).await?);
+    }
     let id = plan.id;
     cluster.order_erasure(&plan).await.map_err(|error| match error.is_temporary() {
         true => {
@@ -108,7 +115,7 @@ pub async fn run(args: EraseArgs) -> Result<(), Failure> {
     })?;
     output.print(format!("Ordered erasure {id}."), &json!({"ordered": id.to_string()}));
     if args.tombstone {
-        write_tombstones(&cluster, &keys, &findings, output).await?;
+        write_tombstones(&cluster, &keys, &holders, output).await?;
     }
     match seconds(DEFAULT_WAIT_SECONDS) {
         Duration::ZERO => Ok(()),
@@ -246,11 +253,11 @@ fn confirm() -> Result<(), Failure> {
 async fn write_tombstones(
     cluster: &ClusterClient,
     keys: &[Bytes],
-    findings: &Findings<'_>,
+    holders: &BTreeSet<(&str, usize, i32)>,
     output: Output,
 ) -> Result<(), Failure> {
     let producer = Producer::new(cluster, ProducerOptions::default());
-    for (topic, place, partition) in findings.keys() {
+    for (topic, place, partition) in holders {
         let key = Some(keys[*place].clone());
         let record = ProducerRecord { partition: Some(*partition), key, ..Default::default() };
         producer.send_and_wait(topic, record).await.map_err(|error| {
@@ -259,7 +266,7 @@ async fn write_tombstones(
             ))
         })?;
     }
-    let count = findings.len();
+    let count = holders.len();
     let noun = if count == 1 { "tombstone" } else { "tombstones" };
     output.print(format!("Wrote {count} {noun}."), &json!({"tombstones": count}));
     Ok(())
