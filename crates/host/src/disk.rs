@@ -22,7 +22,7 @@ use bytes::Bytes;
 use millrace_model::Timestamp;
 use rustix::io::ReadWriteFlags;
 
-use crate::encryption::DirectoryKeys;
+use crate::keys::DirectoryKeys;
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

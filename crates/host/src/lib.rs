@@ -14,6 +14,7 @@ mod essential;
 pub mod gssapi;
 mod histogram;
 pub mod http;
+mod keys;
 mod lock;
 pub mod log_group;
 pub mod log_limit;

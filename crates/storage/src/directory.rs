@@ -22,7 +22,7 @@ use crate::erasures::Erasures;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::keys::cache::KeyCache;
-use crate::keys::indexer::IndexerQueue;
+use crate::keys::queue::IndexerQueue;
 use crate::names::{self, LogName, SOUND};
 use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;

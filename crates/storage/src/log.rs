@@ -7,6 +7,7 @@ mod append;
 mod by_key;
 mod disk_read;
 mod erased;
+pub(crate) mod key_indexer;
 mod listing;
 mod lookup;
 mod recompress;

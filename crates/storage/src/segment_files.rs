@@ -5,6 +5,8 @@
 //! files. Every access checks that afterwards, so it returns these bytes or
 //! [`StorageError::Replaced`].
 
+mod key_index;
+
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,9 +18,9 @@ use millrace_model::Offset;
 
 use crate::error::{IoContext, StorageError};
 use crate::files::{Folder, NamedFile};
-use crate::keys::index_file::KeyIndex;
 use crate::names::{self, FileKind};
 use crate::open_files::{FileKey, OpenFiles, SegmentNumber};
+pub(crate) use key_index::{IndexFile, KeyIndex};
 
 /// Open files by kind.
 pub(crate) type Handles = Vec<(FileKind, Arc<dyn DiskFile>)>;

@@ -102,8 +102,10 @@ impl LogSettings {
 
     /// Whether the tier, if there is one, lets retention delete the records before `end`.
     pub(crate) fn may_delete_before(&self, end: Offset) -> bool {
+        if Planted::TrimsBeforeCommit.is_here() {
+            return true;
+        }
         self.tier.as_ref().is_none_or(|tier| end <= tier.end)
-            || Planted::TrimsBeforeCommit.is_here()
     }
 
     /// When an idle segment that ends at `end` is closed for its upload, if its newest record has this

@@ -209,7 +209,8 @@ impl Machine {
         read_bytes: u64,
     ) -> (History, u64) {
         let mut offsets = self.log.bounds().log_start..self.last_stable();
-        let (mut history, mut read) = (History::new(), 0);
+        let mut history = History::new();
+        let mut read = 0;
         while !offsets.is_empty() {
             let search = KeySearch::new(key.clone(), forward, offsets.clone(), page);
             let searches = vec![LogSearch { log: self.log.clone(), search, failure: None }];
@@ -317,7 +318,8 @@ async fn live(seed: u64, is_large: bool) {
     let mut outdated = BTreeMap::new();
     for step in 0..if is_large { 50 } else { 150 } {
         let action = random.range(0..24);
-        let (bounds, epoch) = (machine.log.bounds(), machine.epoch());
+        let bounds = machine.log.bounds();
+        let epoch = machine.epoch();
         eprintln!("seed {seed}, step {step}: action {action} at {bounds:?} in epoch {epoch}");
         match action {
             0..=7 => (0..4).for_each(|_| machine.write_at_random(&random, value_bytes)),

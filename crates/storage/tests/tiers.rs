@@ -22,7 +22,8 @@ fn tiered(retention_ms: i64, start: i64, end: i64) -> LogSettings {
 
 /// Appends one record of a transaction.
 fn put(log: &Log, producer: i64, sequence: i32) {
-    let (producer, epoch) = (ProducerId(producer), ProducerEpoch(0));
+    let producer = ProducerId(producer);
+    let epoch = ProducerEpoch(0);
     log.join(Joined { producer, epoch, started: None, coordinator_epoch: 0, new_client: true })
         .unwrap();
     let mut batch = BatchBuilder::new(BatchOptions { transactional: true, ..Default::default() });
@@ -32,7 +33,9 @@ fn put(log: &Log, producer: i64, sequence: i32) {
 }
 
 fn abort(log: &Log, producer: i64) {
-    let (producer, epoch, source) = (ProducerId(producer), ProducerEpoch(0), MarkerSource::Tool);
+    let producer = ProducerId(producer);
+    let epoch = ProducerEpoch(0);
+    let source = MarkerSource::Tool;
     let marker = Marker { producer, epoch, coordinator_epoch: 0, commit: false, source };
     log.append_marker(marker, LeaderEpoch(0)).unwrap();
 }

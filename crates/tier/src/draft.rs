@@ -21,7 +21,6 @@ use crate::remote::Remote;
 use crate::seal::Seal;
 pub use rewrite::{BatchFilter, Rewritten};
 pub use upload::Source;
-pub use writer::Attachment;
 
 /// What a manifest says of its topic, so that the store alone describes it.
 #[derive(Clone, Debug, Default)]

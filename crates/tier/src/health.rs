@@ -115,17 +115,17 @@ impl Health {
 
     /// Forgets the missing objects of a partition that a listing has shown.
     pub fn note_listed(&self, id: PartitionId, is_listed: &dyn Fn(&Object) -> bool) {
-        self.of_objects.lock().retain(|(of, object), known| {
+        self.of_objects.lock().retain(|(partition, object), known| {
             let is_missing = matches!(known.problem.error, TierError::Missing(_));
-            !(*of == id && is_missing && is_listed(object))
+            !(*partition == id && is_missing && is_listed(object))
         });
     }
 
     /// Forgets the objects of a partition that a newer, committed manifest does not name.
     pub(crate) fn note_manifest(&self, id: PartitionId, manifest: &Manifest) {
         let mut named = None;
-        self.of_objects.lock().retain(|(of, object), known| {
-            if *of != id || known.manifest >= Some(manifest.id) {
+        self.of_objects.lock().retain(|(partition, object), known| {
+            if *partition != id || known.manifest >= Some(manifest.id) {
                 return true;
             }
             known.manifest = Some(manifest.id);

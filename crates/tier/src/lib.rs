@@ -10,6 +10,7 @@
 //! **No object is ever changed**, and **no byte of an object reaches a reader unchecked**.
 //! **This crate knows neither the metadata nor the replicas**: callers hand it pointers and logs.
 
+mod attachment;
 mod cache;
 mod codec;
 pub mod core;
@@ -29,8 +30,9 @@ mod store;
 #[cfg(test)]
 mod tests;
 
+pub use attachment::Attachment;
 pub use cache::Failure;
-pub use draft::{Attachment, BatchFilter, Draft, Prepared, Rewritten, Source, TopicFacts};
+pub use draft::{BatchFilter, Draft, Prepared, Rewritten, Source, TopicFacts};
 pub use error::TierError;
 pub use health::{Health, Problem, Unreadable};
 pub use index::{Block, SegmentIndex};

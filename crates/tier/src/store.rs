@@ -142,7 +142,10 @@ impl Store {
     pub async fn check_identity(&self, within: &str) -> Result<(), TierError> {
         let (key, content) = identity_of(within.split('/').next().unwrap_or_default());
         let found = self.try_read(&key, 0..MAX_IDENTITY_BYTES).await?;
-        if found == Some(content) || Planted::WrongBucket.is_here() {
+        if Planted::WrongBucket.is_here() {
+            return self.noted(Sort::Identity, Ok(()));
+        }
+        if found == Some(content) {
             return self.noted(Sort::Identity, Ok(()));
         }
         let state = if found.is_some() { "has another content" } else { "does not exist" };

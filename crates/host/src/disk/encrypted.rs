@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use super::{DirectoryEntry, Disk, DiskDirectory, DiskFile, OpenMode, Space};
 use crate::Random;
-use crate::encryption::{DirectoryKeys, Key};
+use crate::keys::{DirectoryKeys, Key};
 use file::EncryptedFile;
 pub use header::{HEADER_BYTES, UnreadableHeader, is_encrypted};
 

@@ -3,16 +3,18 @@
 //! Keys are only added. A key is used only when both files have it, so either file is enough.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use millrace_model::limits::MAX_DIRECTORY_KEYS;
 use zeroize::Zeroizing;
 
-use super::key::KEY_BYTES;
-use super::{Key, MasterKeys, SEAL_OVERHEAD, UnsealError, checksum, without_checksum};
-use crate::{Disk, Random, RwLock, disk};
+use super::MasterKeys;
+use crate::keys::{
+    DirectoryKeys, KEY_BYTES, Key, NumberedKey, Ring, SEAL_OVERHEAD, UnsealError, checksum,
+    without_checksum,
+};
+use crate::{Disk, disk};
 
 /// The names of the two files, which have the same content.
 pub const KEYS_FILES: [&str; 2] = ["keys", "keys.copy"];
@@ -56,33 +58,6 @@ pub enum KeysFileError {
     Disk(io::Error),
 }
 
-/// The keys of a directory. Cheap to clone; all clones see a rotation.
-#[derive(Clone)]
-pub struct DirectoryKeys(Arc<Shared>);
-
-struct Shared {
-    directory: PathBuf,
-    random: Random,
-    ring: RwLock<Arc<Ring>>,
-}
-
-/// One state of the files.
-struct Ring {
-    /// The oldest first; never empty. The last one is current.
-    keys: Vec<NumberedKey>,
-    master_id: String,
-    content: Bytes,
-}
-
-#[derive(Clone)]
-struct NumberedKey {
-    /// Random, so that no key of another directory has the same one.
-    number: u64,
-    key: Key,
-    /// Derived from `key`, for [`DirectoryKeys::seal_into`].
-    sealing: Key,
-}
-
 impl DirectoryKeys {
     /// Whether a directory has one of the files.
     pub fn exist(disk: &dyn Disk, directory: &Path) -> bool {
@@ -114,14 +89,14 @@ impl DirectoryKeys {
             }
             [Err(KeysFileError::Damaged), Err(error)] | [Err(error), _] => return Err(error),
         };
-        Ok(DirectoryKeys::new(directory, master, ring))
+        Ok(DirectoryKeys::new(directory, master.random.clone(), ring))
     }
 
     /// Gives a directory without keys its first one, durably.
     pub fn create(disk: &dyn Disk, directory: &Path, master: &MasterKeys) -> io::Result<Self> {
         let ring = Ring::extended(Vec::new(), master);
         ring.save(disk, directory)?;
-        Ok(DirectoryKeys::new(directory, master, ring))
+        Ok(DirectoryKeys::new(directory, master.random.clone(), ring))
     }
 
     /// Removes the files of a directory in which nothing is encrypted any more, durably.
@@ -144,12 +119,6 @@ impl DirectoryKeys {
         })
     }
 
-    fn new(directory: &Path, master: &MasterKeys, ring: Ring) -> DirectoryKeys {
-        let ring = RwLock::new(Arc::new(ring));
-        let random = master.random.clone();
-        DirectoryKeys(Arc::new(Shared { directory: directory.to_owned(), random, ring }))
-    }
-
     /// If another master key has become the current one, adds a key and seals all under that master
     /// key. Also replaces a file that is damaged, missing or old. One caller at a time; it waits for
     /// the disk.
@@ -161,60 +130,13 @@ impl DirectoryKeys {
         if ring.master_id != master.current_id() {
             ring = Arc::new(Ring::extended(ring.keys.clone(), master));
         }
-        ring.save(disk, &self.0.directory)?;
-        *self.0.ring.write() = ring;
+        ring.save(disk, self.directory())?;
+        self.set_ring(ring);
         Ok(())
-    }
-
-    /// The directory.
-    pub fn directory(&self) -> &Path {
-        &self.0.directory
-    }
-
-    /// The id of the master key that the next start needs.
-    pub fn master_id(&self) -> String {
-        self.ring().master_id.clone()
-    }
-
-    /// Encrypts `plain` with the current key, and appends the result to `out`.
-    pub fn seal_into(&self, associated: &[u8], plain: &[u8], out: &mut Vec<u8>) {
-        let ring = self.ring();
-        let current = ring.current();
-        out.extend_from_slice(&current.number.to_be_bytes());
-        current.sealing.seal_into(&self.0.random, associated, plain, out);
-    }
-
-    /// The bytes that [`DirectoryKeys::seal_into`] was given.
-    ///
-    /// # Errors
-    /// [`UnsealError::Damaged`] if `associated` or `sealed` differ, or another directory sealed them.
-    pub fn unseal(&self, associated: &[u8], sealed: &[u8]) -> Result<Vec<u8>, UnsealError> {
-        let (number, sealed) = sealed.split_first_chunk().ok_or(UnsealError::Damaged)?;
-        let ring = self.ring();
-        let found = ring.find(u64::from_be_bytes(*number)).ok_or(UnsealError::Damaged)?;
-        found.sealing.unseal(associated, sealed)
-    }
-
-    /// The current key and its number.
-    pub(crate) fn current(&self) -> (u64, Key) {
-        let ring = self.ring();
-        (ring.current().number, ring.current().key.clone())
-    }
-
-    pub(crate) fn find(&self, number: u64) -> Option<Key> {
-        self.ring().find(number).map(|found| found.key.clone())
-    }
-
-    fn ring(&self) -> Arc<Ring> {
-        self.0.ring.read().clone()
     }
 }
 
 impl NumberedKey {
-    fn new(number: u64, key: Key) -> NumberedKey {
-        NumberedKey { number, sealing: key.derived(b"sealing"), key }
-    }
-
     fn decode(entry: &[u8]) -> Option<NumberedKey> {
         let (number, key) = entry.split_first_chunk::<NUMBER_BYTES>()?;
         Some(NumberedKey::new(u64::from_be_bytes(*number), Key::from_bytes(key)?))
@@ -268,14 +190,6 @@ impl Ring {
         }
         // A process that was killed may have renamed a file, and not synced its name.
         disk.open_directory(directory)?.sync()
-    }
-
-    fn current(&self) -> &NumberedKey {
-        self.keys.last().expect("a directory has at least one key")
-    }
-
-    fn find(&self, number: u64) -> Option<&NumberedKey> {
-        self.keys.iter().rev().find(|key| key.number == number)
     }
 }
 

@@ -7,7 +7,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use zeroize::Zeroizing;
 
-use super::{Key, KeyError, KeySource, UnsealError, checksum};
+use super::{KeyError, KeySource};
+use crate::keys::{Key, UnsealError, checksum};
 use crate::{Disk, Random, RwLock};
 
 /// Longest id of a master key.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use millrace_host::Mutex;
 
-use super::entries::Entries;
+use crate::key_format::entries::Entries;
 use crate::open_files::SegmentNumber;
 
 /// What an item takes beside its content.

@@ -5,10 +5,10 @@ use std::ops::Range;
 use bytes::Bytes;
 use millrace_model::{Offset, Uuid};
 
-use super::entries::{Entries, Mark};
-use super::run::{HEADER_BYTES, Run};
-use super::short_hash;
 use crate::batch;
+use crate::key_format::entries::{Entries, Mark};
+use crate::key_format::run::{HEADER_BYTES, Run};
+use crate::key_format::short_hash;
 
 /// The largest index that is made in memory, which is that of 25 million records. A segment with more
 /// gets none.
@@ -74,7 +74,8 @@ pub async fn batches_by_index<F: Future<Output = Option<Bytes>>>(
     read: impl Fn(Range<u64>) -> F,
 ) -> Option<Vec<Offset>> {
     let mut batches = Vec::new();
-    let (mut position, mut covered) = (0, offsets.start);
+    let mut position = 0;
+    let mut covered = offsets.start;
     while covered < offsets.end {
         let run = Run::parse(topic, &read(position..position + HEADER_BYTES).await?, position)?;
         // Compaction may have left a gap before the first batch.

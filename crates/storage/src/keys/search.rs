@@ -170,7 +170,8 @@ impl KeySearch {
         wanted: &Range<Offset>,
     ) -> Result<(VecDeque<Record<'a>>, usize), BatchError> {
         let room = self.max_records.saturating_sub(self.found.len()).max(1);
-        let (mut matching, mut bytes) = (VecDeque::new(), 0);
+        let mut matching = VecDeque::new();
+        let mut bytes = 0;
         for record in records.iter() {
             let record = record?;
             bytes += record.size;

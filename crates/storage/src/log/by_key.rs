@@ -12,12 +12,12 @@ use millrace_model::{Offset, Uuid};
 use super::Log;
 use crate::batch::{self, Header};
 use crate::error::ReadError;
+use crate::key_format::entries::{Entries, Mark};
+use crate::key_format::{key_fingerprint, short_hash};
 use crate::keys::cache::Item;
-use crate::keys::entries::{Entries, Mark};
-use crate::keys::index_file::{KeyIndex, MAX_RECENT_BYTES};
+use crate::keys::reading::MAX_RECENT_BYTES;
 use crate::keys::search::{self, KeySearch, LookUpBudget};
-use crate::keys::{key_fingerprint, short_hash};
-use crate::segment_files::SegmentFiles;
+use crate::segment_files::{KeyIndex, SegmentFiles};
 use crate::segment_view::SegmentView;
 
 /// Bytes of one read of a scan.
@@ -282,7 +282,8 @@ impl Walk<'_> {
     ) -> Result<bool, Stop> {
         let log = self.log;
         self.search.search_with(parts, covered, self.budget, |header: &Header| {
-            let (from, to) = (header.base_offset, header.next_offset());
+            let from = header.base_offset;
+            let to = header.next_offset();
             let mut aborted = Vec::new();
             match log.state().collect_aborted(generation, from, to, &mut aborted)? {
                 Some(unread) => Err(Stop::NeedsAborted(unread)),

@@ -9,7 +9,7 @@ use super::{Log, LogMode, LogState};
 use crate::agenda::{Duty, LogRef, NEVER};
 use crate::directory::Directory;
 
-fn upgrade(log: &LogRef) -> Option<Arc<Log>> {
+pub(super) fn upgrade(log: &LogRef) -> Option<Arc<Log>> {
     log.upgrade()?.downcast().ok()
 }
 

@@ -24,8 +24,8 @@ use crate::directory::{Closed, Directory, DirectoryHealth, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
 use crate::files::Folder;
 use crate::keys::cache::KeyCache;
-use crate::keys::indexer::{self, IndexerQueue};
-use crate::log::Log;
+use crate::keys::queue::IndexerQueue;
+use crate::log::{Log, key_indexer};
 use crate::names::{
     self, CLEAN_SHUTDOWN, CLUSTER_METADATA, DELETED_DIRECTORY, FUTURE_DIRECTORY, LogName, SOUND,
     STRAY_DIRECTORY,
@@ -99,7 +99,11 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
     let host = &inner.context.host;
     host.spawn_essential(&host.tasks, "log maintenance", maintenance::run(Arc::downgrade(&inner)));
     host.spawn_essential(&host.tasks, "log scrub", scrub::run(Arc::downgrade(&inner)));
-    host.spawn_essential(&host.tasks, "key indexer", indexer::run(Arc::downgrade(&inner.context)));
+    host.spawn_essential(
+        &host.tasks,
+        "key indexer",
+        key_indexer::run(Arc::downgrade(&inner.context)),
+    );
     host.tasks.spawn(super::size_check::run(Arc::downgrade(&inner)));
     cleaner::start(&inner);
     Ok((Store(inner), report))

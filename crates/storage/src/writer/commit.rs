@@ -14,7 +14,7 @@ use super::{Evictable, Writer, dirty_keys};
 use crate::checkpoints;
 use crate::error::{IoContext, StorageError};
 use crate::index::MAX_UNWRITTEN_ENTRIES;
-use crate::keys::indexer::completes_run;
+use crate::log::key_indexer::completes_run;
 use crate::log::{Log, PendingWork, PendingWrite};
 use crate::names::{self, FileKind};
 use crate::segment_files::SegmentFiles;

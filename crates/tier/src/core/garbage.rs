@@ -29,8 +29,11 @@ pub fn judge(
     let mut findings =
         Findings { missing: named.difference(listed).copied().collect(), ..Findings::default() };
     for object @ (name, _) in listed.difference(named) {
-        let is_passed = Some(*name) < manifest || name.epoch < leader_epoch;
-        if is_passed || Planted::SweepsNewer.is_here() {
+        let mut is_passed = Some(*name) < manifest || name.epoch < leader_epoch;
+        if Planted::SweepsNewer.is_here() {
+            is_passed = true;
+        }
+        if is_passed {
             findings.garbage.push(*object);
         } else if name.epoch == leader_epoch {
             findings.undecided.push(*object);

@@ -8,7 +8,8 @@ use millrace_model::Offset;
 use millrace_protocol::batch::emptied;
 
 use super::Draft;
-use super::writer::{Attachment, SegmentWriter, split};
+use super::writer::{SegmentWriter, split};
+use crate::attachment::Attachment;
 use crate::core::prefetch;
 use crate::error::TierError;
 use crate::index::SegmentIndex;

@@ -10,7 +10,8 @@ use millrace_model::Offset;
 use millrace_storage::{AbortedTransaction, Log, ReadError};
 
 use super::Draft;
-use super::writer::{Attachment, SegmentWriter, split};
+use super::writer::{SegmentWriter, split};
+use crate::attachment::Attachment;
 use crate::error::TierError;
 use crate::limits::LOCAL_READ_BYTES;
 use crate::manifest::SnapshotRef;

@@ -2,12 +2,12 @@
 
 use std::mem::take;
 
-use bytes::Bytes;
 use millrace_model::{ObjectName, Offset, Planted, Timestamp};
 use millrace_protocol::batch::{BatchHeader, batches};
 use millrace_storage::AbortedTransaction;
 
 use super::Draft;
+use crate::attachment::Attachment;
 use crate::error::TierError;
 use crate::index::{Block, SegmentIndex};
 use crate::limits::ATTACHED_PIECE_BYTES;
@@ -15,14 +15,6 @@ use crate::manifest::RemoteSegment;
 use crate::names::ObjectKind;
 use crate::seal::Seal;
 use crate::segment::piece_checksum;
-
-/// Makes the attached object of a remote segment from the segment's batches.
-pub trait Attachment: Send {
-    /// Takes the next block of whole batches.
-    fn add(&mut self, batches: &[u8]);
-    /// The object's content; `None` if the segment gets none.
-    fn finish(self: Box<Self>) -> Option<Bytes>;
-}
 
 pub(super) struct SegmentWriter<'a> {
     draft: &'a Draft,

@@ -6,13 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use millrace_model::Offset;
-use millrace_storage::{
-    KeyIndexBuilder, KeySearch, LookUpBudget, batches_by_index, key_fingerprint,
-};
+use millrace_storage::{KeySearch, LookUpBudget, batches_by_index, key_fingerprint};
 use tokio::time::Instant;
 
 use super::Remote;
-use crate::draft::Attachment;
 use crate::error::TierError;
 use crate::limits::MAX_REQUEST_BYTES;
 use crate::manifest::RemoteSegment;
@@ -20,16 +17,6 @@ use crate::names::TierRef;
 
 /// A scan downloads so many blocks in one request, as far as they fit.
 const BLOCKS_AT_ONCE: usize = 16;
-
-impl Attachment for KeyIndexBuilder {
-    fn add(&mut self, batches: &[u8]) {
-        KeyIndexBuilder::add(self, batches);
-    }
-
-    fn finish(self: Box<Self>) -> Option<Bytes> {
-        KeyIndexBuilder::finish(*self)
-    }
-}
 
 /// A search at work in a tier.
 struct Walk<'a> {
@@ -147,8 +134,8 @@ impl Walk<'_> {
             let parts = [remote.block(tier, segment, number).await?];
             let aborted = index.aborted_in(covered.clone());
             let placeholder = KeySearch::new(Bytes::new(), false, covered.clone(), 0);
-            let (mut search, mut budget) =
-                (std::mem::replace(self.search, placeholder), *self.budget);
+            let mut search = std::mem::replace(self.search, placeholder);
+            let mut budget = *self.budget;
             let searching = remote.0.host.tasks.blocking(move || {
                 let outcome = search.search_batches(&parts, &covered, &aborted, &mut budget);
                 (search, budget, outcome)

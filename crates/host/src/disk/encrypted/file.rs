@@ -13,7 +13,7 @@ use millrace_model::{Planted, Timestamp};
 
 use super::Shared;
 use super::header::{self, Beginning, HEADER_BYTES, Header, STAMP_AT, UnreadableHeader};
-use crate::encryption::{DirectoryKeys, Key};
+use crate::keys::{DirectoryKeys, Key};
 use crate::{DiskFile, Mutex};
 
 /// Bytes of a block of AES.
@@ -102,8 +102,10 @@ impl EncryptedFile {
             Beginning::Damaged => return Err(UnreadableHeader::Damaged.into()),
             Beginning::Encrypted(header) => {
                 let key = self.shared.find(header.key).ok_or(UnreadableHeader::ForeignKey)?;
-                let is_own =
-                    header.stamp == self.shared.stamp || Planted::KeystreamReused.is_here();
+                let mut is_own = header.stamp == self.shared.stamp;
+                if Planted::KeystreamReused.is_here() {
+                    is_own = true;
+                }
                 Layout::Encrypted(Keystream::new(&key, &header.salt, is_own, u64::MAX))
             }
         };
@@ -230,8 +232,10 @@ impl DiskFile for EncryptedFile {
             return Err(refused("only a write can make it longer"));
         }
         let Some(Layout::Encrypted(keystream)) = layout else { return self.inner.set_len(len) };
-        let is_cut = len < before && !Planted::KeystreamReused.is_here();
-        if is_cut && keystream.takes_appends.load(Ordering::Relaxed) {
+        if Planted::KeystreamReused.is_here() {
+            return self.inner.set_len(len + HEADER_BYTES);
+        }
+        if len < before && keystream.takes_appends.load(Ordering::Relaxed) {
             // The stamp needs no sync: the next process has another one.
             self.inner.write_at(&[Bytes::from_static(&[0; size_of::<u64>()])], STAMP_AT as u64)?;
             keystream.takes_appends.store(false, Ordering::Relaxed);

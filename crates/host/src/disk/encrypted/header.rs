@@ -3,7 +3,7 @@
 use std::io;
 
 use crate::DiskFile;
-use crate::encryption::{CHECKSUM_BYTES, checksum, without_checksum};
+use crate::keys::{CHECKSUM_BYTES, checksum, without_checksum};
 
 /// Bytes before the content: a page, so that the pages of the content stay aligned.
 pub const HEADER_BYTES: u64 = 4096;

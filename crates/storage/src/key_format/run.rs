@@ -60,7 +60,8 @@ impl Run {
         run.checksum = crc32c_append(crc32c(&topic.0), &bytes);
         bytes.put_u32(run.checksum);
         let stored: Vec<[u8; 8]> = pairs.iter().map(|pair| pair.to_be_bytes()).collect();
-        let (buckets, words) = (run.buckets(), run.words());
+        let buckets = run.buckets();
+        let words = run.words();
         let mut filter = vec![0u64; words as usize];
         let mut next = 0;
         for bucket in 0..buckets {
@@ -225,7 +226,7 @@ fn pairs_in(bytes: &[u8]) -> impl Iterator<Item = u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keys::key_fingerprint;
+    use crate::key_format::key_fingerprint;
 
     const FROM: Offset = Offset(700);
 

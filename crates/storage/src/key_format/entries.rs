@@ -5,12 +5,8 @@ use std::ops::Range;
 use millrace_model::limits::KEY_RUN_ENTRIES;
 use millrace_model::{Offset, Uuid};
 
-use super::{STEP_UNPACKED_BYTES, key_fingerprint, short_hash};
-use crate::batch::{self, BatchPlace, Header};
-use crate::error::StorageError;
-use crate::names::FileKind;
-use crate::scan::{ReadBuffer, Scanner, Step};
-use crate::segment_view::SegmentView;
+use super::{key_fingerprint, short_hash};
+use crate::batch::{self, Header};
 
 /// Where entries end in a segment. The last batch shows whether they still belong to that segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -92,44 +88,6 @@ impl Entries {
         }
         self.end = Mark::behind(self.end.position, header);
         Ok(unpacked.saturating_sub(whole.len()) as u64)
-    }
-
-    /// Adds the next batches of a segment, about `bytes` of them at most; waits for the disk. After an
-    /// error the entries must not be used. Returns the bytes that decompression has added.
-    pub(crate) fn read(
-        &mut self,
-        topic: Uuid,
-        segment: &SegmentView,
-        bytes: u64,
-    ) -> Result<u64, StorageError> {
-        let mut unpacked = 0;
-        let until = self.end.position.saturating_add(bytes);
-        let flaw = segment.files.read(FileKind::Log, |file| {
-            let buffer = ReadBuffer::default();
-            let mut scanner = Scanner::resume(file, self.end.position, segment.size, buffer);
-            loop {
-                let (position, header) = match scanner.next_verified()? {
-                    Step::Batch(position, header) => (position, header),
-                    Step::End => return Ok(None),
-                    Step::Torn(why) => return Ok(Some(why)),
-                };
-                // No checksum covers a batch's offset, so the batch behind the last one is checked too.
-                let place = BatchPlace { limit: segment.end, ..BatchPlace::at(self.end.offset) };
-                if let Err(why) = place.check(&header) {
-                    return Ok(Some(why));
-                }
-                if position >= until || self.is_full() || unpacked >= STEP_UNPACKED_BYTES {
-                    return Ok(None);
-                }
-                match self.add(topic, &header, scanner.batch(position, &header)?) {
-                    Ok(added) => unpacked += added,
-                    Err(why) => return Ok(Some(why)),
-                }
-            }
-        })?;
-        flaw.map_or(Ok(unpacked), |why| {
-            Err(StorageError::corrupt(&segment.files.path(FileKind::Log), why))
-        })
     }
 
     /// The base offsets of the batches with this hash, rising.

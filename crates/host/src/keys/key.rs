@@ -95,7 +95,7 @@ impl Key {
         Key::new(self.derive(purpose, &[0; KEY_BYTES]))
     }
 
-    pub(super) fn is_same(&self, other: &Key) -> bool {
+    pub(crate) fn is_same(&self, other: &Key) -> bool {
         aws_lc_rs::constant_time::verify_slices_are_equal(self.bytes(), other.bytes()).is_ok()
     }
 }

@@ -3,41 +3,26 @@
 //! A log with `millrace.key.index` asks for it when a segment has grown by a run, is closed or is
 //! replaced. The logs that have asked take turns, one step each.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 
 use millrace_host::disk::OpenMode;
-use millrace_host::{Mutex, log_limited};
+use millrace_host::log_limited;
 use millrace_model::Uuid;
 use millrace_model::limits::{KEY_RUN_ENTRIES, KEY_RUN_LOG_BYTES};
 
-use super::entries::{Entries, Mark};
-use super::index_file::{IndexFile, KeyIndex};
-use super::run::Run;
+use super::listing::upgrade;
+use super::{Log, LogMode, LogState};
 use crate::directory::StoreContext;
 use crate::error::{IoContext, StorageError};
-use crate::log::{Log, LogMode, LogState};
+use crate::key_format::entries::{Entries, Mark};
+use crate::key_format::run::Run;
 use crate::names::{self, FileKind};
 use crate::segment::Segment;
-use crate::segment_files::SegmentFiles;
+use crate::segment_files::{IndexFile, KeyIndex, SegmentFiles};
 use crate::segment_view::SegmentView;
 
 /// Bytes of batches that one step reads, so that an old log does not keep the others waiting.
 const STEP_BYTES: u64 = 32 << 20;
-
-/// The logs that wait for the indexer, by their numbers.
-#[derive(Default)]
-pub(crate) struct IndexerQueue {
-    logs: Mutex<BTreeMap<u64, Weak<Log>>>,
-    wakeup: Arc<tokio::sync::Notify>,
-}
-
-/// Ends the task when its store is gone.
-impl Drop for IndexerQueue {
-    fn drop(&mut self) {
-        self.wakeup.notify_one();
-    }
-}
 
 /// Runs until the store is dropped.
 pub(crate) async fn run(context: Weak<StoreContext>) {
@@ -47,7 +32,7 @@ pub(crate) async fn run(context: Weak<StoreContext>) {
         let wakeup = alive.indexer.wakeup.clone();
         let tasks = alive.host.tasks.clone();
         drop(alive);
-        for log in waiting.values().filter_map(Weak::upgrade) {
+        for log in waiting.values().filter_map(upgrade) {
             tasks.blocking(move || log.index_keys()).await;
         }
         wakeup.notified().await;
@@ -82,7 +67,8 @@ impl Log {
         }
         let mut live = state.floor(state.log_start)..state.segments.len();
         let Some(place) = live.rfind(|place| needs_work(&state.segments[*place])) else { return };
-        let (segment, is_complete) = (state.view(place), state.segments[place].is_complete);
+        let segment = state.view(place);
+        let is_complete = state.segments[place].is_complete;
         drop(state);
         if self.is_offline() || self.lacks_space() {
             return;

@@ -1,6 +1,6 @@
-//! The key index of one segment: its file, and the headers of its runs in memory.
+//! Reads the keys of one segment: from its index, and from the batches behind that.
 //!
-//! No error of this file is an error of the log. An index that cannot be used counts as empty.
+//! No error of an index file is an error of the log. An index that cannot be used counts as empty.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,70 +8,62 @@ use std::sync::Arc;
 use millrace_model::limits::KEY_RUN_LOG_BYTES;
 use millrace_model::{Offset, Uuid};
 
+use super::STEP_UNPACKED_BYTES;
 use super::cache::{Item, KeyCache};
-use super::entries::{Entries, Mark};
-use super::run::{HEADER_BYTES, Run};
-use super::short_hash;
-use crate::batch;
+use crate::batch::{self, BatchPlace};
+use crate::error::StorageError;
+use crate::key_format::entries::{Entries, Mark};
+use crate::key_format::run::{HEADER_BYTES, Run};
+use crate::key_format::short_hash;
 use crate::names::FileKind;
-use crate::segment_files::SegmentFiles;
+use crate::scan::{ReadBuffer, Scanner, Step};
+use crate::segment_files::{IndexFile, KeyIndex};
 use crate::segment_view::SegmentView;
 
 /// The most bytes behind a segment's last run that are hashed for a look-up. With more, the indexer lags.
 pub(crate) const MAX_RECENT_BYTES: u64 = 2 * KEY_RUN_LOG_BYTES;
 
-/// One `.keyindex` file. It has a number of its own, since a segment's index may be made anew.
-pub(crate) struct IndexFile(pub(crate) Arc<SegmentFiles>);
-
-/// A segment's index at one moment.
-#[derive(Clone, Default)]
-pub(crate) struct KeyIndex {
-    /// `None` without runs.
-    pub(crate) file: Option<Arc<IndexFile>>,
-    /// The runs cover the segment from its beginning on, without a gap.
-    pub(crate) runs: Vec<Run>,
-    /// The indexer has given up, since the batches are damaged or the file cannot be written.
-    pub(crate) is_abandoned: bool,
-}
-
-impl IndexFile {
-    /// The file of this name beside a segment.
-    pub(crate) fn of(segment: &SegmentFiles) -> Arc<IndexFile> {
-        Arc::new(IndexFile(segment.sibling(segment.base)))
-    }
-
-    /// Reads bytes that lie within a run, whose size was compared with the file's.
-    pub(crate) fn read(&self, range: Range<u64>) -> Option<Vec<u8>> {
-        let mut bytes = vec![0; usize::try_from(range.end - range.start).ok()?];
-        let read = self.0.read(FileKind::KeyIndex, |file| file.read_at(&mut bytes, range.start));
-        (read.ok()? == bytes.len()).then_some(bytes)
-    }
-
-    /// Whether the file ends at `position`, and can be appended to. An encrypted file cannot after a
-    /// restart.
-    pub(crate) fn takes_run_at(&self, position: u64) -> bool {
-        let appends = self.0.read(FileKind::KeyIndex, |file| file.takes_appends());
-        self.size() == Some(position) && appends.unwrap_or(false)
-    }
-
-    fn size(&self) -> Option<u64> {
-        self.0.read(FileKind::KeyIndex, |file| file.len()).ok()
-    }
-}
-
-impl Drop for IndexFile {
-    fn drop(&mut self) {
-        self.0.retire();
-        self.0.close();
+impl Entries {
+    /// Adds the next batches of a segment, about `bytes` of them at most; waits for the disk. After an
+    /// error the entries must not be used. Returns the bytes that decompression has added.
+    pub(crate) fn read(
+        &mut self,
+        topic: Uuid,
+        segment: &SegmentView,
+        bytes: u64,
+    ) -> Result<u64, StorageError> {
+        let mut unpacked = 0;
+        let until = self.end.position.saturating_add(bytes);
+        let flaw = segment.files.read(FileKind::Log, |file| {
+            let buffer = ReadBuffer::default();
+            let mut scanner = Scanner::resume(file, self.end.position, segment.size, buffer);
+            loop {
+                let (position, header) = match scanner.next_verified()? {
+                    Step::Batch(position, header) => (position, header),
+                    Step::End => return Ok(None),
+                    Step::Torn(why) => return Ok(Some(why)),
+                };
+                // No checksum covers a batch's offset, so the batch behind the last one is checked too.
+                let place = BatchPlace { limit: segment.end, ..BatchPlace::at(self.end.offset) };
+                if let Err(why) = place.check(&header) {
+                    return Ok(Some(why));
+                }
+                if position >= until || self.is_full() || unpacked >= STEP_UNPACKED_BYTES {
+                    return Ok(None);
+                }
+                match self.add(topic, &header, scanner.batch(position, &header)?) {
+                    Ok(added) => unpacked += added,
+                    Err(why) => return Ok(Some(why)),
+                }
+            }
+        })?;
+        flaw.map_or(Ok(unpacked), |why| {
+            Err(StorageError::corrupt(&segment.files.path(FileKind::Log), why))
+        })
     }
 }
 
 impl KeyIndex {
-    /// Where the runs end in the segment with this base.
-    pub(crate) fn end(&self, base: Offset) -> Mark {
-        self.runs.last().map_or_else(|| Mark::start(base), |run| run.end)
-    }
-
     /// The base offsets of the batches of a run that may hold a hash, rising; `None` if the file is
     /// damaged. Adds the bytes that it reads to `read_bytes`.
     pub(crate) fn batches_with(
@@ -106,7 +98,8 @@ impl KeyIndex {
         let file = IndexFile::of(&segment.files);
         let size = file.size()?;
         let mut runs = Vec::new();
-        let (mut position, mut from) = (0, segment.base());
+        let mut position = 0;
+        let mut from = segment.base();
         while let Some(header) = file.read(position..position + HEADER_BYTES)
             && let Some(run) = Run::parse(topic, &header, position)
             && run.from == from
@@ -121,26 +114,6 @@ impl KeyIndex {
         segment.files.read(FileKind::Log, |log| log.read_at(&mut header, position)).ok()?;
         let fits = Mark::behind(position, &batch::parse(&header).ok()?) == end;
         fits.then_some(KeyIndex { file: Some(file), runs, is_abandoned: false })
-    }
-}
-
-impl SegmentFiles {
-    /// Replaces what memory knows of the index, unless the segment has left its log.
-    pub(crate) fn set_key_index(&self, index: KeyIndex) {
-        let mut known = self.key_index.lock();
-        let before = self.check().ok().and_then(|()| known.replace(Arc::new(index)));
-        // Closing its file may wait for the disk.
-        drop(known);
-        drop(before);
-    }
-
-    /// Stops using an index in which damage was found, unless another file has taken its place.
-    pub(crate) fn distrust_key_index(&self, damaged: &KeyIndex) {
-        let number = |index: &KeyIndex| index.file.as_ref().map(|file| file.0.number);
-        let mut known = self.key_index.lock();
-        if known.as_deref().is_some_and(|known| number(known) == number(damaged)) {
-            *known = Some(Arc::default());
-        }
     }
 }
 
