@@ -91,7 +91,7 @@ impl Key {
     }
 
     /// Another key, for one purpose.
-    pub(super) fn derived(&self, purpose: &[u8]) -> Key {
+    pub(crate) fn derived(&self, purpose: &[u8]) -> Key {
         Key::new(self.derive(purpose, &[0; KEY_BYTES]))
     }
 
