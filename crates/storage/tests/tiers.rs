@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_host::disk::sim::SimDisk;
+use millrace_host::disk::sim::{DiskFault, DiskOperation, SimDisk};
 use millrace_model::{
     LeaderEpoch, Offset, Planted, ProducerEpoch, ProducerId, Sequence, Tier, TierId,
 };
@@ -224,4 +224,50 @@ fn no_power_cut_leaves_a_log_at_the_end_of_the_tier_without_its_history() {
             }
         });
     }
+}
+
+#[test]
+fn no_power_cut_in_a_repeated_restart_loses_the_history() {
+    for (old_batches, changes) in [0, 1].into_iter().flat_map(|n| (1..100).map(move |c| (n, c))) {
+        simulate(async {
+            let machine = Machine::on(SimDisk::new(changes), &["/data"]).await;
+            let history = history_at(&*with_transactions(&machine).await, 4).await;
+            machine.wake(1).await.unwrap().restart_after(Offset(4), history.clone()).await.unwrap();
+            let log = machine.write(1, old_batches).await;
+            machine.sim.crash_after(changes);
+            let is_done = log.restart_after(Offset(4), history).await.is_ok();
+            assert!(changes < 99 || is_done, "the cuts must cover the whole restart");
+            machine.sim.crash_after(u64::MAX / 2);
+            let machine = machine.crash().await;
+            let log = machine.wake(1).await.unwrap();
+            if is_done || log.bounds().log_end >= Offset(4) {
+                assert_eq!(log.producers().len(), 2, "cut after {changes}");
+            }
+        });
+    }
+}
+
+#[test]
+fn local_retention_waits_for_the_snapshot_of_the_producers() {
+    const NO_SPACE: i32 = 28;
+    simulate(async {
+        let machine = Machine::new().await;
+        let log = with_transactions(&machine).await;
+        let fault = DiskFault::permanent(DiskOperation::Write, ".snapshot");
+        machine.sim.inject(DiskFault { errno: NO_SPACE, ..fault });
+        log.reconfigure(tiered(1, 0, 5));
+        sleep(A_WHILE).await;
+        assert_eq!((log.closed_end(), log.bounds().log_start), (Offset(5), Offset(2)));
+
+        machine.sim.heal();
+        let machine = machine.crash().await;
+        let log = machine.wake(0).await.unwrap();
+        assert_eq!(log.producers().len(), 2);
+        log.note_high_watermark(Offset(5));
+        log.reconfigure(tiered(1, 0, 5));
+        sleep(2 * A_WHILE).await;
+        assert_eq!(log.bounds().log_start, Offset(5));
+        let machine = machine.crash().await;
+        assert_eq!(machine.wake(0).await.unwrap().producers().len(), 2);
+    });
 }

@@ -2,13 +2,17 @@
 //!
 //! Whole segments are deleted, the oldest first, and none with an uncommitted record. If all
 //! records of the active segment are too old, an empty segment replaces it. A tiered log deletes only
-//! what its tier has, and closes an idle segment so that it is uploaded.
+//! what its tier has, and closes an idle segment so that it is uploaded. Its records live on, so its start
+//! moves only to a segment whose producer snapshot is durable.
+
+use std::ops::Range;
 
 use millrace_host::log_grouped;
 use millrace_model::Timestamp;
 
 use super::{Log, LogMode, LogState};
 use crate::agenda::{Duty, NEVER};
+use crate::checkpoints;
 use crate::error::StorageError;
 use crate::names::FileKind;
 use crate::open_files::SegmentNumber;
@@ -31,6 +35,7 @@ impl Log {
     /// Returns true if the log start moved. Lists the log for the next time that `duty` is due.
     pub(crate) fn retain(&self, duty: Duty, now: Timestamp) -> Result<bool, StorageError> {
         let mut times = ReadTimes::new();
+        let mut synced = None;
         loop {
             let mut state = self.state();
             if state.mode != LogMode::Open || self.is_offline() {
@@ -47,7 +52,19 @@ impl Log {
                     self.remove_deleted_segments(&state);
                     return Ok(false);
                 }
-                RetentionScan::Old(kept, _) => {
+                RetentionScan::Old(mut kept, _) => {
+                    if state.settings.tier.is_some() {
+                        kept = self.limit_to_complete(&mut state, duty, first..kept);
+                        if kept == first {
+                            return Ok(false);
+                        }
+                        let files = state.segments[kept].files.clone();
+                        if synced.replace(files.number) != Some(files.number) {
+                            drop(state);
+                            checkpoints::sync_producers_before(self, &files)?;
+                            continue;
+                        }
+                    }
                     self.delete_before(&mut state, kept);
                     let log_start = state.log_start;
                     drop(state);
@@ -64,6 +81,19 @@ impl Log {
                 }
             }
         }
+    }
+
+    /// The end of those `old` segments that are written, with the snapshot behind them. Closes the
+    /// active one if it is old. The next check looks at the rest again.
+    fn limit_to_complete(&self, state: &mut LogState, duty: Duty, old: Range<usize>) -> usize {
+        let Range { start, end } = old;
+        if end == state.segments.len() {
+            self.roll(state);
+        }
+        let incomplete = state.segments[start..end].iter().position(|one| !one.is_complete);
+        let Some(count) = incomplete else { return end };
+        self.list(&[duty]);
+        start + count
     }
 
     /// Moves the log start to the segment at place `kept`.

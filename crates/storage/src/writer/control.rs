@@ -205,7 +205,15 @@ impl Writer {
         history: &History,
     ) -> Result<(), StorageError> {
         let bounds = log.bounds();
-        if bounds.log_end >= at {
+        if bounds.log_start >= at && at > Offset::ZERO {
+            // The log gives up its own snapshot, so meanwhile it must end before the tier does.
+            let before = at.plus(-1);
+            checkpoints::restart_at(log, before, before)?;
+            let emptied = self
+                .remove_all_but_snapshots(log, before)
+                .and_then(|()| self.begin_anew(log, before, Restart::empty(before)));
+            emptied.map_err(|error| Writer::fatal(error, log))?;
+        } else if bounds.log_end >= at {
             // After a crash, records from `at` on would seem to follow the snapshot.
             self.restart(log, Restart::empty(bounds.log_start.min(at)))?;
         }
@@ -213,6 +221,15 @@ impl Writer {
             .write(&names::file(at, FileKind::Snapshot), history.snapshot.clone())?
             .sync()?;
         checkpoints::sync_dir_entries(log)
+    }
+
+    /// Removes the segments of a log durably, so that no crash leaves one without its snapshot. It is to
+    /// begin anew at `end`.
+    fn remove_all_but_snapshots(&mut self, log: &Log, end: Offset) -> Result<(), StorageError> {
+        log.state().lower_durable_end(end);
+        self.drop_segments(log);
+        remove_files(log, |_, kind| kind != FileKind::Snapshot)?;
+        log.folder().sync()
     }
 
     /// Replaces all files of a log by an empty segment at `base`.
