@@ -289,17 +289,8 @@ fn note_durable_starts(
     moved
 }
 
-/// Makes the producer snapshot of `first` durable, and the complete segments before it: a start drops
-/// the snapshots behind a torn segment.
-pub(crate) fn sync_producers_before(log: &Log, first: &SegmentFiles) -> Result<(), StorageError> {
-    if let Some(file) = first.open_uncached(FileKind::Snapshot, OpenMode::Read).if_exists()? {
-        file.sync_data().doing("syncing", &first.path(FileKind::Snapshot))?;
-    }
-    sync_closed(log)
-}
-
 /// Syncs the files of complete segments.
-fn sync_closed(log: &Log) -> Result<(), StorageError> {
+pub(crate) fn sync_closed(log: &Log) -> Result<(), StorageError> {
     let state = log.state();
     let files_at = |base: &Offset| state.segments[state.floor(*base)].files.clone();
     let closed: Vec<_> = state.unsynced_closed_segments.iter().map(files_at).collect();

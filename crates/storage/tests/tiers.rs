@@ -1,5 +1,6 @@
 //! A log with a tier: local retention, what an upload reads, and a restart at the tier's end.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -269,5 +270,24 @@ fn local_retention_waits_for_the_snapshot_of_the_producers() {
         assert_eq!(log.bounds().log_start, Offset(5));
         let machine = machine.crash().await;
         assert_eq!(machine.wake(0).await.unwrap().producers().len(), 2);
+    });
+}
+
+#[test]
+fn local_retention_makes_a_damaged_snapshot_anew() {
+    simulate(async {
+        let machine = Machine::new().await;
+        let log = machine.wake(0).await.unwrap();
+        put(&log, 7, 0);
+        abort(&log, 7);
+        assert!(log.close_active_segment());
+        machine.write(0, 1).await;
+        let snapshot = Path::new("/data/t-0/00000000000000000002.snapshot");
+        machine.sim.flip_bit(snapshot, 12).unwrap();
+        log.reconfigure(tiered(1, 0, 2));
+        sleep(A_WHILE).await;
+        assert_eq!(log.bounds().log_start, Offset(2));
+        let machine = machine.crash().await;
+        assert_eq!(machine.wake(0).await.unwrap().producers().len(), 1);
     });
 }

@@ -12,10 +12,10 @@ use millrace_model::Timestamp;
 
 use super::{Log, LogMode, LogState};
 use crate::agenda::{Duty, NEVER};
-use crate::checkpoints;
 use crate::error::StorageError;
 use crate::names::FileKind;
 use crate::open_files::SegmentNumber;
+use crate::segment::Segment;
 use crate::segment_view::SegmentView;
 use crate::writer::Job;
 
@@ -58,11 +58,16 @@ impl Log {
                         if kept == first {
                             return Ok(false);
                         }
-                        let files = state.segments[kept].files.clone();
-                        if synced.replace(files.number) != Some(files.number) {
+                        let number = state.segments[kept].files.number;
+                        if synced.replace(number) != Some(number) {
+                            let extents = state.segments[..=kept].iter().map(Segment::extent);
+                            let extents = Vec::from_iter(extents);
                             drop(state);
-                            checkpoints::sync_producers_before(self, &files)?;
-                            continue;
+                            if self.keep_producers(&extents)? {
+                                continue;
+                            }
+                            self.list(&[duty]);
+                            return Ok(false);
                         }
                     }
                     self.delete_before(&mut state, kept);

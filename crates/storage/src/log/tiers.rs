@@ -13,13 +13,13 @@ use millrace_model::{LeaderEpoch, Offset, Tier, Timestamp};
 use super::{Log, LogMode, LogState, SegmentSearch};
 use crate::agenda::NEVER;
 use crate::error::{IfExists, ReadError, StorageError};
-use crate::names::FileKind;
+use crate::names::{self, FileKind};
 use crate::producers::{self, MAX_SNAPSHOT_BYTES, ProducerStates};
 use crate::scan::{Scanner, Step};
 use crate::segment::{Extent, Segment};
 use crate::txn_index::AbortedTransaction;
 use crate::writer::{Job, Restart};
-use crate::{batch, files};
+use crate::{batch, checkpoints, files};
 
 /// A segment of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,6 +168,32 @@ impl Log {
     ) -> Result<(), StorageError> {
         let wanted = Restart { at, batches: None, history: Some(history) };
         self.change(LogMode::Changing, |reply| Job::Restart(self.arc(), wanted, reply)).await
+    }
+
+    /// Makes the producer snapshot of the last of `segments` durable, before the log begins there. One
+    /// that a crash or the disk has spoiled is made anew from the others. False if the disk is too full.
+    pub(super) fn keep_producers(&self, segments: &[Extent]) -> Result<bool, StorageError> {
+        let Some((first, _)) = segments.last() else { return Ok(true) };
+        let read = |file: &dyn DiskFile| files::read_whole(file, MAX_SNAPSHOT_BYTES);
+        let content = first.read_uncached(FileKind::Snapshot, read).if_exists()?.flatten();
+        if content.is_none_or(|content| producers::decode(&content).is_err()) {
+            let name = names::file(first.base, FileKind::Snapshot);
+            let written = snapshot_at(segments, first.base).and_then(|snapshot| {
+                first.check()?;
+                first.folder.write(&name, snapshot)
+            });
+            match written {
+                Ok(_) => checkpoints::sync_dir_entries(self)?,
+                Err(StorageError::NoSpace) => return Ok(false),
+                // Damaged batches would not tell their producers later either.
+                Err(StorageError::Corrupt { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        first.folder.sync_files(first.base, &[FileKind::Snapshot])?;
+        // A start drops the snapshots behind a torn segment.
+        checkpoints::sync_closed(self)?;
+        Ok(true)
     }
 
     /// Begins a new segment at the log end. The active one must not be empty.
