@@ -57,7 +57,8 @@ async fn search(client: &TierClient, topic: &Topic, rng: &mut StdRng) -> Result<
         let Some(answer): Option<OffsetForLeaderEpochResponse> = answer else { return Ok(()) };
         let found = &answer.topics[0].partitions[0];
         ClientError::check(found.error_code, None)?;
-        judge_epoch_end(client.tiers.ledger().log(id, topic), &sought, found.end_offset)
+        let end = found.end_offset;
+        judge_epoch_end(client.tiers.ledger().log(id, topic), &sought, current_leader_epoch, end)
     } else {
         let timestamp = [EARLIEST, LATEST_TIERED].get(rng.random_range(0..6)).copied();
         let timestamp = timestamp.unwrap_or(sought.timestamp);
@@ -92,8 +93,10 @@ fn judge_offset(log: &Log, sought: &Batch, timestamp: i64, found: i64) -> Result
     if is_right { Ok(()) } else { Err(what()) }
 }
 
-fn judge_epoch_end(log: &Log, sought: &Batch, found: i64) -> Result<(), String> {
+/// The leader of the epoch `leading` has answered. It may be deposed, and knows no later epoch.
+fn judge_epoch_end(log: &Log, sought: &Batch, leading: i32, found: i64) -> Result<(), String> {
     let later = log.batches.values().find(|batch| batch.epoch > sought.epoch);
+    let later = later.filter(|later| later.epoch <= leading);
     let is_right = found >= sought.end && later.is_none_or(|later| found <= later.base);
     if is_right || sought.base < log.start {
         return Ok(());
