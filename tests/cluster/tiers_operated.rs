@@ -33,7 +33,9 @@ impl Tiered {
         let console_port = ports::free();
         let listener = format!("http://127.0.0.1:{console_port}");
         let patient = Patient::start_after(options, |cluster| {
-            cluster.node_mut(2).set_property("millrace.console.listener", &listener);
+            let node = cluster.node_mut(2);
+            node.set_property("millrace.console.listener", &listener);
+            node.set_property("millrace.console.broker.listener.name", "PLAINTEXT");
         });
         patient.run(
             "millrace topics $AT --create --if-not-exists --topic events --replica-assignment 3:1 \
