@@ -5,12 +5,15 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use crate::cluster::PARALLEL_SEEDS;
+use crate::encryption::ENCRYPTED_SEEDS;
 use crate::speed::Speed;
 use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
 use crate::workload::dormancy::DORMANT_SEEDS;
+use crate::workload::erasure;
 use crate::workload::queues::{FIRST_QUEUE_SEED, FIRST_SHORT_SEED};
 use crate::workload::scenarios::{OF_GROUPS, Scenario};
 use crate::workload::streams::FIRST_STREAMS_SEED;
+use crate::workload::tiers::FIRST_TIER_SEED;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
 use crate::{child, planted, seal, soak};
 
@@ -36,10 +39,15 @@ const CASES: &[Case] = &[
     ("transaction_seeds", transaction_seeds),
     ("transaction_scenarios", transaction_scenarios),
     ("churn_seeds", churn_seeds),
+    ("encrypted_seeds", encrypted_seeds),
     ("dormant_seeds", || sound(DORMANT_SEEDS.take(DORMANT))),
     ("queue_seeds", || sound((FIRST_QUEUE_SEED..).take(2).chain((FIRST_SHORT_SEED..).take(10)))),
     ("group_scenarios", group_scenarios),
     ("parallel_seeds", parallel_seeds),
+    ("erasure_seeds", erasure_seeds),
+    ("erasure_bugs", erasure_bugs),
+    ("tier_seeds", tier_seeds),
+    ("tier_bugs", tier_bugs),
 ];
 
 /// Seeds that found a bug in Millrace, and what it was.
@@ -167,11 +175,24 @@ const LEAN: usize = 20;
 /// The number of lean seeds with churn that are the same every time, and of new ones.
 const CHURN: usize = 50;
 
+/// The number of fixed seeds of each kind with encryption.
+const ENCRYPTED: [usize; 3] = [1, 1, 12];
+
 /// The number of fixed seeds in which replicas become dormant within milliseconds.
 const DORMANT: usize = 6;
 
 /// The number of fixed seeds of each kind with the settings of a machine with many cores.
 const PARALLEL: [usize; 3] = [3, 2, 10];
+
+/// The number of seeds with erasure that are the same every time.
+const ERASURE: usize = 12;
+/// A bug in erasure must be found within so many seeds.
+const ERASURE_BUG_SEEDS: u64 = 60;
+
+/// The number of tier seeds that are the same every time.
+const TIERS: usize = 8;
+/// A bug in tiers must be found within so many seeds.
+const TIER_BUG_SEEDS: u64 = 200;
 
 /// Runs the cases whose names contain `filter`.
 pub fn run(filter: Option<&str>) -> ExitCode {
@@ -272,6 +293,19 @@ fn parallel_seeds() -> Result<String, String> {
     sound(PARALLEL_SEEDS.into_iter().zip(PARALLEL).flat_map(|(seeds, count)| seeds.take(count)))
 }
 
+/// Seeds with encryption are sound and repeat, and find a keystream that is used twice.
+fn encrypted_seeds() -> Result<String, String> {
+    let [first, again] = [ENCRYPTED_SEEDS[2].start; 2].map(|seed| child::run(seed, &[]).report);
+    if first.lines().next() != again.lines().next() {
+        return Err(format!("one seed, two runs:\n{first}\n{again}"));
+    }
+    let how = planted::look_for("KeystreamReused", ENCRYPTED[2] as u64).how;
+    if !how.as_ref().is_some_and(|how| how.starts_with("no keystream is reused")) {
+        return Err(format!("KeystreamReused was not found by its invariant: {how:?}"));
+    }
+    sound(ENCRYPTED_SEEDS.into_iter().zip(ENCRYPTED).flat_map(|(seeds, count)| seeds.take(count)))
+}
+
 /// Seeds that found a bug stay sound.
 fn regressions() -> Result<String, String> {
     sound(REGRESSIONS.iter().map(|(seed, _)| *seed)).map_err(|why| {
@@ -318,6 +352,64 @@ fn churn_seeds() -> Result<String, String> {
     let lean = lean.map(|(first, count)| (FIRST_CHURN_SEED + first..).take(count));
     let mixed = [FIRST_MIXED_CHURN_SEED, FIRST_MIXED_CHURN_SEED + 3];
     sound(mixed.into_iter().chain(lean.into_iter().flatten()))
+}
+
+/// Seeds with erasure. One with tiers gives the same run twice, in which records are erased and looked for.
+fn erasure_seeds() -> Result<String, String> {
+    let seed = erasure::SEEDS.start + 1;
+    let [first, again] = [seed; 2].map(|seed| child::run(seed, &[]).report);
+    if first.lines().next() != again.lines().next() {
+        return Err(format!("one seed, two runs:\n{first}\n{again}"));
+    }
+    for wanted in ["erased records", "objects", "fetches", "look-ups"] {
+        if !soak::counts(&first).any(|(what, count)| what == wanted && count >= 3) {
+            return Err(format!("a seed with erasure has too few {wanted}:\n{first}"));
+        }
+    }
+    sound(erasure::SEEDS.take(ERASURE))
+}
+
+/// Each planted bug of erasure is found, in a seed that is sound without it.
+fn erasure_bugs() -> Result<String, String> {
+    let mut lines = Vec::new();
+    for bug in planted::IN_ERASURE {
+        let found = planted::look_for(&format!("{bug:?}"), ERASURE_BUG_SEEDS);
+        let how = found
+            .how
+            .ok_or_else(|| format!("{bug:?} was not found in {ERASURE_BUG_SEEDS} seeds"))?;
+        let number = found.seeds - 1;
+        sound([erasure::SEEDS.start + number].into_iter())?;
+        lines.push(format!("\n    {bug:?} in erasure seed {number}: {how:.100}"));
+    }
+    Ok(format!("{} planted bugs found{}", lines.len(), lines.concat()))
+}
+
+/// Tier seeds. One gives the same run twice, in which records are uploaded, trimmed and read cold.
+fn tier_seeds() -> Result<String, String> {
+    let [first, again] = [FIRST_TIER_SEED + 1; 2].map(|seed| child::run(seed, &[]).report);
+    if first.lines().next() != again.lines().next() {
+        return Err(format!("one seed, two runs:\n{first}\n{again}"));
+    }
+    for wanted in ["uploads", "trims", "cold reads"] {
+        if !soak::counts(&first).any(|(what, count)| what == wanted && count >= 3) {
+            return Err(format!("a tier seed has too few {wanted}:\n{first}"));
+        }
+    }
+    sound((FIRST_TIER_SEED..).take(TIERS))
+}
+
+/// Each planted bug of tiers is found, in a seed that is sound without it.
+fn tier_bugs() -> Result<String, String> {
+    let mut lines = Vec::new();
+    for (bug, skipped) in planted::IN_TIERS {
+        let found = planted::look_for(&format!("{bug:?}"), TIER_BUG_SEEDS);
+        let how =
+            found.how.ok_or_else(|| format!("{bug:?} was not found in {TIER_BUG_SEEDS} seeds"))?;
+        let number = skipped + found.seeds - 1;
+        sound([FIRST_TIER_SEED + number].into_iter())?;
+        lines.push(format!("\n    {bug:?} in tier seed {number}: {how:.100}"));
+    }
+    Ok(format!("{} planted bugs found{}", lines.len(), lines.concat()))
 }
 
 /// The scenarios of transactions.

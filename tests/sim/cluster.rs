@@ -2,28 +2,29 @@
 
 mod logs;
 mod paths;
+mod process;
 mod settings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_config::Config;
+use millrace_host::Mutex;
 use millrace_host::network::sim::SimNetwork;
-use millrace_host::{Host, Mutex};
 use millrace_metadata::Image;
-use millrace_server::Broker;
 use millrace_server::node::Node;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::oneshot;
 
 use crate::churn::{self, Ledger};
+use crate::encryption::{self, Encryption};
 use crate::invariants::durable_survives;
 use crate::machine::{Machine, SharedClock, TICK};
 use crate::rot::{Batch, Rot};
 use crate::stalls::Stalls;
 use crate::trace::event;
+use crate::workload::tiers::Tiers;
 use crate::workload::transactions;
 use crate::{faults, seal, trace, workload};
 
@@ -106,8 +107,12 @@ pub struct Cluster {
     pub churn: Option<Arc<churn::Plan>>,
     /// What the clients of churn know, and which disks got a fault.
     pub ledger: Arc<Mutex<Ledger>>,
+    /// The bucket and all else of a tier seed.
+    pub tiers: Option<Arc<Tiers>>,
     /// Whether brokers that end stay down.
     is_over: bool,
+    /// The keys and the watched writes of a seed with encryption.
+    pub encryption: Option<Encryption>,
     /// Whether all faults and their effects are over.
     pub is_calm: bool,
     /// Random numbers for faults.
@@ -181,7 +186,9 @@ impl Cluster {
             has_transactions: transactions::are_in(seed),
             churn: None,
             ledger: Arc::default(),
+            tiers: workload::tiers::is_in(seed).then(|| Arc::new(Tiers::new(seed))),
             is_over: false,
+            encryption: Encryption::of(seed, &clock),
             is_calm: false,
             rng,
             now: Duration::ZERO,
@@ -238,7 +245,7 @@ impl Cluster {
         broker.machine.power_off();
         broker.known_crashes = broker.machine.disk.crashes();
         if self.damaged != Some(id) {
-            let disk = self.broker(id).machine.disk.mount();
+            let disk = encryption::decrypted(&self.broker(id).machine.disk);
             let lost = durable_survives::lost(&*disk, &expected.unwrap_or_default());
             let lost = lost.into_iter().map(|what| format!("broker {id}: {what}"));
             self.findings.extend(lost.collect::<Vec<_>>());
@@ -267,6 +274,7 @@ impl Cluster {
     /// A disk changes the byte at this position of a batch.
     pub fn flip(&mut self, id: i32, batch: Batch, at: u64) -> Option<()> {
         let disk = &self.broker(id).machine.disk;
+        let at = encryption::header_bytes(disk, &batch.path)? + at;
         disk.flip_bit(&batch.path, batch.at + at).ok()?;
         self.rot = Some(Rot::of(id, batch));
         self.damaged = Some(id);
@@ -309,7 +317,10 @@ impl Cluster {
         }
         self.looked_for_rot = self.now;
         let broker = self.brokers.iter().find(|broker| broker.id == rot.broker);
-        let is_mended = broker.is_some_and(|broker| rot.is_mended(&broker.machine.disk));
+        let is_mended = broker.is_some_and(|broker| {
+            let disk = &broker.machine.disk;
+            rot.is_mended(disk) || (workload::erasure::is_in(self.seed) && rot.is_replaced(disk))
+        });
         if is_mended {
             event!("what rotted on broker {} is mended", rot.broker);
             self.rot = None;
@@ -403,18 +414,24 @@ impl Cluster {
         let config = self.config(id);
         self.rot_small_file(id);
         event!("broker {id} starts");
+        let bucket = self.tiers.as_ref().map(|tiers| tiers.bucket_of(id));
         let stalls = self.has_transactions.then(|| self.stalls.clone());
+        let encryption = self.encryption.clone();
         let broker = self.broker(id);
+        encryption.iter().for_each(|keys| keys.rot(&broker.machine.disk, id));
         let (stop, stopped) = oneshot::channel();
         let status = broker.status.clone();
         set(&status, Status::Starting);
         broker.stop = Some(stop);
         broker.restart_at = None;
         broker.machine.start(|mut host| {
+            if let Some(encryption) = encryption {
+                host.disk = encryption.around(host.disk, id);
+            }
             if let Some(stalls) = stalls {
                 host.network = stalls.around(host.network, id);
             }
-            process(config, host, status, stopped)
+            process::run(config, host, bucket, status, stopped)
         });
     }
 
@@ -559,25 +576,3 @@ impl BrokerMachine {
 
 /// The reason of a broker that ended because of [`BrokerMachine::terminate`].
 const TOLD: &str = "it was told to stop";
-
-/// What a broker's process does from its start to its end.
-async fn process(config: Config, host: Host, status: SharedStatus, stopped: oneshot::Receiver<()>) {
-    let broker = match Broker::start(config, host).await {
-        Ok(broker) => broker,
-        Err(error) => return set(&status, Status::Ended(error.to_string())),
-    };
-    set(&status, Status::Running(broker.node().clone()));
-    let why = tokio::select! {
-        biased;
-        error = broker.wait() => error.to_string(),
-        told = stopped => match told {
-            Ok(()) => {
-                broker.stop().await;
-                TOLD.to_owned()
-            }
-            // Killed: this is never reached.
-            Err(_) => return,
-        },
-    };
-    set(&status, Status::Ended(why));
-}

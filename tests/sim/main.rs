@@ -1,10 +1,12 @@
 //! Whole clusters on one thread from one seed: see `README.md` beside this file.
 
 mod book;
+mod bucket;
 mod cases;
 mod child;
 mod cluster;
 mod drill;
+mod encryption;
 mod faults;
 mod invariants;
 mod jobs;

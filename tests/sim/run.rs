@@ -5,7 +5,9 @@
 //! seen is judged.
 
 mod alone;
+mod erasure;
 mod files;
+mod tiers;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -27,6 +29,7 @@ use crate::drill::{self, Drill};
 use crate::faults::{Weather, bits_flip};
 use crate::invariants::{self, Invariant, View};
 use crate::trace::event;
+use crate::workload::tiers::TierClient;
 use crate::workload::transactions::is_lean;
 use crate::workload::{self, Client, GROUPS, Stage, TOPICS};
 use crate::{cases, planted, rot, seal, trace};
@@ -67,7 +70,7 @@ pub struct Figures {
     pub dormancy: (u64, u64),
     /// Segments that arrived.
     pub segments: u64,
-    /// What the clients of churn got done, and how many replicas were read from files.
+    /// What the clients of churn or of tiers got done, and how many replicas were read from files.
     pub files: String,
 }
 
@@ -103,6 +106,8 @@ const FORMATION: Duration = Duration::from_secs(20);
 const TROUBLE: Duration = Duration::from_secs(if cases::OPTIMIZED { 20 } else { 3 });
 /// How long the cluster of a lean seed is under load and faults.
 const LEAN_TROUBLE: Duration = Duration::from_secs(4);
+/// The same for a tier seed.
+const TIER_TROUBLE: Duration = Duration::from_secs(3);
 /// The same for a short seed.
 const SHORT_TROUBLE: Duration = Duration::from_secs(8);
 /// How long everything may take to be whole again when the faults are over, load going on.
@@ -128,11 +133,15 @@ struct Run {
     invariants: Vec<(&'static str, Box<dyn Invariant>)>,
     looked: Duration,
     looked_at_files: Duration,
+    search: erasure::Search,
+    freshness: BTreeMap<i32, tiers::Freshness>,
 }
 
 /// How long faults strike in the run of this seed.
 fn trouble(seed: u64) -> Duration {
-    if is_lean(seed) {
+    if workload::tiers::is_in(seed) {
+        TIER_TROUBLE
+    } else if is_lean(seed) {
         LEAN_TROUBLE
     } else if workload::queues::is_short(seed) {
         SHORT_TROUBLE
@@ -171,11 +180,15 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         invariants: invariants::all(plan.seed),
         looked: Duration::ZERO,
         looked_at_files: Duration::ZERO,
+        search: erasure::Search::default(),
+        freshness: BTreeMap::new(),
     };
-    let most_faults = match plan.alone {
-        Some(_) => 0,
-        None => plan.most_faults.unwrap_or(usize::MAX),
-    };
+    run.invariants.extend(invariants::of_tiers(&run.cluster));
+    let most_faults = if plan.alone.is_some() { 0 } else { plan.most_faults.unwrap_or(usize::MAX) };
+    if workload::erasure::is_in(plan.seed) {
+        return erasure::run(run, plan);
+    }
+    run.invariants.extend(invariants::of_encryption(&run.cluster));
     let mut weather = Weather::new(plan.seed, most_faults);
     note_draws(&mut run.book.open(), plan.seed, &weather);
     run.book.open().ledger = run.cluster.ledger.clone();
@@ -198,6 +211,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
     if run.cluster.has_transactions {
         run.conclude_transactions()?;
     }
+    run.conclude_tiers()?;
     run.judge()?;
     run.conclude_churn(plan.seed)?;
     let dormancy = dormancy(&run.cluster);
@@ -212,7 +226,10 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
         faults: weather.struck(),
         dormancy,
         segments: run.cluster.network.delivered_segments(),
-        files: book.ledger.lock().to_string(),
+        files: match &run.cluster.tiers {
+            Some(tiers) => tiers.ledger().to_string(),
+            None => book.ledger.lock().to_string(),
+        },
     })
 }
 
@@ -245,12 +262,13 @@ impl Run {
         })?;
         event!("the cluster is there");
         self.cluster.clients[0].kill();
-        Ok(())
+        self.prepare_tiers()
     }
 
     /// Load and faults, until everything is whole again.
     fn endure(&mut self, plan: &Plan, weather: &mut Weather) -> Result<(), String> {
         self.load(plan.seed);
+        self.start_tier_clients(TierClient::load);
         if let Some(alone) = plan.alone {
             self.suffer(alone, plan.seed)?;
         }
@@ -263,6 +281,7 @@ impl Run {
         self.cluster.allow_stalls(false);
         weather.clear(&mut self.cluster);
         self.end_churn()?;
+        self.end_tier_load()?;
         self.until("everything to be whole", HEALING, |run| {
             run.cluster.is_whole() && run.cluster.is_mended()
         })?;
@@ -342,6 +361,7 @@ impl Run {
     /// One step of time, and a look now and then.
     fn step(&mut self) -> Result<(), String> {
         self.cluster.tick();
+        self.observe_tiers();
         let panics = trace::take_panics();
         if !panics.is_empty() {
             return Err(panics.join("\n"));
@@ -353,6 +373,8 @@ impl Run {
         let mut findings = std::mem::take(&mut self.cluster.findings);
         findings.append(&mut self.book.open().findings);
         findings.append(&mut self.findings_about_files());
+        findings.append(&mut self.findings_about_erasure());
+        findings.extend(self.cluster.tiers.iter().flat_map(|tiers| tiers.take_findings()));
         self.cluster.restart_for_failed_directories();
         let view = View::of(&self.cluster);
         transactions::note_leaders(&view, &mut self.book.open().transactions);

@@ -5,6 +5,7 @@ pub mod churn;
 mod consumers;
 pub mod dormancy;
 mod drill;
+pub mod erasure;
 mod groups;
 mod moves;
 mod pipelines;
@@ -12,6 +13,7 @@ mod producers;
 pub mod queues;
 pub mod scenarios;
 pub mod streams;
+pub mod tiers;
 pub mod transactions;
 
 use std::collections::BTreeMap;
@@ -93,6 +95,7 @@ pub const TOPICS: &[Topic] = &[
 pub fn topics(seed: u64) -> Vec<&'static Topic> {
     let plain = TOPICS.iter().filter(|_| !transactions::is_lean(seed));
     let plain = plain.chain(queues::TOPICS.iter().filter(|_| queues::are_in(seed)));
+    let plain = plain.chain(erasure::TOPICS.iter().filter(|_| erasure::is_in(seed)));
     plain.chain(transactions::TOPICS.iter().filter(|_| transactions::are_in(seed))).collect()
 }
 

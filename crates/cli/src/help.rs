@@ -11,7 +11,7 @@ use millrace_tools::failure::Failure;
 
 /// The headings of `--help`, each with its verbs.
 const GROUPS: &[(&str, &str)] = &[
-    ("Get started", "dev topics produce consume groups queue doctor"),
+    ("Get started", "dev topics produce consume get groups queue doctor"),
     ("Run a node", "start stop health config format storage random-uuid gateway"),
     (
         "Operate a cluster",
@@ -20,7 +20,7 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Look after data",
-        "backup restore get-offsets records all-groups txn transactions share-groups \
+        "backup restore get-offsets records erase all-groups txn transactions share-groups \
          console-share-consumer streams-groups streams-application-reset",
     ),
     ("Control access", "acls delegation-tokens security"),
@@ -88,7 +88,12 @@ pub fn failure(error: &clap::Error, line: &[OsString]) -> Failure {
     {
         return Failure::new(format!("error: millrace has no command '{word}'; {tip}"));
     }
-    arguments::failure(error)
+    let failure = arguments::failure(error);
+    // The status 1 of `get` says that a key has no record.
+    if error.use_stderr() && line.get(1).is_some_and(|verb| verb == "get") {
+        return failure.with_exit_code(2);
+    }
+    failure
 }
 
 #[cfg(test)]

@@ -6,8 +6,10 @@ mod commands {
     mod config_check;
     mod console;
     mod dev;
+    mod erase;
     mod explain;
     mod files;
+    mod get;
     mod old_broker;
     mod own_name;
     mod policy_service;

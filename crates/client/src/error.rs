@@ -56,6 +56,15 @@ pub enum ClientError {
         /// The name of the API.
         api: &'static str,
     },
+    /// The broker lacks one of Millrace's own APIs.
+    #[error(
+        "this needs Millrace: the broker has no {api} request, so it is Kafka or an older release \
+         of Millrace"
+    )]
+    NeedsMillrace {
+        /// The name of the API.
+        api: &'static str,
+    },
     /// The broker has the API, but in no version that can do this.
     #[error("the broker is too old for {what}")]
     TooOld {
@@ -96,7 +105,7 @@ fn explain(code: ErrorCode, message: Option<&str>) -> String {
             "a partition has no leader; are the brokers running that hold its replicas?"
         }
         ErrorCode::KafkaStorageError => {
-            "the broker cannot write to its log directory: the disk is full or has failed"
+            "the broker's disk is full or has failed, or its store of tiered records is unavailable"
         }
         ErrorCode::NotEnoughReplicas | ErrorCode::NotEnoughReplicasAfterAppend => {
             "fewer replicas are in sync than min.insync.replicas asks for"

@@ -6,6 +6,7 @@
 
 mod acl;
 mod durability;
+mod erasure;
 mod error;
 mod id;
 pub mod limits;
@@ -16,6 +17,7 @@ mod principal;
 pub mod release;
 mod secret;
 pub mod special_timestamps;
+mod tier;
 mod time;
 pub mod topic_names;
 mod uuid;
@@ -23,6 +25,7 @@ mod voter;
 
 pub use acl::{CLUSTER_RESOURCE, Operation, PatternKind, Permission, ResourceKind};
 pub use durability::Durability;
+pub use erasure::{ErasedKeys, ErasureEnd};
 pub use error::ErrorCode;
 pub use id::{PartitionId, TopicName, TopicNameError};
 pub use number::{
@@ -32,6 +35,7 @@ pub use number::{
 pub use planted::Planted;
 pub use principal::Principal;
 pub use secret::Secret;
+pub use tier::{ObjectName, Tier, TierSettings};
 pub use time::Timestamp;
-pub use uuid::{DirectoryId, Incarnation, ParseUuidError, TopicId, Uuid};
+pub use uuid::{DirectoryId, Incarnation, ParseUuidError, TierId, TopicId, Uuid};
 pub use voter::{NodeAddress, Voter};

@@ -7,6 +7,26 @@ pub const MAX_TOPIC_NAME_LENGTH: usize = 249;
 /// such a connection can reserve by announcing a length.
 pub const MAX_UNAUTHENTICATED_FRAME_BYTES: usize = 512 * 1024;
 
+/// A segment's key index gets a run whenever the segment has grown by this much. A look-up scans what
+/// lies behind the last run.
+pub const KEY_RUN_LOG_BYTES: u64 = 2 << 20;
+
+/// A run of a key index takes no further batch once it has so many entries. It is sorted in memory,
+/// at 16 bytes an entry, and its hashes of 32 bits must tell keys apart.
+pub const KEY_RUN_ENTRIES: usize = 1 << 21;
+
+/// Bytes that one request for a key reads, in all its partitions. The client goes on with a cursor.
+pub const MAX_LOOK_UP_READ_BYTES: u64 = 64 << 20;
+
+/// Records of one partition in the answer to a look-up.
+pub const MAX_LOOK_UP_RECORDS: usize = 1_000;
+
+/// The answer to a look-up takes no further record once it has so many bytes.
+pub const MAX_LOOK_UP_ANSWER_BYTES: usize = 4 << 20;
+
+/// Requests for a key that read at once on one broker. Fetches need the other blocking threads.
+pub const MAX_CONCURRENT_LOOK_UPS: usize = 4;
+
 /// Batches remembered for each producer and partition to recognise retries. An idempotent producer
 /// has at most five requests in flight (KIP-98).
 pub const REMEMBERED_BATCHES: usize = 5;
@@ -67,6 +87,12 @@ pub const MAX_METADATA_BATCH_BYTES: usize = 16 * 1024 * 1024;
 /// Largest record in a batch of metadata. A record of a snapshot may hold what several of them
 /// brought, and older releases read none above 16 MiB.
 pub const MAX_METADATA_RECORD_BYTES: usize = 1024 * 1024;
+
+/// The name of a cluster's folder in an object store: its id and a suffix. File systems allow no more.
+pub const MAX_TIER_HOME_BYTES: usize = 255;
+
+/// So much of a topic's name is in the name of its tier's folder. A hyphen and an id of 22 bytes follow.
+pub const MAX_TIER_TOPIC_BYTES: usize = 232;
 
 /// Partitions of a cluster from `millrace.records.version` 4 on. Every node holds all of them in memory,
 /// and a client may ask for all of them in one Metadata request.
@@ -176,6 +202,10 @@ pub const MAX_SKIPPED_BYTES: usize = 64 * 1024 * 1024;
 /// Each read that skips empty batches asks for at least this many bytes, and counts as many towards
 /// [`MAX_SKIPPED_BYTES`]. So one request passes at most 4,096 segments without records.
 pub const MIN_SKIPPED_BYTES: usize = 16 * 1024;
+
+/// KafkaJS passes the offsets without records at the end of a log with one fetch for each. Up to so
+/// many offsets before the end, those fetches are answered at once.
+pub const MAX_STEPPED_OFFSETS: i64 = 10_000;
 
 /// Bytes that an answer keeps for a client that takes nothing. The client is back once the socket
 /// takes them.
@@ -415,6 +445,24 @@ pub const MAX_CLIENT_PATTERN_BYTES: usize = 1 << 20;
 /// A push of client metrics after decompression, unless `telemetry.max.bytes` is larger.
 pub const MAX_UNPACKED_TELEMETRY_BYTES: usize = 4 << 20;
 
+/// Erasures that are not complete. Logs check each record that they copy against all of them.
+pub const MAX_OPEN_ERASURES: usize = 16;
+
+/// Complete erasures that the cluster remembers. A further one replaces the oldest.
+pub const MAX_COMPLETE_ERASURES: usize = 1_000;
+
+/// Topics of one erasure.
+pub const MAX_ERASURE_TOPICS: usize = 100;
+
+/// Partitions of one erasure. With the other limits, an order fits one record of the metadata.
+pub const MAX_ERASURE_PARTITIONS: usize = 10_000;
+
+/// The keys of one erasure times its topics.
+pub const MAX_ERASURE_KEYS: usize = 10_000;
+
+/// Partitions that the status of an erasure names for one broker and one reason.
+pub const MAX_AWAITED_PARTITIONS: usize = 10;
+
 /// Clients whose metrics one broker shows; as many as Kafka keeps track of.
 pub const MAX_PUSHING_CLIENTS: usize = 16_384;
 
@@ -435,6 +483,15 @@ pub const DECOY_SAMPLE_USERS: usize = 256;
 
 /// Bytes of a plan that a command reads. A million partitions take about 100 MiB in JSON.
 pub const MAX_PLAN_FILE_BYTES: u64 = 256 << 20;
+
+/// Bytes of the file or of the command's output with the master keys: some hundred keys.
+pub const MAX_MASTER_KEYS_BYTES: u64 = 64 << 10;
+
+/// How long `millrace.encryption.key.command` may run. A key service answers within seconds.
+pub const KEY_COMMAND_LIMIT: std::time::Duration = std::time::Duration::from_secs(30);
+
+/// Keys of an encrypted directory, one for each rotation. Further rotations change only the master key.
+pub const MAX_DIRECTORY_KEYS: usize = 1_000;
 
 /// Group commits of which a log directory reports the median wait.
 pub const RECENT_SYNCS: usize = 31;

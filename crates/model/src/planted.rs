@@ -91,6 +91,26 @@ planted! {
         CheckpointOfOldList,
         /// A new replica refuses the batch in which the leader's log begins.
         FirstBatchRefused,
+        /// A leader uploads records beyond the last stable offset.
+        UploadsOpenTransaction,
+        /// An upload takes its largest timestamp from the time index, not from the batches.
+        TimeFromIndex,
+        /// The controller moves the pointer of a tier for a deposed leader.
+        CommitInAnyEpoch,
+        /// A broker uploads to a store that lacks the cluster's identity.
+        WrongBucket,
+        /// Local retention deletes segments that the tier's pointer does not cover.
+        TrimsBeforeCommit,
+        /// A replica keeps a log that contradicts the tier.
+        TierDoesNotWin,
+        /// A replica begins at the end of the tier without the snapshot of its producers.
+        RestartWithoutSnapshot,
+        /// Retention by size counts records twice that are both in the tier and in the log.
+        CountedTwice,
+        /// A leader deletes unnamed objects that are newer than its manifest.
+        SweepsNewer,
+        /// An encrypted segment takes appends after a truncation or a start.
+        KeystreamReused,
         /// A voter does not keep its vote.
         VoteNotKept,
         /// The metadata log answers before it has synced.
@@ -187,6 +207,14 @@ planted! {
         ArchivedBeforeDeadLetter,
         /// A new leader does not write the dead letters that its predecessor left.
         ArchivingNotResumed,
+        /// An erasure leaves the active segment as it is.
+        ErasureSkipsActive,
+        /// An erasure leaves deleted files, and deleted or stray folders.
+        ErasureKeepsLeftovers,
+        /// An erasure is complete without a replica whose broker is fenced.
+        ErasureForgetsOffline,
+        /// An erasure also takes records that were written after its order.
+        ErasureIgnoresEnd,
     }
     model_check_only {
         /// A replica becomes dormant with records that are not committed.

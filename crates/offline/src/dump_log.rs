@@ -1,4 +1,4 @@
-//! `millrace dump-log`: prints and checks segments, indexes, producer snapshots and the metadata log
+//! `millrace dump-log`: prints and checks segments, indexes, producer snapshots, tiers and the metadata log
 //! (Kafka class `DumpLogSegments`). As with Kafka's tool, findings in a file leave the exit code at 0.
 
 mod batches;
@@ -8,6 +8,7 @@ mod indexes;
 mod metadata_log;
 mod printer;
 mod producers;
+mod tier;
 
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
@@ -21,8 +22,9 @@ use self::decoder::{Decoder, DecoderArgs};
 use self::findings::Findings;
 use self::printer::Printer;
 use crate::files;
+use crate::keys::NodeKeys;
 
-/// Print and check the files of a partition or of the metadata log.
+/// Print and check the files of a partition, of its tier, or of the metadata log.
 #[derive(Args, Debug)]
 pub struct DumpLogArgs {
     /// The files, between commas
@@ -55,6 +57,7 @@ pub struct DumpLogArgs {
 /// One run of the command.
 struct Dump<'a> {
     args: &'a DumpLogArgs,
+    keys: &'a NodeKeys,
     /// Without a decoder, keys and values are not printed.
     decoder: Option<Decoder>,
     out: Printer,
@@ -67,10 +70,10 @@ struct Dump<'a> {
 ///
 /// # Errors
 /// At the first file that cannot be read.
-pub fn run(args: &DumpLogArgs) -> Result<(), Failure> {
+pub fn run(args: &DumpLogArgs, keys: &NodeKeys) -> Result<(), Failure> {
     let decoder = args.decoder.chosen()?;
     let out = Printer::new(args.output);
-    let mut dump = Dump { args, decoder, out, findings: Findings::default(), progress: None };
+    let mut dump = Dump { args, keys, decoder, out, findings: Findings::default(), progress: None };
     for file in args.files.iter().filter(|file| !file.is_empty()) {
         dump.file(&PathBuf::from_iter(Path::new(file).components()))?;
         dump.progress = None;
@@ -85,6 +88,9 @@ impl Dump<'_> {
         let name = path.display().to_string();
         self.out.say("file", format!("Dumping {name}"), object! {"path": name.as_str()})?;
         self.out.flush()?;
+        if let Some(object) = millrace_tier::parse_key(files::name(path)) {
+            return self.object(path, object);
+        }
         match name.rsplit('.').next().unwrap_or_default() {
             "log" => self.log(path),
             "entries" => self.own_log(path),
@@ -102,7 +108,7 @@ impl Dump<'_> {
     }
 
     fn open_segment(&mut self, path: &Path) -> Result<files::Segment, Failure> {
-        let segment = files::Segment::open(path)?;
+        let segment = files::Segment::open(&*self.keys.disk, path)?;
         if self.args.verify_index_only || !std::io::stdout().is_terminal() {
             self.progress = Some(Progress::bytes(files::name(path), Some(segment.bytes)));
         }

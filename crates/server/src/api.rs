@@ -9,7 +9,8 @@
 //! an API borrows the request and returns a `Result`; its `refuse` turns a [`Refusal`] of the
 //! whole request into a response.
 //!
-//! Each row names its [`Access`]. ApiVersions advertises exactly this table.
+//! Each row names its [`Access`]. ApiVersions advertises exactly this table, and Millrace's own
+//! APIs among it in a tagged field.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -63,6 +64,7 @@ pub mod describe_client_quotas;
 pub mod describe_cluster;
 pub mod describe_configs;
 pub mod describe_delegation_token;
+pub mod describe_erasures;
 pub mod describe_groups;
 pub mod describe_log_dirs;
 pub mod describe_producers;
@@ -73,6 +75,7 @@ pub mod describe_transactions;
 pub mod describe_user_scram_credentials;
 pub mod elect_leaders;
 pub mod end_txn;
+pub mod erase_keys;
 pub mod expire_delegation_token;
 pub mod fetch;
 pub mod find_coordinator;
@@ -88,6 +91,7 @@ pub mod list_groups;
 pub mod list_offsets;
 pub mod list_partition_reassignments;
 pub mod list_transactions;
+pub mod look_up_key;
 pub mod metadata;
 pub mod offset_commit;
 pub mod offset_delete;

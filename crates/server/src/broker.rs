@@ -9,6 +9,8 @@ mod assignments;
 mod change_log;
 mod controller_client;
 mod directory_failures;
+pub mod encryption;
+mod erasures;
 pub mod format;
 mod forward;
 mod health;
@@ -18,6 +20,7 @@ mod logs;
 mod quorum;
 mod reconcile;
 mod start;
+mod tiers;
 mod token_expiry;
 mod watchers;
 

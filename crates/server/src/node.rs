@@ -1,6 +1,7 @@
 //! The state that the request handlers and tasks of one node share.
 
 pub(crate) mod fetch_sessions;
+pub mod tiers;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -76,6 +77,8 @@ pub(crate) struct Lifecycle {
     pub reconciled: watch::Sender<Option<ImageVersion>>,
     /// Why the node must stop, once it has failed.
     pub failed: watch::Sender<Option<String>>,
+    /// Why the master keys could not be renewed last time.
+    pub key_problem: watch::Sender<Option<String>>,
     /// Ends listeners and connections.
     pub closing: CancellationToken,
     /// Ends the tasks that follow the metadata.
@@ -96,8 +99,12 @@ pub struct BrokerServices {
     pub producer_ids: ProducerIds,
     /// The coordinators of groups and transactions.
     pub coordinators: Coordinators,
+    /// The store of tiered topics, if the broker has one.
+    pub tiers: Option<Arc<tiers::Tiers>>,
     /// The channels to other nodes.
     pub(crate) channels: PeerChannels,
+    /// A permit for each look-up by key that may read at once.
+    pub(crate) look_ups: tokio::sync::Semaphore,
     /// Held while an internal topic is being made.
     pub(crate) internal_topic_creation: tokio::sync::Mutex<()>,
     /// The session with the controller; set when the broker begins to register.

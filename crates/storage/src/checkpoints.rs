@@ -290,7 +290,7 @@ fn note_durable_starts(
 }
 
 /// Syncs the files of complete segments.
-fn sync_closed(log: &Log) -> Result<(), StorageError> {
+pub(crate) fn sync_closed(log: &Log) -> Result<(), StorageError> {
     let state = log.state();
     let files_at = |base: &Offset| state.segments[state.floor(*base)].files.clone();
     let closed: Vec<_> = state.unsynced_closed_segments.iter().map(files_at).collect();

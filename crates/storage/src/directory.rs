@@ -18,8 +18,11 @@ use tokio::time::Instant;
 
 use crate::agenda::{Agenda, LogRef};
 use crate::checkpoint_contents::CheckpointContents;
+use crate::erasures::Erasures;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
+use crate::keys::cache::KeyCache;
+use crate::keys::queue::IndexerQueue;
 use crate::names::{self, LogName, SOUND};
 use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
@@ -43,12 +46,16 @@ pub(crate) struct StoreContext {
     pub(crate) trusted_clock: Mutex<TrustedClock>,
     /// Number of writes of appended batches since the start.
     pub(crate) writes: AtomicU64,
+    /// The open orders to erase keys.
+    pub(crate) erasures: Erasures,
     /// Counters of the scrub.
     pub(crate) scrubbed: Mutex<ScrubStats>,
     /// The logs that the metrics must measure again.
     pub(crate) changed_logs: Mutex<BTreeSet<PartitionId>>,
     /// Wakes the maintenance task: a log start must become durable, or a full disk must be watched.
     pub(crate) maintenance_wakeup: Notify,
+    pub(crate) indexer: IndexerQueue,
+    pub(crate) key_cache: KeyCache,
 }
 
 impl StoreContext {

@@ -4,12 +4,16 @@
 
 mod aborted;
 mod append;
+mod by_key;
 mod disk_read;
+mod erased;
+pub(crate) mod key_indexer;
 mod listing;
 mod lookup;
 mod recompress;
 mod retention;
 mod state;
+mod tiers;
 mod transactions;
 
 use std::path::PathBuf;
@@ -25,6 +29,7 @@ use tokio::sync::oneshot;
 
 use crate::agenda::Duty;
 use crate::directory::{Directory, StoreContext};
+use crate::erasures;
 use crate::error::{ReadError, StorageError};
 use crate::files::Folder;
 use crate::index::ALL_IN_FILE;
@@ -34,9 +39,11 @@ use crate::read_plan::ReadPlan;
 use crate::settings::LogSettings;
 use crate::writer::{Job, Reply, Restart};
 
+pub use by_key::{LogSearch, look_up};
 pub(crate) use disk_read::{DiskRead, SegmentSearch};
 pub use lookup::TimestampLookup;
 pub(crate) use state::{IdleMark, LogMode, LogState, PendingWork, PendingWrite, ReadHint, Waiter};
+pub use tiers::{History, LocalSegment};
 
 /// Bytes that may wait to be written in one directory before [`Log::wait_for_queue_capacity`] holds
 /// up callers. One group commit takes no more, which allows 3 GB a second at syncs of 10 ms.
@@ -45,7 +52,7 @@ pub(crate) const MAX_QUEUED_BYTES: usize = 32 << 20;
 /// The bounds of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// The first offset. Earlier records were deleted.
+    /// The first offset. Earlier records were deleted, or are only in the tier.
     pub log_start: Offset,
     /// The offset of the next record.
     pub log_end: Offset,
@@ -63,7 +70,7 @@ pub struct Appended {
     pub last: Offset,
     /// The time that the broker gave to the records; `NONE` if they keep the producer's.
     pub append_time: Timestamp,
-    /// The log's first offset.
+    /// The log start that clients see.
     pub log_start: Offset,
     /// The log had a batch with these sequences, at these offsets. Nothing was appended.
     pub duplicate: bool,
@@ -118,7 +125,7 @@ impl Log {
         let first_unstable = state.producers.unstable.first().map_or(-1, Offset::get).into();
         let end_when_opened = state.log_end;
         let state = Mutex::new(state);
-        Arc::new_cyclic(|me| Log {
+        let log = Arc::new_cyclic(|me| Log {
             id,
             topic,
             number,
@@ -131,7 +138,9 @@ impl Log {
             listed: AtomicU8::new(0),
             end_when_opened,
             me: me.clone(),
-        })
+        });
+        log.update_key_index(&log.state());
+        log
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, LogState> {
@@ -234,7 +243,11 @@ impl Log {
     /// Applies other settings from the next append on. If durability becomes stricter,
     /// `durable_end` stays where it is: call [`Log::make_durable`].
     pub fn reconfigure(&self, settings: LogSettings) {
-        self.state().settings = Arc::new(settings);
+        let wants_key_index = settings.key_index;
+        let before = std::mem::replace(&mut self.state().settings, Arc::new(settings));
+        if before.key_index != wants_key_index {
+            self.call_indexer();
+        }
         self.list(&Duty::ALL);
     }
 
@@ -368,7 +381,11 @@ impl Log {
         }
         if state.tail.start().is_some_and(|start| start <= from) {
             let parts = state.tail.read(from, upper, max_bytes, at_least_one);
-            return Ok(ReadPlan::of(parts, state.generation));
+            let generation = state.generation;
+            let erasing = self.pending_erasures();
+            drop(state);
+            let parts = parts.into_iter().map(|part| erasures::filtered(&erasing, part));
+            return Ok(ReadPlan::of(parts.collect(), generation));
         }
         let upper = match state.damages.from(from) {
             Some(run) if run.from <= from => {
@@ -436,7 +453,7 @@ impl Log {
 
     /// Deletes all records. The empty log then begins at `at`. Durable when this returns.
     pub async fn restart_at(&self, at: Offset) -> Result<(), StorageError> {
-        let wanted = Restart { at, batches: None };
+        let wanted = Restart { at, batches: None, history: None };
         self.change(LogMode::Changing, |reply| Job::Restart(self.arc(), wanted, reply)).await
     }
 
@@ -444,7 +461,7 @@ impl Log {
     /// `batches`, for which [`Log::begins_within`] was true, and begins at `at` all the same (Kafka
     /// method `Partition.doAppendRecordsToFollowerOrFutureReplica`).
     pub async fn restart_within(&self, at: Offset, batches: Bytes) -> Result<(), StorageError> {
-        let wanted = Restart { at, batches: Some(batches) };
+        let wanted = Restart { at, batches: Some(batches), history: None };
         self.change(LogMode::Changing, |reply| Job::Restart(self.arc(), wanted, reply)).await
     }
 

@@ -65,17 +65,20 @@ pub(crate) enum FileKind {
     TxnIndex,
     /// The checksum of the aborted transactions. Kafka has no such file.
     TxnChecksum,
+    /// Batches by the hashes of their keys. Kafka has no such file.
+    KeyIndex,
     /// The idempotent producers before the segment.
     Snapshot,
 }
 
 impl FileKind {
-    pub(crate) const ALL: [FileKind; 6] = [
+    pub(crate) const ALL: [FileKind; 7] = [
         Self::Log,
         Self::Index,
         Self::TimeIndex,
         Self::TxnIndex,
         Self::TxnChecksum,
+        Self::KeyIndex,
         Self::Snapshot,
     ];
 
@@ -86,6 +89,7 @@ impl FileKind {
             FileKind::TimeIndex => ".timeindex",
             FileKind::TxnIndex => ".txnindex",
             FileKind::TxnChecksum => ".txncrc",
+            FileKind::KeyIndex => ".keyindex",
             FileKind::Snapshot => ".snapshot",
         }
     }
@@ -148,6 +152,17 @@ pub(crate) fn retired(topic: &TopicName, index: i32, unique: Uuid, suffix: &str)
     let room = MAX_NAME_LENGTH.saturating_sub(rest.len());
     let topic = topic.as_str();
     format!("{}{rest}", &topic[..topic.len().min(room)])
+}
+
+/// For a name that [`retired`] has made: whether it is that of a topic. Long names were cut.
+pub(crate) fn retired_topic(name: &str) -> Option<impl Fn(&TopicName) -> bool> {
+    let suffixes = [DELETED_DIRECTORY, FUTURE_DIRECTORY, STRAY_DIRECTORY];
+    let rest = suffixes.into_iter().find_map(|suffix| name.strip_suffix(suffix))?;
+    let (shown, _) = parse_partition(rest.rsplit_once('.')?.0)?;
+    let is_cut = name.len() == MAX_NAME_LENGTH;
+    Some(move |topic: &TopicName| {
+        *topic == shown || (is_cut && topic.as_str().starts_with(shown.as_str()))
+    })
 }
 
 #[cfg(test)]

@@ -5,6 +5,8 @@
 //! files. Every access checks that afterwards, so it returns these bytes or
 //! [`StorageError::Replaced`].
 
+mod key_index;
+
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,6 +20,7 @@ use crate::error::{IoContext, StorageError};
 use crate::files::{Folder, NamedFile};
 use crate::names::{self, FileKind};
 use crate::open_files::{FileKey, OpenFiles, SegmentNumber};
+pub(crate) use key_index::{IndexFile, KeyIndex};
 
 /// Open files by kind.
 pub(crate) type Handles = Vec<(FileKind, Arc<dyn DiskFile>)>;
@@ -31,6 +34,8 @@ pub(crate) struct SegmentFiles {
     retired: AtomicBool,
     /// The files of a compacted segment, until they have their final names.
     unnamed: Mutex<Handles>,
+    /// The key index, once it is needed.
+    pub(crate) key_index: Mutex<Option<Arc<KeyIndex>>>,
 }
 
 impl SegmentFiles {
@@ -43,6 +48,7 @@ impl SegmentFiles {
             cache,
             retired: AtomicBool::new(false),
             unnamed: Mutex::default(),
+            key_index: Mutex::default(),
         })
     }
 
@@ -159,6 +165,8 @@ impl SegmentFiles {
     pub(crate) fn close(&self) {
         debug_assert!(self.check().is_err(), "a reader would open the files again");
         self.cache.close(self.number);
+        let key_index = self.key_index.lock().take();
+        drop(key_index);
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::{Host, Random};
-use millrace_model::{DirectoryId, Durability, Offset, PartitionId, Timestamp};
+use millrace_model::{DirectoryId, Durability, Offset, PartitionId, Planted, Tier, Timestamp};
 use millrace_protocol::compression::Compression;
 
 use crate::agenda::NEVER;
@@ -26,6 +26,8 @@ pub struct LogSettings {
     pub index_interval_bytes: u64,
     /// `segment.index.bytes`: a new segment begins when an index has this size.
     pub segment_index_bytes: u64,
+    /// `millrace.key.index`: whether segments get an index of their keys.
+    pub key_index: bool,
     /// `millrace.durability`: when a batch counts as durable.
     pub durability: Durability,
     /// `max.message.bytes`: the largest batch that a leader accepts.
@@ -70,6 +72,9 @@ pub struct LogSettings {
     pub uses_reserve: bool,
     /// `file.delete.delay.ms`: how long renamed files of deleted segments and logs stay.
     pub file_delete_delay_ms: i64,
+    /// The pointer to the partition's tier, if it has one. The limits of retention are then the local
+    /// ones, and delete only what the tier has.
+    pub tier: Option<Arc<Tier>>,
 }
 
 /// How a broker compresses batches.
@@ -93,6 +98,26 @@ impl LogSettings {
             return NEVER;
         }
         Timestamp(newest.get().saturating_add(self.retention_ms).saturating_add(1))
+    }
+
+    /// Whether the tier, if there is one, lets retention delete the records before `end`.
+    pub(crate) fn may_delete_before(&self, end: Offset) -> bool {
+        if Planted::TrimsBeforeCommit.is_here() {
+            return true;
+        }
+        self.tier.as_ref().is_none_or(|tier| end <= tier.end)
+    }
+
+    /// When an idle segment that ends at `end` is closed for its upload, if its newest record has this
+    /// timestamp.
+    pub(crate) fn closing_time(&self, end: Offset, newest: Timestamp) -> Timestamp {
+        match &self.tier {
+            Some(tier) if tier.end < end && self.is_beyond_size(0) => Timestamp::NONE,
+            Some(tier) if tier.end < end => {
+                Timestamp(newest.get().saturating_add(self.segment_ms)).min(self.expiry_of(newest))
+            }
+            _ => NEVER,
+        }
     }
 
     pub(crate) fn file_delete_delay(&self) -> Duration {
@@ -152,6 +177,7 @@ impl Default for CleanerOptions {
 impl Default for LogSettings {
     fn default() -> Self {
         LogSettings {
+            key_index: false,
             segment_bytes: 1 << 30,
             segment_ms: 604_800_000,
             segment_jitter_ms: 0,
@@ -176,6 +202,7 @@ impl Default for LogSettings {
             uses_reserve: false,
             delete_retention_ms: 86_400_000,
             file_delete_delay_ms: 60_000,
+            tier: None,
         }
     }
 }
@@ -225,6 +252,8 @@ pub struct StoreOptions {
     pub tail_budget_bytes: usize,
     /// Bytes of the newest replicated batches that stay in the page cache, for each directory.
     pub followed_cache_bytes: u64,
+    /// `millrace.key.index.cache.bytes`: memory for the filters of key indexes, for all logs together.
+    pub key_cache_bytes: usize,
     /// Files of segments that stay open while they are not used, for all logs together.
     pub max_open_files: usize,
     /// `num.recovery.threads.per.data.dir`.
@@ -277,6 +306,7 @@ impl StoreOptions {
             events,
             tail_budget_bytes: 64 << 20,
             followed_cache_bytes: 128 << 20,
+            key_cache_bytes: 64 << 20,
             max_open_files: 4096,
             recovery_threads: 2,
             max_concurrent_moves: None,

@@ -9,6 +9,7 @@ use millrace_model::topic_names::SHARE_GROUP_STATE;
 use super::{ARRIVING, HEALING, READING, Run, verdict};
 use crate::churn::files::{self, BrokerDisk, Partition};
 use crate::cluster::{GROUP_OFFSETS, broker_name};
+use crate::encryption::decrypted;
 use crate::trace::event;
 use crate::workload::{churn, transactions};
 use crate::{seal, trace};
@@ -43,7 +44,7 @@ impl Run {
     fn disks(&self) -> Vec<BrokerDisk> {
         Vec::from_iter(self.cluster.brokers.iter().map(|broker| BrokerDisk {
             broker: broker.id,
-            disk: broker.machine.disk.mount(),
+            disk: decrypted(&broker.machine.disk),
             directories: self.cluster.directories().iter().map(Into::into).collect(),
         }))
     }
@@ -74,6 +75,9 @@ impl Run {
 
     /// Stops all brokers cleanly, and judges the files of every replica.
     pub(super) fn read_files(&mut self) -> Result<(), String> {
+        if self.cluster.tiers.as_ref().is_some_and(|tiers| !tiers.plan.reads_files) {
+            return Ok(());
+        }
         self.cluster.clients.iter_mut().for_each(crate::machine::Machine::kill);
         self.until("everything to be whole", HEALING, |run| run.cluster.is_whole())?;
         let image = self.cluster.newest_image().expect("a whole cluster has metadata");
@@ -97,6 +101,8 @@ impl Run {
             .iter()
             .map(|topic| (topic.name, topic.configs.contains(&compacted)));
         let churned = self.cluster.churn.iter().flat_map(|plan| &plan.topics);
+        let tiered = self.cluster.tiers.iter().flat_map(|tiers| &tiers.plan.topics);
+        let ordinary = ordinary.chain(tiered.map(|topic| (topic.name, false)));
         let internal =
             [(GROUP_OFFSETS, true), (transactions::STATE, true), (SHARE_GROUP_STATE, true)];
         let mut partitions = Vec::new();

@@ -95,6 +95,8 @@ impl Image {
             .chain(producer_ids)
             .chain(settings)
             .chain(self.security.records().map(Record::Security))
+            .chain(self.tiers.records().map(Record::Tier))
+            .chain(self.erasures.records().map(Record::Erasure))
     }
 
     /// The snapshot of this image.

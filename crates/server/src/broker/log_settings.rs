@@ -5,9 +5,9 @@ mod tests;
 
 use std::time::Duration;
 
-use millrace_config::topic::{self, TopicOverrides};
+use millrace_config::topic::{self, TierLimits, TopicOverrides};
 use millrace_config::{Config, Settings, broker, millis_or_zero, or_zero, unless_negative};
-use millrace_model::Durability;
+use millrace_model::{Durability, TierSettings};
 use millrace_protocol::compression::Compression;
 use millrace_storage::{
     CleanerOptions, LogSettings, Store, StoreOptions, TimestampType, TopicCompression,
@@ -21,7 +21,11 @@ pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
     let policies = topic::text(settings, own, topic::CLEANUP_POLICY);
     let has_policy = |name: &str| policies.split(',').any(|policy| policy == name);
     let internal = own.get(topic::INTERNAL_SEGMENT_BYTES.name).and_then(|text| text.parse().ok());
+    // The metadata accepts this setting only together with a tier.
+    let is_tiered: bool = topic::get(settings, own, topic::REMOTE_STORAGE_ENABLE);
+    let limit = |limits: TierLimits| if is_tiered { limits.local } else { limits.total };
     LogSettings {
+        tier: None,
         keeps_markers: false,
         uses_reserve: false,
         segment_bytes: internal.unwrap_or_else(|| topic::get(settings, own, topic::SEGMENT_BYTES)),
@@ -43,11 +47,13 @@ pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
         timestamp_before_max_ms: topic::get(settings, own, topic::MESSAGE_TIMESTAMP_BEFORE_MAX_MS),
         timestamp_after_max_ms: topic::get(settings, own, topic::MESSAGE_TIMESTAMP_AFTER_MAX_MS),
         compression: compression(settings, own),
+        key_index: topic::get(settings, own, topic::MILLRACE_KEY_INDEX),
         preallocate: topic::get(settings, own, topic::PREALLOCATE),
         delete: has_policy("delete"),
-        compact: has_policy("compact"),
-        retention_ms: topic::get(settings, own, topic::RETENTION_MS),
-        retention_bytes: topic::get(settings, own, topic::RETENTION_BYTES),
+        // A default of the broker may have changed since the tier was enabled.
+        compact: has_policy("compact") && !is_tiered,
+        retention_ms: limit(TierLimits::ms(settings, own)),
+        retention_bytes: limit(TierLimits::bytes(settings, own)),
         min_cleanable_ppm: parts_per_million(topic::get(
             settings,
             own,
@@ -57,6 +63,21 @@ pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
         max_compaction_lag_ms: topic::get(settings, own, topic::MAX_COMPACTION_LAG_MS),
         delete_retention_ms: topic::get(settings, own, topic::DELETE_RETENTION_MS),
         file_delete_delay_ms: topic::get(settings, own, topic::FILE_DELETE_DELAY_MS),
+    }
+}
+
+/// The settings of the tier of a topic that has `own` values.
+pub fn tier_settings(settings: &Settings, own: &TopicOverrides) -> TierSettings {
+    let policies = topic::text(settings, own, topic::CLEANUP_POLICY);
+    let deletes = policies.split(',').any(|policy| policy == "delete");
+    let ms = TierLimits::ms(settings, own);
+    let bytes = TierLimits::bytes(settings, own);
+    TierSettings {
+        copy_disabled: topic::get(settings, own, topic::REMOTE_LOG_COPY_DISABLE),
+        retention_ms: if deletes { ms.total } else { -1 },
+        retention_bytes: if deletes { bytes.total } else { -1 },
+        copy_lag_ms: ms.copy_lag,
+        copy_lag_bytes: bytes.copy_lag,
     }
 }
 
@@ -84,6 +105,7 @@ pub fn store_options(config: &Config, base: StoreOptions) -> StoreOptions {
     StoreOptions {
         followed_cache_bytes: settings.get(broker::MILLRACE_FOLLOWED_CACHE_BYTES),
         tail_budget_bytes: settings.get(broker::MILLRACE_TAIL_BYTES),
+        key_cache_bytes: settings.get(broker::MILLRACE_KEY_INDEX_CACHE_BYTES),
         max_open_files: settings.get(broker::MILLRACE_OPEN_FILES),
         recovery_threads: settings.get(broker::NUM_RECOVERY_THREADS_PER_DATA_DIR),
         max_concurrent_moves: config.moves_at_a_time,

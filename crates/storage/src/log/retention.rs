@@ -1,7 +1,11 @@
 //! Deletes old segments, by time and by size (Kafka method `UnifiedLog.deleteOldSegments`).
 //!
 //! Whole segments are deleted, the oldest first, and none with an uncommitted record. If all
-//! records of the active segment are too old, an empty segment replaces it.
+//! records of the active segment are too old, an empty segment replaces it. A tiered log deletes only
+//! what its tier has, and closes an idle segment so that it is uploaded. Its records live on, so its start
+//! moves only to a segment whose producer snapshot is durable.
+
+use std::ops::Range;
 
 use millrace_host::log_grouped;
 use millrace_model::Timestamp;
@@ -11,6 +15,7 @@ use crate::agenda::{Duty, NEVER};
 use crate::error::StorageError;
 use crate::names::FileKind;
 use crate::open_files::SegmentNumber;
+use crate::segment::Segment;
 use crate::segment_view::SegmentView;
 use crate::writer::Job;
 
@@ -30,6 +35,7 @@ impl Log {
     /// Returns true if the log start moved. Lists the log for the next time that `duty` is due.
     pub(crate) fn retain(&self, duty: Duty, now: Timestamp) -> Result<bool, StorageError> {
         let mut times = ReadTimes::new();
+        let mut synced = None;
         loop {
             let mut state = self.state();
             if state.mode != LogMode::Open || self.is_offline() {
@@ -38,12 +44,32 @@ impl Log {
             let first = state.floor(state.log_start);
             match state.find_expired(&times, now) {
                 RetentionScan::Old(kept, due) if kept == first => {
-                    self.list_at(duty, due);
+                    if state.closing_time() <= now {
+                        self.roll(&mut state);
+                    }
+                    self.list_at(duty, due.min(state.closing_time()));
                     // The files of removed segments may have come back after a crash.
                     self.remove_deleted_segments(&state);
                     return Ok(false);
                 }
-                RetentionScan::Old(kept, _) => {
+                RetentionScan::Old(mut kept, _) => {
+                    if state.settings.tier.is_some() {
+                        kept = self.limit_to_complete(&mut state, duty, first..kept);
+                        if kept == first {
+                            return Ok(false);
+                        }
+                        let number = state.segments[kept].files.number;
+                        if synced.replace(number) != Some(number) {
+                            let extents = state.segments[..=kept].iter().map(Segment::extent);
+                            let extents = Vec::from_iter(extents);
+                            drop(state);
+                            if self.keep_producers(&extents)? {
+                                continue;
+                            }
+                            self.list(&[duty]);
+                            return Ok(false);
+                        }
+                    }
                     self.delete_before(&mut state, kept);
                     let log_start = state.log_start;
                     drop(state);
@@ -62,11 +88,23 @@ impl Log {
         }
     }
 
+    /// The end of those `old` segments that are written, with the snapshot behind them. Closes the
+    /// active one if it is old. The next check looks at the rest again.
+    fn limit_to_complete(&self, state: &mut LogState, duty: Duty, old: Range<usize>) -> usize {
+        let Range { start, end } = old;
+        if end == state.segments.len() {
+            self.roll(state);
+        }
+        let incomplete = state.segments[start..end].iter().position(|one| !one.is_complete);
+        let Some(count) = incomplete else { return end };
+        self.list(&[duty]);
+        start + count
+    }
+
     /// Moves the log start to the segment at place `kept`.
     fn delete_before(&self, state: &mut LogState, kept: usize) {
         if kept == state.segments.len() {
-            state.roll_at(state.log_end, self.context.host.clock.wall(), &self.context.host);
-            self.queue(state);
+            self.roll(state);
         }
         state.advance_log_start(state.segments[kept].base);
         self.start_moved(state);
@@ -147,12 +185,14 @@ impl LogState {
         RetentionScan::Old(kept, due)
     }
 
-    /// Whether the segment exists and is committed completely. The active segment must not be
+    /// Whether the segment exists and is committed and uploaded completely. The active segment must not be
     /// empty.
     fn is_deletable(&self, place: usize) -> bool {
         let Some(segment) = self.segments.get(place) else { return false };
         let next = self.segments.get(place + 1);
         let end = next.map_or(self.log_end, |next| next.base);
-        self.high_watermark >= end && (next.is_some() || segment.size > 0)
+        self.high_watermark >= end
+            && self.settings.may_delete_before(end)
+            && (next.is_some() || segment.size > 0)
     }
 }

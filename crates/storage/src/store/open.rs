@@ -1,7 +1,6 @@
 //! Opens a store: locks the directories, reads them, recovers their logs and starts the writers.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
@@ -24,10 +23,12 @@ use crate::cleaner::{self, LogCleaner};
 use crate::directory::{Closed, Directory, DirectoryHealth, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
 use crate::files::Folder;
-use crate::log::Log;
+use crate::keys::cache::KeyCache;
+use crate::keys::queue::IndexerQueue;
+use crate::log::{Log, key_indexer};
 use crate::names::{
-    self, CLEAN_SHUTDOWN, CLUSTER_METADATA, DELETED_DIRECTORY, FUTURE_DIRECTORY, LOCK, LogName,
-    SOUND, STRAY_DIRECTORY,
+    self, CLEAN_SHUTDOWN, CLUSTER_METADATA, DELETED_DIRECTORY, FUTURE_DIRECTORY, LogName, SOUND,
+    STRAY_DIRECTORY,
 };
 use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
@@ -98,6 +99,11 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
     let host = &inner.context.host;
     host.spawn_essential(&host.tasks, "log maintenance", maintenance::run(Arc::downgrade(&inner)));
     host.spawn_essential(&host.tasks, "log scrub", scrub::run(Arc::downgrade(&inner)));
+    host.spawn_essential(
+        &host.tasks,
+        "key indexer",
+        key_indexer::run(Arc::downgrade(&inner.context)),
+    );
     host.tasks.spawn(super::size_check::run(Arc::downgrade(&inner)));
     cleaner::start(&inner);
     Ok((Store(inner), report))
@@ -114,9 +120,12 @@ fn context(options: &StoreOptions) -> Arc<StoreContext> {
         next_log: AtomicU64::new(0),
         trusted_clock: Mutex::default(),
         writes: AtomicU64::new(0),
+        erasures: Default::default(),
         scrubbed: Mutex::default(),
         changed_logs: Mutex::default(),
         maintenance_wakeup: Notify::new(),
+        indexer: IndexerQueue::default(),
+        key_cache: KeyCache::new(options.key_cache_bytes),
     })
 }
 
@@ -239,10 +248,7 @@ fn lock_directory(
         disk.create_directories(path).doing("making", path)?;
         path.parent().map_or(Ok(()), |parent| context.folder(parent).sync())?;
     }
-    let guard = disk.lock(&path.join(LOCK)).map_err(|error| match error.kind() {
-        io::ErrorKind::WouldBlock => StorageError::Locked(path.to_owned()),
-        _ => StorageError::io("locking", &path.join(LOCK), error),
-    })?;
+    let guard = crate::encryption::lock(disk, path)?;
     let root = disk.open_directory(path).doing("opening", path)?;
     let marker = text_files::read_identity(disk, &path.join(CLEAN_SHUTDOWN))?;
     let clean = marker.map(|text| text_files::decode_clean_shutdown(&text));

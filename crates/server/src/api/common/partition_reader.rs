@@ -1,26 +1,28 @@
 //! Reads the records of one partition for a consumer. It knows no request or response of an API.
 //!
-//! Records in the log's memory are shared, not copied; others are read from the disk. Each read
-//! reserves its records in the node's memory budget, and gets smaller as that budget fills.
+//! Records in the log's memory are shared, not copied; others are read from the disk or the tier.
+//! Each read reserves its records in the node's memory budget, and gets smaller as that budget fills.
 
+mod cold;
 mod empty_batches;
 
 use bytes::Bytes;
 use millrace_host::log_limited;
 use millrace_metadata::Image;
-use millrace_model::limits::{MIN_SKIPPED_BYTES, RECORDS_PIECE_BYTES};
+use millrace_model::limits::{MAX_STEPPED_OFFSETS, MIN_SKIPPED_BYTES, RECORDS_PIECE_BYTES};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionId};
-use millrace_protocol::batch::batches;
+use millrace_protocol::batch::{BatchHeader, batches, stand_in};
 use millrace_replication::{FetchIsolation, ReadRequest, Replica};
 use millrace_storage::{AbortedTransaction, ReadError, ReadPlan};
 
 use super::errors::code_of_read;
 use crate::net::connection::memory::MemoryReservation;
 use crate::node::Node;
-use empty_batches::Bounds;
+pub use cold::{Origin, or_download};
+use empty_batches::{Bounds, needs_stand_in};
 pub use empty_batches::{Selection, SkipBudget};
 
-/// How often one read of a partition is planned, if its segment leaves the log each time.
+/// How often one read of a partition is planned, if each plan is outdated before it is loaded.
 const READ_ATTEMPTS: usize = 3;
 
 /// Reads partitions for one request of a consumer.
@@ -69,6 +71,8 @@ pub struct PartitionRead {
     pub reservation: MemoryReservation,
     /// Whether the consumer must be answered at once, since a wait would not bring more records.
     pub must_answer: bool,
+    /// Where the batches come from.
+    pub origin: Origin,
 }
 
 /// A partition at the time of a read.
@@ -98,6 +102,25 @@ impl PartitionRead {
     pub fn next_offset(&self) -> Option<Offset> {
         let last = batches(self.batches.parts.last()?).filter_map(Result::ok).last()?;
         last.header().ok().map(|header| header.next_offset())
+    }
+
+    /// If the read at `from` has only a batch that is empty from there on, replaces that by its
+    /// [`stand_in`].
+    ///
+    /// At a lone empty batch KafkaJS stays for ever, kafka-python 2.0 raises an error, and kafka-go
+    /// may go back to offset 1. kafka-go also stays in a compressed batch that has lost its last records.
+    /// All of them pass a stand-in, but kafka-go only before its deadline.
+    pub fn replace_lone_empty_batch(&mut self, from: Offset) {
+        let [batch] = self.batches.parts.as_slice() else { return };
+        let Ok(header) = BatchHeader::parse(batch) else { return };
+        if header.size != batch.len() || !needs_stand_in(&header, batch, from) {
+            return;
+        }
+        let Some(batch) = stand_in(&header, from) else { return };
+        self.hold(Selection { parts: vec![batch.freeze()], ..Selection::default() }, 0);
+        // kafka-python 2.0 takes a last offset of 0 for none. It stays, and must not spin.
+        let last = header.last_offset().get();
+        self.must_answer |= last > 0 && last - from.get() < MAX_STEPPED_OFFSETS;
     }
 
     /// Takes `batches`, which lie in a read of `loaded` bytes. A read without records holds no
@@ -185,7 +208,7 @@ impl PartitionReader<'_> {
             attempts_left -= 1;
             match self.try_read(request, from).await {
                 Err(_) if attempts_left > 0 => {}
-                // If all attempts fail, a follower is being truncated. The client will ask again.
+                // A follower is being truncated, or memory is short. The client will ask again.
                 Ok(read) | Err(read) => return read,
             }
         }
@@ -194,8 +217,8 @@ impl PartitionReader<'_> {
     /// Plans a read and loads its batches.
     ///
     /// # Errors
-    /// A result without records, if the segment left the log in between. A new plan finds its
-    /// successor, or the error for the client.
+    /// A result without records, if the segment left the log in between, or if other readers took
+    /// the memory. A new plan finds the segment's successor, a smaller size, or the client's error.
     async fn try_read(
         &self,
         request: &PartitionRequest<'_>,
@@ -210,7 +233,8 @@ impl PartitionReader<'_> {
         let memory = &self.node.records_memory;
         let share = (memory.free_bytes() / 2).max(RECORDS_PIECE_BYTES);
         let max_bytes = request.max_bytes.min(share);
-        let read = match replica.read(&self.read_request(request, from, max_bytes, is_redirected)) {
+        let asked = self.read_request(request, from, max_bytes, is_redirected);
+        let read = match replica.read(&asked) {
             Ok(read) => read,
             Err(failure) => return Ok(self.failed(code_of_read(&failure))),
         };
@@ -223,6 +247,9 @@ impl PartitionReader<'_> {
             aborted: Vec::new(),
         };
         let mut found = self.without_records(Ok(status), is_redirected || read.diverging.is_some());
+        if let Some(pointer) = read.cold.filter(|_| !is_redirected) {
+            return Ok(self.read_cold((replica, pointer), &asked, found));
+        }
         if read.plan.is_empty() {
             return Ok(found);
         }
@@ -233,6 +260,11 @@ impl PartitionReader<'_> {
                 return Ok(found);
             }
             memory.wait_for_room().await;
+        }
+        // A piece, or a batch that must be sent whole, may overrun the budget. A larger plan may not.
+        let planned = read.plan.len().min(max_bytes);
+        if planned > RECORDS_PIECE_BYTES && !found.reservation.try_grow_to(planned) {
+            return Err(PartitionRead { must_answer: true, ..found });
         }
         found.reservation.grow_to(read.plan.len());
         let (parts, aborted) = match self.load(replica, read.plan).await {
@@ -334,6 +366,13 @@ impl PartitionReader<'_> {
         must_answer: bool,
     ) -> PartitionRead {
         let reservation = MemoryReservation::empty(&self.node.records_memory);
-        PartitionRead { outcome, batches: Selection::default(), bytes: 0, reservation, must_answer }
+        PartitionRead {
+            outcome,
+            batches: Selection::default(),
+            bytes: 0,
+            reservation,
+            must_answer,
+            origin: Origin::Log,
+        }
     }
 }

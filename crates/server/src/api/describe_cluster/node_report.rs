@@ -1,10 +1,13 @@
 //! What a node tells `millrace doctor` about itself. It waits for no disk and no other node.
 
+use std::collections::BTreeSet;
+
 use millrace_protocol::TaggedFields;
-use millrace_protocol::report::{self, DirectoryReport, FencingReport, NodeReport};
+use millrace_protocol::report::{self, DirectoryReport, FencingReport, KeysReport, NodeReport};
 use millrace_storage::{DirectoryHealth, Store};
 
 use crate::node::Node;
+use crate::node::tiers::master_keys_in_use;
 
 /// The tagged fields with all that this node reports.
 pub fn fields(node: &Node) -> TaggedFields {
@@ -12,6 +15,12 @@ pub fn fields(node: &Node) -> TaggedFields {
     let counts = node.metrics.fencings.lock().counts(node.host.clock.now());
     let fencings = counts.into_iter().map(|(id, count)| FencingReport { broker: id.get(), count });
     report::add_fencings(&mut fields, fencings.collect());
+    if let Some(tiers) = node.broker.get().and_then(|broker| broker.tiers.as_ref()) {
+        report::add_tier(&mut fields, &tiers.report(&node.image(), node.id));
+    }
+    if let Some(master) = &node.host.keys {
+        report::add_keys(&mut fields, &keys(node, master.fingerprints()));
+    }
     fields
 }
 
@@ -26,6 +35,20 @@ fn of_itself(node: &Node) -> NodeReport {
         directories: store.map(directories).unwrap_or_default(),
         certificates: node.tls.certificates(),
     }
+}
+
+fn keys(node: &Node, master: Vec<(String, i64)>) -> KeysReport {
+    let (loaded, fingerprints): (Vec<_>, Vec<_>) = master.into_iter().unzip();
+    let config = node.config();
+    let paths = config.log_dirs.iter().chain([&config.metadata_log_dir]);
+    let of_directories = paths.filter_map(|path| node.host.disk.keys_of(path));
+    let mut needed = BTreeSet::from_iter(of_directories.map(|keys| keys.master_id()));
+    // This visits all tiers, so it is left out unless a rotation is under way.
+    if loaded.len() > 1 {
+        needed.extend(master_keys_in_use(&node.image(), &loaded));
+    }
+    let problem = node.lifecycle.key_problem.borrow().clone();
+    KeysReport { loaded, fingerprints, needed: Vec::from_iter(needed), problem }
 }
 
 fn directories(store: &Store) -> Vec<DirectoryReport> {

@@ -1,11 +1,12 @@
 //! Finds the replicas that an image changes.
 //!
 //! Once dormant replicas are allowed, a change of a leader or an ISR visits only the awake replicas. A
-//! dormant one is visited when it is placed here, when its settings change, and once at the start.
+//! dormant one is visited when it is placed here, when its settings or its tier change, and once at the start.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
+use millrace_host::log_limited;
 use millrace_metadata::{Delta, Partition, ResourceKind};
 use millrace_model::{DirectoryId, Durability, PartitionId, TopicId};
 use millrace_replication::{AssignedReplica, PlacedReplica, Placement};
@@ -50,13 +51,52 @@ impl Comparison<'_> {
     /// The logs that must be copied anew. They must be deleted before the placement is shown: after
     /// that, a replica may wake with its old log, and its leader would count on it.
     pub(super) fn outdated(&self) -> Vec<PartitionId> {
+        let ids = self.given_back().into_iter().chain(self.found_elsewhere());
+        BTreeSet::from_iter(ids).into_iter().collect()
+    }
+
+    /// The logs of erased topics that a start finds in another directory than the recorded one. Their
+    /// disk may have been away during an erasure (`ERASURE.md` rule 15).
+    fn found_elsewhere(&self) -> Vec<PartitionId> {
+        let ImagePlacement { me, image, .. } = self.placement;
+        if !self.delta.brokers.iter().any(|change| change.id == *me && change.before.is_none()) {
+            return Vec::new();
+        }
+        let mut found = Vec::new();
+        for (id, _) in image.erased_topics().flat_map(|topic| image.partitions_of(topic)) {
+            let Some(placed) = self.placement.placed(id) else { continue };
+            let directory = match self.broker.store.presence(id, placed.topic, placed.directory) {
+                Presence::Awake(log) => log.directory_id(),
+                Presence::Dormant(row) => row.directory,
+                Presence::Empty | Presence::Unavailable => continue,
+            };
+            if placed.directory.is_none_or(|recorded| recorded == directory) {
+                continue;
+            }
+            let assigned = self.placement.assigned(id);
+            if assigned.is_some_and(|replica| replica.assignment.can_be_refetched()) {
+                found.push(id);
+            } else {
+                let topic = placed.topic;
+                log_limited!(warn, topic, %topic, partition = id.index,
+                    "this replica was found in another directory, and stays since it may be the last copy; if that disk was away during an erasure, erase the keys again");
+            }
+        }
+        found
+    }
+
+    /// The outdated logs of partitions that a reassignment gives back to this broker.
+    fn given_back(&self) -> Vec<PartitionId> {
         let ImagePlacement { me, image, .. } = self.placement;
         if !image.states().any(|count| count.state.adding.contains(me)) {
             return Vec::new();
         }
         let logs = self.broker.store.logs().into_iter();
         let waiting = logs.filter(|log| log.first_unstable().is_some());
-        let assigned = waiting.filter_map(|log| self.placement.assigned(log.id()));
+        let erased = image.erased_topics().flat_map(|topic| image.partitions_of(topic));
+        let erased = erased.filter(|(_, partition)| partition.adding.contains(me));
+        let ids = BTreeSet::from_iter(waiting.map(|log| log.id()).chain(erased.map(|(id, _)| id)));
+        let assigned = ids.into_iter().filter_map(|id| self.placement.assigned(id));
         assigned.filter(|replica| self.must_copy_anew(replica)).map(|replica| replica.id).collect()
     }
 
@@ -113,6 +153,7 @@ impl Comparison<'_> {
     pub(super) fn notify_watchers(&self) {
         let watchers = self.broker.replicas.watchers();
         let changed = self.delta.partitions.iter().map(|change| change.id);
+        self.delta.tiers.iter().for_each(|id| watchers.moved(*id));
         let changed = Vec::from_iter(changed.take(FEW_CHANGES + 1));
         if changed.len() <= FEW_CHANGES {
             changed.into_iter().for_each(|id| watchers.moved(id));
@@ -187,9 +228,11 @@ impl Comparison<'_> {
 
     /// Whether compaction may have removed the marker for which a log waits, because the partition left
     /// this broker and came back unseen (`TRANSACTIONS.md` rule 23). A dormant log waits for none.
+    /// Such a log may also have missed an erasure (`ERASURE.md`).
     fn must_copy_anew(&self, replica: &AssignedReplica) -> bool {
         let own = &self.placement.me;
-        if !replica.adding.contains(own) || !replica.settings.compact {
+        let was_erased = self.placement.image.was_erased(replica.id.topic);
+        if !replica.adding.contains(own) || !(replica.settings.compact || was_erased) {
             return false;
         }
         let Some(change) = self.delta.partitions.get(replica.id) else { return false };
@@ -209,7 +252,7 @@ impl Comparison<'_> {
         partition.is_some_and(|partition| partition.replicas.contains(&self.placement.me))
     }
 
-    /// The partitions of this broker whose settings may have changed, except those of new topics.
+    /// The partitions of this broker whose settings or tier may have changed, except those of new topics.
     fn reconfigured(&self) -> Vec<PartitionId> {
         let ImagePlacement { me, image, .. } = self.placement;
         let is_old = |id: &PartitionId| {
@@ -221,9 +264,11 @@ impl Comparison<'_> {
         let resources = self.delta.configs.iter();
         let topics = resources.filter(|resource| resource.kind == ResourceKind::Topic);
         let topics = topics.filter_map(|resource| image.topic_named(&resource.name));
-        let ids: BTreeSet<TopicId> = topics.map(|topic| topic.id).collect();
+        let ids: BTreeSet<TopicId> =
+            topics.map(|topic| topic.id).chain(self.delta.tiered_topics.iter().copied()).collect();
         let partitions = ids.into_iter().flat_map(|id| image.partitions_of(id));
-        let hosted = partitions.filter(|(_, partition)| self.hosts(Some(partition)));
+        let moved = self.delta.tiers.iter().filter_map(|id| Some((*id, image.partition(*id)?)));
+        let hosted = partitions.chain(moved).filter(|(_, partition)| self.hosts(Some(partition)));
         hosted.map(|(id, _)| id).filter(is_old).collect()
     }
 }

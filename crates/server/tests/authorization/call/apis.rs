@@ -68,12 +68,16 @@ apis! {
         describe_configs_response::DescribeConfigsResponse;
     DescribeDelegationToken: describe_delegation_token_request::DescribeDelegationTokenRequest,
         describe_delegation_token_response::DescribeDelegationTokenResponse;
+    DescribeErasures: describe_erasures_request::DescribeErasuresRequest,
+        describe_erasures_response::DescribeErasuresResponse;
+    EraseKeys: erase_keys_request::EraseKeysRequest, erase_keys_response::EraseKeysResponse;
     DescribeGroups: describe_groups_request::DescribeGroupsRequest,
         describe_groups_response::DescribeGroupsResponse;
     DescribeLogDirs: describe_log_dirs_request::DescribeLogDirsRequest,
         describe_log_dirs_response::DescribeLogDirsResponse;
     DescribeProducers: describe_producers_request::DescribeProducersRequest,
         describe_producers_response::DescribeProducersResponse;
+    LookUpKey: look_up_key_request::LookUpKeyRequest, look_up_key_response::LookUpKeyResponse;
     DescribeQuorum: describe_quorum_request::DescribeQuorumRequest,
         describe_quorum_response::DescribeQuorumResponse;
     DescribeShareGroupOffsets:

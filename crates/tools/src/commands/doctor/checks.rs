@@ -4,10 +4,12 @@ pub mod causes;
 mod faults;
 mod groups;
 mod leaders;
+mod master_keys;
 mod nodes;
 mod placement;
 mod quorum;
 mod settings;
+mod tiers;
 mod transactions;
 
 #[cfg(test)]
@@ -23,6 +25,7 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     groups::dead_letters,
     groups::rebalancing,
     leaders::check,
+    master_keys::check,
     nodes::certificates,
     nodes::clocks,
     nodes::flapping,
@@ -32,6 +35,7 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     settings::of_brokers,
     settings::of_topics,
     settings::throttles,
+    tiers::check,
     transactions::check,
 ];
 

@@ -1,0 +1,240 @@
+//! `millrace erase`, as a person uses it.
+
+use millrace_client::{ClusterClient, Producer, ProducerOptions, ProducerRecord, this_host};
+use millrace_model::BrokerId;
+use millrace_testkit::{Process, wait};
+
+use crate::{MINUTE, Node, shell};
+
+const AT: &str = "--bootstrap-server $SERVER";
+
+fn produce(node: &Node, topic: &str, lines: &str) {
+    node.expect(&format!(
+        "printf '{lines}' | millrace produce {AT} --topic {topic} --property parse.key=true \
+         --property key.separator=:"
+    ));
+}
+
+/// The files of a node, with its log, that hold the erased key or value.
+fn leaks(node: &Node) -> String {
+    node.run("grep -rlaE 'student-17|a-secret' .").output
+}
+
+fn id_in(text: &str) -> &str {
+    text.split("Ordered erasure ").nth(1).unwrap().split('.').next().unwrap()
+}
+
+fn start_again(node: &mut Node) {
+    let folder = node.folder.path();
+    let line = shell(folder, "", "exec millrace start server.properties");
+    node.process = Process::start(line, &folder.join("log"));
+}
+
+/// Unlike the command, the client takes a broker that is offline.
+fn reassign(node: &Node, topic: &str, replicas: [i32; 2]) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let server = format!("127.0.0.1:{}", node.client_port);
+        let cluster = ClusterClient::new(&this_host(), &server, "test", MINUTE).unwrap();
+        let partition = (topic.to_owned(), 0);
+        let replicas = replicas.map(BrokerId);
+        let targets = [(&partition, Some(replicas.as_slice()))];
+        let results = cluster.alter_reassignments(&targets, true).await.unwrap();
+        assert!(results.into_iter().all(|(_, result)| result.is_ok()));
+    });
+}
+
+/// Three nodes whose first new log goes to the directory `second`.
+fn with_two_directories() -> [Node; 3] {
+    Node::cluster("log.dirs=second,data\nmetadata.log.dir=data\n")
+}
+
+/// Waits until at least so many partitions of a topic are described with these words.
+fn wait_described(node: &Node, topic: &str, words: &str, partitions: usize) {
+    wait::until(words, MINUTE, || {
+        let text = node.run(&format!("millrace topics {AT} --describe --topic {topic}")).output;
+        if text.matches(words).count() >= partitions { Ok(()) } else { Err(text) }
+    });
+}
+
+#[test]
+fn a_slip_in_the_options_erases_nothing_else() {
+    let node = Node::start("");
+    for topic in ["a.b", "a-b"] {
+        node.expect(&format!("millrace topics {AT} --create --topic {topic} --partitions 1"));
+        produce(&node, topic, "k:1\\n:2\\n");
+    }
+    let erase = format!("millrace erase {AT} --yes --topic");
+    node.check(&format!("{erase} a-b --key k --key ''"), 1, &["Key #2 is empty"]);
+    node.check(&format!("{erase} a-b --key-hex ''"), 1, &["Key #1 is empty"]);
+    let words = ["typo is left out", "Found 1 record in a.b.", "complete: 1 copies"];
+    node.check(&format!("{erase} 'a.b|typo' --key k --key k"), 0, &words);
+    node.check(&format!("{erase} 'a.*' --key k"), 0, &["a-b #1 0 1 0..0", "complete: 1 copies"]);
+}
+
+#[tokio::test]
+async fn records_behind_an_open_transaction_are_announced_and_get_a_tombstone() {
+    let node = Node::start(
+        "transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
+         transaction.state.log.num.partitions=1\n",
+    );
+    node.expect(&format!("millrace topics {AT} --create --topic t --partitions 1"));
+    produce(&node, "t", "a:1\n");
+    let server = format!("127.0.0.1:{}", node.client_port);
+    let cluster = ClusterClient::new(&this_host(), &server, "test", MINUTE).unwrap();
+    let open =
+        Producer::transactional(&cluster, ProducerOptions::default(), "x", MINUTE).await.unwrap();
+    let record = ProducerRecord { value: Some("2".into()), ..Default::default() };
+    open.send_and_wait("t", record).await.unwrap();
+    produce(&node, "t", "student-17:a-secret\n");
+
+    let erase = format!("millrace erase {AT} --topic t --key student-17 --key absent");
+    let warning = "t-0 has an open transaction. Records from offset 1 on are not shown";
+    node.check(&format!("echo n | {erase}"), 1, &[warning, "Found 0 records"]);
+    let printed =
+        node.check(&format!("{erase} --yes --tombstone --wait 0"), 0, &["Wrote 1 tombstone."]);
+    open.commit_transaction().await.unwrap();
+    let status = format!("millrace erase {AT} --status {} --wait 50", id_in(&printed));
+    node.check(&status, 0, &["is complete: 1 copies"]);
+    let consume = format!(
+        "millrace consume {AT} --topic t --from-beginning --property print.offset=true --max-messages 3"
+    );
+    node.check(&consume, 0, &["Offset:0 1 Offset:1 2 Offset:3 null"]);
+}
+
+#[test]
+fn a_repaired_disk_brings_no_erased_record_back() {
+    let mut nodes = with_two_directories();
+    nodes[0].expect(&format!("millrace topics {AT} --create --topic t --replica-assignment 1:3"));
+    produce(&nodes[0], "t", "a:1\\nstudent-17:a-secret\\n");
+    nodes[2].process.terminate(MINUTE);
+    assert!(leaks(&nodes[2]).contains("second/t-0/"));
+    nodes[2].expect("mv second away && touch second");
+    start_again(&mut nodes[2]);
+    reassign(&nodes[0], "t", [1, 2]);
+    wait_described(&nodes[0], "t", "Replicas: 1,2\t", 1);
+    let erase = format!("millrace erase {AT} --topic t --key student-17 --yes --wait 50");
+    nodes[0].check(&erase, 0, &["is complete"]);
+    reassign(&nodes[0], "t", [1, 3]);
+    let in_sync = "Replicas: 1,3\tIsr: 1,3\t";
+    wait_described(&nodes[0], "t", in_sync, 1);
+
+    // The old log ends where the new one does, and the start finds it first.
+    nodes[2].process.terminate(MINUTE);
+    wait_described(&nodes[0], "t", "Isr: 1\t", 1);
+    nodes[2].expect("rm second && mv away second");
+    start_again(&mut nodes[2]);
+    wait_described(&nodes[0], "t", in_sync, 1);
+    wait::until("broker 3 has the new copy alone", MINUTE, || {
+        let found = leaks(&nodes[2]);
+        let size = |node: &Node| node.run("cat */t-0/*.log | wc -c").output;
+        if found.is_empty() && size(&nodes[2]) == size(&nodes[0]) { Ok(()) } else { Err(found) }
+    });
+}
+
+#[test]
+fn a_failed_directory_does_not_keep_the_other_replicas_closed() {
+    let mut nodes = with_two_directories();
+    // A second for each lost replica would be more than the test waits.
+    let assignment = ["1:3"; 160].join(",");
+    nodes[0].expect(&format!(
+        "millrace topics {AT} --create --topic t --replica-assignment {assignment}"
+    ));
+    produce(&nodes[0], "t", &String::from_iter((0..2000).map(|key| format!("{key}:1\\n"))));
+    nodes[2].process.terminate(MINUTE);
+    wait_described(&nodes[0], "t", "Isr: 1\t", 160);
+    let sound = nodes[2].expect("ls -d data/t-*").lines().count();
+    nodes[0].check(&format!("millrace erase {AT} --topic t --key 7 --yes --wait 0"), 0, &[]);
+    nodes[2].expect("mv second away && touch second");
+    start_again(&mut nodes[2]);
+    wait_described(&nodes[0], "t", "Isr: 1,3\t", sound);
+}
+
+#[test]
+fn it_shows_asks_erases_and_keeps_all_other_offsets() {
+    let node = Node::start("");
+    for topic in ["grades", "events", "others"] {
+        node.expect(&format!("millrace topics {AT} --create --topic {topic} --partitions 1"));
+    }
+    produce(&node, "grades", "a:1\\nstudent-17:a-secret\\nb:2\\nstudent-17:a-secret\\n");
+    produce(&node, "events", "student-17:a-secret\\n");
+    let erase = format!("millrace erase {AT} --topic 'grades|events' --key student-17");
+    let found = ["events #1 0 1 0..0 grades #1 0 2 1..3", "Found 3 records in events, grades."];
+    node.check(&format!("echo n | {erase}"), 1, &[found[0], found[1], "Nothing was erased"]);
+    node.check(&format!("{erase} < /dev/null"), 1, &["Nothing was erased"]);
+    assert_ne!(leaks(&node), "");
+
+    let done = "is complete: 3 copies of records were removed.";
+    let printed = node.check(&format!("echo y | {erase}"), 0, &[found[0], done]);
+    assert!(!printed.contains("student-17"));
+    assert_eq!(leaks(&node), "");
+    let id = id_in(&printed);
+    node.check(&format!("millrace erase {AT} --status {id}"), 0, &[done]);
+    node.check(
+        &format!("millrace erase {AT} --status"),
+        0,
+        &[id, "User:ANONYMOUS 1 3 events,grades"],
+    );
+    node.check(&format!("millrace erase {AT} --status {id} -o json"), 0, &["\"copies\":3"]);
+
+    produce(&node, "grades", "student-17:new\\n");
+    let consume = format!(
+        "millrace consume {AT} --topic grades --from-beginning --property print.offset=true --max-messages"
+    );
+    node.check(&format!("{consume} 3"), 0, &["Offset:0 1 Offset:2 2 Offset:4 new"]);
+    node.check(
+        &format!("millrace erase {AT} --topic grades --key-hex 61 --yes --tombstone"),
+        0,
+        &["Wrote 1 tombstone."],
+    );
+    node.check(&format!("{consume} 3"), 0, &["Offset:2 2 Offset:4 new Offset:5 null"]);
+
+    node.expect(&format!("{consume} 1 --group g"));
+    for (options, words) in [
+        ("--topic __consumer_offsets --key g --yes", "internal topic __consumer_offsets"),
+        ("--topic nothing --key a --yes", "No topic matches nothing"),
+        ("--topic '(' --key a --yes", "invalid regex"),
+        ("--topic grades", "--key is missing"),
+        ("--status AAAAAAAAAAAAAAAAAAAAAQ", "knows no erasure"),
+    ] {
+        node.check(&format!("millrace erase {AT} {options}"), 1, &[words]);
+    }
+}
+
+#[test]
+fn an_offline_replica_is_named_and_no_old_copy_comes_back() {
+    let mut nodes = Node::cluster::<3>("");
+    for topic in ["kept", "left", "back"] {
+        nodes[0].expect(&format!(
+            "millrace topics {AT} --create --topic {topic} --replica-assignment 1:3"
+        ));
+        produce(&nodes[0], topic, "a:1\\nstudent-17:a-secret\\n");
+    }
+    nodes[2].process.terminate(MINUTE);
+    let erase =
+        |topics| format!("millrace erase {AT} --topic '{topics}' --key student-17 --yes --wait 0");
+    let status = |printed: &str| format!("millrace erase {AT} --status {}", id_in(printed));
+    let waiting = status(&nodes[0].check(&erase("kept"), 0, &[]));
+    let moved = status(&nodes[0].check(&erase("left|back"), 0, &[]));
+    nodes[0].check(&waiting, 1, &["is not complete", "broker 3 (offline): kept-0"]);
+    for topic in ["left", "back"] {
+        reassign(&nodes[0], topic, [1, 2]);
+    }
+    nodes[0].check(&format!("{moved} --wait 50"), 0, &["is complete"]);
+    // Broker 3 has missed this order, and gets the partition back before it has seen it go.
+    reassign(&nodes[0], "back", [1, 3]);
+    nodes[0].check(&waiting, 1, &["broker 3 (offline): kept-0"]);
+    assert_eq!(leaks(&nodes[2]).lines().count(), 3);
+
+    start_again(&mut nodes[2]);
+    nodes[0].check(&format!("{waiting} --wait 50"), 0, &["is complete: 2 copies"]);
+    wait::until("broker 3 is in sync and has no old copy", MINUTE, || {
+        let listed = nodes[0].expect(&format!("millrace reassign-partitions {AT} --list"));
+        let found = nodes.iter().map(leaks).collect::<String>();
+        if found.is_empty() && !listed.contains("back") { Ok(()) } else { Err(listed + &found) }
+    });
+    assert_eq!(
+        nodes[2].expect("cat data/back-0/*.log | wc -c"),
+        nodes[0].expect("cat data/back-0/*.log | wc -c")
+    );
+}
