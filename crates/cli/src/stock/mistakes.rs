@@ -63,13 +63,17 @@ fn of_joptsimple(error: &Error) -> Option<String> {
     })
 }
 
+/// The actions that Kafka's tools lack. An error in Kafka's words lists only Kafka's actions.
+const OWN_ACTIONS: &[&str] = &["encrypt", "decrypt"];
+
 fn of_argparse4j(error: &Error, verb: &clap::Command) -> Option<String> {
     let name = option(error, ContextKind::InvalidArg);
     Some(match error.kind() {
         ErrorKind::MissingSubcommand => "too few arguments".to_owned(),
         ErrorKind::InvalidSubcommand => {
             let given = context(error, ContextKind::InvalidSubcommand)?;
-            let known = Vec::from_iter(verb.get_subcommands().map(clap::Command::get_name));
+            let names = verb.get_subcommands().map(clap::Command::get_name);
+            let known = Vec::from_iter(names.filter(|name| !OWN_ACTIONS.contains(name)));
             format!("invalid choice: '{given}' (choose from '{}')", known.join("', '"))
         }
         ErrorKind::UnknownArgument => format!("unrecognized arguments: '{}'", name?),
