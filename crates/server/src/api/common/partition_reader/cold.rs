@@ -98,6 +98,9 @@ impl PartitionReader<'_> {
         let origin = match tiers.remote.read(&tier, &wanted) {
             ColdRead::Batches(parts, aborted) => {
                 status.aborted = aborted;
+                // While an erasure is open, the leader may not have rewritten the tier yet.
+                let parts = parts.into_iter().map(|part| replica.log().without_erased(part));
+                let parts = Vec::from_iter(parts);
                 let share = MemoryReservation::empty(&tiers.cold_memory);
                 let bounds =
                     Bounds { end, max_bytes: wanted.max_bytes, at_least_one: wanted.at_least_one };
