@@ -120,6 +120,7 @@ const REGRESSIONS: &[(u64, &str)] = &[
     (2_002_612_261_000_170, "a broker that stopped in order reported its closed store as damage"),
     (2_002_612_262_000_827, "a crash while a log began anew made its old records count as lost"),
     (2_002_612_266_000_661, "a damaged directory stayed after its partition had left the broker"),
+    (2_002_612_280_000_183, "deleted records came back after a checkpoint had rotted"),
     (2_002_612_280_000_247, "records came back without epochs after a checkpoint had rotted"),
     (2_002_612_280_000_288, "an in-sync replica began anew before offsets that it had deleted"),
     (2_002_612_281_030_033, "a broker stopped before it had deleted the log of a deleted topic"),

@@ -22,9 +22,10 @@ pub(crate) struct CheckpointContents {
 }
 
 impl CheckpointContents {
-    /// The entries that the files hold.
-    pub(crate) fn of(entries: Checkpoints) -> CheckpointContents {
-        CheckpointContents { entries, ..CheckpointContents::default() }
+    /// Reads the files in a log directory.
+    pub(crate) fn read(folder: &Folder) -> Result<CheckpointContents, StorageError> {
+        let (entries, is_unwritten) = text_files::read_checkpoints(folder)?;
+        Ok(CheckpointContents { entries, is_unwritten, ..CheckpointContents::default() })
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &LogName> {

@@ -29,7 +29,7 @@ use crate::files::Folder;
 use crate::index::ALL_IN_FILE;
 use crate::log::LogState;
 use crate::names::{self, FileKind, LEADER_EPOCHS, LOG_STARTS, RECOVERY_POINTS};
-use crate::producers::{self, ProducerStates, TxnIndexBuilder};
+use crate::producers::{self, ProducerStates, TxnIndexBuilder, snapshot_files};
 use crate::scan::{Scanner, Step};
 use crate::segment::{self, Extent, RebuiltSegment, Segment};
 use crate::segment_files::SegmentFiles;
@@ -500,12 +500,15 @@ fn newest_snapshot(
         if offset >= first {
             let path = folder.path.join(&name);
             let content = disk::read_file(&*folder.disk, &path, producers::MAX_SNAPSHOT_BYTES);
-            match producers::decode(&content.doing("reading", &path)?) {
+            let why = match producers::decode(&content.doing("reading", &path)?) {
                 Ok(producers) => return Ok((producers, Some(offset))),
-                Err(why) => {
-                    tracing::warn!(path = %path.display(), why, "removing a damaged producer snapshot; reading the producers from the batches");
-                }
+                Err(why) => why,
+            };
+            if let Some(producers) = snapshot_files::restore(folder, offset)? {
+                tracing::warn!(path = %path.display(), why, "a producer snapshot is damaged; using its copy");
+                return Ok((producers, Some(offset)));
             }
+            tracing::warn!(path = %path.display(), why, "removing a damaged producer snapshot; reading the producers from the batches");
         }
         folder.remove(&name)?;
     }

@@ -30,6 +30,10 @@ pub(crate) const CLEANED: &str = "cleaner-offset-checkpoint";
 pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 /// Log start offsets.
 pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
+/// A copy of the log start offsets, which no other file tells.
+pub(crate) const LOG_STARTS_COPY: &str = ".millrace-log-starts";
+/// In the directory of a tiered partition: a copy of the producer snapshot at the local start.
+pub(crate) const PRODUCERS_COPY: &str = ".millrace-producers";
 /// High watermarks.
 pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 /// The identity of a partition.

@@ -11,6 +11,7 @@ mod admission;
 mod remembered;
 mod replay;
 mod snapshot;
+pub(crate) mod snapshot_files;
 mod unstable;
 
 use std::collections::BTreeMap;

@@ -12,12 +12,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
+use millrace_host::disk::OpenMode;
 use millrace_host::{Disk, disk};
 use millrace_model::{BrokerEpoch, LeaderEpoch, Offset, TopicId, TopicName};
 
 use crate::error::{IfExists, IoContext, StorageError};
-use crate::files::Folder;
-use crate::names::{CLEANED, HIGH_WATERMARKS, LOG_STARTS, LogName, RECOVERY_POINTS};
+use crate::files::{Folder, read_whole};
+use crate::names::{
+    CLEANED, HIGH_WATERMARKS, LOG_STARTS, LOG_STARTS_COPY, LogName, RECOVERY_POINTS,
+};
 
 /// Largest checkpoint that is read: some 250,000 partitions with names of ordinary length.
 const MAX_CHECKPOINT_BYTES: u64 = 64 << 20;
@@ -62,18 +65,30 @@ const FILES: [(&str, Field); CHECKPOINT_FILES] = [
     (CLEANED, |log| &mut log.cleaned),
 ];
 
-/// Reads the checkpoints of a directory. A damaged file counts as empty, as in Kafka: the start then
-/// scans more of the logs than it would have to.
-pub(crate) fn read_checkpoints(folder: &Folder) -> Result<Checkpoints, StorageError> {
+/// Reads the checkpoints of a directory, and says which files must be written again. A damaged file counts
+/// as empty, as in Kafka: the start then scans more of the logs than it would have to. Damaged log starts
+/// would bring deleted records back, so they are read from their copy.
+pub(crate) fn read_checkpoints(
+    folder: &Folder,
+) -> Result<(Checkpoints, [bool; CHECKPOINT_FILES]), StorageError> {
     let mut checkpoints = Checkpoints::new();
-    for (name, field) in FILES {
+    let mut is_unwritten = [false; CHECKPOINT_FILES];
+    for ((name, field), is_unwritten) in FILES.into_iter().zip(&mut is_unwritten) {
         let path = folder.path.join(name);
-        let offsets = match read_text(folder.disk.as_ref(), &path, MAX_CHECKPOINT_BYTES) {
+        let mut offsets = match read_text(folder.disk.as_ref(), &path, MAX_CHECKPOINT_BYTES) {
             Ok(None) => continue,
             Ok(Some(text)) => decode_offsets(&text),
             Err(StorageError::Corrupt { why, .. }) => Err(why),
             Err(error) => return Err(error),
         };
+        if name == LOG_STARTS && !offsets.as_ref().is_ok_and(Vec::is_empty) {
+            let copied = copied_log_starts(folder)?;
+            *is_unwritten = offsets.is_err() || copied.is_none();
+            if let (Err(why), Some(copied)) = (&offsets, copied) {
+                tracing::error!(file = %path.display(), why, "a checkpoint file is damaged; using its copy");
+                offsets = Ok(copied);
+            }
+        }
         let offsets = offsets.inspect_err(|why| {
             tracing::error!(file = %path.display(), why, "ignoring a damaged checkpoint file; it will be written again");
         });
@@ -81,7 +96,24 @@ pub(crate) fn read_checkpoints(folder: &Folder) -> Result<Checkpoints, StorageEr
             *field(checkpoints.entry(log).or_default()) = Some(offset);
         }
     }
-    Ok(checkpoints)
+    Ok((checkpoints, is_unwritten))
+}
+
+/// The log starts in the copy of their checkpoint, if it is intact and of the same write. An older copy
+/// could delete the records of a new log with an old name. So the checkpoint must still have the
+/// copy's text or its checksum.
+fn copied_log_starts(folder: &Folder) -> Result<Option<Vec<(LogName, Offset)>>, StorageError> {
+    let read = |name| {
+        let file = folder.open(name, OpenMode::Read).if_exists()?;
+        let content = file.map(|file| file.read(|file| read_whole(file, MAX_CHECKPOINT_BYTES)));
+        Ok::<_, StorageError>(content.transpose()?.flatten().unwrap_or_default())
+    };
+    let (original, copy) = (read(LOG_STARTS)?, read(LOG_STARTS_COPY)?);
+    let text = str::from_utf8(&copy).ok().filter(|text| has_checksum(text));
+    let Some(text) = text.filter(|_| original.len() == copy.len()) else { return Ok(None) };
+    let (entries, checksum) = copy.split_at(copy.len().saturating_sub(CHECKSUM_CHARS + 1));
+    let is_same_write = original.starts_with(entries) || original.ends_with(checksum);
+    Ok(decode_offsets(text).ok().filter(|_| is_same_write))
 }
 
 /// Replaces the checkpoint file with this number, durably.
@@ -92,6 +124,9 @@ pub(crate) fn write_checkpoint(
 ) -> Result<(), StorageError> {
     let (name, field) = FILES[file];
     let text = encode_offsets(entries_of(entries, field));
+    if name == LOG_STARTS && entries_of(entries, field).next().is_some() {
+        replace(folder.disk.as_ref(), &folder.path.join(LOG_STARTS_COPY), text.clone())?;
+    }
     replace(folder.disk.as_ref(), &folder.path.join(name), text)
 }
 

@@ -98,7 +98,7 @@ async fn check(sim: &SimDisk, context: &str) {
     let host = sim_host(sim, 1);
     let log = store.log(partition(1, 0)).unwrap_or_else(|| panic!("{context}: not opened"));
     let bounds = log.bounds();
-    assert!(bounds.log_start <= Offset(START), "{context}: {bounds:?}");
+    assert_eq!(bounds.log_start, Offset(START), "{context}");
     assert_eq!(bounds.log_end, Offset(END), "{context}");
     assert_eq!(log.missing_records_end(), None, "{context}");
     let first = START / RECORDS;
@@ -179,6 +179,21 @@ fn checkpoints_with_a_flipped_bit_lose_no_record() {
     check_flips("recovery-point-offset-checkpoint", 3);
     check_flips("replication-offset-checkpoint", 3);
     check_flips("log-start-offset-checkpoint", 3);
+    check_flips(".millrace-log-starts", 3);
+}
+
+/// Kafka and older releases write the checkpoint, and leave the copy as it is.
+#[test]
+fn an_outdated_copy_of_the_log_starts_deletes_nothing() {
+    simulate(async {
+        let sim = disk(true).await;
+        let file = Path::new("/data/log-start-offset-checkpoint");
+        let lower = Bytes::from_static(b"0\n1\nt 0 13\n");
+        millrace_host::disk::replace_file(sim.mount().as_ref(), file, lower).unwrap();
+        flip(&sim, file, 0);
+        let store = open(&sim).await;
+        assert_eq!(store.log(partition(1, 0)).unwrap().bounds().log_start, Offset(12));
+    });
 }
 
 /// No other file has the topic id, so the log stays closed and its files are kept.

@@ -291,3 +291,31 @@ fn local_retention_makes_a_damaged_snapshot_anew() {
         assert_eq!(machine.wake(0).await.unwrap().producers().len(), 1);
     });
 }
+
+#[test]
+fn a_damaged_snapshot_at_the_local_start_is_read_from_its_copy() {
+    for is_restarted in [false, true] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            let log = with_transactions(&machine).await;
+            log.reconfigure(tiered(1, 0, 5));
+            if is_restarted {
+                log.restart_after(Offset(5), history_at(&log, 5).await).await.unwrap();
+            }
+            sleep(3 * A_WHILE).await;
+            assert_eq!(log.bounds().log_start, Offset(5));
+            let intact = log.producer_snapshot_at(Offset(5)).await.unwrap();
+
+            let snapshot = Path::new("/data/t-0/00000000000000000005.snapshot");
+            machine.sim.flip_bit(snapshot, 12).unwrap();
+            assert_eq!(log.producer_snapshot_at(Offset(5)).await.unwrap(), intact);
+            let machine = machine.crash().await;
+            assert_eq!(machine.wake(0).await.unwrap().producers().len(), 2);
+
+            // The start has mended the snapshot.
+            machine.sim.flip_bit(Path::new("/data/t-0/.millrace-producers"), 20).unwrap();
+            let machine = machine.crash().await;
+            assert_eq!(machine.wake(0).await.unwrap().producers().len(), 2);
+        });
+    }
+}

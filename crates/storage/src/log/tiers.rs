@@ -12,14 +12,15 @@ use millrace_model::{LeaderEpoch, Offset, Tier, Timestamp};
 
 use super::{Log, LogMode, LogState, SegmentSearch};
 use crate::agenda::NEVER;
-use crate::error::{IfExists, ReadError, StorageError};
+use crate::error::{ReadError, StorageError};
 use crate::names::{self, FileKind};
-use crate::producers::{self, MAX_SNAPSHOT_BYTES, ProducerStates};
+use crate::producers::{self, ProducerStates, snapshot_files};
 use crate::scan::{Scanner, Step};
 use crate::segment::{Extent, Segment};
+use crate::segment_files::SegmentFiles;
 use crate::txn_index::AbortedTransaction;
 use crate::writer::{Job, Restart};
-use crate::{batch, checkpoints, files};
+use crate::{batch, checkpoints};
 
 /// A segment of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,30 +171,24 @@ impl Log {
         self.change(LogMode::Changing, |reply| Job::Restart(self.arc(), wanted, reply)).await
     }
 
-    /// Makes the producer snapshot of the last of `segments` durable, before the log begins there. One
-    /// that a crash or the disk has spoiled is made anew from the others. False if the disk is too full.
+    /// Makes the producer snapshot of the last of `segments` and its copy durable, before the log begins there.
+    /// False if the disk is too full.
     pub(super) fn keep_producers(&self, segments: &[Extent]) -> Result<bool, StorageError> {
         let Some((first, _)) = segments.last() else { return Ok(true) };
-        let read = |file: &dyn DiskFile| files::read_whole(file, MAX_SNAPSHOT_BYTES);
-        let content = first.read_uncached(FileKind::Snapshot, read).if_exists()?.flatten();
-        if content.is_none_or(|content| producers::decode(&content).is_err()) {
-            let name = names::file(first.base, FileKind::Snapshot);
-            let written = snapshot_at(segments, first.base).and_then(|snapshot| {
-                first.check()?;
-                first.folder.write(&name, snapshot)
-            });
-            match written {
-                Ok(_) => checkpoints::sync_dir_entries(self)?,
-                Err(StorageError::NoSpace) => return Ok(false),
-                // Damaged batches would not tell their producers later either.
-                Err(StorageError::Corrupt { .. }) => {}
-                Err(error) => return Err(error),
-            }
+        let kept = intact_snapshot(first, segments).and_then(|snapshot| {
+            first.folder.sync_files(first.base, &[FileKind::Snapshot])?;
+            // A start drops the snapshots behind a torn segment.
+            checkpoints::sync_closed(self)?;
+            snapshot_files::write_copy(&first.folder, first.base, &snapshot)?;
+            checkpoints::sync_dir_entries(self)
+        });
+        match kept {
+            Ok(()) => Ok(true),
+            Err(StorageError::NoSpace) => Ok(false),
+            // Damaged batches would not tell their producers later either.
+            Err(StorageError::Corrupt { .. }) => checkpoints::sync_closed(self).map(|()| true),
+            Err(error) => Err(error),
         }
-        first.folder.sync_files(first.base, &[FileKind::Snapshot])?;
-        // A start drops the snapshots behind a torn segment.
-        checkpoints::sync_closed(self)?;
-        Ok(true)
     }
 
     /// Begins a new segment at the log end. The active one must not be empty.
@@ -221,14 +216,24 @@ impl LogState {
     }
 }
 
+/// The snapshot of `last`, which ends `segments`. One that a crash or the disk has spoiled is made anew.
+fn intact_snapshot(last: &SegmentFiles, segments: &[Extent]) -> Result<Bytes, StorageError> {
+    let content = snapshot_files::read_snapshot(last)?;
+    if let Some(content) = content.filter(|content| producers::decode(content).is_ok()) {
+        return Ok(content.into());
+    }
+    let snapshot = snapshot_at(segments, last.base)?;
+    last.check()?;
+    last.folder.write(&names::file(last.base, FileKind::Snapshot), snapshot.clone())?;
+    Ok(snapshot)
+}
+
 /// Encodes the producers at `end`, which lies in the last of `segments` or at its end.
 fn snapshot_at(segments: &[Extent], end: Offset) -> Result<Bytes, StorageError> {
     let mut first = 0;
     let mut producers = ProducerStates::default();
     for (place, (segment, _)) in segments.iter().enumerate().rev() {
-        let read = |file: &dyn DiskFile| files::read_whole(file, MAX_SNAPSHOT_BYTES);
-        let content = segment.read_uncached(FileKind::Snapshot, read).if_exists()?.flatten();
-        if let Some(known) = content.and_then(|content| producers::decode(&content).ok()) {
+        if let Some(known) = snapshot_files::before(segment)? {
             (first, producers) = (place, known);
             break;
         }

@@ -2,10 +2,9 @@
 
 use millrace_model::Offset;
 
-use super::{MAX_SNAPSHOT_BYTES, ProducerStates, decode};
+use super::{ProducerStates, snapshot_files};
 use crate::batch::{self, BatchPlace, Header};
-use crate::error::{IfExists, StorageError};
-use crate::files;
+use crate::error::StorageError;
 use crate::names::FileKind;
 use crate::scan::{Scanner, Step};
 use crate::segment::Extent;
@@ -49,11 +48,7 @@ impl TxnIndexBuilder {
         let mut builder = TxnIndexBuilder::default();
         let mut first = 0;
         for (place, (segment, _)) in segments.iter().enumerate().rev() {
-            let content = segment.read_uncached(FileKind::Snapshot, |file| {
-                files::read_whole(file, MAX_SNAPSHOT_BYTES)
-            });
-            let content = content.if_exists()?.flatten();
-            if let Some(producers) = content.and_then(|content| decode(&content).ok()) {
+            if let Some(producers) = snapshot_files::before(segment)? {
                 builder.producers = producers;
                 first = place;
                 break;

@@ -257,7 +257,7 @@ fn lock_directory(
         folder.remove(CLEAN_SHUTDOWN)?;
         root.sync().doing("syncing", path)?;
     }
-    let checkpoints = text_files::read_checkpoints(&folder)?;
+    let checkpoints = CheckpointContents::read(&folder)?;
     let maybe_unsynced = clean.is_none() && !disk.exists(&path.join(SOUND));
     let (table, table_file) = table::file::read(&folder, maybe_unsynced)?;
     let listing = list_folders(&folder)?;
@@ -281,7 +281,7 @@ fn lock_directory(
         queued_bytes: AtomicUsize::new(0),
         has_unsynced_rounds: AtomicBool::new(false),
         room: Notify::new(),
-        checkpoints: Mutex::new(CheckpointContents::of(checkpoints)),
+        checkpoints: Mutex::new(checkpoints),
         table: Mutex::new(table),
         table_file: Mutex::new(table_file),
         table_lags: AtomicBool::new(false),

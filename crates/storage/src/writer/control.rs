@@ -18,7 +18,7 @@ use crate::index::{self, OffsetEntry, TimeEntry};
 use crate::log::{History, Log, LogState, SegmentSearch};
 use crate::log_loader;
 use crate::names::{self, FileKind};
-use crate::producers::ProducerStates;
+use crate::producers::{ProducerStates, snapshot_files};
 use crate::segment::{self, Extent, RebuildParams, Segment};
 use crate::segment_files::SegmentFiles;
 
@@ -220,6 +220,7 @@ impl Writer {
         log.folder()
             .write(&names::file(at, FileKind::Snapshot), history.snapshot.clone())?
             .sync()?;
+        snapshot_files::write_copy(&log.folder(), at, &history.snapshot)?;
         checkpoints::sync_dir_entries(log)
     }
 
