@@ -7,17 +7,16 @@
 //!
 //! A session watches its partitions between requests, and a request reads only those that are due
 //! (`session`). So its cost follows the partitions that are active. Each session has a lock of its
-//! own, which is taken after that of the cache.
+//! own, which is taken after those of the `table`.
 
 mod session;
+mod table;
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_host::{Mutex, Random, RwLock};
+use millrace_host::Random;
 use millrace_metadata::Image;
 use millrace_model::{ErrorCode, ImageVersion, PartitionId, Principal, TopicId};
 use millrace_protocol::messages::fetch_response::PartitionData;
@@ -25,6 +24,7 @@ use millrace_replication::{PartitionWatcher, Watchers};
 use tokio::time::Instant;
 
 use session::SessionPartitions;
+use table::{SessionTable, SharedSession};
 
 /// A topic as the request names it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -145,16 +145,9 @@ const SAFE_FROM_EVICTION: Duration = Duration::from_secs(120);
 
 /// The sessions of one broker.
 pub struct FetchSessionCache {
-    slots: usize,
-    random: Random,
     watchers: Arc<Watchers>,
-    sessions: RwLock<Sessions>,
+    sessions: SessionTable,
 }
-
-type SharedSession = Arc<Mutex<FetchSession>>;
-
-/// Fetch sessions by id.
-type Sessions = BTreeMap<i32, SharedSession>;
 
 struct FetchSession {
     epoch: i32,
@@ -167,7 +160,7 @@ struct FetchSession {
 impl FetchSessionCache {
     /// A cache of at most `slots` sessions.
     pub fn new(slots: usize, random: Random, watchers: Arc<Watchers>) -> FetchSessionCache {
-        FetchSessionCache { slots, random, watchers, sessions: RwLock::default() }
+        FetchSessionCache { watchers, sessions: SessionTable::new(slots, random) }
     }
 
     /// Finds the request's session, adds `requested` to it and removes `forgotten`.
@@ -264,14 +257,12 @@ impl FetchSessionCache {
     }
 
     fn find(&self, id: i32) -> Result<SharedSession, ErrorCode> {
-        self.sessions.read().get(&id).cloned().ok_or(ErrorCode::FetchSessionIdNotFound)
+        self.sessions.get(id).ok_or(ErrorCode::FetchSessionIdNotFound)
     }
 
     fn end(&self, id: i32) {
         if id != NO_SESSION {
-            let ended = self.sessions.write().remove(&id);
-            // Its watches end outside of the lock.
-            drop(ended);
+            self.sessions.remove(id);
         }
     }
 
@@ -282,8 +273,7 @@ impl FetchSessionCache {
         results: &[(FetchPartition, PartitionData)],
         now: Instant,
     ) -> i32 {
-        let room = |sessions: &Sessions| find_room(sessions, self.slots, results.len(), now);
-        if results.is_empty() || room(&self.sessions.read()).is_none() {
+        if results.is_empty() || !self.sessions.has_room(results.len(), now) {
             return NO_SESSION;
         }
         let mut partitions = SessionPartitions::new(self.watchers.watcher());
@@ -294,23 +284,7 @@ impl FetchSessionCache {
         let epoch = next_epoch(BEGIN);
         let session =
             FetchSession { epoch, uses_topic_ids, created: now, last_used: now, partitions };
-        let mut sessions = self.sessions.write();
-        let evicted = match room(&sessions) {
-            None => return NO_SESSION,
-            Some(Room::Free) => None,
-            Some(Room::InPlaceOf(id)) => sessions.remove(&id),
-        };
-        let id = loop {
-            let drawn = self.random.range(1..u64::from(i32::MAX.unsigned_abs()));
-            let id = i32::try_from(drawn).unwrap_or(1);
-            if let Entry::Vacant(slot) = sessions.entry(id) {
-                slot.insert(Arc::new(Mutex::new(session)));
-                break id;
-            }
-        };
-        drop(sessions);
-        drop(evicted);
-        id
+        self.sessions.add(session, now).unwrap_or(NO_SESSION)
     }
 }
 
@@ -318,34 +292,6 @@ impl FetchSession {
     fn check_epoch(&self, epoch: i32) -> Result<(), ErrorCode> {
         if self.epoch == epoch { Ok(()) } else { Err(ErrorCode::InvalidFetchSessionEpoch) }
     }
-}
-
-/// The slot that a new session gets.
-enum Room {
-    Free,
-    InPlaceOf(i32),
-}
-
-/// Finds room for a session with `partitions` partitions. Evicts the least recently used session if
-/// it was idle for `SAFE_FROM_EVICTION`. Otherwise evicts the smallest session older than that, if
-/// it is smaller than the new one.
-fn find_room(sessions: &Sessions, slots: usize, partitions: usize, now: Instant) -> Option<Room> {
-    if sessions.len() < slots {
-        return Some(Room::Free);
-    }
-    let mut stale = Vec::new();
-    let mut smaller = Vec::new();
-    for (id, session) in sessions {
-        let session = session.lock();
-        let size = session.partitions.len();
-        if now - session.last_used > SAFE_FROM_EVICTION {
-            stale.push((session.last_used, *id));
-        } else if now - session.created > SAFE_FROM_EVICTION && size < partitions {
-            smaller.push((size, *id));
-        }
-    }
-    let stalest = stale.into_iter().min().map(|(_, id)| id);
-    stalest.or_else(|| smaller.into_iter().min().map(|(_, id)| id)).map(Room::InPlaceOf)
 }
 
 /// The number of the request that follows request `epoch`.

@@ -166,6 +166,37 @@ async fn slots_are_bounded_and_stale_sessions_give_way() {
     assert_eq!(gone, Err(ErrorCode::FetchSessionIdNotFound));
 }
 
+#[tokio::test]
+async fn the_least_recently_used_of_all_sessions_gives_way() {
+    let cache = cache(100);
+    let now = Instant::now();
+    let ids = Vec::from_iter((0..100).map(|at| begin(&cache, &[0], now + Duration::from_secs(at))));
+    assert!(!ids.contains(&0), "every slot is used, however the ids fall");
+    let later = now + 2 * SAFE_FROM_EVICTION;
+    for (evicted, id) in ids.iter().enumerate() {
+        assert_ne!(begin(&cache, &[0], later), 0);
+        assert!(cache.find(*id).is_err());
+        assert!(ids[evicted + 1..].iter().all(|id| cache.find(*id).is_ok()));
+    }
+    assert_eq!(begin(&cache, &[0], later), 0);
+}
+
+#[test]
+fn threads_share_the_slots_exactly_and_ended_sessions_free_theirs() {
+    let cache = cache(50);
+    let now = Instant::now();
+    let fill = || Vec::from_iter((0..40).map(|_| begin(&cache, &[0], now)).filter(|id| *id != 0));
+    for _ in 0..3 {
+        let ids = std::thread::scope(|scope| {
+            let threads = Vec::from_iter((0..4).map(|_| scope.spawn(fill)));
+            Vec::from_iter(threads.into_iter().flat_map(|thread| thread.join().unwrap()))
+        });
+        assert_eq!(ids.len(), 50);
+        // A client may end a session twice.
+        ids.iter().chain(&ids).for_each(|id| cache.end(*id));
+    }
+}
+
 /// A session whose client has all records of its partitions, which are empty.
 struct IdleSession {
     cache: FetchSessionCache,
