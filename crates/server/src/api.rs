@@ -18,7 +18,7 @@ use std::sync::atomic::AtomicBool;
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use millrace_coordinator_runtime::queues::ConnectionSessions;
-use millrace_metadata::Refusal;
+use millrace_metadata::{Image, Refusal};
 use millrace_model::Operation;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::header::start_response;
@@ -33,6 +33,7 @@ use crate::net::connection::records::ResponseRecords;
 use crate::net::connection::{Reply, RequestName, ResponseSegment};
 use crate::net::refusal::ClientRefusal;
 use crate::node::Node;
+use crate::node::image_cache::ImageCache;
 pub use millrace_config::SecurityProtocol;
 
 mod common;
@@ -146,6 +147,7 @@ pub struct Context {
     pub meter: Meter,
     /// The share sessions that end with this connection.
     share_sessions: Arc<ConnectionSessions>,
+    images: Arc<ImageCache>,
     api_key: ApiKey,
     /// What the checks of the request share. The data path has none.
     scope: Option<Arc<RequestScope>>,
@@ -251,6 +253,7 @@ impl Context {
     /// The context of a client before its first request.
     pub fn new(node: Arc<Node>, caller: Caller) -> Context {
         Context {
+            images: Arc::new(ImageCache::new(node.quorum.images())),
             node,
             api_version: 0,
             caller,
@@ -261,6 +264,11 @@ impl Context {
             api_key: ApiKey::ApiVersions,
             scope: None,
         }
+    }
+
+    /// The same image as [`Node::image`], without a lock that connections share. For the data path.
+    fn image(&self) -> Arc<Image> {
+        self.images.newest()
     }
 
     /// The name of the listener that received the request.

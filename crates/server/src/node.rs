@@ -1,6 +1,7 @@
 //! The state that the request handlers and tasks of one node share.
 
 pub(crate) mod fetch_sessions;
+pub(crate) mod image_cache;
 pub mod tiers;
 
 use std::sync::{Arc, OnceLock};

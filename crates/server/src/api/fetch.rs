@@ -85,7 +85,7 @@ async fn fetch(
     }
     let sessions = &context.node.broker().fetch_sessions;
     let now = context.node.host.clock.now();
-    let image = context.node.image();
+    let image = context.image();
     let locate = |requested: &FetchPartition| {
         let id = requested.id(&image)?;
         let is_in_sync = image.partition(id)?.isr.contains(&context.node.id);

@@ -23,7 +23,7 @@ pub fn respond(
     session_id: i32,
     results: Vec<(FetchPartition, PartitionData)>,
 ) -> FetchResponse {
-    let image = context.node.image();
+    let image = context.image();
     let mut leaders = BTreeSet::new();
     let mut topics: Vec<(TopicRef, Vec<PartitionData>)> = Vec::new();
     for (requested, mut data) in results {

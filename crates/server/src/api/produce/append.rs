@@ -105,7 +105,7 @@ pub fn writable_topic<'a>(
 
 /// Appends all batches, in the order of the request.
 pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcome> {
-    let image = context.node.image();
+    let image = context.image();
     let acks = match produce.acks {
         0 => Some(Acks::None),
         1 => Some(Acks::Leader),

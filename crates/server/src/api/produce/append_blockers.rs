@@ -26,7 +26,7 @@ pub enum AppendBlocker {
 
 /// The blockers of all partitions of the request.
 pub fn find_blockers(context: &Context, produce: &ProduceBatches) -> Vec<AppendBlocker> {
-    let image = context.node.image();
+    let image = context.image();
     let replicas = &context.node.broker().replicas;
     let mut blockers = Vec::new();
     for topic in &produce.topics {
@@ -70,7 +70,7 @@ pub fn find_blockers(context: &Context, produce: &ProduceBatches) -> Vec<AppendB
 
 /// The awake replicas of the request. A replica does not fall asleep while it is held.
 pub fn hold_replicas(context: &Context, produce: &ProduceBatches) -> Vec<Arc<Replica>> {
-    let image = context.node.image();
+    let image = context.image();
     let replicas = &context.node.broker().replicas;
     let mut held = Vec::new();
     for topic in &produce.topics {

@@ -23,7 +23,7 @@ pub fn respond(
     topics: Vec<TopicOutcome>,
     throttle_time_ms: i32,
 ) -> ProduceResponse {
-    let image = context.node.image();
+    let image = context.image();
     let mut leaders = BTreeSet::new();
     let mut partition = |outcome: PartitionOutcome| {
         let mut response = partition_response(outcome.index, outcome.outcome);

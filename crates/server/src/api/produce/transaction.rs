@@ -32,7 +32,7 @@ fn authorize<'a>(
 /// refusals in the request.
 pub async fn join(context: &Context, produce: &mut ProduceBatches) {
     let Some((producer, epoch)) = produce.transaction else { return };
-    let image = context.node.image();
+    let image = context.image();
     let transactional_id = match authorize(context, &image, produce.transactional_id.as_deref()) {
         Ok(granted) => granted.name(),
         Err(error) => {
