@@ -22,6 +22,7 @@ use tower::Service;
 
 use crate::dial::{Callee, Dial, PeerListener};
 use crate::executor::TaskExecutor;
+use crate::read_ahead::read_ahead;
 use crate::server::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT};
 
 /// How long connecting may take, with name resolution.
@@ -225,7 +226,7 @@ impl ChannelInner {
             .keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .keep_alive_while_idle(true)
-            .handshake::<_, Body>(TokioIo::new(stream))
+            .handshake::<_, Body>(TokioIo::new(read_ahead(stream)))
             .await;
         let (sender, connection) = handshake
             .map_err(|error| ConnectionFailure::Unreachable(place.clone(), error.to_string()))?;

@@ -23,6 +23,7 @@ mod executor;
 mod identity;
 mod pieces;
 mod prefixed_stream;
+mod read_ahead;
 mod server;
 
 /// The generated messages, clients and servers.
