@@ -10,7 +10,7 @@ use millrace_model::{Timestamp, TopicId, TopicName};
 
 use super::classic::ActiveGroup;
 use super::decision::Decision;
-use super::offsets::{self, CommittedOffset, Offsets};
+use super::offsets::{self, CommittedOffset, GroupOffsets, Offsets};
 use super::state::{ReplicatedState, Timer};
 use super::topics::Context;
 use super::view::GroupView;
@@ -86,6 +86,9 @@ fn expire_session(shard: &mut Decision<'_>, id: &str, member: &str) {
 /// sweep whose records cannot be appended.
 const PAUSE_BETWEEN_SLICES: Duration = Duration::from_millis(10);
 
+/// The most deleted topics that one pass over the groups looks for. It bounds the work for one group.
+const MAX_TOPICS_OF_A_PASS: usize = MAX_SWEEP_OFFSETS / 2;
+
 /// The sweeps under way in a shard.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OffsetSweeper {
@@ -93,11 +96,15 @@ pub(crate) struct OffsetSweeper {
     next_sweep_at: Option<Timestamp>,
     /// The group at which the current sweep continues.
     resume_from: Option<Cursor>,
-    /// Deleted topics whose offsets are still there, with the group at which their sweep continues.
-    deleted_topics: VecDeque<(TopicName, TopicId, Option<Cursor>)>,
+    /// Deleted topics that wait for their pass over the groups.
+    deleted_topics: VecDeque<DeletedTopic>,
+    /// The sorted topics of an unfinished pass, and the group at which it continues.
+    pass: Option<(Vec<DeletedTopic>, Cursor)>,
     /// When the next slice of the current sweep is due.
     resume_at: Timestamp,
 }
+
+type DeletedTopic = (TopicName, TopicId);
 
 /// Where a sweep continues in the order of groups: at this group again, or after it.
 type Cursor = Bound<GroupId>;
@@ -146,13 +153,12 @@ impl OffsetSweeper {
 
     /// Schedules the deletion of the offsets of these topics.
     pub fn add_deleted_topics(&mut self, topics: Vec<(TopicName, TopicId)>) {
-        let topics = topics.into_iter().map(|(name, id)| (name, id, None));
         self.deleted_topics.extend(topics);
     }
 
     /// When the next slice is due.
     pub fn next(&self) -> Option<Timestamp> {
-        if self.deleted_topics.is_empty() && self.resume_from.is_none() {
+        if self.deleted_topics.is_empty() && self.pass.is_none() && self.resume_from.is_none() {
             self.next_sweep_at
         } else {
             Some(self.resume_at)
@@ -164,13 +170,11 @@ impl OffsetSweeper {
         let replicated = shard.replicated;
         let now = shard.context.now;
         let mut slice = SweepSlice::default();
-        if let Some((name, id, from)) = self.deleted_topics.pop_front() {
-            let from = slice.sweep(replicated, from, |group, slice| {
-                delete_topic_offsets(&replicated.offsets, group, (name.as_str(), id), slice);
+        if let Some((topics, from)) = self.take_pass() {
+            let from = slice.sweep(replicated, Some(from), |group, slice| {
+                delete_topic_offsets(&replicated.offsets, group, &topics, slice);
             });
-            if from.is_some() {
-                self.deleted_topics.push_front((name, id, from));
-            }
+            self.pass = from.map(|from| (topics, from));
             shard.soft.counters.offset_deletions += slice.records.len() as u64;
         } else if self.resume_from.is_some() || self.next_sweep_at.is_some_and(|due| due <= now) {
             let from = self.resume_from.take();
@@ -183,6 +187,20 @@ impl OffsetSweeper {
         self.resume_at = now.after(PAUSE_BETWEEN_SLICES);
         shard.effects.records = slice.records;
         shard.effects.atomic = false;
+    }
+
+    /// The unfinished pass for deleted topics, or else the next one.
+    fn take_pass(&mut self) -> Option<(Vec<DeletedTopic>, Cursor)> {
+        if self.pass.is_some() || self.deleted_topics.is_empty() {
+            return self.pass.take();
+        }
+        let count = self.deleted_topics.len().min(MAX_TOPICS_OF_A_PASS);
+        let mut topics = Vec::from_iter(self.deleted_topics.drain(..count));
+        if self.deleted_topics.is_empty() {
+            self.deleted_topics.shrink_to_fit();
+        }
+        topics.sort_unstable();
+        Some((topics, Bound::Unbounded))
     }
 }
 
@@ -287,20 +305,40 @@ impl ExpirationBase {
     }
 }
 
-/// Deletes the offsets of a deleted topic; those of a later topic with the same name stay.
+/// Deletes a group's offsets of the sorted `deleted` topics; those of a later topic with the same name
+/// stay.
 fn delete_topic_offsets(
     known: &Offsets,
     group: &str,
-    (name, id): (&str, TopicId),
+    deleted: &[DeletedTopic],
     slice: &mut SweepSlice,
 ) {
-    let stores = known.committed_of(group).into_iter().chain(known.pending_of(group));
-    for (index, committed) in stores.filter_map(|topics| topics.get(name)).flatten() {
-        if slice.is_full() {
-            return;
-        }
-        if committed.topic_id == id || committed.topic_id.0.is_zero() {
-            slice.records.push(offsets::tombstone(group, name, *index));
+    for store in known.committed_of(group).into_iter().chain(known.pending_of(group)) {
+        slice.examined += store.len().min(deleted.len());
+        for namesakes in candidates(store, deleted) {
+            let name = namesakes[0].0.as_str();
+            for (index, committed) in store.get(name).into_iter().flatten() {
+                if slice.is_full() {
+                    return;
+                }
+                let own = committed.topic_id;
+                if own.0.is_zero() || namesakes.iter().any(|(_, id)| *id == own) {
+                    slice.records.push(offsets::tombstone(group, name, *index));
+                }
+            }
         }
     }
+}
+
+/// The runs of equal names among the sorted `deleted` topics that `store` may have. It goes through the
+/// shorter of the two.
+fn candidates<'a>(store: &GroupOffsets, deleted: &'a [DeletedTopic]) -> Vec<&'a [DeletedTopic]> {
+    if deleted.len() <= store.len() {
+        return deleted.chunk_by(|one, next| one.0 == next.0).collect();
+    }
+    let runs = store.keys().map(|wanted| {
+        let rest = &deleted[deleted.partition_point(|(name, _)| name.as_str() < &**wanted)..];
+        &rest[..rest.iter().take_while(|(name, _)| name.as_str() == &**wanted).count()]
+    });
+    runs.filter(|run| !run.is_empty()).collect()
 }

@@ -184,6 +184,27 @@ fn a_deleted_topic_goes_in_slices_too() {
 }
 
 #[test]
+fn thousands_of_deleted_topics_share_a_slice() {
+    let mut bench = unwatched();
+    let names = Vec::from_iter((0..3_000).map(|number| format!("t{number}")));
+    for name in &names {
+        bench.topics.create(name, 2);
+    }
+    for name in ["t0", "t7", "t2999"] {
+        bench.ask(8, "a", commit("g", name, 2));
+    }
+    let deleted = names[1..].iter().map(|name| bench.topics.delete(name).expect("just made"));
+    let deleted = Vec::from_iter(deleted);
+    // A topic that was made anew keeps its offsets.
+    bench.topics.create("t7", 2);
+    bench.ask(8, "a", commit("g", "t7", 1));
+    assert_eq!(bench.notice(group::Event::TopicsDeleted(deleted)).len(), 3);
+    assert_eq!(bench.shard.states().offsets, 3);
+    let next = bench.shard.next_deadline().expect("the sweep of old offsets");
+    assert!(next > Timestamp(START.get() + 1_000), "no deleted topic waits");
+}
+
+#[test]
 fn a_group_of_two_thousand_members_gets_through_a_rebalance() {
     let mut bench = unwatched();
     bench.settings.initial_rebalance_delay_ms = 1_000;
