@@ -28,8 +28,11 @@ pub(crate) async fn page(node: &Arc<Node>, with_names: bool) -> String {
     let queues = Queues::ask(node, with_names).await;
     let unreachable = unreachable_brokers(node).await;
     let shared = node.clone();
-    let mut health = node.metrics.partition_health.clone().lock_owned().await;
+    let turn = node.metrics.scrape_turn.clone().lock_owned().await;
     let writing = move || {
+        let _turn = turn;
+        // No image outlasts its scrape: an old one would keep the memory of deleted topics.
+        let mut health = PartitionHealth::default();
         health.update(shared.id, shared.image(), unreachable);
         write(&shared, &coordinators, &queues, &health, with_names)
     };

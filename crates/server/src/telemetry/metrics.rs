@@ -61,8 +61,8 @@ pub struct Metrics {
     pub(crate) fencings: Mutex<RecentFencings>,
     /// Which groups have committed lately.
     pub(crate) commits: Mutex<RecentCommits>,
-    /// The health of the partitions at the last scrape. Scrapes take turns by its lock.
-    pub(crate) partition_health: Arc<tokio::sync::Mutex<PartitionHealth>>,
+    /// Scrapes take turns by this lock.
+    pub(crate) scrape_turn: Arc<tokio::sync::Mutex<()>>,
     /// The counters of groups at the last scrape.
     pub(crate) groups: Mutex<GroupTotals>,
 }
