@@ -1,7 +1,10 @@
 //! The description of one snapshot: a line of JSON with the format and a checksum, and a line of
 //! JSON with the content. The names of the fields are part of the format.
 
+mod sharing;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -20,12 +23,16 @@ const FORMAT_WITHOUT_QUEUES: u64 = 1;
 /// Values of settings by name.
 pub type Settings = BTreeMap<String, String>;
 
+/// The inherited settings that delete records: each value, and the broker's setting behind it.
+pub type Inherited = BTreeMap<String, (String, String)>;
+
 /// Everything that a restore needs, but for the batches.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Manifest {
     pub cluster_id: String,
     /// When the backup began, in milliseconds since 1970.
     pub began_ms: i64,
+    #[serde(deserialize_with = "sharing::read_topics")]
     pub topics: BTreeMap<String, Topic>,
     pub groups: BTreeMap<String, Vec<Position>>,
     /// Settings by the kind and the name of their resource.
@@ -65,14 +72,15 @@ pub struct LostTopic {
 }
 
 /// One topic.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Topic {
     pub id: String,
     pub replication_factor: i16,
     /// The topic's own settings.
     pub settings: Settings,
-    /// The inherited settings that delete records: each value, and the broker's setting behind it.
-    pub inherited: BTreeMap<String, (String, String)>,
+    /// Most topics inherit the same, and share it in memory.
+    #[serde(with = "sharing")]
+    pub inherited: Arc<Inherited>,
     pub partitions: Vec<Partition>,
 }
 
@@ -163,11 +171,13 @@ pub struct Acl {
 impl Manifest {
     /// The content of the file.
     pub fn encode(&self) -> Bytes {
-        let body = serde_json::to_string(self).expect("all keys are texts or numbers") + "\n";
+        let mut text = serde_json::to_string(self).expect("all keys are texts or numbers") + "\n";
         let has_queues = self.groups.values().flatten().any(|position| position.is_shared);
         let format = if has_queues { FORMAT } else { FORMAT_WITHOUT_QUEUES };
-        let head = json!({ "format": format, "crc32c": crc32c::crc32c(body.as_bytes()) });
-        format!("{head}\n{body}").into()
+        let head = json!({ "format": format, "crc32c": crc32c::crc32c(text.as_bytes()) });
+        // A second copy would take half a gigabyte for a million topics.
+        text.insert_str(0, &format!("{head}\n"));
+        text.into()
     }
 
     /// Whether a file is of a later version, and not just damaged.
@@ -306,6 +316,16 @@ mod tests {
             assert_eq!(split(&written).0["format"], format);
             assert_eq!(json!(Manifest::decode(&written).unwrap()), body.parse::<Value>().unwrap());
         }
+    }
+
+    #[test]
+    fn topics_that_inherit_the_same_share_it() {
+        let mut manifest = read(1, FORMAT_1).unwrap();
+        manifest.topics.insert("u".to_owned(), manifest.topics["t"].clone());
+        manifest.topics.insert("v".to_owned(), Topic::default());
+        let topics = Manifest::decode(&manifest.encode()).unwrap().topics;
+        assert!(Arc::ptr_eq(&topics["t"].inherited, &topics["u"].inherited));
+        assert_eq!([topics["u"].value("retention.ms"), topics["v"].value("retention.ms")], ["1", ""]);
     }
 
     #[test]

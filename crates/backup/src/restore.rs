@@ -10,6 +10,7 @@ mod rename;
 mod topic;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use clap::Args;
 use millrace_client::ClusterClient;
@@ -152,7 +153,9 @@ fn narrow(manifest: &mut Manifest, args: &RestoreArgs) -> Result<(), Failure> {
         for setting in &args.config {
             let malformed = || Failure::new(format!("--config {setting} is not NAME=VALUE"));
             let (name, value) = setting.split_once('=').ok_or_else(malformed)?;
-            topic.inherited.remove(name);
+            if topic.inherited.contains_key(name) {
+                Arc::make_mut(&mut topic.inherited).remove(name);
+            }
             topic.settings.insert(name.to_owned(), value.to_owned());
         }
     }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use millrace_client::ClusterClient;
 use millrace_client::admin::configs::{ConfigEntry, ConfigKind};
+use millrace_client::admin::shared_configs::Derived;
 use millrace_tools::failure::Failure;
 
-use crate::manifest::{Manifest, Settings, Topic};
+use crate::manifest::{Inherited, Manifest, Settings, Topic};
 use crate::retry::{cannot, retry};
 
 /// Values of `DescribeConfigsResponse.ConfigSource`.
@@ -52,29 +53,31 @@ pub async fn alter(
 
 /// A topic with only its settings filled in.
 pub async fn of_topic(cluster: &ClusterClient, name: &str) -> Result<Topic, Failure> {
-    describe(cluster, ConfigKind::Topic, name).await.map(topic_with)
+    describe(cluster, ConfigKind::Topic, name).await.map(|entries| topic_with(&entries))
 }
 
 /// Like [`of_topic`] for several topics, by name and in one request without retries. It leaves out
 /// the topics that fail; [`of_topic`] tells why.
 pub async fn of_topics(cluster: &ClusterClient, names: &[&str]) -> BTreeMap<String, Topic> {
     let described = Box::pin(cluster.try_describe_topic_configs(names)).await;
-    described.into_iter().map(|(name, entries)| (name, topic_with(entries))).collect()
+    let mut derived = Derived::default();
+    let topics = described.into_iter();
+    topics.map(|(name, entries)| (name, derived.of(&entries, topic_with).clone())).collect()
 }
 
-fn topic_with(entries: Vec<ConfigEntry>) -> Topic {
-    let mut topic = Topic::default();
-    for mut entry in entries {
-        let Some(value) = entry.value.take() else { continue };
+fn topic_with(entries: &[ConfigEntry]) -> Topic {
+    let mut settings = Settings::new();
+    let mut inherited = Inherited::new();
+    for entry in entries {
+        let Some(value) = &entry.value else { continue };
         // The throttles of a reassignment name brokers of this cluster.
         if entry.config_source == OF_TOPIC && !entry.name.ends_with(".throttled.replicas") {
-            topic.settings.insert(entry.name, value);
+            settings.insert(entry.name.clone(), value.clone());
         } else if DELETING.contains(&&*entry.name) {
-            let origin = origin(&entry);
-            topic.inherited.insert(entry.name, (value, origin));
+            inherited.insert(entry.name.clone(), (value.clone(), origin(entry)));
         }
     }
-    topic
+    Topic { settings, inherited: inherited.into(), ..Topic::default() }
 }
 
 /// The broker's setting that applies if a topic has no value of its own, as `NAME=VALUE`.

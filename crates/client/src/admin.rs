@@ -11,6 +11,7 @@ pub mod partitions;
 pub mod producers;
 pub mod quotas;
 mod requests;
+pub mod shared_configs;
 pub mod tokens;
 pub mod users;
 
@@ -24,14 +25,14 @@ use millrace_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use millrace_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
-use millrace_protocol::messages::describe_configs_request::{
-    DescribeConfigsRequest, DescribeConfigsResource,
-};
+use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use millrace_protocol::messages::describe_topic_partitions_request::{
     Cursor, DescribeTopicPartitionsRequest, TopicRequest,
 };
 use millrace_protocol::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponsePartition;
 
+use self::configs::ConfigEntry;
+use self::shared_configs::{Derived, SharedConfigs};
 use crate::{ClientError, ClusterClient};
 
 /// `ConfigResource.Type.TOPIC`.
@@ -247,13 +248,13 @@ impl ClusterClient {
         &self,
         names: &[String],
     ) -> Result<BTreeMap<String, BTreeMap<String, String>>, ClientError> {
-        let settings = self.read_topic_configs(names, None).await?;
-        let kept = settings.into_iter().map(|(topic, entries)| {
-            let differing =
-                entries.into_iter().filter(|(_, (_, source))| *source != DEFAULT_CONFIG_SOURCE);
-            (topic, differing.map(|(name, (value, _))| (name, value)).collect())
-        });
-        Ok(kept.collect())
+        let differing = |entries: &[ConfigEntry]| {
+            let kept = entries.iter().filter(|entry| entry.config_source != DEFAULT_CONFIG_SOURCE);
+            BTreeMap::from_iter(kept.map(|entry| (entry.name.clone(), value_of(entry))))
+        };
+        let mut derived = Derived::default();
+        let settings = self.read_topic_configs(names, None).await?.into_iter();
+        Ok(settings.map(|(topic, all)| (topic, derived.of(&all, differing).clone())).collect())
     }
 
     /// The own or inherited value of one setting, by topic.
@@ -263,38 +264,37 @@ impl ClusterClient {
         key: &str,
     ) -> Result<BTreeMap<String, String>, ClientError> {
         let settings = self.read_topic_configs(names, Some(key)).await?;
-        let values = settings
-            .into_iter()
-            .filter_map(|(topic, mut entries)| Some((topic, entries.remove(key)?.0)));
+        let values = settings.into_iter().filter_map(|(topic, entries)| {
+            Some((topic, value_of(entries.iter().find(|entry| entry.name == key)?)))
+        });
         Ok(values.collect())
     }
 
-    /// The value and the source of `key`, or of every setting, by topic.
+    /// Each topic with the setting `key`, or with every setting.
     async fn read_topic_configs(
         &self,
         names: &[String],
         key: Option<&str>,
-    ) -> Result<BTreeMap<String, BTreeMap<String, (String, i8)>>, ClientError> {
+    ) -> Result<Vec<(String, SharedConfigs)>, ClientError> {
         let resource = |name: &String| DescribeConfigsResource {
             resource_type: TOPIC_RESOURCE_TYPE,
             resource_name: name.clone(),
             configuration_keys: key.map(|key| vec![key.to_owned()]),
             ..Default::default()
         };
-        let mut settings = BTreeMap::new();
+        let mut settings = Vec::new();
         for names in names.chunks(MAX_TOPICS_PER_REQUEST) {
-            let resources = names.iter().map(resource).collect();
-            let request = DescribeConfigsRequest { resources, ..Default::default() };
-            for result in self.call(&request).await?.results {
-                ClientError::check(result.error_code, result.error_message)?;
-                let entries = result.configs.into_iter().map(|entry| {
-                    (entry.name, (entry.value.unwrap_or_default(), entry.config_source))
-                });
-                settings.insert(result.resource_name, entries.collect());
+            let request = shared_configs::request(names.iter().map(resource).collect());
+            for (topic, entries) in shared_configs::results(self.call(&request).await?) {
+                settings.push((topic, entries?));
             }
         }
         Ok(settings)
     }
+}
+
+fn value_of(entry: &ConfigEntry) -> String {
+    entry.value.clone().unwrap_or_default()
 }
 
 fn partition(answer: &DescribeTopicPartitionsResponsePartition) -> PartitionDescription {

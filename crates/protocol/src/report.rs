@@ -167,6 +167,13 @@ reports! {
         end: i64,
     }
 
+    /// Stands for the settings of a topic in a response to DescribeConfigs, if an earlier result has
+    /// the same ones.
+    SameSettingsReport {
+        /// The place of that result in the response, counted from 0.
+        result: u32,
+    }
+
     /// What a list lacks, in a response to DescribeTopicPartitions, ListGroups or OffsetFetch.
     Omissions {
         /// Whether the policy service gave no verdict on some entry, which is therefore left out.

@@ -14,6 +14,7 @@ use millrace_protocol::messages::incremental_alter_configs_request::{
 };
 use millrace_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 
+use super::shared_configs::{self, SharedConfigs};
 use crate::{ClientError, ClusterClient, KafkaRequest};
 
 /// Values of `AlterConfigOp.OpType`.
@@ -66,7 +67,7 @@ impl ClusterClient {
     pub async fn try_describe_topic_configs(
         &self,
         names: &[&str],
-    ) -> BTreeMap<String, Vec<ConfigEntry>> {
+    ) -> BTreeMap<String, SharedConfigs> {
         if names.is_empty() {
             return BTreeMap::new();
         }
@@ -75,14 +76,10 @@ impl ClusterClient {
         };
         let resources = names.iter().map(resource).collect();
         let request =
-            DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() };
-        let mut found = BTreeMap::new();
+            DescribeConfigsRequest { include_synonyms: true, ..shared_configs::request(resources) };
         let answer = Box::pin(self.call_controller(&request)).await.unwrap_or_default();
-        for mut result in answer.results.into_iter().filter(|result| result.error_code == 0) {
-            result.configs.sort_by(|one, other| one.name.cmp(&other.name));
-            found.insert(result.resource_name, result.configs);
-        }
-        found
+        let results = shared_configs::results(answer).into_iter();
+        results.filter_map(|(name, configs)| Some((name, configs.ok()?))).collect()
     }
 
     /// Changes settings of topics in one request without retries, and returns the topics for which

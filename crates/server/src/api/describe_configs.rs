@@ -5,6 +5,9 @@
 //! Any node describes topics, groups and client metrics subscriptions, from its image and its own
 //! settings. Only a broker itself has its settings and describes them. The broker without a name
 //! stands for the settings of all brokers. Each node describes its own log levels (KIP-412).
+//!
+//! Our commands ask for a report. A topic whose settings equal those of an earlier one then only points
+//! to that result.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +22,7 @@ use millrace_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult,
     DescribeConfigsSynonym,
 };
+use millrace_protocol::report::{self, SameSettingsReport};
 
 use super::Context;
 use crate::api::common::alterations::{authorize, refuse};
@@ -39,41 +43,48 @@ pub async fn handle(context: &Context, request: DescribeConfigsRequest) -> Descr
     let id = context.node.id;
     // The image may be newer than the settings that this node has applied.
     let settings = context.node.config().settings.at_image(&image, Some(id));
-    // Most topics have the same settings as their neighbour in the request.
-    let mut previous: Option<(Likeness<'_>, Vec<DescribeConfigsResourceResult>)> = None;
-    let results = request.resources.iter().zip(granted).map(|(resource, granted)| {
-        let described = granted.and_then(|()| {
-            let likeness = likeness(&image, resource);
-            if let Some((known, entries)) = &previous
-                && likeness.as_ref() == Some(known)
-            {
-                return Ok(entries.clone());
-            }
-            let mut entries = if resource.resource_type == BROKER_LOGGER {
-                loggers::describe(id, &resource.resource_name)?
-            } else {
-                let all = describe_resource(&image, &settings, id.get(), resource)?;
-                all.into_iter().map(|entry| respond(entry, &request)).collect()
-            };
-            entries.retain(|entry| is_wanted(resource, entry));
-            previous = likeness.map(|likeness| (likeness, entries.clone()));
-            Ok(entries)
-        });
+    let may_point = report::is_asked(&request.unknown_tagged_fields);
+    // Most topics have the same settings as an earlier one in the request.
+    let mut firsts: BTreeMap<Likeness<'_>, usize> = BTreeMap::new();
+    let mut results: Vec<DescribeConfigsResult> = Vec::with_capacity(request.resources.len());
+    for (resource, granted) in request.resources.iter().zip(granted) {
         let mut result = DescribeConfigsResult {
             resource_type: resource.resource_type,
             resource_name: resource.resource_name.clone(),
             ..Default::default()
         };
+        let likeness = granted.is_ok().then(|| likeness(&image, resource)).flatten();
+        if let Some(&first) = likeness.as_ref().and_then(|likeness| firsts.get(likeness)) {
+            if may_point {
+                let same = SameSettingsReport { result: first as u32 };
+                result.unknown_tagged_fields = report::answer(&same);
+            } else {
+                result.configs.clone_from(&results[first].configs);
+            }
+            results.push(result);
+            continue;
+        }
+        let described = granted.and_then(|()| {
+            if resource.resource_type == BROKER_LOGGER {
+                return loggers::describe(id, &resource.resource_name);
+            }
+            let all = describe_resource(&image, &settings, id.get(), resource)?;
+            Ok(all.into_iter().map(|entry| respond(entry, &request)).collect())
+        });
         match described {
-            Ok(configs) => result.configs = configs,
+            Ok(mut entries) => {
+                entries.retain(|entry| is_wanted(resource, entry));
+                result.configs = entries;
+                firsts.extend(likeness.map(|likeness| (likeness, results.len())));
+            }
             Err(why) => {
                 result.error_code = why.code.code();
                 result.error_message = why.message;
             }
         }
-        result
-    });
-    DescribeConfigsResponse { results: results.collect(), ..Default::default() }
+        results.push(result);
+    }
+    DescribeConfigsResponse { results, ..Default::default() }
 }
 
 /// All that the answer for a topic depends on within one request: its own settings, and the keys

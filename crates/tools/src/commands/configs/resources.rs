@@ -69,15 +69,15 @@ pub async fn describe(
             (false, false) => format!("Dynamic configs for {singular} {name} are:"),
         };
         progress.suspend(|| output.line(head));
-        let mut entries = match read_ahead.remove(name) {
+        let entries = match read_ahead.remove(name) {
             Some(entries) => entries,
-            None => cluster.describe_configs(kind, name).await?,
+            None => cluster.describe_configs(kind, name).await?.into(),
         };
-        entries.retain(|entry| all || is_own(kind, name, entry));
+        let entries = Vec::from_iter(entries.iter().filter(|entry| all || is_own(kind, name, entry)));
         progress.suspend(|| entries.iter().for_each(|entry| output.line(line(entry))));
         progress.advance(1);
         if output.is_json() {
-            let configs = Vec::from_iter(entries.iter().map(document));
+            let configs = Vec::from_iter(entries.into_iter().map(document));
             let name = (!name.is_empty()).then_some(name);
             described.push(json!({"type": plural.to_string(), "name": name, "configs": configs}));
         }

@@ -1,16 +1,14 @@
 //! Calls to single brokers, without retries. A call that fails leaves a note, and the work goes on.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use millrace_client::admin::configs::ConfigKind;
+use millrace_client::admin::shared_configs;
 use millrace_client::{BrokerNode, ClientError, ClusterClient, Connection, KafkaRequest};
 use millrace_host::Mutex;
 use millrace_model::{BrokerId, ErrorCode, Operation};
 use millrace_protocol::messages::describe_cluster_request::DescribeClusterRequest;
-use millrace_protocol::messages::describe_configs_request::{
-    DescribeConfigsRequest, DescribeConfigsResource,
-};
+use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
 
 use crate::commands::doctor::facts::Settings;
 
@@ -149,22 +147,18 @@ impl Survey {
         let keys = Vec::from_iter(keys.iter().map(|key| (*key).to_owned()));
         let resource = |name| DescribeConfigsResource::new(kind as i8, name, Some(keys.clone()));
         let subject = if kind == ConfigKind::Group { DEAD_LETTERS } else { SETTINGS };
-        let mut found = BTreeMap::new();
-        let mut previous = Arc::<Vec<_>>::default();
+        let mut found = Vec::new();
         for batch in names.chunks(BATCH) {
-            let resources = batch.iter().cloned().map(resource).collect();
-            let request = DescribeConfigsRequest { resources, ..Default::default() };
+            let request = shared_configs::request(batch.iter().cloned().map(resource).collect());
             let Some(answer) = self.ask(id, subject, &request).await else { break };
-            let results =
-                answer.results.into_iter().filter(|result| self.is_ok(subject, result.error_code));
-            for result in results {
-                if *previous != result.configs {
-                    previous = Arc::new(result.configs);
+            for (name, configs) in shared_configs::results(answer) {
+                match configs {
+                    Ok(configs) => found.push((name, Settings(configs))),
+                    Err(error) => self.failed(subject, &error),
                 }
-                found.insert(result.resource_name, Settings(previous.clone()));
             }
         }
-        found
+        BTreeMap::from_iter(found)
     }
 
     /// Whether an error code is 0. Notes any other.

@@ -47,7 +47,7 @@ pub async fn set(
     let mut described = Box::pin(cluster.try_describe_topic_configs(&names)).await;
     for (resource, _) in &wanted {
         let before = match topic_of(resource).and_then(|name| described.remove(name)) {
-            Some(entries) => own_values(resource, entries),
+            Some(entries) => own_values(resource, &entries),
             None => read(cluster, resource).await?,
         };
         journal.notes.throttled.push(Throttled { resource: resource.clone(), before });
@@ -101,12 +101,12 @@ async fn read(
         Resource::Topic(name) => (ConfigKind::Topic, name.clone()),
     };
     let entries = cluster.describe_configs(kind, &name).await.or_else(ignore_gone)?;
-    Ok(own_values(resource, entries))
+    Ok(own_values(resource, &entries))
 }
 
-fn own_values(resource: &Resource, mut entries: Vec<ConfigEntry>) -> [Option<String>; 2] {
-    entries.retain(|entry| OWN_SOURCES.contains(&entry.config_source));
-    keys(resource).map(|key| entries.iter().find(|entry| entry.name == key)?.value.clone())
+fn own_values(resource: &Resource, entries: &[ConfigEntry]) -> [Option<String>; 2] {
+    let own = || entries.iter().filter(|entry| OWN_SOURCES.contains(&entry.config_source));
+    keys(resource).map(|key| own().find(|entry| entry.name == key)?.value.clone())
 }
 
 fn topic_of(resource: &Resource) -> Option<&str> {
