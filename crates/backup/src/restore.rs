@@ -270,12 +270,12 @@ async fn check_cluster(
              use --skip settings, or choose topics with --topic"
         )));
     }
-    let checks = targets(cluster, archive, manifest).map(async |target| {
-        if !existing.contains(target.name) {
-            return target.check_absent().await.map(|()| None);
-        }
-        Ok(target.check_existing().await?.then(|| target.name.to_owned()))
-    });
+    let (present, absent): (Vec<_>, Vec<_>) =
+        targets(cluster, archive, manifest).partition(|target| existing.contains(target.name));
+    Box::pin(topic::check_all_absent(cluster, &absent)).await?;
+    let checks = present
+        .into_iter()
+        .map(async |target| Ok(target.check_existing().await?.then(|| target.name.to_owned())));
     Ok(concurrently(checks).await?.into_iter().flatten().collect())
 }
 
@@ -288,8 +288,7 @@ async fn write(
     let targets = Vec::from_iter(targets(cluster, archive, manifest));
     let ids = Box::pin(topic::create_all(cluster, &targets)).await?;
     let progress = Progress::bytes("restoring", Some(manifest.bytes()));
-    let partitions = targets.iter().zip(ids).flat_map(|(target, id)| target.partitions(id));
-    concurrently(partitions.map(|partition| partition.fill(&progress))).await?;
+    Box::pin(topic::fill_all(cluster, &targets, ids, &progress)).await?;
     drop(progress);
     groups::restore(cluster, &manifest.groups).await.map_err(or_skip("groups"))?;
     Box::pin(topic::release_all(cluster, &targets)).await?;

@@ -3,14 +3,19 @@
 //! In between the topic is held: neither retention nor compaction touches it. Its `retention.ms`
 //! ends with the time of the snapshot, by which a later run knows the topic as its own.
 
-use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
+use std::collections::BTreeSet;
+
 use millrace_client::admin::configs::{ConfigKind, TopicChanges};
-use millrace_client::{ClientError, ClusterClient};
+use millrace_client::admin::shared_configs::SharedConfigs;
+use millrace_client::admin::{MAX_PARTITIONS_PER_REQUEST, MAX_TOPICS_PER_REQUEST};
+use millrace_client::{ClientError, ClusterClient, TopicMetadata};
+use millrace_model::special_timestamps::LATEST;
 use millrace_model::{ErrorCode, Timestamp, TopicId};
 use millrace_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use millrace_tools::failure::Failure;
+use millrace_tools::progress::Progress;
 
 use super::layout::Layout;
 use super::partition::TargetLog;
@@ -39,7 +44,25 @@ pub struct Target<'a> {
     pub began_ms: i64,
 }
 
-/// Creates the held topics that an earlier run has not, and returns the ids of all.
+/// Checks that the controller would create the topics. Only a topic that fails gets a request of its own.
+pub async fn check_all_absent(
+    cluster: &ClusterClient,
+    targets: &[Target<'_>],
+) -> Result<(), Failure> {
+    for some in targets.chunks(MAX_TOPICS_PER_REQUEST) {
+        let topics = some.iter().map(|target| target.creatable(&target.saved.settings)).collect();
+        let request = CreateTopicsRequest { topics, validate_only: true, ..Default::default() };
+        let results = Box::pin(cluster.call(&request)).await.unwrap_or_default().topics;
+        let valid = results.iter().filter(|result| result.error_code == 0);
+        let valid = BTreeSet::from_iter(valid.map(|result| result.name.as_str()));
+        let doubtful = some.iter().filter(|target| !valid.contains(target.name));
+        concurrently(doubtful.map(Target::check_absent)).await?;
+    }
+    Ok(())
+}
+
+/// Creates the held topics that an earlier run has not, and returns the ids of all. Only a topic that
+/// fails gets requests of its own.
 pub async fn create_all(
     cluster: &ClusterClient,
     targets: &[Target<'_>],
@@ -48,17 +71,63 @@ pub async fn create_all(
     for some in targets.chunks(MAX_TOPICS_PER_REQUEST) {
         let topics = some.iter().map(|target| target.creatable(&target.held_settings()));
         let request = CreateTopicsRequest { topics: topics.collect(), ..Default::default() };
-        // This saves the controller a commit for each topic. `create` finds and words any failure.
+        // `create` finds and words any failure.
         let _ = Box::pin(cluster.call(&request)).await;
-        ids.extend(concurrently(some.iter().map(Target::create)).await?);
+        let names = Vec::from_iter(some.iter().map(|target| target.name));
+        let is_fresh = Box::pin(cluster.refresh(Some(&names), false)).await.is_ok();
+        let present = settings::of_topics(cluster, &names).await;
+        let held = |target: &Target<'_>| {
+            let found = cluster.cached_topic(target.name).filter(|_| is_fresh)?;
+            let (id, is_held) = target.judge(&found, present.get(target.name)?).ok()?;
+            is_held.then_some(id)
+        };
+        let created = some.iter().map(|target| {
+            let known = held(target);
+            async move {
+                match known {
+                    Some(id) => Ok(id),
+                    None => Box::pin(target.create()).await,
+                }
+            }
+        });
+        ids.extend(concurrently(created).await?);
     }
     Ok(ids)
 }
 
-/// Ends the holds. Only a topic that fails gets a commit of its own.
+/// Fills the logs of the topics with these ids. A log that is empty in the snapshot and in the cluster
+/// gets no request of its own.
+pub async fn fill_all(
+    cluster: &ClusterClient,
+    targets: &[Target<'_>],
+    ids: Vec<TopicId>,
+    progress: &Progress,
+) -> Result<(), Failure> {
+    let mut logs = targets.iter().zip(ids).flat_map(|(target, id)| target.partitions(id));
+    let name = |log: &TargetLog<'_>| (log.leader.topic.to_owned(), log.leader.index);
+    let mut unfilled = Vec::new();
+    loop {
+        let some = Vec::from_iter(logs.by_ref().take(MAX_PARTITIONS_PER_REQUEST));
+        if some.is_empty() {
+            break;
+        }
+        let empty = Vec::from_iter(some.iter().filter(|log| log.layout.end() == 0).map(name));
+        let ends = Box::pin(cluster.list_offsets(&empty, LATEST, false)).await;
+        let lacks_work = |log: &TargetLog<'_>| {
+            ends.get(&name(log)).is_some_and(|(end, _)| end.get() == 0)
+        };
+        unfilled.extend(some.into_iter().filter(|log| !lacks_work(log)));
+    }
+    concurrently(unfilled.into_iter().map(|log| log.fill(progress))).await.map(drop)
+}
+
+/// Ends the holds. Only a topic that fails gets requests of its own.
 pub async fn release_all(cluster: &ClusterClient, targets: &[Target<'_>]) -> Result<(), Failure> {
     for some in targets.chunks(MAX_TOPICS_PER_REQUEST) {
-        let topics = concurrently(some.iter().map(Target::release)).await?;
+        let names = Vec::from_iter(some.iter().map(|target| target.name));
+        let mut described = Box::pin(cluster.try_describe_topic_configs(&names)).await;
+        let topics = some.iter().map(|target| target.release(described.remove(target.name)));
+        let topics = concurrently(topics).await?;
         let released = Box::pin(cluster.try_alter_topic_configs(&topics)).await;
         for (name, changes) in topics.iter().filter(|(name, _)| !released.contains(*name)) {
             Box::pin(settings::alter(cluster, ConfigKind::Topic, name, changes)).await?;
@@ -69,7 +138,7 @@ pub async fn release_all(cluster: &ClusterClient, targets: &[Target<'_>]) -> Res
 
 impl Target<'_> {
     /// Checks that the controller would create the topic.
-    pub async fn check_absent(&self) -> Result<(), Failure> {
+    async fn check_absent(&self) -> Result<(), Failure> {
         let checked = retry(self.cluster, || self.ask_to_create(&self.saved.settings, true)).await;
         checked.map_err(|error| self.not_created(&error))
     }
@@ -135,13 +204,16 @@ impl Target<'_> {
     }
 
     /// The changes that end the hold. Where this cluster's defaults would delete other records than those of the
-    /// saved cluster, the topic gets the old value as its own.
-    async fn release(&self) -> Result<TopicChanges<'_>, Failure> {
+    /// saved cluster, the topic gets the old value as its own. It reads the settings unless they are `known`.
+    async fn release(&self, known: Option<SharedConfigs>) -> Result<TopicChanges<'_>, Failure> {
         let name = self.name;
         let hold = self.hold();
-        let entries = settings::describe(self.cluster, ConfigKind::Topic, name).await?;
+        let entries = match known {
+            Some(entries) => entries,
+            None => Box::pin(settings::describe(self.cluster, ConfigKind::Topic, name)).await?.into(),
+        };
         let mut changes = Vec::new();
-        for entry in &entries {
+        for entry in entries.iter() {
             let key = entry.name.as_str();
             if let Some((key, value)) = self.saved.settings.get_key_value(key) {
                 changes.push((key.as_str(), Some(value.as_str())));
@@ -198,7 +270,12 @@ impl Target<'_> {
         let name = self.name;
         let found = retry(self.cluster, || self.cluster.fetch_topic(name, false)).await;
         let found = found.map_err(cannot(format!("find topic {name}")))?;
-        let present = settings::of_topic(self.cluster, name).await?;
+        self.judge(&found, &settings::of_topic(self.cluster, name).await?)
+    }
+
+    /// Like [`Target::examine`], for a topic whose metadata and `present` settings are known.
+    fn judge(&self, found: &TopicMetadata, present: &Topic) -> Result<(TopicId, bool), Failure> {
+        let name = self.name;
         let time = present.value("retention.ms").parse().unwrap_or(0_i64).saturating_sub(HELD_MS);
         if time != self.began_ms && (1..MAX_TIME_MS).contains(&time) {
             return Err(Failure::new(format!(

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use millrace_client::admin::pages::TopicChoice;
 use millrace_client::admin::{MAX_PARTITIONS_PER_REQUEST, MAX_TOPICS_PER_REQUEST};
 use millrace_client::{ClusterClient, TopicMetadata};
 use millrace_model::special_timestamps::LATEST;
@@ -56,8 +57,8 @@ pub async fn names(cluster: &ClusterClient) -> Result<(Vec<String>, u64), Failur
     Ok((names, pages.hidden().ordinary))
 }
 
-/// Saves the chosen topics, stage by stage. Each stage lists the topics anew, because a saved
-/// position may count records of a topic or a partition that is newer than the backup's start.
+/// Saves the chosen topics, stage by stage. After a stage with topics it lists them anew, because a
+/// saved position may count records of a topic or a partition that is newer than the backup's start.
 pub async fn save(
     cluster: &ClusterClient,
     run: &Run<'_>,
@@ -65,30 +66,49 @@ pub async fn save(
     stages: &Stages,
     previous: &Previous,
 ) -> Result<BTreeMap<String, Topic>, Failure> {
-    let mut saved = BTreeMap::new();
+    let mut saved: BTreeMap<String, Topic> = BTreeMap::new();
     let mut waiting: BTreeMap<TopicId, Topic> = BTreeMap::new();
+    // The unsaved topics, if nothing was copied since they were listed.
+    let mut listed: Option<Vec<Source>> = None;
     for stage in Stage::ALL {
         let is_wanted = |name: &str, is_internal: bool| {
             !is_internal && selection.has_topic(name) && !saved.contains_key(name)
         };
-        let found = cluster.find_topics("", &is_wanted).await?.into_iter();
-        let mut sources =
-            Vec::from_iter(found.map(|metadata| Source { metadata, is_deleted: Cell::new(false) }));
-        let new = Vec::from_iter(
-            sources.iter().filter(|source| !waiting.contains_key(&source.metadata.id)),
-        );
-        for some in new.chunks(MAX_TOPICS_PER_REQUEST) {
-            let described = Box::pin(describe(cluster, some)).await?;
-            waiting.extend(some.iter().map(|source| source.metadata.id).zip(described));
-        }
-        sources.retain(|Source { metadata, is_deleted }| {
+        let mut sources = match listed.take() {
+            Some(sources) => sources,
+            None => Box::pin(list(cluster, &is_wanted, &mut waiting)).await?,
+        };
+        let is_due = |Source { metadata, is_deleted }: &Source| {
             !is_deleted.get() && stage.takes(stages.of(&metadata.name, &waiting[&metadata.id]))
-        });
+        };
+        if !sources.iter().any(is_due) {
+            listed = Some(sources);
+            continue;
+        }
+        sources.retain(is_due);
         let topics =
             sources.iter().filter_map(|source| waiting.remove(&source.metadata.id)).collect();
-        saved.extend(Box::pin(save_stage(cluster, run, &sources, topics, previous)).await?);
+        saved.append(&mut Box::pin(save_stage(cluster, run, &sources, topics, previous)).await?);
+        cluster.forget_topics();
     }
     Ok(saved)
+}
+
+/// Lists the wanted topics, and adds those to `described` that it lacks.
+async fn list(
+    cluster: &ClusterClient,
+    is_wanted: TopicChoice<'_>,
+    described: &mut BTreeMap<TopicId, Topic>,
+) -> Result<Vec<Source>, Failure> {
+    let found = cluster.find_topics("", is_wanted).await?.into_iter();
+    let sources =
+        Vec::from_iter(found.map(|metadata| Source { metadata, is_deleted: Cell::new(false) }));
+    let new = sources.iter().filter(|source| !described.contains_key(&source.metadata.id));
+    for some in Vec::from_iter(new).chunks(MAX_TOPICS_PER_REQUEST) {
+        let topics = Box::pin(describe(cluster, some)).await?;
+        described.extend(some.iter().map(|source| source.metadata.id).zip(topics));
+    }
+    Ok(sources)
 }
 
 /// The topics of `sources` without their partitions. Only a topic that fails gets requests of its own.
