@@ -82,6 +82,8 @@ pub(super) async fn describe(
     for some in names.chunks(MAX_TOPICS_PER_REQUEST) {
         let mut topics = look_up(cluster, args, some, &mut moves).await?;
         topics.retain(|shown| !only.topics_with_overrides || !shown.configs.is_empty());
+        // Standard output would make a system call for each line.
+        let mut lines = Vec::new();
         for shown in topics {
             if args.output.is_json() {
                 documents.push(shown.json(only, &live).to_string());
@@ -89,10 +91,13 @@ pub(super) async fn describe(
                 heads.push((java::string_hash(&shown.topic.name), shown.head()));
             } else {
                 if only.partition_filter().is_none() {
-                    println!("{}", shown.head());
+                    lines.push(shown.head());
                 }
-                shown.partitions(only, &live).for_each(|one| println!("{}", shown.line(one)));
+                lines.extend(shown.partitions(only, &live).map(|one| shown.line(one)));
             }
+        }
+        if !lines.is_empty() {
+            println!("{}", lines.join("\n"));
         }
     }
     java::sort_as_hash_map_of(heads.len(), &mut heads, |(hash, _)| *hash);

@@ -15,10 +15,14 @@ use crate::commands::doctor::facts::Facts;
 
 const SUBJECT: Subject = Subject { name: "lag, transactions", right: "Describe on some topics" };
 
+/// The most partitions whose high watermarks are in memory before the empty ones are dropped.
+const PARTITIONS_AT_A_TIME: usize = 100 * BATCH;
+
 /// An offset of each partition whose leader has answered.
 pub type ByPartition = BTreeMap<TopicPartition, i64>;
 
-/// The bounds of all logs.
+/// The bounds of all logs that have ever had a record. No group lags in the others, and no transaction
+/// is open there.
 pub struct Offsets {
     pub log_start: ByPartition,
     pub high_watermark: ByPartition,
@@ -38,11 +42,15 @@ impl Offsets {
     /// Asks the leaders for the bounds of all logs.
     pub async fn gather(survey: &Survey, facts: &Facts) -> Offsets {
         let all = Vec::from_iter(facts.partitions.keys());
-        Offsets {
-            log_start: list(survey, facts, &all, OffsetRequest::At(EARLIEST)).await,
-            high_watermark: list(survey, facts, &all, OffsetRequest::At(LATEST)).await,
-            last_stable: list(survey, facts, &all, OffsetRequest::LastStable).await,
+        let mut high_watermark = ByPartition::new();
+        for some in all.chunks(PARTITIONS_AT_A_TIME) {
+            let ends = list(survey, facts, some, OffsetRequest::At(LATEST)).await;
+            high_watermark.extend(ends.into_iter().filter(|(_, end)| *end > 0));
         }
+        let written = Vec::from_iter(high_watermark.keys());
+        let log_start = list(survey, facts, &written, OffsetRequest::At(EARLIEST)).await;
+        let last_stable = list(survey, facts, &written, OffsetRequest::LastStable).await;
+        Offsets { log_start, high_watermark, last_stable }
     }
 }
 
