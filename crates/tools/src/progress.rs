@@ -48,6 +48,11 @@ impl Progress {
         self.0.set_position(count);
     }
 
+    /// Replaces the words at the start of the line.
+    pub fn set_label(&self, label: String) {
+        self.0.set_message(label);
+    }
+
     /// Hides the line while `print` writes to the terminal.
     pub fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
         self.0.suspend(print)

@@ -67,6 +67,8 @@ pub async fn run(args: BrokerArgs) -> Result<(), Failure> {
     // Topics may have been created between the survey and the cordon.
     loop {
         job.carry_out(&layout, moves).await?;
+        // Two layouts of a million partitions need not be in memory at once.
+        drop(layout);
         layout = job.survey().await?;
         moves = plan(&layout, &ids)?;
         if moves.is_empty() {

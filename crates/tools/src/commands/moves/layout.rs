@@ -89,7 +89,29 @@ impl Layout {
         loads
     }
 
+    /// The load of each broker at the end of `moves`, which have distinct partitions.
+    pub fn loads_after(&self, moves: &[Move]) -> BTreeMap<BrokerId, Load> {
+        let mut loads = self.loads();
+        for Move { partition, to, .. } in moves {
+            let Some(found) = self.partitions.get(partition) else { continue };
+            for id in &found.replicas {
+                let load = loads.entry(*id).or_default();
+                load.replicas -= 1;
+                load.leaders -= u64::from(found.leader == Some(*id));
+                load.bytes -= found.bytes;
+            }
+            for (place, id) in to.iter().enumerate() {
+                let load = loads.entry(*id).or_default();
+                load.replicas += 1;
+                load.leaders += u64::from(place == 0);
+                load.bytes += found.bytes;
+            }
+        }
+        loads
+    }
+
     /// The layout at the end of `moves`.
+    #[cfg(test)]
     pub fn after(&self, moves: &[Move]) -> Layout {
         let mut after = self.clone();
         for Move { partition, to, .. } in moves {

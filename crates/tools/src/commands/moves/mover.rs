@@ -7,7 +7,7 @@ mod throttle;
 use std::time::{Duration, Instant};
 
 use millrace_client::admin::partitions::ElectionType;
-use millrace_client::{ClientError, ClusterClient};
+use millrace_client::{ClientError, ClusterClient, TopicPartition};
 use millrace_model::ErrorCode;
 
 use self::meter::Meter;
@@ -37,6 +37,11 @@ const SMALL_MOVE_BYTES: u64 = 128 << 10;
 
 /// How many moves that copy nothing go at a time without a throttle. They wake no dormant replica.
 const MAX_EMPTY_BATCH: usize = 5_000;
+
+/// A look at thousands of moves costs the cluster much of what the moves do. So the command first
+/// watches this many of them, at the first pause and for a limited time.
+const SAMPLE: usize = 64;
+const SAMPLE_LIMIT: Duration = Duration::from_secs(3);
 
 /// How fast partitions move.
 #[derive(clap::Args, Clone, Copy, Debug)]
@@ -79,12 +84,15 @@ pub async fn run(
                 throttle::set(cluster, journal, batch, rate).await?;
             }
             start(cluster, batch).await?;
-            wait(cluster, batch, &mut meter).await?;
-            // A replica that cannot lead now becomes the leader when the controller next balances.
-            let names = || Some(batch.iter().map(|planned| planned.partition.clone()).collect());
-            cluster
-                .retry("elections", || cluster.elect_leaders(ElectionType::Preferred, names()))
-                .await?;
+            if batch.len() > usize::from(MAX_THROTTLED_BATCH) {
+                Box::pin(wait_for_sample(cluster, batch)).await;
+            }
+            let misled = wait(cluster, batch, &mut meter).await?;
+            if !misled.is_empty() {
+                // A replica that cannot lead now becomes the leader when the controller next balances.
+                let elect = || cluster.elect_leaders(ElectionType::Preferred, Some(misled.clone()));
+                cluster.retry("elections", elect).await?;
+            }
             throttle::clear(cluster, journal, |resource| matches!(resource, Resource::Topic(_)))
                 .await?;
         }
@@ -127,7 +135,27 @@ async fn start(cluster: &ClusterClient, batch: &[Move]) -> Result<(), Failure> {
     })
 }
 
-async fn wait(cluster: &ClusterClient, batch: &[Move], meter: &mut Meter) -> Result<(), Failure> {
+/// Waits until some moves of a batch have ended. [`wait`] deals with whatever keeps them from that.
+async fn wait_for_sample(cluster: &ClusterClient, batch: &[Move]) {
+    let mut sample = Vec::from_iter(batch.iter().step_by(batch.len().div_ceil(SAMPLE)));
+    let began = Instant::now();
+    while !sample.is_empty() && began.elapsed() < SAMPLE_LIMIT {
+        tokio::time::sleep(PAUSES[0]).await;
+        let topics = sample.iter().map(|planned| planned.partition.0.as_str()).collect();
+        let Ok(layout) = survey::places(cluster, Some(topics)).await else { return };
+        sample.retain(|planned| {
+            layout.partitions.get(&planned.partition).is_some_and(|now| now.replicas != planned.to)
+        });
+    }
+}
+
+/// Waits until all moves have ended. Returns the partitions that their first replica did not lead then.
+async fn wait(
+    cluster: &ClusterClient,
+    batch: &[Move],
+    meter: &mut Meter,
+) -> Result<Vec<TopicPartition>, Failure> {
+    let mut misled = Vec::new();
     let mut running = Vec::from_iter(batch);
     let mut pause = PAUSES[0];
     let mut seen_at = Instant::now();
@@ -142,6 +170,10 @@ async fn wait(cluster: &ClusterClient, batch: &[Move], meter: &mut Meter) -> Res
             running.extract_if(.., |planned| replicas(planned).is_none_or(|now| *now == planned.to))
         {
             meter.count(ended);
+            let now = layout.partitions.get(&ended.partition);
+            if now.is_some_and(|now| now.leader != ended.to.first().copied()) {
+                misled.push(ended.partition.clone());
+            }
         }
         // While a partition moves, its replicas begin with the target.
         match running
@@ -162,7 +194,7 @@ async fn wait(cluster: &ClusterClient, batch: &[Move], meter: &mut Meter) -> Res
             .show(cluster, &running, running.iter().find_map(|planned| layout.obstacle(planned)))
             .await;
     }
-    Ok(())
+    Ok(misled)
 }
 
 async fn cancel(cluster: &ClusterClient, journal: &Journal) -> Result<(), ClientError> {

@@ -15,7 +15,7 @@ const MAX_LISTED: usize = 10;
 /// Prints the plan. Its JSON is also a plan for `kafka-reassign-partitions.sh`.
 pub fn print(layout: &Layout, moves: &[Move], output: Output) {
     let before = layout.loads();
-    let after = layout.after(moves).loads();
+    let after = layout.loads_after(moves);
     let mut table = Table::new(&["BROKER", "RACK", "STATE", "REPLICAS", "LEADERS", "SIZE"]);
     let mut brokers = Vec::new();
     for (id, Broker { rack, state }) in &layout.brokers {

@@ -10,6 +10,7 @@ use millrace_model::{BrokerId, ErrorCode};
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 
 use super::layout::{Broker, Layout, Partition, State};
+use crate::progress::Progress;
 
 /// All brokers and partitions, with sizes and cordons.
 pub async fn whole(cluster: &ClusterClient) -> Result<Layout, ClientError> {
@@ -22,22 +23,47 @@ pub async fn whole(cluster: &ClusterClient) -> Result<Layout, ClientError> {
             layout.brokers.entry(*id).or_default().state = State::Cordoned;
         }
     }
+    let progress = Progress::new("reading sizes", Some(layout.partitions.len() as u64));
     for some in Vec::from_iter(&mut layout.partitions).chunks_mut(MAX_PARTITIONS_PER_REQUEST) {
-        let held_by = |id| {
-            let held = some.iter().filter(|(_, partition)| partition.replicas.contains(id));
-            (*id, Vec::from_iter(held.map(|(name, _)| *name)))
+        let leads = |id: BrokerId, _: usize, partition: &Partition| partition.leader == Some(id);
+        let listed = Box::pin(add_sizes(cluster, &live, some, &leads)).await?;
+        // A move copies from the leader. If that has no bytes, the followers need no question.
+        let follows = |id: BrokerId, place: usize, partition: &Partition| {
+            let is_empty = listed.contains(&place) && partition.bytes == 0;
+            !is_empty && partition.leader != Some(id) && partition.replicas.contains(&id)
         };
-        let held = Vec::from_iter(live.iter().map(held_by).filter(|(_, held)| !held.is_empty()));
-        let described =
-            try_join_all(held.iter().map(|(id, held)| cluster.describe_logs(*id, held)));
-        for (name, log) in described.await?.iter().flatten().flat_map(|dir| &dir.replicas) {
-            if let Ok(place) = some.binary_search_by_key(&name, |(name, _)| *name) {
-                let partition = &mut some[place].1;
-                partition.bytes = partition.bytes.max(log.size_bytes.try_into().unwrap_or(0));
-            }
-        }
+        Box::pin(add_sizes(cluster, &live, some, &follows)).await?;
+        progress.advance(some.len() as u64);
     }
     Ok(layout)
+}
+
+/// Raises the sizes of the sorted `partitions` to those on the `live` brokers. `is_asked` chooses the
+/// partitions for each broker, and gets their places. Returns the places of those that a broker listed.
+async fn add_sizes(
+    cluster: &ClusterClient,
+    live: &[BrokerId],
+    partitions: &mut [(&TopicPartition, &mut Partition)],
+    is_asked: &(dyn Fn(BrokerId, usize, &Partition) -> bool + Sync),
+) -> Result<BTreeSet<usize>, ClientError> {
+    let mut questions = Vec::new();
+    for id in live {
+        let all = partitions.iter().enumerate();
+        let asked = all.filter(|(place, (_, partition))| is_asked(*id, *place, partition));
+        let names: Vec<&TopicPartition> = asked.map(|(_, (name, _))| *name).collect();
+        questions.extend((!names.is_empty()).then_some((*id, names)));
+    }
+    let described = questions.iter().map(|(id, names)| cluster.describe_logs(*id, names));
+    let described = try_join_all(described).await?;
+    let mut listed = BTreeSet::new();
+    for (name, log) in described.iter().flatten().flat_map(|dir| &dir.replicas) {
+        if let Ok(place) = partitions.binary_search_by_key(&name, |(name, _)| *name) {
+            let partition = &mut partitions[place].1;
+            partition.bytes = partition.bytes.max(log.size_bytes.try_into().unwrap_or(0));
+            listed.insert(place);
+        }
+    }
+    Ok(listed)
 }
 
 /// The layout without sizes and cordons, for all topics or for those of `topics` that exist.

@@ -69,6 +69,8 @@ impl Meter {
         self.obstacle = obstacle;
         let copied = self.moved_bytes + copied_so_far(cluster, running).await;
         self.bar.set(copied);
+        // Empty partitions copy no bytes.
+        self.bar.set_label(format!("moved {}/{}, copied", self.moved_partitions, self.partitions));
         if now >= self.line_at && !stderr().is_terminal() {
             self.line_at = now + LINE_INTERVAL;
             let moved = self.moved_partitions;
@@ -88,6 +90,7 @@ impl Meter {
 /// The bytes that the `running` moves have copied. A broker that does not answer counts as 0.
 async fn copied_so_far(cluster: &ClusterClient, running: &[&Move]) -> u64 {
     let mut copied = 0;
+    let running = Vec::from_iter(running.iter().copied().filter(|planned| planned.bytes > 0));
     let partitions = Vec::from_iter(running.iter().map(|planned| &planned.partition));
     for id in BTreeSet::from_iter(running.iter().flat_map(|planned| planned.added())) {
         let dirs = cluster.describe_logs(id, &partitions).await.unwrap_or_default();

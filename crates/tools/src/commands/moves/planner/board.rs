@@ -1,6 +1,7 @@
 //! The layout while it is being changed. Brokers, racks, topics and partitions are indexes here.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat_n;
 
 use millrace_client::TopicPartition;
 use millrace_model::BrokerId;
@@ -50,12 +51,15 @@ impl<'a> Board<'a> {
     pub fn of(layout: &'a Layout, closed: &[BrokerId]) -> Board<'a> {
         let ids = indexes(layout.brokers.keys());
         let racks = indexes(layout.brokers.values().map(|broker| &broker.rack));
-        let topics = indexes(layout.partitions.keys().map(|(topic, _)| topic));
+        let names = Vec::from_iter(layout.partitions.keys());
+        let by_topic = || names.chunk_by(|one, next| one.0 == next.0);
+        let topic_count = by_topic().count();
+        let topics = by_topic().enumerate().flat_map(|(topic, all)| repeat_n(topic, all.len()));
         let nodes = layout.brokers.iter().map(|(id, broker)| Node {
             id: *id,
             load: Load::default(),
             rows: BTreeSet::new(),
-            of_topic: vec![0; topics.len()],
+            of_topic: vec![0; topic_count],
             rack: racks[&broker.rack],
         });
         let open = layout
@@ -65,9 +69,11 @@ impl<'a> Board<'a> {
         let open = open.map(|(id, _)| ids[id]).collect();
         let mut board = Board { rows: Vec::new(), nodes: nodes.collect(), open };
         let order = (0_u64..).map(|number| number.wrapping_mul(SCATTER));
-        for (name, found) in BTreeMap::from_iter(order.zip(&layout.partitions)).into_values() {
+        let mut scattered = Vec::from_iter(order.zip(layout.partitions.iter().zip(topics)));
+        scattered.sort_unstable_by_key(|(rank, _)| *rank);
+        for (_, ((name, found), topic)) in scattered {
             let replicas = Vec::from_iter(found.replicas.iter().map(|id| ids[id]));
-            let row = Row { name, found, topic: topics[&name.0], replicas };
+            let row = Row { name, found, topic, replicas };
             for (place, node) in row.replicas.iter().enumerate() {
                 board.nodes[*node].add(board.rows.len(), &row, place);
             }

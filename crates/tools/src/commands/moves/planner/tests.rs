@@ -75,6 +75,7 @@ proptest! {
         check_valid(&moves, &open(&before));
         prop_assert!(moves.iter().all(|planned| before.racks(&planned.to) >= before.racks(&planned.from)));
         prop_assert_eq!(rebalance(&before.after(&moves)), []);
+        prop_assert_eq!(before.loads_after(&moves), before.after(&moves).loads());
     }
 
     #[test]
