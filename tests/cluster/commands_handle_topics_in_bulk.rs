@@ -26,7 +26,14 @@ fn commands_handle_topics_in_bulk() {
     assert_eq!(described.matches("Dynamic configs for topic").count(), TOPICS);
     assert_eq!(described.matches("  retention.ms=777000 ").count(), TOPICS);
 
-    let few = [("DescribeConfigs", 20), ("ListOffsets", 50), ("Fetch", 0)];
+    // Doctor may warn of the test machine's disk. Each leader has about 400 partitions.
+    let before = watched.requests("ListOffsets");
+    let verdict = watched.cluster.tool_output("doctor").unwrap_or_else(|printed| printed);
+    assert!(verdict.contains(&format!("{TOPICS} partitions")), "{verdict}");
+    assert!(watched.requests("ListOffsets") - before <= 6, "one offset of an empty partition");
+
+    let few =
+        [("DescribeConfigs", 20), ("ListOffsets", 50), ("Fetch", 0), ("DescribeTopicPartitions", 3)];
     for line in ["backup archive", "backup archive", "backup archive --full"] {
         let saved = watched.run(line, &few);
         assert!(saved.contains(&format!("{TOPICS} topic(s)")), "{saved}");
@@ -37,7 +44,13 @@ fn commands_handle_topics_in_bulk() {
 
     watched.run("topics --delete --topic device-00000.*", &[]);
     watched.wait_for("topics --list", "device-", TOPICS - 100);
-    watched.run("restore archive --topic device-00000.*", &[("IncrementalAlterConfigs", 10)]);
+    let few = [
+        ("CreateTopics", 10),
+        ("DescribeConfigs", 10),
+        ("IncrementalAlterConfigs", 10),
+        ("ListOffsets", 50),
+    ];
+    watched.run("restore archive --topic device-00000.*", &few);
     watched.wait_for("topics --describe", "retention.ms=777000", TOPICS);
     watched.wait_for("get-offsets", ":0:0\n", TOPICS);
 
@@ -46,6 +59,10 @@ fn commands_handle_topics_in_bulk() {
     watched.run("broker drain 3 --yes --throttle 1G --stop-timeout 0", &few);
     watched.wait_for("topics --describe", "throttled", 0);
     watched.wait_for("log-dirs --describe --broker-list 3", "device-", 0);
+
+    // Without a throttle they go in one batch. Each broker is asked for its directories, and each of
+    // the two leaders for sizes.
+    watched.run("broker drain 3 --yes --undo", &[("DescribeLogDirs", 5), ("ElectLeaders", 2)]);
 }
 
 impl Watched {
