@@ -32,8 +32,12 @@ fn commands_handle_topics_in_bulk() {
     assert!(verdict.contains(&format!("{TOPICS} partitions")), "{verdict}");
     assert!(watched.requests("ListOffsets") - before <= 6, "one offset of an empty partition");
 
-    let few =
-        [("DescribeConfigs", 20), ("ListOffsets", 50), ("Fetch", 0), ("DescribeTopicPartitions", 3)];
+    let few = [
+        ("DescribeConfigs", 20),
+        ("ListOffsets", 50),
+        ("Fetch", 0),
+        ("DescribeTopicPartitions", 3),
+    ];
     for line in ["backup archive", "backup archive", "backup archive --full"] {
         let saved = watched.run(line, &few);
         assert!(saved.contains(&format!("{TOPICS} topic(s)")), "{saved}");
@@ -53,6 +57,8 @@ fn commands_handle_topics_in_bulk() {
     watched.run("restore archive --topic device-00000.*", &few);
     watched.wait_for("topics --describe", "retention.ms=777000", TOPICS);
     watched.wait_for("get-offsets", ":0:0\n", TOPICS);
+    // All topics are complete now.
+    watched.run("restore archive", &[("CreateTopics", 0), ("DescribeConfigs", 10), few[3]]);
 
     // About 800 partitions move, in two batches. A forwarded request may count on two nodes.
     let few = [("ElectLeaders", 8), ("DescribeConfigs", 20), ("IncrementalAlterConfigs", 50)];

@@ -325,7 +325,10 @@ mod tests {
         manifest.topics.insert("v".to_owned(), Topic::default());
         let topics = Manifest::decode(&manifest.encode()).unwrap().topics;
         assert!(Arc::ptr_eq(&topics["t"].inherited, &topics["u"].inherited));
-        assert_eq!([topics["u"].value("retention.ms"), topics["v"].value("retention.ms")], ["1", ""]);
+        assert_eq!(
+            [topics["u"].value("retention.ms"), topics["v"].value("retention.ms")],
+            ["1", ""]
+        );
     }
 
     #[test]

@@ -25,7 +25,7 @@ use serde_json::json;
 use crate::archive::Archive;
 use crate::inventory::Inventory;
 use crate::manifest::{Loss, Manifest};
-use crate::retry::{cannot, concurrently};
+use crate::retry::cannot;
 use crate::selection::{Part, Pattern, Selection, or_skip};
 use crate::store::Place;
 use crate::{access, groups, leader, loss, settings};
@@ -273,10 +273,7 @@ async fn check_cluster(
     let (present, absent): (Vec<_>, Vec<_>) =
         targets(cluster, archive, manifest).partition(|target| existing.contains(target.name));
     Box::pin(topic::check_all_absent(cluster, &absent)).await?;
-    let checks = present
-        .into_iter()
-        .map(async |target| Ok(target.check_existing().await?.then(|| target.name.to_owned())));
-    Ok(concurrently(checks).await?.into_iter().flatten().collect())
+    Box::pin(topic::check_all_existing(cluster, &present)).await
 }
 
 async fn write(
@@ -288,7 +285,7 @@ async fn write(
     let targets = Vec::from_iter(targets(cluster, archive, manifest));
     let ids = Box::pin(topic::create_all(cluster, &targets)).await?;
     let progress = Progress::bytes("restoring", Some(manifest.bytes()));
-    Box::pin(topic::fill_all(cluster, &targets, ids, &progress)).await?;
+    Box::pin(topic::fill_all(cluster, &targets, &ids, &progress)).await?;
     drop(progress);
     groups::restore(cluster, &manifest.groups).await.map_err(or_skip("groups"))?;
     Box::pin(topic::release_all(cluster, &targets)).await?;

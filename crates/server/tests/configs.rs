@@ -12,6 +12,7 @@ use millrace_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use millrace_protocol::messages::incremental_alter_configs_response::IncrementalAlterConfigsResponse;
+use millrace_protocol::report::{self, SameSettingsReport};
 
 use crate::support::node::TestNode;
 use crate::support::wire::Wire;
@@ -79,6 +80,29 @@ pub async fn show(wire: &mut Wire, kind: i8, name: &str, key: &str) -> String {
     let synonyms = entry.synonyms.iter();
     let synonyms = synonyms.map(|s| format!(" {}={}/{}", s.name, text(&s.value), s.source));
     format!("{}/{}{}", text(&entry.value), entry.config_source, synonyms.collect::<String>())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn equal_settings_are_sent_once_only_on_request() {
+    let node = TestNode::start("").await;
+    let mut wire = node.connect().await;
+    create(&mut wire, "a", 1).await;
+    crate::topics::create_with(&mut wire, "own", &[("retention.ms", "777000")]).await;
+    create(&mut wire, "b", 1).await;
+    let resource = |name: &str| DescribeConfigsResource::new(TOPIC, name.to_owned(), None);
+    let resources = ["a", "own", "missing", "b"].map(resource).to_vec();
+    let mut request = DescribeConfigsRequest { resources, ..Default::default() };
+    let stock: DescribeConfigsResponse = wire.ask(4, &request).await;
+    assert_eq!(stock.results[3].configs, stock.results[0].configs);
+    assert_ne!(stock.results[1].configs, stock.results[0].configs);
+    assert!(stock.results.iter().all(|result| result.unknown_tagged_fields.is_empty()));
+
+    request.unknown_tagged_fields = report::question();
+    let short: DescribeConfigsResponse = wire.ask(4, &request).await;
+    assert_eq!(short.results[..3], stock.results[..3]);
+    assert_eq!(short.results[3].configs, []);
+    let same = report::read(&short.results[3].unknown_tagged_fields);
+    assert_eq!(same, Some(SameSettingsReport { result: 0 }));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

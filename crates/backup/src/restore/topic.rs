@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
+use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
 use millrace_client::admin::configs::{ConfigKind, TopicChanges};
 use millrace_client::admin::shared_configs::SharedConfigs;
-use millrace_client::admin::{MAX_PARTITIONS_PER_REQUEST, MAX_TOPICS_PER_REQUEST};
-use millrace_client::{ClientError, ClusterClient, TopicMetadata};
+use millrace_client::{ClientError, ClusterClient, TopicMetadata, TopicPartition};
 use millrace_model::special_timestamps::LATEST;
-use millrace_model::{ErrorCode, Timestamp, TopicId};
+use millrace_model::{ErrorCode, Timestamp, TopicId, Uuid};
 use millrace_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
@@ -73,21 +73,11 @@ pub async fn create_all(
         let request = CreateTopicsRequest { topics: topics.collect(), ..Default::default() };
         // `create` finds and words any failure.
         let _ = Box::pin(cluster.call(&request)).await;
-        let names = Vec::from_iter(some.iter().map(|target| target.name));
-        let is_fresh = Box::pin(cluster.refresh(Some(&names), false)).await.is_ok();
-        let present = settings::of_topics(cluster, &names).await;
-        let held = |target: &Target<'_>| {
-            let found = cluster.cached_topic(target.name).filter(|_| is_fresh)?;
-            let (id, is_held) = target.judge(&found, present.get(target.name)?).ok()?;
-            is_held.then_some(id)
-        };
-        let created = some.iter().map(|target| {
-            let known = held(target);
-            async move {
-                match known {
-                    Some(id) => Ok(id),
-                    None => Box::pin(target.create()).await,
-                }
+        let known = Box::pin(examine_all(cluster, some)).await;
+        let created = some.iter().zip(known).map(|(target, known)| async move {
+            match known {
+                Some((id, true)) => Ok(id),
+                _ => Box::pin(target.create()).await,
             }
         });
         ids.extend(concurrently(created).await?);
@@ -95,30 +85,70 @@ pub async fn create_all(
     Ok(ids)
 }
 
-/// Fills the logs of the topics with these ids. A log that is empty in the snapshot and in the cluster
-/// gets no request of its own.
+/// Refuses existing topics unless they come from this snapshot, and returns the complete ones. Only a
+/// topic that fails or has records gets requests of its own.
+pub async fn check_all_existing(
+    cluster: &ClusterClient,
+    targets: &[Target<'_>],
+) -> Result<BTreeSet<String>, Failure> {
+    let mut complete = BTreeSet::new();
+    for some in targets.chunks(MAX_TOPICS_PER_REQUEST) {
+        let known = Box::pin(examine_all(cluster, some)).await;
+        let empty = Box::pin(empty_logs(cluster, some)).await;
+        let checks = some.iter().zip(known);
+        let checks = checks.map(|(target, known)| target.check_existing(known, &empty));
+        let verdicts = some.iter().zip(concurrently(checks).await?);
+        let done = verdicts.filter(|(_, is_complete)| *is_complete);
+        complete.extend(done.map(|(target, _)| target.name.to_owned()));
+    }
+    Ok(complete)
+}
+
+/// Fills the logs of the topics with these ids.
 pub async fn fill_all(
     cluster: &ClusterClient,
     targets: &[Target<'_>],
-    ids: Vec<TopicId>,
+    ids: &[TopicId],
     progress: &Progress,
 ) -> Result<(), Failure> {
-    let mut logs = targets.iter().zip(ids).flat_map(|(target, id)| target.partitions(id));
-    let name = |log: &TargetLog<'_>| (log.leader.topic.to_owned(), log.leader.index);
     let mut unfilled = Vec::new();
-    loop {
-        let some = Vec::from_iter(logs.by_ref().take(MAX_PARTITIONS_PER_REQUEST));
-        if some.is_empty() {
-            break;
-        }
-        let empty = Vec::from_iter(some.iter().filter(|log| log.layout.end() == 0).map(name));
-        let ends = Box::pin(cluster.list_offsets(&empty, LATEST, false)).await;
-        let lacks_work = |log: &TargetLog<'_>| {
-            ends.get(&name(log)).is_some_and(|(end, _)| end.get() == 0)
-        };
-        unfilled.extend(some.into_iter().filter(|log| !lacks_work(log)));
+    let ids = ids.chunks(MAX_TOPICS_PER_REQUEST);
+    for (some, ids) in targets.chunks(MAX_TOPICS_PER_REQUEST).zip(ids) {
+        let empty = Box::pin(empty_logs(cluster, some)).await;
+        let logs = some.iter().zip(ids).flat_map(|(target, id)| target.partitions(*id));
+        unfilled.extend(logs.filter(|log| !is_among(log, &empty)));
     }
     concurrently(unfilled.into_iter().map(|log| log.fill(progress))).await.map(drop)
+}
+
+/// Like [`Target::examine`] for several topics, in two requests without retries. A topic that fails
+/// gets `None`.
+async fn examine_all(
+    cluster: &ClusterClient,
+    targets: &[Target<'_>],
+) -> Vec<Option<(TopicId, bool)>> {
+    let names = Vec::from_iter(targets.iter().map(|target| target.name));
+    let is_fresh = Box::pin(cluster.refresh(Some(&names), false)).await.is_ok();
+    let present = settings::of_topics(cluster, &names).await;
+    let examined = targets.iter().map(|target| {
+        let found = cluster.cached_topic(target.name).filter(|_| is_fresh)?;
+        target.judge(&found, present.get(target.name)?).ok()
+    });
+    examined.collect()
+}
+
+/// The partitions that never had a record in the snapshot, and whose leaders say the same. They need no
+/// request of their own.
+async fn empty_logs(cluster: &ClusterClient, targets: &[Target<'_>]) -> BTreeSet<TopicPartition> {
+    let logs = targets.iter().flat_map(|target| target.partitions(TopicId(Uuid::ZERO)));
+    let empty = logs.filter(|log| log.layout.end() == 0);
+    let names = Vec::from_iter(empty.map(|log| (log.leader.topic.to_owned(), log.leader.index)));
+    let ends = Box::pin(cluster.list_offsets(&names, LATEST, false)).await.into_iter();
+    ends.filter(|(_, (end, _))| end.get() == 0).map(|(name, _)| name).collect()
+}
+
+fn is_among(log: &TargetLog<'_>, partitions: &BTreeSet<TopicPartition>) -> bool {
+    partitions.contains(&(log.leader.topic.to_owned(), log.leader.index))
 }
 
 /// Ends the holds. Only a topic that fails gets requests of its own.
@@ -143,10 +173,18 @@ impl Target<'_> {
         checked.map_err(|error| self.not_created(&error))
     }
 
-    /// Refuses an existing topic unless it comes from this snapshot. True if it is complete.
-    pub async fn check_existing(&self) -> Result<bool, Failure> {
-        let (id, is_held) = self.examine().await?;
-        for log in self.partitions(id) {
+    /// Refuses an existing topic unless it comes from this snapshot. True if it is complete. It examines
+    /// the topic unless that result is `known`, and passes over the `empty` logs.
+    async fn check_existing(
+        &self,
+        known: Option<(TopicId, bool)>,
+        empty: &BTreeSet<TopicPartition>,
+    ) -> Result<bool, Failure> {
+        let (id, is_held) = match known {
+            Some(examined) => examined,
+            None => Box::pin(self.examine()).await?,
+        };
+        for log in self.partitions(id).filter(|log| !is_among(log, empty)) {
             match Box::pin(log.position()).await? {
                 Some(end) if is_held || end == log.layout.end() => {}
                 _ => return Err(self.exists()),
@@ -195,7 +233,7 @@ impl Target<'_> {
     }
 
     /// The partitions of the topic with this id.
-    pub fn partitions(&self, id: TopicId) -> impl Iterator<Item = TargetLog<'_>> {
+    fn partitions(&self, id: TopicId) -> impl Iterator<Item = TargetLog<'_>> {
         self.saved.partitions.iter().zip(0..).map(move |(saved, index)| TargetLog {
             archive: self.archive,
             leader: Leader { cluster: self.cluster, topic: self.name, id, index },
@@ -210,7 +248,9 @@ impl Target<'_> {
         let hold = self.hold();
         let entries = match known {
             Some(entries) => entries,
-            None => Box::pin(settings::describe(self.cluster, ConfigKind::Topic, name)).await?.into(),
+            None => {
+                Box::pin(settings::describe(self.cluster, ConfigKind::Topic, name)).await?.into()
+            }
         };
         let mut changes = Vec::new();
         for entry in entries.iter() {

@@ -42,7 +42,10 @@ pub fn results(
             own.sort_by(|one, other| one.name.cmp(&other.name));
             // Other brokers repeat the settings.
             let previous = all.len().checked_sub(1).and_then(known);
-            Ok(previous.filter(|previous| ***previous == own).cloned().unwrap_or_else(|| own.into()))
+            Ok(previous
+                .filter(|previous| ***previous == own)
+                .cloned()
+                .unwrap_or_else(|| own.into()))
         });
         all.push((result.resource_name, configs));
     }

@@ -73,7 +73,8 @@ pub async fn describe(
             Some(entries) => entries,
             None => cluster.describe_configs(kind, name).await?.into(),
         };
-        let entries = Vec::from_iter(entries.iter().filter(|entry| all || is_own(kind, name, entry)));
+        let entries =
+            Vec::from_iter(entries.iter().filter(|entry| all || is_own(kind, name, entry)));
         progress.suspend(|| entries.iter().for_each(|entry| output.line(line(entry))));
         progress.advance(1);
         if output.is_json() {
