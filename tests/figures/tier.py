@@ -5,15 +5,16 @@
     upload        CPU and MB/s of uploading twice --gb
     cold-read     one reader of those records: its first record after a start of the broker, and its MB/s
     steady        5,000 records/s to a tiered topic: alone, beside 100 cold readers, and while the store is stopped.
-                  Each phase takes twice --seconds, and has its turn twice
+                  Each phase takes twice --seconds, and has its turn twice. Readers and store stand for other machines,
+                  so they get only the CPU that brokers and producer leave
     new-replica   the time until a new replica is in sync, with --tier-gib 10 in its tier
 
 It needs --tier-gib and 4 GB more of disk in TMPDIR. For a short look: --gb 0.2 --tier-gib 1 --seconds 2.
 """
-import json, signal, socket, struct, sys, time
+import json, os, signal, socket, struct, sys, time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from threading import Event
@@ -137,12 +138,18 @@ def cold_read(run: Run) -> None:
                                  "broker CPU a MB, ms": cost.brokers * 1e9 / result["bytes"]}, cost)
 
 
+def give_way(thread: int) -> None:
+    """Lets a thread, and those that it starts, run only on idle cores. 0 is the calling one."""
+    os.sched_setscheduler(thread, os.SCHED_IDLE, os.sched_param(0))
+
+
 @contextmanager
 def cold_readers(cluster: TieredCluster, is_paced: bool, rates: list[float]) -> Iterator[None]:
     """READERS readers, spread evenly over COLD. Their MB/s together is added to `rates`."""
     stop = Event()
 
     def read(number: int) -> int:
+        give_way(0)
         reader = Reader(cluster.owner, cluster.records * number // READERS, PACED_BYTES if is_paced else 1 << 20)
         due, total = time.monotonic() + number / READERS, 0
         while not stop.wait(max(due - time.monotonic(), 0)):
@@ -174,6 +181,9 @@ def stopped_store(cluster: TieredCluster, rates: list[float]) -> Iterator[None]:
 def steady(run: Run) -> None:
     cluster = tiered(run)
     cluster.make_cold(run.sizes.gb * 2e9)
+    for thread in os.listdir(f"/proc/{cluster.store.pid}/task"):
+        with suppress(ProcessLookupError):
+            give_way(int(thread))
     phases: dict[str, Callable[[list[float]], AbstractContextManager[None]]] = {
         "steady, alone": lambda _: nullcontext(),
         f"beside {READERS} cold readers of 0.5 MB/s": partial(cold_readers, cluster, True),
