@@ -108,7 +108,8 @@ fn copied_log_starts(folder: &Folder) -> Result<Option<Vec<(LogName, Offset)>>, 
         let content = file.map(|file| file.read(|file| read_whole(file, MAX_CHECKPOINT_BYTES)));
         Ok::<_, StorageError>(content.transpose()?.flatten().unwrap_or_default())
     };
-    let (original, copy) = (read(LOG_STARTS)?, read(LOG_STARTS_COPY)?);
+    let original = read(LOG_STARTS)?;
+    let copy = read(LOG_STARTS_COPY)?;
     let text = str::from_utf8(&copy).ok().filter(|text| has_checksum(text));
     let Some(text) = text.filter(|_| original.len() == copy.len()) else { return Ok(None) };
     let (entries, checksum) = copy.split_at(copy.len().saturating_sub(CHECKSUM_CHARS + 1));
