@@ -163,6 +163,8 @@ pub struct Leadership {
     /// Whether the partition was changed to fsync and the controller does not know yet that the ISR
     /// has synced it.
     pub confirm_fsync: bool,
+    /// Whether an unclean election has taken place, and no leader has recovered from it yet (KIP-704).
+    pub is_recovering: bool,
 }
 
 impl Leadership {

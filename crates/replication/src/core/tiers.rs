@@ -52,7 +52,7 @@ impl Core {
             return false;
         };
         let leads = self.state.leader().is_some_and(|leader| leader.image.epoch == lead.epoch);
-        let lacks_end = log.bounds().log_end < tier.end || contradicts(tier, log);
+        let lacks_end = log.bounds().log_end < tier.end || contradicts(tier, log, !lead.is_recovering);
         if leads || !lacks_end {
             return false;
         }
@@ -66,9 +66,10 @@ impl Core {
 
     /// Restarts a follower's log that contradicts the tier (rule 23).
     pub(super) fn restart_if_contradicted(&mut self, log: &dyn LogView, fx: &mut Effects) {
-        let is_wrong = self.tier().is_some_and(|tier| contradicts(tier, log));
-        let follows = matches!(self.state, RoleState::Follower(_));
-        if is_wrong && follows && self.job.is_none() {
+        let RoleState::Follower(follower) = &self.state else { return };
+        let is_in_sync = follower.image.in_isr_or_elr;
+        let is_wrong = self.tier().is_some_and(|tier| contradicts(tier, log, is_in_sync));
+        if is_wrong && self.job.is_none() {
             if Planted::TierDoesNotWin.is_here() {
                 return;
             }
@@ -102,8 +103,9 @@ impl Core {
     }
 }
 
-/// Whether the log has the last record of the tier, but of another epoch.
-fn contradicts(tier: &Tier, log: &dyn LogView) -> bool {
+/// Whether the log has the last record of the tier, but of another epoch. `is_in_sync` says that the
+/// replica is in the ISR or the ELR, and not through an unclean election.
+fn contradicts(tier: &Tier, log: &dyn LogView, is_in_sync: bool) -> bool {
     let LogBounds { log_start, log_end, .. } = log.bounds();
     let has_offset = log_start < tier.end && tier.end <= log_end;
     // A log that was copied after a compaction may lack that record, and begin its epoch later.
@@ -111,10 +113,14 @@ fn contradicts(tier: &Tier, log: &dyn LogView) -> bool {
         let (epoch, end) = log.end_offset_for(tier.end_epoch);
         epoch == tier.end_epoch && end >= tier.end
     };
+    // It may lack that whole epoch. A log that has diverged looks alike, but is not in sync.
+    let skips_epoch =
+        || log.epoch_at(tier.end.plus(-1)) < tier.end_epoch && tier.end_epoch < log.last_epoch();
     has_offset
         && tier.end_epoch != LeaderEpoch::NONE
         && ![tier.end_epoch, LeaderEpoch::NONE].contains(&log.epoch_at(tier.end.plus(-1)))
         && !goes_on_in_epoch()
+        && !(is_in_sync && skips_epoch())
         && !had_whole(tier, log.last_epoch())
 }
 

@@ -337,6 +337,7 @@ mod tests {
                 elr: Vec::new(),
                 min_isr: 2,
                 confirm_fsync: false,
+                is_recovering: false,
             }),
         };
         let replica = Replica::new(&assigned, shared.clone(), Duration::ZERO);

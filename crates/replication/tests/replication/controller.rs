@@ -81,6 +81,7 @@ impl Partition {
                 elr: Vec::new(),
                 min_isr: self.min_isr,
                 confirm_fsync: false,
+                is_recovering: false,
             })
         } else {
             let leader = Some(self.leader);

@@ -83,6 +83,7 @@ impl Image {
             elr: self.elr.clone(),
             min_isr,
             confirm_fsync: false,
+            is_recovering: false,
         })
     }
 

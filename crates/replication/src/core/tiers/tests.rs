@@ -60,10 +60,11 @@ fn assigned(log: &Records, tier: Option<Tier>, assignment: Assignment) -> (Core,
     (core, fx)
 }
 
+/// The leader of an unclean election.
 fn leader(log: &Records, tier: Tier) -> (Core, Effects) {
     let replicas = vec![ME, PEER];
     let lead = Leadership { epoch: EPOCH, replicas, isr: vec![ME], ..Leadership::default() };
-    assigned(log, Some(tier), Assignment::Lead(lead))
+    assigned(log, Some(tier), Assignment::Lead(Leadership { is_recovering: true, ..lead }))
 }
 
 fn follower(log: &Records, tier: Option<Tier>) -> (Core, Effects) {
@@ -137,6 +138,21 @@ fn a_log_with_a_gap_at_the_end_of_the_tier_keeps_its_later_records() {
     }
     for log in [Records(0, &[1, 1, 1, 1, 4]), Records(0, &[1, 2, 4, 4])] {
         assert_eq!(leader(&log, tier(0, 3)).1.job, Some(Job::RestartAtTier));
+    }
+}
+
+#[test]
+fn a_replica_in_sync_that_lacks_the_last_epoch_of_the_tier_keeps_its_later_records() {
+    let log = Records(0, &[1, 1, 1, 1, 4]);
+    let replicas = vec![ME, PEER];
+    let lead = Leadership { epoch: EPOCH, replicas, isr: vec![ME], ..Leadership::default() };
+    let (_, fx) = assigned(&log, Some(tier(0, 3)), Assignment::Lead(lead));
+    assert_eq!(fx.job, Some(Job::MakeDurable(EPOCH)));
+
+    let partition_epoch = PartitionEpoch(0);
+    for (in_isr_or_elr, job) in [(true, None), (false, Some(Job::RestartAtTier))] {
+        let follow = Following { leader: Some(PEER), epoch: EPOCH, partition_epoch, in_isr_or_elr };
+        assert_eq!(assigned(&log, Some(tier(0, 3)), Assignment::Follow(follow)).1.job, job);
     }
 }
 

@@ -7,7 +7,7 @@ use millrace_config::topic::TopicOverrides;
 use millrace_config::{Config, configs_of};
 use millrace_host::Mutex;
 use millrace_metadata::internal_topics::is_internal;
-use millrace_metadata::{Image, Partition, Resource, SharedState, UNASSIGNED_DIRECTORY};
+use millrace_metadata::{Image, Partition, Recovery, Resource, SharedState, UNASSIGNED_DIRECTORY};
 use millrace_model::limits::MIN_HEALTHY_ISR;
 use millrace_model::{BrokerId, Durability, PartitionId, TopicName};
 use millrace_replication::{
@@ -92,6 +92,7 @@ impl ImagePlacement {
             min_isr: self.image.min_insync_of(partition),
             confirm_fsync: durability == Durability::Fsync
                 && partition.durability == Durability::PageCache,
+            is_recovering: partition.recovery == Recovery::Recovering,
         })
     }
 }
