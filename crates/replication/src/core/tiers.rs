@@ -52,7 +52,8 @@ impl Core {
             return false;
         };
         let leads = self.state.leader().is_some_and(|leader| leader.image.epoch == lead.epoch);
-        let lacks_end = log.bounds().log_end < tier.end || contradicts(tier, log, !lead.is_recovering);
+        let lacks_end =
+            log.bounds().log_end < tier.end || contradicts(tier, log, !lead.is_recovering);
         if leads || !lacks_end {
             return false;
         }
