@@ -115,13 +115,15 @@ fn contradicts(tier: &Tier, log: &dyn LogView, is_in_sync: bool) -> bool {
         epoch == tier.end_epoch && end >= tier.end
     };
     // It may lack that whole epoch. A log that has diverged looks alike, but is not in sync.
-    let skips_epoch =
-        || log.epoch_at(tier.end.plus(-1)) < tier.end_epoch && tier.end_epoch < log.last_epoch();
+    let is_in_sync_without_epoch = || {
+        let skips_epoch = log.epoch_at(tier.end.plus(-1)) < tier.end_epoch;
+        is_in_sync && skips_epoch && tier.end_epoch < log.last_epoch()
+    };
     has_offset
         && tier.end_epoch != LeaderEpoch::NONE
         && ![tier.end_epoch, LeaderEpoch::NONE].contains(&log.epoch_at(tier.end.plus(-1)))
         && !goes_on_in_epoch()
-        && !(is_in_sync && skips_epoch())
+        && !is_in_sync_without_epoch()
         && !had_whole(tier, log.last_epoch())
 }
 
