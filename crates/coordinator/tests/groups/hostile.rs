@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use millrace_coordinator::Shard;
 use millrace_coordinator::group::{self, Call, Response};
-use millrace_model::Timestamp;
 use millrace_model::limits::{
     MAX_GROUP_SUBSCRIPTION_BYTES, MAX_PENDING_MEMBERS, MAX_SWEEP_RECORDS,
 };
+use millrace_model::{Timestamp, TopicId};
 use millrace_protocol::messages as wire;
 
 use wire::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
@@ -187,17 +187,21 @@ fn a_deleted_topic_goes_in_slices_too() {
 fn thousands_of_deleted_topics_share_a_slice() {
     let mut bench = unwatched();
     let names = Vec::from_iter((0..3_000).map(|number| format!("t{number}")));
-    for name in &names {
-        bench.topics.create(name, 2);
-    }
-    for name in ["t0", "t7", "t2999"] {
-        bench.ask(8, "a", commit("g", name, 2));
+    let commit_by_id = |bench: &mut Bench, name: &str, id: TopicId, partitions| {
+        let mut call = commit("g", name, partitions);
+        let Call::OffsetCommit(request) = &mut call else { unreachable!() };
+        request.topics[0].topic_id = id.0;
+        bench.ask(8, "a", call);
+    };
+    let ids = Vec::from_iter(names.iter().map(|name| bench.topics.create(name, 2)));
+    for number in [0, 7, 2_999] {
+        commit_by_id(&mut bench, &names[number], ids[number], 2);
     }
     let deleted = names[1..].iter().map(|name| bench.topics.delete(name).expect("just made"));
     let deleted = Vec::from_iter(deleted);
     // A topic that was made anew keeps its offsets.
-    bench.topics.create("t7", 2);
-    bench.ask(8, "a", commit("g", "t7", 1));
+    let anew = bench.topics.create("t7", 2);
+    commit_by_id(&mut bench, "t7", anew, 1);
     assert_eq!(bench.notice(group::Event::TopicsDeleted(deleted)).len(), 3);
     assert_eq!(bench.shard.states().offsets, 3);
     let next = bench.shard.next_deadline().expect("the sweep of old offsets");
