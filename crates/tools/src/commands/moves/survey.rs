@@ -12,6 +12,9 @@ use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataReq
 use super::layout::{Broker, Layout, Partition, State};
 use crate::progress::Progress;
 
+/// Above so many partitions a survey says that it has begun, also where no bar is drawn.
+const MANY_PARTITIONS: usize = 50_000;
+
 /// All brokers and partitions, with sizes and cordons.
 pub async fn whole(cluster: &ClusterClient) -> Result<Layout, ClientError> {
     let mut layout = places(cluster, None).await?;
@@ -23,7 +26,11 @@ pub async fn whole(cluster: &ClusterClient) -> Result<Layout, ClientError> {
             layout.brokers.entry(*id).or_default().state = State::Cordoned;
         }
     }
-    let progress = Progress::new("reading sizes", Some(layout.partitions.len() as u64));
+    let count = layout.partitions.len();
+    if count > MANY_PARTITIONS {
+        eprintln!("Reading the sizes of {count} partitions.");
+    }
+    let progress = Progress::new("reading sizes", Some(count as u64));
     for some in Vec::from_iter(&mut layout.partitions).chunks_mut(MAX_PARTITIONS_PER_REQUEST) {
         let leads = |id: BrokerId, _: usize, partition: &Partition| partition.leader == Some(id);
         let listed = Box::pin(add_sizes(cluster, &live, some, &leads)).await?;
