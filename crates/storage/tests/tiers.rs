@@ -293,6 +293,24 @@ fn local_retention_makes_a_damaged_snapshot_anew() {
 }
 
 #[test]
+fn local_retention_frees_a_disk_that_has_no_room_for_the_copy_of_the_snapshot() {
+    simulate(async {
+        let machine = Machine::new().await;
+        let log = with_transactions(&machine).await;
+        assert!(log.close_active_segment());
+        sleep(3 * A_WHILE).await;
+        machine.sim.set_capacity(machine.sim.used());
+        log.reconfigure(tiered(1, 0, 5));
+        sleep(3 * A_WHILE).await;
+        assert_eq!(log.bounds().log_start, Offset(5));
+
+        machine.sim.set_capacity(u64::MAX);
+        let machine = machine.crash().await;
+        assert_eq!(machine.wake(0).await.unwrap().producers().len(), 2);
+    });
+}
+
+#[test]
 fn a_damaged_snapshot_at_the_local_start_is_read_from_its_copy() {
     for is_restarted in [false, true] {
         simulate(async move {

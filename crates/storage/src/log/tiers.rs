@@ -172,15 +172,18 @@ impl Log {
     }
 
     /// Makes the producer snapshot of the last of `segments` and its copy durable, before the log begins there.
-    /// False if the disk is too full.
+    /// False if the disk is too full for the snapshot.
     pub(super) fn keep_producers(&self, segments: &[Extent]) -> Result<bool, StorageError> {
         let Some((first, _)) = segments.last() else { return Ok(true) };
         let kept = intact_snapshot(first, segments).and_then(|snapshot| {
             first.folder.sync_files(first.base, &[FileKind::Snapshot])?;
             // A start drops the snapshots behind a torn segment.
             checkpoints::sync_closed(self)?;
-            snapshot_files::write_copy(&first.folder, first.base, &snapshot)?;
-            checkpoints::sync_dir_entries(self)
+            match snapshot_files::write_copy(&first.folder, first.base, &snapshot) {
+                // The deletion is what frees the disk. The next one makes a copy again.
+                Ok(()) | Err(StorageError::NoSpace) => checkpoints::sync_dir_entries(self),
+                Err(error) => Err(error),
+            }
         });
         match kept {
             Ok(()) => Ok(true),
