@@ -107,6 +107,13 @@ impl Core {
         }
     }
 
+    /// Whether this is a follower outside the ISR that has copied nothing yet. Its offsets say nothing
+    /// about the partition.
+    pub fn awaits_first_records(&self) -> bool {
+        matches!(&self.state, RoleState::Follower(follower) if !follower.image.in_isr_or_elr)
+            && self.bounds.log_start == self.bounds.log_end
+    }
+
     /// The last stable offset, if the oldest transaction without a committed marker begins at
     /// `first_unstable`.
     pub fn last_stable(&self, first_unstable: Option<Offset>) -> Offset {

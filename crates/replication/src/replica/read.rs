@@ -93,6 +93,11 @@ impl Replica {
     pub fn read(&self, request: &ReadRequest) -> Result<ReadResult, ReadFailure> {
         let inner = self.lock();
         inner.check_reader(request.current_leader_epoch, request.allow_follower)?;
+        // A consumer would take the empty log for the end of the partition. A Kafka broker that has
+        // no log yet gives the same answer.
+        if inner.core.awaits_first_records() {
+            return Err(ReadFailure::NotLeader);
+        }
         let follows = matches!(inner.core.role(), Role::Follower(_));
         let mut result = ReadResult {
             plan: ReadPlan::empty(),

@@ -76,6 +76,8 @@ fn a_new_replica_waits_for_the_store_and_copies_only_what_is_not_uploaded() {
         cluster.broker(2).replicas.set_tier_source(store.clone());
         until("two attempts", || (store.requests.load(SeqCst) >= 2).then_some(())).await;
         assert_eq!(cluster.state(2, 0).log_end, Offset::ZERO);
+        // A consumer would take its empty log for the end of the partition.
+        assert!(matches!(is_cold(&cluster, 2, 0), Err(ReadFailure::NotLeader)));
         store.works.store(true, SeqCst);
         cluster.wait_for_isr(0, &[1, 2]).await;
         let offsets = cluster.replica(2, 0).offsets(None, true).unwrap();
