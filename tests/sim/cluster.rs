@@ -300,6 +300,12 @@ impl Cluster {
         let Some((_, seed)) = self.rots_before_start.take_if(|(rotting, _)| *rotting == id) else {
             return;
         };
+        // Runs with tiers have unclean elections. One could now make this replica the only eligible
+        // leader, and then the partition would wait for an operator.
+        if self.tiers.is_some() && self.brokers.iter().any(|other| other.id != id && !other.is_up())
+        {
+            return;
+        }
         let changed = faults::small_files_rot::before_start(&self.broker(id).machine.disk, seed);
         if let Some(place) = changed {
             event!("the disk of broker {id} changed {place}");

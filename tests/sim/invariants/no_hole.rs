@@ -93,7 +93,7 @@ fn check_segment(log: &mut Log, segment: &RemoteSegment, batches: &[Batch]) -> R
         return Err(format!("a remote segment's largest timestamp is {newest:?}: {segment:?}"));
     }
     for batch in batches {
-        log.note(batch)?;
+        log.note(batch, segment.index.epoch.get())?;
         log.uploaded.insert(batch.base, (*batch, segment.index.epoch.get()));
     }
     Ok(())

@@ -46,6 +46,8 @@ pub struct Log {
     pub topic: Topic,
     /// The committed batches that were read, by base offset.
     pub batches: BTreeMap<i64, Batch>,
+    /// The lowest leader epoch in which each of them was read. An earlier leader may not have committed it.
+    pub read_in: BTreeMap<i64, i32>,
     /// The batches that a pointer has named, each with the leader epoch of the upload.
     pub uploaded: BTreeMap<i64, (Batch, i32)>,
     /// The highest offset that DeleteRecords was sent for.
@@ -124,6 +126,7 @@ impl Ledger {
         self.logs.entry(id).or_insert_with(|| Log {
             topic: *topic,
             batches: BTreeMap::new(),
+            read_in: BTreeMap::new(),
             uploaded: BTreeMap::new(),
             delete_asked: 0,
             start: 0,
@@ -238,12 +241,14 @@ impl Log {
         }
     }
 
-    /// Notes a committed batch.
+    /// Notes a committed batch, which was read in this leader epoch.
     ///
     /// # Errors
     /// If something else is known of its offsets.
-    pub fn note(&mut self, batch: &Batch) -> Result<(), String> {
+    pub fn note(&mut self, batch: &Batch, epoch: i32) -> Result<(), String> {
         self.place(batch.base, batch.serial)?;
+        let read_in = self.read_in.entry(batch.base).or_insert(epoch);
+        *read_in = epoch.min(*read_in);
         let before = self.batches.insert(batch.base, *batch);
         // A deposed leader may still show what an unclean election has replaced.
         if let Some((_, (uploaded, epoch))) = self.uploaded.range(..batch.end).next_back()

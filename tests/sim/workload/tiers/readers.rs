@@ -232,7 +232,7 @@ fn judge_records(
         return Err(format!("a fetch began at another offset: {}", first.base));
     }
     for batch in &batches {
-        log.note(batch)?;
+        log.note(batch, position.route.partition.leader_epoch.get())?;
         let uploaded = log.uploaded.range(..batch.end).next_back().map(|(_, (known, _))| known);
         if manner.is_final && uploaded.is_some_and(|known| known.end > batch.base && known != batch)
         {

@@ -19,6 +19,7 @@ use crate::workload::transactions::Wire;
 /// The special times of ListOffsets.
 const EARLIEST: i64 = -2;
 const LATEST_TIERED: i64 = -5;
+const NOTHING: i64 = -1;
 
 /// Searches in the first two topics until the load ends. The requests name no topic id, and the third
 /// topic may be made anew.
@@ -69,7 +70,14 @@ async fn search(client: &TierClient, topic: &Topic, rng: &mut StdRng) -> Result<
         let answer = connection.call(&request, TIMEOUT).await?;
         let found = &answer.topics[0].partitions[0];
         ClientError::check(found.error_code, None)?;
-        judge_offset(client.tiers.ledger().log(id, topic), &sought, timestamp, found.offset)
+        let mut ledger = client.tiers.ledger();
+        let log = ledger.log(id, topic);
+        // The record may lie above the high watermark of a deposed leader, who then finds nothing.
+        let may_be_uncommitted = log.read_in[&sought.base] > current_leader_epoch;
+        if may_be_uncommitted && timestamp >= 0 && found.offset == NOTHING {
+            return Ok(());
+        }
+        judge_offset(log, &sought, timestamp, found.offset)
     };
     let mut ledger = client.tiers.ledger();
     ledger.count("searches");
