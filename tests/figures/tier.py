@@ -7,6 +7,7 @@
     steady        5,000 records/s to a tiered topic: alone, beside 100 cold readers, and while the store is stopped.
                   Each phase takes twice --seconds, and has its turn twice. Readers and store stand for other machines,
                   so they get only the CPU that brokers and producer leave
+    moderate      the same with 1,000 records/s, which leaves two cores some room
     new-replica   the time until a new replica is in sync, with --tier-gib 10 in its tier
 
 It needs --tier-gib and 4 GB more of disk in TMPDIR. For a short look: --gb 0.2 --tier-gib 1 --seconds 2.
@@ -178,14 +179,14 @@ def stopped_store(cluster: TieredCluster, rates: list[float]) -> Iterator[None]:
         cluster.store.send_signal(signal.SIGCONT)
 
 
-def steady(run: Run) -> None:
+def steady(records_a_second: int, run: Run) -> None:
     cluster = tiered(run)
     cluster.make_cold(run.sizes.gb * 2e9)
     for thread in os.listdir(f"/proc/{cluster.store.pid}/task"):
         with suppress(ProcessLookupError):
             give_way(int(thread))
     phases: dict[str, Callable[[list[float]], AbstractContextManager[None]]] = {
-        "steady, alone": lambda _: nullcontext(),
+        "alone": lambda _: nullcontext(),
         f"beside {READERS} cold readers of 0.5 MB/s": partial(cold_readers, cluster, True),
         "while the store is stopped and they wait": partial(stopped_store, cluster),
         f"beside {READERS} cold readers without a pause": partial(cold_readers, cluster, False),
@@ -195,8 +196,8 @@ def steady(run: Run) -> None:
             rates: list[float] = []
             run.flush()
             with phase(rates):
-                result, cost = timed_bench(run, f"produce --throughput 5000 --topic {topic}", run.seconds * 2)
-            run.note(name, latency_figures(result, cost) | {"cold MB/s": rate for rate in rates}, cost)
+                result, cost = timed_bench(run, f"produce --throughput {records_a_second} --topic {topic}", run.seconds * 2)
+            run.note(f"{records_a_second:,} records/s, {name}", latency_figures(result, cost) | {"cold MB/s": rate for rate in rates}, cost)
 
 
 def new_replica(run: Run) -> None:
@@ -213,7 +214,8 @@ def new_replica(run: Run) -> None:
 
 
 WORKLOADS = [Workload(name, "Tiers", measure, None, MILLRACE_ALONE, TieredCluster) for name, measure in (
-    ("upload", upload), ("cold-read", cold_read), ("steady", steady), ("new-replica", new_replica))]
+    ("upload", upload), ("cold-read", cold_read), ("steady", partial(steady, 5000)),
+    ("moderate", partial(steady, 1000)), ("new-replica", new_replica))]
 
 if __name__ == "__main__":
     main(__doc__, by_name(WORKLOADS))
