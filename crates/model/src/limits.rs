@@ -169,6 +169,10 @@ pub const FULL_DISK_DELETE_WAIT: std::time::Duration = std::time::Duration::from
 /// have five (idempotent producers) to some dozens (librdkafka) in flight.
 pub const MAX_REQUESTS_IN_FLIGHT: usize = 64;
 
+/// Bytes of those requests. A larger request is processed alone. This holds the five requests of
+/// 1 MiB that Java's producer has in flight; more would only wait in the broker's memory.
+pub const MAX_REQUEST_BYTES_OF_A_CONNECTION: usize = 6 * 1024 * 1024;
+
 /// Longest properties file. Kafka's longest server.properties has some kilobytes.
 pub const MAX_PROPERTIES_FILE_BYTES: u64 = 4 * 1024 * 1024;
 

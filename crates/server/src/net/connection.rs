@@ -21,7 +21,9 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_host::{BoxStream, Clock, ConnectionHandle, Tasks};
-use millrace_model::limits::{CLOSE_WAIT, MAX_REQUESTS_IN_FLIGHT, MEMORY_WAIT};
+use millrace_model::limits::{
+    CLOSE_WAIT, MAX_REQUEST_BYTES_OF_A_CONNECTION, MAX_REQUESTS_IN_FLIGHT, MEMORY_WAIT,
+};
 use millrace_protocol::{DecodeError, EncodeError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -204,7 +206,7 @@ pub struct Ended {
 struct PendingResponse {
     reply: BoxFuture<'static, Result<Reply, RequestError>>,
     is_fetch: bool,
-    _reservation: MemoryReservation,
+    reservation: MemoryReservation,
 }
 
 struct Connection<S> {
@@ -261,7 +263,7 @@ impl<S: RequestService> Connection<S> {
             if let Some(time) = idle_at {
                 idle.as_mut().reset(time);
             }
-            let may_read = !is_muted && self.pending.len() < MAX_REQUESTS_IN_FLIGHT;
+            let may_read = !is_muted && self.has_room_for_next_request();
             let stream = &mut self.stream;
             let reader = &mut self.reader;
             let pending = &mut self.pending;
@@ -281,6 +283,13 @@ impl<S: RequestService> Connection<S> {
         }
     }
 
+    /// Whether the next request may be read before an earlier one is answered.
+    fn has_room_for_next_request(&self) -> bool {
+        let begun: usize = self.pending.iter().map(|pending| pending.reservation.bytes()).sum();
+        let fits = begun + self.reader.expected_bytes() <= MAX_REQUEST_BYTES_OF_A_CONNECTION;
+        self.pending.is_empty() || (fits && self.pending.len() < MAX_REQUESTS_IN_FLIGHT)
+    }
+
     /// Begins the requests that were received, up to `MAX_REQUESTS_IN_FLIGHT`.
     async fn begin_requests(&mut self) -> Result<(), CloseReason> {
         while self.may_begin()? {
@@ -295,11 +304,7 @@ impl<S: RequestService> Connection<S> {
                 DispatchedRequest::Blocked(_) => {}
                 DispatchedRequest::Pipelined(reply) => {
                     let is_fetch = self.service.is_latest_a_fetch();
-                    self.pending.push_back(PendingResponse {
-                        reply,
-                        is_fetch,
-                        _reservation: reservation,
-                    });
+                    self.pending.push_back(PendingResponse { reply, is_fetch, reservation });
                 }
                 DispatchedRequest::Barrier(reply) => {
                     self.drain().await?;

@@ -122,6 +122,11 @@ impl FrameReader {
         self.length_received > 0
     }
 
+    /// The length of the frame that is being received, or 0 while it is not known.
+    pub fn expected_bytes(&self) -> usize {
+        self.body.as_ref().map_or(0, |body| body.expected)
+    }
+
     /// Reads once; false at the end of the stream. Cancelling loses nothing.
     pub async fn fill(&mut self, stream: &mut BoxStream) -> Result<bool, FrameError> {
         if let Some(body) = &mut self.body

@@ -59,6 +59,11 @@ impl MemoryReservation {
         MemoryReservation { memory: memory.clone(), bytes: 0 }
     }
 
+    /// The size of the share.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Whether the share is zero bytes.
     pub fn is_empty(&self) -> bool {
         self.bytes == 0

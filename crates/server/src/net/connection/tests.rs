@@ -13,7 +13,7 @@ use super::*;
 /// More than sockets take while the client reads nothing.
 const LONG_ANSWER_BYTES: usize = 64 << 20;
 
-/// Requests are one letter: `p` overlaps and waits to be released, `f` is a fetch that does so, `b` is a barrier, `n` has no
+/// A request begins with a letter: `p` overlaps and waits to be released, `f` is a fetch that does so, `b` is a barrier, `n` has no
 /// answer, `c` closes, `l` has a long answer, anything else is malformed. Notes what it was told to
 /// begin.
 struct Letters {
@@ -25,7 +25,7 @@ impl RequestService for Letters {
     fn begin(&mut self, frame: BytesMut) -> Result<DispatchedRequest, RequestError> {
         let letter = frame[0];
         let begun = self.begun.clone();
-        let reply = vec![Bytes::from_static(b"<").into(), frame.freeze().into()];
+        let reply = vec![Bytes::from_static(b"<").into(), frame.freeze().slice(..1).into()];
         match letter {
             b'p' | b'f' => {
                 begun.lock().unwrap().push(letter);
@@ -72,10 +72,10 @@ impl Client {
         let begun = Arc::new(Mutex::new(Vec::new()));
         let service = Letters { begun: begun.clone(), gates: gates.into() };
         let limits = ConnectionLimits {
-            max_frame_bytes: 100,
+            max_frame_bytes: 100 << 20,
             max_idle: Some(max_idle),
             clock: millrace_host::Clock::real(),
-            memory: MemoryBudget::new(1 << 20),
+            memory: MemoryBudget::new(1 << 30),
             records_memory: MemoryBudget::new(1 << 20),
             tasks: Tasks::on(tokio::runtime::Handle::current()),
         };
@@ -146,6 +146,32 @@ async fn a_flood_of_requests_is_bounded_and_answered() {
     assert_eq!(client.begun().len(), MAX_REQUESTS_IN_FLIGHT);
     first.send(()).unwrap();
     client.expect(&"<p".repeat(3 * MAX_REQUESTS_IN_FLIGHT)).await;
+}
+
+#[tokio::test]
+async fn large_requests_wait_in_the_socket_and_an_oversized_one_runs_alone() {
+    let (first, first_gate) = oneshot::channel();
+    let client = Client::connect(vec![first_gate], LONG).await;
+    let (mut answers, mut requests) = tokio::io::split(client.stream);
+    let half = MAX_REQUEST_BYTES_OF_A_CONNECTION / 2;
+    let sending = tokio::spawn(async move {
+        for bytes in [half, half, half, 3 * half] {
+            requests.write_u32(bytes.try_into().unwrap()).await.unwrap();
+            requests.write_all(&vec![b'p'; bytes]).await.unwrap();
+        }
+    });
+    let begun = || client.begun.lock().unwrap().len();
+    while begun() < 2 {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    // Gives the server time to read too much. The test also passes if that takes longer.
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    assert_eq!(begun(), 2);
+    first.send(()).unwrap();
+    let mut received = [0; 8];
+    answers.read_exact(&mut received).await.unwrap();
+    assert_eq!(&received, b"<p<p<p<p");
+    sending.await.unwrap();
 }
 
 #[tokio::test]
