@@ -276,7 +276,7 @@ def orphans(cluster: Cluster) -> set[str]:
     by_age = sorted((key for key in keys if key.endswith(".manifest")), key=lambda key: list(map(int, re.findall(r"\d+", key)[-2:])))
     newest = {key.rpartition("/")[0]: key for key in by_age}
     if len(named) != 1 or len(newest) != PARTITIONS:
-        return keys or {"identity"}
+        return named | set(newest.values()) or {"identity"}
     for prefix, key in newest.items():
         copy = cluster.folder / "copies" / key
         copy.parent.mkdir(parents=True, exist_ok=True)

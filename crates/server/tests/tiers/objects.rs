@@ -37,6 +37,23 @@ async fn an_orphan_above_the_manifest_of_an_idle_tier_goes_and_a_foreign_object_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_identity_of_a_lost_proposal_goes_however_late_it_arrives() {
+    let mut tiered = Tiered::filled("millrace.remote.listing.interval.ms=50\n").await;
+    // A further tier gives the broker a home that it might have proposed.
+    create_with(&mut tiered.wire, "other", &TIERED).await;
+    tiered = tiered.restart().await;
+    let node = tiered.node.broker.node();
+    let image = node.image();
+    let other = image.topic_named("other").and_then(|topic| image.tier_prefix(topic.id)).unwrap();
+    let stray = format!("{}/identity", millrace_tier::home_for(&node.cluster_id, &other, node.id));
+    for _ in 0..2 {
+        tiered.bucket.set_object(&stray, Some(Bytes::from_static(b"x")));
+        until(|| tiered.bucket.object(&stray).is_none()).await;
+    }
+    assert_eq!(tiered.read_from(0).await, every_third(0..27));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disabled_tier_is_emptied_and_a_new_one_begins_at_the_local_start() {
     let mut tiered = Tiered::filled("").await;
     let (former, _) = tiered.manifest().unwrap();

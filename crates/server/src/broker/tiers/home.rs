@@ -13,7 +13,8 @@ use crate::node::Node;
 use crate::node::tiers::Tiers;
 
 /// Proposes a `HOME` once a topic has a tier. Then it deletes the `identity` of each proposal of this
-/// broker that has lost, also of those before a restart.
+/// broker that has lost, also of those before a restart. It looks for them as often as leaders look
+/// for orphans, since a store may carry out the write of a killed broker at any later time.
 pub(super) async fn establish(node: Arc<Node>, tiers: Arc<Tiers>) {
     let mut images = node.quorum.images();
     let mut proposed = None;
@@ -44,14 +45,16 @@ pub(super) async fn establish(node: Arc<Node>, tiers: Arc<Tiers>) {
     let mut strays = BTreeSet::from_iter(own_homes(&node, &image));
     strays.extend(proposed);
     strays.remove(image.tier_home().unwrap_or_default());
-    if !strays.is_empty() {
-        // A write whose answer was lost may still be on its way.
-        tokio::time::sleep(tiers.times.delete_delay).await;
-    }
-    for stray in strays {
-        while tiers.remote.store().withdraw_identity(&stray).await.is_err() {
-            tokio::time::sleep(tiers.times.interval).await;
+    drop(image);
+    let mut wait = tiers.times.delete_delay;
+    while !strays.is_empty() {
+        tokio::time::sleep(wait).await;
+        for stray in &strays {
+            while tiers.remote.store().withdraw_identity(stray).await.is_err() {
+                tokio::time::sleep(tiers.times.interval).await;
+            }
         }
+        wait = tiers.times.listing_interval;
     }
 }
 
