@@ -283,11 +283,13 @@ impl<S: RequestService> Connection<S> {
         }
     }
 
-    /// Whether the next request may be read before an earlier one is answered.
+    /// Whether the next request may be read before an earlier one is answered. Fetches count no
+    /// bytes: they may wait long, and only a read notices that the client has left.
     fn has_room_for_next_request(&self) -> bool {
-        let begun: usize = self.pending.iter().map(|pending| pending.reservation.bytes()).sum();
+        let writes = self.pending.iter().filter(|pending| !pending.is_fetch);
+        let begun: usize = writes.map(|pending| pending.reservation.bytes()).sum();
         let fits = begun + self.reader.expected_bytes() <= MAX_REQUEST_BYTES_OF_A_CONNECTION;
-        self.pending.is_empty() || (fits && self.pending.len() < MAX_REQUESTS_IN_FLIGHT)
+        (begun == 0 || fits) && self.pending.len() < MAX_REQUESTS_IN_FLIGHT
     }
 
     /// Begins the requests that were received, up to `MAX_REQUESTS_IN_FLIGHT`.

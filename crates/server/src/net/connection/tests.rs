@@ -175,6 +175,18 @@ async fn large_requests_wait_in_the_socket_and_an_oversized_one_runs_alone() {
 }
 
 #[tokio::test]
+async fn a_client_that_leaves_within_a_large_request_behind_a_fetch_is_noticed() {
+    let (_never, gate) = oneshot::channel();
+    let mut client = Client::connect(vec![gate], LONG).await;
+    client.send("f").await;
+    let length = 2 * MAX_REQUEST_BYTES_OF_A_CONNECTION;
+    client.stream.write_u32(length.try_into().unwrap()).await.unwrap();
+    drop(client.stream);
+    let ended = tokio::time::timeout(Duration::from_secs(20), client.server).await;
+    assert!(matches!(ended.expect("the connection ends").unwrap(), CloseReason::ByClient));
+}
+
+#[tokio::test]
 async fn unanswered_requests_and_their_failure() {
     let mut client = Client::connect(Vec::new(), LONG).await;
     client.send("npc").await;
