@@ -48,6 +48,11 @@ pub(crate) type Checkpoints = BTreeMap<LogName, LogCheckpoint>;
 type Field = fn(&mut LogCheckpoint) -> &mut Option<Offset>;
 
 impl LogCheckpoint {
+    /// Whether records of the log were synced, and with them its folder and its identity.
+    pub(crate) fn has_synced_records(self) -> bool {
+        self.recovery_point > Some(Offset::ZERO)
+    }
+
     /// For each checkpoint file, whether the two entries differ in it.
     pub(crate) fn differences(mut self, mut other: LogCheckpoint) -> [bool; CHECKPOINT_FILES] {
         FILES.map(|(_, field)| field(&mut self) != field(&mut other))

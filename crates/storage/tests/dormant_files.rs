@@ -92,6 +92,32 @@ fn a_row_with_records_and_no_folder_is_damaged_until_it_is_given_up() {
 }
 
 #[test]
+fn an_awake_log_whose_folder_is_gone_or_emptied_is_damaged_until_it_is_given_up() {
+    simulate(async {
+        let machine = Machine::new().await;
+        for (index, batches) in [(0, 1), (1, 1), (2, 0), (3, 1)] {
+            machine.write(index, batches).await;
+        }
+        machine.store.delete(id(3)).await.unwrap();
+        let remove = |machine: &Machine| {
+            for path in ["/data/t-0", "/data/t-1", "/data/t-2"] {
+                remove_folder(machine, path);
+            }
+            machine.host.disk.create_directories(Path::new("/data/t-1")).unwrap();
+        };
+        let machine = machine.restart(remove).await.crash().await.restart(|_| {}).await;
+        // The log without records and the deleted one have lost nothing.
+        assert_eq!(machine.store.failed_partitions(), [(topic("t"), 0), (topic("t"), 1)]);
+        for index in 0..2 {
+            expect_damaged(&machine, index).await;
+            machine.store.rename_failed_to_stray(&topic("t"), index).await.unwrap();
+            assert_eq!(machine.wake(index).await.unwrap().bounds().log_end, Offset(0));
+        }
+        assert_eq!(machine.restart(|_| {}).await.store.failed_partitions(), []);
+    });
+}
+
+#[test]
 fn a_wake_finds_a_shorter_log_and_the_folder_of_another_topic() {
     simulate(async {
         let machine = Machine::new().await;
@@ -130,6 +156,21 @@ fn after_a_start_only_the_logs_with_short_files_are_woken() {
         let presences = [0, 1, 2].map(|index| machine.presence(index));
         assert_eq!(presences, ["dormant", "unavailable", "dormant"]);
         assert_eq!(machine.take_wanted(), [id(1)]);
+    });
+}
+
+#[test]
+fn a_log_is_woken_if_the_table_has_lost_its_newest_row() {
+    simulate(async {
+        let machine = Machine::new().await;
+        machine.write_and_sleep(0, 1).await;
+        tokio::time::sleep(A_WHILE).await;
+        let earlier = machine.read(TABLE);
+        machine.write_and_sleep(0, 1).await;
+        let machine = machine.restart(|machine| write(machine, TABLE, earlier)).await;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        assert_eq!(machine.take_wanted(), [id(0)]);
+        assert_eq!(machine.wake(0).await.unwrap().bounds().log_end, Offset(6));
     });
 }
 
@@ -206,5 +247,18 @@ fn the_scrub_reads_dormant_logs_and_has_only_damaged_ones_woken() {
         let log = machine.wake(1).await.unwrap();
         assert_eq!(log.damaged_from(), Some(Offset(0)));
         assert!(!log.may_sleep());
+    });
+}
+
+#[test]
+fn the_scrub_reads_the_only_segment_of_a_dormant_log() {
+    simulate(async {
+        let machine = Machine::new().await;
+        machine.write_and_sleep(0, 2).await;
+        machine.write_and_sleep(1, 2).await;
+        machine.sim.flip_bit(Path::new(&format!("/data/t-1/{:020}.log", 0)), 70).unwrap();
+        tokio::time::sleep(Duration::from_secs(12)).await;
+        assert_eq!(machine.take_wanted(), [id(1)]);
+        assert_eq!(machine.wake(1).await.unwrap().damaged_from(), Some(Offset(0)));
     });
 }

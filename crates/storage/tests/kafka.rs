@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_model::{BrokerEpoch, Offset, PartitionId, Timestamp};
-use millrace_storage::{Log, LogSettings, RecoveryReport, Store, StoreOptions};
+use millrace_storage::{Log, LogSettings, OpenFailure, RecoveryReport, Store, StoreOptions};
 
 use crate::support::*;
 
@@ -104,7 +104,15 @@ async fn a_directory_closed_by_kafka_opens_without_a_scan() {
     let dir = tempfile::tempdir().unwrap();
     unpack(dir.path());
     let (options, store, report) = open(dir.path()).await;
-    assert!(report.failed.is_empty(), "{report:?}");
+    // Kafka's checkpoints name records of these partitions, whose folders the fixture leaves out.
+    let offsets = "__consumer_offsets";
+    let transactions = "__transaction_state";
+    let left_out = [(offsets, 34), (offsets, 38), (transactions, 8), (transactions, 46)];
+    assert_eq!(report.failed.len(), left_out.len(), "{report:?}");
+    for (name, index) in left_out {
+        assert_eq!(store.unusable(&topic(name), index), Some(OpenFailure::Damaged));
+        store.rename_failed_to_stray(&topic(name), index).await.unwrap();
+    }
     assert_eq!(report.clean_shutdown, Some(BrokerEpoch(14)));
     assert_eq!((report.logs, report.scanned_segments), (LOGS.len(), 0));
     check(&options, &store).await;

@@ -45,7 +45,7 @@ pub(super) async fn all(
     let directory = Arc::new(directory);
     let matched = directory.clone();
     let awake = move || {
-        let folders = matching::awake_folders(&matched, &listings, own);
+        let folders = matching::awake_folders(&matched, &listings, own, clean.is_some());
         folders.inspect_err(|error| matched.fail(error)).unwrap_or_default()
     };
     let partitions = directory.context.host.tasks.blocking(awake).await;
@@ -104,7 +104,7 @@ fn sync_recovered(directory: &Directory, scanned: bool, all_opened: bool) {
     }
 }
 
-/// An opened partition directory; `None` if it held no batches and was removed.
+/// An opened partition directory; `None` if it never had a synced batch and was removed.
 type Opened = Option<(PartitionId, LoadedLog)>;
 
 /// Why a partition directory was not opened.
@@ -187,7 +187,7 @@ pub(super) fn open_at(
     let topic = text.as_deref().ok_or_else(|| "it is missing".to_owned());
     let id = match topic.and_then(text_files::decode_partition_metadata) {
         Ok(topic) => PartitionId { topic, index: key.1 },
-        Err(_) if has_no_batches(folder)? => {
+        Err(_) if !checkpoint.has_synced_records() && has_no_batches(folder)? => {
             folder.disk.remove_directory(&folder.path).doing("removing", &folder.path)?;
             return Ok(None);
         }
@@ -213,7 +213,7 @@ pub(super) fn open_at(
 /// file is complete, or has only zeros.
 fn classify(identity: Option<&str>, checkpoint: LogCheckpoint, clean: bool) -> OpenFailure {
     let lost = identity.is_none_or(|text| text.bytes().all(|byte| byte == 0));
-    if !lost || clean || checkpoint.recovery_point > Some(Offset::ZERO) {
+    if !lost || clean || checkpoint.has_synced_records() {
         OpenFailure::Damaged
     } else if checkpoint.high_watermark > Some(Offset::ZERO) {
         OpenFailure::MissingTopicId

@@ -4,7 +4,7 @@
 //! It reads small pieces with pauses, at the configured rate, and occupies at most one blocking
 //! thread. It leaves the page cache as it was. The position is written to disk now and then, so
 //! that a broker that is restarted every day completes its passes. It opens a dormant log for itself,
-//! and has it woken only if it finds damage.
+//! reads its last segment too, and has it woken only if it finds damage.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -20,8 +20,9 @@ use super::StoreInner;
 use super::making::MakerJob;
 use crate::directory::Directory;
 use crate::error::StorageError;
-use crate::log::Log;
+use crate::log::{Log, LogMode, LogState};
 use crate::names::{LogName, SCRUB};
+use crate::segment_view::SegmentView;
 use crate::table::PAGE_ROWS;
 use crate::text_files;
 use crate::verify::{SegmentVerifier, VerifyProgress};
@@ -29,6 +30,9 @@ use crate::verify::{SegmentVerifier, VerifyProgress};
 /// Bytes of one piece: half a second's worth, within these bounds.
 const MIN_PIECE_BYTES: u64 = 64 << 10;
 const MAX_PIECE_BYTES: u64 = 4 << 20;
+
+/// Least pause after a segment of a dormant log. To open such a log costs more than its few bytes say.
+const DORMANT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Time between two writes of the position.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
@@ -188,7 +192,10 @@ impl DirectoryScrub {
             }
             let Some(bytes) = self.step(&inner, rate).await else { return };
             drop(inner);
-            let pause = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / rate);
+            let mut pause = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / rate);
+            if self.inspected.is_some() && self.in_progress.is_none() {
+                pause = pause.max(DORMANT_PAUSE);
+            }
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
@@ -200,7 +207,7 @@ impl DirectoryScrub {
         let directory = self.directory(inner).clone();
         let from = self.position.at.clone();
         let list = move |_: &StoreInner| {
-            let mut left = logs_with_closed_segments(&directory);
+            let mut left = logs_to_read(&directory);
             left.retain(|(key, _)| from.as_ref().is_none_or(|(from, _)| key >= from));
             left.sort_by(|a, b| b.cmp(a));
             left.dedup();
@@ -285,7 +292,7 @@ impl DirectoryScrub {
         self.inspected.clone().or_else(awake)
     }
 
-    /// The next closed segment of this log or the next one.
+    /// The next segment of this log or the next one.
     async fn next_segment(&mut self, inner: &StoreInner) -> Option<SegmentVerifier> {
         while let Some((key, id)) = self.left.last().cloned() {
             let from = match &self.position.at {
@@ -293,8 +300,7 @@ impl DirectoryScrub {
                 _ => Offset::ZERO,
             };
             let found = self.log(inner, &key, id).await.and_then(|log| {
-                let next =
-                    log.state().complete_segments(from).find(|segment| segment.base() >= from)?;
+                let next = resting_segment(&log.state(), from)?;
                 Some((log, next))
             });
             let Some((log, segment)) = found else {
@@ -305,7 +311,7 @@ impl DirectoryScrub {
                 continue;
             };
             self.position.at = Some((key, segment.base()));
-            return Some(SegmentVerifier::of(log, (*segment).clone()));
+            return Some(SegmentVerifier::of(log, segment));
         }
         None
     }
@@ -325,14 +331,23 @@ impl DirectoryScrub {
     }
 }
 
-/// The open logs of a directory, and the dormant ones that have a closed segment.
-fn logs_with_closed_segments(directory: &Directory) -> Vec<(LogName, PartitionId)> {
+/// The first segment with a base from `from` on that no longer grows.
+fn resting_segment(state: &LogState, from: Offset) -> Option<SegmentView> {
+    let mut closed = state.complete_segments(from).map(|segment| (*segment).clone());
+    closed.find(|segment| segment.base() >= from).or_else(|| {
+        let last = state.view(state.segments.len() - 1);
+        (state.mode == LogMode::Dormant && last.base() >= from && last.size > 0).then_some(last)
+    })
+}
+
+/// The open logs of a directory, and the dormant ones that have records.
+fn logs_to_read(directory: &Directory) -> Vec<(LogName, PartitionId)> {
     let mut logs: Vec<_> = directory.open_logs().iter().map(|log| (log.name(), log.id())).collect();
     let mut after = None;
     loop {
         let before = after;
         for (id, row) in directory.table.lock().behind(after).take(PAGE_ROWS) {
-            logs.extend((row.segments > 1).then(|| (row.name(id), id)));
+            logs.extend((row.size_bytes > 0).then(|| (row.name(id), id)));
             after = Some(id);
         }
         if after == before {

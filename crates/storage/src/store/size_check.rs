@@ -1,7 +1,8 @@
-//! After a start, finds the dormant logs whose files are shorter than their rows say.
+//! After a start, finds the dormant logs whose files have another size than their rows say.
 //!
 //! A start trusts the rows, so that it is quick. Without this check a replica that has lost its files
-//! would count as in sync until it wakes, and could be the only one left to lead.
+//! would count as in sync until it wakes, and could be the only one left to lead. Longer files mean
+//! that the row is outdated, and hides records from consumers.
 
 use std::io;
 use std::path::Path;
@@ -52,14 +53,14 @@ fn check_rows(
     for (id, row) in rows.iter().filter(|(_, row)| row.state == RowState::Dormant) {
         let folder = directory.path.join(names::partition(&row.topic, id.index));
         // A log that has woken meanwhile loses files by right. A failing disk is found by its next use.
-        let is_short = segment_bytes(inner.context.host.disk.as_ref(), &folder)
-            .is_ok_and(|bytes| bytes < row.size_bytes);
+        let differs = segment_bytes(inner.context.host.disk.as_ref(), &folder)
+            .is_ok_and(|bytes| bytes != row.size_bytes);
         let is_unchanged = || {
             let table = directory.table.lock();
             let newest = table.get(*id).filter(|newest| newest.state == RowState::Dormant);
             newest.is_some_and(|newest| newest.size_bytes == row.size_bytes)
         };
-        if is_short && is_unchanged() {
+        if differs && is_unchanged() {
             inner.note_suspect(directory, *id, None);
         }
     }
