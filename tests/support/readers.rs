@@ -80,11 +80,11 @@ impl Watch {
         let thread = thread::spawn(move || {
             let mut watched = Watched::default();
             let mut epochs = BTreeMap::new();
-            while !asked_to_stop.load(Ordering::Relaxed) {
-                for port in ports.values() {
-                    watched.look(*port, &topic, &ports, &mut epochs);
-                }
-                thread::sleep(Duration::from_millis(100));
+            let in_turn = ports.values().cycle();
+            for port in in_turn.take_while(|_| !asked_to_stop.load(Ordering::Relaxed)) {
+                watched.look(*port, &topic, &ports, &mut epochs);
+                // A pause for each broker, so that a large cluster does not make this thread take a core.
+                thread::sleep(Duration::from_millis(33));
             }
             watched
         });
