@@ -101,7 +101,7 @@ pub enum DirectoryHealth {
 /// Why a log on disk is not open in its directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Closed {
-    /// The log's files are damaged.
+    /// The log's files are damaged or missing.
     Damaged,
     /// Opening the log needs to write, and the disk was full.
     NoSpace,
@@ -159,7 +159,7 @@ pub(crate) struct Directory {
     pub(crate) departed: Mutex<Vec<LogName>>,
     /// The logs that periodic tasks must visit.
     pub(crate) agenda: Agenda,
-    /// Logs that have a folder here and are not open here. Checkpoints keep their entries.
+    /// Logs that belong here and are not open here. Checkpoints keep their entries.
     pub(crate) kept: Mutex<BTreeMap<LogName, Closed>>,
     /// Logs could not be opened for lack of space.
     pub(crate) has_logs_awaiting_space: AtomicBool,
@@ -191,7 +191,7 @@ impl Directory {
         flags.iter().any(|flag| flag.load(Ordering::Relaxed))
     }
 
-    /// Why no log can be made at this path, which exists.
+    /// Why no log can be made at this path.
     pub(crate) fn occupied(&self, path: PathBuf, name: &LogName) -> StorageError {
         match self.kept.lock().get(name) {
             Some(Closed::NoSpace) => StorageError::NoSpace,
@@ -244,6 +244,11 @@ impl Directory {
         // A moving log is kept from before it leaves the open logs until it has entered them.
         let kept = self.kept.lock();
         kept.contains_key(name) || self.logs.lock().contains_key(name)
+    }
+
+    /// Whether a log of this name belongs here and could not be opened. Its folder may be missing.
+    pub(crate) fn has_unopened(&self, name: &LogName) -> bool {
+        matches!(self.kept.lock().get(name), Some(Closed::Damaged | Closed::NoSpace))
     }
 
     /// The number of logs here, with those that are dormant or being made.

@@ -300,15 +300,23 @@ impl Store {
             }
             return self.0.blocking(move |store| store.retire_awaiting_space(id, suffix)).await;
         };
-        {
+        let mode_before = {
             // Under the lock, so that the log does not move in between.
             let mut state = log.state();
-            state.mode = LogMode::Deleted;
             log.directory().release(&log);
             // A log that has woken lately still has its row.
             log.directory().drop_row(id);
-        }
+            std::mem::replace(&mut state.mode, LogMode::Deleted)
+        };
         self.forget_metrics(&log);
+        if matches!(mode_before, LogMode::Changing | LogMode::Moving) {
+            // The writer may still add checkpoint entries.
+            log.ask(Job::Barrier).await?;
+        }
+        let (reply, done) = oneshot::channel();
+        let forget = MakerJob::Forget(id, log.topic().clone(), reply);
+        self.0.makers.of(log.topic(), id.index).submit(forget);
+        done.await.unwrap_or_else(|_| Err(StorageError::closed()))?;
         log.directory().check_online()?;
         let unique = self.0.context.host.random.uuid();
         let name = names::retired(log.topic(), id.index, unique, suffix);

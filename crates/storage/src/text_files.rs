@@ -53,6 +53,11 @@ impl LogCheckpoint {
         self.recovery_point > Some(Offset::ZERO)
     }
 
+    /// Whether the log had synced or committed records.
+    pub(crate) fn has_records(self) -> bool {
+        self.has_synced_records() || self.high_watermark > Some(Offset::ZERO)
+    }
+
     /// For each checkpoint file, whether the two entries differ in it.
     pub(crate) fn differences(mut self, mut other: LogCheckpoint) -> [bool; CHECKPOINT_FILES] {
         FILES.map(|(_, field)| field(&mut self) != field(&mut other))

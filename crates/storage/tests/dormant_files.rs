@@ -118,6 +118,48 @@ fn an_awake_log_whose_folder_is_gone_or_emptied_is_damaged_until_it_is_given_up(
 }
 
 #[test]
+fn a_folder_that_is_lost_in_a_crash_is_damage_until_it_is_put_back() {
+    simulate(async {
+        let machine = Machine::new().await;
+        for index in 0..3 {
+            machine.write(index, 1).await;
+        }
+        tokio::time::sleep(A_WHILE).await;
+        put_to_sleep(&machine.store, &machine.wake(2).await.unwrap()).await.unwrap();
+        // The checkpoints name both logs when they are deleted.
+        machine.store.delete(id(1)).await.unwrap();
+        machine.store.delete(id(2)).await.unwrap();
+        let rename = |machine: &Machine, from: &str, to: &str| {
+            machine.host.disk.rename(Path::new(from), Path::new(to)).unwrap();
+            machine.host.disk.open_directory(Path::new("/data")).unwrap().sync().unwrap();
+        };
+        rename(&machine, "/data/t-0", "/data/aside");
+        let machine = machine.crash().await;
+        tokio::time::sleep(A_WHILE).await;
+        let machine = machine.crash().await;
+        assert_eq!(machine.store.failed_partitions(), [(topic("t"), 0)]);
+        expect_damaged(&machine, 0).await;
+        let machine = machine.restart(|machine| rename(machine, "/data/aside", "/data/t-0")).await;
+        assert_eq!(machine.wake(0).await.unwrap().bounds().log_end, Offset(3));
+    });
+}
+
+#[test]
+fn a_high_watermark_alone_shows_a_lost_folder_in_each_directory_that_names_it() {
+    simulate(async {
+        let machine = Machine::on(SimDisk::new(1), &["/data", "/more"]).await;
+        for directory in ["/data", "/more"] {
+            write(&machine, &format!("{directory}/replication-offset-checkpoint"), "0\n1\nt 0 3\n");
+        }
+        let machine = machine.crash().await;
+        assert_eq!(machine.store.unusable(&topic("t"), 0), Some(OpenFailure::MissingTopicId));
+        assert!(matches!(machine.wake(0).await, Err(StorageError::Occupied { .. })));
+        machine.store.rename_failed_to_stray(&topic("t"), 0).await.unwrap();
+        assert_eq!(machine.wake(0).await.unwrap().bounds().log_end, Offset(0));
+    });
+}
+
+#[test]
 fn a_wake_finds_a_shorter_log_and_the_folder_of_another_topic() {
     simulate(async {
         let machine = Machine::new().await;

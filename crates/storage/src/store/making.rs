@@ -17,7 +17,7 @@ use crate::directory::Directory;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::{Log, LogState};
-use crate::names::{self, FileKind, PARTITION_METADATA};
+use crate::names::{self, FileKind, LogName, PARTITION_METADATA};
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
 use crate::settings::LogSettings;
@@ -38,6 +38,8 @@ pub(super) enum MakerJob {
     Create(Box<CreateLog>),
     /// Rename the folder of a dormant log with this suffix. The reply is its path.
     Retire(PartitionId, &'static str, Reply<Option<PathBuf>>),
+    /// Remove the checkpoint entries of an awake log, whose folder is about to be renamed.
+    Forget(PartitionId, TopicName, Reply<()>),
     /// Open a dormant log for the scrub.
     Inspect(PartitionId, Reply<Arc<Log>>),
 }
@@ -94,11 +96,13 @@ impl Makers {
 impl StoreInner {
     fn make_all(&self, jobs: Vec<MakerJob>) {
         let mut wakes: Vec<Waking> = Vec::new();
-        let mut retiring = Vec::new();
+        let mut retiring: Vec<Retiring> = Vec::new();
         for job in jobs {
             let id = match &job {
                 MakerJob::Create(job) => job.id,
-                MakerJob::Retire(id, ..) | MakerJob::Inspect(id, _) => *id,
+                MakerJob::Retire(id, ..) | MakerJob::Forget(id, ..) | MakerJob::Inspect(id, _) => {
+                    *id
+                }
             };
             if wakes.len() >= MAX_WAKES_IN_A_SYNC || wakes.iter().any(|waking| waking.job.id == id)
             {
@@ -107,17 +111,38 @@ impl StoreInner {
             match job {
                 MakerJob::Create(job) => {
                     // The name may be that of a folder that waits to be renamed.
-                    retiring.drain(..).for_each(Retiring::finish);
+                    retiring.drain(..).for_each(|folder| folder.finish(self));
                     wakes.extend(self.wake_or_create(*job));
                 }
                 MakerJob::Retire(_, suffix, reply) => {
                     retiring.extend(self.begin_retiring(id, suffix, reply));
                 }
+                MakerJob::Forget(_, topic, reply) => {
+                    self.forget_offsets(&(topic, id.index));
+                    let _ = reply.send(Ok(()));
+                }
                 MakerJob::Inspect(_, reply) => _ = reply.send(self.inspect(id)),
             }
         }
         self.finish_wakes(wakes);
-        retiring.into_iter().for_each(Retiring::finish);
+        retiring.into_iter().for_each(|folder| folder.finish(self));
+    }
+
+    /// Removes the checkpoint entries of a deleted log, durably: a start takes entries without a folder
+    /// for a loss. After a move they may be in two directories. A deletion must work on a full disk
+    /// too, so there the next checkpoint removes them.
+    pub(super) fn forget_offsets(&self, name: &LogName) {
+        for directory in self.working_directories() {
+            let has_namesake =
+                directory.has_unopened(name) || directory.logs.lock().contains_key(name);
+            if !has_namesake
+                && !self.closed.load(Ordering::SeqCst)
+                && let Err(error) = checkpoints::forget(directory, name)
+            {
+                directory.fail_if_broken(&error);
+                directory.mark_log_starts_changed();
+            }
+        }
     }
 
     /// Answers a job, unless it wakes a log and has to wait for the sync of the table.
@@ -148,16 +173,17 @@ impl StoreInner {
         let id = job.id;
         let topic = job.topic.clone();
         let name = names::partition(&topic, id.index);
+        let key = (topic.clone(), id.index);
         let disk = self.context.host.disk.as_ref();
         for open in self.working() {
             let path = open.directory.path.join(&name);
-            if disk.exists(&path) {
-                return Err(open.directory.occupied(path, &(topic, id.index)));
+            if disk.exists(&path) || open.directory.has_unopened(&key) {
+                return Err(open.directory.occupied(path, &key));
             }
         }
         let open =
             self.reserved_directory(job).map_or_else(|| self.directory_for(job.place), Ok)?;
-        checkpoints::forget(&open.directory, &(topic.clone(), id.index))?;
+        checkpoints::forget(&open.directory, &key)?;
         let folder = Arc::new(self.context.folder(open.directory.path.join(&name)));
         let state = self.make(&folder, job).inspect_err(|error| {
             let _ = disk.remove_directory(&folder.path);

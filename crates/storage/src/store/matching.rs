@@ -7,15 +7,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_host::log_grouped;
 use millrace_model::{Offset, PartitionId};
 
 use super::OpenDirectory;
 use super::open::PartitionDirectory;
 use crate::directory::Directory;
-use crate::error::{IoContext, StorageError};
+use crate::error::StorageError;
 use crate::log::Log;
-use crate::names::{self, LogName, PARTITION_METADATA, STRAY_DIRECTORY};
+use crate::names::{self, PARTITION_METADATA, STRAY_DIRECTORY};
 use crate::table::{Row, RowState};
 use crate::text_files::{self, LogCheckpoint};
 
@@ -43,12 +42,10 @@ impl Listing {
 }
 
 /// The folders that a start must open in the directory with `listings[own]`; may wait for the disk.
-/// `is_clean` says that the directory has the marker of a clean shutdown.
 pub(super) fn awake_folders(
     directory: &Directory,
     listings: &[Listing],
     own: usize,
-    is_clean: bool,
 ) -> Result<Vec<PartitionDirectory>, StorageError> {
     let listing = &listings[own];
     let mut is_dormant = vec![false; listing.names.len()];
@@ -76,8 +73,7 @@ pub(super) fn awake_folders(
             directory.table.lock().set_state(id, RowState::Missing);
         }
     }
-    let mut folders =
-        if is_clean { replace_lost_folders(directory, listings)? } else { Vec::new() };
+    let mut folders = lost_folders(directory, listings);
     for (name, _) in listing.names.iter().zip(is_dormant).filter(|(_, is_dormant)| !is_dormant) {
         if let Some(key) = names::parse_partition(name) {
             let folder = Arc::new(directory.context.folder(directory.path.join(name)));
@@ -93,38 +89,21 @@ pub(super) fn awake_folders(
     }
 }
 
-/// Makes an empty folder for each awake log that had records and is in no directory now. Recovery finds
-/// it damaged, at this start and at later ones. A new, empty log could lead, and empty the other replicas.
-///
-/// This needs a clean shutdown. After a crash the checkpoints may still name deleted logs.
-fn replace_lost_folders(
-    directory: &Directory,
-    listings: &[Listing],
-) -> Result<Vec<PartitionDirectory>, StorageError> {
+/// The folders of awake logs that had records and are in no directory now. A deletion removes the
+/// checkpoint entries first, so these are lost, and recovery reports them. A new, empty log could
+/// lead, and empty the other replicas.
+fn lost_folders(directory: &Directory, listings: &[Listing]) -> Vec<PartitionDirectory> {
     let checkpoints = directory.checkpoints.lock();
-    let is_lost = |key: &&LogName| {
-        let name = names::partition(&key.0, key.1);
-        checkpoints.get(key).has_synced_records()
-            && listings.iter().all(|listing| listing.find(&name).is_none())
-            && directory.table.lock().missing_named(key).is_empty()
-    };
-    let lost = Vec::from_iter(checkpoints.names().filter(is_lost).cloned());
-    drop(checkpoints);
     let mut folders = Vec::new();
-    for key in lost {
-        let path = directory.path.join(names::partition(&key.0, key.1));
-        log_grouped!(
-            error,
-            path.display(),
-            "the directory of a partition with records is missing, and an empty one marks its place; another replica will supply them. If there is none, stop the broker and put the files back"
-        );
-        directory.context.host.disk.create_directories(&path).doing("making", &path)?;
-        folders.push(PartitionDirectory { folder: Arc::new(directory.context.folder(path)), key });
+    for key in checkpoints.names().filter(|key| checkpoints.get(key).has_records()) {
+        let name = names::partition(&key.0, key.1);
+        let is_lost = listings.iter().all(|listing| listing.find(&name).is_none());
+        if is_lost && directory.table.lock().missing_named(key).is_empty() {
+            let folder = Arc::new(directory.context.folder(directory.path.join(name)));
+            folders.push(PartitionDirectory { folder, key: key.clone() });
+        }
     }
-    if !folders.is_empty() {
-        directory.sync_names()?;
-    }
-    Ok(folders)
+    folders
 }
 
 fn is_of_another_topic(

@@ -4,11 +4,11 @@
 use millrace_model::{PartitionId, TopicName};
 
 use super::{Store, StoreInner};
-use crate::error::{OpenFailure, StorageError};
-use crate::names::{LogName, STRAY_DIRECTORY};
+use crate::error::{IfExists, OpenFailure, StorageError};
+use crate::names::{self, LogName, STRAY_DIRECTORY};
 
 impl Store {
-    /// Why the directory of this partition failed to open; `None` if it did not. A dormant log
+    /// Why the directory of this partition failed to open; `None` if it did not. A log
     /// whose directory is missing counts as damaged.
     pub fn unusable(&self, topic: &TopicName, index: i32) -> Option<OpenFailure> {
         let name = (topic.clone(), index);
@@ -60,9 +60,18 @@ impl StoreInner {
         let mut directories = self.directories.iter();
         if let Some(open) = directories.find(|open| path.parent() == Some(&open.directory.path)) {
             let aside = open.directory.retired_path(key, STRAY_DIRECTORY);
-            let aside = open.directory.rename(&path, aside)?;
-            tracing::warn!(path = %aside.display(), "renamed a partition directory that could not be opened; it can be deleted when the partition is in sync");
+            if let Some(aside) = open.directory.rename(&path, aside).if_exists()? {
+                tracing::warn!(path = %aside.display(), "renamed a partition directory that could not be opened; it can be deleted when the partition is in sync");
+            }
             open.directory.stop_keeping(key);
+        }
+        // Just after a move, the checkpoints of two directories name a log.
+        for directory in self.working_directories().filter(|directory| directory.has_unopened(key))
+        {
+            let folder = directory.path.join(names::partition(&key.0, key.1));
+            if !self.context.host.disk.exists(&folder) {
+                directory.stop_keeping(key);
+            }
         }
         self.unusable.lock().remove(key);
         Ok(())

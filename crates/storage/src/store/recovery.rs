@@ -1,13 +1,14 @@
 //! Opens the logs of one directory, on several threads.
 
 use std::collections::VecDeque;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use millrace_host::Mutex;
 use millrace_host::disk::OpenMode;
 use millrace_host::task::joined;
+use millrace_host::{Mutex, log_grouped};
 use millrace_model::{Offset, PartitionId, TopicName};
 
 use super::awaiting_space::{AwaitingLog, LogsAwaitingSpace};
@@ -45,7 +46,7 @@ pub(super) async fn all(
     let directory = Arc::new(directory);
     let matched = directory.clone();
     let awake = move || {
-        let folders = matching::awake_folders(&matched, &listings, own, clean.is_some());
+        let folders = matching::awake_folders(&matched, &listings, own);
         folders.inspect_err(|error| matched.fail(error)).unwrap_or_default()
     };
     let partitions = directory.context.host.tasks.blocking(awake).await;
@@ -157,7 +158,11 @@ impl Recovery {
     fn note_failure(&self, named: PartitionDirectory, Failure { id, flaw, error }: Failure) {
         let path = named.folder.path.clone();
         let why = error.to_string();
-        tracing::error!(path = %path.display(), why, "cannot open a partition; its directory stays as it is until another replica has the data");
+        if named.folder.disk.exists(&path) {
+            tracing::error!(path = %path.display(), why, "cannot open a partition; its directory stays as it is until another replica has the data");
+        } else {
+            report_missing_folder(&path);
+        }
         let no_space = matches!(error, StorageError::NoSpace);
         let closed = if no_space { Closed::NoSpace } else { Closed::Damaged };
         self.params.directory.kept.lock().insert(named.key.clone(), closed);
@@ -167,6 +172,15 @@ impl Recovery {
         }
         recovered.failed.push(FailedLog { id, path, flaw, why });
     }
+}
+
+/// Tells the operator that the folder of a log with records is gone.
+pub(super) fn report_missing_folder(path: &Path) {
+    log_grouped!(
+        error,
+        path.display(),
+        "the directory of a partition with records is missing; another replica will supply them. If there is none, put the directory back and restart the broker"
+    );
 }
 
 /// Opens a partition directory.
@@ -187,13 +201,14 @@ pub(super) fn open_at(
     let topic = text.as_deref().ok_or_else(|| "it is missing".to_owned());
     let id = match topic.and_then(text_files::decode_partition_metadata) {
         Ok(topic) => PartitionId { topic, index: key.1 },
-        Err(_) if !checkpoint.has_synced_records() && has_no_batches(folder)? => {
+        Err(_) if !checkpoint.has_records() && has_no_batches(folder)? => {
             folder.disk.remove_directory(&folder.path).doing("removing", &folder.path)?;
             return Ok(None);
         }
         Err(why) => {
             let flaw = Some(classify(text.as_deref(), checkpoint, params.clean));
-            return Err(Failure { id: None, flaw, error: StorageError::corrupt(&identity, why) });
+            let damaged = if folder.disk.exists(&folder.path) { &identity } else { &folder.path };
+            return Err(Failure { id: None, flaw, error: StorageError::corrupt(damaged, why) });
         }
     };
     if expected.is_some_and(|expected| expected != id) {

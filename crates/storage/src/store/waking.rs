@@ -18,7 +18,7 @@ use crate::directory::{Closed, Directory};
 use crate::error::{FailedLog, IfExists, OpenFailure, StorageError};
 use crate::log::{Log, LogMode};
 use crate::log_loader::{LoadParams, LoadedLog};
-use crate::names;
+use crate::names::{self, LogName};
 use crate::table::{Row, RowState};
 use crate::writer::Reply;
 
@@ -33,6 +33,7 @@ pub(super) struct Waking {
 /// The folder of a dormant log, which waits until the removal of its row is durable.
 pub(super) struct Retiring {
     directory: Arc<Directory>,
+    name: LogName,
     from: PathBuf,
     to: PathBuf,
     reply: Reply<Option<PathBuf>>,
@@ -40,8 +41,9 @@ pub(super) struct Retiring {
 
 impl Retiring {
     /// Renames the folder, and replies with its new path. The first call syncs for all that wait.
-    pub(super) fn finish(self) {
-        let Retiring { directory, from, to, reply } = self;
+    pub(super) fn finish(self, store: &StoreInner) {
+        let Retiring { directory, name, from, to, reply } = self;
+        store.forget_offsets(&name);
         let flushed = directory.flush_removals_if_space();
         // Not synced: what comes back after a power cut belongs to no partition.
         let renamed = flushed.and_then(|()| directory.rename(&from, to).if_exists());
@@ -211,8 +213,9 @@ impl StoreInner {
                 self.context.changed_logs.lock().insert(id);
                 if row.state != RowState::Missing {
                     let from = path_of(directory, id, &row);
-                    let to = directory.retired_path(&row.name(id), suffix);
-                    return Some(Retiring { directory: directory.clone(), from, to, reply });
+                    let name = row.name(id);
+                    let to = directory.retired_path(&name, suffix);
+                    return Some(Retiring { directory: directory.clone(), name, from, to, reply });
                 }
                 Ok(None)
             }
@@ -280,11 +283,7 @@ impl Directory {
     }
 
     pub(super) fn report_missing(&self, id: PartitionId, row: &Row) {
-        log_grouped!(
-            error, path_of(self, id, row).display(),
-            "the directory of a partition with records is missing; another replica will supply them. If there is none, put the directory back and restart the broker",
-            log_end = %row.log_end
-        );
+        recovery::report_missing_folder(&path_of(self, id, row));
     }
 
     /// Removes a row. That is durable with the next checkpoint, or before a folder is made or renamed.
