@@ -81,13 +81,30 @@ impl Folder {
         content: Bytes,
     ) -> Result<NamedFile, StorageError> {
         let file = self.open(name, OpenMode::Create)?;
-        if at == 0 {
+        // ext4 writes a truncated file to the disk when it is closed, even one that was empty.
+        if at == 0 && file.len()? > 0 {
             file.set_len(0)?;
         }
         if !content.is_empty() {
             file.write_at(content, at)?;
         }
         Ok(file)
+    }
+
+    /// Makes `content` the end of an index file, from position `at` on. It overwrites in place, since
+    /// to free a block and to allocate it again takes the file system much longer.
+    pub(crate) fn replace_from(
+        &self,
+        name: &str,
+        at: u64,
+        content: Bytes,
+    ) -> Result<(), StorageError> {
+        let file = self.open(name, OpenMode::Create)?;
+        let end = at + content.len() as u64;
+        if file.len()? > end {
+            file.set_len(end)?;
+        }
+        if content.is_empty() { Ok(()) } else { file.write_at(content, at) }
     }
 
     pub(crate) fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {

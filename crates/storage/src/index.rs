@@ -98,10 +98,9 @@ impl SegmentIndex {
     /// Writes the unwritten entries behind those in the files.
     pub(crate) fn write(&self, folder: &Folder, base: Offset) -> Result<(), StorageError> {
         let at = self.written_offsets * OffsetEntry::BYTES;
-        folder.write_from(&names::file(base, FileKind::Index), at, encode(&self.offsets))?;
+        folder.replace_from(&names::file(base, FileKind::Index), at, encode(&self.offsets))?;
         let at = self.written_times * TimeEntry::BYTES;
-        folder.write_from(&names::file(base, FileKind::TimeIndex), at, encode(&self.times))?;
-        Ok(())
+        folder.replace_from(&names::file(base, FileKind::TimeIndex), at, encode(&self.times))
     }
 
     /// Moves the oldest unwritten entries to the written ones.

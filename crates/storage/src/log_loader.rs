@@ -26,7 +26,7 @@ use crate::directory::Directory;
 use crate::epochs::RecoveredEpochs;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
-use crate::index::ALL_IN_FILE;
+use crate::index::{ALL_IN_FILE, MAX_UNWRITTEN_ENTRIES};
 use crate::log::LogState;
 use crate::names::{self, FileKind, LEADER_EPOCHS, LOG_STARTS, RECOVERY_POINTS};
 use crate::producers::{self, ProducerStates, TxnIndexBuilder, snapshot_files};
@@ -273,12 +273,13 @@ impl LogLoader<'_> {
         log_grouped!(warn, self.folder.path.display(), "an index is missing or damaged; making it anew from the batches", %base);
         // The epoch file covers this segment. Claims of its batches would remove the later epochs.
         let epochs = std::mem::take(&mut self.found.epochs);
-        let rebuilt = self.rebuild(base, size, Offset(i64::MAX))?;
+        let mut rebuilt = self.rebuild(base, size, Offset(i64::MAX))?;
         self.found.epochs = epochs;
         if let Some((bytes, why)) = rebuilt.torn {
             let why = format!("{why}, {bytes} bytes before the end of segment {base}");
             return Err(StorageError::corrupt(&self.folder.path, why));
         }
+        rebuilt.segment.write_index()?;
         self.keep(rebuilt)
     }
 
@@ -321,7 +322,6 @@ impl LogLoader<'_> {
             log_limited!(error, path, directory = %path, from = %range.from, to = %range.to, "a batch is damaged and must be fetched from another replica; check the disk");
         }
         self.found.damages.set(segment.base, rebuilt.damaged);
-        segment.write_index()?;
         segment.txn_index = TxnIndex::unread(segment.size);
         self.rewrite_txn_index(&segment)?;
         segment.jitter_ms = self.jitter_ms();
@@ -352,7 +352,7 @@ impl LogLoader<'_> {
         let size = self.size(base)?;
         let rebuilt = self.rebuild(base, size, self.recovery_point)?;
         let Some((bytes, why)) = rebuilt.torn.clone() else {
-            self.keep(rebuilt)?;
+            self.keep_scanned(rebuilt)?;
             return Ok(true);
         };
         if rebuilt.end < self.recovery_point {
@@ -366,8 +366,21 @@ impl LogLoader<'_> {
         log_grouped!(warn, self.folder.path.display(), "truncating a torn end after a crash", %base, bytes, why);
         file.set_len(rebuilt.segment.size)?;
         self.found.cut_bytes += bytes;
-        self.keep(rebuilt)?;
+        self.keep_scanned(rebuilt)?;
         Ok(false)
+    }
+
+    /// Keeps a segment that was scanned after a crash. The few index entries of a small active segment
+    /// stay in memory, as before the crash: to make two files would take longer than all the rest.
+    fn keep_scanned(&mut self, mut rebuilt: RebuiltSegment) -> Result<(), StorageError> {
+        let segment = &mut rebuilt.segment;
+        let has = |kind| self.names.contains(&names::file(segment.base, kind));
+        let has_files = has(FileKind::Index) || has(FileKind::TimeIndex);
+        let is_active = self.next_base(segment.base).is_none();
+        if has_files || !is_active || segment.index.offsets.len() >= MAX_UNWRITTEN_ENTRIES {
+            segment.write_index()?;
+        }
+        self.keep(rebuilt)
     }
 
     /// Removes these segments, the newest first.
