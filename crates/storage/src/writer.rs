@@ -130,7 +130,8 @@ struct Evictable {
 impl Writer {
     pub(crate) fn new(directory: Arc<Directory>) -> Writer {
         let context = directory.context.clone();
-        let follower_cache = FollowerCacheTrimmer::new(context.options.followed_cache_bytes);
+        let follower_cache =
+            FollowerCacheTrimmer::start(&context.host.tasks, context.options.followed_cache_bytes);
         Writer {
             context,
             sleep_syncer: prepare::start_syncer(directory.clone()),

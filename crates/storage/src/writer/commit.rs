@@ -307,7 +307,6 @@ impl Writer {
             }
         }
         self.evict();
-        self.follower_cache.release();
     }
 
     /// Gives a round the files of its logs. It gets all others too if its sync covers them anyway, or
