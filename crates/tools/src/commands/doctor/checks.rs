@@ -9,6 +9,7 @@ mod nodes;
 mod placement;
 mod quorum;
 mod settings;
+mod size;
 mod tiers;
 mod transactions;
 
@@ -35,6 +36,7 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     settings::of_brokers,
     settings::of_topics,
     settings::throttles,
+    size::check,
     tiers::check,
     transactions::check,
 ];

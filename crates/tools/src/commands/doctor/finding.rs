@@ -42,6 +42,7 @@ pub enum Check {
     GroupRebalances,
     DeadLetters,
     GroupBehind,
+    PartitionLimit,
     SingleReplica,
     SingleRack,
     UncleanElection,
