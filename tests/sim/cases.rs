@@ -77,6 +77,10 @@ const REGRESSIONS: &[(u64, &str)] = &[
         5_001_459,
         "a coordinator that heard of the controller again, and not yet of its successor, answered",
     ),
+    (
+        2_000_000_000_502_128,
+        "a follower entered the ISR before the log start that it had missed was durable",
+    ),
     (7_000_100, "a consumer was given a batch that had rotted"),
     (
         10_000_380,

@@ -135,7 +135,9 @@ impl Core {
             needed = self.high_watermark;
         }
         for follower in &leader.followers {
-            let caught_up = follower.is_known() && follower.durable_end >= Some(needed);
+            let caught_up = follower.is_known()
+                && follower.durable_end >= Some(needed)
+                && follower.has_missed_deletions_on_disk(self.log_start());
             let outside = !leader.image.isr.contains(&follower.id);
             // The controller refuses a slow replica where the ISR has enough members. Asking all
             // the same would leave the addition pending.

@@ -222,6 +222,7 @@ impl Core {
     /// A follower acknowledges records (rules 2, 3 and 5).
     pub fn ack(&mut self, from: BrokerId, ack: Ack, now: ActiveTime, fx: &mut Effects) {
         let log_end = self.bounds.log_end;
+        let log_start = self.log_start();
         let Some(follower) = self.state.progress(ack.epoch, from) else {
             return;
         };
@@ -231,6 +232,9 @@ impl Core {
             return;
         }
         follower.synced = ack.synced;
+        if !follower.is_gone {
+            follower.start_at_return.get_or_insert(log_start);
+        }
         if follower.log_start < Some(ack.log_start) {
             follower.log_start = Some(ack.log_start);
             fx.low_watermark_moved = true;
@@ -494,6 +498,32 @@ mod tests {
         assert!(core.has_acknowledged_all_sent(FOLLOWER));
         core.sent(FOLLOWER, header, Offset(3));
         assert!(!core.has_acknowledged_all_sent(FOLLOWER));
+    }
+
+    #[test]
+    fn a_follower_enters_the_isr_when_the_log_start_that_it_missed_is_durable() {
+        let mut core = leader();
+        core.log_moved(&Records(30), LATER, &mut Effects::default());
+        let mut view = (*core.view).clone();
+        view.brokers.insert(FOLLOWER, PeerView { fenced: true, ..peer(12) });
+        let RoleState::Leader(leader) = &mut core.state else { panic!("it leads") };
+        leader.image.isr = vec![BrokerId(1)];
+        leader.followers[0].apply_view(&view);
+        leader.followers[0].apply_view(&core.view);
+        let is_added = [(16, 9), (20, 15), (25, 16)].map(|(leader_start, follower_start)| {
+            core.bounds.log_start = Offset(leader_start);
+            let ack = Ack {
+                broker_epoch: BrokerEpoch(12),
+                epoch: LeaderEpoch(3),
+                durable_end: Offset(30),
+                log_start: Offset(follower_start),
+                synced: true,
+            };
+            let mut fx = Effects::default();
+            core.ack(FOLLOWER, ack, LATER, &mut fx);
+            fx.isr.is_some()
+        });
+        assert_eq!(is_added, [false, false, true]);
     }
 
     #[test]

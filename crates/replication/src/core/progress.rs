@@ -42,6 +42,9 @@ pub(crate) struct Progress {
     pub(crate) synced: bool,
     /// The first offset of its log, as it reported.
     pub(crate) log_start: Option<Offset>,
+    /// The leader's log start at the follower's first acknowledgement since it was gone. DeleteRecords
+    /// waits for the follower from then on, so it can have missed only deletions up to here.
+    pub(crate) start_at_return: Option<Offset>,
     /// Whether the controller has fenced it, or it is not registered.
     pub(crate) is_gone: bool,
     /// The high watermark and the log start that were sent to it last.
@@ -72,6 +75,9 @@ impl Progress {
         self.may_join = peer.is_some_and(|peer| !peer.fenced && !peer.shutting_down);
         self.is_slow = peer.is_some_and(|peer| peer.slow);
         self.is_gone = peer.is_none_or(|peer| peer.fenced);
+        if self.is_gone || restarted {
+            self.start_at_return = None;
+        }
         self.may_join |= Planted::FencedJoins.is_here();
         if Planted::FencedJoins.is_here() {
             return;
@@ -99,6 +105,13 @@ impl Progress {
 
     pub(crate) fn is_known(&self) -> bool {
         matches!(self.state, LogMatch::Known { .. })
+    }
+
+    /// Whether the deletions that the follower has missed are durable on its disk (rule 5). Later ones
+    /// do not count, or a log start that keeps moving would keep the follower out of the ISR.
+    pub(crate) fn has_missed_deletions_on_disk(&self, leader_start: Offset) -> bool {
+        let needed = self.start_at_return.map_or(leader_start, |start| start.min(leader_start));
+        self.log_start >= Some(needed)
     }
 
     /// The leader's log has grown; it ended at `before`.
