@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use millrace_model::Durability;
+
 use crate::directory::Directory;
 use crate::error::{IoContext, StorageError};
 use crate::files::NamedFile;
@@ -14,6 +16,10 @@ use crate::text_files;
 /// From this number of files on, two syncs of the file system are faster than two syncs of each
 /// file.
 const SYNC_ALL_FROM: usize = 4;
+
+/// The same if a log has page-cache durability. A sync of the file system then writes all its unsynced
+/// batches at once, and appends stall meanwhile.
+const SYNC_ALL_FROM_RELAXED: usize = 64;
 
 /// The new content of one log's file.
 struct EpochFile {
@@ -34,7 +40,9 @@ pub(crate) fn write(directory: &Directory, logs: &[Arc<Log>]) -> Result<(), Stor
     // Waits for files that another thread is writing: the caller needs those to be durable too.
     let _writing = directory.writing_epochs.lock();
     let files: Vec<EpochFile> = logs.iter().filter_map(|log| changed(directory, log)).collect();
-    if directory.can_sync_all && files.len() >= SYNC_ALL_FROM {
+    let is_relaxed = logs.iter().any(|log| log.durability() == Durability::PageCache);
+    let sync_all_from = if is_relaxed { SYNC_ALL_FROM_RELAXED } else { SYNC_ALL_FROM };
+    if directory.can_sync_all && files.len() >= sync_all_from {
         replace_together(directory, &files)?;
     } else {
         files.iter().try_for_each(|file| unless_gone(file.replace()))?;
