@@ -257,7 +257,8 @@ pub struct StoreOptions {
     /// Files of segments that stay open while they are not used, for all logs together.
     pub max_open_files: usize,
     /// `num.recovery.threads.per.data.dir`.
-    pub recovery_threads: usize,
+    /// `None` chooses by the number of logs.
+    pub recovery_threads: Option<usize>,
     /// `num.replica.alter.log.dirs.threads`: number of logs that are copied to other directories at
     /// once; `None` is the number of directories.
     pub max_concurrent_moves: Option<usize>,
@@ -308,7 +309,7 @@ impl StoreOptions {
             followed_cache_bytes: 128 << 20,
             key_cache_bytes: 64 << 20,
             max_open_files: 4096,
-            recovery_threads: 2,
+            recovery_threads: None,
             max_concurrent_moves: None,
             makers: None,
             overlap_bytes: None,

@@ -107,7 +107,9 @@ pub fn store_options(config: &Config, base: StoreOptions) -> StoreOptions {
         tail_budget_bytes: settings.get(broker::MILLRACE_TAIL_BYTES),
         key_cache_bytes: settings.get(broker::MILLRACE_KEY_INDEX_CACHE_BYTES),
         max_open_files: settings.get(broker::MILLRACE_OPEN_FILES),
-        recovery_threads: settings.get(broker::NUM_RECOVERY_THREADS_PER_DATA_DIR),
+        recovery_threads: settings
+            .given(broker::NUM_RECOVERY_THREADS_PER_DATA_DIR)
+            .map(|_| settings.get(broker::NUM_RECOVERY_THREADS_PER_DATA_DIR)),
         max_concurrent_moves: config.moves_at_a_time,
         makers: Some(settings.get(broker::MILLRACE_LOG_MAKERS)).filter(|count| *count > 0),
         overlap_bytes: config.overlap_bytes(base.host.tasks.threads()),

@@ -44,6 +44,7 @@ pub(super) struct LockedDirectory {
 }
 
 /// The directory of a partition.
+#[derive(Clone)]
 pub(super) struct PartitionDirectory {
     pub(super) folder: Arc<Folder>,
     pub(super) key: LogName,

@@ -1,9 +1,8 @@
 //! Opens the logs of one directory, on several threads.
 
-use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use millrace_host::disk::OpenMode;
@@ -21,6 +20,12 @@ use crate::log_loader::{self, LoadParams, LoadedLog};
 use crate::names::{self, FileKind, PARTITION_METADATA, SOUND};
 use crate::text_files::{self, LogCheckpoint};
 
+/// The number of threads, unless it is set. Many small logs mostly wait for short reads, which a disk
+/// serves side by side.
+const LOGS_FOR_A_THREAD: usize = 500;
+const LEAST_THREADS: usize = 2;
+const MOST_THREADS: usize = 16;
+
 /// The opened logs of one directory.
 #[derive(Default)]
 pub(super) struct RecoveredLogs {
@@ -32,7 +37,9 @@ pub(super) struct RecoveredLogs {
 /// State that the threads of one directory share.
 struct Recovery {
     params: LoadParams,
-    left: Mutex<VecDeque<PartitionDirectory>>,
+    partitions: Vec<PartitionDirectory>,
+    /// The first of the partitions that no thread has taken in this pass.
+    next: AtomicUsize,
     recovered: Mutex<RecoveredLogs>,
 }
 
@@ -52,24 +59,17 @@ pub(super) async fn all(
     let partitions = directory.context.host.tasks.blocking(awake).await;
     let total = partitions.len();
     let params = LoadParams::new(directory.clone(), clean.is_some(), total);
-    let left = Mutex::new(VecDeque::from(partitions));
-    let work = Arc::new(Recovery { params, left, recovered: Mutex::default() });
+    let next = AtomicUsize::new(0);
+    let work = Arc::new(Recovery { params, partitions, next, recovered: Mutex::default() });
     let tasks = &directory.context.host.tasks;
     let options = &directory.context.options;
+    let by_logs = (total / LOGS_FOR_A_THREAD).clamp(LEAST_THREADS, MOST_THREADS);
+    let threads = options.recovery_threads.unwrap_or(by_logs).clamp(1, total.max(1));
     if clean.is_none() && total > 0 {
-        let work = work.clone();
-        tasks.blocking(move || work.measure()).await;
+        let bytes = work.on_threads(threads, Recovery::measure_each).await;
+        work.params.progress.begin(bytes.into_iter().sum());
     }
-    let mut threads = Vec::new();
-    for _ in 0..options.recovery_threads.clamp(1, total.max(1)) {
-        let work = work.clone();
-        let own = tasks.clone();
-        let thread = async move { own.blocking(move || work.open_each()).await };
-        threads.push(tasks.spawn(thread));
-    }
-    for thread in threads {
-        joined(thread).await;
-    }
+    work.on_threads(threads, Recovery::open_each).await;
     let mut recovered = std::mem::take(&mut *work.recovered.lock());
     recovered.logs.sort_by_key(|(id, ..)| *id);
     directory.has_logs_awaiting_space.store(!recovered.waiting.logs.is_empty(), Ordering::Relaxed);
@@ -124,35 +124,62 @@ impl From<StorageError> for Failure {
 }
 
 impl Recovery {
+    /// Makes one pass over the partitions, and returns the result of each thread.
+    async fn on_threads<T: Send + 'static>(
+        self: &Arc<Self>,
+        threads: usize,
+        pass: fn(&Recovery) -> T,
+    ) -> Vec<T> {
+        self.next.store(0, Ordering::Relaxed);
+        let tasks = &self.params.directory.context.host.tasks;
+        let start = |_| {
+            let work = self.clone();
+            let own = tasks.clone();
+            tasks.spawn(async move { own.blocking(move || pass(&work)).await })
+        };
+        let mut results = Vec::new();
+        for thread in Vec::from_iter((0..threads).map(start)) {
+            results.push(joined(thread).await);
+        }
+        results
+    }
+
+    /// The next partition of this pass, unless the directory has failed.
+    fn take_next(&self) -> Option<&PartitionDirectory> {
+        let named = self.partitions.get(self.next.fetch_add(1, Ordering::Relaxed));
+        named.filter(|_| !self.params.directory.is_offline())
+    }
+
     fn open_each(&self) {
         let directory = &self.params.directory;
-        while !directory.is_offline() {
-            let Some(named) = self.left.lock().pop_front() else { return };
-            match open(&self.params, &named) {
+        while let Some(named) = self.take_next() {
+            match open(&self.params, named) {
                 Ok(None) => {}
-                Ok(Some((id, log))) => self.recovered.lock().logs.push((id, named.key.0, log)),
+                Ok(Some((id, log))) => {
+                    self.recovered.lock().logs.push((id, named.key.0.clone(), log))
+                }
                 Err(failure) if failure.error.is_disk_failure() => {
                     return directory.fail(failure.error);
                 }
-                Err(failure) => self.note_failure(named, failure),
+                Err(failure) => self.note_failure(named.clone(), failure),
             }
             self.params.progress.advance(1, 0);
         }
     }
 
     /// Measures the bytes to scan, for the progress messages.
-    fn measure(&self) {
+    fn measure_each(&self) -> u64 {
         let directory = &self.params.directory;
         let mut bytes = 0;
-        for named in self.left.lock().iter() {
+        while let Some(named) = self.take_next() {
             let point = directory.checkpoint_of(&named.key).recovery_point.unwrap_or_default();
             match log_loader::unflushed_bytes(&named.folder, point) {
-                Err(error) if error.is_disk_failure() => return directory.fail(error),
+                Err(error) if error.is_disk_failure() => directory.fail(error),
                 // Opening the log will report other errors.
                 measured => bytes += measured.unwrap_or(0),
             }
         }
-        self.params.progress.begin(bytes);
+        bytes
     }
 
     fn note_failure(&self, named: PartitionDirectory, Failure { id, flaw, error }: Failure) {
