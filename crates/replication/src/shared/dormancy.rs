@@ -2,6 +2,7 @@
 //!
 //! - `reading`: answers from the row
 //! - `sleeping`: the task that puts idle replicas to sleep
+//! - `early_sleep`: which of them it takes sooner while many are awake
 //! - `waking`: the task that wakes replicas for which no client waits, a bounded number at a time
 //! - `rows`: how dormant followers return to the ISR
 //!
@@ -11,6 +12,7 @@
 //!   that image.
 //! - A replica falls asleep only while the shard alone holds it. So no caller sees that happen.
 
+mod early_sleep;
 mod reading;
 pub(crate) mod rows;
 pub(crate) mod sleeping;

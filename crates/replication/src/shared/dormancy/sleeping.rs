@@ -8,6 +8,7 @@ use futures::future::join_all;
 use millrace_model::{PartitionEpoch, PartitionId};
 use millrace_storage::Log;
 
+use super::early_sleep::{EarlySleep, LIMIT_PARTS};
 use crate::core::ActiveTime;
 use crate::replica::{Actions, Replica};
 use crate::shared::ReplicationContext;
@@ -25,28 +26,37 @@ const RETRY: Duration = Duration::from_secs(5);
 /// Runs until replication stops.
 pub(crate) async fn run(shared: Arc<ReplicationContext>) {
     let pause = shared.settings.idle.map_or(LONGEST_PAUSE, |idle| idle / 4);
+    let mut early = EarlySleep::default();
     loop {
         tokio::time::sleep(pause.clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
         shared.forget_settled_additions();
         if let Some(idle) = shared.settings.idle.filter(|_| shared.dormancy.is_allowed()) {
-            put_to_sleep(&shared, idle).await;
+            put_to_sleep(&shared, idle, &mut early).await;
         }
     }
 }
 
-async fn put_to_sleep(shared: &Arc<ReplicationContext>, idle: Duration) {
+async fn put_to_sleep(shared: &Arc<ReplicationContext>, idle: Duration, early: &mut EarlySleep) {
     let now = shared.uptime();
-    let awake = shared.working_awake();
-    let mut excess = awake.saturating_sub(shared.settings.max_awake);
-    let mut unused = unused(shared, now, idle, excess > 0);
+    early.forget_dormant(now, |id| shared.shard(id).read().awake.contains_key(&id));
+    let most = shared.settings.max_awake;
+    let is_due = |early: &EarlySleep, awake: usize, id, until: ActiveTime| {
+        until <= now
+            || awake > most
+            || (awake > most / LIMIT_PARTS && early.allows(id, until - now, idle))
+    };
+    let mut awake = shared.working_awake();
+    let mut unused = unused(shared, now, idle, |id, until| is_due(early, awake, id, until));
     unused.sort_unstable();
     let mut closing = Vec::new();
     for (until, id) in unused {
-        if until > now && excess == 0 {
-            break;
-        }
-        if let Some(log) = idle_log(shared, id) {
-            excess = excess.saturating_sub(1);
+        if is_due(early, awake, id, until)
+            && let Some(log) = idle_log(shared, id)
+        {
+            if until > now && awake <= most {
+                early.note(id, until);
+            }
+            awake = awake.saturating_sub(1);
             closing.push(close(shared, log, idle));
         }
         if closing.len() == MAX_CLOSING {
@@ -57,19 +67,18 @@ async fn put_to_sleep(shared: &Arc<ReplicationContext>, idle: Duration) {
     join_all(closing).await;
 }
 
-/// The replicas whose time is over, each with the end of that time. With `early`, also the others
-/// that were not used since the last look.
+/// The due replicas that were not used since the last look, each with the end of its idle time.
 fn unused(
     shared: &ReplicationContext,
     now: ActiveTime,
     idle: Duration,
-    early: bool,
+    is_due: impl Fn(PartitionId, ActiveTime) -> bool,
 ) -> Vec<(ActiveTime, PartitionId)> {
     let mut unused = Vec::new();
     for shard in &shared.shards {
         unused.extend(shard.read().awake.iter().filter_map(|(id, replica)| {
             let until = replica.usage.awake_until(now, idle)?;
-            (early || until <= now).then_some((until, *id))
+            is_due(*id, until).then_some((until, *id))
         }));
     }
     unused
