@@ -30,7 +30,8 @@ pub fn properties(seed: u64, broker: i32) -> &'static str {
         _ if !is_in(seed) => "",
         0..5 => "millrace.replica.idle.ms=2\n",
         5..11 => "millrace.replica.idle.ms=20\n",
-        11..15 => "millrace.replica.idle.ms=100\n",
+        11..14 => "millrace.replica.idle.ms=100\n",
+        14 => "millrace.replica.idle.ms=100\nmillrace.replicas.awake.max=50\n",
         15 => "millrace.replica.idle.ms=400\nmillrace.replicas.awake.max=1\n",
         _ => "millrace.replica.idle.ms=-1\n",
     }
