@@ -198,6 +198,12 @@ pub(crate) fn forget(directory: &Directory, name: &LogName) -> Result<(), Storag
     directory.flush_removals()
 }
 
+/// Makes it durable that a log has left, unless the files do not name it.
+pub(crate) fn write_departure(directory: &Directory, name: &LogName) -> Result<(), StorageError> {
+    let mut contents = lock(directory);
+    if contents.is_stale(name) { flush(directory, &mut contents) } else { Ok(()) }
+}
+
 /// Writes checkpoints of the logs of a directory that have changed.
 pub(crate) fn write(directory: &Directory, which: CheckpointKinds) -> Result<(), StorageError> {
     let duties = which.duties();

@@ -314,7 +314,7 @@ impl Store {
             log.ask(Job::Barrier).await?;
         }
         let (reply, done) = oneshot::channel();
-        let forget = MakerJob::Forget(id, log.topic().clone(), reply);
+        let forget = MakerJob::Forget(log.name(), reply);
         self.0.makers.of(log.topic(), id.index).submit(forget);
         done.await.unwrap_or_else(|_| Err(StorageError::closed()))?;
         log.directory().check_online()?;

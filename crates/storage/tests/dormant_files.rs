@@ -152,9 +152,10 @@ fn a_high_watermark_alone_shows_a_lost_folder_in_each_directory_that_names_it() 
             write(&machine, &format!("{directory}/replication-offset-checkpoint"), "0\n1\nt 0 3\n");
         }
         let machine = machine.crash().await;
-        assert_eq!(machine.store.unusable(&topic("t"), 0), Some(OpenFailure::MissingTopicId));
-        assert!(matches!(machine.wake(0).await, Err(StorageError::Occupied { .. })));
+        expect_damaged(&machine, 0).await;
         machine.store.rename_failed_to_stray(&topic("t"), 0).await.unwrap();
+        // A new topic of the name has no folder yet, and has lost nothing.
+        let machine = machine.crash().await;
         assert_eq!(machine.wake(0).await.unwrap().bounds().log_end, Offset(0));
     });
 }

@@ -428,10 +428,31 @@ async fn a_store_without_a_working_directory_does_not_open() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn small_logs_are_recovered_without_new_files() {
+    let sim = SimDisk::new(1);
+    filled_and_killed(&sim).await;
+    sim.set_capacity(sim.used());
+    let (store, report) = Store::open(two_directories(&sim).0).await.unwrap();
+    assert_eq!((report.logs, report.scanned_segments), (12, 12), "{report:?}");
+    sim.set_capacity(u64::MAX);
+    store.close(millrace_model::BrokerEpoch(1)).await.unwrap();
+    sim.crash();
+    let (_, report) = Store::open(two_directories(&sim).0).await.unwrap();
+    assert_eq!((report.logs, report.scanned_segments), (12, 0), "the stop wrote the indexes");
+}
+
+#[tokio::test(start_paused = true)]
 async fn logs_that_found_no_space_are_opened_when_there_is_some() {
     let sim = SimDisk::new(1);
     filled_and_killed(&sim).await;
-    // Recovery writes indexes.
+    // Recovery completes the indexes that have a file.
+    let disk = sim.mount();
+    for directory in ["/a", "/b"].map(Path::new) {
+        for folder in disk.list(directory).unwrap().iter().filter(|entry| entry.is_directory) {
+            let index = directory.join(&folder.name).join(format!("{:020}.index", 0));
+            disk.open(&index, millrace_host::disk::OpenMode::Create).unwrap();
+        }
+    }
     sim.set_capacity(sim.used());
     let (options, host, told) = two_directories(&sim);
     let (store, report) = Store::open(options).await.unwrap();

@@ -38,9 +38,13 @@ fn making_a_deleted_topic_again_writes_the_checkpoints_once() {
         }
         tokio::time::sleep(A_WHILE).await;
         let syncs = machine.sim.syncs();
+        // A broker deletes the logs of one image side by side.
+        let mut deletions = tokio::task::JoinSet::new();
         for index in 0..30 {
-            machine.store.delete(id(index)).await.unwrap();
+            let store = machine.store.clone();
+            deletions.spawn(async move { store.delete(id(index)).await.unwrap() });
         }
+        deletions.join_all().await;
         for index in 0..30 {
             machine.store.create(partition(2, index), &topic("t"), settings()).await.unwrap();
         }

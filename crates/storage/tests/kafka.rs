@@ -99,12 +99,8 @@ async fn check(options: &StoreOptions, store: &Store) {
     assert_eq!(max.unwrap().1, Timestamp(1_795_252_796_819));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_closed_by_kafka_opens_without_a_scan() {
-    let dir = tempfile::tempdir().unwrap();
-    unpack(dir.path());
-    let (options, store, report) = open(dir.path()).await;
-    // Kafka's checkpoints name records of these partitions, whose folders the fixture leaves out.
+/// Kafka's checkpoints name records of these partitions, whose folders the fixture leaves out.
+async fn give_up_left_out(store: &Store, report: &RecoveryReport) {
     let offsets = "__consumer_offsets";
     let transactions = "__transaction_state";
     let left_out = [(offsets, 34), (offsets, 38), (transactions, 8), (transactions, 46)];
@@ -113,6 +109,14 @@ async fn a_directory_closed_by_kafka_opens_without_a_scan() {
         assert_eq!(store.unusable(&topic(name), index), Some(OpenFailure::Damaged));
         store.rename_failed_to_stray(&topic(name), index).await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_directory_closed_by_kafka_opens_without_a_scan() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack(dir.path());
+    let (options, store, report) = open(dir.path()).await;
+    give_up_left_out(&store, &report).await;
     assert_eq!(report.clean_shutdown, Some(BrokerEpoch(14)));
     assert_eq!((report.logs, report.scanned_segments), (LOGS.len(), 0));
     check(&options, &store).await;
@@ -144,7 +148,7 @@ async fn a_directory_of_a_killed_kafka_is_recovered() {
     fs::write(torn, content).unwrap();
 
     let (options, store, report) = open(dir.path()).await;
-    assert!(report.failed.is_empty(), "{report:?}");
+    give_up_left_out(&store, &report).await;
     assert_eq!((report.clean_shutdown, report.cut_bytes), (None, 50));
     check(&options, &store).await;
     for (name, content) in fixture() {

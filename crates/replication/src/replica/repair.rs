@@ -75,9 +75,18 @@ impl Replica {
     }
 
     /// Reports the damage of a log that is not open, which the store does not count.
-    async fn report_unusable(self: &Arc<Self>, epoch: LeaderEpoch) {
+    async fn report_unusable(self: &Arc<Self>, assignment: &Assignment) {
+        let partition = self.id;
+        if assignment.is_only_eligible_leader(self.shared.node) {
+            log_limited!(
+                error, partition, %partition,
+                "the partition takes no requests: its last in-sync replica lacks committed records \
+                 that another replica may have; compare the replicas with dump-log, and follow \
+                 \"Damaged data\" in the manual to let the longest one lead"
+            );
+        }
         self.shared.unusable.lock().insert(self.id, Arc::downgrade(self));
-        self.report_damage(epoch).await;
+        self.report_damage(assignment.epoch()).await;
     }
 
     /// The partition's directory exists and cannot be opened. Sets it aside if the log can be
@@ -101,10 +110,13 @@ impl Replica {
         };
         let is_spare = assignment.can_be_refetched() && !self.is_known_to_leader_of(&assignment);
         if is_spare || (matches!(assignment, Assignment::Lead(_)) && !promised) {
+            if !is_spare && failure == OpenFailure::MissingTopicId {
+                tracing::error!(partition = %self.id, "this replica leads without its committed records, which page-cache durability had not synced; they are lost");
+            }
             let store = &self.shared.store;
             return store.rename_failed_to_stray(&self.topic, self.id.index).await;
         }
-        self.report_unusable(assignment.epoch()).await;
+        self.report_unusable(&assignment).await;
         tokio::time::sleep(*pause).await;
         *pause = (*pause * 2).min(LONGEST_PAUSE);
         Ok(())
@@ -142,15 +154,7 @@ impl Replica {
                 log.accept_missing_records();
                 return;
             }
-            if assignment.is_only_eligible_leader(self.shared.node) {
-                log_limited!(
-                    error, partition, %partition,
-                    "the partition takes no requests: its last in-sync replica lacks committed records \
-                     that another replica may have; compare the replicas with dump-log, and follow \
-                     \"Damaged data\" in the manual to let the longest one lead"
-                );
-            }
-            self.report_unusable(assignment.epoch()).await;
+            self.report_unusable(&assignment).await;
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_IDLE_PAUSE);
         }

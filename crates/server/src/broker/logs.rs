@@ -112,7 +112,7 @@ fn log_recovery_report(report: &RecoveryReport) {
     );
     for failed in &report.failed {
         let path = failed.path.display();
-        tracing::error!(%path, why = failed.why, "cannot open a partition's log");
+        millrace_host::log_grouped!(error, path, "cannot open a partition's log", why = failed.why);
     }
     for (path, why) in &report.offline {
         tracing::error!(path = %path.display(), why,

@@ -39,7 +39,9 @@ pub(super) enum MakerJob {
     /// Rename the folder of a dormant log with this suffix. The reply is its path.
     Retire(PartitionId, &'static str, Reply<Option<PathBuf>>),
     /// Remove the checkpoint entries of an awake log, whose folder is about to be renamed.
-    Forget(PartitionId, TopicName, Reply<()>),
+    Forget(LogName, Reply<()>),
+    /// Give up a log that failed to open.
+    GiveUp(LogName, Reply<()>),
     /// Open a dormant log for the scrub.
     Inspect(PartitionId, Reply<Arc<Log>>),
 }
@@ -99,13 +101,12 @@ impl StoreInner {
         let mut retiring: Vec<Retiring> = Vec::new();
         for job in jobs {
             let id = match &job {
-                MakerJob::Create(job) => job.id,
-                MakerJob::Retire(id, ..) | MakerJob::Forget(id, ..) | MakerJob::Inspect(id, _) => {
-                    *id
-                }
+                MakerJob::Create(job) => Some(job.id),
+                MakerJob::Retire(id, ..) | MakerJob::Inspect(id, _) => Some(*id),
+                MakerJob::Forget(..) | MakerJob::GiveUp(..) => None,
             };
-            if wakes.len() >= MAX_WAKES_IN_A_SYNC || wakes.iter().any(|waking| waking.job.id == id)
-            {
+            let is_waking = wakes.iter().any(|waking| Some(waking.job.id) == id);
+            if wakes.len() >= MAX_WAKES_IN_A_SYNC || is_waking {
                 self.finish_wakes(std::mem::take(&mut wakes));
             }
             match job {
@@ -114,14 +115,15 @@ impl StoreInner {
                     retiring.drain(..).for_each(|folder| folder.finish(self));
                     wakes.extend(self.wake_or_create(*job));
                 }
-                MakerJob::Retire(_, suffix, reply) => {
+                MakerJob::Retire(id, suffix, reply) => {
                     retiring.extend(self.begin_retiring(id, suffix, reply));
                 }
-                MakerJob::Forget(_, topic, reply) => {
-                    self.forget_offsets(&(topic, id.index));
+                MakerJob::Forget(name, reply) => {
+                    self.forget_offsets(&name);
                     let _ = reply.send(Ok(()));
                 }
-                MakerJob::Inspect(_, reply) => _ = reply.send(self.inspect(id)),
+                MakerJob::GiveUp(name, reply) => _ = reply.send(self.rename_failed_to_stray(&name)),
+                MakerJob::Inspect(id, reply) => _ = reply.send(self.inspect(id)),
             }
         }
         self.finish_wakes(wakes);

@@ -1,9 +1,15 @@
 //! Partition directories that failed to open. They are kept until replication confirms that another
 //! replica has the data.
 
-use millrace_model::{PartitionId, TopicName};
+use std::sync::atomic::Ordering;
 
-use super::{Store, StoreInner};
+use millrace_model::{PartitionId, TopicName};
+use tokio::sync::oneshot;
+
+use super::making::MakerJob;
+use super::{OpenDirectory, Store, StoreInner};
+use crate::checkpoints;
+use crate::directory::{Closed, Directory};
 use crate::error::{IfExists, OpenFailure, StorageError};
 use crate::names::{self, LogName, STRAY_DIRECTORY};
 
@@ -36,7 +42,9 @@ impl Store {
         index: i32,
     ) -> Result<(), StorageError> {
         let key = (topic.clone(), index);
-        self.0.blocking(move |store| store.rename_failed_to_stray(&key)).await
+        let (reply, done) = oneshot::channel();
+        self.0.makers.of(topic, index).submit(MakerJob::GiveUp(key, reply));
+        done.await.unwrap_or_else(|_| Err(StorageError::closed()))
     }
 }
 
@@ -52,28 +60,39 @@ impl StoreInner {
         }
     }
 
-    fn rename_failed_to_stray(&self, key: &LogName) -> Result<(), StorageError> {
+    /// Runs on the maker of the name, so no new folder can take the name meanwhile.
+    pub(super) fn rename_failed_to_stray(&self, key: &LogName) -> Result<(), StorageError> {
+        if self.closed.load(Ordering::SeqCst) {
+            return Err(StorageError::closed());
+        }
         self.forget_missing(key, None);
-        let Some(path) = self.unusable.lock().get(key).map(|found| found.path.clone()) else {
+        if !self.unusable.lock().contains_key(key) {
             return Ok(());
-        };
-        let mut directories = self.directories.iter();
-        if let Some(open) = directories.find(|open| path.parent() == Some(&open.directory.path)) {
-            let aside = open.directory.retired_path(key, STRAY_DIRECTORY);
-            if let Some(aside) = open.directory.rename(&path, aside).if_exists()? {
-                tracing::warn!(path = %aside.display(), "renamed a partition directory that could not be opened; it can be deleted when the partition is in sync");
-            }
-            open.directory.stop_keeping(key);
         }
         // Just after a move, the checkpoints of two directories name a log.
-        for directory in self.working_directories().filter(|directory| directory.has_unopened(key))
-        {
-            let folder = directory.path.join(names::partition(&key.0, key.1));
-            if !self.context.host.disk.exists(&folder) {
+        for OpenDirectory { directory, .. } in &self.directories {
+            if directory.kept.lock().get(key) == Some(&Closed::Damaged) {
                 directory.stop_keeping(key);
+                set_aside(directory, key).inspect_err(|_| {
+                    directory.kept.lock().insert(key.clone(), Closed::Damaged);
+                })?;
             }
         }
         self.unusable.lock().remove(key);
         Ok(())
     }
+}
+
+/// Removes the checkpoint entries of a log that is given up, and then renames its folder, if it has one.
+fn set_aside(directory: &Directory, key: &LogName) -> Result<(), StorageError> {
+    let path = directory.path.join(names::partition(&key.0, key.1));
+    if let Err(error) = checkpoints::write_departure(directory, key) {
+        // On a full disk the next checkpoint removes them.
+        directory.fail_if_broken(&error);
+    }
+    let aside = directory.retired_path(key, STRAY_DIRECTORY);
+    if let Some(aside) = directory.rename(&path, aside).if_exists()? {
+        tracing::warn!(path = %aside.display(), "renamed a partition directory that could not be opened; it can be deleted when the partition is in sync");
+    }
+    Ok(())
 }

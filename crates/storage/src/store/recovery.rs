@@ -14,7 +14,7 @@ use super::awaiting_space::{AwaitingLog, LogsAwaitingSpace};
 use super::matching::{self, Listing};
 use super::open::{LockedDirectory, PartitionDirectory};
 use crate::directory::{Closed, Directory};
-use crate::error::{FailedLog, IoContext, OpenFailure, StorageError};
+use crate::error::{FailedLog, IfExists, IoContext, OpenFailure, StorageError};
 use crate::files::Folder;
 use crate::log_loader::{self, LoadParams, LoadedLog};
 use crate::names::{self, FileKind, PARTITION_METADATA, SOUND};
@@ -173,10 +173,10 @@ impl Recovery {
         let mut bytes = 0;
         while let Some(named) = self.take_next() {
             let point = directory.checkpoint_of(&named.key).recovery_point.unwrap_or_default();
-            match log_loader::unflushed_bytes(&named.folder, point) {
+            match log_loader::unflushed_bytes(&named.folder, point).if_exists() {
                 Err(error) if error.is_disk_failure() => directory.fail(error),
-                // Opening the log will report other errors.
-                measured => bytes += measured.unwrap_or(0),
+                // Opening the log will report a lost folder and other errors.
+                measured => bytes += measured.ok().flatten().unwrap_or(0),
             }
         }
         bytes
@@ -206,7 +206,7 @@ pub(super) fn report_missing_folder(path: &Path) {
     log_grouped!(
         error,
         path.display(),
-        "the directory of a partition with records is missing; another replica will supply them. If there is none, put the directory back and restart the broker"
+        "the directory of a partition with records is missing; an in-sync replica will supply them. If there is none, put the directory back and restart the broker"
     );
 }
 
@@ -232,10 +232,13 @@ pub(super) fn open_at(
             folder.disk.remove_directory(&folder.path).doing("removing", &folder.path)?;
             return Ok(None);
         }
+        // No power cut explains this: the write of a checkpoint syncs the names of all folders.
+        Err(why) if !folder.disk.exists(&folder.path) => {
+            return Err(StorageError::corrupt(&folder.path, why).into());
+        }
         Err(why) => {
             let flaw = Some(classify(text.as_deref(), checkpoint, params.clean));
-            let damaged = if folder.disk.exists(&folder.path) { &identity } else { &folder.path };
-            return Err(Failure { id: None, flaw, error: StorageError::corrupt(damaged, why) });
+            return Err(Failure { id: None, flaw, error: StorageError::corrupt(&identity, why) });
         }
     };
     if expected.is_some_and(|expected| expected != id) {
