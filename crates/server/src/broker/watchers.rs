@@ -58,16 +58,15 @@ pub(super) fn register(
     let reconciler = Reconciler { node: node.clone(), channels: resources.channels.clone() };
     node.host.spawn_essential(&node.host.reconciler, "reconciler", reconciler.run(session.state()));
     node.spawn("log of changes", log_changes(node.clone()));
-    node.spawn("readiness", serve_when_unfenced(node.clone(), session.state()));
+    node.spawn("readiness", serve_when_unfenced(node.clone()));
     node.spawn("registration", log_registration_refusals(session.state()));
 }
 
-/// Serves clients once the controller has unfenced this registration, and the replicas know it.
-async fn serve_when_unfenced(node: Arc<Node>, mut status: watch::Receiver<BrokerStatus>) {
-    let registered = status.wait_for(|status| status.epoch.is_some());
-    let Ok(Some(epoch)) = registered.await.map(|status| status.epoch) else { return };
+/// Serves clients once the controller has unfenced this process, and the replicas know it. The process
+/// may register more than once until then, so no broker epoch identifies it.
+async fn serve_when_unfenced(node: Arc<Node>) {
     let is_unfenced = |image: &Arc<Image>| {
-        image.broker(node.id).is_some_and(|own| own.epoch == epoch && !own.fenced)
+        image.broker(node.id).is_some_and(|own| own.incarnation == node.incarnation && !own.fenced)
     };
     let mut images = node.quorum.images();
     let Ok(unfenced) = images.wait_for(is_unfenced).await.map(|image| image.version()) else {
