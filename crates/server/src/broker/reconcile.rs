@@ -18,7 +18,7 @@ use futures::StreamExt;
 use millrace_config::broker;
 use millrace_host::log_limited;
 use millrace_metadata::{Delta, Image, Partition, Resource};
-use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, PartitionId};
+use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, PartitionId, TopicName};
 use millrace_quorum::BrokerStatus;
 use millrace_replication::{ClusterView, PeerView};
 use millrace_rpc::{PeerChannels, PeerListener};
@@ -180,17 +180,19 @@ impl Reconciler {
     /// partition. Such a directory has no log that could be deleted when the partition leaves.
     async fn rename_unusable_strays(&self, image: &Image) {
         let store = &self.node.broker().store;
-        for (topic, index) in store.failed_partitions() {
+        let mut strays = store.failed_partitions();
+        strays.retain(|&(ref topic, index)| {
             let named = image.topic_named(topic.as_str()).map(|topic| topic.id);
             let partition = named.and_then(|topic| image.partition(PartitionId { topic, index }));
-            if self.has_replica(partition) {
-                continue;
-            }
+            !self.has_replica(partition)
+        });
+        let rename = |(topic, index): (TopicName, i32)| async move {
             if let Err(error) = store.rename_failed_to_stray(&topic, index).await {
                 log_limited!(error, format!("{topic}-{index}"), %topic, index, %error,
                     "cannot rename a stray log");
             }
-        }
+        };
+        futures::stream::iter(strays).for_each_concurrent(RENAMES_AT_A_TIME, rename).await;
     }
 }
 

@@ -10,6 +10,7 @@ use millrace_host::disk::OpenMode;
 use millrace_host::{Host, Worker};
 use millrace_model::{DirectoryId, Offset, PartitionId, TopicName};
 
+use super::open_failures::GiveUp;
 use super::waking::{Retiring, Waking};
 use super::{OpenDirectory, StoreInner};
 use crate::checkpoints;
@@ -41,9 +42,20 @@ pub(super) enum MakerJob {
     /// Remove the checkpoint entries of an awake log, whose folder is about to be renamed.
     Forget(LogName, Reply<()>),
     /// Give up a log that failed to open.
-    GiveUp(LogName, Reply<()>),
+    GiveUp(GiveUp),
     /// Open a dormant log for the scrub.
     Inspect(PartitionId, Reply<Arc<Log>>),
+}
+
+impl MakerJob {
+    /// Whether the job may concern the folder with this name.
+    fn may_concern(&self, name: &LogName) -> bool {
+        match self {
+            MakerJob::Create(job) => job.topic == name.0 && job.id.index == name.1,
+            MakerJob::Forget(own, _) | MakerJob::GiveUp(GiveUp { name: own, .. }) => own == name,
+            MakerJob::Retire(id, ..) | MakerJob::Inspect(id, _) => id.index == name.1,
+        }
+    }
 }
 
 /// A log to wake or to make.
@@ -99,7 +111,11 @@ impl StoreInner {
     fn make_all(&self, jobs: Vec<MakerJob>) {
         let mut wakes: Vec<Waking> = Vec::new();
         let mut retiring: Vec<Retiring> = Vec::new();
+        let mut giving_up: Vec<GiveUp> = Vec::new();
         for job in jobs {
+            if giving_up.iter().any(|earlier| job.may_concern(&earlier.name)) {
+                self.give_up_all(std::mem::take(&mut giving_up));
+            }
             let id = match &job {
                 MakerJob::Create(job) => Some(job.id),
                 MakerJob::Retire(id, ..) | MakerJob::Inspect(id, _) => Some(*id),
@@ -122,10 +138,11 @@ impl StoreInner {
                     self.forget_offsets(&name);
                     let _ = reply.send(Ok(()));
                 }
-                MakerJob::GiveUp(name, reply) => _ = reply.send(self.rename_failed_to_stray(&name)),
+                MakerJob::GiveUp(job) => giving_up.push(job),
                 MakerJob::Inspect(id, reply) => _ = reply.send(self.inspect(id)),
             }
         }
+        self.give_up_all(giving_up);
         self.finish_wakes(wakes);
         retiring.into_iter().for_each(|folder| folder.finish(self));
     }

@@ -7,11 +7,18 @@ use millrace_model::{PartitionId, TopicName};
 use tokio::sync::oneshot;
 
 use super::making::MakerJob;
-use super::{OpenDirectory, Store, StoreInner};
+use super::{Store, StoreInner};
 use crate::checkpoints;
 use crate::directory::{Closed, Directory};
 use crate::error::{IfExists, OpenFailure, StorageError};
 use crate::names::{self, LogName, STRAY_DIRECTORY};
+use crate::writer::Reply;
+
+/// A job to give up a log that failed to open.
+pub(super) struct GiveUp {
+    pub(super) name: LogName,
+    reply: Reply<()>,
+}
 
 impl Store {
     /// Why the directory of this partition failed to open; `None` if it did not. A log
@@ -35,15 +42,16 @@ impl Store {
     }
 
     /// Renames the directory of a partition that failed to open with `-stray`, if there is one. Its
-    /// files stay. If the directory is missing, forgets that it had records.
+    /// files stay. If the directory is missing, forgets that it had records. Concurrent calls share
+    /// their syncs.
     pub async fn rename_failed_to_stray(
         &self,
         topic: &TopicName,
         index: i32,
     ) -> Result<(), StorageError> {
-        let key = (topic.clone(), index);
+        let name = (topic.clone(), index);
         let (reply, done) = oneshot::channel();
-        self.0.makers.of(topic, index).submit(MakerJob::GiveUp(key, reply));
+        self.0.makers.of(topic, index).submit(MakerJob::GiveUp(GiveUp { name, reply }));
         done.await.unwrap_or_else(|_| Err(StorageError::closed()))
     }
 }
@@ -60,26 +68,41 @@ impl StoreInner {
         }
     }
 
-    /// Runs on the maker of the name, so no new folder can take the name meanwhile.
-    pub(super) fn rename_failed_to_stray(&self, key: &LogName) -> Result<(), StorageError> {
+    /// Gives up logs of different names, with one write of each directory's checkpoints. Runs on the
+    /// maker of the names, so no new folder can take them meanwhile.
+    pub(super) fn give_up_all(&self, jobs: Vec<GiveUp>) {
         if self.closed.load(Ordering::SeqCst) {
-            return Err(StorageError::closed());
+            // Their callers see that the reply channels are closed.
+            return;
         }
-        self.forget_missing(key, None);
-        if !self.unusable.lock().contains_key(key) {
-            return Ok(());
-        }
-        // Just after a move, the checkpoints of two directories name a log.
-        for OpenDirectory { directory, .. } in &self.directories {
-            if directory.kept.lock().get(key) == Some(&Closed::Damaged) {
-                directory.stop_keeping(key);
-                set_aside(directory, key).inspect_err(|_| {
-                    directory.kept.lock().insert(key.clone(), Closed::Damaged);
-                })?;
+        let released = Vec::from_iter(jobs.iter().map(|job| self.stop_keeping_failed(&job.name)));
+        for (GiveUp { name, reply }, directories) in jobs.into_iter().zip(released) {
+            let mut result = Ok(());
+            for directory in directories {
+                if let Err(error) = set_aside(directory, &name) {
+                    directory.kept.lock().insert(name.clone(), Closed::Damaged);
+                    result = Err(error);
+                }
             }
+            if result.is_ok() {
+                self.unusable.lock().remove(&name);
+            }
+            let _ = reply.send(result);
         }
-        self.unusable.lock().remove(key);
-        Ok(())
+    }
+
+    /// Returns the directories that kept a failed log. Just after a move, the checkpoints of two name it.
+    fn stop_keeping_failed(&self, name: &LogName) -> Vec<&Directory> {
+        self.forget_missing(name, None);
+        if !self.unusable.lock().contains_key(name) {
+            return Vec::new();
+        }
+        let keeps =
+            |directory: &&Directory| directory.kept.lock().get(name) == Some(&Closed::Damaged);
+        let keepers =
+            Vec::from_iter(self.directories.iter().map(|open| &*open.directory).filter(keeps));
+        keepers.iter().for_each(|directory| directory.stop_keeping(name));
+        keepers
     }
 }
 
