@@ -145,7 +145,16 @@ pub(crate) fn note_cleaned(log: &Log, end: Offset, generation: u64) -> Result<()
 /// Lowers the recovery point of a log to `to`, before it is truncated. It lowers the high watermark
 /// too, or a start would take what was cut off for lost records.
 pub(crate) fn lower_recovery_point(log: &Log, to: Offset) -> Result<(), StorageError> {
-    change(&log.directory(), log.name(), |entry| {
+    lower_ends(&log.directory(), log.name(), to)
+}
+
+/// Lowers all offsets that say how far a log reaches, durably.
+pub(crate) fn lower_ends(
+    directory: &Directory,
+    name: LogName,
+    to: Offset,
+) -> Result<(), StorageError> {
+    change(directory, name, |entry| {
         entry.recovery_point = entry.recovery_point.map(|point| point.min(to));
         entry.cleaned = entry.cleaned.map(|cleaned| cleaned.min(to));
         entry.high_watermark = entry.high_watermark.map(|committed| committed.min(to));

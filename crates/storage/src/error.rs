@@ -205,6 +205,10 @@ impl StorageError {
         matches!(self, StorageError::Io { source, .. } if !of_content.contains(&source.kind()))
     }
 
+    pub(crate) fn is_denied(&self) -> bool {
+        matches!(self, StorageError::Io { source, .. } if source.kind() == io::ErrorKind::PermissionDenied)
+    }
+
     pub(crate) fn is_missing_file(&self) -> bool {
         matches!(self, StorageError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }

@@ -4,7 +4,7 @@
 //! point on are scanned with checksums, and the log is truncated at the first batch that is not
 //! whole. Batches before the recovery point were durable. If one of them has a wrong checksum, it
 //! is recorded as damaged, so that replication fetches it again. If more is missing there, the log
-//! is not opened, and its files are not changed.
+//! is not opened, and its files are not changed, until an operator accepts the loss.
 
 mod gaps;
 pub(crate) mod progress;
@@ -28,7 +28,7 @@ use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::index::{ALL_IN_FILE, MAX_UNWRITTEN_ENTRIES};
 use crate::log::LogState;
-use crate::names::{self, FileKind, LEADER_EPOCHS, LOG_STARTS, RECOVERY_POINTS};
+use crate::names::{self, ACCEPT_LOSS, FileKind, LEADER_EPOCHS, LOG_STARTS, RECOVERY_POINTS};
 use crate::producers::{self, ProducerStates, TxnIndexBuilder, snapshot_files};
 use crate::scan::{Scanner, Step};
 use crate::segment::{self, Extent, RebuiltSegment, Segment};
@@ -51,6 +51,8 @@ pub(crate) struct LoadParams {
     pub(crate) clean: bool,
     /// Bytes of the logs may be in the page cache only.
     maybe_unsynced: bool,
+    /// Whether [`ACCEPT_LOSS`] counts. A dormant log must end where its row says.
+    pub(crate) may_accept_loss: bool,
     pub(crate) settings: Arc<LogSettings>,
     pub(crate) progress: RecoveryProgress,
 }
@@ -61,12 +63,13 @@ impl LoadParams {
         let settings = Arc::new(directory.context.options.default_settings.clone());
         let progress = RecoveryProgress::new(&directory.context.host, &directory.path, logs);
         let maybe_unsynced = directory.maybe_unsynced;
-        LoadParams { directory, clean, maybe_unsynced, settings, progress }
+        LoadParams { directory, clean, maybe_unsynced, may_accept_loss: true, settings, progress }
     }
 
     /// The parameters for one dormant log. Its files were synced before it got its row.
     pub(crate) fn of_dormant(directory: Arc<Directory>, clean: bool) -> LoadParams {
-        LoadParams { maybe_unsynced: false, ..LoadParams::new(directory, clean, 1) }
+        let params = LoadParams::new(directory, clean, 1);
+        LoadParams { maybe_unsynced: false, may_accept_loss: false, ..params }
     }
 }
 
@@ -78,6 +81,8 @@ pub(crate) struct LoadedLog {
     pub(crate) cut_bytes: u64,
     /// The bases of segments that do not end where the next one begins. They must be verified.
     pub(crate) suspects: Vec<Offset>,
+    /// An operator has accepted that the log may end before its checkpoints.
+    pub(crate) accepts_loss: bool,
 }
 
 /// Opens one log.
@@ -86,6 +91,8 @@ struct LogLoader<'a> {
     params: &'a LoadParams,
     recovery_point: Offset,
     high_watermark: Offset,
+    /// The log may end before its checkpoints, also within a batch.
+    accepts_loss: bool,
     now: Timestamp,
     /// The log is compacted up to this offset.
     cleaned: Option<Offset>,
@@ -125,6 +132,7 @@ pub(crate) fn open(
         params,
         recovery_point: checkpoint.recovery_point.unwrap_or_default(),
         high_watermark: checkpoint.high_watermark.unwrap_or_default(),
+        accepts_loss: params.may_accept_loss && names.contains(ACCEPT_LOSS),
         now: params.directory.context.host.clock.wall(),
         cleaned: checkpoint.cleaned,
         adopted_gaps: (maybe_kafkas && !names.contains(names::ADOPTED)).then(Vec::new),
@@ -141,6 +149,10 @@ pub(crate) fn open(
     loader.mark_missing_start(&mut bases, log_start)?;
     loader.found.end = bases.first().copied().unwrap_or(log_start);
     loader.open_segments(&bases)?;
+    if !loader.accepts_loss {
+        // A dormant log has proved whole. The order must not hold for a later loss.
+        loader.remove(ACCEPT_LOSS)?;
+    }
     match loader.finish_adoption() {
         // The next start tries again.
         Ok(()) | Err(StorageError::NoSpace) => loader.finish(log_start),
@@ -149,6 +161,11 @@ pub(crate) fn open(
 }
 
 impl LogLoader<'_> {
+    /// Whether the files end as a clean shutdown has left them.
+    fn ends_cleanly(&self) -> bool {
+        self.params.clean && !self.accepts_loss
+    }
+
     fn remove(&mut self, name: &str) -> Result<(), StorageError> {
         if self.names.remove(name) { self.folder.remove(name) } else { Ok(()) }
     }
@@ -208,7 +225,7 @@ impl LogLoader<'_> {
 
     fn open_segments(&mut self, bases: &[Offset]) -> Result<(), StorageError> {
         let point = self.recovery_point;
-        let first_scanned = if self.params.clean { bases.len() } else { floor(bases, point) };
+        let first_scanned = if self.ends_cleanly() { bases.len() } else { floor(bases, point) };
         for (place, base) in bases.iter().enumerate() {
             if !self.continues_at(*base, place > first_scanned)? {
                 let why = "the end of the segment before it is lost";
@@ -223,7 +240,7 @@ impl LogLoader<'_> {
                 break;
             }
         }
-        if self.found.end < point {
+        if self.found.end < point && !self.accepts_loss {
             let why = format!(
                 "it ends at offset {}, but {RECOVERY_POINTS} says that it was durable up to {point}",
                 self.found.end
@@ -355,7 +372,7 @@ impl LogLoader<'_> {
             self.keep_scanned(rebuilt)?;
             return Ok(true);
         };
-        if rebuilt.end < self.recovery_point {
+        if rebuilt.end < self.recovery_point && !self.accepts_loss {
             let why = format!(
                 "{why} at offset {}, but everything up to {} was durable",
                 rebuilt.end, self.recovery_point
@@ -397,7 +414,7 @@ impl LogLoader<'_> {
     fn finish(mut self, mut log_start: Offset) -> Result<LoadedLog, StorageError> {
         let jitter_ms = self.jitter_ms();
         let mut epochs = std::mem::take(&mut self.found.epochs).known();
-        if self.params.clean && log_start > self.found.end {
+        if self.ends_cleanly() && log_start > self.found.end {
             tracing::error!(
                 directory = %self.folder.path.display(), %log_start, end = %self.found.end,
                 "ignoring {LOG_STARTS}, which says that this log begins behind its end"
@@ -430,10 +447,11 @@ impl LogLoader<'_> {
         (state.producers, state.snapshot_end) =
             load_producers(&extents, log_start..end, committed, self.now)?;
         state.high_watermark = committed;
-        state.missing_records_end = (self.high_watermark > end).then_some(self.high_watermark);
+        let lacks_records = self.high_watermark > end && !self.accepts_loss;
+        state.missing_records_end = lacks_records.then_some(self.high_watermark);
         state.epochs = epochs;
         state.damages = damages;
-        if !self.params.clean && scanned.is_empty() {
+        if !self.ends_cleanly() && scanned.is_empty() {
             // Recovery syncs only the logs that it has scanned. This one had no segment, and its
             // directory may be as new as that of a log that was just made.
             state.directory_unsynced.store(true, Ordering::Relaxed);
@@ -443,7 +461,8 @@ impl LogLoader<'_> {
             scanned.iter().filter(|base| (extents[0].0.base..state.active().base).contains(base));
         state.unsynced_closed_segments = closed.copied().collect();
         suspects.retain(|base| *base >= state.live_segments()[0].base);
-        Ok(LoadedLog { state, scanned: scanned.len(), cut_bytes, suspects })
+        let accepts_loss = self.accepts_loss;
+        Ok(LoadedLog { state, scanned: scanned.len(), cut_bytes, suspects, accepts_loss })
     }
 }
 

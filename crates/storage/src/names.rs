@@ -22,6 +22,9 @@ pub(crate) const REPLICA_TABLE: &str = ".millrace-replicas";
 pub(crate) const NEW_REPLICA_TABLE: &str = ".millrace-replicas.tmp";
 /// Exists in the directory of a partition that Kafka or format 1 made, once its gaps are recorded.
 pub(crate) const ADOPTED: &str = ".millrace-adopted";
+/// An operator makes this file in the directory of a partition, to accept that records are missing at
+/// the end of its log. The next start removes it.
+pub(crate) const ACCEPT_LOSS: &str = "accept-loss";
 /// The identity of a log directory.
 pub(crate) const META_PROPERTIES: &str = "meta.properties";
 /// Logs are compacted up to these offsets.

@@ -135,7 +135,7 @@ async fn commit(log: &Log) {
 }
 
 /// Runs a task for each index at once.
-async fn for_all<F>(count: i32, task: impl Fn(i32) -> F)
+pub async fn for_all<F>(count: i32, task: impl Fn(i32) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {

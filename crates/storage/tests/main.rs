@@ -16,6 +16,7 @@ mod gaps;
 mod idle_logs;
 mod kafka;
 mod key_index;
+mod lost_ends;
 mod moving;
 mod overlap;
 mod pausing;

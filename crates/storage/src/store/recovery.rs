@@ -13,11 +13,12 @@ use millrace_model::{Offset, PartitionId, TopicName};
 use super::awaiting_space::{AwaitingLog, LogsAwaitingSpace};
 use super::matching::{self, Listing};
 use super::open::{LockedDirectory, PartitionDirectory};
+use crate::checkpoints;
 use crate::directory::{Closed, Directory};
 use crate::error::{FailedLog, IfExists, IoContext, OpenFailure, StorageError};
 use crate::files::Folder;
 use crate::log_loader::{self, LoadParams, LoadedLog};
-use crate::names::{self, FileKind, PARTITION_METADATA, SOUND};
+use crate::names::{self, ACCEPT_LOSS, FileKind, PARTITION_METADATA, SOUND};
 use crate::text_files::{self, LogCheckpoint};
 
 /// The number of threads, unless it is set. Many small logs mostly wait for short reads, which a disk
@@ -228,8 +229,13 @@ pub(super) fn open_at(
     let topic = text.as_deref().ok_or_else(|| "it is missing".to_owned());
     let id = match topic.and_then(text_files::decode_partition_metadata) {
         Ok(topic) => PartitionId { topic, index: key.1 },
-        Err(_) if !checkpoint.has_records() && has_no_batches(folder)? => {
-            folder.disk.remove_directory(&folder.path).doing("removing", &folder.path)?;
+        Err(_) if may_begin_anew(params, folder, checkpoint)? => {
+            if checkpoint.has_records() {
+                accept_loss(params, named, checkpoint, Offset::ZERO)?;
+            }
+            let removed =
+                folder.disk.remove_directory(&folder.path).doing("removing", &folder.path);
+            removed.map_err(|error| blame_owner(folder, error))?;
             return Ok(None);
         }
         // No power cut explains this: the write of a checkpoint syncs the names of all folders.
@@ -251,7 +257,44 @@ pub(super) fn open_at(
         let synced = folder.list().and_then(|names| folder.sync_named(&names));
         synced.and_then(|()| folder.sync()).map_err(failed)?;
     }
+    if log.accepts_loss {
+        accept_loss(params, named, checkpoint, log.state.log_end).map_err(failed)?;
+    }
     Ok(Some((id, log)))
+}
+
+/// Whether a folder without an identity has no batches, and either had none or may lose them.
+fn may_begin_anew(
+    params: &LoadParams,
+    folder: &Folder,
+    checkpoint: LogCheckpoint,
+) -> Result<bool, StorageError> {
+    let is_accepted =
+        || params.may_accept_loss && folder.disk.exists(&folder.path.join(ACCEPT_LOSS));
+    Ok((!checkpoint.has_records() || is_accepted()) && has_no_batches(folder)?)
+}
+
+/// Forgets the records of a log from `end` on, as an operator has ordered. The order is removed last, so
+/// a crash repeats this, and a later loss needs a new order.
+fn accept_loss(
+    params: &LoadParams,
+    PartitionDirectory { folder, key }: &PartitionDirectory,
+    checkpoint: LogCheckpoint,
+    end: Offset,
+) -> Result<(), StorageError> {
+    checkpoints::lower_ends(&params.directory, key.clone(), end)?;
+    let former_end = checkpoint.recovery_point.max(checkpoint.high_watermark).unwrap_or_default();
+    if former_end > end {
+        tracing::warn!(path = %folder.path.display(), %end, %former_end, "accepting that records are lost at the end of this log, as its file {ACCEPT_LOSS} orders; their offsets are used again");
+    }
+    folder.remove(ACCEPT_LOSS).map_err(|error| blame_owner(folder, error))?;
+    folder.sync()
+}
+
+/// An operator may have made a folder as another user. That fails this log, and not the whole disk.
+fn blame_owner(folder: &Folder, error: StorageError) -> StorageError {
+    let why = "the broker may not remove files here; give this folder to the user that runs the broker, and restart it";
+    if error.is_denied() { StorageError::corrupt(&folder.path, why) } else { error }
 }
 
 /// The kind of failure of an unreadable `partition.metadata`. After a power cut a small unsynced

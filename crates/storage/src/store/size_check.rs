@@ -5,17 +5,16 @@
 //! that the row is outdated, and hides records from consumers.
 
 use std::io;
-use std::path::Path;
 use std::sync::Weak;
 use std::time::Duration;
 
-use millrace_host::Disk;
 use millrace_host::disk::OpenMode;
 use millrace_model::PartitionId;
 
 use super::StoreInner;
 use crate::directory::Directory;
-use crate::names::{self, FileKind};
+use crate::files::Folder;
+use crate::names::{self, ACCEPT_LOSS, FileKind};
 use crate::table::RowState;
 
 /// The check pauses after so many rows, which leaves the disk to the clients.
@@ -51,10 +50,9 @@ fn check_rows(
     let rows = Vec::from_iter(rows);
     drop(table);
     for (id, row) in rows.iter().filter(|(_, row)| row.state == RowState::Dormant) {
-        let folder = directory.path.join(names::partition(&row.topic, id.index));
+        let path = directory.path.join(names::partition(&row.topic, id.index));
         // A log that has woken meanwhile loses files by right. A failing disk is found by its next use.
-        let differs = segment_bytes(inner.context.host.disk.as_ref(), &folder)
-            .is_ok_and(|bytes| bytes != row.size_bytes);
+        let differs = differs(&inner.context.folder(path), row.size_bytes).unwrap_or(false);
         let is_unchanged = || {
             let table = directory.table.lock();
             let newest = table.get(*id).filter(|newest| newest.state == RowState::Dormant);
@@ -67,12 +65,18 @@ fn check_rows(
     rows.last().map(|(id, _)| *id)
 }
 
-fn segment_bytes(disk: &dyn Disk, folder: &Path) -> io::Result<u64> {
+/// Whether the segments in a folder have another size. If the log is whole, this removes an order to
+/// accept a loss, which must not hold for a later one.
+fn differs(folder: &Folder, expected_bytes: u64) -> io::Result<bool> {
+    let entries = folder.disk.list(&folder.path)?;
     let mut bytes = 0;
-    for entry in disk.list(folder)? {
+    for entry in &entries {
         if matches!(names::parse_file(&entry.name), Some((_, FileKind::Log))) {
-            bytes += disk.open(&folder.join(&entry.name), OpenMode::Read)?.len()?;
+            bytes += folder.disk.open(&folder.path.join(&entry.name), OpenMode::Read)?.len()?;
         }
     }
-    Ok(bytes)
+    if bytes == expected_bytes && entries.iter().any(|entry| entry.name == ACCEPT_LOSS) {
+        folder.remove(ACCEPT_LOSS).and_then(|()| folder.sync()).map_err(io::Error::other)?;
+    }
+    Ok(bytes != expected_bytes)
 }

@@ -1,0 +1,150 @@
+//! Logs that have lost their end or their folder are given up, or an operator accepts the loss.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use millrace_host::disk::{OpenMode, replace_file};
+use millrace_model::Offset;
+use millrace_storage::OpenFailure;
+
+use crate::dormant::{A_WHILE, Machine, for_all};
+use crate::support::*;
+
+/// What a log of two batches has lost.
+#[derive(Clone, Copy, Debug)]
+enum Loss {
+    Folder,
+    LastBatch,
+    LastByte,
+}
+
+impl Loss {
+    fn inflict(self, machine: &Machine, index: i32) {
+        let folder = format!("/data/t-{index}");
+        let segment = format!("{folder}/{:020}.log", 0);
+        let disk = &machine.host.disk;
+        let shorten = |kept: fn(u64) -> u64| {
+            let file = disk.open(Path::new(&segment), OpenMode::ReadWrite).unwrap();
+            file.set_len(kept(file.len().unwrap())).unwrap();
+        };
+        match self {
+            Loss::Folder => disk.remove_directory(Path::new(&folder)).unwrap(),
+            Loss::LastBatch => shorten(|size| size / 2),
+            Loss::LastByte => shorten(|size| size - 1),
+        }
+    }
+
+    fn end_afterwards(self) -> Offset {
+        match self {
+            Loss::Folder => Offset(0),
+            Loss::LastBatch | Loss::LastByte => Offset(3),
+        }
+    }
+}
+
+fn accept_loss(machine: &Machine, index: i32) {
+    let folder = Path::new("/data").join(format!("t-{index}"));
+    machine.host.disk.create_directories(&folder).unwrap();
+    replace_file(&*machine.host.disk, &folder.join("accept-loss"), Bytes::new()).unwrap();
+}
+
+async fn is_damaged(machine: &Machine, index: i32) -> bool {
+    machine.wake(index).await.is_err()
+        && machine.store.unusable(&topic("t"), index) == Some(OpenFailure::Damaged)
+}
+
+async fn check_acceptance(loss: Loss, is_dormant: bool) {
+    let case = format!("{loss:?}, dormant: {is_dormant}");
+    let machine = Machine::new().await;
+    for index in 0..2 {
+        if is_dormant {
+            machine.write_and_sleep(index, 2).await;
+        } else {
+            machine.write(index, 2).await;
+        }
+    }
+    let machine =
+        machine.restart(|machine| (0..2).for_each(|index| loss.inflict(machine, index))).await;
+    assert!(is_damaged(&machine, 0).await && is_damaged(&machine, 1).await, "{case}");
+
+    // The acceptance outlasts a power cut, and leaves the other log damaged.
+    let machine = machine.restart(|machine| accept_loss(machine, 0)).await.crash().await;
+    let log = machine.wake(0).await.unwrap();
+    assert_eq!(log.bounds().log_end, loss.end_afterwards(), "{case}");
+    assert_eq!(log.missing_records_end(), None, "{case}");
+    assert!(is_damaged(&machine, 1).await, "{case}");
+
+    // A later loss needs an acceptance of its own.
+    machine.write(0, 1).await;
+    let machine = machine.restart(|machine| Loss::LastByte.inflict(machine, 0)).await;
+    assert!(is_damaged(&machine, 0).await, "{case}");
+}
+
+#[test]
+fn an_accepted_loss_holds_for_one_log_and_one_time() {
+    for loss in [Loss::Folder, Loss::LastBatch, Loss::LastByte] {
+        for is_dormant in [false, true] {
+            simulate(check_acceptance(loss, is_dormant));
+        }
+    }
+}
+
+#[test]
+fn an_acceptance_in_a_whole_log_costs_no_record_and_is_used_up() {
+    simulate(async {
+        let machine = Machine::new().await;
+        machine.write(0, 2).await;
+        machine.write_and_sleep(1, 2).await;
+        let machine =
+            machine.restart(|machine| (0..2).for_each(|index| accept_loss(machine, index))).await;
+        assert_eq!(machine.wake(0).await.unwrap().bounds().log_end, Offset(6));
+        tokio::time::sleep(A_WHILE).await;
+        let shorten =
+            |machine: &Machine| (0..2).for_each(|index| Loss::LastBatch.inflict(machine, index));
+        let mut machine = machine.restart(shorten).await;
+        // The dormant log is opened by a start only after a wake has found its damage.
+        for _ in 0..2 {
+            assert!(is_damaged(&machine, 0).await && is_damaged(&machine, 1).await);
+            machine = machine.restart(|_| {}).await;
+        }
+    });
+}
+
+#[test]
+fn many_lost_logs_share_the_syncs_when_they_are_given_up() {
+    simulate(async {
+        const LOGS: i32 = 100;
+        let machine = Machine::new().await;
+        for index in 0..LOGS {
+            machine.write(index, 1).await;
+        }
+        let lose_all =
+            |machine: &Machine| (0..LOGS).for_each(|index| Loss::Folder.inflict(machine, index));
+        let machine = machine.restart(lose_all).await;
+        tokio::time::sleep(A_WHILE).await;
+        let before = machine.sim.syncs();
+        let give_up = |index| {
+            let store = machine.store.clone();
+            async move { store.rename_failed_to_stray(&topic("t"), index).await.unwrap() }
+        };
+        for_all(LOGS, give_up).await;
+        let syncs = machine.sim.syncs() - before;
+        assert!(syncs <= 16, "{syncs}");
+        assert_eq!(machine.crash().await.store.failed_partitions(), []);
+    });
+}
+
+#[test]
+fn a_log_is_made_anew_right_behind_the_job_that_gives_it_up() {
+    simulate(async {
+        let machine = Machine::new().await;
+        machine.write(0, 2).await;
+        let machine = machine.restart(|machine| Loss::LastBatch.inflict(machine, 0)).await;
+        let name = topic("t");
+        let (given_up, log) =
+            tokio::join!(biased; machine.store.rename_failed_to_stray(&name, 0), machine.wake(0));
+        given_up.unwrap();
+        assert_eq!(log.unwrap().bounds().log_end, Offset(0));
+        assert!(machine.names("/data").contains(&"t-0".to_owned()));
+    });
+}
