@@ -118,6 +118,7 @@ impl Replica {
         self.shared.host.tasks.spawn(async move {
             let restarts = matches!(job, Job::Restart(_));
             let first_batches = if restarts { replica.lock().first_batches.take() } else { None };
+            replica.warn_of_lost_records(&log, job);
             loop {
                 let done = match job {
                     Job::Open => return,
@@ -154,6 +155,22 @@ impl Replica {
             replica.act(|inner, log, now, fx| inner.core.job_done(job, log, now, fx));
             replica.follow_tier_start();
         });
+    }
+
+    /// Warns if a job deletes committed records, unless that is to fetch a damaged log again.
+    fn warn_of_lost_records(&self, log: &Log, job: Job) {
+        let (Job::Cut(kept_end) | Job::Restart(kept_end)) = job else { return };
+        let from = kept_end.max(log.bounds().log_start);
+        let to = log.high_watermark_checkpoint();
+        if from < to && log.damaged_from().is_none() {
+            log_grouped!(
+                warn,
+                format!("{}-{}", self.topic, self.id.index),
+                "deleting committed records, since the leader does not have them; unless an unclean election, an accepted loss or compaction explains that, check the leader's disk",
+                %from,
+                %to
+            );
+        }
     }
 
     fn job_failed(self: &Arc<Self>, error: &StorageError) {

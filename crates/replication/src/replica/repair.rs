@@ -64,11 +64,12 @@ impl Replica {
     async fn report_damage(&self, epoch: LeaderEpoch) {
         let replaced = self.shared.link.replica_damaged(self.id, epoch).await;
         let partition = self.id;
+        let topic = &self.topic;
         if replaced {
-            tracing::warn!(%partition, %epoch, "this replica is damaged and has left the ISR; it will fetch its log again")
+            tracing::warn!(%partition, %topic, %epoch, "this replica is damaged and has left the ISR; it will fetch its log again")
         } else {
             log_limited!(
-                warn, partition, %partition, %epoch,
+                warn, partition, %partition, %topic, %epoch,
                 "this replica is damaged, and no other replica can take its place yet; start the other brokers of the partition if they are down"
             )
         }
@@ -79,7 +80,7 @@ impl Replica {
         let partition = self.id;
         if assignment.is_only_eligible_leader(self.shared.node) {
             log_limited!(
-                error, partition, %partition,
+                error, partition, %partition, topic = %self.topic,
                 "the partition takes no requests: its last in-sync replica lacks committed records \
                  that another replica may have; compare the replicas with dump-log, and follow \
                  \"Damaged data\" in the manual to let the longest one lead"
@@ -111,7 +112,7 @@ impl Replica {
         let is_spare = assignment.can_be_refetched() && !self.is_known_to_leader_of(&assignment);
         if is_spare || (matches!(assignment, Assignment::Lead(_)) && !promised) {
             if !is_spare && failure == OpenFailure::MissingTopicId {
-                tracing::error!(partition = %self.id, "this replica leads without its committed records, which page-cache durability had not synced; they are lost");
+                tracing::error!(partition = %self.id, topic = %self.topic, "this replica leads without its committed records, which page-cache durability had not synced; they are lost");
             }
             let store = &self.shared.store;
             return store.rename_failed_to_stray(&self.topic, self.id.index).await;
@@ -132,9 +133,10 @@ impl Replica {
             return;
         };
         let partition = self.id;
+        let topic = &self.topic;
         let mut pause = FIRST_PAUSE;
         tracing::error!(
-            %partition, %end, %committed,
+            %partition, %topic, %end, %committed,
             "records that were committed are missing at the end of this log; it stays out of \
              replication until another replica leads"
         );
@@ -149,7 +151,7 @@ impl Replica {
                 assignment.can_be_refetched() && self.is_known_to_leader_of(&assignment);
             if !may_be_added && !assignment.others_may_have_more(self.shared.node, durability) {
                 if matches!(assignment, Assignment::Lead(_)) {
-                    tracing::error!(%partition, %end, %committed, "this replica leads without the missing records; they are lost");
+                    tracing::error!(%partition, %topic, %end, %committed, "this replica leads without the missing records; they are lost");
                 }
                 log.accept_missing_records();
                 return;

@@ -129,17 +129,22 @@ impl Case<'_> {
     }
 
     fn damaged(&self) -> Finding {
-        let report = self.facts.brokers[&self.id].report.as_ref();
-        let replicas =
-            counted(report.map_or(0, |report| report.damaged_replicas as usize), "replica");
+        let replicas = counted(self.damaged_replicas_of(self.id), "replica");
         let problem = format!("broker {} has damaged or missing records in {replicas}", self.id);
         let advice = "its log names them, and it fetches them again if another replica has them; \
                       if damage returns, replace the disk";
+        let if_it_stays = "if this finding stays, partitions that it leads may take no requests; \
+                           follow \"Damaged data\" in the manual";
         Check::DamagedData
             .found(Severity::Critical, problem)
             .step(advice, [])
-            .step("if this finding stays, follow \"Damaged data\" in the manual", [])
+            .step(if_it_stays, [])
             .step(WATCH, self.watch())
+    }
+
+    fn damaged_replicas_of(&self, id: BrokerId) -> usize {
+        let report = self.facts.brokers.get(&id).and_then(|broker| broker.report.as_ref());
+        report.map_or(0, |report| report.damaged_replicas as usize)
     }
 
     fn idle(&self) -> Finding {
@@ -155,22 +160,24 @@ impl Case<'_> {
         let behind = || impact.below_min_insync.iter().chain(&impact.under_replicated);
         let leaders =
             BTreeSet::from_iter(behind().filter_map(|name| facts.partitions[*name].leader));
+        let has_damaged_leader = leaders.iter().any(|leader| self.damaged_replicas_of(*leader) > 0);
         let problem = format!("broker {id} is behind the leaders on {}", named("broker", leaders));
         let throttled =
             behind().map(|(topic, _)| topic).filter(|topic| settings::is_throttled(facts, topic));
         let throttled = BTreeSet::from_iter(throttled);
-        if throttled.is_empty() {
+        let finding = if throttled.is_empty() {
             let advice = "after a restart, wait while it catches up; otherwise check the network \
                           between these brokers, and their logs";
-            return Check::ReplicasBehind
-                .warning(problem)
-                .step(advice, [])
-                .step(WATCH, self.watch());
-        }
-        let lift = throttled.into_iter().map(|topic| settings::lift_throttle(commands, topic));
-        Check::ReplicasBehind
-            .warning(format!("{problem}, and replication is throttled"))
-            .step("remove the throttle", lift)
+            Check::ReplicasBehind.warning(problem).step(advice, []).step(WATCH, self.watch())
+        } else {
+            let lift = throttled.into_iter().map(|topic| settings::lift_throttle(commands, topic));
+            Check::ReplicasBehind
+                .warning(format!("{problem}, and replication is throttled"))
+                .step("remove the throttle", lift)
+        };
+        let warning = "a leader's broker has damaged or missing records; if its log names one of \
+                       these partitions, this broker may have their only copy, so keep its files";
+        if has_damaged_leader { finding.step(warning, []) } else { finding }
     }
 
     fn add_impact(&self, mut finding: Finding) -> Finding {

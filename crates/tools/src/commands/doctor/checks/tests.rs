@@ -91,6 +91,10 @@ fn a_missing_replica_is_blamed_on_one_cause() {
         broker(facts, 3).report = Some(NodeReport { damaged_replicas: 12, ..Default::default() });
         leave_isr(facts, 3);
     });
+    check("Critical damaged-data, Warning replicas-behind", "may have their only copy", |facts| {
+        broker(facts, 1).report = Some(NodeReport { damaged_replicas: 1, ..Default::default() });
+        leave_isr(facts, 3);
+    });
     check("Warning replicas-behind, Warning throttle", "replication is throttled", |facts| {
         inherit(facts, keys::THROTTLED_REPLICAS[0], "*");
         leave_isr(facts, 3);
