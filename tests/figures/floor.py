@@ -1,100 +1,95 @@
-"""What the kernel takes to replicate records, without a broker. No Millrace runs.
+"""What replicating records costs at the least on this machine, and what Millrace takes beyond that.
 
-    tests/run figures floor [--seconds 5] [--folder DIR]
+    tests/run figures floor [--seconds 5] [--rounds 3] [--folder DIR]
 
-A producer sends to a leader over loopback. The leader writes what it got to a file, and passes it on to two followers.
-They write it too and acknowledge, and then the leader does. Each is a process with one thread and one buffer, and
-nothing is checked or synced. The figures are the CPU of the leader and the followers together.
+Three bare brokers (tests/figures/bare_broker) and three of Millrace take the same loads in turn, at both durabilities.
+A bare broker only passes requests on and appends them to a file. The figures are medians of the rounds. The CPU is
+that of all three brokers.
 """
-import argparse, os, resource, socket, tempfile, time
-from collections.abc import Callable
+import argparse, json, os, socket, tempfile, time
+from collections import defaultdict
+from itertools import islice, product
+from statistics import median
 
-ACKNOWLEDGEMENT = b"k"
-# Name, bytes of a message, and messages a second. A flood has no rate.
-LOADS = [("flood", 1_000_000, 0), ("light", 1_024, 300), ("steady", 1_024, 5_000)]
+from harness.cluster import SYSTEMS, Cluster, wait
+from harness.cost import process_seconds
+from processes import DEADLINE, TOP, begin, end_all, free_ports, output_of
+from single_broker import BINARY
 
+LOADS = {
+    "300 records/s": "--throughput 300",
+    "5,000 records/s": "--throughput 5000",
+    "flood": "--producers 2 --linger-ms 5 --batch-size 262144",
+}
+DURABILITIES = {"page-cache": SYSTEMS["millrace-page-cache"], "fsync": SYSTEMS["millrace"]}
+FIGURES = ["CPU a record, µs", "p50, ms", "p99, ms"]
 
-def connected_pair() -> tuple[socket.socket, socket.socket]:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        near = socket.create_connection(server.getsockname())
-        far, _ = server.accept()
-    for end in (near, far):
-        end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return near, far
-
-
-def replicate(source: socket.socket, followers: list[socket.socket], size: int, folder: str) -> None:
-    """Serves messages of `size` bytes until the source has no more."""
-    message = bytearray(size)
-    with tempfile.TemporaryFile(dir=folder, buffering=0) as log:
-        while source.recv_into(message, size, socket.MSG_WAITALL):
-            for follower in followers:
-                follower.sendall(message)
-            log.write(message)
-            for follower in followers:
-                follower.recv(1)
-            source.sendall(ACKNOWLEDGEMENT)
-        for follower in followers:
-            follower.shutdown(socket.SHUT_WR)
-        # Freeing the file's pages is no part of the load.
-        report_cpu(source)
+# The address of a cluster, and the ids of its processes.
+Brokers = tuple[str, list[int]]
 
 
-def report_cpu(source: socket.socket) -> None:
-    used = resource.getrusage(resource.RUSAGE_SELF)
-    source.sendall(f"{used.ru_stime} {used.ru_utime}\n".encode())
+def start_bare(program: str, durability: str, folder: str) -> Brokers:
+    ports = list(islice(free_ports(), 3))
+    pids = [begin([program, str(node), folder, durability, *map(str, ports)]).pid for node in (1, 2, 3)]
+    wait("the bare brokers listen", lambda: all(map(listens, ports)))
+    return f"127.0.0.1:{ports[0]}", pids
 
 
-def fork(work: Callable[[], None]) -> int:
-    if not (child := os.fork()):
+def start_millrace(durability: str, folder: str) -> Brokers:
+    cluster = Cluster(DURABILITIES[durability], folder)
+    return cluster.bootstrap, [broker.process.pid for broker in cluster.brokers]
+
+
+def listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def produce(bootstrap: str, load: str, seconds: float) -> dict:
+    options = f"{load} --replication-factor 3 --duration {seconds} --warm-up 0 -o json --quiet"
+    return json.loads(output_of(BINARY, "bench", "produce", "--bootstrap-server", bootstrap, *options.split()))
+
+
+def measure(brokers: Brokers, load: str, seconds: float) -> list[float]:
+    """The figures of one load, after a second of it that does not count."""
+    bootstrap, pids = brokers
+    produce(bootstrap, load, 1)
+    os.sync()
+    before = sum(map(process_seconds, pids))
+    result = produce(bootstrap, load, seconds)
+    cpu = sum(map(process_seconds, pids)) - before
+    return [cpu / result["records"] * 1e6, result["latency_ms"]["p50"], result["latency_ms"]["p99"]]
+
+
+def one_turn(bare_program: str | None, durability: str, options: argparse.Namespace) -> dict[str, list[float]]:
+    """The figures of each load on a new cluster: of bare brokers, or without their program of Millrace."""
+    DEADLINE[0] = time.time() + 120
+    with tempfile.TemporaryDirectory(prefix="millrace-floor-", dir=options.folder) as folder:
         try:
-            work()
+            brokers = start_bare(bare_program, durability, folder) if bare_program else start_millrace(durability, folder)
+            return {name: measure(brokers, load, options.seconds) for name, load in LOADS.items()}
         finally:
-            os._exit(0)
-    return child
-
-
-def produce(leader: socket.socket, size: int, rate: int, seconds: float) -> int:
-    """Sends one message at a time, and returns how many were acknowledged."""
-    message = os.urandom(size)
-    began = time.monotonic()
-    sent = 0
-    while (elapsed := time.monotonic() - began) < seconds:
-        if rate:
-            time.sleep(max(sent / rate - elapsed, 0))
-        leader.sendall(message)
-        leader.recv(1)
-        sent += 1
-    leader.shutdown(socket.SHUT_WR)
-    return sent
-
-
-def measure(size: int, rate: int, seconds: float, folder: str) -> tuple[int, float, float]:
-    """Messages, and seconds of CPU in the kernel and outside it."""
-    to_leader, from_producer = connected_pair()
-    to_first, at_first = connected_pair()
-    to_second, at_second = connected_pair()
-    children = [fork(lambda: replicate(from_producer, [to_first, to_second], size, folder)),
-                fork(lambda: replicate(at_first, [], size, folder)),
-                fork(lambda: replicate(at_second, [], size, folder))]
-    messages = produce(to_leader, size, rate, seconds)
-    # The leader reports first. By then it reads no more from its followers.
-    reports = [end.makefile().readline().split() for end in (to_leader, to_first, to_second)]
-    for child in children:
-        os.waitpid(child, 0)
-    return messages, sum(float(kernel) for kernel, _ in reports), sum(float(user) for _, user in reports)
+            end_all()
 
 
 def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--seconds", type=float, default=5)
-    parser.add_argument("--folder", default=tempfile.gettempdir())
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--folder")
     options = parser.parse_args()
-    print("| load | unit | units a second | CPU in the kernel, µs a unit | CPU of Python, µs a unit |\n|---|---|---|---|---|")
-    for name, size, rate in LOADS:
-        messages, kernel, user = measure(size, rate, options.seconds, options.folder)
-        print(f"| {name} | {'record' if rate else 'MB'} | {messages / options.seconds:,.0f} "
-              f"| {kernel / messages * 1e6:,.0f} | {user / messages * 1e6:,.0f} |", flush=True)
+    rounds: dict[tuple[str, str, bool], list[list[float]]] = defaultdict(list)
+    with tempfile.TemporaryDirectory() as folder:
+        program = f"{folder}/bare-broker"
+        output_of("rustc", "--edition", "2024", "-O", f"{TOP}/tests/figures/bare_broker/main.rs", "-o", program)
+        for _, durability, is_bare in product(range(options.rounds), DURABILITIES, (True, False)):
+            for load, figures in one_turn(program if is_bare else None, durability, options).items():
+                rounds[durability, load, is_bare].append(figures)
+    print("| durability | load | figure | bare | Millrace | ratio |\n|---|---|---|---|---|---|")
+    for durability, load, (index, figure) in product(DURABILITIES, LOADS, enumerate(FIGURES)):
+        bare, millrace = (median(figures[index] for figures in rounds[durability, load, is_bare]) for is_bare in (True, False))
+        print(f"| {durability} | {load} | {figure} | {bare:,.2f} | {millrace:,.2f} | {millrace / bare:.2f} |")
 
 
-main()
+if __name__ == "__main__":
+    main()
