@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use millrace_testkit::{Cluster, Options};
+use millrace_tests::load::Pace;
 use millrace_tests::run::TOPIC;
 use millrace_tests::{Run, Workload};
 
@@ -21,7 +22,9 @@ fn expect_no_fence(cluster: &Cluster) {
 #[test]
 fn thirty_brokers_restarted() {
     let options = Options::three().nodes(BROKERS).controllers(CONTROLLERS.len()).default_times();
-    let workload = Workload { partitions: BROKERS as i32, ..Workload::default() };
+    // Each record travels alone here, so the usual pace would leave two cores no time for the restarts.
+    let pace = Pace { per_second: 200, ..Pace::default() };
+    let workload = Workload { partitions: BROKERS as i32, pace, ..Workload::default() };
     let mut run = Run::start("thirty brokers restarted", &options, &workload);
     for id in run.cluster.ids() {
         run.strike(id, Cluster::stop);
