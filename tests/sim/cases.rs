@@ -68,6 +68,7 @@ const REGRESSIONS: &[(u64, &str)] = &[
         500_644,
         "a log that could not be made for one I/O error stayed away, though its disk was used on",
     ),
+    (960_129, "a node with one checkpoint of the metadata had purged the log before it"),
     (
         1_000_289,
         "without acknowledgements a producer went on to who had led, which closed its connections",

@@ -3,7 +3,8 @@
 //! A file is `magic u32, length u32, crc32c u32`, then `millrace.raft.CheckpointHeader` of that
 //! length, which holds length and checksum of the image that follows. The newest two are kept: if
 //! the newest cannot be read, the other one and the log make the same image. The log does not lead up to
-//! a checkpoint from the leader, so that one is kept twice.
+//! a checkpoint from the leader, so that one is kept twice. A start removes damaged files, and makes up
+//! for a missing second one.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ use millrace_rpc::proto::raft;
 use prost::Message;
 
 use crate::sealing::{Kind, Sealing};
-use crate::types::{Snapshot, SnapshotMeta};
+use crate::types::{LogId, Snapshot, SnapshotMeta};
 use crate::wire::{self, invalid_data};
 
 pub(crate) const MAGIC: u32 = 0x4d52_4350;
@@ -76,20 +77,40 @@ pub(crate) fn save(
     Ok(())
 }
 
+/// Copies the newest checkpoint, if it is the only one that reaches a log which begins after `purged`.
+pub(crate) fn keep_spare(disk: &dyn Disk, directory: &Path, purged: LogId) -> io::Result<()> {
+    let least = format!("{:020}", purged.index);
+    if names(disk, directory)?.iter().filter(|name| **name > least).count() >= KEPT {
+        return Ok(());
+    }
+    let only = newest(disk, directory)?;
+    only.map_or(Ok(()), |only| save(disk, directory, &only, Source::Leader))
+}
+
 /// The newest readable checkpoint; damaged ones are logged and skipped. The caller must check that
 /// the log continues where this checkpoint ends.
 pub(crate) fn newest(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Snapshot>> {
+    Ok(search(disk, directory)?.0)
+}
+
+/// Like [`newest`], and also the damaged files that it has skipped.
+pub(crate) fn search(
+    disk: &dyn Disk,
+    directory: &Path,
+) -> io::Result<(Option<Snapshot>, Vec<PathBuf>)> {
+    let mut damaged = Vec::new();
     for name in names(disk, directory)?.iter().rev() {
         let path = directory.join(name);
         match read(disk, &path) {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                damaged.push(path.clone());
                 let path = path.display();
                 log_limited!(error, path, %error, "skipped damaged checkpoint {path}; check the disk");
             }
-            outcome => return outcome.map(Some),
+            outcome => return outcome.map(|found| (Some(found), damaged)),
         }
     }
-    Ok(None)
+    Ok((None, damaged))
 }
 
 pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Snapshot> {
@@ -132,6 +153,21 @@ mod tests {
             RealDisk.open(&damaged, OpenMode::ReadWrite).unwrap().set_len(7).unwrap();
             assert_eq!(newest(&RealDisk, dir.path()).unwrap().unwrap().meta, checkpoint(90).meta);
         }
+    }
+
+    #[test]
+    fn a_checkpoint_is_copied_only_if_no_other_reaches_the_log() {
+        let dir = tempfile::tempdir().unwrap();
+        for index in [5, 90] {
+            save(&RealDisk, dir.path(), &checkpoint(index), Source::OwnLog).unwrap();
+        }
+        let kept_after = |purged| {
+            keep_spare(&RealDisk, dir.path(), log_id(1, purged)).unwrap();
+            let files = names(&RealDisk, dir.path()).unwrap().into_iter();
+            Vec::from_iter(files.map(|name| read(&RealDisk, &dir.path().join(name)).unwrap().meta))
+        };
+        assert_eq!(kept_after(5), [checkpoint(5).meta, checkpoint(90).meta]);
+        assert_eq!(kept_after(6), [checkpoint(90).meta, checkpoint(90).meta]);
     }
 
     #[test]

@@ -1,7 +1,9 @@
-//! Checkpoints by bytes of log. openraft counts only entries, and one entry may create 10,000 topics.
+//! Asks for checkpoints by bytes of log, and purges the log that checkpoints have made needless.
 //!
-//! A start replays at most about as many bytes as its checkpoint has, and the bytes of all checkpoints
-//! stay in proportion to those of the log.
+//! openraft counts only entries, and one entry may create 10,000 topics. With bytes, a start replays at
+//! most about as many as its checkpoint has, and all checkpoints stay in proportion to the log.
+//!
+//! The log behind the second newest checkpoint always stays, in case the newest is damaged.
 
 use std::sync::atomic::Ordering;
 
@@ -10,6 +12,10 @@ use openraft::async_runtime::watch::WatchReceiver;
 use crate::log::LogStore;
 use crate::member::Member;
 use crate::state_machine::Published;
+
+/// How much of a log of small entries stays before the newest checkpoint, in checkpoints. A node that
+/// lags by less needs no checkpoint from the leader.
+const CHECKPOINTS_OF_LOG: u64 = 2;
 
 /// Follows the applied entries until the quorum stops.
 pub(crate) fn run(
@@ -21,14 +27,14 @@ pub(crate) fn run(
     let sizes = published.checkpoints.clone();
     async move {
         let raft = &member.raft;
+        let timing = &member.options.timing;
         let mut tally = Tally::after(None);
         while applied.changed().await.is_ok() {
             let end = applied.borrow_and_update().last.map_or(0, |last| last.index + 1);
             let newest = raft.data_metrics().borrow_watched().snapshot.map(|last| last.index);
             if newest != tally.checkpoint {
-                // The log behind the second newest checkpoint stays, in case the newest is damaged.
-                if let Some(older) = tally.checkpoint.filter(|_| tally.has_asked)
-                    && raft.trigger().purge_log(older).await.is_err()
+                if let Some(last) = tally.last_to_purge(newest, timing.entries_per_checkpoint)
+                    && raft.trigger().purge_log(last).await.is_err()
                 {
                     return;
                 }
@@ -36,7 +42,7 @@ pub(crate) fn run(
             }
             tally.bytes += log.bytes(tally.end..end);
             tally.end = tally.end.max(end);
-            let least = member.options.timing.bytes_per_checkpoint;
+            let least = timing.bytes_per_checkpoint;
             if !tally.has_asked && tally.bytes > least.max(sizes.bytes.load(Ordering::Relaxed)) {
                 tally.has_asked = true;
                 if raft.trigger().snapshot().await.is_err() {
@@ -61,5 +67,31 @@ struct Tally {
 impl Tally {
     fn after(checkpoint: Option<u64>) -> Tally {
         Tally { checkpoint, end: checkpoint.map_or(0, |last| last + 1), bytes: 0, has_asked: false }
+    }
+
+    /// The index up to which the log may be purged once the checkpoint `newest` follows this one.
+    fn last_to_purge(&self, newest: Option<u64>, entries_per_checkpoint: u64) -> Option<u64> {
+        let older = self.checkpoint?;
+        if self.has_asked {
+            return Some(older);
+        }
+        let kept = CHECKPOINTS_OF_LOG.saturating_mul(entries_per_checkpoint);
+        Some(newest?.checked_sub(kept)?.min(older))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_purge_passes_the_older_checkpoint() {
+        let by_entries = |older, newest| Tally::after(older).last_to_purge(Some(newest), 20);
+        assert_eq!(by_entries(None, 100), None);
+        assert_eq!(by_entries(Some(10), 30), None);
+        assert_eq!(by_entries(Some(80), 100), Some(60));
+        assert_eq!(by_entries(Some(20), 100), Some(20));
+        let by_bytes = Tally { has_asked: true, ..Tally::after(Some(80)) };
+        assert_eq!(by_bytes.last_to_purge(Some(83), 20), Some(80));
     }
 }

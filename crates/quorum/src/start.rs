@@ -24,10 +24,6 @@ use crate::{
 /// The quorum's directory within the metadata directory.
 pub const METADATA_FOLDER: &str = "__millrace_metadata";
 
-/// Entries kept beyond the newest checkpoint, in checkpoints: the one before it must still be
-/// enough to start from.
-const CHECKPOINTS_OF_LOG: u64 = 2;
-
 /// Commits that may wait for the state machine. Beyond them openraft waits too, and answers no heartbeat. A
 /// node that applies slowly or loads a large snapshot stays below this for minutes.
 const MAX_WAITING_APPLIES: u64 = 65_536;
@@ -68,8 +64,8 @@ fn config(options: &QuorumOptions, cluster_id: &str) -> Result<Config, QuorumErr
         enable_leader_restore: Some(false),
         broadcast_submitted_on_append: Some(true),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(timing.entries_per_checkpoint),
-        max_in_snapshot_log_to_keep: CHECKPOINTS_OF_LOG * timing.entries_per_checkpoint,
-        purge_batch_size: timing.entries_per_checkpoint / 8 + 1,
+        // openraft does not know where the older checkpoint ends, so `checkpoint_trigger` purges.
+        max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: 2 * timing.entries_per_checkpoint,
         state_machine_channel_size: Some(MAX_WAITING_APPLIES),
         install_snapshot_timeout: 60_000,
@@ -93,6 +89,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let machine = Machine::open(&host, directory, log.purged(), published.clone()).await?;
     let checkpoint_end = published.applied.borrow().last;
     log.skip_to_checkpoint(checkpoint_end).await?;
+    machine.keep_spare(log.purged()).await?;
     let config = Arc::new(config(&options, cluster_id)?);
     let network = Network::new(peers.clone(), host.metadata.clone());
     let raft = Raft::new(peers.me, config, network, log.clone(), machine).await;

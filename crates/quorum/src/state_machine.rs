@@ -5,7 +5,7 @@
 //! publishes them and frees the old ones.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -89,7 +89,8 @@ struct Files {
 
 impl Machine {
     /// Loads the newest checkpoint. The log begins after `purged`, so the metadata is damaged if the
-    /// checkpoint ends before that.
+    /// checkpoint ends before that. Otherwise damaged checkpoints are removed, since they would count
+    /// among the two that are kept.
     pub(crate) async fn open(
         host: &Host,
         directory: PathBuf,
@@ -102,7 +103,7 @@ impl Machine {
         let files = Files { disk, directory, tasks, any: Arc::default(), counts };
         let mut machine =
             Machine { host: host.clone(), files, state: AppliedState::default(), published };
-        let found = machine.files.read().await?;
+        let (found, damaged) = machine.files.on_disk(checkpoint::search).await?;
         if purged > found.as_ref().and_then(|found| found.meta.last_log_id) {
             return Err(invalid_data(format!(
                 "the metadata log in {} begins after entry {}, and no checkpoint that can be read \
@@ -116,7 +117,24 @@ impl Machine {
             machine.files.any.store(true, Ordering::Release);
             machine.install(image, &meta).await;
         }
+        for path in damaged {
+            machine.files.on_disk(move |disk, _| disk.remove_file(&path)).await?;
+        }
         Ok(machine)
+    }
+
+    /// Makes sure that the next start can do without any one checkpoint. The log begins after `purged`.
+    pub(crate) async fn keep_spare(&self, purged: Option<LogId>) -> io::Result<()> {
+        let Some(purged) = purged else { return Ok(()) };
+        let kept = self.files.on_disk(move |disk, path| checkpoint::keep_spare(disk, path, purged));
+        match kept.await {
+            Err(error) if is_full(&error) => {
+                let path = self.files.directory.display();
+                tracing::warn!("no space is left for a second checkpoint; free some in {path}");
+                Ok(())
+            }
+            outcome => outcome,
+        }
     }
 
     async fn install(&mut self, image: Image, meta: &SnapshotMeta) {
@@ -183,21 +201,27 @@ impl Application {
 }
 
 impl Files {
-    async fn read(&self) -> io::Result<Option<Snapshot>> {
+    /// Runs `work` with the directory, on a thread that may wait for the disk.
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn Disk, &Path) -> T + Send + 'static,
+    ) -> T {
         let disk = self.disk.clone();
         let directory = self.directory.clone();
-        self.tasks.blocking(move || checkpoint::newest(&*disk, &directory)).await
+        self.tasks.blocking(move || work(&*disk, &directory)).await
+    }
+
+    async fn read(&self) -> io::Result<Option<Snapshot>> {
+        self.on_disk(checkpoint::newest).await
     }
 
     /// Waits while the disk is full. The log keeps the checkpoint's entries until it is saved.
     async fn save(&self, checkpoint: &Snapshot, source: Source) -> io::Result<()> {
         self.counts.bytes.store(checkpoint.snapshot.len() as u64, Ordering::Relaxed);
         loop {
-            let disk = self.disk.clone();
-            let directory = self.directory.clone();
             let saved = checkpoint.clone();
             let saving =
-                self.tasks.blocking(move || checkpoint::save(&*disk, &directory, &saved, source));
+                self.on_disk(move |disk, path| checkpoint::save(disk, path, &saved, source));
             match saving.await {
                 Err(error) if is_full(&error) => {
                     let path = self.directory.display();

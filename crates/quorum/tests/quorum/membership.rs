@@ -1,5 +1,6 @@
 //! Forming a quorum, and nodes that come, go, lag and lose their disks.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use millrace_model::BrokerId;
@@ -103,6 +104,7 @@ fn a_lagging_node_gets_a_checkpoint() {
     cluster.start(lagging).unwrap();
     cluster.wait_for_setting("last", "1");
     cluster.wait_for_setting("a3", "199");
+    assert!(cluster.quorum(lagging).metrics().checkpoints_loaded > 0);
     // What it got is on its disk as well.
     cluster.kill(lagging);
     cluster.start(lagging).unwrap();
@@ -129,6 +131,53 @@ fn few_large_entries_make_checkpoints_from_which_a_node_starts() {
     cluster.kill(node);
     cluster.start(node).unwrap();
     cluster.wait_for_setting("last", "1");
+}
+
+fn checkpoint_files(cluster: &Cluster) -> Vec<PathBuf> {
+    let files = cluster.contents_of_disks().into_iter().map(|(path, ..)| path);
+    files.filter(|path| path.extension().is_some_and(|end| end == "checkpoint")).collect()
+}
+
+fn restart_with_newest_checkpoint_damaged(cluster: &mut Cluster) {
+    cluster.kill(1);
+    std::fs::write(checkpoint_files(cluster).last().unwrap(), "rotted").unwrap();
+    cluster.start(1).unwrap();
+    cluster.wait_for_controller();
+}
+
+/// A node that catches up applies many entries at once, so its first checkpoint can come late.
+#[test]
+fn a_node_starts_although_its_only_checkpoint_is_damaged() {
+    trace();
+    let mut cluster = Cluster::started(1, 1);
+    cluster.wait_for_controller();
+    (0..100).for_each(|value| cluster.confirm("a", &value.to_string()));
+    cluster.kill(1);
+    cluster.timing = Timing { entries_per_checkpoint: 20, ..Timing::default() };
+    cluster.start(1).unwrap();
+    until("a checkpoint is made", || {
+        (cluster.quorum(1).metrics().checkpoint_end > 100).then_some(())
+    });
+    cluster.wait_for_controller();
+    cluster.confirm("last", "1");
+    restart_with_newest_checkpoint_damaged(&mut cluster);
+    cluster.wait_for_setting("last", "1");
+}
+
+#[test]
+fn a_node_starts_although_one_checkpoint_after_the_other_is_damaged() {
+    trace();
+    let mut cluster = Cluster::new(1, 1);
+    cluster.timing = Timing { entries_per_checkpoint: 20, ..Timing::default() };
+    cluster.start_all();
+    cluster.wait_for_controller();
+    (0..100).for_each(|value| cluster.confirm("a", &value.to_string()));
+    // No new checkpoint makes up for the damaged ones.
+    cluster.timing = Timing::default();
+    for _ in 0..3 {
+        restart_with_newest_checkpoint_damaged(&mut cluster);
+        cluster.wait_for_setting("a", "99");
+    }
 }
 
 #[test]
