@@ -11,7 +11,7 @@ use millrace_host::{Disk, DiskFile, RwLock};
 use millrace_model::Offset;
 
 use crate::error::{IfExists, IoContext, StorageError};
-use crate::names::{self, FileKind};
+use crate::names::{self, ACCEPT_LOSS, FileKind};
 
 /// A directory of the file system, usually that of one partition.
 pub(crate) struct Folder {
@@ -116,6 +116,18 @@ impl Folder {
     pub(crate) fn remove(&self, name: &str) -> Result<(), StorageError> {
         let path = self.path.join(name);
         self.call("removing", &path, |disk| disk.remove_file(&path)).if_exists().map(drop)
+    }
+
+    /// Durably removes an operator's order to accept a loss, so that it holds for no later one.
+    pub(crate) fn end_acceptance(&self) -> Result<(), StorageError> {
+        self.remove(ACCEPT_LOSS).map_err(|error| self.blame_owner(error))?;
+        self.sync()
+    }
+
+    /// An operator may have made the folder as another user. That fails this log, and not the whole disk.
+    pub(crate) fn blame_owner(&self, error: StorageError) -> StorageError {
+        let why = "the broker may not remove files here; give this folder to the user that runs the broker, and restart it";
+        if error.is_denied() { StorageError::corrupt(&self.path, why) } else { error }
     }
 
     /// Syncs the names in the folder.

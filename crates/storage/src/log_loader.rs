@@ -149,9 +149,9 @@ pub(crate) fn open(
     loader.mark_missing_start(&mut bases, log_start)?;
     loader.found.end = bases.first().copied().unwrap_or(log_start);
     loader.open_segments(&bases)?;
-    if !loader.accepts_loss {
-        // A dormant log has proved whole. The order must not hold for a later loss.
-        loader.remove(ACCEPT_LOSS)?;
+    if !loader.accepts_loss && loader.names.remove(ACCEPT_LOSS) {
+        // A dormant log has proved whole.
+        folder.end_acceptance()?;
     }
     match loader.finish_adoption() {
         // The next start tries again.

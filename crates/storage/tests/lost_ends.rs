@@ -111,6 +111,27 @@ fn an_acceptance_in_a_whole_log_costs_no_record_and_is_used_up() {
 }
 
 #[test]
+fn an_acceptance_that_a_wake_has_removed_stays_away_after_a_power_cut() {
+    simulate(async {
+        // A power cut loses only some of the changes that are not synced.
+        const LOGS: i32 = 16;
+        let machine = Machine::new().await;
+        for index in 0..LOGS {
+            machine.write_and_sleep(index, 2).await;
+        }
+        tokio::time::sleep(A_WHILE).await;
+        (0..LOGS).for_each(|index| accept_loss(&machine, index));
+        for index in 0..LOGS {
+            machine.wake(index).await.unwrap();
+        }
+        machine.sim.crash();
+        let disk = machine.sim.mount();
+        let has_order = |index| disk.exists(Path::new(&format!("/data/t-{index}/accept-loss")));
+        assert!(!(0..LOGS).any(has_order));
+    });
+}
+
+#[test]
 fn many_lost_logs_share_the_syncs_when_they_are_given_up() {
     simulate(async {
         const LOGS: i32 = 100;

@@ -235,7 +235,7 @@ pub(super) fn open_at(
             }
             let removed =
                 folder.disk.remove_directory(&folder.path).doing("removing", &folder.path);
-            removed.map_err(|error| blame_owner(folder, error))?;
+            removed.map_err(|error| folder.blame_owner(error))?;
             return Ok(None);
         }
         // No power cut explains this: the write of a checkpoint syncs the names of all folders.
@@ -287,14 +287,7 @@ fn accept_loss(
     if former_end > end {
         tracing::warn!(path = %folder.path.display(), %end, %former_end, "accepting that records are lost at the end of this log, as its file {ACCEPT_LOSS} orders; their offsets are used again");
     }
-    folder.remove(ACCEPT_LOSS).map_err(|error| blame_owner(folder, error))?;
-    folder.sync()
-}
-
-/// An operator may have made a folder as another user. That fails this log, and not the whole disk.
-fn blame_owner(folder: &Folder, error: StorageError) -> StorageError {
-    let why = "the broker may not remove files here; give this folder to the user that runs the broker, and restart it";
-    if error.is_denied() { StorageError::corrupt(&folder.path, why) } else { error }
+    folder.end_acceptance()
 }
 
 /// The kind of failure of an unreadable `partition.metadata`. After a power cut a small unsynced

@@ -9,6 +9,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use millrace_host::disk::OpenMode;
+use millrace_host::log_grouped;
 use millrace_model::PartitionId;
 
 use super::StoreInner;
@@ -75,8 +76,11 @@ fn differs(folder: &Folder, expected_bytes: u64) -> io::Result<bool> {
             bytes += folder.disk.open(&folder.path.join(&entry.name), OpenMode::Read)?.len()?;
         }
     }
-    if bytes == expected_bytes && entries.iter().any(|entry| entry.name == ACCEPT_LOSS) {
-        folder.remove(ACCEPT_LOSS).and_then(|()| folder.sync()).map_err(io::Error::other)?;
+    if bytes == expected_bytes
+        && entries.iter().any(|entry| entry.name == ACCEPT_LOSS)
+        && let Err(error) = folder.end_acceptance()
+    {
+        log_grouped!(warn, folder.path.display(), "cannot remove the file accept-loss from a log that lacks nothing", %error);
     }
     Ok(bytes != expected_bytes)
 }
