@@ -228,6 +228,8 @@ fn check_cluster_id(image: &Image, cluster_id: &str) -> Result<(), Refusal> {
 }
 
 fn find_partition(image: &Image, id: PartitionId) -> Result<&Partition, ErrorCode> {
-    image.topic(id.topic).ok_or(ErrorCode::UnknownTopicId)?;
-    image.partition(id).ok_or(ErrorCode::UnknownTopicOrPartition)
+    image.partition(id).ok_or_else(|| match image.topic(id.topic) {
+        Some(_) => ErrorCode::UnknownTopicOrPartition,
+        None => ErrorCode::UnknownTopicId,
+    })
 }

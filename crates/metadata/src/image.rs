@@ -24,7 +24,7 @@ use millrace_model::{
 };
 
 use crate::broker::{Broker, ControllerRegistration, Degradation};
-use crate::config::{Resource, ResourceKind};
+use crate::config::{ReplicationSettings, Resource, ResourceKind};
 use crate::feature::{RECORDS_FEATURE, RECORDS_IN_USE, SHARED_STATES};
 use crate::partition::{Partition, SharedState};
 use crate::record::UnknownFields;
@@ -65,6 +65,8 @@ pub struct Image {
     topics_by_name: OrdMap<TopicName, Arc<Topic>>,
     partitions: rows::Rows,
     configs: OrdMap<Resource, Arc<BTreeMap<String, String>>>,
+    /// What `configs` sets for all brokers. Every decision on a partition reads it.
+    cluster_settings: ReplicationSettings,
     security: security::Security,
     tiers: tiers::Tiers,
     erasures: erasures::Erasures,

@@ -264,6 +264,8 @@ impl Image {
         }
         if is_topic {
             self.follow_settings(&resource.name);
+        } else {
+            self.follow_cluster_settings();
         }
     }
 

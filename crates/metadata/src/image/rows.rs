@@ -3,6 +3,7 @@
 //! A row takes 16 bytes and its id 20. A change of all rows is one pass over memory, and leaves the
 //! ids shared with the older image.
 
+use std::cell::Cell;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -17,6 +18,15 @@ const MAX_CHUNK_ROWS: usize = 512;
 
 /// A chunk grows by this many rows, since doubling would waste half of its memory.
 const CHUNK_GROWTH: usize = 16;
+
+/// A look-up tries this many rows from [`LAST_FOUND`] on before it searches.
+const LOOK_AHEAD: usize = 16;
+
+thread_local! {
+    /// The chunk and the place where this thread has found its last row, in whichever image. Work on
+    /// many partitions goes by rising id, and asks for each several times. No result depends on this.
+    static LAST_FOUND: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
+}
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rows {
@@ -62,6 +72,19 @@ impl Rows {
 
     /// The number of the chunk in which `id` belongs, and its place there as a binary search gives it.
     fn locate(&self, id: PartitionId) -> (usize, Result<usize, usize>) {
+        let (number, from) = LAST_FOUND.get();
+        let ahead = self.chunks.get(number).and_then(|chunk| chunk.ids.get(from..));
+        let mut ahead = ahead.unwrap_or_default().iter().take(LOOK_AHEAD);
+        let found = match ahead.position(|known| *known == id) {
+            Some(distance) => (number, Ok(from + distance)),
+            None => self.search(id),
+        };
+        let (number, Ok(place) | Err(place)) = found;
+        LAST_FOUND.set((number, place));
+        found
+    }
+
+    fn search(&self, id: PartitionId) -> (usize, Result<usize, usize>) {
         let number = self.chunks.partition_point(|chunk| chunk.first <= id).saturating_sub(1);
         (number, self.chunks.get(number).map_or(Err(0), |chunk| chunk.ids.binary_search(&id)))
     }

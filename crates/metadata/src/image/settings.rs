@@ -53,7 +53,13 @@ impl Image {
     }
 
     pub(crate) fn cluster_settings(&self) -> ReplicationSettings {
-        self.parse_settings(&Resource::cluster(), names::LOG_FLUSH_INTERVAL_MESSAGES)
+        self.cluster_settings
+    }
+
+    /// Must follow each change of the settings of all brokers.
+    pub(super) fn follow_cluster_settings(&mut self) {
+        self.cluster_settings =
+            self.parse_settings(&Resource::cluster(), names::LOG_FLUSH_INTERVAL_MESSAGES);
     }
 
     /// `flush` is the name that Kafka's flush interval has for this kind of resource.

@@ -84,8 +84,11 @@ impl Store {
             }
             return Presence::Dormant(DormantLog::of(id, &row, directory));
         }
-        let name = (topic.clone(), id.index);
-        let is_kept = |open: &OpenDirectory| open.directory.kept.lock().contains_key(&name);
+        // A start asks for every replica, and the names of a million are in no cache.
+        let is_kept = |open: &OpenDirectory| {
+            let kept = open.directory.kept.lock();
+            !kept.is_empty() && kept.contains_key(&(topic.clone(), id.index))
+        };
         if self.0.directories.iter().any(is_kept) || self.0.directory_for(place).is_err() {
             return Presence::Unavailable;
         }
