@@ -28,7 +28,6 @@ class Broker:
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
             "log.dirs": self.data, "default.replication.factor": 1, "min.insync.replicas": 1,
             "offsets.topic.replication.factor": 1, "auto.create.topics.enable": "false",
-            "num.recovery.threads.per.data.dir": 2,
             "controller.quorum.voters": f"1@127.0.0.1:{controller}",
         }
         if system == "millrace":
