@@ -3,11 +3,11 @@
 //! A file is `magic u32, length u32, crc32c u32`, then `millrace.raft.CheckpointHeader` of that
 //! length, which holds length and checksum of the image that follows. The newest two are kept: if
 //! the newest cannot be read, the other one and the log make the same image. The log does not lead up to
-//! a checkpoint from the leader, so that one is kept twice. A start removes damaged files, and makes up
-//! for a missing second one.
+//! a checkpoint from the leader, so that one is kept twice. A start checks both files, and makes up for
+//! one that is damaged or missing.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use millrace_host::{Disk, disk, log_limited};
@@ -22,6 +22,9 @@ pub(crate) const MAGIC: u32 = 0x4d52_4350;
 /// The magic number, and the length and checksum of the header.
 const PREFIX_BYTES: usize = 12;
 pub(crate) const SUFFIX: &str = ".checkpoint";
+const COPY_SUFFIX: &str = ".copy.checkpoint";
+/// What [`disk::replace_file`] adds to the name of a file until it is whole.
+const UNFINISHED: &str = ".tmp";
 const KEPT: usize = 2;
 
 /// Where a checkpoint comes from.
@@ -31,16 +34,36 @@ pub(crate) enum Source {
     Leader,
 }
 
-fn path(directory: &Path, meta: &SnapshotMeta) -> PathBuf {
+fn name(meta: &SnapshotMeta) -> String {
     let (term, index) = meta.last_log_id.map_or((0, 0), |last| (last.leader_id.term, last.index));
-    directory.join(format!("{index:020}-{term:010}{SUFFIX}"))
+    format!("{index:020}-{term:010}{SUFFIX}")
+}
+
+/// The other name of a checkpoint that is kept twice.
+fn twin(name: &str) -> String {
+    match name.strip_suffix(COPY_SUFFIX) {
+        Some(stem) => format!("{stem}{SUFFIX}"),
+        None => name.replace(SUFFIX, COPY_SUFFIX),
+    }
 }
 
 fn names(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<String>> {
+    names_ending(disk, directory, SUFFIX)
+}
+
+fn names_ending(disk: &dyn Disk, directory: &Path, end: &str) -> io::Result<Vec<String>> {
     let entries = disk.list(directory)?.into_iter().map(|entry| entry.name);
-    let mut names: Vec<String> = entries.filter(|name| name.ends_with(SUFFIX)).collect();
+    let mut names: Vec<String> = entries.filter(|name| name.ends_with(end)).collect();
     names.sort();
     Ok(names)
+}
+
+/// A write that fails leaves nothing behind, since the log may need the space.
+fn write(disk: &dyn Disk, directory: &Path, name: &str, content: Bytes) -> io::Result<()> {
+    disk::replace_file(disk, &directory.join(name), content).inspect_err(|_| {
+        // The next start tries again.
+        let _ = disk.remove_file(&directory.join(format!("{name}{UNFINISHED}")));
+    })
 }
 
 /// Writes a checkpoint and removes all but the newest two.
@@ -61,11 +84,11 @@ pub(crate) fn save(
     content.put_u32(crc32c::crc32c(&header));
     content.put_slice(&header);
     content.put_slice(image);
-    let path = path(directory, &checkpoint.meta);
+    let name = name(&checkpoint.meta);
     let content = Sealing::of(disk, directory).seal(Kind::Checkpoint, content.freeze());
-    disk::replace_file(disk, &path, content.clone())?;
+    write(disk, directory, &name, content.clone())?;
     if source == Source::Leader {
-        disk::replace_file(disk, &path.with_extension(format!("copy{SUFFIX}")), content)?;
+        write(disk, directory, &twin(&name), content)?;
     }
     for name in names(disk, directory)?.iter().rev().skip(KEPT) {
         match disk.remove_file(&directory.join(name)) {
@@ -77,40 +100,49 @@ pub(crate) fn save(
     Ok(())
 }
 
-/// Copies the newest checkpoint, if it is the only one that reaches a log which begins after `purged`.
-pub(crate) fn keep_spare(disk: &dyn Disk, directory: &Path, purged: LogId) -> io::Result<()> {
-    let least = format!("{:020}", purged.index);
-    if names(disk, directory)?.iter().filter(|name| **name > least).count() >= KEPT {
-        return Ok(());
+/// Makes sure that the next start can do without any one checkpoint. Removes damaged and unfinished
+/// files, and copies the only checkpoint that reaches a log which begins after `purged`.
+///
+/// The caller must have found that the newest readable checkpoint and the log are whole.
+pub(crate) fn keep_spare(
+    disk: &dyn Disk,
+    directory: &Path,
+    purged: Option<LogId>,
+) -> io::Result<()> {
+    for name in names_ending(disk, directory, &format!("{SUFFIX}{UNFINISHED}"))? {
+        disk.remove_file(&directory.join(name))?;
     }
-    let only = newest(disk, directory)?;
-    only.map_or(Ok(()), |only| save(disk, directory, &only, Source::Leader))
+    let mut reaching = Vec::new();
+    for name in names(disk, directory)? {
+        let path = directory.join(&name);
+        match read(disk, &path) {
+            Ok(found) => reaching.extend((found.meta.last_log_id >= purged).then_some(name)),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                disk.remove_file(&path)?;
+                tracing::error!(%error, "removed damaged checkpoint {}; check the disk", path.display());
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    let (Some(_), [only]) = (purged, reaching.as_slice()) else { return Ok(()) };
+    let content = disk::read_file(disk, &directory.join(only), u64::MAX)?;
+    write(disk, directory, &twin(only), content.into())
 }
 
 /// The newest readable checkpoint; damaged ones are logged and skipped. The caller must check that
 /// the log continues where this checkpoint ends.
 pub(crate) fn newest(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Snapshot>> {
-    Ok(search(disk, directory)?.0)
-}
-
-/// Like [`newest`], and also the damaged files that it has skipped.
-pub(crate) fn search(
-    disk: &dyn Disk,
-    directory: &Path,
-) -> io::Result<(Option<Snapshot>, Vec<PathBuf>)> {
-    let mut damaged = Vec::new();
     for name in names(disk, directory)?.iter().rev() {
         let path = directory.join(name);
         match read(disk, &path) {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                damaged.push(path.clone());
                 let path = path.display();
                 log_limited!(error, path, %error, "skipped damaged checkpoint {path}; check the disk");
             }
-            outcome => return outcome.map(|found| (Some(found), damaged)),
+            outcome => return outcome.map(Some),
         }
     }
-    Ok((None, damaged))
+    Ok(None)
 }
 
 pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Snapshot> {
@@ -136,6 +168,7 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Snapshot> {
 mod tests {
     use super::*;
     use crate::types::log_id;
+    use millrace_host::disk::sim::SimDisk;
     use millrace_host::disk::{OpenMode, RealDisk};
 
     fn checkpoint(index: u64) -> Snapshot {
@@ -155,19 +188,49 @@ mod tests {
         }
     }
 
+    /// The last entry of each checkpoint after a start whose log begins after `purged`.
+    fn kept_by_start(disk: &dyn Disk, directory: &Path, purged: u64) -> Vec<u64> {
+        keep_spare(disk, directory, Some(log_id(1, purged))).unwrap();
+        let files = names_ending(disk, directory, "").unwrap().into_iter();
+        let kept = files.map(|name| read(disk, &directory.join(name)).unwrap());
+        kept.map(|found| found.meta.last_log_id.unwrap().index).collect()
+    }
+
     #[test]
-    fn a_checkpoint_is_copied_only_if_no_other_reaches_the_log() {
+    fn a_start_copies_a_checkpoint_only_if_no_other_reaches_the_log() {
         let dir = tempfile::tempdir().unwrap();
         for index in [5, 90] {
             save(&RealDisk, dir.path(), &checkpoint(index), Source::OwnLog).unwrap();
         }
-        let kept_after = |purged| {
-            keep_spare(&RealDisk, dir.path(), log_id(1, purged)).unwrap();
-            let files = names(&RealDisk, dir.path()).unwrap().into_iter();
-            Vec::from_iter(files.map(|name| read(&RealDisk, &dir.path().join(name)).unwrap().meta))
-        };
-        assert_eq!(kept_after(5), [checkpoint(5).meta, checkpoint(90).meta]);
-        assert_eq!(kept_after(6), [checkpoint(90).meta, checkpoint(90).meta]);
+        std::fs::write(dir.path().join("99.checkpoint.tmp"), "unfinished").unwrap();
+        assert_eq!(kept_by_start(&RealDisk, dir.path(), 5), [5, 90]);
+        assert_eq!(kept_by_start(&RealDisk, dir.path(), 6), [5, 90, 90]);
+    }
+
+    #[test]
+    fn a_start_makes_up_for_either_damaged_checkpoint() {
+        let dir = tempfile::tempdir().unwrap();
+        for index in [5, 90] {
+            save(&RealDisk, dir.path(), &checkpoint(index), Source::OwnLog).unwrap();
+        }
+        for damaged in [0, 0, 1] {
+            let damaged = dir.path().join(&names(&RealDisk, dir.path()).unwrap()[damaged]);
+            std::fs::write(damaged, "rotted").unwrap();
+            assert_eq!(kept_by_start(&RealDisk, dir.path(), 5), [90, 90]);
+        }
+    }
+
+    #[test]
+    fn a_checkpoint_that_finds_no_space_takes_none() {
+        let sim = SimDisk::new(1);
+        let disk = sim.mount();
+        let directory = Path::new("/metadata");
+        disk.create_directories(directory).unwrap();
+        save(&*disk, directory, &checkpoint(5), Source::OwnLog).unwrap();
+        sim.set_capacity(sim.used() + 10);
+        assert!(keep_spare(&*disk, directory, Some(log_id(1, 5))).is_err());
+        assert!(save(&*disk, directory, &checkpoint(9), Source::OwnLog).is_err());
+        assert_eq!(names_ending(&*disk, directory, "").unwrap(), [name(&checkpoint(5).meta)]);
     }
 
     #[test]
@@ -179,7 +242,7 @@ mod tests {
         assert_eq!(names(&RealDisk, dir.path()).unwrap().len(), 2);
         let found = newest(&RealDisk, dir.path()).unwrap().unwrap();
         assert_eq!(found.meta, checkpoint(15).meta);
-        let damaged = path(dir.path(), &checkpoint(15).meta);
+        let damaged = dir.path().join(name(&checkpoint(15).meta));
         let file = RealDisk.open(&damaged, OpenMode::ReadWrite).unwrap();
         let end = file.len().unwrap();
         file.write_at(&[Bytes::from_static(b"x")], end - 1).unwrap();

@@ -89,7 +89,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let machine = Machine::open(&host, directory, log.purged(), published.clone()).await?;
     let checkpoint_end = published.applied.borrow().last;
     log.skip_to_checkpoint(checkpoint_end).await?;
-    machine.keep_spare(log.purged()).await?;
+    machine.keep_spare(log.purged()).await;
     let config = Arc::new(config(&options, cluster_id)?);
     let network = Network::new(peers.clone(), host.metadata.clone());
     let raft = Raft::new(peers.me, config, network, log.clone(), machine).await;

@@ -89,8 +89,7 @@ struct Files {
 
 impl Machine {
     /// Loads the newest checkpoint. The log begins after `purged`, so the metadata is damaged if the
-    /// checkpoint ends before that. Otherwise damaged checkpoints are removed, since they would count
-    /// among the two that are kept.
+    /// checkpoint ends before that.
     pub(crate) async fn open(
         host: &Host,
         directory: PathBuf,
@@ -103,7 +102,7 @@ impl Machine {
         let files = Files { disk, directory, tasks, any: Arc::default(), counts };
         let mut machine =
             Machine { host: host.clone(), files, state: AppliedState::default(), published };
-        let (found, damaged) = machine.files.on_disk(checkpoint::search).await?;
+        let found = machine.files.read().await?;
         if purged > found.as_ref().and_then(|found| found.meta.last_log_id) {
             return Err(invalid_data(format!(
                 "the metadata log in {} begins after entry {}, and no checkpoint that can be read \
@@ -117,23 +116,15 @@ impl Machine {
             machine.files.any.store(true, Ordering::Release);
             machine.install(image, &meta).await;
         }
-        for path in damaged {
-            machine.files.on_disk(move |disk, _| disk.remove_file(&path)).await?;
-        }
         Ok(machine)
     }
 
-    /// Makes sure that the next start can do without any one checkpoint. The log begins after `purged`.
-    pub(crate) async fn keep_spare(&self, purged: Option<LogId>) -> io::Result<()> {
-        let Some(purged) = purged else { return Ok(()) };
+    /// See [`checkpoint::keep_spare`]. The node has all that it needs, so a failure is only logged.
+    pub(crate) async fn keep_spare(&self, purged: Option<LogId>) {
         let kept = self.files.on_disk(move |disk, path| checkpoint::keep_spare(disk, path, purged));
-        match kept.await {
-            Err(error) if is_full(&error) => {
-                let path = self.files.directory.display();
-                tracing::warn!("no space is left for a second checkpoint; free some in {path}");
-                Ok(())
-            }
-            outcome => outcome,
+        if let Err(error) = kept.await {
+            let path = self.files.directory.display();
+            tracing::warn!(%error, "cannot keep a second checkpoint in {path}; check the disk and its free space");
         }
     }
 
