@@ -100,8 +100,9 @@ pub(crate) fn save(
     Ok(())
 }
 
-/// Makes sure that the next start can do without any one checkpoint. Removes damaged and unfinished
-/// files, and copies the only checkpoint that reaches a log which begins after `purged`.
+/// Makes sure that the next start can do without any one checkpoint. The log begins after `purged`.
+/// Removes the files that are unfinished, damaged or end before that, and copies a checkpoint that is
+/// then the only one.
 ///
 /// The caller must have found that the newest readable checkpoint and the log are whole.
 pub(crate) fn keep_spare(
@@ -113,15 +114,23 @@ pub(crate) fn keep_spare(
         disk.remove_file(&directory.join(name))?;
     }
     let mut reaching = Vec::new();
-    for name in names(disk, directory)? {
+    for name in names(disk, directory)?.into_iter().rev() {
         let path = directory.join(&name);
         match read(disk, &path) {
-            Ok(found) => reaching.extend((found.meta.last_log_id >= purged).then_some(name)),
+            Ok(found) if found.meta.last_log_id >= purged => reaching.push(name),
+            Ok(_) if reaching.is_empty() => {}
+            Ok(_) => {
+                // The name of the newer one may not be durable yet.
+                disk.open_directory(directory)?.sync()?;
+                disk.remove_file(&path)?;
+            }
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 disk.remove_file(&path)?;
                 tracing::error!(%error, "removed damaged checkpoint {}; check the disk", path.display());
             }
-            Err(error) => return Err(error),
+            Err(error) => {
+                tracing::error!(%error, "cannot read checkpoint {}; check the disk", path.display());
+            }
         }
     }
     let (Some(_), [only]) = (purged, reaching.as_slice()) else { return Ok(()) };
@@ -204,7 +213,7 @@ mod tests {
         }
         std::fs::write(dir.path().join("99.checkpoint.tmp"), "unfinished").unwrap();
         assert_eq!(kept_by_start(&RealDisk, dir.path(), 5), [5, 90]);
-        assert_eq!(kept_by_start(&RealDisk, dir.path(), 6), [5, 90, 90]);
+        assert_eq!(kept_by_start(&RealDisk, dir.path(), 6), [90, 90]);
     }
 
     #[test]
