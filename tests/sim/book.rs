@@ -5,6 +5,7 @@ pub mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
 
 use millrace_client::ClientError;
 use millrace_host::Mutex;
@@ -91,6 +92,8 @@ pub struct Book {
     pub moves: bool,
     /// Whether producers leave each partition idle for seconds.
     pub has_idle_partitions: bool,
+    /// The longest request timeout of new producers, if a run limits it.
+    pub longest_request: Option<Duration>,
     /// The number of successful requests of the administrator.
     pub administered: u64,
     /// What the clients of churn know.

@@ -267,6 +267,7 @@ impl Run {
 
     /// Load and faults, until everything is whole again.
     fn endure(&mut self, plan: &Plan, weather: &mut Weather) -> Result<(), String> {
+        self.book.open().longest_request = plan.alone.and_then(Alone::longest_request);
         self.load(plan.seed);
         self.start_tier_clients(TierClient::load);
         if let Some(alone) = plan.alone {

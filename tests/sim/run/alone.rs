@@ -54,6 +54,12 @@ impl Alone {
             cluster.set_round_trip(ROUND_TRIP);
         }
     }
+
+    /// A deaf leader cannot learn that it is replaced, so it holds a request until its timeout. With
+    /// a longer one than the failover may take, the run would measure the producers' patience.
+    pub(super) fn longest_request(self) -> Option<Duration> {
+        (self == Alone::DeafController).then_some(FAILOVER / 2)
+    }
 }
 
 /// The leader, its epoch and the ISR of each partition of the workload.

@@ -44,7 +44,10 @@ async fn produce(client: &Client, topic: &Topic, rng: &mut StdRng) {
         book.producers += 1;
         book.producers
     };
-    let options = options(topic.promise, rng);
+    let mut options = options(topic.promise, rng);
+    if let Some(longest) = client.book.open().longest_request {
+        options.request_timeout = options.request_timeout.min(longest);
+    }
     let mut one = One {
         number,
         producer: Producer::new(&client.cluster(&format!("producer-{number}")), options),
