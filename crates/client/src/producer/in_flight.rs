@@ -8,6 +8,8 @@
 //!   time, the oldest first.
 //! - The first batch goes alone: a broker that does not know a producer takes any sequence, so a second
 //!   batch could be written before the first.
+//! - At most four batches follow one that has no answer. It may wait at an old leader while the new one
+//!   takes the others, and a broker knows only the last five for sure when it comes again.
 //! - When an idempotent producer gives a batch up, it writes nothing more to the partition. The given-up
 //!   batch may still be written, and later batches must not come before it.
 
@@ -60,6 +62,8 @@ pub(super) struct InFlightBatches<B> {
     max_in_flight: usize,
     max_retries: u32,
     last_send_id: SendId,
+    /// How many batches were sent for the first time.
+    started: usize,
     /// Why an idempotent producer gave a batch up.
     gap: Option<Arc<ClientError>>,
 }
@@ -67,6 +71,8 @@ pub(super) struct InFlightBatches<B> {
 #[derive(Debug)]
 struct InFlightBatch<B> {
     batch: B,
+    /// How many batches were started before this one.
+    number: usize,
     deadline: Instant,
     retries: u32,
     state: BatchState,
@@ -112,6 +118,7 @@ impl<B> InFlightBatches<B> {
             max_in_flight: most.max(1),
             max_retries,
             last_send_id: 0,
+            started: 0,
             gap: None,
         }
     }
@@ -139,7 +146,14 @@ impl<B> InFlightBatches<B> {
         }
         let is_unproven = self.next_sequence.is_some() && !self.has_acked;
         let most = if is_unproven { 1 } else { self.max_in_flight };
-        if in_flight < most && self.gap.is_none() { NextSend::New } else { NextSend::Wait }
+        let has_room = in_flight < most && !self.would_outrun_oldest();
+        if has_room && self.gap.is_none() { NextSend::New } else { NextSend::Wait }
+    }
+
+    /// Whether one more batch could make a broker forget the oldest unsettled one.
+    fn would_outrun_oldest(&self) -> bool {
+        let since_oldest = self.unsettled.front().map_or(0, |oldest| self.started - oldest.number);
+        self.next_sequence.is_some() && since_oldest >= REMEMBERED_BATCHES
     }
 
     fn in_flight(&self) -> usize {
@@ -159,7 +173,9 @@ impl<B> InFlightBatches<B> {
         }
         self.last_send_id += 1;
         let state = BatchState::InFlight(self.last_send_id);
-        self.unsettled.push_back(InFlightBatch { batch, deadline, retries: 0, state });
+        let number = self.started;
+        self.started += 1;
+        self.unsettled.push_back(InFlightBatch { batch, number, deadline, retries: 0, state });
         self.last_send_id
     }
 
@@ -306,6 +322,17 @@ mod tests {
         let (in_flight, _) = in_flight(&["a", "b", "c", "d", "e"]);
         assert_eq!(in_flight.next_send(), NextSend::Wait);
         assert_eq!(in_flight.next_sequence().unwrap().base, Sequence(12));
+    }
+
+    #[test]
+    fn answers_of_a_new_leader_make_no_room_while_the_oldest_has_none() {
+        let (mut in_flight, send_ids) = in_flight(&["a", "b", "c", "d", "e"]);
+        for send_id in &send_ids[1..] {
+            answer(&mut in_flight, *send_id, Ok(Offset(9)));
+        }
+        assert_eq!(in_flight.next_send(), NextSend::Wait);
+        answer(&mut in_flight, send_ids[0], Ok(Offset(2)));
+        assert_eq!(in_flight.next_send(), NextSend::New);
     }
 
     #[test]
