@@ -4,13 +4,14 @@
 
 For each size it starts a cluster and runs `millrace bench scale`. Between its steps it reads the memory and CPU of the
 brokers, kills the active controller, and starts it again. Each figure is printed when it is known, and a table of all
-beside their budgets at the end. The times until all leaders answer and until all ISRs are whole include one look at every topic.
+beside their budgets at the end. The times until all leaders answer and until a client has seen the ISRs include one look at every
+topic. A restarted Millrace also tells by itself when it is in all ISRs.
 """
-import argparse, json, os, shutil, signal, subprocess, sys, tempfile, time
+import argparse, json, os, shutil, signal, subprocess, sys, tempfile, time, urllib.request
 
 from harness.cluster import SYSTEMS, Cluster, Node, System, wait
 from harness.wire import METADATA, array
-from processes import DEADLINE, Failed, Late, begin, end_all
+from processes import DEADLINE, Failed, Late, begin, end_all, free_port, until
 from single_broker import BINARY, Answer, exchange
 
 STEPS = "pause,create,in-sync,pause,write,pause,failover,pause,in-sync,read,pause,delete"
@@ -32,9 +33,30 @@ BUDGETS = {
     "the same, CPU s of the others": "",
     "restart, until it serves, s": "10",
     "restart, until it is in all ISRs, s": "30",
+    "the same, until a client has seen it, s": "",
     "acknowledged records, all read back": "",
     "delete, s": "",
 }
+
+
+class ProbedCluster(Cluster):
+    """A cluster whose nodes answer readiness probes, if they are Millrace's."""
+
+    def __init__(self, system: System, folder: str) -> None:
+        self.http_ports = {node: free_port() for node in range(1, self.size + 1) if system.product == "millrace"}
+        super().__init__(system, folder)
+
+    def settings_of(self, node: int) -> dict[str, object]:
+        return {"millrace.http.listener": f"127.0.0.1:{self.http_ports[node]}"} if self.http_ports else {}
+
+    def is_in_sync(self, node: int) -> bool:
+        """Whether the metadata that a node has show it in all its ISRs."""
+        try:
+            direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+            direct.open(f"http://127.0.0.1:{self.http_ports[node]}/ready?in-sync").close()
+        except OSError:
+            return False
+        return True
 
 
 class Bench:
@@ -71,7 +93,7 @@ class Measurement:
         self.figures[name] = f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
         print(f"{self.topics:,} topics: {name}: {self.figures[name]}", flush=True)
 
-    def run(self, cluster: Cluster, records: int) -> None:
+    def run(self, cluster: ProbedCluster, records: int) -> None:
         bench = Bench(cluster, f"--topics {self.topics} --window {WINDOW} --records {records} --steps {STEPS}")
         before = cpu(cluster.brokers)
         bench.go_on()
@@ -103,7 +125,7 @@ class Measurement:
         seconds = trickle.result("write")["seconds"]
         self.note("CPU of all brokers at one record a second, cores", (cpu(cluster.brokers) - before) / seconds)
 
-    def lose_controller(self, cluster: Cluster, bench: Bench) -> None:
+    def lose_controller(self, cluster: ProbedCluster, bench: Bench) -> None:
         number = cluster.controller()
         victim = cluster.nodes[number]
         others = [broker for broker in cluster.brokers if broker is not victim]
@@ -121,8 +143,11 @@ class Measurement:
         wait("the broker serves again", lambda: lists_itself(victim, number))
         self.note("restart, until it serves, s", time.monotonic() - began)
         bench.go_on()
+        if cluster.http_ports:
+            until("the broker is in all ISRs", lambda: cluster.is_in_sync(number), 300, 0.05)
+            self.note("restart, until it is in all ISRs, s", time.monotonic() - began)
         bench.result("in-sync")
-        self.note("restart, until it is in all ISRs, s", time.monotonic() - began)
+        self.note("the same, until a client has seen it, s", time.monotonic() - began)
 
 
 def cpu(brokers: list[Node]) -> float:
@@ -151,7 +176,7 @@ def measure(system: System, topics: int, options: argparse.Namespace) -> tuple[d
     folder = tempfile.mkdtemp(prefix="millrace-scale-", dir=options.folder)
     signal.alarm(options.limit)
     try:
-        measurement.run(Cluster(system, folder), options.records)
+        measurement.run(ProbedCluster(system, folder), options.records)
     except (Failed, Late, TimeoutError) as error:
         print(f"{topics:,} topics: {error}; data and logs stay in {folder}", flush=True)
         return measurement.figures, False
