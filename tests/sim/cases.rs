@@ -83,6 +83,7 @@ const REGRESSIONS: &[(u64, &str)] = &[
         "a follower entered the ISR before the log start that it had missed was durable",
     ),
     (2_000_000_000_600_446, "a broker that had to register twice never served clients"),
+    (2_000_000_000_820_551, "a batch whose base offset had rotted was read alone, and passed"),
     (7_000_100, "a consumer was given a batch that had rotted"),
     (
         10_000_380,

@@ -12,6 +12,7 @@ mod listing;
 mod lookup;
 mod recompress;
 mod retention;
+mod segment_search;
 mod state;
 mod tiers;
 mod transactions;
@@ -40,8 +41,9 @@ use crate::settings::LogSettings;
 use crate::writer::{Job, Reply, Restart};
 
 pub use by_key::{LogSearch, look_up};
-pub(crate) use disk_read::{DiskRead, SegmentSearch};
+pub(crate) use disk_read::DiskRead;
 pub use lookup::TimestampLookup;
+pub(crate) use segment_search::SegmentSearch;
 pub(crate) use state::{IdleMark, LogMode, LogState, PendingWork, PendingWrite, ReadHint, Waiter};
 pub use tiers::{History, LocalSegment};
 

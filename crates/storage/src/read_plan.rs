@@ -115,9 +115,9 @@ impl ReadPlan {
         if !erasing.is_empty() {
             return without_erased(tasks, erasing, move || read.load_verified()).await;
         }
-        match read.load_from_page_cache() {
-            Some(bytes) if read.is_intact(&bytes) => Ok(vec![bytes]),
-            _ => tasks.blocking(move || read.load_verified()).await.map(Vec::from_iter),
+        match read.load_verified_from_page_cache() {
+            Some(bytes) => Ok(vec![bytes]),
+            None => tasks.blocking(move || read.load_verified()).await.map(Vec::from_iter),
         }
     }
 

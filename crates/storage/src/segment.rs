@@ -51,6 +51,9 @@ pub(crate) struct Segment {
     pub(crate) jitter_ms: i64,
     /// The segment has gaps between its records, as compaction leaves them.
     pub(crate) sparse: bool,
+    /// The position behind the known damage before the log start. That damage needs no repair, but a search
+    /// must not pass through it.
+    pub(crate) behind_deleted_damage: u64,
     /// The next batch needs a new segment, since this one would use its keystream twice or stay plain.
     pub(crate) refuses_appends: bool,
 }
@@ -73,6 +76,7 @@ impl Segment {
             created: now,
             jitter_ms,
             sparse: false,
+            behind_deleted_damage: 0,
             refuses_appends: false,
         }
     }
@@ -412,7 +416,7 @@ pub(crate) fn seek_from_index(
     target: Offset,
 ) -> io::Result<Option<BatchAt>> {
     let found = if position < end {
-        seek(file, position, end, target)
+        seek(file, position, end, target, |_| {})
     } else {
         Err(io::ErrorKind::InvalidData.into())
     };
@@ -424,7 +428,7 @@ pub(crate) fn seek_from_index(
     if position == 0 || !index_is_wrong {
         return found;
     }
-    seek(file, 0, end, target)
+    seek(file, 0, end, target, |_| {})
 }
 
 /// The result of [`largest_time`].
@@ -443,15 +447,24 @@ pub(crate) fn largest_time(file: &dyn DiskFile, from: u64, end: u64) -> io::Resu
     Ok(LargestTime { found, is_certain: torn.is_none() })
 }
 
-/// The first batch that ends after `target`. The search reads headers from `at` to `end`.
-fn seek(file: &dyn DiskFile, at: u64, end: u64, target: Offset) -> io::Result<Option<BatchAt>> {
+/// The first batch that ends after `target`. The search reads headers from `at` to `end`, and shows
+/// each to `visit`.
+pub(crate) fn seek(
+    file: &dyn DiskFile,
+    at: u64,
+    end: u64,
+    target: Offset,
+    mut visit: impl FnMut(&Header),
+) -> io::Result<Option<BatchAt>> {
     let mut scanner = Scanner::headers(file, at, end);
     loop {
         match scanner.next_header()? {
-            Step::Batch(at, header) if header.last_offset() >= target => {
-                return Ok(Some((at, header)));
+            Step::Batch(at, header) => {
+                visit(&header);
+                if header.last_offset() >= target {
+                    return Ok(Some((at, header)));
+                }
             }
-            Step::Batch(..) => {}
             Step::End => return Ok(None),
             Step::Torn(why) => {
                 let what = format!("at position {}: {why}", scanner.position());

@@ -49,18 +49,10 @@ impl SegmentView {
 
     /// The first batch that ends after `from`; may wait for the disk.
     pub(crate) fn seek(&self, from: Offset) -> Result<Option<BatchAt>, StorageError> {
-        self.seek_at(self.index_floor(from)?, from)
-    }
-
-    /// Like [`SegmentView::seek`], from the position of a batch at or before the wanted one.
-    pub(crate) fn seek_at(
-        &self,
-        start: u64,
-        from: Offset,
-    ) -> Result<Option<BatchAt>, StorageError> {
         if self.size == 0 {
             return Ok(None);
         }
+        let start = self.index_floor(from)?;
         self.files
             .read(FileKind::Log, |file| segment::seek_from_index(file, start, self.size, from))
     }

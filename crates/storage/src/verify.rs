@@ -40,9 +40,9 @@ pub(crate) struct SegmentVerifier {
     segment: SegmentView,
     at: u64,
     expected: Offset,
-    /// The gap before the last batch. If the next batch does not fit, the last batch had a wrong
+    /// The gap before the last batch. If the next batch does not fit, the last batch may have a wrong
     /// offset.
-    gap: Option<BatchPosition>,
+    gap: Option<Gap>,
     found: Vec<DamagedRange>,
     /// The end of the last damaged range is not known yet. It is the next batch that fits.
     open: bool,
@@ -52,6 +52,14 @@ pub(crate) struct SegmentVerifier {
 struct BatchPosition {
     offset: Offset,
     position: u64,
+}
+
+/// Offsets between two batches.
+#[derive(Clone, Copy, Debug)]
+struct Gap {
+    /// The first of them, and the position of the second batch.
+    from: BatchPosition,
+    offsets: i64,
 }
 
 impl SegmentVerifier {
@@ -153,26 +161,32 @@ impl SegmentVerifier {
     fn pass(&mut self, position: u64, header: &Header) {
         let offset = self.expected;
         let begins = header.base_offset;
-        self.gap = (begins > offset).then_some(BatchPosition { offset, position });
+        let offsets = begins.get() - offset.get();
+        self.gap =
+            (offsets > 0).then_some(Gap { from: BatchPosition { offset, position }, offsets });
         self.close(begins, position);
         self.expected = header.next_offset();
     }
 
     /// This batch or the one before it has a wrong offset.
     fn add_misplaced(&mut self, position: u64, header: &Header) {
-        let in_order =
-            |from: Offset| header.base_offset >= from && header.base_offset < self.segment.end;
+        let begins = header.base_offset;
+        let mut from = BatchPosition { offset: self.expected, position };
         if let Some(gap) = self.gap.take()
-            && header.base_offset < self.expected
-            && in_order(gap.offset)
+            && begins < self.expected
+            && (gap.from.offset..self.segment.end).contains(&begins)
         {
-            self.add(gap, header.base_offset, position);
-            self.expected = header.next_offset();
-            return;
+            if begins.plus(gap.offsets) == self.expected {
+                // Without the gap both would fit, so the offset of the earlier one was raised.
+                self.add(gap.from, begins, position);
+                self.expected = header.next_offset();
+                return;
+            }
+            // The gap may come from compaction, so either of the two may be wrong.
+            from = gap.from;
+            self.expected = from.offset;
         }
-        let offset = self.expected;
-        let resume = position + header.size as u64;
-        self.add(BatchPosition { offset, position }, offset.next(), resume);
+        self.add(from, from.offset.next(), position + header.size as u64);
         self.open = true;
     }
 
@@ -265,11 +279,11 @@ impl SegmentVerifier {
     fn record_damage(&mut self) {
         let log = &self.log;
         let mut state = log.state();
-        if state.place_of(&self.segment.files).is_none() {
-            return;
-        }
+        let Some(place) = state.place_of(&self.segment.files) else { return };
         let log_start = state.log_start;
         let is_new = state.damages.set(self.segment.base(), std::mem::take(&mut self.found));
+        state.segments[place].behind_deleted_damage =
+            state.damages.search_from(self.segment.base(), log_start);
         state.damages.forget_before(log_start);
         log.note_change();
         if is_new && let Some(first) = state.damages.first() {

@@ -28,3 +28,4 @@ mod support;
 mod tails;
 mod tiers;
 mod transactions;
+mod wrong_offsets;

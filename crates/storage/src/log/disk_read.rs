@@ -1,19 +1,17 @@
-//! Reads batches from disk: finds the first one by index and headers, then reads a run of batches.
+//! Reads a run of batches from disk, and verifies it.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_model::{Offset, Planted};
 
-use super::{Log, LogMode, LogState, ReadHint};
-use crate::batch;
+use super::segment_search::{Joint, Searched, SegmentSearch};
+use super::{Log, LogMode, ReadHint};
+use crate::batch::{self, HEADER_BYTES};
 use crate::error::{ReadError, StorageError};
-use crate::index;
 use crate::names::FileKind;
 use crate::read_plan::FileRange;
 use crate::scan::{Scanner, Step};
-use crate::segment::BatchAt;
-use crate::segment_view::SegmentView;
 use crate::tail;
 
 /// A read of batches that are not in the tail.
@@ -25,43 +23,16 @@ pub(crate) struct DiskRead {
     pub(crate) at_least_one: bool,
 }
 
-/// The search for an offset in the segment that held it when the search was planned.
-#[derive(Clone)]
-pub(crate) struct SegmentSearch {
-    pub(crate) segment: SegmentView,
-    from: Offset,
-    /// The position where an earlier read ended before `from`.
-    hint: Option<u64>,
-    /// The position of a batch at or before `from`, by index entries in memory.
-    indexed: Option<u64>,
-    /// The search must not begin before this position, because of damage.
-    pub(crate) least: u64,
-}
-
-impl SegmentSearch {
-    /// Notes what memory knows about the place of `from`.
-    pub(crate) fn new(state: &LogState, from: Offset) -> SegmentSearch {
-        let place = state.floor(from);
-        let segment = &state.segments[place];
-        let relative = index::relative(segment.base, from);
-        let unwritten = relative.and_then(|at| segment.index.unwritten_offset_floor(at));
-        SegmentSearch {
-            segment: state.view(place),
-            from,
-            hint: state.hint(segment.files.number, from),
-            indexed: unwritten.map(|entry| entry.position.into()),
-            least: state.damages.search_from(segment.base, from),
-        }
-    }
-
-    /// Finds the first batch that ends after `from`; may wait for the disk.
-    pub(crate) fn run(&self) -> Result<Option<BatchAt>, StorageError> {
-        let start = match self.hint.or(self.indexed) {
-            Some(position) => position,
-            None => self.segment.index_floor(self.from)?,
-        };
-        self.segment.seek_at(start.max(self.least), self.from)
-    }
+/// Batches as the disk has returned them.
+struct Unverified {
+    /// Empty if the first batch is too large.
+    batches: Bytes,
+    /// How the batches before them follow each other, up to their first.
+    joint: Joint,
+    /// Where they end; `None` if there are none.
+    end: Option<ReadHint>,
+    /// The offset of the batch or the segment behind them; `None` if that could not be read.
+    next_base: Option<Offset>,
 }
 
 impl DiskRead {
@@ -72,60 +43,84 @@ impl DiskRead {
     /// Reads without waiting for the disk, if the previous read ended here and the page cache has
     /// the bytes.
     pub(crate) fn load_from_page_cache(&self) -> Option<Bytes> {
-        let position = self.search.hint?;
-        let segment = &self.search.segment;
-        let file = segment.files.cached(FileKind::Log)?;
-        let rest = usize::try_from(segment.size.checked_sub(position)?).ok()?;
-        let buffer = file.read_cached(self.max_bytes.min(rest), position).ok()?;
-        segment.files.check().ok()?;
-        Some(self.cut_to_batches(buffer, position)).filter(|bytes| !bytes.is_empty())
+        Some(self.accept(self.read_page_cache()?))
+    }
+
+    /// Like [`DiskRead::load_from_page_cache`], if the batches are intact.
+    pub(crate) fn load_verified_from_page_cache(&self) -> Option<Bytes> {
+        Some(self.accept(self.read_page_cache().filter(|read| self.is_intact(read))?))
     }
 
     /// Reads batches; may wait for the disk. `None` if no whole batch is within the bounds.
     pub(crate) fn load(mut self) -> Result<Option<Bytes>, ReadError> {
-        let read = self.read();
-        Ok(read.map_err(|error| self.explain(error))?.filter(|bytes| !bytes.is_empty()))
+        let read = self.read().map_err(|error| self.explain(error))?;
+        Ok(read.map(|read| self.accept(read)).filter(|bytes| !bytes.is_empty()))
     }
 
     /// Like [`DiskRead::load`], but verifies the batches. Damage is recorded in the log and not
     /// returned.
     pub(crate) fn load_verified(mut self) -> Result<Option<Bytes>, ReadError> {
-        let read = self.read().and_then(|read| match read {
-            Some(bytes) if self.is_intact(&bytes) => Ok(Some(bytes)),
-            Some(bytes) => self.examine(&bytes).map(Some),
-            None => {
-                // There must be a batch, unless one has a wrong offset.
-                self.fail_if_damaged()?;
-                Ok(None)
-            }
-        });
+        let read = self.read_verified();
         Ok(read.map_err(|error| self.explain(error))?.filter(|bytes| !bytes.is_empty()))
     }
 
-    /// Whether these batches are intact.
-    pub(crate) fn is_intact(&self, bytes: &Bytes) -> bool {
-        let mut state = self.log.state();
-        let is_compacted = state.settings.compact;
-        let was_compacted =
-            state.segment_of(&self.search.segment.files).is_ok_and(|segment| segment.sparse);
-        drop(state);
-        self.log.is_intact(self.from(), bytes, !is_compacted && !was_compacted)
+    fn read_verified(&mut self) -> Result<Option<Bytes>, ReadError> {
+        loop {
+            let read = match self.read()? {
+                Some(read) if self.is_intact(&read) => return Ok(Some(self.accept(read))),
+                suspect => suspect,
+            };
+            // Finding no batch is suspect too: there must be one, unless it has a wrong offset.
+            self.fail_if_damaged()?;
+            // An earlier batch with a wrong offset may have passed for the wanted one.
+            if !self.search.skip_new_damage(&self.log.state()) {
+                return read.map(|read| self.intact_part(&read.batches)).transpose();
+            }
+        }
     }
 
-    /// Verifies the segment of batches that seem wrong. Returns the intact ones at their beginning.
-    fn examine(&self, bytes: &Bytes) -> Result<Bytes, ReadError> {
-        let files = &self.search.segment.files;
-        self.log.verify_segment(files)?;
+    /// Notes where the batches end, for the read that follows.
+    fn accept(&self, read: Unverified) -> Bytes {
+        if let Some(end) = read.end {
+            self.log.state().remember(end);
+        }
+        read.batches
+    }
+
+    /// Whether the batches are intact, and their offsets fit between those of their neighbours.
+    fn is_intact(&self, read: &Unverified) -> bool {
+        let mut state = self.log.state();
+        let may_have_gaps = state.settings.compact
+            || state.segment_of(&self.search.segment.files).is_ok_and(|segment| segment.sparse);
+        drop(state);
+        let fits = if may_have_gaps {
+            read.joint != Joint::Overlap && self.ends_before_next(read)
+        } else {
+            read.joint == Joint::Tight
+        };
+        fits && self.log.is_intact(self.from(), &read.batches, !may_have_gaps)
+    }
+
+    /// Among gaps, only the next batch can show that the offset of the last one was raised. If the next
+    /// one is known to be damaged, the last one was verified with its segment.
+    fn ends_before_next(&self, read: &Unverified) -> bool {
+        let Some(ReadHint { offset: end, .. }) = read.end else { return true };
+        read.next_base.is_some_and(|next| end <= next)
+            || self.known_damage(end.next()).is_some_and(|(from, _)| from == end)
+    }
+
+    /// Of batches that seemed wrong, the intact ones at their beginning. Their segment was verified.
+    fn intact_part(&self, bytes: &Bytes) -> Result<Bytes, ReadError> {
         let last = batch::whole_batches(bytes).last();
-        let end = last.map_or(self.upper, |(_, header)| header.next_offset());
-        if let Some((from, to)) = self.known_damage(end.max(self.from().next())) {
+        let end = last.map_or(self.search.from, |(_, header)| header.next_offset());
+        if let Some((from, to)) = self.known_damage(end) {
             let before = bytes.slice(tail::cut(bytes, self.from(), from, usize::MAX, false).range);
             let is_intact = !before.is_empty() && self.log.is_intact(self.from(), &before, false);
             return if is_intact { Ok(before) } else { Err(ReadError::Damaged { from, to }) };
         }
         // Compaction leaves gaps. They stay when a topic is no longer compacted.
         let is_intact = self.log.is_intact(self.from(), bytes, false);
-        self.log.state().segment_of(files)?.sparse |= is_intact;
+        self.log.state().segment_of(&self.search.segment.files)?.sparse |= is_intact;
         if is_intact {
             return Ok(bytes.clone());
         }
@@ -155,7 +150,7 @@ impl DiskRead {
         let from = self.from();
         match error {
             ReadError::Changed if state.mode == LogMode::Deleted => ReadError::Deleted,
-            // Damage before the log start is not recorded, so it comes as a storage error.
+            // Damage before the log start is not reported, so it comes as a storage error.
             ReadError::Changed | ReadError::Storage(StorageError::Corrupt { .. })
                 if from < state.log_start =>
             {
@@ -165,40 +160,70 @@ impl DiskRead {
         }
     }
 
-    /// Reads batches. They are empty if the first one is too large; `None` if there is none.
-    fn read(&mut self) -> Result<Option<Bytes>, ReadError> {
-        let error = match self.read_batches() {
-            Ok(read) => return Ok(read),
-            Err(error) => self.log.handle_read_error(error),
-        };
-        if matches!(error, StorageError::Corrupt { .. }) {
-            self.fail_if_damaged()?;
-        }
-        Err(error.into())
+    fn read_page_cache(&self) -> Option<Unverified> {
+        let position = self.search.hint?;
+        let segment = &self.search.segment;
+        let file = segment.files.cached(FileKind::Log)?;
+        let buffer = file.read_cached(self.read_length(position, self.max_bytes), position).ok()?;
+        segment.files.check().ok()?;
+        let joint = Joint::of(self.from(), &batch::parse(&buffer).ok()?);
+        // After an overlap the hint may be wrong, so the search begins anew.
+        (joint != Joint::Overlap).then(|| self.cut_to_batches(buffer, position, joint))?
     }
 
-    fn read_batches(&mut self) -> Result<Option<Bytes>, StorageError> {
+    /// Reads batches; `None` if there is none.
+    fn read(&mut self) -> Result<Option<Unverified>, ReadError> {
+        loop {
+            let error = match self.read_batches() {
+                Ok(read) => return Ok(read),
+                Err(error) => self.log.handle_read_error(error),
+            };
+            if !matches!(error, StorageError::Corrupt { .. }) {
+                return Err(error.into());
+            }
+            self.fail_if_damaged()?;
+            if !self.search.skip_new_damage(&self.log.state()) {
+                return Err(error.into());
+            }
+        }
+    }
+
+    fn read_batches(&mut self) -> Result<Option<Unverified>, StorageError> {
         if Planted::ReadSkipsDeleted.is_here() {
             self.search = SegmentSearch::new(&self.log.state(), self.from());
         }
-        let Some((position, header)) = self.find()? else { return Ok(None) };
+        let Searched { batch: Some((position, header)), joint } = self.find()? else {
+            return Ok(None);
+        };
         if header.size > self.max_bytes && !self.at_least_one {
-            return Ok(Some(Bytes::new()));
+            return Ok(Some(Unverified {
+                batches: Bytes::new(),
+                joint,
+                end: None,
+                next_base: None,
+            }));
         }
-        let segment = &self.search.segment;
-        let rest = usize::try_from(segment.size - position).unwrap_or(usize::MAX);
-        let mut buffer = vec![0; self.max_bytes.max(header.size).min(rest)];
-        let read = segment.files.read(FileKind::Log, |file| file.read_at(&mut buffer, position))?;
+        let mut buffer = vec![0; self.read_length(position, self.max_bytes.max(header.size))];
+        let files = &self.search.segment.files;
+        let read = files.read(FileKind::Log, |file| file.read_at(&mut buffer, position))?;
         buffer.truncate(read);
-        Ok(Some(self.cut_to_batches(buffer, position)).filter(|bytes| !bytes.is_empty()))
+        Ok(self.cut_to_batches(buffer, position, joint))
+    }
+
+    /// How much to read at `position` for `bytes` of batches and the header behind them.
+    fn read_length(&self, position: u64, bytes: usize) -> usize {
+        let rest = self.search.segment.size.saturating_sub(position);
+        bytes.saturating_add(HEADER_BYTES).min(usize::try_from(rest).unwrap_or(usize::MAX))
     }
 
     /// Finds the first batch. If its segment ends early, the search goes on in the next one.
-    fn find(&mut self) -> Result<Option<BatchAt>, StorageError> {
+    fn find(&mut self) -> Result<Searched, StorageError> {
         loop {
             let segment = &self.search.segment;
-            if let Some(found) = self.search.run()? {
-                return Ok(Some(found));
+            let searched = self.search.run()?;
+            // After an overlap the wanted batch may have been passed under a wrong offset.
+            if searched.batch.is_some() || searched.joint == Joint::Overlap {
+                return Ok(searched);
             }
             if segment.must_reach_end {
                 let why = format!("it ends before offset {}", self.from());
@@ -206,20 +231,28 @@ impl DiskRead {
             }
             let mut state = self.log.state();
             if !state.segment_of(&segment.files)?.ends_early {
-                return Ok(None);
+                return Ok(searched);
             }
             self.search = SegmentSearch::new(&state, segment.end);
         }
     }
 
-    fn cut_to_batches(&self, buffer: Vec<u8>, position: u64) -> Bytes {
+    /// The whole batches within the bounds, of bytes that were read at `position`; `None` if there are
+    /// none.
+    fn cut_to_batches(&self, buffer: Vec<u8>, position: u64, joint: Joint) -> Option<Unverified> {
         let cut = tail::cut(&buffer, self.from(), self.upper, self.max_bytes, self.at_least_one);
-        if !cut.range.is_empty() {
-            let segment = self.search.segment.files.number;
-            let position = position + cut.range.end as u64;
-            self.log.state().remember(ReadHint { offset: cut.end, segment, position });
+        if cut.range.is_empty() {
+            return None;
         }
-        Bytes::from(buffer).slice(cut.range)
+        let segment = &self.search.segment;
+        let position = position + cut.range.end as u64;
+        let next_base = if position == segment.size {
+            Some(segment.end)
+        } else {
+            batch::parse(&buffer[cut.range.end..]).ok().map(|next| next.base_offset)
+        };
+        let end = Some(ReadHint { offset: cut.end, segment: segment.files.number, position });
+        Some(Unverified { batches: Bytes::from(buffer).slice(cut.range), joint, end, next_base })
     }
 }
 
@@ -270,7 +303,7 @@ fn locate_run(
     search: &SegmentSearch,
     max_bytes: usize,
 ) -> Result<Option<(FileRange, Offset)>, StorageError> {
-    let found = search.run()?.filter(|(_, header)| header.base_offset <= search.from);
+    let found = search.run()?.batch.filter(|(_, header)| header.base_offset <= search.from);
     let Some((position, _)) = found else { return Ok(None) };
     let files = &search.segment.files;
     let file = files.open(FileKind::Log)?;

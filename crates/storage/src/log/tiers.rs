@@ -100,7 +100,7 @@ impl Log {
         let written = search.segment.size;
         let found = self.context.host.tasks.blocking(move || search.run()).await;
         let found = found.map_err(|error| self.handle_read_error(error))?;
-        Ok(bytes - found.map_or(written, |(position, _)| position))
+        Ok(bytes - found.batch.map_or(written, |(position, _)| position))
     }
 
     /// The aborted transactions that overlap the offsets from `from` to before `to`, which must be

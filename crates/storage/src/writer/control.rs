@@ -311,7 +311,7 @@ fn find_truncation_point(log: &Log, to: Offset) -> Result<TruncationPoint, Stora
     let search = SegmentSearch::new(&state, to);
     drop(state);
     let segment = &search.segment;
-    let (position, next) = match search.run()? {
+    let (position, next) = match search.run()?.batch {
         Some((position, header)) => (position, to.min(header.base_offset)),
         None => (segment.size, to),
     };

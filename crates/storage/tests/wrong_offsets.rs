@@ -1,0 +1,150 @@
+//! No checksum covers the base offset of a batch. A read of a single batch must still not return it at
+//! other offsets, nor skip it.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use millrace_host::Host;
+use millrace_host::disk::OpenMode;
+use millrace_host::disk::sim::SimDisk;
+use millrace_model::{BrokerEpoch, Offset};
+use millrace_storage::{Log, LogSettings, ReadError, Store};
+
+use crate::support::*;
+
+/// Records of each batch, and batches of each segment.
+const RECORDS: i64 = 3;
+const IN_SEGMENT: usize = 4;
+/// The base offsets of a log without gaps, and of a compacted one.
+const DENSE: [i64; 9] = [0, 3, 6, 9, 12, 15, 18, 21, 24];
+const COMPACTED: [i64; 9] = [0, 10, 13, 16, 30, 33, 40, 43, 46];
+
+fn stored(base: i64) -> Bytes {
+    Batch { seed: base as u8, timestamp: NOW.0, ..Batch::default() }.stored(base, 1)
+}
+
+struct Machine {
+    bases: &'static [i64],
+    host: Host,
+    store: Store,
+    log: Arc<Log>,
+}
+
+impl Machine {
+    /// A log of these batches, of which none is in memory.
+    async fn with(bases: &'static [i64], index_interval_bytes: u64) -> Machine {
+        let settings = LogSettings {
+            segment_bytes: (IN_SEGMENT * stored(0).len()) as u64,
+            index_interval_bytes,
+            retention_ms: -1,
+            compact: bases == COMPACTED,
+            ..LogSettings::default()
+        };
+        let sim = SimDisk::new(1);
+        let open = async || {
+            let (host, _) = host_with_clock(&sim, 1);
+            let mut options = options(Path::new("/data"), host.clone(), Arc::new(Told::default()));
+            options.default_settings = settings.clone();
+            options.scrub_bytes_per_second = 0;
+            (host, Store::open(options).await.unwrap().0)
+        };
+        let (_, store) = open().await;
+        let log = store.create(partition(1, 0), &topic("t"), settings.clone()).await.unwrap();
+        for base in bases {
+            log.append_as_follower(log.bounds().log_end, stored(*base)).unwrap();
+        }
+        log.make_durable().await.unwrap();
+        store.close(BrokerEpoch(1)).await.unwrap();
+        sim.kill();
+        let (host, store) = open().await;
+        let log = store.log(partition(1, 0)).unwrap();
+        Machine { bases, host, store, log }
+    }
+
+    /// Writes another base offset into the batch at this place of the log.
+    fn shift(&self, place: usize, by: i64) {
+        let names = self.host.disk.list(Path::new("/data/t-0")).unwrap().into_iter();
+        let mut names =
+            Vec::from_iter(names.map(|entry| entry.name).filter(|name| name.ends_with(".log")));
+        names.sort();
+        let path = PathBuf::from("/data/t-0").join(&names[place / IN_SEGMENT]);
+        let file = self.host.disk.open(&path, OpenMode::ReadWrite).unwrap();
+        let base = Bytes::copy_from_slice(&(self.bases[place] + by).to_be_bytes());
+        file.write_at(&[base], (place % IN_SEGMENT * stored(0).len()) as u64).unwrap();
+    }
+
+    async fn read_one(&self, from: i64) -> Result<Vec<u8>, ReadError> {
+        let end = self.log.bounds().log_end;
+        let plan = self.log.read(Offset(from), stored(0).len(), end, true)?;
+        Ok(plan.load_verified(&self.host.tasks).await?.concat())
+    }
+
+    /// The read returns the batch that holds or follows `from`. Only if that batch is among `suspects`,
+    /// it may report damage instead.
+    async fn expect_truth(&self, from: i64, suspects: &[usize], what: &str) {
+        let place = self.bases.iter().position(|base| base + RECORDS > from).unwrap();
+        match self.read_one(from).await {
+            Ok(read) => assert!(read == stored(self.bases[place]), "{what}, read from {from}"),
+            Err(ReadError::Damaged { .. }) if suspects.contains(&place) => {}
+            Err(error) => panic!("{what}, read from {from}: {error}"),
+        }
+    }
+
+    async fn stop(self) {
+        self.store.close(BrokerEpoch(1)).await.unwrap();
+    }
+}
+
+/// Tries each first read after a batch was shifted: with and without entries in the index, and with and
+/// without an earlier read that ended there.
+async fn expect_truth(bases: &'static [i64], place: usize, by: i64, suspects: &[usize]) {
+    let around = bases[place.saturating_sub(1)]..bases[place + 1] + RECORDS;
+    for from in around {
+        for (index_interval, goes_on) in [(1, false), (1, true), (4096, false)] {
+            let machine = Machine::with(bases, index_interval).await;
+            if goes_on && from > 0 {
+                machine.read_one(from - 1).await.unwrap();
+            }
+            machine.shift(place, by);
+            let what = format!("batch {place} is shifted by {by}, index interval {index_interval}");
+            machine.expect_truth(from, suspects, &what).await;
+            machine.stop().await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shifted_batch_is_found_by_a_read_of_it_alone() {
+    for place in 1..DENSE.len() - 1 {
+        for by in [-RECORDS, -1, 1, RECORDS] {
+            expect_truth(&DENSE, place, by, &[place]).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn among_gaps_a_batch_that_runs_into_another_is_found() {
+    // Raised into the next batch.
+    expect_truth(&COMPACTED, 5, 8, &[5, 6]).await;
+    expect_truth(&COMPACTED, 2, 2, &[2]).await;
+    // Lowered into a batch that follows a gap, so that either may be the wrong one.
+    expect_truth(&COMPACTED, 2, -2, &[1, 2]).await;
+    // The last of its segment, lowered below its own offsets.
+    expect_truth(&COMPACTED, 3, -8, &[3, 4]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shifted_batch_before_the_log_start_does_not_pass_for_a_later_one() {
+    for by in [-1, 1, RECORDS] {
+        for index_interval in [1, 4096] {
+            let machine = Machine::with(&DENSE, index_interval).await;
+            machine.log.note_high_watermark(machine.log.bounds().log_end);
+            machine.log.advance_log_start(Offset(DENSE[2]));
+            machine.shift(1, by);
+            machine.expect_truth(DENSE[2], &[], &format!("shifted by {by}")).await;
+            assert_eq!(machine.log.damaged_from(), None, "deleted records need no repair");
+            machine.stop().await;
+        }
+    }
+}
