@@ -162,15 +162,25 @@ pub trait DiskDirectory: Send + Sync + 'static {
     }
 }
 
+/// What [`replace_file`] adds to the name of a file until it is whole.
+pub const UNFINISHED_SUFFIX: &str = ".tmp";
+
 /// Writes `content` to `path` so that after a power cut the file is either the old or the new one:
-/// write beside it, sync, rename, sync the directory.
+/// write beside it, sync, rename, sync the directory. A write that fails leaves nothing behind, since
+/// the disk may be short of space.
 pub fn replace_file(disk: &dyn Disk, path: &Path, content: Bytes) -> io::Result<()> {
-    let temporary = PathBuf::from(format!("{}.tmp", path.display()));
+    let temporary = PathBuf::from(format!("{}{UNFINISHED_SUFFIX}", path.display()));
     let file = disk.open(&temporary, OpenMode::Create)?;
-    file.set_len(0)?;
-    file.write_at(&[content], 0)?;
-    file.sync_data()?;
-    disk.rename(&temporary, path)?;
+    let write = || {
+        file.set_len(0)?;
+        file.write_at(&[content], 0)?;
+        file.sync_data()?;
+        disk.rename(&temporary, path)
+    };
+    write().inspect_err(|_| {
+        // If this fails too, the next write of the same file takes the leftover's place.
+        let _ = disk.remove_file(&temporary);
+    })?;
     let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     disk.open_directory(parent)?.sync()
 }

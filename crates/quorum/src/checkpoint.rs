@@ -10,7 +10,8 @@ use std::io;
 use std::path::Path;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use millrace_host::{Disk, disk, log_limited};
+use millrace_host::disk::{self, UNFINISHED_SUFFIX};
+use millrace_host::{Disk, log_limited};
 use millrace_rpc::proto::raft;
 use prost::Message;
 
@@ -23,8 +24,6 @@ pub(crate) const MAGIC: u32 = 0x4d52_4350;
 const PREFIX_BYTES: usize = 12;
 pub(crate) const SUFFIX: &str = ".checkpoint";
 const COPY_SUFFIX: &str = ".copy.checkpoint";
-/// What [`disk::replace_file`] adds to the name of a file until it is whole.
-const UNFINISHED: &str = ".tmp";
 const KEPT: usize = 2;
 
 /// Where a checkpoint comes from.
@@ -58,14 +57,6 @@ fn names_ending(disk: &dyn Disk, directory: &Path, end: &str) -> io::Result<Vec<
     Ok(names)
 }
 
-/// A write that fails leaves nothing behind, since the log may need the space.
-fn write(disk: &dyn Disk, directory: &Path, name: &str, content: Bytes) -> io::Result<()> {
-    disk::replace_file(disk, &directory.join(name), content).inspect_err(|_| {
-        // The next start tries again.
-        let _ = disk.remove_file(&directory.join(format!("{name}{UNFINISHED}")));
-    })
-}
-
 /// Writes a checkpoint and removes all but the newest two.
 pub(crate) fn save(
     disk: &dyn Disk,
@@ -86,9 +77,9 @@ pub(crate) fn save(
     content.put_slice(image);
     let name = name(&checkpoint.meta);
     let content = Sealing::of(disk, directory).seal(Kind::Checkpoint, content.freeze());
-    write(disk, directory, &name, content.clone())?;
+    disk::replace_file(disk, &directory.join(&name), content.clone())?;
     if source == Source::Leader {
-        write(disk, directory, &twin(&name), content)?;
+        disk::replace_file(disk, &directory.join(twin(&name)), content)?;
     }
     for name in names(disk, directory)?.iter().rev().skip(KEPT) {
         match disk.remove_file(&directory.join(name)) {
@@ -110,7 +101,7 @@ pub(crate) fn keep_spare(
     directory: &Path,
     purged: Option<LogId>,
 ) -> io::Result<()> {
-    for name in names_ending(disk, directory, &format!("{SUFFIX}{UNFINISHED}"))? {
+    for name in names_ending(disk, directory, &format!("{SUFFIX}{UNFINISHED_SUFFIX}"))? {
         disk.remove_file(&directory.join(name))?;
     }
     let mut reaching = Vec::new();
@@ -135,7 +126,7 @@ pub(crate) fn keep_spare(
     }
     let (Some(_), [only]) = (purged, reaching.as_slice()) else { return Ok(()) };
     let content = disk::read_file(disk, &directory.join(only), u64::MAX)?;
-    write(disk, directory, &twin(only), content.into())
+    disk::replace_file(disk, &directory.join(twin(only)), content.into())
 }
 
 /// The newest readable checkpoint; damaged ones are logged and skipped. The caller must check that
