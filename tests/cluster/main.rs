@@ -49,6 +49,7 @@ mod replica_lacks_records;
 mod replicas_moved_between_directories;
 mod rolling_restart;
 mod stopped_while_acks_one;
+mod stopped_while_metadata_disks_stall;
 mod thirty_brokers_restarted;
 mod tiers_operated;
 mod too_few_in_sync_replicas;

@@ -11,7 +11,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 const BROKERS: usize = 30;
 const CONTROLLERS: [i32; 3] = [1, 2, 3];
 
-fn expect_no_fence(cluster: &Cluster) {
+/// No controller has fenced a broker that did not ask for it.
+pub fn expect_no_fence(cluster: &Cluster) {
     for id in CONTROLLERS {
         let output = cluster.node(id).output();
         let fence = output.lines().find(|line| line.contains("brokers whose session is over"));

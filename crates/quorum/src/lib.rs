@@ -230,6 +230,15 @@ impl Quorum {
         hello::unreachable(&self.0.member.peers, nodes).await
     }
 
+    /// Whether the processes of a majority of the voters answer a probe. They do so also while their
+    /// disks stall, so a controller can be expected back.
+    pub async fn majority_runs(&self) -> bool {
+        let membership = self.0.member.status.borrow().membership.clone();
+        let voters: BTreeSet<BrokerId> = membership.voter_ids().map(|voter| voter.node).collect();
+        let count = voters.len();
+        2 * (count - self.unreachable(voters).await.len()) > count
+    }
+
     /// Resolves when the quorum cannot go on here (a failed disk, metadata of a newer release); the
     /// process must stop then.
     pub async fn failed(&self) -> QuorumError {

@@ -48,8 +48,8 @@ const CONTROLLED_SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
 /// exceeds the default session, after which a dead follower leaves the ISR.
 const FOLLOWERS_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long a stopping broker waits for a controller, beyond its heartbeat interval. The election after
-/// a crash takes much less.
+/// How long a stopping broker waits for a controller, beyond its heartbeat interval, if too few voters
+/// run to elect one.
 const CONTROLLER_LOSS_LIMIT: Duration = Duration::from_secs(2);
 
 /// How long a stopping broker waits for logs that are being deleted. The next start would keep what is
@@ -112,8 +112,8 @@ impl Broker {
         StartError(why.clone().unwrap_or_default())
     }
 
-    /// Asks the controller to move this broker's leaderships away. Gives up if there is no
-    /// controller, as when all brokers stop together.
+    /// Asks the controller to move this broker's leaderships away. Gives up early if there can be no
+    /// controller, as when all brokers stop together. A quorum whose disks stall is waited for.
     async fn transfer_leadership(&self, session: &ControllerSession) {
         let clock = &self.node.host.clock;
         if let Some(broker) = self.node.broker.get() {
@@ -123,8 +123,15 @@ impl Broker {
             millis_or_zero(self.node.config().settings.get(broker::BROKER_HEARTBEAT_INTERVAL_MS));
         let limit = CONTROLLER_LOSS_LIMIT + interval;
         let no_controller = async {
-            while clock.now() - session.last_controller_contact() < limit {
+            let mut expected_at = session.last_controller_contact();
+            loop {
                 tokio::time::sleep(CONTROLLER_LOSS_LIMIT / 10).await;
+                if self.node.quorum.majority_runs().await {
+                    expected_at = clock.now();
+                } else if clock.now() - expected_at.max(session.last_controller_contact()) >= limit
+                {
+                    break;
+                }
             }
         };
         let why = tokio::select! {
@@ -133,7 +140,10 @@ impl Broker {
             () = no_controller => "there is no controller",
             () = tokio::time::sleep(CONTROLLED_SHUTDOWN_LIMIT) => "the controller took too long",
         };
-        tracing::warn!(why, "stopping while this broker still leads partitions");
+        tracing::warn!(
+            why,
+            "stopping without the controller's word that this broker leads nothing"
+        );
     }
 
     /// Waits until no log is left of the partitions that the current image has taken from this broker.
