@@ -19,6 +19,7 @@ use crate::index::{self, IndexEntry, OffsetEntry};
 use crate::log::Log;
 use crate::names::{self, FileKind};
 use crate::scan::{Scanner, Step};
+use crate::segment::BatchAt;
 use crate::segment_files::SegmentFiles;
 use crate::segment_view::SegmentView;
 
@@ -42,7 +43,9 @@ pub(crate) struct SegmentVerifier {
     expected: Offset,
     /// The gap before the last batch. If the next batch does not fit, the last batch may have a wrong
     /// offset.
-    gap: Option<Gap>,
+    gap: Option<BatchPosition>,
+    /// The second of two overlapping batches. It is right if the next batch follows it without a gap.
+    doubtful: Option<BatchAt>,
     found: Vec<DamagedRange>,
     /// The end of the last damaged range is not known yet. It is the next batch that fits.
     open: bool,
@@ -54,19 +57,20 @@ struct BatchPosition {
     position: u64,
 }
 
-/// Offsets between two batches.
-#[derive(Clone, Copy, Debug)]
-struct Gap {
-    /// The first of them, and the position of the second batch.
-    from: BatchPosition,
-    offsets: i64,
-}
-
 impl SegmentVerifier {
     /// Verifies the written part of a segment.
     pub(crate) fn of(log: Arc<Log>, segment: SegmentView) -> SegmentVerifier {
         let expected = segment.base();
-        SegmentVerifier { log, segment, at: 0, expected, gap: None, found: Vec::new(), open: false }
+        SegmentVerifier {
+            log,
+            segment,
+            at: 0,
+            expected,
+            gap: None,
+            doubtful: None,
+            found: Vec::new(),
+            open: false,
+        }
     }
 
     /// Reads about `bytes` bytes; may wait for the disk. Damage is recorded in the log when the
@@ -161,43 +165,37 @@ impl SegmentVerifier {
     fn pass(&mut self, position: u64, header: &Header) {
         let offset = self.expected;
         let begins = header.base_offset;
-        let offsets = begins.get() - offset.get();
-        self.gap =
-            (offsets > 0).then_some(Gap { from: BatchPosition { offset, position }, offsets });
+        self.gap = (begins > offset).then_some(BatchPosition { offset, position });
         self.close(begins, position);
         self.expected = header.next_offset();
     }
 
     /// This batch or the one before it has a wrong offset.
     fn add_misplaced(&mut self, position: u64, header: &Header) {
-        let begins = header.base_offset;
-        let mut from = BatchPosition { offset: self.expected, position };
-        if let Some(gap) = self.gap.take()
-            && begins < self.expected
-            && (gap.from.offset..self.segment.end).contains(&begins)
-        {
-            if begins.plus(gap.offsets) == self.expected {
-                // Without the gap both would fit, so the offset of the earlier one was raised.
-                self.add(gap.from, begins, position);
-                self.expected = header.next_offset();
-                return;
-            }
-            // The gap may come from compaction, so either of the two may be wrong.
-            from = gap.from;
-            self.expected = from.offset;
-        }
+        let overlapped = self.gap.take().filter(|gap| {
+            (gap.offset..self.expected.min(self.segment.end)).contains(&header.base_offset)
+        });
+        // The gap may come from compaction, so either of the two may be wrong.
+        self.doubtful = overlapped.map(|_| (position, *header));
+        let from = overlapped.unwrap_or(BatchPosition { offset: self.expected, position });
+        self.expected = from.offset;
         self.add(from, from.offset.next(), position + header.size as u64);
         self.open = true;
     }
 
     /// Ends the last range at `offset`, if its end is not known yet.
     fn close(&mut self, offset: Offset, position: u64) {
+        // A batch whose offset was lowered leaves a gap behind it.
+        let cleared = self.doubtful.take().filter(|(_, header)| header.next_offset() == offset);
         if std::mem::take(&mut self.open)
             && let Some(last) = self.found.last_mut()
         {
+            let (resume, to) =
+                cleared.map_or((position, offset), |(at, header)| (at, header.base_offset));
             self.gap = None;
-            last.to = last.to.max(offset);
-            last.resume = position;
+            self.expected = self.expected.max(offset);
+            last.to = last.to.max(to);
+            last.resume = resume;
         }
     }
 

@@ -80,13 +80,15 @@ impl Machine {
         Ok(plan.load_verified(&self.host.tasks).await?.concat())
     }
 
-    /// The read returns the batch that holds or follows `from`. Only if that batch is among `suspects`,
-    /// it may report damage instead.
+    /// The read returns the batch that holds or follows `from`. It may report damage instead only for
+    /// the `suspects` and the gaps beside them.
     async fn expect_truth(&self, from: i64, suspects: &[usize], what: &str) {
         let place = self.bases.iter().position(|base| base + RECORDS > from).unwrap();
+        let before = self.bases.iter().rposition(|base| *base <= from).unwrap();
         match self.read_one(from).await {
             Ok(read) => assert!(read == stored(self.bases[place]), "{what}, read from {from}"),
-            Err(ReadError::Damaged { .. }) if suspects.contains(&place) => {}
+            Err(ReadError::Damaged { .. })
+                if suspects.contains(&place) || suspects.contains(&before) => {}
             Err(error) => panic!("{what}, read from {from}: {error}"),
         }
     }
@@ -126,12 +128,13 @@ async fn a_shifted_batch_is_found_by_a_read_of_it_alone() {
 #[tokio::test(start_paused = true)]
 async fn among_gaps_a_batch_that_runs_into_another_is_found() {
     // Raised into the next batch.
-    expect_truth(&COMPACTED, 5, 8, &[5, 6]).await;
+    expect_truth(&COMPACTED, 5, 8, &[5]).await;
     expect_truth(&COMPACTED, 2, 2, &[2]).await;
     // Lowered into a batch that follows a gap, so that either may be the wrong one.
     expect_truth(&COMPACTED, 2, -2, &[1, 2]).await;
+    expect_truth(&COMPACTED, 2, -7, &[1, 2]).await;
     // The last of its segment, lowered below its own offsets.
-    expect_truth(&COMPACTED, 3, -8, &[3, 4]).await;
+    expect_truth(&COMPACTED, 3, -8, &[3]).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -65,18 +65,14 @@ impl DiskRead {
     }
 
     fn read_verified(&mut self) -> Result<Option<Bytes>, ReadError> {
-        loop {
-            let read = match self.read()? {
-                Some(read) if self.is_intact(&read) => return Ok(Some(self.accept(read))),
-                suspect => suspect,
-            };
-            // Finding no batch is suspect too: there must be one, unless it has a wrong offset.
-            self.fail_if_damaged()?;
-            // An earlier batch with a wrong offset may have passed for the wanted one.
-            if !self.search.skip_new_damage(&self.log.state()) {
-                return read.map(|read| self.intact_part(&read.batches)).transpose();
-            }
+        if let Some(read) = self.read()?.filter(|read| self.is_intact(read)) {
+            return Ok(Some(self.accept(read)));
         }
+        // Finding no batch is suspect too: there must be one, unless it has a wrong offset.
+        self.fail_if_damaged()?;
+        // An earlier batch with a wrong offset may have passed for the wanted one.
+        self.search.skip_new_damage(&self.log.state());
+        self.read()?.map(|read| self.intact_part(&read.batches)).transpose()
     }
 
     /// Notes where the batches end, for the read that follows.
