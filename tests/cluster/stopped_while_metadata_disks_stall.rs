@@ -35,6 +35,7 @@ fn stopped_while_metadata_disks_stall() {
     assert!(has_waited, "the broker stopped during the stall");
     run.cluster.restart(controller);
     run.cluster.wait_in_sync(TOPIC, MINUTE);
+    // A broker that has given up on the controller is fenced once its process is gone.
     expect_no_fence(&run.cluster);
     run.finish().expect_sound();
 }
