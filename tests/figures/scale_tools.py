@@ -12,9 +12,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.cluster import SYSTEMS, Cluster, Node
+from harness.cluster import SYSTEMS, Node
 from processes import DEADLINE, begin, end_all, free_port, until
-from scale import Bench, lists_itself
+from scale import Bench, ProbedCluster, lists_itself
 from single_broker import BINARY, KIT
 
 PREFIX = "millrace-scale-"
@@ -26,18 +26,19 @@ GRACE_SECONDS = 20
 COLUMNS = ["step", "result", "s", "command: CPU s", "MiB", "brokers: CPU s", "peak MiB", "fences, elections"]
 
 
-class WatchedCluster(Cluster):
+class WatchedCluster(ProbedCluster):
     """A cluster whose nodes have metrics and a console."""
 
     def __init__(self, folder: str) -> None:
-        self.metrics: dict[int, str] = {}
         self.consoles: dict[int, str] = {}
         super().__init__(SYSTEMS["millrace"], folder)
 
     def settings_of(self, node: int) -> dict[str, object]:
-        self.metrics[node] = f"127.0.0.1:{free_port()}"
         self.consoles[node] = f"http://127.0.0.1:{free_port()}"
-        return {"millrace.http.listener": self.metrics[node], "millrace.console.listener": self.consoles[node]}
+        return super().settings_of(node) | {"millrace.console.listener": self.consoles[node]}
+
+    def scrape(self) -> str:
+        return get(f"http://127.0.0.1:{self.http_ports[1]}/metrics")
 
     def add_broker(self) -> str:
         """Starts a broker that is no controller, and waits until it serves."""
@@ -53,7 +54,7 @@ class WatchedCluster(Cluster):
 
     def upheavals(self) -> tuple[int, int]:
         """How often a broker was fenced, and the epoch of the active controller."""
-        fences = re.findall(r"^millrace_lost_brokers_total (\d+)", get(f"http://{self.metrics[1]}/metrics"), re.M)
+        fences = re.findall(r"^millrace_lost_brokers_total (\d+)", self.scrape(), re.M)
         epoch = re.findall(r"LeaderEpoch:\s*(\d+)", self.command("metadata-quorum describe --status"))
         return int(fences[0]), int(epoch[0])
 
@@ -106,7 +107,7 @@ class Tour:
             self.millrace(f"topics {words}")
         self.millrace("doctor --skip-partitions")
         self.millrace("doctor")
-        self.step("scrape", lambda: Outcome(f"{len(get(f'http://{self.cluster.metrics[1]}/metrics')):,} bytes"))
+        self.step("scrape", lambda: Outcome(f"{len(self.cluster.scrape()):,} bytes"))
 
     def console(self) -> None:
         def fetch(path: str) -> Outcome:
