@@ -34,6 +34,22 @@ async fn expect_damaged(machine: &Machine, index: i32) {
 }
 
 #[test]
+fn a_wrong_offset_of_the_last_batch_is_damage() {
+    simulate(async {
+        let machine = Machine::new().await;
+        for (index, base) in [(0, 2_i64), (1, 4), (2, 6)] {
+            machine.write_and_sleep(index, 2).await;
+            let path = format!("/data/t-{index}/{:020}.log", 0);
+            let mut content = machine.read(&path);
+            let last = content.len() / 2;
+            content[last..last + 8].copy_from_slice(&base.to_be_bytes());
+            write(&machine, &path, content);
+            expect_damaged(&machine, index).await;
+        }
+    });
+}
+
+#[test]
 fn a_damaged_table_makes_the_start_open_all_folders() {
     simulate(async {
         let machine = Machine::new().await;

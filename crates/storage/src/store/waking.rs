@@ -73,12 +73,13 @@ fn load(
         let opened = recovery::open_at(&params, &named, row.checkpoint(), Some(id))?;
         Ok::<_, Failure>(opened.map(|(_, loaded)| loaded))
     };
-    let agrees = |loaded: &LoadedLog| {
+    let has_same_size = |loaded: &LoadedLog| {
         let size: u64 = loaded.state.live_segments().iter().map(|segment| segment.size).sum();
-        loaded.state.log_end == row.log_end && size == row.size_bytes
+        size == row.size_bytes
     };
+    let has_same_end = |loaded: &LoadedLog| loaded.state.log_end == row.log_end;
     match open(true) {
-        Ok(Some(loaded)) if !agrees(&loaded) => {}
+        Ok(Some(loaded)) if !has_same_size(&loaded) || !has_same_end(&loaded) => {}
         Err(Failure { error: StorageError::Corrupt { .. }, .. }) => {}
         opened => return opened,
     }
@@ -88,6 +89,14 @@ fn load(
         "the files of a partition changed while it was dormant; checking them as after a crash"
     );
     let loaded = open(false)?;
+    if let Some(loaded) = loaded.as_ref().filter(|log| has_same_size(log) && !has_same_end(log)) {
+        // No batch follows the last one, so only the row can show that its offset is wrong.
+        let why = format!(
+            "it ends at offset {}, but the same bytes ended at {} when it became dormant",
+            loaded.state.log_end, row.log_end
+        );
+        return Err(StorageError::corrupt(&named.folder.path, why).into());
+    }
     if directory.can_sync_all {
         let root = directory.context.host.disk.open_directory(&directory.path);
         let synced = root.and_then(|root| root.sync_filesystem());
