@@ -147,11 +147,13 @@ impl SegmentVerifier {
         log_limited!(
             error, self.log.id(), directory = %self.log.path().display(), %from, %to,
             accept_with = names::accepted_gap(from),
-            "records are missing, since a segment file is gone or too short; another replica will \
-             supply them. If there is none, put the file back, or accept the loss by making the \
-             named empty file in this directory, and restart the broker"
+            "records are missing, since a segment file is gone, too short or damaged at its end; \
+             another replica will supply them. If there is none, put the file back, or accept the \
+             loss by making the named empty file in this directory, and restart the broker"
         );
-        self.add(BatchPosition { offset: from, position: self.at }, to, self.segment.size);
+        // The last batch may instead have been lowered within the gap before it. A repair must not keep it.
+        let start = self.gap.unwrap_or(BatchPosition { offset: from, position: self.at });
+        self.add(start, to, self.segment.size);
         self.at = self.segment.size;
         self.expected = to;
     }

@@ -18,7 +18,7 @@ const RECORDS: i64 = 3;
 const IN_SEGMENT: usize = 4;
 /// The base offsets of a log without gaps, and of a compacted one.
 const DENSE: [i64; 9] = [0, 3, 6, 9, 12, 15, 18, 21, 24];
-const COMPACTED: [i64; 9] = [0, 10, 13, 16, 30, 33, 40, 43, 46];
+const COMPACTED: [i64; 9] = [0, 10, 13, 16, 30, 33, 40, 50, 53];
 
 fn stored(base: i64) -> Bytes {
     Batch { seed: base as u8, timestamp: NOW.0, ..Batch::default() }.stored(base, 1)
@@ -127,14 +127,23 @@ async fn a_shifted_batch_is_found_by_a_read_of_it_alone() {
 
 #[tokio::test(start_paused = true)]
 async fn among_gaps_a_batch_that_runs_into_another_is_found() {
-    // Raised into the next batch.
-    expect_truth(&COMPACTED, 5, 8, &[5]).await;
+    // Raised into the next batch. If a gap follows that one too, either may be the wrong one.
+    expect_truth(&COMPACTED, 5, 8, &[5, 6]).await;
     expect_truth(&COMPACTED, 2, 2, &[2]).await;
     // Lowered into a batch that follows a gap, so that either may be the wrong one.
     expect_truth(&COMPACTED, 2, -2, &[1, 2]).await;
     expect_truth(&COMPACTED, 2, -7, &[1, 2]).await;
     // The last of its segment, lowered below its own offsets.
     expect_truth(&COMPACTED, 3, -8, &[3]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_repair_of_a_segment_that_ends_short_begins_before_a_batch_that_may_be_lowered() {
+    let machine = Machine::with(&COMPACTED, 1).await;
+    machine.shift(7, -1);
+    assert!(matches!(machine.read_one(52).await, Err(ReadError::Damaged { .. })));
+    assert_eq!(machine.log.damaged_from(), Some(Offset(43)));
+    machine.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
