@@ -271,6 +271,10 @@ impl LogLoader<'_> {
         if is_last {
             segment.jitter_ms = self.jitter_ms();
             match segment.load(size)? {
+                // A clean shutdown has put the recovery point at the end, so the last offset may be wrong.
+                Some(end) if base < self.recovery_point && self.recovery_point < end => {
+                    return self.scan_durable(base, size);
+                }
                 Some(end) => self.found.end = self.found.end.max(end),
                 None => return self.rebuild_loaded(base, size),
             }
@@ -288,6 +292,11 @@ impl LogLoader<'_> {
 
     fn rebuild_loaded(&mut self, base: Offset, size: u64) -> Result<(), StorageError> {
         log_grouped!(warn, self.folder.path.display(), "an index is missing or damaged; making it anew from the batches", %base);
+        self.scan_durable(base, size)
+    }
+
+    /// Scans a segment that must be whole, and writes its indexes anew.
+    fn scan_durable(&mut self, base: Offset, size: u64) -> Result<(), StorageError> {
         // The epoch file covers this segment. Claims of its batches would remove the later epochs.
         let epochs = std::mem::take(&mut self.found.epochs);
         let mut rebuilt = self.rebuild(base, size, Offset(i64::MAX))?;
@@ -316,6 +325,7 @@ impl LogLoader<'_> {
             durable,
             below: self.next_base(base),
             committed: self.high_watermark,
+            recovery_point: self.recovery_point,
         };
         let file = self.folder.reader(base, FileKind::Log)?;
         let mut uncounted = 0;

@@ -305,6 +305,8 @@ pub(crate) struct RebuildParams {
     pub(crate) below: Option<Offset>,
     /// The last known high watermark, where a batch began.
     pub(crate) committed: Offset,
+    /// The last known recovery point, where a batch ended.
+    pub(crate) recovery_point: Offset,
 }
 
 /// A batch behind a gap. The next batch decides whether its offsets are right.
@@ -326,6 +328,12 @@ impl RebuildParams {
     /// a batch began. Elsewhere such a gap is compaction's, which may be ahead of the checkpoint.
     fn skips_high_watermark(&self, last: &Header, end: Offset) -> bool {
         self.below.is_none() && end < self.committed && self.committed <= last.base_offset
+    }
+
+    /// Whether the last batch of the log would end at a checkpoint if it began at `end`, without its gap.
+    fn is_raised_from_checkpoint(&self, last: &Header, end: Offset) -> bool {
+        let true_end = end.plus(last.next_offset().get() - last.base_offset.get());
+        self.below.is_none() && [self.committed, self.recovery_point].contains(&true_end)
     }
 }
 
@@ -372,6 +380,7 @@ pub(crate) fn rebuild(
                 Step::Batch(_, next) => next.base_offset < batch.header.next_offset(),
                 Step::End | Step::Torn(_) => {
                     params.skips_high_watermark(&batch.header, rebuilt.end)
+                        || params.is_raised_from_checkpoint(&batch.header, rebuilt.end)
                 }
             };
             if is_shifted {

@@ -26,6 +26,7 @@ fn stored(base: i64) -> Bytes {
 
 struct Machine {
     bases: &'static [i64],
+    sim: SimDisk,
     host: Host,
     store: Store,
     log: Arc<Log>,
@@ -59,7 +60,7 @@ impl Machine {
         sim.kill();
         let (host, store) = open().await;
         let log = store.log(partition(1, 0)).unwrap();
-        Machine { bases, host, store, log }
+        Machine { bases, sim, host, store, log }
     }
 
     /// Writes another base offset into the batch at this place of the log.
@@ -144,6 +145,25 @@ async fn the_repair_of_a_segment_that_ends_short_begins_before_a_batch_that_may_
     assert!(matches!(machine.read_one(52).await, Err(ReadError::Damaged { .. })));
     assert_eq!(machine.log.damaged_from(), Some(Offset(43)));
     machine.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_finds_that_the_last_batch_was_raised() {
+    for by in [1, RECORDS, 200] {
+        for is_clean in [true, false] {
+            let machine = Machine::with(&DENSE[..7], 1).await;
+            machine.shift(6, by);
+            let sim = machine.sim.clone();
+            if is_clean {
+                machine.stop().await;
+            }
+            sim.kill();
+            let (host, _) = host_with_clock(&sim, 1);
+            let options = options(Path::new("/data"), host, Arc::new(Told::default()));
+            let (store, _) = Store::open(options).await.unwrap();
+            assert_eq!(store.failed_partitions(), [(topic("t"), 0)], "by {by}, clean: {is_clean}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
