@@ -330,10 +330,11 @@ impl RebuildParams {
         self.below.is_none() && end < self.committed && self.committed <= last.base_offset
     }
 
-    /// Whether the last batch of the log would end at a checkpoint if it began at `end`, without its gap.
+    /// Whether the last batch of the log would end at the later checkpoint if it began at `end`, without
+    /// its gap. The earlier checkpoint may lie in a gap that compaction has left since.
     fn is_raised_from_checkpoint(&self, last: &Header, end: Offset) -> bool {
         let true_end = end.plus(last.next_offset().get() - last.base_offset.get());
-        self.below.is_none() && [self.committed, self.recovery_point].contains(&true_end)
+        self.below.is_none() && true_end == self.committed.max(self.recovery_point)
     }
 }
 
@@ -480,5 +481,26 @@ pub(crate) fn seek(
                 return Err(io::Error::new(io::ErrorKind::InvalidData, what));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_later_checkpoint_shows_that_a_last_batch_was_raised() {
+        let mut bytes = [0; crate::batch::HEADER_BYTES];
+        bytes[..8].copy_from_slice(&14_i64.to_be_bytes());
+        bytes[8..12].copy_from_slice(&49_i32.to_be_bytes());
+        bytes[16] = 2;
+        let last = crate::batch::parse(&bytes).unwrap();
+        let is_raised = |committed| {
+            let params =
+                RebuildParams { committed, recovery_point: Offset(10), ..RebuildParams::default() };
+            params.is_raised_from_checkpoint(&last, Offset(9))
+        };
+        assert!(is_raised(Offset(9)));
+        assert!(!is_raised(Offset(15)), "compaction has removed offsets 9 to 13");
     }
 }
