@@ -5,6 +5,8 @@
 //! whole. Batches before the recovery point were durable. If one of them has a wrong checksum, it
 //! is recorded as damaged, so that replication fetches it again. If more is missing there, the log
 //! is not opened, and its files are not changed, until an operator accepts the loss.
+//!
+//! A last segment that ends behind the recovery point is scanned after a clean shutdown too.
 
 mod gaps;
 pub(crate) mod progress;
