@@ -126,6 +126,7 @@ class Tour:
         self.command("kcat: -L", f"{kcat} -L -m 30")
         self.command("kcat: regular expression", f"{kcat} -G kcat-pattern -X auto.offset.reset=earliest -c 10 ^{pattern}")
         self.millrace(f"consume --include {pattern} --from-beginning --max-messages 10")
+        self.millrace(f"consume --include {PREFIX}.* --from-beginning --max-messages {WRITTEN_TOPICS}")
         self.java("producer", "ConsoleProducer", f"--topic {topic}", "java\n")
         consumer = "consumer.ConsoleConsumer"
         self.java("consumer", consumer, f"--topic {topic} --from-beginning --max-messages 2")

@@ -3,6 +3,7 @@
 
 mod seek;
 mod single_fetch;
+mod targets;
 mod visible;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -12,17 +13,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
-use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
+use millrace_model::limits::{MAX_DECOMPRESSED_BATCH_BYTES, MAX_FETCH_PARTITIONS};
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId};
 use millrace_protocol::batch::{self, BatchHeader, Record, TimestampType};
-use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use millrace_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 
 use crate::cluster::not_in_metadata;
 use crate::waits::Retries;
-use crate::{ClientError, ClusterClient, Connection};
+use crate::{ClientError, ClusterClient, Connection, TopicPartition};
 pub use single_fetch::CommittedBatches;
+use targets::{FetchTargets, PartitionTarget};
 
 /// Where reading begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,6 +136,8 @@ pub struct Consumer {
     /// Fetches that wait for their answers, one for each leader.
     in_flight: FuturesUnordered<BoxFuture<'static, FetchResult>>,
     busy_leaders: BTreeSet<BrokerId>,
+    /// How often each leader was asked. Partitions take turns where one Fetch cannot name them all.
+    turns: BTreeMap<BrokerId, usize>,
     fetched_batches: VecDeque<FetchedBatches>,
     records: VecDeque<ConsumerRecord>,
     /// Partitions whose next offset the log does not have.
@@ -148,13 +151,6 @@ struct FetchPosition {
     /// Leaders of earlier epochs may lack what was read already.
     min_leader_epoch: LeaderEpoch,
 }
-
-/// What one leader is asked for: topics, and of each the partitions with offset and leader epoch.
-#[derive(Default)]
-struct FetchTargets(BTreeMap<Arc<str>, (TopicId, Vec<PartitionTarget>)>);
-
-/// A partition, the next offset, and the leader epoch.
-type PartitionTarget = (i32, Offset, LeaderEpoch);
 
 /// A leader's answer; the connection comes back to be used again.
 struct FetchResult {
@@ -173,6 +169,7 @@ impl Consumer {
             connections: BTreeMap::new(),
             in_flight: FuturesUnordered::new(),
             busy_leaders: BTreeSet::new(),
+            turns: BTreeMap::new(),
             fetched_batches: VecDeque::new(),
             records: VecDeque::new(),
             out_of_range: BTreeSet::new(),
@@ -207,9 +204,33 @@ impl Consumer {
         Ok(next)
     }
 
-    /// Stops reading a partition, and drops what was fetched of it.
-    pub(crate) fn unassign(&mut self, topic: &str, partition: i32) {
-        let stays = |name: &str, index: i32| index != partition || name != topic;
+    /// Like [`Consumer::assign`] for many partitions. It asks each leader for thousands of offsets at
+    /// once.
+    pub async fn assign_all(
+        &mut self,
+        partitions: &[TopicPartition],
+        start: StartPosition,
+    ) -> Result<(), ClientError> {
+        let read_committed = self.options.read_committed;
+        let offsets_at = |time| self.cluster.list_offsets(partitions, time, read_committed);
+        let found = match start {
+            StartPosition::Earliest => offsets_at(EARLIEST).await,
+            StartPosition::Latest => offsets_at(LATEST).await,
+            StartPosition::At(_) | StartPosition::Since(_) => BTreeMap::new(),
+        };
+        for partition @ (topic, index) in partitions {
+            // A partition that was left out is asked alone, which waits for its leader or says why not.
+            let start = found.get(partition).map_or(start, |(next, _)| StartPosition::At(*next));
+            self.assign(topic, *index, start).await?;
+        }
+        Ok(())
+    }
+
+    /// Stops reading these partitions, which must be sorted, and drops what was fetched of them.
+    pub(crate) fn unassign(&mut self, partitions: &[TopicPartition]) {
+        let stays = |name: &str, index: i32| {
+            partitions.binary_search_by_key(&(name, index), |gone| (&gone.0, gone.1)).is_err()
+        };
         self.positions.retain(|name, positions| {
             positions.retain(|index, _| stays(name, *index));
             !positions.is_empty()
@@ -281,6 +302,9 @@ impl Consumer {
         for (leader, targets) in self.targets_by_leader(&mut stale_topics).await? {
             if self.busy_leaders.insert(leader) {
                 let connection = self.connections.remove(&leader);
+                let turn = self.turns.entry(leader).or_default();
+                let targets = targets.part(*turn, MAX_FETCH_PARTITIONS as usize);
+                *turn = turn.wrapping_add(1);
                 let asking = fetch_from_leader(
                     self.cluster.clone(),
                     self.options,
@@ -306,9 +330,9 @@ impl Consumer {
         }
         if stale_topics.is_empty() {
             self.retries.end();
-        }
-        for topic in stale_topics {
-            self.cluster.refresh_after_error(&topic).await;
+        } else {
+            let topics = Vec::from_iter(stale_topics.iter().map(|name| &**name));
+            self.cluster.refresh_all_after_error(&topics).await;
         }
         Ok(())
     }
@@ -365,11 +389,12 @@ impl Consumer {
                         stale_topics.insert(name.clone());
                     }
                     Some(leader) => {
-                        let topics = &mut targets_by_leader.entry(leader).or_default().0;
-                        let fresh = || (topic.id, Vec::new());
-                        let (_, partitions) = topics.entry(name.clone()).or_insert_with(fresh);
-                        let place = (partition.index, position.next, partition.leader_epoch);
-                        partitions.push(place);
+                        let target = PartitionTarget {
+                            index: partition.index,
+                            from: position.next,
+                            leader_epoch: partition.leader_epoch,
+                        };
+                        targets_by_leader.entry(leader).or_default().push(name, topic.id, target);
                     }
                 }
             }
@@ -391,29 +416,24 @@ impl Consumer {
             }
             Err(error) if error.is_temporary() => {
                 self.retries.failed(&format_args!("reading from broker {leader}"), &error);
-                stale_topics.extend(targets.0.into_keys());
+                stale_topics.extend(targets.topics());
                 return Ok(());
             }
             Err(error) => return Err(error),
         };
         match ClientError::check(answer.error_code, None) {
-            Err(error) if error.is_temporary() => stale_topics.extend(targets.0.keys().cloned()),
+            Err(error) if error.is_temporary() => stale_topics.extend(targets.topics()),
             checked => checked?,
         }
         for topic in answer.responses {
-            let named = |(name, (id, _)): &(&Arc<str>, &(TopicId, Vec<_>))| {
-                ***name == *topic.topic || topic.topic.is_empty() && *id == TopicId(topic.topic_id)
-            };
-            let Some((name, (_, requested))) = targets.0.iter().find(named) else {
-                continue;
-            };
             for partition in topic.partitions {
                 let index = partition.partition_index;
-                let Some((_, from, _)) = requested.iter().find(|(is, ..)| *is == index) else {
+                let Some((name, from)) = targets.find(&topic.topic, TopicId(topic.topic_id), index)
+                else {
                     continue;
                 };
                 match ClientError::check(partition.error_code, None) {
-                    Ok(()) => self.handle_partition(name, *from, &partition)?,
+                    Ok(()) => self.handle_partition(name, from, &partition)?,
                     Err(error) if error.is_retriable() => {
                         self.retries.failed(&format_args!("{name}-{index}"), &error);
                         stale_topics.insert(name.clone());
@@ -492,39 +512,13 @@ async fn fetch_from_leader(
                 cluster.open_dedicated(&node).await?
             }
         };
-        let request = fetch_request(&options, &targets);
+        let request = targets.request(&options);
         let limit = cluster.request_timeout() + options.max_wait;
         let answer = connection.call(&request, limit).await?;
         Ok((answer, connection))
     };
     let answer = asking.await;
     FetchResult { leader, targets, answer }
-}
-
-fn fetch_request<'a>(options: &ConsumerOptions, targets: &'a FetchTargets) -> FetchRequest<'a> {
-    let topics = targets.0.iter().map(|(name, (id, partitions))| FetchTopic {
-        topic: name,
-        topic_id: id.0,
-        partitions: partitions
-            .iter()
-            .map(|(partition, from, leader_epoch)| FetchPartition {
-                partition: *partition,
-                current_leader_epoch: leader_epoch.get(),
-                fetch_offset: from.get(),
-                partition_max_bytes: options.max_partition_bytes,
-                ..FetchPartition::default()
-            })
-            .collect(),
-        ..FetchTopic::default()
-    });
-    FetchRequest {
-        max_wait_ms: i32::try_from(options.max_wait.as_millis()).unwrap_or(i32::MAX),
-        min_bytes: options.min_bytes,
-        max_bytes: options.max_bytes,
-        isolation_level: i8::from(options.read_committed),
-        topics: topics.collect(),
-        ..FetchRequest::default()
-    }
 }
 
 /// The records of batches, from the offset on that was asked for.

@@ -302,8 +302,8 @@ impl GroupConsumer {
         self.processed.retain(|partition, _| is_kept(partition));
         self.committed.retain(|partition, _| is_kept(partition));
         self.skipped.retain(|partition, _| is_kept(partition));
-        revoked.iter().for_each(|(topic, index)| self.consumer.unassign(topic, *index));
         if !revoked.is_empty() {
+            self.consumer.unassign(&revoked);
             (self.listener)(Rebalance::Revoked(revoked));
         }
     }

@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 
 use super::{ClusterClient, RETRY_BACKOFF};
 use crate::ClientError;
+use crate::admin::MAX_TOPICS_PER_REQUEST;
 
 /// After which errors, how soon and for how long [`ClusterClient::retry_with`] tries again.
 pub struct RetryPolicy<'a, E = ClientError> {
@@ -93,6 +94,17 @@ impl ClusterClient {
     /// Asks another broker for a topic's metadata, a moment after a retriable error.
     pub async fn refresh_after_error(&self, topic: &str) {
         self.prepare_retry(RETRY_BACKOFF, Refresh::Topic(topic)).await;
+    }
+
+    /// Like [`ClusterClient::refresh_after_error`] for many topics, with one pause for all.
+    pub(crate) async fn refresh_all_after_error(&self, topics: &[&str]) {
+        self.prepare_retry(RETRY_BACKOFF, Refresh::OtherBroker).await;
+        for some in topics.chunks(MAX_TOPICS_PER_REQUEST) {
+            // If no broker answers now, the next attempt fails.
+            if Box::pin(self.refresh(Some(some), false)).await.is_err() {
+                break;
+            }
+        }
     }
 
     /// The usual policy: Kafka's retriable errors and a short pause, until the request timeout.

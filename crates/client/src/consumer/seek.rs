@@ -15,7 +15,7 @@ impl Consumer {
         start: StartPosition,
     ) -> Result<Offset, ClientError> {
         let next = self.assign(topic, partition, start).await?;
-        self.unassign(topic, partition);
+        self.unassign(&[(topic.to_owned(), partition)]);
         self.assign(topic, partition, StartPosition::At(next)).await
     }
 

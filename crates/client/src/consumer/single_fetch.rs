@@ -7,7 +7,7 @@ use bytes::Bytes;
 use millrace_model::{ErrorCode, Offset};
 use millrace_protocol::batch;
 
-use super::{ConsumerOptions, FetchTargets, fetch_request, malformed_batch, visible};
+use super::{ConsumerOptions, FetchTargets, PartitionTarget, malformed_batch, visible};
 use crate::offsets::LEADER_CHANGE_DELAY;
 use crate::{ClientError, ClusterClient, Refresh, RetryLimit, RetryPolicy};
 
@@ -68,10 +68,10 @@ async fn fetch_once(
 ) -> Result<CommittedBatches, ClientError> {
     let id = cluster.topic(topic).await?.id;
     let (view, connection) = cluster.partition_leader(topic, partition).await?;
-    let targets =
-        FetchTargets([(topic.into(), (id, vec![(partition, from, view.leader_epoch)]))].into());
-    let answer =
-        connection.call(&fetch_request(options, &targets), cluster.request_timeout()).await?;
+    let mut targets = FetchTargets::default();
+    let target = PartitionTarget { index: partition, from, leader_epoch: view.leader_epoch };
+    targets.push(&topic.into(), id, target);
+    let answer = connection.call(&targets.request(options), cluster.request_timeout()).await?;
     ClientError::check(answer.error_code, None)?;
     let throttle = Duration::from_millis(answer.throttle_time_ms.try_into().unwrap_or(0));
     let mut fetched = CommittedBatches { runs: Vec::new(), offsets: from..from, size: 0, throttle };

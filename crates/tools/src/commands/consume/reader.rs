@@ -105,15 +105,17 @@ impl Reader {
             Source::InGroup(member) if topics != self.topics => member.subscribe(topics.clone()),
             Source::InGroup(_) => {}
             Source::Alone(consumer) => {
+                let mut added = Vec::new();
                 for topic in &topics {
                     for partition in &self.cluster.topic(topic).await?.partitions {
                         let is_wanted =
                             self.settings.partition.is_none_or(|only| only == partition.index);
                         if is_wanted && consumer.position(topic, partition.index).is_none() {
-                            consumer.assign(topic, partition.index, self.settings.start).await?;
+                            added.push((topic.clone(), partition.index));
                         }
                     }
                 }
+                consumer.assign_all(&added, self.settings.start).await?;
             }
         }
         self.topics = topics;
