@@ -9,8 +9,8 @@ use bytes::Bytes;
 use futures::future::join_all;
 use millrace_client::ClientError;
 use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
-use millrace_model::BrokerId;
 use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
+use millrace_model::{BrokerId, ErrorCode};
 use millrace_protocol::batch::{self, BatchBuilder, BatchOptions};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use millrace_protocol::messages::produce_request::{
@@ -210,6 +210,10 @@ impl Records {
                     Ok((topic, batches)) => {
                         let checked = self.check(&batches, unread.entry(topic).or_default());
                         checked.map_err(|(offset, why)| lost(topics, topic, offset, &why))?;
+                    }
+                    // A missing right says nothing about the records.
+                    Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+                        return Err(error.into());
                     }
                     Err(error) => obstacle = error.to_string(),
                 }
