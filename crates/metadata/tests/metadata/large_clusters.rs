@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_metadata::decide::*;
 use millrace_metadata::*;
-use millrace_model::limits::{MAX_CLUSTER_PARTITIONS, MAX_SINGLY_CHANGED_REPLICAS};
+use millrace_model::limits::{
+    MAX_BROKER_STATES, MAX_CLUSTER_PARTITIONS, MAX_SINGLY_CHANGED_REPLICAS,
+};
 use millrace_model::*;
 
 use crate::common::*;
@@ -158,4 +160,23 @@ fn a_finalized_cluster_refuses_partitions_beyond_its_limit() {
     let image = with_wide_topic(&sharing_states(&cluster(&[1])), MAX_CLUSTER_PARTITIONS - 1);
     assert!(create(&image, &[topic("last", 1, 1)]).reply[0].is_ok());
     check_refused(create(&image, &[topic("t", 2, 1)]), "at most 1200000 are allowed");
+}
+
+#[test]
+fn a_broker_with_many_replicas_in_too_many_states_gets_no_more() {
+    let image = sharing_states(&cluster(&Vec::from_iter(1..=121)));
+    let image = with_wide_topic(&image, MAX_SINGLY_CHANGED_REPLICAS);
+    // The wide topic has one state, and each of these partitions has its own.
+    let distinct = |number: i32| {
+        let replicas = [1, 2 + number % 40, 42 + number / 40 % 40, 82 + number / 1_600];
+        let id = pid(9, MAX_SINGLY_CHANGED_REPLICAS as i32 + number);
+        Record::Partition { id, partition: partition(&replicas, &replicas) }
+    };
+    let last = MAX_BROKER_STATES as i32 - 1;
+    let at_limit = image.speculate(&Vec::from_iter((0..last).map(distinct))).unwrap();
+    let beyond = at_limit.speculate(&[distinct(last)]).unwrap();
+    let on = |broker| [manual("t", &[(0, &[broker])])];
+    assert!(create(&at_limit, &on(1)).reply[0].is_ok());
+    check_refused(create(&beyond, &on(1)), "use fewer distinct assignments");
+    assert!(create(&beyond, &on(2)).reply[0].is_ok());
 }
