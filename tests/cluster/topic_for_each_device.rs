@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::MetadataRequest;
 use millrace_testkit::resources::anonymous_bytes;
-use millrace_testkit::{Cluster, Options};
+use millrace_testkit::{Cluster, Options, wait};
 use serde_json::Value;
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -16,22 +16,31 @@ const WINDOW: u64 = 1_000;
 /// The bench writes the window twice, moves it by a tenth between, and writes 200 more in a failover.
 const WRITTEN_TOPICS: u64 = WINDOW + WINDOW / 10 + 200;
 
-/// The memory of a broker: at rest, for each partition, and for each replica in use.
-const BASE_BYTES: u64 = 100 << 20;
+/// What a broker may add to its memory at the start: for any work, for each partition, and for each
+/// replica in use.
+const WORK_BYTES: u64 = 32 << 20;
 const PARTITION_BYTES: u64 = 1 << 10;
 const AWAKE_BYTES: u64 = 4 << 10;
 
 #[test]
 fn topic_for_each_device() {
     let mut cluster = Cluster::start(&Options::three().default_times());
+    let memory = |id| anonymous_bytes(cluster.node(id).pid());
+    let empty_bytes = cluster.ids().into_iter().map(memory).max().expect("three brokers");
     let created = results(&run(&cluster, &bench("create,in-sync")));
     assert_eq!([&created[0]["topics"], &created[1]["topics"]], [TOPICS; 2]);
     // The bench has asked one broker, and the commands may ask any.
     cluster.wait_in_sync(&format!("device-{:07}", TOPICS - 1), LIMIT);
-    let mut excesses = over_budget(&cluster, "after the creation", 0);
+    within_budget(&cluster, "after the creation", empty_bytes, 0);
     commands_see_all_topics(&cluster);
-    excesses.extend(over_budget(&cluster, "after the commands", 0));
+    within_budget(&cluster, "after the commands", empty_bytes, 0);
 
+    // One consumer follows all topics through the failover.
+    let records = 2 * WINDOW + 300;
+    let mut reading = cluster.start_tool(&format!(
+        "consume --include device-.* --from-beginning --max-messages {records} \
+         --formatter-property print.value=false --formatter-property print.offset=true"
+    ));
     let mut writing = cluster.start_tool(&bench("write,failover,in-sync,read"));
     writing.wait_output("\"probe\"", LIMIT);
     let controller = cluster.controller();
@@ -45,12 +54,13 @@ fn topic_for_each_device() {
     };
     assert_eq!([&failover["topics"], &in_sync["topics"]], [TOPICS; 2]);
     assert_eq!(write["records"], 2 * WINDOW);
-    assert!(read["records"].as_u64() >= Some(2 * WINDOW + 300), "{read}");
-    excesses.extend(over_budget(&cluster, "after the failover", WRITTEN_TOPICS));
+    assert!(read["records"].as_u64() >= Some(records), "{read}");
+    assert!(reading.wait(LIMIT).is_some_and(|status| status.success()), "{}", reading.output());
+    assert_eq!(reading.output().matches("Offset:").count() as u64, records);
+    within_budget(&cluster, "after the failover", empty_bytes, WRITTEN_TOPICS);
 
     run(&cluster, "topics --delete --topic device-000.*");
     assert_eq!(results(&run(&cluster, &bench("delete")))[0]["topics"], TOPICS - 10_000);
-    assert!(excesses.is_empty(), "{excesses:#?}");
 }
 
 fn bench(steps: &str) -> String {
@@ -89,22 +99,21 @@ fn commands_see_all_topics(cluster: &Cluster) {
     run(cluster, "rebalance --dry-run");
 }
 
-/// What the brokers use beyond their budgets, if `written` topics have records.
-fn over_budget(cluster: &Cluster, when: &str, written: u64) -> Vec<String> {
-    let mut excesses = Vec::new();
+/// Checks the memory and the directories of the brokers, if `written` topics have records.
+fn within_budget(cluster: &Cluster, when: &str, empty_bytes: u64, written: u64) {
+    let budget = empty_bytes + WORK_BYTES + TOPICS * PARTITION_BYTES + written * AWAKE_BYTES;
     for id in cluster.ids() {
         let node = cluster.node(id);
-        let bytes = anonymous_bytes(node.pid());
-        if bytes > BASE_BYTES + TOPICS * PARTITION_BYTES + written * AWAKE_BYTES {
-            excesses.push(format!("{when}, broker {id} has {} MiB", bytes >> 20));
-        }
+        // The allocator returns freed memory a little later.
+        let what = format!("broker {id} to have at most {} MiB {when}", budget >> 20);
+        wait::until(&what, LIMIT, || match anonymous_bytes(node.pid()) {
+            bytes if bytes <= budget => Ok(()),
+            bytes => Err(format!("{} MiB", bytes >> 20)),
+        });
         let entries = fs::read_dir(node.data()).expect("a log directory").flatten();
         let logs =
             entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("device-"));
         let count = logs.count() as u64;
-        if count > written {
-            excesses.push(format!("{when}, broker {id} has directories of {count} replicas"));
-        }
+        assert!(count <= written, "{when}, broker {id} has directories of {count} replicas");
     }
-    excesses
 }
