@@ -52,6 +52,8 @@ pub trait Placement: Send + Sync + 'static {
     fn placed(&self, id: PartitionId) -> Option<PlacedReplica<'_>>;
     /// The number of replicas.
     fn replica_count(&self) -> usize;
+    /// The number of replicas whose partition has a replica outside its ISR.
+    fn under_replicated_count(&self) -> usize;
     /// The brokers that this one follows, each with the length of [`Placement::outside_isr`].
     fn leaders(&self) -> BTreeMap<BrokerId, usize>;
     /// The partitions of a leader whose ISR lacks this broker and could take it. If the answer of an

@@ -4,6 +4,9 @@
 //! over many topics leave far more awake than are in use. So while many are awake, a replica sleeps
 //! after a part of the idle time. If it is needed again within the rest, it gets the whole time from
 //! then on. So a device that reports every minute pays for one needless wake, not for one a report.
+//!
+//! None sleeps early while a broker is missing from many ISRs. That broker will wake the replicas that
+//! it had awake, and closing and opening their logs would delay its return to all the others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,10 +16,18 @@ use millrace_model::PartitionId;
 use crate::core::ActiveTime;
 
 /// Replicas sleep early while more than one part in so many of `millrace.replicas.awake.max` is awake.
-pub(super) const LIMIT_PARTS: usize = 10;
+const LIMIT_PARTS: usize = 10;
+
+/// Replicas sleep early only while at most so many are under-replicated. So few are soon whole again.
+const MAX_UNDER_REPLICATED: usize = 10_000;
 
 /// A replica may sleep early after one part in so many of the idle time.
 const IDLE_PARTS: u32 = 8;
+
+/// How many replicas must be awake before any sleeps early, if `most` may be.
+pub(super) fn threshold(most: usize, under_replicated: usize) -> usize {
+    if under_replicated > MAX_UNDER_REPLICATED { most } else { most / LIMIT_PARTS }
+}
 
 /// The replicas that were sent to sleep early, each with the end of its whole idle time.
 #[derive(Default)]
@@ -50,6 +61,12 @@ mod tests {
     use millrace_model::{TopicId, Uuid};
 
     use super::*;
+
+    #[test]
+    fn none_sleeps_early_while_a_broker_is_missing_from_many_isrs() {
+        let thresholds = [0, 10_000, 10_001].map(|count| threshold(100_000, count));
+        assert_eq!(thresholds, [10_000, 10_000, 100_000]);
+    }
 
     #[test]
     fn a_replica_that_is_needed_again_gets_its_whole_idle_time() {

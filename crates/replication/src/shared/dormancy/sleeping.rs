@@ -8,7 +8,7 @@ use futures::future::join_all;
 use millrace_model::{PartitionEpoch, PartitionId};
 use millrace_storage::Log;
 
-use super::early_sleep::{EarlySleep, LIMIT_PARTS};
+use super::early_sleep::{self, EarlySleep};
 use crate::core::ActiveTime;
 use crate::replica::{Actions, Replica};
 use crate::shared::ReplicationContext;
@@ -40,10 +40,11 @@ async fn put_to_sleep(shared: &Arc<ReplicationContext>, idle: Duration, early: &
     let now = shared.uptime();
     early.forget_dormant(now, |id| shared.shard(id).read().awake.contains_key(&id));
     let most = shared.settings.max_awake;
+    let under_replicated =
+        shared.dormancy.placement().map_or(0, |all| all.under_replicated_count());
+    let many = early_sleep::threshold(most, under_replicated);
     let is_due = |early: &EarlySleep, awake: usize, id, until: ActiveTime| {
-        until <= now
-            || awake > most
-            || (awake > most / LIMIT_PARTS && early.allows(id, until - now, idle))
+        until <= now || awake > most || (awake > many && early.allows(id, until - now, idle))
     };
     let mut awake = shared.working_awake();
     let mut unused = unused(shared, now, idle, |id, until| is_due(early, awake, id, until));

@@ -139,6 +139,12 @@ impl Placement for ImagePlacement {
         self.image.load(self.me).replicas
     }
 
+    fn under_replicated_count(&self) -> usize {
+        let own = self.image.states().filter(|count| count.state.replicas.contains(&self.me));
+        let lacking = own.filter(|count| count.state.isr.len() < count.state.replicas.len());
+        lacking.map(|count| count.partitions).sum()
+    }
+
     fn leaders(&self) -> BTreeMap<BrokerId, usize> {
         let mut leaders = BTreeMap::new();
         for count in self.image.states().filter(|count| count.state.replicas.contains(&self.me)) {
