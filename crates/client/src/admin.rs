@@ -33,6 +33,7 @@ use millrace_protocol::messages::describe_topic_partitions_response::DescribeTop
 
 use self::configs::ConfigEntry;
 use self::shared_configs::{Derived, SharedConfigs};
+pub use crate::cluster::MAX_TOPICS_PER_REQUEST;
 use crate::{ClientError, ClusterClient};
 
 /// `ConfigResource.Type.TOPIC`.
@@ -41,9 +42,6 @@ const TOPIC_RESOURCE_TYPE: i8 = 2;
 pub(crate) const DEFAULT_CONFIG_SOURCE: i8 = 5;
 /// Partitions in one answer to DescribeTopicPartitions, Kafka's own default.
 const MAX_PARTITIONS_PER_RESPONSE: i32 = 2000;
-/// Most topics in one request. The settings of each take some kilobytes in an answer, and one call
-/// has one time limit.
-pub const MAX_TOPICS_PER_REQUEST: usize = 1_000;
 /// Most partitions that one request names.
 pub const MAX_PARTITIONS_PER_REQUEST: usize = 5_000;
 

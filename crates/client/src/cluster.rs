@@ -26,6 +26,10 @@ pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 /// The pause before a client that waits for brokers connects again.
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
 
+/// Most topics in one request. The settings of each take some kilobytes in an answer, and one call
+/// has one time limit.
+pub const MAX_TOPICS_PER_REQUEST: usize = 1_000;
+
 /// A broker's address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BrokerNode {

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 
-use super::{ClusterClient, RETRY_BACKOFF};
+use super::{ClusterClient, MAX_TOPICS_PER_REQUEST, RETRY_BACKOFF};
 use crate::ClientError;
-use crate::admin::MAX_TOPICS_PER_REQUEST;
 
 /// After which errors, how soon and for how long [`ClusterClient::retry_with`] tries again.
 pub struct RetryPolicy<'a, E = ClientError> {
