@@ -37,10 +37,11 @@ fn topic_for_each_device() {
 
     // One consumer follows all topics through the failover.
     let records = 2 * WINDOW + 300;
-    let mut reading = cluster.start_tool(&format!(
+    let consume = format!(
         "consume --include device-.* --from-beginning --max-messages {records} \
          --formatter-property print.value=false --formatter-property print.offset=true"
-    ));
+    );
+    let mut reading = cluster.start_tool(&consume);
     let mut writing = cluster.start_tool(&bench("write,failover,in-sync,read"));
     writing.wait_output("\"probe\"", LIMIT);
     let controller = cluster.controller();
@@ -58,6 +59,9 @@ fn topic_for_each_device() {
     assert!(reading.wait(LIMIT).is_some_and(|status| status.success()), "{}", reading.output());
     assert_eq!(reading.output().matches("Offset:").count() as u64, records);
     within_budget(&cluster, "after the failover", empty_bytes, WRITTEN_TOPICS);
+
+    let in_group = run(&cluster, &format!("{consume} --group devices"));
+    assert_eq!(in_group.matches("Offset:").count() as u64, records);
 
     run(&cluster, "topics --delete --topic device-000.*");
     assert_eq!(results(&run(&cluster, &bench("delete")))[0]["topics"], TOPICS - 10_000);

@@ -12,6 +12,7 @@ mod commands {
     mod get;
     mod old_broker;
     mod own_name;
+    mod patterns;
     mod policy_service;
     mod queues;
     mod restarts;

@@ -18,12 +18,16 @@ use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId};
 use millrace_protocol::batch::{self, BatchHeader, Record, TimestampType};
 use millrace_protocol::messages::fetch_response::{FetchResponse, PartitionData};
+use tokio::time::Instant;
 
 use crate::cluster::not_in_metadata;
 use crate::waits::Retries;
 use crate::{ClientError, ClusterClient, Connection, TopicPartition};
 pub use single_fetch::CommittedBatches;
 use targets::{FetchTargets, PartitionTarget};
+
+/// How long a consumer of several topics waits before it looks again for those that do not exist.
+const MISSING_TOPICS_PAUSE: Duration = Duration::from_secs(1);
 
 /// Where reading begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,6 +146,9 @@ pub struct Consumer {
     records: VecDeque<ConsumerRecord>,
     /// Partitions whose next offset the log does not have.
     out_of_range: BTreeSet<(Arc<str>, i32)>,
+    /// Topics that did not exist when they were looked up, and when to look again.
+    missing_topics: BTreeSet<Arc<str>>,
+    next_look_at: Instant,
     retries: Retries,
 }
 
@@ -173,6 +180,8 @@ impl Consumer {
             fetched_batches: VecDeque::new(),
             records: VecDeque::new(),
             out_of_range: BTreeSet::new(),
+            missing_topics: BTreeSet::new(),
+            next_look_at: cluster.host().clock.now(),
             retries: cluster.retries(),
         }
     }
@@ -360,9 +369,20 @@ impl Consumer {
         stale_topics: &mut BTreeSet<Arc<str>>,
     ) -> Result<BTreeMap<BrokerId, FetchTargets>, ClientError> {
         let mut targets_by_leader: BTreeMap<BrokerId, FetchTargets> = BTreeMap::new();
+        self.look_for_missing_topics(stale_topics);
         for (name, positions) in &self.positions {
+            if self.missing_topics.contains(name) {
+                continue;
+            }
             let topic = match self.cluster.topic(name).await {
                 Ok(topic) => topic,
+                Err(error)
+                    if error.code() == Some(ErrorCode::UnknownTopicOrPartition)
+                        && self.positions.len() > 1 =>
+                {
+                    self.missing_topics.insert(name.clone());
+                    continue;
+                }
                 Err(error) if error.is_retriable() => {
                     self.retries.failed(name, &error);
                     stale_topics.insert(name.clone());
@@ -400,6 +420,18 @@ impl Consumer {
             }
         }
         Ok(targets_by_leader)
+    }
+
+    /// Takes back the missing topics that were found. Adds the others to `stale_topics` from time to time.
+    fn look_for_missing_topics(&mut self, stale_topics: &mut BTreeSet<Arc<str>>) {
+        self.missing_topics.retain(|name| {
+            self.positions.contains_key(name) && self.cluster.cached_topic(name).is_none()
+        });
+        let now = self.cluster.host().clock.now();
+        if now >= self.next_look_at {
+            self.next_look_at = now + MISSING_TOPICS_PAUSE;
+            stale_topics.extend(self.missing_topics.iter().cloned());
+        }
     }
 
     fn handle_result(

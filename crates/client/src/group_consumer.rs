@@ -16,6 +16,7 @@ use std::time::Duration;
 use millrace_model::{ErrorCode, LeaderEpoch, Offset, TopicId};
 use tokio::time::Instant;
 
+use crate::groups::UnknownTopics;
 use crate::{
     ClientError, ClusterClient, CommittedOffset, Consumer, ConsumerOptions, ConsumerRecord,
     PartitionMetadata, StartPosition, TopicPartition,
@@ -196,7 +197,17 @@ impl GroupConsumer {
         let instance = self.options.instance_id.as_deref();
         // A coordinator takes the commits of a consumer that is no member with the epoch -1.
         let epoch = if self.id.is_empty() { -1 } else { self.epoch };
-        self.cluster.commit_member_offsets(group, &self.id, instance, epoch, by_topic).await
+        self.cluster
+            .commit_member_offsets(
+                group,
+                &self.id,
+                instance,
+                epoch,
+                by_topic,
+                UnknownTopics::Awaited,
+            )
+            .await
+            .map(drop)
     }
 
     fn now(&self) -> Instant {
@@ -236,6 +247,10 @@ impl GroupConsumer {
     /// # Errors
     /// Also if the coordinator does not know the member in its epoch; the next polls join again.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
+        self.commit_processed(UnknownTopics::Awaited).await
+    }
+
+    async fn commit_processed(&mut self, unknown: UnknownTopics) -> Result<(), ClientError> {
         if self.processed == self.committed {
             return Ok(());
         }
@@ -245,8 +260,12 @@ impl GroupConsumer {
         }
         let group = &self.options.group;
         let instance = self.options.instance_id.as_deref();
-        self.cluster.commit_member_offsets(group, &self.id, instance, self.epoch, offsets).await?;
+        let committing = self
+            .cluster
+            .commit_member_offsets(group, &self.id, instance, self.epoch, offsets, unknown);
+        let passed_over = committing.await?;
         self.committed = self.processed.clone();
+        self.committed.retain(|(topic, _), _| !passed_over.contains(topic));
         Ok(())
     }
 
@@ -270,7 +289,8 @@ impl GroupConsumer {
                 at.offset = skipped.end;
             }
         }
-        match self.commit().await {
+        // A deleted topic must not hold up the others. The next commit names it again until it is revoked.
+        match self.commit_processed(UnknownTopics::PassedOver).await {
             // The next heartbeat says what to do. Records that are not committed are read again.
             Err(error) if is_membership_error(&error) => Ok(()),
             committed => committed,
@@ -335,9 +355,13 @@ impl GroupConsumer {
                     "Undefined offset with no reset policy for partitions: [{topic}-{index}]"
                 ))
             })?;
-            self.consumer.assign(topic, *index, start).await?;
+            let offset = self.consumer.assign(topic, *index, start).await?;
             if let Some(at) = position {
                 self.consumer.require_leader_epoch(topic, *index, at.leader_epoch);
+            } else if start == StartPosition::Latest && self.options.commit_interval.is_some() {
+                // Without a commit, the next owner would begin at a later end and skip records.
+                let at = CommittedOffset { offset, leader_epoch: LeaderEpoch::NONE };
+                self.processed.insert(partition.clone(), at);
             }
             self.unplaced.pop();
         }

@@ -1,6 +1,6 @@
 //! Groups as an operator sees them: their members and their committed offsets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use millrace_model::{ErrorCode, LeaderEpoch, Offset};
@@ -116,6 +116,15 @@ pub struct CommittedOffset {
     pub offset: Offset,
     /// The leader epoch of the record before `offset`.
     pub leader_epoch: LeaderEpoch,
+}
+
+/// What a commit does about topics that the coordinator does not know.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum UnknownTopics {
+    /// It is repeated until the request timeout, since a topic may be new.
+    Awaited,
+    /// It succeeds for the other topics.
+    PassedOver,
 }
 
 impl ClusterClient {
@@ -262,10 +271,12 @@ impl ClusterClient {
             let at = CommittedOffset { offset, leader_epoch };
             (topic.as_str(), (*index, at))
         }));
-        self.commit_member_offsets(group, "", None, -1, by_topic).await
+        self.commit_member_offsets(group, "", None, -1, by_topic, UnknownTopics::Awaited)
+            .await
+            .map(drop)
     }
 
-    /// Commits offsets as a member in an epoch.
+    /// Commits offsets as a member in an epoch. Returns the topics that were passed over.
     pub(crate) async fn commit_member_offsets(
         &self,
         group: &str,
@@ -273,7 +284,8 @@ impl ClusterClient {
         instance: Option<&str>,
         epoch: i32,
         offsets: BTreeMap<&str, Vec<(i32, CommittedOffset)>>,
-    ) -> Result<(), ClientError> {
+        unknown: UnknownTopics,
+    ) -> Result<BTreeSet<String>, ClientError> {
         let topics = offsets.into_iter().map(|(name, partitions)| OffsetCommitRequestTopic {
             name: name.to_owned(),
             partitions: partitions
@@ -296,13 +308,21 @@ impl ClusterClient {
             topics: topics.collect(),
             ..Default::default()
         };
+        let is_passed_over = |code: i16| {
+            unknown == UnknownTopics::PassedOver
+                && code == ErrorCode::UnknownTopicOrPartition.code()
+        };
         let asked =
             self.call_coordinator(group, &request, MAX_VERSION_WITH_TOPIC_NAMES, |answer| {
                 let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
                 let mut failed = partitions.map(|partition| partition.error_code);
-                failed.find(|code| *code != 0).unwrap_or(0)
+                failed.find(|code| *code != 0 && !is_passed_over(*code)).unwrap_or(0)
             });
-        asked.await.map(|_| ())
+        let (_, answer) = asked.await?;
+        let topics = answer.topics.into_iter();
+        let passed_over =
+            topics.filter(|topic| topic.partitions.iter().any(|one| one.error_code != 0));
+        Ok(passed_over.map(|topic| topic.name).collect())
     }
 
     /// Deletes a group without members.

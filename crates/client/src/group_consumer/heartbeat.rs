@@ -45,9 +45,13 @@ impl GroupConsumer {
         let interval = Duration::from_millis(interval);
         self.next_heartbeat_at = self.now() + interval;
         if let Some(assignment) = answer.assignment {
+            let ids = assignment.topic_partitions.iter().map(|topic| TopicId(topic.topic_id));
+            let names = self.topic_names(&Vec::from_iter(ids)).await?;
             let mut partitions = Vec::new();
             for topic in assignment.topic_partitions {
-                let Some(name) = self.topic_name(TopicId(topic.topic_id)).await? else { continue };
+                let id = TopicId(topic.topic_id);
+                let Some(name) = names.get(&id) else { continue };
+                self.topic_ids.insert(name.clone(), id);
                 partitions.extend(topic.partitions.into_iter().map(|index| (name.clone(), index)));
             }
             // A full heartbeat is answered with the full assignment, which mostly has not changed.
@@ -105,19 +109,20 @@ impl GroupConsumer {
         Ok(answer)
     }
 
-    /// `None` for a topic that is deleted, or that the member no longer subscribes to.
-    async fn topic_name(&mut self, id: TopicId) -> Result<Option<String>, ClientError> {
+    /// The names of the subscribed topics that exist. They are looked up if one of `ids` is not known.
+    async fn topic_names(
+        &mut self,
+        ids: &[TopicId],
+    ) -> Result<BTreeMap<TopicId, String>, ClientError> {
         let cluster = &self.cluster;
         let topics = &self.options.topics;
-        let has_id = |name: &&String| cluster.cached_topic(name).is_some_and(|seen| seen.id == id);
-        if !topics.iter().any(|name| has_id(&name)) {
-            cluster
-                .refresh(Some(&Vec::from_iter(topics.iter().map(String::as_str))), false)
-                .await?;
+        let with_id = |name: &String| Some((cluster.cached_topic(name)?.id, name.clone()));
+        let known = BTreeMap::from_iter(topics.iter().filter_map(with_id));
+        if ids.iter().all(|id| known.contains_key(id)) {
+            return Ok(known);
         }
-        let name = topics.iter().find(has_id).cloned();
-        self.topic_ids.extend(name.clone().map(|name| (name, id)));
-        Ok(name)
+        cluster.refresh(Some(&Vec::from_iter(topics.iter().map(String::as_str))), false).await?;
+        Ok(topics.iter().filter_map(with_id).collect())
     }
 }
 
