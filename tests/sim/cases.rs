@@ -143,6 +143,8 @@ const PLANTED: &[&str] = &[
     "AckFromMemory",
     "NoSequenceCheck",
     "RowsNotCompared",
+    "WakeNotSent",
+    "StateKeepsLeaderEpoch",
     "OldPositionInNewFile",
     "NamedBeforeRename",
     "ReadSkipsDeleted",

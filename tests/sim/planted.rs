@@ -44,6 +44,9 @@ const IN_DRILLS: [(&str, &str); 2] =
 const IN_DORMANCY: [Planted; 3] =
     [Planted::RowsNotCompared, Planted::WakeForgetsAddition, Planted::WakeNotSent];
 
+/// The bugs of a model check that the simulation finds too.
+const OF_MODEL_CHECKS: [Planted; 1] = [Planted::StateKeepsLeaderEpoch];
+
 /// The bugs of erasure.
 pub const IN_ERASURE: [Planted; 4] = [
     Planted::ErasureSkipsActive,
@@ -70,8 +73,8 @@ pub const IN_TIERS: [(Planted, u64); 9] = [
 /// # Errors
 /// If there is none, or if it was not compiled in.
 pub fn plant(name: &str) -> Result<(), String> {
-    let known = Planted::ALL.iter().find(|(_, known, _)| *known == name);
-    let Some((bug, ..)) = known else {
+    let mut known = Planted::ALL.iter().map(|(bug, ..)| *bug).chain(OF_MODEL_CHECKS);
+    let Some(bug) = known.find(|bug| format!("{bug:?}") == name) else {
         return Err(format!("{name} is no bug that can be planted"));
     };
     #[cfg(feature = "planted")]
