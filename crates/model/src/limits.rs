@@ -60,7 +60,7 @@ pub const MAX_ARRAY_ELEMENTS: u32 = 1_000_000;
 pub const MAX_REQUEST_ELEMENTS: u32 = 1_500_000;
 
 /// Most partitions of one Fetch request. Each takes several times the memory of another request's
-/// element, and no broker has as many.
+/// element. A consumer of more partitions of one leader must split its requests.
 pub const MAX_FETCH_PARTITIONS: u32 = MAX_REQUEST_ELEMENTS / 6;
 
 /// Most tagged fields of one struct in a message, as in Kafka.
@@ -301,8 +301,8 @@ pub const MAX_SWEEP_OFFSETS: usize = 20_000;
 /// Size of an offset's record in a batch without its texts: numbers, lengths, versions.
 pub const RECORD_OVERHEAD_BYTES: usize = 80;
 
-/// Partitions for which one group may commit offsets. It is more than a cluster has, and keeps a
-/// client that invents partitions from filling the coordinator's memory.
+/// Partitions for which one group may commit offsets. It keeps a client that invents partitions from
+/// filling the coordinator's memory.
 pub const MAX_GROUP_OFFSETS: usize = 500_000;
 
 /// The smallest `max.message.bytes` and `max.decompressed.message.bytes` of an internal topic. One
