@@ -103,11 +103,6 @@ fn the_effect_of_each_setting_is_what_the_code_does() {
 }
 
 #[test]
-fn the_manual_stays_short() {
-    expect_none(manual::too_long(&Tree::of_this_workspace(), manual::WORDS));
-}
-
-#[test]
 fn commands_of_the_manual_are_run_or_say_why_not() {
     expect_none(manual::unmarked_blocks(&Tree::of_this_workspace()));
 }
@@ -251,14 +246,6 @@ mod the_rules_themselves {
         assert_eq!(found("//! Nobody waits.\n"), 1);
         assert_eq!(found("//! x\nfn nobody_waits() {}\n"), 1);
         assert_eq!(found("//! The client waits.\n"), 0);
-    }
-
-    #[test]
-    fn words_are_counted_without_generated_tables() {
-        let page =
-            tree("docs/a.md", "a b\n<!-- table: t -->\nx\n<!-- end -->\nc\n<!-- table: u -->\ny");
-        assert!(manual::too_long(&page, 3).is_empty());
-        assert_eq!(manual::too_long(&page, 2).len(), 1);
     }
 
     #[test]

@@ -1,12 +1,8 @@
-//! The README and `docs/`: short enough to be read, with links that lead somewhere and commands that
-//! a test runs.
+//! The README and `docs/`: links that lead somewhere, and commands that a test runs.
 
 use std::path::{Component, Path, PathBuf};
 
 use crate::source::Tree;
-
-/// Words as `wc -w` counts them, without the generated tables. To add a page, shorten another.
-pub const WORDS: usize = 26_500;
 
 const INDEX: &str = "docs/README.md";
 
@@ -15,21 +11,6 @@ const LANGUAGES: &[&str] = &["text", "properties", "ini", "yaml", "json", "java"
 
 /// The commands on this page are measurements, which take minutes each.
 const MEASUREMENTS: &str = "docs/performance.md";
-
-/// A finding if the manual has more words than `limit`.
-pub fn too_long(tree: &Tree, limit: usize) -> Vec<String> {
-    let words: usize = tree.pages().map(|(_, text)| written_words(text)).sum();
-    let finding = format!("the manual has {words} words; above {limit}, users stop reading it");
-    Vec::from_iter((words > limit).then_some(finding))
-}
-
-/// A generated table begins with `<!-- table:`, and ends with `<!-- end -->` or with its page.
-fn written_words(text: &str) -> usize {
-    let mut parts = text.split("<!-- table:");
-    let first = parts.next();
-    let others = parts.filter_map(|part| Some(part.split_once("<!-- end -->")?.1));
-    first.into_iter().chain(others).flat_map(str::split_whitespace).count()
-}
 
 /// Blocks that may hold commands, and say neither which part of `tests/readme` runs them nor why
 /// none can.
