@@ -25,7 +25,7 @@ use millrace_model::{
 
 use crate::broker::{Broker, ControllerRegistration, Degradation};
 use crate::config::{ReplicationSettings, Resource, ResourceKind};
-use crate::feature::{RECORDS_FEATURE, RECORDS_IN_USE, SHARED_STATES};
+use crate::feature::{RECORDS_FEATURE, RECORDS_IN_USE, SHARED_STATES, VERIFIED_REPLICAS};
 use crate::partition::{Partition, SharedState};
 use crate::record::UnknownFields;
 
@@ -102,6 +102,12 @@ impl Image {
     /// and none can register any more. Once true, it stays true.
     pub fn allows_dormant_replicas(&self) -> bool {
         self.shares_states()
+    }
+
+    /// Whether partitions record their [`Doubts`](crate::Doubts), and followers may claim a leadership.
+    /// Once true, it stays true.
+    pub fn verifies_replicas(&self) -> bool {
+        self.feature(RECORDS_FEATURE) >= VERIFIED_REPLICAS
     }
 
     /// Whether one record may change many partitions.

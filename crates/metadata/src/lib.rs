@@ -17,6 +17,7 @@ mod broker;
 mod config;
 mod credential;
 pub mod decide;
+mod doubts;
 mod erasure;
 mod feature;
 mod image;
@@ -31,6 +32,7 @@ pub use broker::{Broker, ControllerRegistration, DegradedDirectories, Listener};
 pub use config::{Resource, ResourceKind, names as config_names};
 pub use credential::{DelegationToken, ScramMechanism, ScramUser};
 pub use decide::{Decision, Refusal, internal_topics};
+pub use doubts::Doubts;
 pub use erasure::{Awaited, ErasedTopic, Erasure, ErasureRecord, ErasureReport, WaitReason};
 pub use feature::{FeatureRange, SUPPORTED_FEATURES, names as feature_names};
 pub use image::{

@@ -9,6 +9,7 @@ use millrace_model::{
 };
 
 use crate::config::ReplicationSettings;
+use crate::doubts::Doubts;
 use crate::unknown::UnknownFields;
 
 /// The replica's broker has yet to choose a directory (Kafka's `DirectoryId.UNASSIGNED`).
@@ -71,6 +72,8 @@ pub struct SharedState {
     /// The durability that all acknowledged records have. After the setting changes to fsync, this
     /// stays at page-cache until the leader confirms that the ISR has synced the log.
     pub durability: Durability,
+    /// The replicas whose logs may be wrong.
+    pub doubts: Doubts,
     /// What a newer release wrote and this build does not understand.
     pub unknown: UnknownFields,
 }
@@ -154,6 +157,26 @@ impl SharedState {
         self.replicas.first().copied()
     }
 
+    /// The members of ISR and ELR: the replicas that must hold everything that is committed.
+    pub fn isr_and_elr(&self) -> impl Iterator<Item = BrokerId> {
+        self.isr.iter().chain(&self.elr).copied()
+    }
+
+    /// Whether `broker` is among [`SharedState::isr_and_elr`].
+    pub fn is_in_isr_or_elr(&self, broker: BrokerId) -> bool {
+        self.isr.contains(&broker) || self.elr.contains(&broker)
+    }
+
+    /// Whether the leader serves no client yet, since it waits for a member of the ELR (rule 27).
+    pub fn has_unverified_leader(&self) -> bool {
+        self.leader.is_some_and(|leader| self.doubts.unverified.contains(&leader))
+    }
+
+    /// Whether the partition may lose its leader or an ISR member with `broker`'s replica.
+    pub(crate) fn depends_on(&self, broker: BrokerId) -> bool {
+        self.isr.contains(&broker) || (self.has_unverified_leader() && self.elr.contains(&broker))
+    }
+
     /// Whether a reassignment is under way.
     pub fn is_reassigning(&self) -> bool {
         !self.adding.is_empty() || !self.removing.is_empty()
@@ -173,6 +196,7 @@ impl SharedState {
             adding: pick(&change.adding, &self.adding),
             removing: pick(&change.removing, &self.removing),
             durability: change.durability.unwrap_or(self.durability),
+            doubts: change.doubts.as_ref().unwrap_or(&self.doubts).clone(),
             unknown: self.unknown.merged_with(&change.unknown),
         }
     }
@@ -209,6 +233,8 @@ pub struct PartitionChange {
     pub recovery: Option<Recovery>,
     /// The durability that all acknowledged records have.
     pub durability: Option<Durability>,
+    /// The replicas whose logs may be wrong.
+    pub doubts: Option<Doubts>,
     /// What a newer release wrote and this build does not understand.
     pub unknown: UnknownFields,
 }
@@ -238,6 +264,7 @@ impl PartitionChange {
             removing: changed(&before.removing, &after.removing),
             recovery: changed(&before.recovery, &after.recovery),
             durability: changed(&before.durability, &after.durability),
+            doubts: changed(&before.doubts, &after.doubts),
             unknown: UnknownFields::default(),
         }
     }

@@ -56,6 +56,8 @@ pub struct Sessions {
     majority: Contact<Duration>,
     /// Until this time missing heartbeats do not count, since the controller was cut off or paused.
     grace_until: Duration,
+    /// Whether no broker has been heard since this controller became active.
+    has_heard_no_broker: bool,
 }
 
 impl Sessions {
@@ -68,6 +70,7 @@ impl Sessions {
             brokers: BTreeMap::new(),
             majority: Contact::new(Duration::ZERO),
             grace_until: Duration::ZERO,
+            has_heard_no_broker: false,
         }
     }
 
@@ -79,9 +82,20 @@ impl Sessions {
     /// This node has become the active controller: every unfenced broker gets a whole session from now.
     pub fn activate(&mut self, image: &Image, now: Duration) {
         self.majority.confirm(now);
+        self.has_heard_no_broker = image.verifies_replicas();
         for broker in image.brokers().filter(|broker| !broker.fenced) {
             self.of(broker.id, broker.epoch, now);
         }
+    }
+
+    /// A registered broker is known to run.
+    pub fn broker_heard(&mut self) {
+        self.has_heard_no_broker = false;
+    }
+
+    /// Whether all brokers may have died at once, as in a power cut.
+    pub(crate) fn has_heard_no_broker(&self) -> bool {
+        self.has_heard_no_broker
     }
 
     /// A majority of the voters has answered what the controller sent at `sent_at`.
@@ -99,6 +113,7 @@ impl Sessions {
 
     /// A heartbeat has arrived from a broker that has applied the image `at`.
     pub fn confirm(&mut self, id: BrokerId, epoch: BrokerEpoch, at: ImageVersion, now: Duration) {
+        self.broker_heard();
         let session = self.of(id, epoch, now);
         session.contact.confirm(now);
         session.image_version = session.image_version.max(at);
@@ -107,6 +122,7 @@ impl Sessions {
     /// The broker has opened a stream. That does not extend its session, since it does not prove that
     /// the broker receives anything. A heartbeat does: it is sent only after a reply.
     pub fn stream_began(&mut self, id: BrokerId, epoch: BrokerEpoch, now: Duration) {
+        self.broker_heard();
         let session = self.of(id, epoch, now);
         session.streams += 1;
         session.contact.ends_at = None;
@@ -146,10 +162,14 @@ impl Sessions {
         self.is_live(id, now) && self.brokers[&id].contact.ends_at.is_none()
     }
 
-    /// The brokers to fence.
+    /// The brokers to fence. While no broker has been heard, these are all unfenced ones or none. Brokers
+    /// that are fenced together all stay eligible, so any two of them can verify each other (rule 26).
     pub fn expired(&self, image: &Image, now: Duration) -> Vec<BrokerId> {
-        let unfenced = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id);
-        unfenced.filter(|id| self.has_expired(*id, now)).collect()
+        let unfenced = || image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id);
+        if self.has_heard_no_broker && !unfenced().all(|id| self.has_expired(id, now)) {
+            return Vec::new();
+        }
+        unfenced().filter(|id| self.has_expired(*id, now)).collect()
     }
 
     /// The controller may itself be cut off. So missing heartbeats count against a broker only if its

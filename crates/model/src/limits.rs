@@ -132,6 +132,9 @@ pub const MAX_ENDS_ASKED: usize = 10_000;
 /// controller.
 pub const MAX_ROWS_COMPARED: usize = 5_000;
 
+/// Leaderships that a broker claims in one request to the controller.
+pub const MAX_CLAIMS: usize = 2_000;
+
 /// Partitions of idempotent producers whose order is kept on one connection: as many as a broker may
 /// well lead, at 100 bytes each.
 pub const MAX_SENT_PARTITIONS: usize = 10_000;

@@ -241,6 +241,10 @@ planted! {
         JoinsBelowEpochStart,
         /// A follower truncates a damaged log in a leader epoch in which it has joined.
         RepairsInSameEpoch,
+        /// A replica keeps its place in ISR or ELR without doubt, however its broker has stopped.
+        RestartTrusted,
+        /// A follower cuts its log for an unverified leader that is behind it.
+        ObeysUnverifiedLeader,
         /// A change of all partitions in one state does not raise their leader epochs.
         StateKeepsLeaderEpoch,
         /// Partitions keep their shared state when the replication settings of their topic change.

@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 use millrace_metadata::{
-    Acl, Broker, ErasureRecord, FeatureRange, Listener, Partition, PartitionChange, Record,
+    Acl, Broker, Doubts, ErasureRecord, FeatureRange, Listener, Partition, PartitionChange, Record,
     Recovery, SecurityRecord, TierRecord,
 };
 use millrace_model::{
@@ -313,6 +313,7 @@ fn partition(id: PartitionId, partition: &Partition) -> Value {
         "eligibleLeaderReplicas": if_any(&partition.elr),
         "lastKnownElr": if_any(&partition.last_known_elr),
         "durability": partition.durability.as_str(),
+        "doubts": (partition.doubts != Doubts::default()).then(|| doubts(&partition.doubts)),
     })
 }
 
@@ -332,7 +333,16 @@ fn partition_change(change: &PartitionChange) -> Value {
         "leaderEpoch": change.leader_epoch.get(),
         "partitionEpoch": change.partition_epoch.get(),
         "durability": change.durability.map(Durability::as_str),
+        "doubts": change.doubts.as_ref().map(doubts),
     })
+}
+
+fn doubts(doubts: &Doubts) -> Value {
+    object! {
+        "unverified": brokers(&doubts.unverified),
+        "damaged": brokers(&doubts.damaged),
+        "unusable": brokers(&doubts.unusable),
+    }
 }
 
 fn list_change(change: &PartitionChange, others: &[PartitionId]) -> Value {

@@ -144,6 +144,13 @@ impl Control for ControlService {
         self.answer(request).await
     }
 
+    async fn claim_leaderships(
+        &self,
+        request: Request<wire::ClaimLeadershipsRequest>,
+    ) -> Reply<wire::ClaimLeadershipsReply> {
+        self.answer(request).await
+    }
+
     async fn change_tier(
         &self,
         request: Request<wire::ChangeTierRequest>,

@@ -78,6 +78,7 @@ pub(crate) fn encode_registration(registration: &Registration) -> wire::Registra
         features: registration.features.iter().map(encode_feature).collect(),
         directories: registration.directories.iter().map(|d| encode_uuid(d.0)).collect(),
         clean_shutdown_epoch: registration.clean_shutdown_epoch.map(|epoch| epoch.get()),
+        is_sealed: registration.is_sealed,
         has_offline_directories: registration.has_offline_directories,
         node_listener: registration.node_listener.clone(),
     }
@@ -115,6 +116,7 @@ pub(crate) fn decode_registration(
         has_offline_directories: registration.has_offline_directories,
         node_listener: registration.node_listener.clone(),
         clean_shutdown_epoch: registration.clean_shutdown_epoch.map(BrokerEpoch),
+        is_sealed: registration.is_sealed,
     })
 }
 

@@ -7,10 +7,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_metadata::decide::{self, DamagedReplica, IsrRequest, PartitionState};
+use millrace_metadata::decide::{self, Claim, DamagedReplica, IsrRequest, PartitionState};
 use millrace_metadata::{ControllerRegistration, Decision, Image, Refusal};
 use millrace_model::{
-    BrokerEpoch, DirectoryId, ErrorCode, ImageVersion, LeaderEpoch, PartitionId, limits,
+    BrokerEpoch, DirectoryId, ErrorCode, ImageVersion, LeaderEpoch, PartitionEpoch, PartitionId,
+    limits,
 };
 use millrace_rpc::proto::control as wire;
 use millrace_rpc::proto::control::control_client::ControlClient;
@@ -136,13 +137,33 @@ impl ControllerRequest for wire::ReplicasDamagedRequest {
         let epoch = BrokerEpoch(self.broker_epoch);
         let damaged = self.replicas.iter().map(|damaged| {
             let id = decode_partition(&damaged.topic, damaged.partition)?;
-            Ok((id, LeaderEpoch(damaged.leader_epoch)))
+            let leader_epoch = LeaderEpoch(damaged.leader_epoch);
+            Ok(DamagedReplica { id, leader_epoch, is_unusable: damaged.is_unusable })
         });
         let damaged: Vec<_> = damaged.collect::<Result<_, Malformed>>()?;
         Ok(Box::new(move |image| {
             decide::replicas_damaged(image, from.node, epoch, &damaged).map(|codes| {
                 let codes = encode_codes(&codes?);
                 Ok(wire::ReplicasDamagedReply { codes, ..Default::default() })
+            })
+        }))
+    }
+}
+
+impl ControllerRequest for wire::ClaimLeadershipsRequest {
+    grpc_method!(claim_leaderships -> ClaimLeadershipsReply);
+
+    fn decision(self, from: PeerIdentity) -> Result<Decide<Self::Reply>, Status> {
+        let epoch = BrokerEpoch(self.broker_epoch);
+        let claims = self.claims.iter().map(|claim| {
+            let id = decode_partition(&claim.topic, claim.partition)?;
+            Ok((id, PartitionEpoch(claim.partition_epoch)))
+        });
+        let claims: Vec<_> = claims.collect::<Result<_, Malformed>>()?;
+        Ok(Box::new(move |image| {
+            decide::claim_leaderships(image, from.node, epoch, &claims).map(|codes| {
+                let codes = encode_codes(&codes?);
+                Ok(wire::ClaimLeadershipsReply { codes, ..Default::default() })
             })
         }))
     }
@@ -367,14 +388,36 @@ impl Quorum {
         &self,
         damaged: Vec<DamagedReplica>,
     ) -> Result<Vec<ErrorCode>, ControllerRequestError> {
-        let replicas = damaged.iter().map(|(id, leader_epoch)| wire::DamagedReplica {
-            topic: encode_uuid(id.topic.0),
-            partition: id.index,
-            leader_epoch: leader_epoch.get(),
+        let replicas = damaged.iter().map(|replica| wire::DamagedReplica {
+            topic: encode_uuid(replica.id.topic.0),
+            partition: replica.id.index,
+            leader_epoch: replica.leader_epoch.get(),
+            is_unusable: replica.is_unusable,
         });
         let request = wire::ReplicasDamagedRequest {
             broker_epoch: self.own_epoch()?,
             replicas: replicas.collect(),
+        };
+        Ok(self.0.ask(request).await?.codes.into_iter().map(decode_code).collect())
+    }
+
+    /// Claims leaderships for this broker; see [`millrace_metadata::decide::claim_leaderships`] for the
+    /// answers.
+    ///
+    /// # Errors
+    /// As [`Quorum::alter_partitions`].
+    pub async fn claim_leaderships(
+        &self,
+        claims: Vec<Claim>,
+    ) -> Result<Vec<ErrorCode>, ControllerRequestError> {
+        let claims = claims.iter().map(|(id, partition_epoch)| wire::LeadershipClaim {
+            topic: encode_uuid(id.topic.0),
+            partition: id.index,
+            partition_epoch: partition_epoch.get(),
+        });
+        let request = wire::ClaimLeadershipsRequest {
+            broker_epoch: self.own_epoch()?,
+            claims: claims.collect(),
         };
         Ok(self.0.ask(request).await?.codes.into_iter().map(decode_code).collect())
     }

@@ -9,6 +9,7 @@
 //! - `isr`: the high watermark and the ISR
 //! - `follower`: joining, appending, acknowledging
 //! - `repair`: damaged logs
+//! - `verify`: leaders that may be wrong, and followers that take over from them
 //! - `dormancy`: falling asleep, waking, and comparing dormant logs
 //! - `tiers`: the log start of a tiered partition, and restarts at the end of the tier
 
@@ -24,6 +25,7 @@ mod progress;
 mod repair;
 mod snapshot;
 mod tiers;
+mod verify;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +36,7 @@ use millrace_model::{
 };
 
 pub use dormancy::{Comparison, DormantLog, FollowerRow, Memory, PendingAdditions};
-pub use effect::{Effects, IsrChange, Job};
+pub use effect::{Claim, Effects, IsrChange, Job};
 use follower::{Follower, Stage};
 use leader::Leader;
 pub use leader::Outgoing;
@@ -115,6 +117,8 @@ pub struct View {
     pub own_epoch: Option<BrokerEpoch>,
     /// All brokers of the image.
     pub brokers: BTreeMap<BrokerId, PeerView>,
+    /// Whether the controller grants claims (rule 28).
+    pub verifies_replicas: bool,
 }
 
 impl View {
@@ -165,6 +169,8 @@ pub struct Leadership {
     pub confirm_fsync: bool,
     /// Whether an unclean election has taken place, and no leader has recovered from it yet (KIP-704).
     pub is_recovering: bool,
+    /// Whether the leader must be compared with a member of the ELR before it serves (rule 27).
+    pub is_unverified: bool,
 }
 
 impl Leadership {

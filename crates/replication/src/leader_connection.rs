@@ -141,7 +141,7 @@ impl Outbox {
             }
             MessageToLeader::Ack(_, ack) => {
                 // Threads may arrive here in another order than that of their decisions.
-                let order = |ack: &Ack| (ack.epoch, ack.durable_end, ack.synced);
+                let order = |ack: &Ack| (ack.epoch, ack.durable_end, ack.log_start, ack.synced);
                 if pending.acks.get(&id).is_none_or(|old| order(old) <= order(&ack)) {
                     pending.acks.insert(id, ack);
                 }

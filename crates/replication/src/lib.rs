@@ -36,12 +36,13 @@ mod watchers;
 mod wire;
 
 pub use core::{
-    Assignment, FollowerState, Following, IsrChange, Leadership, PeerView, ReplicaState, Role,
+    Assignment, Claim, FollowerState, Following, IsrChange, Leadership, PeerView, ReplicaState,
+    Role,
 };
 pub use failure::{AppendFailure, ReadFailure};
 pub use metrics::{ReplicatedBytes, ReplicationMetrics};
 pub use options::{
-    AssignedReplica, ControllerLink, ReplicaOptions, ReplicaSettings, ThrottleRates,
+    AssignedReplica, ControllerLink, DamageReport, ReplicaOptions, ReplicaSettings, ThrottleRates,
     ThrottledTraffic, TierSnapshot, TierSource, TierStart,
 };
 pub use replica::{

@@ -15,7 +15,7 @@ use millrace_storage::{LogSettings, Store};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::core::{Assignment, IsrChange};
+use crate::core::{Assignment, Claim, IsrChange};
 
 /// What [`crate::Replicas::start`] needs.
 pub struct ReplicaOptions {
@@ -119,11 +119,25 @@ pub trait ControllerLink: Send + Sync + 'static {
     fn condition_changed(&self);
     /// Reports a replica whose log is damaged on its disk. True if the controller has removed it
     /// from ISR and ELR, because another replica can lead.
-    fn replica_damaged(&self, id: PartitionId, epoch: LeaderEpoch) -> BoxFuture<'static, bool>;
+    fn replica_damaged(&self, report: DamageReport) -> BoxFuture<'static, bool>;
+    /// Requests leaderships, and returns for each, in their order, whether it was granted. The list is
+    /// empty if the controller did not answer.
+    fn claim_leaderships(&self, claims: Vec<Claim>) -> BoxFuture<'static, Vec<bool>>;
     /// Reports a log directory that has failed.
     fn directory_failed(&self, directory: DirectoryId, why: &str);
     /// Requests a new start of a tier. An image shows whether it was granted.
     fn move_tier_start(&self, start: TierStart) -> BoxFuture<'static, ()>;
+}
+
+/// A replica whose log is damaged on its disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DamageReport {
+    /// Which partition.
+    pub id: PartitionId,
+    /// The leader epoch in this broker's image.
+    pub leader_epoch: LeaderEpoch,
+    /// Whether the replica leads in that epoch and can serve nothing.
+    pub is_unusable: bool,
 }
 
 /// A leader's request to delete the records of a tiered partition before `start`.

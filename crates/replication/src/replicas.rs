@@ -19,7 +19,7 @@ use crate::metrics::ReplicationMetrics;
 use crate::options::{AssignedReplica, ReplicaOptions, ThrottleRates, TierSource};
 use crate::replica::{Actions, Replica, TierBacklog, succession};
 use crate::shared::dormancy::{DormantReplica, Placement, WakeReason, sleeping, waking};
-use crate::shared::{ReplicationContext, request_isr_changes};
+use crate::shared::{ReplicationContext, claims, request_isr_changes};
 use crate::traffic::RecentTraffic;
 use crate::watchers::Watchers;
 use crate::{remote_high_watermarks, service};
@@ -133,6 +133,8 @@ impl Replicas {
         let stopping = || shared.stopping.clone();
         let asking = stopping().run_until_cancelled_owned(alter_isrs(shared.clone(), requested));
         host.spawn_essential(&host.tasks, "ISR requests", asking);
+        let claiming = stopping().run_until_cancelled_owned(claims::send(shared.clone()));
+        host.spawn_essential(&host.tasks, "claims of leaderships", claiming);
         let ticking = stopping().run_until_cancelled_owned(tick(shared.clone(), beat, added));
         host.spawn_essential(&host.tasks, "replication clock", ticking);
         let inquiring = succession::inquire(shared.clone(), inquired);

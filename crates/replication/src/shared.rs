@@ -1,5 +1,6 @@
 //! State that all replicas of this broker share.
 
+pub(crate) mod claims;
 pub(crate) mod dormancy;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +17,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::claims::Claims;
 use self::dormancy::{Dormancy, Shard, WakeReason};
 use crate::core::{ActiveTime, IsrChange, Rules, View};
 use crate::follower_stream::FollowerStream;
@@ -75,6 +77,7 @@ pub(crate) struct ReplicationContext {
     pub(crate) wanted_lanes: AtomicUsize,
     /// Takes requests to the controller. A leadership has one at a time.
     pub(crate) isr_changes: mpsc::UnboundedSender<(Arc<Replica>, IsrChange)>,
+    pub(crate) claims: Claims,
     /// Takes requests to successors. A tenure has at most one.
     pub(crate) inquiries: mpsc::UnboundedSender<Inquiry>,
     deleting: watch::Sender<BTreeSet<PartitionId>>,
@@ -120,6 +123,7 @@ impl ReplicationContext {
             next_stream: AtomicU64::new(1),
             wanted_lanes: AtomicUsize::new(options.settings.lanes),
             isr_changes,
+            claims: Claims::default(),
             inquiries,
             deleting: watch::Sender::new(BTreeSet::new()),
             making: watch::Sender::new(BTreeMap::new()),

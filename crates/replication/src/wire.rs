@@ -10,7 +10,9 @@ use millrace_rpc::proto::replication as proto;
 pub(crate) use pieces::pieces;
 
 use crate::core::Outgoing;
-use crate::core::message::{Ack, Join, MessageHeader, Refusal, RefusalReason, StreamId, Truncate};
+use crate::core::message::{
+    Ack, Join, LeaderLog, MessageHeader, Refusal, RefusalReason, StreamId, Truncate,
+};
 
 /// From this revision of the service on, a leader asks for the `CatchUp` call when it needs it.
 pub(crate) const ASKS_FOR_CATCH_UP: u32 = 1;
@@ -133,6 +135,12 @@ pub(crate) fn from_truncate(
         end: truncate.end.0,
         log_start: truncate.log_start.0,
         is_tiered: truncate.is_tiered,
+        leader: truncate.leader.map(|leader| proto::LeaderLog {
+            log_end: leader.log_end.0,
+            last_epoch: leader.last_epoch.0,
+            high_watermark: leader.high_watermark.0,
+            is_unverified: leader.is_unverified,
+        }),
     }
 }
 
@@ -142,6 +150,12 @@ pub(crate) fn to_truncate(truncate: &proto::Truncate) -> Truncate {
         end: Offset(truncate.end),
         log_start: Offset(truncate.log_start),
         is_tiered: truncate.is_tiered,
+        leader: truncate.leader.map(|leader| LeaderLog {
+            log_end: Offset(leader.log_end),
+            last_epoch: LeaderEpoch(leader.last_epoch),
+            high_watermark: Offset(leader.high_watermark),
+            is_unverified: leader.is_unverified,
+        }),
     }
 }
 

@@ -79,7 +79,8 @@ impl From<&Partition> for PartitionState {
 /// - NOT_CONTROLLER: an epoch is newer than this image, so the leader should retry.
 /// - FENCED_LEADER_EPOCH, INVALID_UPDATE_VERSION: an epoch is older than this image.
 /// - INVALID_REQUEST: the broker is not the leader, or the ISR is invalid.
-/// - INELIGIBLE_REPLICA: a member is fenced, is shutting down, has slow syncs, or has restarted.
+/// - INELIGIBLE_REPLICA: a member is fenced, is shutting down, has slow syncs, or has restarted. Or the
+///   leader is unverified, and the member is not in the ELR.
 /// - NEW_LEADER_ELECTED: the change was granted and moved the leadership.
 /// - STALE_BROKER_EPOCH, for the whole request.
 pub fn alter_partitions(
@@ -101,6 +102,9 @@ impl Draft {
         let epoch_only = PartitionChange::of(asked.id, change.before);
         change.next.isr = asked.isr.iter().map(|member| member.broker).collect();
         change.next.recovery = asked.recovery;
+        if asked.isr.len() > 1 {
+            asked.isr.iter().for_each(|member| change.next.doubts.forget_damage(member.broker));
+        }
         change.fsync_confirmed =
             asked.confirms_fsync && change.settings.durability() == Durability::Fsync;
         self.push_change(change.settle().or(Some(epoch_only)));
@@ -154,5 +158,8 @@ fn is_eligible(image: &Image, partition: &Partition, member: &IsrMember) -> bool
     let is_slow = image.degradation(member.broker, partition).slow_sync;
     let is_wanted = !is_slow || partition.isr.len() < min.max(MIN_HEALTHY_ISR);
     let may_join = broker.is_active() && image.serves(member.broker, partition) && is_wanted;
-    broker.epoch == member.epoch && (stays || may_join)
+    // Only a replica that must have all committed records can verify the leader (rule 27).
+    let is_witness =
+        !partition.has_unverified_leader() || partition.is_in_isr_or_elr(member.broker);
+    broker.epoch == member.epoch && (stays || (may_join && is_witness))
 }

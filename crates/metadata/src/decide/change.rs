@@ -1,10 +1,10 @@
-//! One change of one partition: ISR, ELR and leader are settled together (rules 11, 12 and 15).
+//! One change of one partition: ISR, ELR and leader are settled together (rules 11, 12, 15, 26 and 30).
 //!
 //! A decision edits only what it is about. [`Change::settle`] derives the consequences for the ELR,
 //! the leader, the epochs and a running reassignment.
 
 use millrace_model::limits::MIN_HEALTHY_ISR;
-use millrace_model::{BrokerId, DirectoryId, Durability, PartitionId};
+use millrace_model::{BrokerId, DirectoryId, Durability, PartitionId, Planted};
 
 use crate::config::ReplicationSettings;
 use crate::image::Image;
@@ -19,6 +19,8 @@ pub(super) enum Election {
     Preferred,
     /// Any live replica: the operator accepts the loss of records.
     Unclean,
+    /// This member of ISR or ELR, whose log has what the leader lacks (rule 28).
+    Claimed(BrokerId),
 }
 
 pub(super) struct Change<'a> {
@@ -94,6 +96,15 @@ impl<'a> Change<'a> {
         self.moved = Some((broker, directory));
     }
 
+    /// The broker has restarted. It leaves the ISR, and is unverified unless it has proved that its files
+    /// are as a clean stop left them (rule 26).
+    pub fn restarted(&mut self, broker: BrokerId, is_proved: bool) {
+        self.without(broker);
+        if !is_proved && self.image.verifies_replicas() && !Planted::RestartTrusted.is_here() {
+            self.next.doubts.unverified.push(broker);
+        }
+    }
+
     /// The broker's replica lies in `directory`.
     pub fn set_directory(&mut self, broker: BrokerId, directory: DirectoryId) {
         if let Some(place) = self.next.replicas.iter().position(|r| *r == broker) {
@@ -108,6 +119,7 @@ impl<'a> Change<'a> {
         }
         self.complete_reassignment();
         self.settle_elr();
+        self.settle_doubts();
         self.next.leader = self.elect();
         if self.fsync_confirmed && self.next.elr.is_empty() {
             self.next.durability = Durability::Fsync;
@@ -167,10 +179,49 @@ impl<'a> Change<'a> {
         self.next.elr = if needed { elr } else { Vec::new() };
     }
 
+    /// Rule 26: a replica is verified once it is in sync with another one, or no other member of ISR or
+    /// ELR is left to compare it with.
+    fn settle_doubts(&mut self) {
+        let next = &mut self.next;
+        let usable = next.isr_and_elr().filter(|member| !next.doubts.unusable.contains(member));
+        let can_compare = usable.count() > 1;
+        let SharedState { doubts, isr, elr, replicas, .. } = next;
+        doubts.unverified.retain(|one| can_compare && (elr.contains(one) || *isr == [*one]));
+        doubts.order_by(replicas);
+    }
+
     /// Rule 11: picks the leader from the ISR, else from the ELR, else uncleanly. A leader from
     /// outside the ISR becomes its only member.
     fn elect(&mut self) -> Option<BrokerId> {
+        if let Election::Claimed(claimant) = self.election {
+            let is_in_sync = self.next.isr.contains(&claimant);
+            return Some(if is_in_sync { claimant } else { self.promote(claimant) });
+        }
+        if self.replaces_damaged_leader() {
+            return self.elect_unclean();
+        }
         self.leader_from_isr().or_else(|| self.elect_from_elr()).or_else(|| self.elect_unclean())
+    }
+
+    /// Rule 30: whether an ordered unclean election finds a damaged leader, and a sound replica beside it.
+    pub fn replaces_damaged_leader(&self) -> bool {
+        let is_damaged = |broker: &BrokerId| self.next.doubts.damaged.contains(broker);
+        let is_successor = |broker: &BrokerId| self.can_lead(*broker) && !is_damaged(broker);
+        self.election == Election::Unclean
+            && self.before.leader.as_ref().is_some_and(is_damaged)
+            && self.next.replicas.iter().any(is_successor)
+    }
+
+    /// Rule 26: an unverified replica leads only while another member can be compared with it, and no
+    /// verified member can lead.
+    fn is_electable(&self, broker: BrokerId) -> bool {
+        let doubts = &self.next.doubts;
+        if !doubts.unverified.contains(&broker) {
+            return !doubts.unusable.contains(&broker);
+        }
+        let witnesses =
+            || self.next.isr_and_elr().filter(|other| *other != broker && self.can_lead(*other));
+        witnesses().next().is_some() && witnesses().all(|other| doubts.unverified.contains(&other))
     }
 
     fn leader_from_isr(&self) -> Option<BrokerId> {
@@ -180,19 +231,26 @@ impl<'a> Change<'a> {
         let current = self.before.leader.filter(|leader| self.next.isr.contains(leader));
         let wanted = preferred.into_iter().chain(current).find(|b| candidates.contains(b));
         // A leader in controlled shutdown is no candidate, but stays until there is one.
-        let stopping = || current.filter(|leader| self.is_alive(*leader));
+        let stopping =
+            || current.filter(|leader| self.is_alive(*leader) && self.is_electable(*leader));
         wanted.or_else(|| candidates.first().copied()).or_else(stopping)
     }
 
     fn elect_from_elr(&mut self) -> Option<BrokerId> {
         let leader = *self.candidates(&self.next.elr).first()?;
+        Some(self.promote(leader))
+    }
+
+    /// Makes a member of the ELR the whole ISR. The former members of the ISR stay eligible.
+    fn promote(&mut self, leader: BrokerId) -> BrokerId {
         let former = std::mem::replace(&mut self.next.isr, vec![leader]);
         self.next.elr.retain(|member| *member != leader);
         self.next.elr.extend(former.into_iter().filter(|member| self.distrusted != Some(*member)));
         if self.min_insync(&self.next) <= 1 {
             self.next.elr.clear();
         }
-        Some(leader)
+        self.settle_doubts();
+        leader
     }
 
     fn elect_unclean(&mut self) -> Option<BrokerId> {
@@ -200,6 +258,7 @@ impl<'a> Change<'a> {
         self.next.isr = vec![leader];
         self.next.elr.clear();
         self.next.recovery = Recovery::Recovering;
+        self.settle_doubts();
         // Data in offline directories no longer counts, so those replicas restart in another one.
         for (replica, directory) in self.next.replicas.iter().zip(&mut self.next.directories) {
             if let Some(broker) = self.image.broker(*replica).filter(|b| !b.has_online(*directory))
@@ -215,6 +274,7 @@ impl<'a> Change<'a> {
     fn candidates(&self, members: &[BrokerId]) -> Vec<BrokerId> {
         let mut candidates = self.next.replicas.clone();
         candidates.retain(|broker| members.contains(broker) && self.can_lead(*broker));
+        candidates.retain(|broker| self.is_electable(*broker));
         let degradation = |broker: &BrokerId| self.image.degradation(*broker, &self.next);
         let least = candidates.iter().map(degradation).min();
         candidates.retain(|broker| Some(degradation(broker)) == least);
@@ -222,27 +282,34 @@ impl<'a> Change<'a> {
     }
 
     /// If no replica is in sync or eligible, the last leader may lead again (KIP-966, balanced
-    /// recovery); any other replica only where that is allowed or ordered.
+    /// recovery); any other replica only where that is allowed or ordered. An unverified member of ISR or
+    /// ELR comes before the others. A damaged replica comes last, and only by an order (rule 30).
     fn choose_unclean(&self) -> Option<BrokerId> {
         let next = &self.next;
         let can = |broker: &BrokerId| self.can_lead(*broker);
         let trusted = |broker: &BrokerId| can(broker) && self.distrusted != Some(*broker);
         let last = self.before.last_known_elr.iter().copied().find(trusted);
-        if next.isr.is_empty() && next.elr.is_empty() && last.is_some() {
-            return last;
-        }
+        let returning = last.filter(|_| next.isr.is_empty() && next.elr.is_empty());
         let ordered = self.election == Election::Unclean;
         if !ordered && !self.settings.allows_unclean_election() {
-            return None;
+            return returning;
         }
-        let found = last.or_else(|| next.replicas.iter().copied().find(can));
-        let empty = |broker: &BrokerId| ordered && self.image.is_active(*broker);
-        found.or_else(|| next.replicas.iter().copied().find(empty))
+        let in_order = || next.isr_and_elr().chain(last).chain(next.replicas.iter().copied());
+        let is_sound = |broker: &BrokerId| can(broker) && !next.doubts.damaged.contains(broker);
+        let found = in_order().find(is_sound).or(returning);
+        if !ordered {
+            return found;
+        }
+        let is_empty =
+            |broker: &BrokerId| self.image.is_active(*broker) && !self.image.serves(*broker, next);
+        found.or_else(|| in_order().find(can)).or_else(|| in_order().find(is_empty))
     }
 
-    /// Whether the broker is active and its replica is online.
+    /// Whether the broker is active, and its replica is online and usable.
     pub fn can_lead(&self, broker: BrokerId) -> bool {
-        self.image.is_active(broker) && self.image.serves(broker, &self.next)
+        self.image.is_active(broker)
+            && self.image.serves(broker, &self.next)
+            && !self.next.doubts.unusable.contains(&broker)
     }
 
     fn is_alive(&self, broker: BrokerId) -> bool {

@@ -5,17 +5,26 @@ use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, PartitionId}
 use super::{Change, Decision, Draft, Refusal, all_or_nothing, check_broker_epoch, find_partition};
 use crate::image::Image;
 
-/// A damaged replica, and the leader epoch in which its broker found the damage.
-pub type DamagedReplica = (PartitionId, LeaderEpoch);
+/// A broker's report of one damaged replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DamagedReplica {
+    /// Which partition.
+    pub id: PartitionId,
+    /// The leader epoch in which the broker found the damage.
+    pub leader_epoch: LeaderEpoch,
+    /// Whether the replica leads in that epoch and can serve nothing.
+    pub is_unusable: bool,
+}
 
 /// Takes damaged replicas out of ISR and ELR and raises the leader epoch. Their earlier
-/// acknowledgements then no longer count, so they can fetch the log again.
+/// acknowledgements then no longer count, so they can fetch the log again. A cluster that verifies
+/// replicas also records the damage, whatever the code (rule 30).
 ///
 /// Codes, one for each replica:
 /// - UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER: no such replica.
 /// - NOT_CONTROLLER, FENCED_LEADER_EPOCH: the leader epoch is newer or older than this image.
 /// - ELIGIBLE_LEADERS_NOT_AVAILABLE: no other member of ISR or ELR can lead. The replica stays,
-///   because its intact batches may be the only copy.
+///   because its intact batches may be the only copy. If it is unusable, the partition has no leader.
 ///
 /// STALE_BROKER_EPOCH refuses the whole request.
 pub fn replicas_damaged(
@@ -33,7 +42,7 @@ pub fn replicas_damaged(
 
 impl Draft {
     fn drop_damaged(&mut self, broker: BrokerId, replica: DamagedReplica) -> Result<(), ErrorCode> {
-        let (id, known) = replica;
+        let DamagedReplica { id, leader_epoch: known, is_unusable } = replica;
         let partition = find_partition(&self.image, id)?;
         if !partition.replicas.contains(&broker) {
             return Err(ErrorCode::NotLeaderOrFollower);
@@ -45,9 +54,15 @@ impl Draft {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
         let mut change = Change::of(&self.image, id);
+        if self.image.verifies_replicas() {
+            change.next.doubts.damaged.push(broker);
+        }
         // ELR members count too: they hold all committed records.
-        let mut members = partition.isr.iter().chain(&partition.elr);
-        if !members.any(|member| *member != broker && change.can_lead(*member)) {
+        if !partition.isr_and_elr().any(|member| member != broker && change.can_lead(member)) {
+            if is_unusable && self.image.verifies_replicas() {
+                change.next.doubts.unusable.push(broker);
+            }
+            self.push_change(change.settle());
             return Err(ErrorCode::EligibleLeadersNotAvailable);
         }
         change.distrust(broker);

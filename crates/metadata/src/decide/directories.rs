@@ -108,7 +108,7 @@ impl Draft {
         self.push(Record::BrokerDirectories { id, epoch: broker.epoch, directories: left });
         let is_lost = |directory| lost.contains(&directory);
         self.change_states(
-            |_, state| state.isr.contains(&id) && state.directory(id).is_some_and(is_lost),
+            |_, state| state.depends_on(id) && state.directory(id).is_some_and(is_lost),
             |change| change.without(id),
         );
     }

@@ -3,7 +3,7 @@
 use millrace_model::{ErrorCode, PartitionId};
 
 use super::change::Election;
-use super::{Decision, Draft, Refusal, refuse};
+use super::{Change, Decision, Draft, Refusal, refuse};
 use crate::image::Image;
 use crate::partition::SharedState;
 
@@ -28,7 +28,8 @@ pub struct ElectionOutcome {
 }
 
 /// Elects leaders for the named partitions. If `partitions` is `None`, it covers all partitions and
-/// leaves those that need no election out of the reply.
+/// leaves those that need no election out of the reply. An unclean election replaces a damaged leader
+/// only in a partition that is named.
 ///
 /// Codes: UNKNOWN_TOPIC_OR_PARTITION, ELECTION_NOT_NEEDED, PREFERRED_LEADER_NOT_AVAILABLE,
 /// ELIGIBLE_LEADERS_NOT_AVAILABLE.
@@ -67,7 +68,10 @@ impl Draft {
         let Some(partition) = self.image.partition(id) else {
             return unknown(format!("No such partition as {name}-{index}"));
         };
-        if kind.is_satisfied(partition) {
+        let mut unclean = Change::of(&self.image, id);
+        unclean.election = Election::Unclean;
+        let replaces_damaged = kind == ElectionKind::Unclean && unclean.replaces_damaged_leader();
+        if kind.is_satisfied(partition) && !replaces_damaged {
             let why = "Leader election not needed for topic partition.";
             return refuse(ErrorCode::ElectionNotNeeded, why);
         }

@@ -13,8 +13,14 @@ const MAX_CHANGES_OF_SEVERAL: usize = 20_000;
 /// Fences those of `brokers` that are registered and not fenced, one after the other, each with the
 /// elections that it causes. The reply lists the brokers that were fenced. If they have many
 /// partitions, only the first are fenced, and the caller must ask again for the others.
+///
+/// A cluster that verifies replicas fences all of them in one step.
 pub fn fence(image: &Image, brokers: &[BrokerId]) -> Decision<Vec<BrokerId>> {
     let mut draft = Draft::of(image);
+    if image.verifies_replicas() {
+        let fenced = draft.fence_together(brokers);
+        return draft.finish(fenced);
+    }
     let mut fenced = Vec::new();
     let mut changes = 0;
     for id in brokers {
@@ -37,8 +43,27 @@ pub fn fence(image: &Image, brokers: &[BrokerId]) -> Decision<Vec<BrokerId>> {
 impl Draft {
     /// Fences a registered broker.
     pub(super) fn fence(&mut self, id: BrokerId) {
-        self.push(Record::FenceBroker { id, epoch: self.broker(id).epoch });
-        self.change_states(|_, state| state.isr.contains(&id), |change| change.without(id));
+        self.fence_together(&[id]);
+    }
+
+    /// Fences those of `brokers` that are registered and not fenced, and returns them. Each partition
+    /// changes once. Nothing can be committed between their departures, so if an ISR falls below its
+    /// minimum, all of them stay eligible (rule 12).
+    pub(super) fn fence_together(&mut self, brokers: &[BrokerId]) -> Vec<BrokerId> {
+        let mut fenced = Vec::new();
+        for id in brokers.iter().copied() {
+            if let Some(epoch) = self.image.broker(id).filter(|b| !b.fenced).map(|b| b.epoch) {
+                self.push(Record::FenceBroker { id, epoch });
+                fenced.push(id);
+            }
+        }
+        if !fenced.is_empty() {
+            self.change_states(
+                |_, state| fenced.iter().any(|id| state.depends_on(*id)),
+                |change| fenced.iter().for_each(|id| change.without(*id)),
+            );
+        }
+        fenced
     }
 
     /// Unfences a registered broker and elects it where no other replica could lead.

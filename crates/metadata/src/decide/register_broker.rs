@@ -1,4 +1,4 @@
-//! Registration of brokers: a new incarnation ends the old one (rules 13 and 14, KIP-631, KIP-966).
+//! Registration of brokers: a new incarnation ends the old one (rules 13, 14 and 26, KIP-631, KIP-966).
 
 use std::time::Duration;
 
@@ -36,6 +36,8 @@ pub struct Registration {
     pub has_offline_directories: bool,
     /// The epoch under which it stopped, if it stopped cleanly.
     pub clean_shutdown_epoch: Option<BrokerEpoch>,
+    /// Whether its logs begin and end where that clean stop left them.
+    pub is_sealed: bool,
 }
 
 /// Registers a broker and replies with its epoch. A new incarnation starts fenced and loses the
@@ -54,7 +56,13 @@ pub fn register_broker(
         check_cluster_id(image, &registration.cluster_id)?;
         let known = image.broker(registration.id).map(|known| &**known);
         let same = known.filter(|k| k.incarnation == registration.incarnation);
-        if known.is_some() && same.is_none() && sessions.is_taken(registration.id, now) {
+        let replaced = known.filter(|_| same.is_none());
+        // If all brokers have died, they leave the ISRs together, so that each stays eligible.
+        let all_may_be_dead =
+            replaced.is_some_and(|old| !old.fenced) && sessions.has_heard_no_broker();
+        let dead = if all_may_be_dead { sessions.expired(image, now) } else { Vec::new() };
+        let is_taken = replaced.is_some() && sessions.is_taken(registration.id, now);
+        if is_taken || (all_may_be_dead && dead.is_empty()) {
             let why = "Another broker is registered with that broker id. If the broker was \
                        recently restarted this should self-resolve once the heartbeat manager \
                        expires the broker's session.";
@@ -65,6 +73,7 @@ pub fn register_broker(
         draft.admit_release(&registration.features)?;
         check_features(&draft.image, registration)?;
         super::tiers::check_store(image, &registration.features)?;
+        draft.fence_together(&dead);
         match same {
             Some(known) => draft.amend(known, registration),
             None => draft.begin_incarnation(known, registration),
@@ -114,10 +123,13 @@ impl Draft {
 
         self.change_states(
             |_, state| state.replicas.contains(&id),
-            |change| match change.before {
-                before if is_wiped(before) => change.begin_empty(id, default_directory),
-                before if is_lost(before) => change.distrust(id),
-                _ => change.without(id),
+            |change| {
+                change.next.doubts.forget_damage(id);
+                match change.before {
+                    before if is_wiped(before) => change.begin_empty(id, default_directory),
+                    before if is_lost(before) => change.distrust(id),
+                    _ => change.restarted(id, clean && registration.is_sealed),
+                }
             },
         );
     }

@@ -6,7 +6,8 @@
 //!
 //! [`SHARED_STATES`] is never raised by a first use. The operator finalizes it, or a new cluster does
 //! once its first voters and a broker have registered, and no older node has. So the first use
-//! of [`TIERS_AND_ERASURE`], which lies above it, is refused until then.
+//! of [`TIERS_AND_ERASURE`], which lies above it, is refused until then. [`VERIFIED_REPLICAS`] is raised
+//! in the same two ways.
 
 use millrace_model::topic_names::{GROUP_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use millrace_model::{BrokerId, ErrorCode, release};
@@ -14,7 +15,8 @@ use millrace_model::{BrokerId, ErrorCode, release};
 use super::{Decision, Draft, Refusal, all_or_nothing, refuse};
 use crate::feature::{
     FeatureRange, KAFKA_4_4_RECORDS, LEVEL_OF_KAFKA_4_3, RECORDS_FEATURE, RECORDS_IN_USE,
-    SECURITY_RECORDS, SHARED_STATES, TIERS_AND_ERASURE, VOTER_CHANGES, names, supports,
+    SECURITY_RECORDS, SHARED_STATES, TIERS_AND_ERASURE, VERIFIED_REPLICAS, VOTER_CHANGES, names,
+    supports,
 };
 use crate::image::Image;
 use crate::record::{Record, SecurityRecord};
@@ -106,7 +108,8 @@ fn records_of(level: i16) -> &'static str {
         KAFKA_4_4_RECORDS => "address ranges in ACLs and removals of controllers",
         VOTER_CHANGES => "changes of the voters",
         SHARED_STATES => "dormant replicas",
-        _ => "tiers and erasures",
+        TIERS_AND_ERASURE => "tiers and erasures",
+        _ => "verified replicas",
     }
 }
 
@@ -138,7 +141,7 @@ impl Draft {
     }
 
     /// Raises [`RECORDS_FEATURE`] to [`SHARED_STATES`]. All nodes must support that level.
-    pub(super) fn share_states(&mut self) {
+    fn share_states(&mut self) {
         let in_use = self.image.records_in_use();
         self.push(Record::FeatureLevel { name: RECORDS_FEATURE.into(), level: SHARED_STATES });
         self.announce_records(in_use);
@@ -183,8 +186,10 @@ impl Draft {
     pub(super) fn finalize_if_new(&mut self) {
         let Some(voters) = self.image.first_voters() else { return };
         let has_broker = self.image.brokers().next().is_some();
-        if has_broker && check_readers(&self.image, voters, SHARED_STATES).is_ok() {
-            self.share_states();
+        let all_can_read = |level: &i16| check_readers(&self.image, voters, *level).is_ok();
+        let level = [VERIFIED_REPLICAS, SHARED_STATES].into_iter().find(all_can_read);
+        if let Some(level) = level.filter(|_| has_broker) {
+            self.finalize_records(level);
         }
     }
 

@@ -32,8 +32,7 @@ pub fn unregister_broker(image: &Image, id: BrokerId) -> Decision<Result<(), Ref
         draft.push(Record::Config { resource: Resource::broker(id), name, value: None });
     }
     draft.push(Record::UnregisterBroker { id, epoch: broker.epoch });
-    let counts =
-        |_: &Image, state: &SharedState| state.isr.contains(&id) || state.elr.contains(&id);
+    let counts = |_: &Image, state: &SharedState| state.is_in_isr_or_elr(id);
     draft.change_states(counts, |change| {
         change.without(id);
         change.distrusted = Some(id);

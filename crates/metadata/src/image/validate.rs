@@ -10,6 +10,7 @@ use millrace_model::{BrokerId, PartitionId};
 
 use super::{Image, index};
 use crate::config::ResourceKind;
+use crate::doubts::Doubts;
 use crate::partition::Partition;
 
 impl Image {
@@ -62,6 +63,10 @@ impl Image {
         rule(p.elr.is_empty() || under_min, "an ISR of min.insync.replicas has no ELR beside it")?;
         let fenced = |b: &BrokerId| self.broker(*b).is_none_or(|b| b.fenced);
         rule(p.isr.len() < 2 || !p.isr.iter().any(fenced), "only the last ISR member is fenced")?;
+        let Doubts { unverified, damaged, unusable } = &p.doubts;
+        rule([unverified, damaged, unusable].iter().all(|set| subset(set)), "it doubts replicas")?;
+        let waits = |b: &BrokerId| p.elr.contains(b) || p.isr == [*b];
+        rule(unverified.iter().all(waits), "an unverified replica is eligible, or alone in sync")?;
         let Some(leader) = p.leader else { return Ok(()) };
         rule(p.isr.contains(&leader), "the leader is in sync")?;
         rule(!fenced(&leader), "the leader is not fenced")?;

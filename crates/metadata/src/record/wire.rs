@@ -209,8 +209,20 @@ struct Partition {
     /// 0 fsync, 1 page cache.
     #[prost(uint32, optional, tag = "14")]
     durability: Option<u32>,
+    #[prost(message, optional, tag = "15")]
+    doubts: Option<Doubts>,
 }
-const PARTITION_TAGS: u32 = 14;
+const PARTITION_TAGS: u32 = 15;
+
+#[derive(Clone, PartialEq, Message)]
+struct Doubts {
+    #[prost(int32, repeated, tag = "1")]
+    unverified: Vec<i32>,
+    #[prost(int32, repeated, tag = "2")]
+    damaged: Vec<i32>,
+    #[prost(int32, repeated, tag = "3")]
+    unusable: Vec<i32>,
+}
 
 #[derive(Clone, PartialEq, Message)]
 struct StateChanges {

@@ -9,8 +9,9 @@ use millrace_model::*;
 
 /// A cluster of brokers 1 to 4 with one partition, told in words: `1,2,3 isr 1,2 elr 3 leader 1`.
 /// After that what is special: `min 2`, `page-cache`, `unclean`, `fenced 2,4`, `low 1` (on
-/// space), `adding 4`, `removing 1`, `epoch 4`, `last 1`, `recovering`.
-fn world(text: &str) -> Image {
+/// space), `adding 4`, `removing 1`, `epoch 4`, `last 1`, `recovering`, and `verifying` for a cluster
+/// that verifies replicas.
+pub fn world(text: &str) -> Image {
     let words: Vec<&str> = text.split(' ').collect();
     let list = |name: &str| -> Vec<i32> {
         let place = words.iter().position(|word| *word == name);
@@ -25,6 +26,9 @@ fn world(text: &str) -> Image {
         value: Some(value),
     };
     let mut records: Vec<Record> = vec![Record::Cluster { id: "test".into() }];
+    if has("verifying") {
+        records.push(Record::FeatureLevel { name: feature_names::RECORDS.into(), level: 6 });
+    }
     for id in 1..=4 {
         records.push(Record::RegisterBroker(Broker {
             fenced: list("fenced").contains(&id),
@@ -60,7 +64,7 @@ fn world(text: &str) -> Image {
     after(&Image::default(), records)
 }
 
-fn told(image: &Image) -> String {
+pub fn told(image: &Image) -> String {
     let p = image.partition(pid(1, 0)).unwrap();
     let list = |brokers: &[BrokerId]| {
         brokers.iter().map(BrokerId::to_string).collect::<Vec<_>>().join(",")
@@ -78,6 +82,9 @@ fn told(image: &Image) -> String {
     tell("last", list(&p.last_known_elr));
     tell("adding", list(&p.adding));
     tell("removing", list(&p.removing));
+    tell("unverified", list(&p.doubts.unverified));
+    tell("damaged", list(&p.doubts.damaged));
+    tell("unusable", list(&p.doubts.unusable));
     if p.recovery == Recovery::Recovering {
         text += " recovering";
     }
@@ -87,19 +94,33 @@ fn told(image: &Image) -> String {
 /// One event: `fence 1`, `beat 1`, `low 1`, `freed 1`, `stop 1`, `restart 1`, `crash 1`, `wipe 1`,
 /// `lose-disk 1`, `damage 1`, `unregister 1`, `prefer`, `order`, `join 2` or `leave 2` (asked for by
 /// the leader), `move 2,3`,
-/// `cancel`, or a setting, `name=value`.
-fn happen(image: &Image, event: &str) -> Image {
+/// `cancel`, `tamper 1` (a clean stop, and a start without its seal), `unusable 1`, `claim 2`, `order-named`,
+/// `fence 1,2`, or a setting, `name=value`.
+pub fn happen(image: &Image, event: &str) -> Image {
     let (verb, object) = event.split_once(' ').unwrap_or((event, ""));
     let number = || BrokerId(object.parse().unwrap());
     let records = match verb {
-        "fence" => fence(image, &[number()]).records,
+        "fence" => {
+            let brokers = Vec::from_iter(object.split(',').map(|n| BrokerId(n.parse().unwrap())));
+            fence(image, &brokers).records
+        }
         "beat" | "stop" | "low" | "freed" | "slow" | "fast" => beat(image, number(), verb),
-        "restart" | "crash" | "wipe" => restart(image, number(), verb),
+        "restart" | "crash" | "wipe" | "tamper" => restart(image, number(), verb),
         "lose-disk" => beat(image, number(), verb),
-        "damage" => {
+        "claim" => {
             let known = image.broker(number()).unwrap();
-            let epoch = image.partition(pid(1, 0)).unwrap().leader_epoch;
-            replicas_damaged(image, known.id, known.epoch, &[(pid(1, 0), epoch)]).records
+            let claim = (pid(1, 0), image.partition(pid(1, 0)).unwrap().partition_epoch);
+            claim_leaderships(image, known.id, known.epoch, &[claim]).records
+        }
+        "order-named" => {
+            elect(image, ElectionKind::Unclean, Some(&[("t".into(), vec![0])])).records
+        }
+        "damage" | "unusable" => {
+            let known = image.broker(number()).unwrap();
+            let leader_epoch = image.partition(pid(1, 0)).unwrap().leader_epoch;
+            let replica =
+                DamagedReplica { id: pid(1, 0), leader_epoch, is_unusable: verb == "unusable" };
+            replicas_damaged(image, known.id, known.epoch, &[replica]).records
         }
         "unregister" => unregister_broker(image, number()).records,
         "prefer" => elect(image, ElectionKind::Preferred, None).records,
@@ -168,7 +189,8 @@ fn restart(image: &Image, id: BrokerId, how: &str) -> Vec<Record> {
         features: FeatureRange::supported(),
         directories: vec![directory],
         has_offline_directories: false,
-        clean_shutdown_epoch: (how == "restart").then_some(known.epoch),
+        clean_shutdown_epoch: ["restart", "tamper"].contains(&how).then_some(known.epoch),
+        is_sealed: how == "restart",
     };
     let sessions = Sessions::new(Duration::from_secs(1));
     let decision = register_broker(image, &sessions, &registration, Duration::ZERO);
@@ -202,7 +224,7 @@ fn ask(image: &Image, id: BrokerId, joins: bool) -> Vec<Record> {
 }
 
 /// From a world, after events separated by semicolons, to what is told of the partition.
-fn check(from: &str, events: &str, to: &str) {
+pub fn check(from: &str, events: &str, to: &str) {
     let mut image = world(from);
     for event in events.split("; ") {
         image = happen(&image, event);
@@ -458,7 +480,11 @@ fn a_damaged_replica_leaves_the_isr_where_another_one_can_take_its_place() {
 fn damage_is_told_by_who_has_the_replica_and_knows_the_leadership() {
     let image = world("1,2 isr 1,2 leader 1 epoch 5");
     let ask = |id, broker_epoch, partition, epoch| {
-        let damaged = [(partition, LeaderEpoch(epoch))];
+        let damaged = [DamagedReplica {
+            id: partition,
+            leader_epoch: LeaderEpoch(epoch),
+            is_unusable: false,
+        }];
         replicas_damaged(&image, BrokerId(id), BrokerEpoch(broker_epoch), &damaged).reply
     };
     let codes = |code| Ok(vec![code]);

@@ -1,8 +1,9 @@
 //! Whatever is written can be read again: by a node that applies it, and from a snapshot.
 
 use millrace_metadata::{
-    Batch, Broker, ControllerRegistration, DegradedDirectories, FeatureRange, Image, Listener,
-    PartitionChange, Record, Recovery, Resource, ResourceKind, SharedState, UnknownFields,
+    Batch, Broker, ControllerRegistration, DegradedDirectories, Doubts, FeatureRange, Image,
+    Listener, PartitionChange, Record, Recovery, Resource, ResourceKind, SharedState,
+    UnknownFields,
 };
 use millrace_model::limits::{MAX_METADATA_BATCH_BYTES, MAX_METADATA_RECORD_BYTES};
 use millrace_model::*;
@@ -90,8 +91,20 @@ fn partition_id() -> impl Strategy<Value = PartitionId> {
 fn change() -> impl Strategy<Value = PartitionChange> {
     let lists = || (option::of(ids()), option::of(ids()), option::of(ids()));
     let rest = (option::of(directories()), option::of(option::of(id())), any::<(bool, bool)>());
-    (partition_id(), any::<(i32, i32)>(), lists(), lists(), rest).prop_map(
-        |(id, (partition_epoch, leader_epoch), first, second, (directories, leader, flags))| {
+    let doubts = (ids(), ids(), ids()).prop_map(|(unverified, damaged, unusable)| Doubts {
+        unverified,
+        damaged,
+        unusable,
+    });
+    (partition_id(), any::<(i32, i32)>(), lists(), lists(), rest, option::of(doubts)).prop_map(
+        |(
+            id,
+            (partition_epoch, leader_epoch),
+            first,
+            second,
+            (directories, leader, flags),
+            doubts,
+        )| {
             PartitionChange {
                 id,
                 partition_epoch: PartitionEpoch(partition_epoch),
@@ -106,6 +119,7 @@ fn change() -> impl Strategy<Value = PartitionChange> {
                 removing: second.2,
                 recovery: flags.0.then_some(Recovery::Recovering),
                 durability: flags.1.then_some(Durability::PageCache),
+                doubts,
                 unknown: UnknownFields::default(),
             }
         },

@@ -20,3 +20,4 @@ mod settings;
 mod states;
 mod tiers;
 mod topics;
+mod verification;

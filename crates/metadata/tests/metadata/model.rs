@@ -311,6 +311,7 @@ impl World {
             directories: vec![node.directory],
             has_offline_directories: false,
             clean_shutdown_epoch: (stop == Stop::Clean).then_some(node.epoch),
+            is_sealed: stop == Stop::Clean,
         };
         let sessions = Sessions::new(Duration::from_secs(1));
         let decision = register_broker(&self.image, &sessions, &registration, Duration::ZERO);

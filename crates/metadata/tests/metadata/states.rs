@@ -59,6 +59,7 @@ fn restart(image: &Image, broker: i32, bits: u32) -> Vec<Record> {
         directories: directories[[0..1, 0..2, 0..2, 1..2][bits as usize % 4].clone()].to_vec(),
         has_offline_directories: bits & 4 != 0,
         clean_shutdown_epoch: image.broker(b(broker)).map(|b| b.epoch).filter(|_| bits & 8 != 0),
+        is_sealed: bits & 16 != 0,
         ..registration(broker, u128::from(bits) + 1)
     };
     register_broker(image, &Sessions::new(Duration::from_secs(1)), &node, Duration::ZERO).records
@@ -101,6 +102,22 @@ fn assign(image: &Image, broker: i32, bits: u32) -> Vec<Record> {
             [both[place % 2], both[1 - place % 2]]
         });
     assign_directories(image, known.id, known.epoch, &Vec::from_iter(assignments)).records
+}
+
+/// The broker claims some partitions, or reports them as damaged.
+fn doubt(image: &Image, broker: i32, bits: u32, claims: bool) -> Vec<Record> {
+    let Some(known) = image.broker(b(broker)) else { return Vec::new() };
+    let some = some_of(image, broker, bits).into_iter();
+    if claims {
+        let claims = Vec::from_iter(some.map(|(id, partition)| (id, partition.partition_epoch)));
+        return claim_leaderships(image, known.id, known.epoch, &claims).records;
+    }
+    let damaged = Vec::from_iter(some.map(|(id, partition)| DamagedReplica {
+        id,
+        leader_epoch: partition.leader_epoch,
+        is_unusable: bits & 1 != 0 && partition.leader == Some(known.id),
+    }));
+    replicas_damaged(image, known.id, known.epoch, &damaged).records
 }
 
 /// Changes a setting of the cluster, of a topic, or of both in one request.
@@ -148,7 +165,8 @@ fn decide(image: &Image, (kind, broker, bits): Step) -> Vec<Record> {
             Some(known) => delete_topics(image, &[known.id]).records,
             None => create(image, &[topic(&name(bits), 7, 2)]).records,
         },
-        _ => unregister_broker(image, b(broker)).records,
+        24 => unregister_broker(image, b(broker)).records,
+        _ => doubt(image, broker, bits, kind == 25),
     }
 }
 
@@ -206,6 +224,27 @@ proptest! {
         steps in prop::collection::vec((0..25_u8, 1..=BROKERS, any::<u32>()), 1..60),
     ) {
         prop_assert!(stay_equal(&steps));
+    }
+
+    #[test]
+    fn doubts_keep_the_image_valid_and_survive_a_snapshot(
+        steps in prop::collection::vec((0..28_u8, 1..=BROKERS, any::<u32>()), 1..80),
+    ) {
+        let start = cluster(&Vec::from_iter(1..=BROKERS));
+        let start = after(&start, create(&start, &[topic("t0", 6, 3), topic("t1", 6, 2)]).records);
+        let level = Record::FeatureLevel { name: feature_names::RECORDS.into(), level: 6 };
+        let mut image = after(&start, vec![level]);
+        // The cluster gets `min.insync.replicas=2` first.
+        for step in [(17, 1, u32::from_le_bytes([0, 0, 1, 0]))].into_iter().chain(steps) {
+            image = after(&image, decide(&image, step));
+            prop_assert_eq!(image.validate(), Ok(()));
+            for (_, partition) in image.partitions() {
+                let has_witness = partition.elr.iter().any(|member| image.broker(*member).is_some_and(|b| !b.fenced));
+                prop_assert!(!partition.has_unverified_leader() || has_witness, "{partition:?}");
+                prop_assert!(partition.leader.is_none_or(|leader| !partition.doubts.unusable.contains(&leader)));
+            }
+        }
+        prop_assert_eq!(Image::decode_snapshot(image.encode_snapshot()).unwrap(), image);
     }
 }
 

@@ -227,7 +227,9 @@ impl<'a> ActiveController<'a> {
         let me = self.member.peers.channels.identity();
         for broker in unfenced {
             if broker.id == me.node {
-                if broker.incarnation != me.incarnation {
+                if broker.incarnation == me.incarnation {
+                    self.sessions.broker_heard();
+                } else {
                     self.sessions.end(broker.id, broker.epoch);
                 }
                 continue;

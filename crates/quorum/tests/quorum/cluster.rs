@@ -468,6 +468,7 @@ impl Cluster {
             has_offline_directories: false,
             node_listener: None,
             clean_shutdown_epoch: None,
+            is_sealed: false,
         };
         let (reconciled, versions) = tokio::sync::watch::channel(None);
         let mut images = node.quorum.images();

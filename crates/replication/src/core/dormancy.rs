@@ -104,12 +104,15 @@ impl Leadership {
             || !view.shows(me)
             || !is_outside
             || !is_wanted
+            || !self.admits(row.broker)
         {
             return Comparison::Wait;
         }
         let is_equal = |log: DormantLog| {
             let has_records = log.log_end == own.log_end && log.last_epoch == own.last_epoch;
-            has_records && log.log_start >= own.log_start
+            // An unverified leader wakes to take a later start over (rule 29).
+            let has_missed_deletion = self.is_unverified && log.log_start > own.log_start;
+            has_records && log.log_start >= own.log_start && !has_missed_deletion
         };
         let mut are_equal = row.log.is_some_and(is_equal);
         if Planted::RowsNotCompared.is_here() {
@@ -202,7 +205,7 @@ impl Core {
         };
         let mut all_served = leader.followers.iter().filter(is_served).all(lacks_nothing);
         all_served |= Planted::SleepsUncommitted.is_here();
-        self.serving().is_some()
+        self.is_prepared()
             && leader.pending.is_empty()
             && leader.request.is_none()
             && leader.unconfirmed.is_none()
@@ -215,7 +218,9 @@ impl Core {
         &self,
         has_stream: impl Fn(BrokerId) -> bool,
     ) -> impl Iterator<Item = BrokerId> {
-        let followers = self.state.leader().into_iter().flat_map(|leader| &leader.followers);
+        let followers = self.state.leader().into_iter().flat_map(|leader| {
+            leader.followers.iter().filter(|follower| leader.image.admits(follower.id))
+        });
         let unjoined = followers.filter(move |one| !one.is_known() || !has_stream(one.id));
         unjoined.map(|follower| follower.id)
     }

@@ -22,6 +22,15 @@ pub struct IsrChange {
     pub confirms_fsync: bool,
 }
 
+/// A follower's request to the controller to make it the leader (rule 28).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Claim {
+    /// The partition.
+    pub id: PartitionId,
+    /// The partition epoch it is based on. The controller refuses the request if there is a newer one.
+    pub partition_epoch: PartitionEpoch,
+}
+
 /// Work that waits for the disk. A replica has one job at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Job {
@@ -57,6 +66,10 @@ pub struct Effects {
     pub start_epoch: Option<LeaderEpoch>,
     /// A request to the controller to change the ISR.
     pub isr: Option<IsrChange>,
+    /// A request to the controller to make this replica the leader.
+    pub claim: Option<Claim>,
+    /// Move the log start here, and then call `Core::log_moved`.
+    pub log_start: Option<Offset>,
     /// The high watermark has moved. Wakes acks=all producers and waiting fetches.
     pub high_watermark_moved: bool,
     /// A replica's log start may have moved. Wakes waiting DeleteRecords requests.
@@ -66,6 +79,7 @@ pub struct Effects {
     /// The role or the leader epoch has changed, or the log directory has failed. Wakes all
     /// callers.
     pub role_changed: bool,
-    /// An invariant is broken, and the process must stop.
-    pub fatal: Option<String>,
+    /// The leader demands a cut to the first offset, although this follower has acknowledged up to the
+    /// second one in the same leadership. The follower keeps its log.
+    pub refused_cut: Option<(Offset, Offset)>,
 }

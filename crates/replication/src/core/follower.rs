@@ -300,7 +300,8 @@ impl Core {
         }
     }
 
-    /// Applies an accepted `Truncate`: cuts to the largest common point by leader epoch (rule 7).
+    /// Applies an accepted `Truncate`: cuts to the largest common point by leader epoch (rule 7),
+    /// unless this log is the better one (rule 28).
     pub fn truncate(&mut self, truncate: Truncate, log: &dyn LogView, fx: &mut Effects) {
         // A join has one answer. Should a second one come, what was acknowledged must not be cut.
         let (stream, acked, joining) = match self.stage() {
@@ -312,11 +313,11 @@ impl Core {
         let common = common_end(&truncate, log);
         let keeps = common.unwrap_or_else(|| restart_offset(&truncate, self.bounds.log_start));
         if let Some((acked, ..)) = acked.filter(|(acked, ..)| keeps < *acked) {
-            let id = self.id;
-            let epoch = self.epoch();
-            fx.fatal = Some(format!(
-                "{id}: the leader demands to truncate the log to {keeps}, but {acked} was acknowledged in epoch {epoch}"
-            ));
+            // The leader counts on this log, so only a new leadership can settle the contradiction.
+            fx.refused_cut = Some((keeps, acked));
+            self.claim_leadership(fx);
+        } else if joining && self.has_better_log(&truncate, common, log) {
+            self.claim_leadership(fx);
         } else if joining {
             let job = common.map(Job::Cut).or_else(|| self.restart_job(&truncate, keeps));
             let Some(job) = job else { return self.join_later(fx) };
@@ -397,6 +398,7 @@ mod tests {
         let view = View {
             own_epoch: Some(BrokerEpoch(11)),
             brokers: [(BrokerId(1), peer(11)), (BrokerId(2), peer(12))].into(),
+            verifies_replicas: true,
         };
         let id = PartitionId { topic: TopicId(Uuid([1; 16])), index: 0 };
         let mut core = Core::new(id, BrokerId(1), Rules::default(), Arc::new(view));
@@ -465,6 +467,7 @@ mod tests {
                 end: Offset(end),
                 log_start: Offset(55),
                 is_tiered: false,
+                leader: None,
             };
             follower().truncate(truncate, &Trimmed, &mut fx);
             assert_eq!(fx.job, Some(Job::Restart(Offset(restart))));

@@ -69,7 +69,7 @@ impl Core {
             return;
         };
         let free = matches!(leader.request, Request::None(from) if from <= now);
-        if !free || self.serving().is_none() {
+        if !free || !self.is_prepared() {
             return;
         }
         let isr = self.wanted_isr(leader, now);

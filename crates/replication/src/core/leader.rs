@@ -4,8 +4,8 @@ use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, Planted, Tier};
 
 use super::isr::Request;
 use super::message::{
-    Ack, Join, LeaderOffsets, MessageHeader, MessageToFollower, Refusal, RefusalReason, StreamId,
-    Truncate,
+    Ack, Join, LeaderLog, LeaderOffsets, MessageHeader, MessageToFollower, Refusal, RefusalReason,
+    StreamId, Truncate,
 };
 use super::{
     ActiveTime, Core, Effects, Job, Leadership, LogBounds, LogMatch, LogView, Progress, RoleState,
@@ -17,8 +17,8 @@ use super::{
 pub(crate) enum Phase {
     /// The log is being made durable.
     Preparing,
-    /// The leader takes requests.
-    Serving,
+    /// The leader takes requests, unless it is unverified.
+    Prepared,
 }
 
 #[derive(Debug)]
@@ -132,7 +132,7 @@ impl Core {
             return;
         };
         if leader.image.epoch == epoch && leader.phase == Phase::Preparing {
-            leader.phase = Phase::Serving;
+            leader.phase = Phase::Prepared;
             self.refresh_bounds(log);
             fx.role_changed = true;
             self.move_high_watermark(fx);
@@ -155,6 +155,7 @@ impl Core {
         leader.image.min_isr = lead.min_isr;
         leader.unconfirmed = lead.confirm_fsync.then_some(leader.unconfirmed.unwrap_or(log_end));
         if lead.partition_epoch > leader.image.partition_epoch {
+            fx.role_changed |= leader.image.is_unverified != lead.is_unverified;
             leader.image = lead;
             // Requests of the older partition epoch cannot be granted any more.
             leader.pending.clear();
@@ -189,7 +190,11 @@ impl Core {
     /// A follower joins with its log (rule 2).
     pub fn join(&mut self, from: BrokerId, join: Join, log: &dyn LogView, fx: &mut Effects) {
         let MessageHeader { stream, broker_epoch, epoch, round } = join.header;
-        let Some(follower) = self.state.progress(epoch, from) else {
+        let image = self.state.leader().map(|leader| &leader.image);
+        let is_admitted = image.is_some_and(|image| image.admits(from));
+        let is_unverified = image.is_some_and(|image| image.is_unverified);
+        let later_start = self.later_start_of(&join);
+        let Some(follower) = self.state.progress(epoch, from).filter(|_| is_admitted) else {
             return self.refuse(from, stream, RefusalReason::WrongEpoch, fx);
         };
         if follower.broker_epoch != Some(broker_epoch) {
@@ -205,11 +210,19 @@ impl Core {
         follower.advance_queued = false;
         if let Some(truncate) = find_divergence(&join, log, self.tier.as_deref()) {
             follower.state = LogMatch::Diverged;
+            let leader = Some(LeaderLog {
+                log_end: log.bounds().log_end,
+                last_epoch: log.last_epoch(),
+                high_watermark: self.high_watermark,
+                is_unverified,
+            });
+            let truncate = Truncate { leader, ..truncate };
             fx.to_follower = Some((from, MessageToFollower::Truncate(join.header, truncate)));
         } else {
             follower.state =
                 LogMatch::Known { stream, round, sent_end: join.log_end, answered: false };
             follower.enqueue(fx);
+            fx.log_start = later_start;
         }
         self.validate();
     }
@@ -359,10 +372,16 @@ impl Core {
         Some(self.state.leader()?.epoch_start).filter(|start| *start <= self.high_watermark)
     }
 
-    /// The leader epoch in which the replica takes requests (rule 1).
+    /// The leader epoch in which the replica takes requests (rules 1 and 27).
     pub fn serving(&self) -> Option<LeaderEpoch> {
         let leader = self.state.leader()?;
-        (leader.phase == Phase::Serving && self.view.shows(self.me)).then_some(leader.image.epoch)
+        (self.is_prepared() && !leader.image.is_unverified).then_some(leader.image.epoch)
+    }
+
+    /// Whether the replica leads with a durable log, by an image of its own registration (rule 1).
+    pub(super) fn is_prepared(&self) -> bool {
+        let is_durable = self.state.leader().is_some_and(|leader| leader.phase == Phase::Prepared);
+        is_durable && self.view.shows(self.me)
     }
 }
 
@@ -373,7 +392,8 @@ fn find_divergence(join: &Join, log: &dyn LogView, tier: Option<&Tier>) -> Optio
     }
     let LogBounds { log_start, log_end, .. } = log.bounds();
     let is_tiered = tier.is_some_and(|tier| !tier.is_empty() && tier.end >= log_start);
-    let restart = Truncate { epoch: LeaderEpoch::NONE, end: log_start, log_start, is_tiered };
+    let restart =
+        Truncate { epoch: LeaderEpoch::NONE, end: log_start, log_start, is_tiered, leader: None };
     if join.log_end < log_start {
         return Some(restart);
     }
@@ -386,7 +406,7 @@ fn find_divergence(join: &Join, log: &dyn LogView, tier: Option<&Tier>) -> Optio
         return Some(restart);
     }
     let is_prefix = epoch == join.last_epoch && join.log_end <= end;
-    (!is_prefix).then_some(Truncate { epoch, end, log_start, is_tiered })
+    (!is_prefix).then_some(Truncate { epoch, end, ..restart })
 }
 
 #[cfg(test)]
@@ -432,6 +452,7 @@ mod tests {
         let view = View {
             own_epoch: Some(BrokerEpoch(11)),
             brokers: [(BrokerId(1), peer(11)), (FOLLOWER, peer(12))].into(),
+            verifies_replicas: true,
         };
         let id = PartitionId { topic: TopicId(Uuid([1; 16])), index: 0 };
         let mut core = Core::new(id, BrokerId(1), Rules::default(), Arc::new(view));

@@ -86,6 +86,21 @@ pub struct Truncate {
     pub log_start: Offset,
     /// Whether the tier has records, and reaches `log_start`.
     pub is_tiered: bool,
+    /// The leader's own log; `None` if its release does not tell.
+    pub leader: Option<LeaderLog>,
+}
+
+/// What a follower needs to tell whether its own log is the better one (rule 28).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaderLog {
+    /// The offset its next record gets.
+    pub log_end: Offset,
+    /// The epoch of its last record; `LeaderEpoch::NONE` if it has none.
+    pub last_epoch: LeaderEpoch,
+    /// The leader's high watermark.
+    pub high_watermark: Offset,
+    /// Whether the leader is unverified (rule 27).
+    pub is_unverified: bool,
 }
 
 /// Why a message was refused.

@@ -6,6 +6,7 @@
 //! - `disk`: what a node keeps, and what of it is damaged;
 //! - `dormancy`: nodes that sleep, wake and compare their rows;
 //! - `tiers`: uploads, local retention, and restarts at the end of the tier;
+//! - `wrong_node`: one node whose disk comes back older or shorter;
 //! - `world`: nodes, messages under way, and the steps;
 //! - `invariants`: what must hold;
 //! - `setup`: what is walked through;
@@ -21,6 +22,7 @@ mod invariants;
 mod setup;
 mod tiers;
 mod world;
+mod wrong_node;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -160,6 +162,35 @@ fn tiers_break_no_invariant() {
         (0..400).all(|_| world.step().is_ok()) && world.restarts_at_tier > 0
     });
     assert!(restarts, "no walk needs the tier");
+}
+
+#[test]
+fn verifying_replicas_breaks_no_invariant() {
+    for (replicas, min_isr, sleeps, damages) in
+        [(2, 2, false, false), (3, 1, true, false), (3, 2, true, false), (3, 2, false, true)]
+    {
+        check_safe(Setup { verifies: true, sleeps, damages, ..Setup::new(replicas, min_isr) }, 400);
+    }
+}
+
+#[test]
+fn one_wrong_node_costs_no_record() {
+    for (replicas, sleeps) in [(2, false), (3, false), (2, true), (3, true)] {
+        check_safe(Setup { sleeps, ..Setup::with_wrong_node(replicas) }, 1500);
+    }
+    let claims = (0..1500).any(|seed| {
+        let mut world = World::new(Setup::with_wrong_node(2), seed);
+        (0..400).all(|_| world.step().is_ok()) && world.claims > 0
+    });
+    assert!(claims, "no walk needs a claim");
+}
+
+#[test]
+fn leaving_a_rule_of_verification_out_is_noticed() {
+    for planted in [Planted::RestartTrusted, Planted::ObeysUnverifiedLeader] {
+        check_noticed(Setup { planted: Some(planted), ..Setup::with_wrong_node(2) });
+    }
+    check_noticed(Setup { verifies: false, ..Setup::with_wrong_node(3) });
 }
 
 #[test]

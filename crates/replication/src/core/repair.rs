@@ -29,8 +29,8 @@ impl Core {
 
     /// The leader epoch in which to report this log as damaged, if it is.
     pub fn needs_replacement(&self, log: &dyn LogView) -> Option<LeaderEpoch> {
-        let has_leader = matches!(self.role(), Role::Leader { .. } | Role::Follower(Some(_)));
-        (has_leader && self.job.is_none() && log.damaged_from().is_some()).then(|| self.epoch())
+        let has_role = matches!(self.role(), Role::Leader { .. } | Role::Follower(_));
+        (has_role && self.job.is_none() && log.damaged_from().is_some()).then(|| self.epoch())
     }
 
     /// Whether a leader may count on the log that this replica had while it was dormant. The replica
@@ -126,6 +126,7 @@ mod tests {
             let view = View {
                 own_epoch: Some(BrokerEpoch(11)),
                 brokers: [(BrokerId(1), peer(11)), (BrokerId(2), peer(12))].into(),
+                verifies_replicas: true,
             };
             let id = PartitionId { topic: TopicId(Uuid([1; 16])), index: 0 };
             let mut core = Core::new(id, BrokerId(1), Rules::default(), Arc::new(view));

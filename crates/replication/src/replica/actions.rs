@@ -2,13 +2,14 @@
 
 use std::sync::{Arc, Weak};
 
+use millrace_host::log_limited;
 use millrace_model::{BrokerId, PartitionId};
 use tokio::sync::oneshot;
 
 use super::succession::Inquiry;
 use super::{LockedReplica, Replica, StreamKind};
 use crate::core::message::{MessageToFollower, MessageToLeader};
-use crate::core::{Effects, IsrChange, Job, Role};
+use crate::core::{Claim, Effects, IsrChange, Job, Role};
 use crate::follower_stream::{FollowerStream, SendQueueKind};
 use crate::leader_connection::LeaderConnection;
 use crate::shared::ReplicationContext;
@@ -28,14 +29,11 @@ pub(crate) struct Actions {
     isr: Vec<(Arc<Replica>, IsrChange)>,
     inquiries: Vec<Inquiry>,
     update_leader_connection: Vec<Arc<Replica>>,
-    fatal: Option<String>,
+    claims: Vec<Claim>,
 }
 
 impl Actions {
     pub(crate) fn run(self, shared: &Arc<ReplicationContext>) {
-        if let Some(why) = self.fatal {
-            (shared.host.fatal)(&why);
-        }
         for (follower_stream, into, replica) in self.pushes {
             follower_stream.enqueue(into, replica);
         }
@@ -63,6 +61,9 @@ impl Actions {
         for request in self.isr {
             // The receiver is gone only when replication has stopped.
             let _ = shared.isr_changes.send(request);
+        }
+        for claim in self.claims {
+            shared.claims.add(claim);
         }
         for inquiry in self.inquiries {
             // If replication has stopped, the inquiry is dropped, which ends the callers' wait.
@@ -138,6 +139,14 @@ impl Replica {
         }
         actions.jobs.extend(fx.job.map(|job| (self.clone(), job)));
         actions.isr.extend(fx.isr.take().map(|request| (self.clone(), request)));
-        actions.fatal = actions.fatal.take().or_else(|| fx.fatal.take());
+        actions.claims.extend(fx.claim);
+        if let Some((to, acknowledged)) = fx.refused_cut {
+            log_limited!(
+                error, self.id, partition = %self.id, topic = %self.topic, %to, %acknowledged,
+                "the leader demands to cut records that this replica has acknowledged to it; the \
+                 replica keeps them and waits for a new leader; check the leader's disk, and \
+                 restart its broker"
+            );
+        }
     }
 }

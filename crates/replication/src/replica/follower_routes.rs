@@ -88,7 +88,7 @@ impl Replica {
         join: Join,
         actions: &mut Actions,
     ) {
-        self.decide(actions, |inner, log, _, fx| {
+        self.decide(actions, |inner, log, now, fx| {
             if inner.is_replaced(by) || inner.defer_join(by, join) {
                 return;
             }
@@ -98,6 +98,10 @@ impl Replica {
                 inner.follower_routes.push(route);
             }
             inner.core.join(by.peer, join, log, fx);
+            if let Some(start) = fx.log_start {
+                self.log().advance_log_start(start);
+                inner.core.log_moved(log, now, fx);
+            }
         });
     }
 
@@ -290,7 +294,11 @@ mod tests {
         }
         fn opened(&self, _: PartitionId, _: DirectoryId) {}
         fn condition_changed(&self) {}
-        fn replica_damaged(&self, _: PartitionId, _: LeaderEpoch) -> BoxFuture<'static, bool> {
+        fn claim_leaderships(&self, _: Vec<crate::Claim>) -> BoxFuture<'static, Vec<bool>> {
+            Box::pin(async { Vec::new() })
+        }
+
+        fn replica_damaged(&self, _: crate::DamageReport) -> BoxFuture<'static, bool> {
             Box::pin(pending())
         }
         fn directory_failed(&self, _: DirectoryId, _: &str) {}
@@ -321,7 +329,8 @@ mod tests {
         let peer =
             PeerView { epoch: BROKER_EPOCH, fenced: false, shutting_down: false, slow: false };
         let brokers = [(LEADER, peer), (FOLLOWER, peer)].into();
-        *shared.view.write() = Arc::new(View { own_epoch: Some(BROKER_EPOCH), brokers });
+        *shared.view.write() =
+            Arc::new(View { own_epoch: Some(BROKER_EPOCH), brokers, ..View::default() });
         let assigned = AssignedReplica {
             id: PartitionId { topic: TopicId(Uuid([5; 16])), index: 0 },
             topic: TopicName::new("t").unwrap(),
@@ -338,6 +347,7 @@ mod tests {
                 min_isr: 2,
                 confirm_fsync: false,
                 is_recovering: false,
+                is_unverified: false,
             }),
         };
         let replica = Replica::new(&assigned, shared.clone(), Duration::ZERO);

@@ -10,6 +10,7 @@ use millrace_storage::{Log, OpenFailure, StorageError};
 
 use super::{LogRef, Replica};
 use crate::core::{Assignment, Role};
+use crate::options::DamageReport;
 
 /// The delay before the damage is reported again. It grows while no other replica can take over.
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(500);
@@ -34,7 +35,7 @@ impl Replica {
         let mut pause = FIRST_PAUSE;
         while self.is_current() && self.is_damaged() {
             if let Some(epoch) = self.needs_replacement() {
-                self.report_damage(epoch).await;
+                self.report_damage(epoch, false).await;
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
@@ -61,8 +62,9 @@ impl Replica {
         self.lock().core.is_known_to_leader_of(assignment)
     }
 
-    async fn report_damage(&self, epoch: LeaderEpoch) {
-        let replaced = self.shared.link.replica_damaged(self.id, epoch).await;
+    async fn report_damage(&self, epoch: LeaderEpoch, is_unusable: bool) {
+        let report = DamageReport { id: self.id, leader_epoch: epoch, is_unusable };
+        let replaced = self.shared.link.replica_damaged(report).await;
         let partition = self.id;
         let topic = &self.topic;
         if replaced {
@@ -87,7 +89,8 @@ impl Replica {
             );
         }
         self.shared.unusable.lock().insert(self.id, Arc::downgrade(self));
-        self.report_damage(assignment.epoch()).await;
+        let leads = matches!(assignment, Assignment::Lead(_));
+        self.report_damage(assignment.epoch(), leads).await;
     }
 
     /// The partition's directory exists and cannot be opened. Sets it aside if the log can be

@@ -70,6 +70,8 @@ pub struct PlacedReplica<'a> {
     pub directory: Option<DirectoryId>,
     /// The leader, if there is one.
     pub leader: Option<BrokerId>,
+    /// Whether the leader serves no client yet (rule 27).
+    pub has_unverified_leader: bool,
     /// The leader epoch.
     pub epoch: LeaderEpoch,
     /// The partition epoch.

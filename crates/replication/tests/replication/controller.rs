@@ -8,8 +8,8 @@ use millrace_model::{
     BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, PartitionEpoch, PartitionId, Tier, TopicName,
 };
 use millrace_replication::{
-    AssignedReplica, Assignment, ClusterView, ControllerLink, Following, IsrChange, Leadership,
-    PeerView, Replicas, ThrottledTraffic, TierStart,
+    AssignedReplica, Assignment, Claim, ClusterView, ControllerLink, DamageReport, Following,
+    IsrChange, Leadership, PeerView, Replicas, ThrottledTraffic, TierStart,
 };
 use millrace_storage::LogSettings;
 use tokio::sync::watch;
@@ -82,6 +82,7 @@ impl Partition {
                 min_isr: self.min_isr,
                 confirm_fsync: false,
                 is_recovering: false,
+                is_unverified: false,
             })
         } else {
             let leader = Some(self.leader);
@@ -107,6 +108,7 @@ impl Image {
                 continue;
             }
             let view = ClusterView {
+                verifies_replicas: false,
                 own_epoch: Some(self.brokers[id].epoch),
                 brokers: self.brokers.clone(),
             };
@@ -295,7 +297,11 @@ impl ControllerLink for Link {
 
     fn condition_changed(&self) {}
 
-    fn replica_damaged(&self, _: PartitionId, _: LeaderEpoch) -> BoxFuture<'static, bool> {
+    fn claim_leaderships(&self, _: Vec<Claim>) -> BoxFuture<'static, Vec<bool>> {
+        Box::pin(async { Vec::new() })
+    }
+
+    fn replica_damaged(&self, _: DamageReport) -> BoxFuture<'static, bool> {
         self.0.lock().damage_reports += 1;
         Box::pin(std::future::ready(false))
     }

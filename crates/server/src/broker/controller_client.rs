@@ -6,9 +6,9 @@ use std::sync::{Arc, OnceLock};
 use futures::future::BoxFuture;
 use millrace_host::Clock;
 use millrace_metadata::{DegradedDirectories, Recovery, decide};
-use millrace_model::{BrokerId, DirectoryId, ErrorCode, LeaderEpoch, PartitionId};
+use millrace_model::{BrokerId, DirectoryId, ErrorCode, PartitionId};
 use millrace_quorum::{ControllerSession, Quorum};
-use millrace_replication::{ControllerLink, IsrChange, TierStart};
+use millrace_replication::{Claim, ControllerLink, DamageReport, IsrChange, TierStart};
 use millrace_storage::{DirectoryHealth, Store};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -93,10 +93,26 @@ impl ControllerLink for ControllerClient {
         }
     }
 
-    fn replica_damaged(&self, id: PartitionId, epoch: LeaderEpoch) -> BoxFuture<'static, bool> {
+    fn claim_leaderships(&self, claims: Vec<Claim>) -> BoxFuture<'static, Vec<bool>> {
         let quorum = self.quorum.clone();
+        let claims = claims.into_iter().map(|claim| (claim.id, claim.partition_epoch)).collect();
         Box::pin(async move {
-            match quorum.replicas_damaged(vec![(id, epoch)]).await {
+            match quorum.claim_leaderships(claims).await {
+                Ok(codes) => codes.into_iter().map(|code| code == ErrorCode::None).collect(),
+                Err(error) => {
+                    tracing::debug!(%error, "the controller did not answer a claim of leaderships");
+                    Vec::new()
+                }
+            }
+        })
+    }
+
+    fn replica_damaged(&self, report: DamageReport) -> BoxFuture<'static, bool> {
+        let quorum = self.quorum.clone();
+        let DamageReport { id, leader_epoch, is_unusable } = report;
+        let replica = decide::DamagedReplica { id, leader_epoch, is_unusable };
+        Box::pin(async move {
+            match quorum.replicas_damaged(vec![replica]).await {
                 Ok(codes) => codes == [ErrorCode::None],
                 Err(error) => {
                     tracing::debug!(%error, "the controller did not answer the report of a damaged replica");

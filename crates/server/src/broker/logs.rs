@@ -6,7 +6,6 @@ use std::time::Duration;
 use millrace_config::{broker, millis_or_zero, unless_negative};
 use millrace_coordinator_runtime::Coordinators;
 use millrace_coordinator_runtime::producer_ids::ProducerIds;
-use millrace_model::BrokerEpoch;
 use millrace_replication::{Events, ReplicaOptions, ReplicaSettings, Replicas};
 use millrace_storage::{RecoveryReport, StorageError, Store, StoreOptions};
 
@@ -20,8 +19,7 @@ use crate::node::fetch_sessions::FetchSessionCache;
 use crate::node::tiers::Tiers;
 use crate::node::{BrokerServices, Node};
 
-/// Opens the logs, which may take a while after a crash. If the broker stopped cleanly, returns the
-/// epoch that it had.
+/// Opens the logs, which may take a while after a crash. The report tells how the broker had stopped.
 ///
 /// # Errors
 /// If no log directory can be used.
@@ -29,7 +27,7 @@ pub(super) async fn open(
     resources: &NodeResources,
     node: &Node,
     tiers: Option<Arc<Tiers>>,
-) -> Result<Option<BrokerEpoch>, StartError> {
+) -> Result<RecoveryReport, StartError> {
     let NodeResources { config, host, directories, .. } = resources;
     let events = Arc::new(Events::default());
     let mut options =
@@ -98,7 +96,7 @@ pub(super) async fn open(
     };
     // Only this line sets `node.broker`, so setting it cannot fail.
     let _ = node.broker.set(broker);
-    Ok(report.clean_shutdown)
+    Ok(report)
 }
 
 fn log_recovery_report(report: &RecoveryReport) {

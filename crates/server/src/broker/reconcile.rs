@@ -233,5 +233,6 @@ fn cluster_view(image: &Image, own_epoch: Option<BrokerEpoch>) -> ClusterView {
         };
         (broker.id, view)
     };
-    ClusterView { own_epoch, brokers: image.brokers().map(peer).collect() }
+    let brokers = image.brokers().map(peer).collect();
+    ClusterView { own_epoch, brokers, verifies_replicas: image.verifies_replicas() }
 }

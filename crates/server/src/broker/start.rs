@@ -127,10 +127,10 @@ impl Broker {
         agent.start(&node);
         if resources.config.is_broker {
             let tiers = tiers::open(&node, store).await?;
-            let clean_shutdown = logs::open(&resources, &node, tiers).await?;
+            let report = logs::open(&resources, &node, tiers).await?;
             tiers::start(&node);
             peers.push(serve(of_brokers, broker_routes(&node)));
-            watchers::register(&resources, &node, clean_shutdown);
+            watchers::register(&resources, &node, &report);
         } else {
             node.spawn("dynamic settings", watchers::follow_dynamic_settings(node.clone()));
             node.spawn("readiness", watchers::serve_when_quorum_formed(node.clone()));

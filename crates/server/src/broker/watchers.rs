@@ -5,8 +5,8 @@ use std::sync::Arc;
 use millrace_config::broker;
 use millrace_metadata::decide::Registration;
 use millrace_metadata::{Delta, FeatureRange, Image};
-use millrace_model::BrokerEpoch;
 use millrace_quorum::BrokerStatus;
+use millrace_storage::RecoveryReport;
 use tokio::sync::watch;
 
 use super::change_log::log_changes;
@@ -26,11 +26,7 @@ pub(super) async fn watch_quorum(node: Arc<Node>) {
 }
 
 /// Registers the broker, and starts the tasks that follow its registration and the metadata.
-pub(super) fn register(
-    resources: &NodeResources,
-    node: &Arc<Node>,
-    clean_shutdown_epoch: Option<BrokerEpoch>,
-) {
+pub(super) fn register(resources: &NodeResources, node: &Arc<Node>, report: &RecoveryReport) {
     let store = &node.broker().store;
     let (online, offline): (Vec<_>, Vec<_>) =
         store.directories().into_iter().partition(|directory| directory.offline().is_none());
@@ -47,7 +43,8 @@ pub(super) fn register(
         features,
         directories: online.iter().map(|directory| directory.id).collect(),
         has_offline_directories: !offline.is_empty(),
-        clean_shutdown_epoch,
+        clean_shutdown_epoch: report.clean_shutdown,
+        is_sealed: report.clean_shutdown.is_some(),
     };
     let session = node.quorum.start_session(registration, node.lifecycle.reconciled.subscribe());
     let session = node.broker().session.get_or_init(|| Arc::new(session));

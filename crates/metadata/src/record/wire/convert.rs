@@ -9,6 +9,7 @@ use prost::Message;
 use super::{Decoded, erasures, security, tiers};
 use crate::broker::{Broker, ControllerRegistration, DegradedDirectories, Listener};
 use crate::config::{Resource, ResourceKind};
+use crate::doubts::Doubts;
 use crate::feature::FeatureRange;
 use crate::partition::{Partition, PartitionChange, Recovery};
 use crate::record::{Record, UnknownFields};
@@ -213,6 +214,11 @@ fn change_message(change: &PartitionChange) -> super::Partition {
         removing: brokers(&change.removing),
         recovery: change.recovery.map(|recovery| code_of(&RECOVERIES, recovery)),
         durability: change.durability.map(|durability| code_of(&DURABILITIES, durability)),
+        doubts: change.doubts.as_ref().map(|doubts| super::Doubts {
+            unverified: list(&doubts.unverified).ids,
+            damaged: list(&doubts.damaged).ids,
+            unusable: list(&doubts.unusable).ids,
+        }),
     }
 }
 
@@ -310,6 +316,11 @@ fn decode_change(payload: &[u8]) -> Decoded<PartitionChange> {
         removing: brokers(message.removing),
         recovery: value_of(&RECOVERIES, message.recovery, "recovery state")?,
         durability: value_of(&DURABILITIES, message.durability, "durability")?,
+        doubts: message.doubts.map(|doubts| Doubts {
+            unverified: doubts.unverified.into_iter().map(BrokerId).collect(),
+            damaged: doubts.damaged.into_iter().map(BrokerId).collect(),
+            unusable: doubts.unusable.into_iter().map(BrokerId).collect(),
+        }),
         unknown: UnknownFields::beyond(super::PARTITION_TAGS, payload)?,
     })
 }

@@ -1,9 +1,9 @@
-//! The controller's rules (10 to 13) over one partition.
+//! The controller's rules (10 to 13, 26 and 28) over one partition.
 
-use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
+use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, Planted};
 
 use super::disk::Entry;
-use crate::core::{Assignment, Following, IsrChange, Leadership, PeerView, View};
+use crate::core::{Assignment, Claim, Following, IsrChange, Leadership, PeerView, View};
 
 /// A rule that a test leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub(super) struct Image {
     pub(super) brokers: Vec<Broker>,
     pub(super) isr: Vec<BrokerId>,
     pub(super) elr: Vec<BrokerId>,
+    pub(super) unverified: Vec<BrokerId>,
+    pub(super) verifies: bool,
     pub(super) leader: Option<BrokerId>,
     pub(super) epoch: LeaderEpoch,
     pub(super) partition_epoch: PartitionEpoch,
@@ -39,12 +41,14 @@ pub(super) fn index(id: BrokerId) -> usize {
 }
 
 impl Image {
-    pub(super) fn first(replicas: i32, min_isr: usize) -> Image {
+    pub(super) fn first(replicas: i32, min_isr: usize, verifies: bool) -> Image {
         let broker = |id| Broker { epoch: BrokerEpoch(i64::from(id) + 1), fenced: false };
         Image {
             brokers: (0..replicas).map(broker).collect(),
             isr: (0..replicas).map(BrokerId).collect(),
             elr: Vec::new(),
+            unverified: Vec::new(),
+            verifies,
             leader: Some(BrokerId(0)),
             epoch: LeaderEpoch(1),
             partition_epoch: PartitionEpoch(1),
@@ -66,7 +70,11 @@ impl Image {
             slow: false,
         };
         let brokers = self.replicas().into_iter().zip(self.brokers.iter().map(peer));
-        View { own_epoch: Some(own_epoch), brokers: brokers.collect() }
+        View {
+            own_epoch: Some(own_epoch),
+            brokers: brokers.collect(),
+            verifies_replicas: self.verifies,
+        }
     }
 
     pub(super) fn assignment(&self, me: BrokerId) -> Assignment {
@@ -84,6 +92,7 @@ impl Image {
             min_isr,
             confirm_fsync: false,
             is_recovering: false,
+            is_unverified: self.unverified.contains(&me),
         })
     }
 
@@ -106,16 +115,46 @@ impl Image {
         if self.isr.len() >= self.min_isr {
             self.elr.clear();
         }
+        let can_compare = isr.len() + self.elr.len() > 1;
+        self.unverified.retain(|id| can_compare && (self.elr.contains(id) || isr == [*id]));
+    }
+
+    /// Rule 26. Unlike the real controller, it does not prefer a verified member, so claims are tested more.
+    fn may_lead(&self, id: BrokerId) -> bool {
+        let mut others = self.isr.iter().chain(&self.elr).filter(|other| **other != id);
+        self.lives(id) && (!self.unverified.contains(&id) || others.any(|other| self.lives(*other)))
+    }
+
+    /// Rule 28.
+    pub(super) fn grant_claim(&mut self, from: BrokerId, epoch: BrokerEpoch, claim: Claim) {
+        let is_current = claim.partition_epoch == self.partition_epoch
+            && self.brokers[index(from)].epoch == epoch;
+        let is_eligible = self.isr.contains(&from) || self.elr.contains(&from);
+        let Some(former) = self.leader.filter(|_| is_current && is_eligible && self.lives(from))
+        else {
+            return;
+        };
+        self.unverified.push(former);
+        if self.isr.contains(&from) {
+            self.leave(&[former]);
+        } else {
+            self.elr.extend(std::mem::replace(&mut self.isr, vec![from]));
+            self.settle_elr();
+        }
+        self.leader = Some(from);
+        self.epoch = self.epoch.next();
+        self.partition_epoch = self.partition_epoch.next();
     }
 
     /// Rule 11; every change has a new partition epoch, every new leader a new epoch.
     fn elect(&mut self) {
-        if self.leader.is_some_and(|id| self.lives(id) && self.isr.contains(&id)) {
+        self.settle_elr();
+        if self.leader.is_some_and(|id| self.may_lead(id) && self.isr.contains(&id)) {
             return;
         }
         let replicas = self.replicas();
         let first_alive = |set: &[BrokerId]| {
-            replicas.iter().copied().find(|id| set.contains(id) && self.lives(*id))
+            replicas.iter().copied().find(|id| set.contains(id) && self.may_lead(*id))
         };
         let leader = first_alive(&self.isr);
         let revived = if leader.is_none() { first_alive(&self.elr) } else { None };
@@ -164,6 +203,12 @@ impl Image {
             self.elr.retain(|member| *member != id);
             self.partition_epoch = self.partition_epoch.next();
             return self.elect();
+        }
+        if self.verifies {
+            if !Planted::RestartTrusted.is_here() {
+                self.unverified.push(id);
+            }
+            return self.fence(id);
         }
         if self.leader == Some(id) && lapse != Some(Lapse::SameEpochAfterRestart) {
             self.epoch = self.epoch.next();
@@ -228,6 +273,7 @@ impl Image {
         self.min_isr = min_isr;
         if lapse != Some(Lapse::ElrKeptWhenMinIsrChanges) {
             self.elr.clear();
+            self.settle_elr();
             self.partition_epoch = self.partition_epoch.next();
         }
     }

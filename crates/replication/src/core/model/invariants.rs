@@ -17,6 +17,9 @@ pub(super) fn check(world: &mut World) -> Result<(), String> {
     one_leader_an_epoch(world)?;
     note_commits(world)?;
     committed_is_for_ever(world)?;
+    if world.wrong.is_some() {
+        healthy_nodes_keep_committed(world)?;
+    }
     isr_is_honest(world)?;
     dormant_is_committed(world)?;
     super::tiers::no_hole(world)?;
@@ -110,12 +113,30 @@ fn may_have_repaired(world: &World, member: BrokerId, epoch: LeaderEpoch) -> boo
         && later.any(|image| !image.isr.contains(&member) && !image.elr.contains(&member))
 }
 
+fn is_wrong(world: &World, id: usize) -> bool {
+    world.wrong.as_ref().is_some_and(|wrong| wrong.id == id)
+}
+
+/// Some node other than the wrong one has each committed record, whatever the metadata says.
+fn healthy_nodes_keep_committed(world: &World) -> Result<(), String> {
+    let healthy = || world.nodes.iter().enumerate().filter(|(id, _)| !is_wrong(world, *id));
+    for (offset, committed) in world.committed.iter().enumerate() {
+        if !healthy().any(|(_, node)| node.disk.entries.get(offset) == Some(&committed.entry)) {
+            return Err(format!("no healthy node has the committed offset {offset}"));
+        }
+    }
+    Ok(())
+}
+
 fn committed_is_for_ever(world: &World) -> Result<(), String> {
     for (id, node) in world.nodes.iter().enumerate() {
         let Some(core) = &node.core else { continue };
         let RoleState::Leader(leader) = &core.state else {
             continue;
         };
+        if leader.image.is_unverified && is_wrong(world, id) {
+            continue;
+        }
         for (offset, committed) in world.committed.iter().enumerate() {
             let there = node.disk.entries.get(offset) == Some(&committed.entry);
             if leader.image.epoch >= committed.by && !there {
@@ -132,6 +153,9 @@ fn committed_is_for_ever(world: &World) -> Result<(), String> {
 fn isr_is_honest(world: &World) -> Result<(), String> {
     let image = world.images.last().expect("there is a first image");
     for member in image.isr.iter().chain(&image.elr) {
+        if image.unverified.contains(member) && is_wrong(world, member.0 as usize) {
+            continue;
+        }
         let disk = &world.nodes[member.0 as usize].disk;
         for (offset, committed) in world.committed.iter().enumerate() {
             let durable = offset < disk.durable && disk.entries[offset] == committed.entry;

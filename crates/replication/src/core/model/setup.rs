@@ -24,6 +24,10 @@ pub(super) struct Setup {
     pub(super) sleeps: bool,
     /// Whether leaders upload, and replicas trim their logs.
     pub(super) tiers: bool,
+    /// Whether the controller marks restarted replicas as unverified, and grants claims.
+    pub(super) verifies: bool,
+    /// Whether one node may start with an older or shorter log.
+    pub(super) has_wrong_node: bool,
 }
 
 impl Setup {
@@ -38,7 +42,15 @@ impl Setup {
             damages: false,
             sleeps: false,
             tiers: false,
+            verifies: false,
+            has_wrong_node: false,
         }
+    }
+
+    /// Replicas with `min.insync.replicas=2`, of which one may be wrong. Nothing else happens to disks.
+    pub(super) fn with_wrong_node(replicas: i32) -> Setup {
+        let base = Setup::new(replicas, 2);
+        Setup { verifies: true, has_wrong_node: true, wipes: false, crash_share: 4, ..base }
     }
 }
 

@@ -11,11 +11,13 @@ use super::controller::{Image, index};
 use super::disk::{Disk, Entry};
 use super::invariants::{self, Committed};
 use super::setup::Setup;
+use super::wrong_node::WrongNode;
 use crate::core::message::{
     Ack, Join, LeaderOffsets, MessageHeader, MessageToFollower, MessageToLeader, StreamId, Truncate,
 };
 use crate::core::{
-    ActiveTime, Core, Effects, FollowerRow, IsrChange, Job, LogMatch, Memory, Outgoing, Rules,
+    ActiveTime, Claim, Core, Effects, FollowerRow, IsrChange, Job, LogMatch, Memory, Outgoing,
+    Rules,
 };
 
 #[derive(Clone, Debug)]
@@ -46,12 +48,14 @@ pub(super) enum Message {
     IsrChange(BrokerEpoch, IsrChange),
     IsrReply(IsrChange, bool),
     Damaged(BrokerEpoch, LeaderEpoch),
+    Claim(BrokerEpoch, Claim),
     Wake(LeaderEpoch),
     Row(FollowerRow),
 }
 
 pub(super) const CONTROLLER: BrokerId = BrokerId(-1);
 const CRASHES: usize = 4;
+const CRASHES_WITH_WRONG_NODE: usize = 8;
 const LONGEST_LOG: usize = 8;
 
 #[derive(Clone)]
@@ -67,6 +71,8 @@ pub(super) struct World {
     pub(super) crashes: usize,
     pub(super) restarts_at_tier: usize,
     pub(super) now: ActiveTime,
+    pub(super) wrong: Option<WrongNode>,
+    pub(super) claims: usize,
     fatal: Option<String>,
     pub(super) traces: bool,
     pub(super) trace: Vec<String>,
@@ -74,7 +80,7 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(setup: Setup, seed: u64) -> World {
-        let image = Image::first(setup.replicas, setup.min_isr);
+        let image = Image::first(setup.replicas, setup.min_isr, setup.verifies);
         let node = |id: usize| Node {
             core: None,
             is_dormant: false,
@@ -89,7 +95,11 @@ impl World {
             committed_in: None,
         };
         let nodes = (0..image.brokers.len()).map(node).collect();
+        let wrong =
+            WrongNode { id: seed as usize % image.brokers.len(), snapshot: Disk::default() };
         let mut world = World {
+            wrong: setup.has_wrong_node.then_some(wrong),
+            claims: 0,
             next_epoch: i64::from(setup.replicas) + 1,
             setup,
             chance: Chance::of(seed),
@@ -130,6 +140,12 @@ impl World {
         if self.setup.sleeps && self.below(5) == 0 {
             let action = Action::OF_DORMANCY[self.below(Action::OF_DORMANCY.len())];
             return self.act(action, id);
+        }
+        if self.setup.has_wrong_node && self.below(40) == 0 {
+            self.take_snapshot();
+        }
+        if self.setup.verifies && self.below(20) == 0 {
+            return self.act(Action::Unfence, id);
         }
         if self.setup.tiers && self.below(8) == 0 {
             self.upload_or_trim(id);
@@ -211,7 +227,13 @@ impl World {
         if let Some(request) = fx.isr {
             self.bag.push((me, CONTROLLER, Message::IsrChange(epoch, request)));
         }
-        self.fatal = self.fatal.take().or(fx.fatal);
+        if let Some(claim) = fx.claim {
+            self.claims += 1;
+            self.bag.push((me, CONTROLLER, Message::Claim(epoch, claim)));
+        }
+        if let Some((to, acked)) = fx.refused_cut {
+            self.fatal = Some(format!("node {id} is to cut to {to}, but has acknowledged {acked}"));
+        }
     }
 
     fn start(&mut self, id: usize) {
@@ -365,7 +387,8 @@ impl World {
             self.restart(id);
             return;
         }
-        if self.crashes == CRASHES {
+        let most = if self.setup.has_wrong_node { CRASHES_WITH_WRONG_NODE } else { CRASHES };
+        if self.crashes == most {
             return;
         }
         self.crashes += 1;
@@ -404,6 +427,7 @@ impl World {
         if wiped {
             self.nodes[id].disk = Disk::default();
         }
+        self.spoil_disk(id);
         let what = if wiped { "register wiped" } else { "register" };
         self.change(|image| image.register(me, epoch, wiped, lapse), what, id);
         let disk = &self.nodes[id].disk;
@@ -417,7 +441,7 @@ impl World {
     }
 
     fn set_min_isr(&mut self) {
-        if self.setup.min_isr == 1 && self.setup.lapse.is_none() {
+        if self.setup.has_wrong_node || (self.setup.min_isr == 1 && self.setup.lapse.is_none()) {
             return;
         }
         let min_isr = 1 + self.below(self.nodes.len());
@@ -501,6 +525,10 @@ impl World {
                 |image: &mut Image| image.replace_damaged(from, broker_epoch, epoch, lapse);
             return self.change(replace_damaged, what, index(from));
         }
+        if let Message::Claim(broker_epoch, claim) = message {
+            let grant = |image: &mut Image| image.grant_claim(from, broker_epoch, claim);
+            return self.change(grant, "claim of", index(from));
+        }
         let Message::IsrChange(broker_epoch, request) = message else {
             return;
         };
@@ -553,7 +581,7 @@ fn receive(
         }
         Message::Wake(epoch) => core.leader_woke((from, epoch), disk, fx),
         Message::Row(_) => {}
-        Message::IsrChange(..) | Message::Damaged(..) => {
+        Message::IsrChange(..) | Message::Damaged(..) | Message::Claim(..) => {
             unreachable!("only the controller gets these")
         }
     }

@@ -128,6 +128,10 @@ impl ReplicationContext {
         }
         let placement = self.dormancy.placement()?;
         let placed = placement.placed(id)?;
+        // An unverified leader wakes for its client, and is then compared ahead of the others (rule 27).
+        if placed.has_unverified_leader && placed.leader == Some(self.node) {
+            return None;
+        }
         let row = self.row(id, &placed)?;
         Some(DormantReplica {
             row,

@@ -70,6 +70,7 @@ impl ImagePlacement {
         };
         let is_small = state.isr.len() < min_insync.max(MIN_HEALTHY_ISR);
         own.is_active()
+            && (!state.has_unverified_leader() || state.elr.contains(&self.me))
             && own.has_online(directory)
             && (is_small || own.degraded.slow_sync.is_empty())
     }
@@ -78,8 +79,7 @@ impl ImagePlacement {
         let epoch = partition.leader_epoch;
         let partition_epoch = partition.partition_epoch;
         if partition.leader != Some(self.me) {
-            let in_isr_or_elr =
-                partition.isr.contains(&self.me) || partition.elr.contains(&self.me);
+            let in_isr_or_elr = partition.is_in_isr_or_elr(self.me);
             let leader = partition.leader;
             return Assignment::Follow(Following { leader, epoch, partition_epoch, in_isr_or_elr });
         }
@@ -93,6 +93,7 @@ impl ImagePlacement {
             confirm_fsync: durability == Durability::Fsync
                 && partition.durability == Durability::PageCache,
             is_recovering: partition.recovery == Recovery::Recovering,
+            is_unverified: partition.has_unverified_leader(),
         })
     }
 }
@@ -128,6 +129,7 @@ impl Placement for ImagePlacement {
             topic,
             directory: partition.directory(self.me).filter(|id| *id != UNASSIGNED_DIRECTORY),
             leader: partition.leader,
+            has_unverified_leader: partition.has_unverified_leader(),
             epoch: partition.leader_epoch,
             partition_epoch: partition.partition_epoch,
             stays_awake: is_internal(topic.as_str()),

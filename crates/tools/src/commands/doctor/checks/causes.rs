@@ -27,6 +27,8 @@ pub enum Fault<'a> {
     DiskNearlyFull(&'a str),
     DiskSlow(&'a str),
     Damaged,
+    /// A replica could lead, but waits to be compared with one whose broker is down.
+    Unverified,
     /// A replica is offline or does not lead, and its broker shows no reason.
     Idle,
     /// A replica is out of sync, and its broker shows no reason.
@@ -61,6 +63,7 @@ pub fn trace(facts: &Facts) -> BTreeMap<(BrokerId, Fault<'_>), Impact<'_>> {
         for id in missing {
             let fault = match blame(facts, id, name, partition) {
                 Some(fault) => fault,
+                None if awaits_comparison(facts, id, partition) => Fault::Unverified,
                 None if is_leaderless || partition.offline.contains(&id) => Fault::Idle,
                 None if facts.adding(name).is_some_and(|adding| adding.contains(&id)) => continue,
                 None => Fault::Behind,
@@ -127,6 +130,15 @@ fn possible_leaders(partition: &Partition) -> BTreeSet<BrokerId> {
         None if complete.is_empty() => partition.replicas.iter().copied().collect(),
         None => complete,
     }
+}
+
+/// Whether a replica that is in sync or eligible is not elected, while all others of that kind are down.
+fn awaits_comparison(facts: &Facts, id: BrokerId, partition: &Partition) -> bool {
+    let others = || partition.isr.iter().chain(&partition.eligible).filter(|other| **other != id);
+    partition.leader.is_none()
+        && !partition.offline.contains(&id)
+        && others().next().is_some()
+        && others().all(|other| is_down(facts, *other))
 }
 
 /// The fault that explains why a replica is missing.

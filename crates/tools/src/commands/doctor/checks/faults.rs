@@ -42,6 +42,7 @@ impl Case<'_> {
             Fault::DiskFull(path) | Fault::DiskNearlyFull(path) => self.full(path),
             Fault::DiskSlow(path) => self.slow(path),
             Fault::Damaged => self.damaged(),
+            Fault::Unverified => self.unverified(),
             Fault::Idle => self.idle(),
             Fault::Behind => self.behind(),
         }
@@ -145,6 +146,19 @@ impl Case<'_> {
     fn damaged_replicas_of(&self, id: BrokerId) -> usize {
         let report = self.facts.brokers.get(&id).and_then(|broker| broker.report.as_ref());
         report.map_or(0, |report| report.damaged_replicas as usize)
+    }
+
+    fn unverified(&self) -> Finding {
+        let waiting = self.impact.leaderless.iter().map(|name| &self.facts.partitions[*name]);
+        let members = waiting.flat_map(|partition| partition.isr.iter().chain(&partition.eligible));
+        let awaited = BTreeSet::from_iter(members.copied().filter(|other| *other != self.id));
+        let problem = format!(
+            "broker {} did not stop cleanly, or its files have changed since; it leads only after \
+             it has been compared with a second replica",
+            self.id
+        );
+        let advice = format!("start {}", named("broker", awaited));
+        Check::NoLeader.warning(problem).step(&advice, []).step(WATCH, self.watch())
     }
 
     fn idle(&self) -> Finding {

@@ -83,6 +83,13 @@ fn a_missing_replica_is_blamed_on_one_cause() {
         partition.isr = vec![];
         partition.eligible = vec![BrokerId(3)];
     });
+    check("Critical no-leader, Critical broker-down", "start broker 3", |facts| {
+        kill(facts, 3);
+        let partition = first(facts);
+        partition.leader = None;
+        partition.isr = vec![BrokerId(1)];
+        partition.eligible = vec![BrokerId(3)];
+    });
     check("Critical broker-down, Critical replicas-behind", "t-0: below min.insync", |facts| {
         kill(facts, 3);
         first(facts).isr.pop();

@@ -1,0 +1,158 @@
+//! Unverified and damaged replicas, and claims: rules 26 to 30. `leadership.rs` explains the words.
+
+use std::time::Duration;
+
+use millrace_metadata::Sessions;
+use millrace_metadata::decide::*;
+use millrace_model::*;
+
+use crate::common::*;
+use crate::leadership::{check, told, world};
+
+/// The brokers were stopped in the order 1, 2, 3.
+const STOPPED: &str = "1,2,3 isr 3 elr 2 min 2 fenced 1,2,3 verifying";
+const FULL: &str = "1,2,3 isr 1,2,3 leader 1 min 2 verifying";
+
+#[test]
+fn a_replica_that_proves_a_clean_stop_leads_alone() {
+    check(STOPPED, "restart 3; beat 3", "1,2,3 isr 3 elr 2 leader 3 epoch 1");
+}
+
+#[test]
+fn an_unverified_replica_waits_for_another_member() {
+    for start in ["crash 3", "tamper 3", "crash 3; restart 3"] {
+        let events = format!("{start}; beat 3; restart 1; beat 1");
+        check(STOPPED, &events, "1,2,3 isr 3 elr 2 epoch 0 unverified 3");
+    }
+}
+
+#[test]
+fn a_verified_member_is_elected_before_an_unverified_one() {
+    let events = "crash 3; beat 3; restart 2; beat 2";
+    check(STOPPED, events, "1,2,3 isr 2 elr 3 leader 2 epoch 1 unverified 3");
+    check(STOPPED, &format!("{events}; join 3"), "1,2,3 isr 2,3 leader 2 epoch 1");
+}
+
+#[test]
+fn two_unverified_members_verify_each_other_and_no_other_replica_does() {
+    let both = "crash 3; beat 3; crash 2; beat 2; crash 1; beat 1";
+    let waiting = "1,2,3 isr 3 elr 2 leader 3 epoch 1 unverified 2,3";
+    check(STOPPED, both, waiting);
+    check(STOPPED, &format!("{both}; join 1"), waiting);
+    check(STOPPED, &format!("{both}; join 2"), "1,2,3 isr 3,2 leader 3 epoch 1");
+    check(STOPPED, &format!("{both}; fence 2"), "1,2,3 isr 3 elr 2 epoch 2 unverified 2,3");
+}
+
+#[test]
+fn the_only_member_needs_no_witness() {
+    check("1 isr 1 leader 1 verifying", "crash 1; beat 1", "1 isr 1 leader 1 epoch 2");
+    check(STOPPED, "crash 3; beat 3; wipe 2", "1,2,3 isr 3 leader 3 epoch 1");
+    check(STOPPED, "crash 3; beat 3; unregister 2", "1,2,3 isr 3 leader 3 epoch 1");
+}
+
+#[test]
+fn an_unclean_election_prefers_the_unverified_member() {
+    let events = "restart 1; beat 1; crash 3; beat 3; order";
+    check(STOPPED, events, "1,2,3 isr 3 leader 3 epoch 1 recovering");
+}
+
+#[test]
+fn no_replica_is_doubted_before_the_cluster_is_finalized() {
+    let stopped = "1,2,3 isr 3 elr 2 min 2 fenced 1,2,3";
+    check(stopped, "crash 3; beat 3; unusable 3", "1,2,3 isr 3 elr 2 leader 3 epoch 1");
+    check("1,2 isr 1,2 leader 1", "claim 2", "1,2 isr 1,2 leader 1 epoch 0");
+}
+
+#[test]
+fn a_member_that_claims_leads_and_the_former_leader_leaves_the_isr() {
+    check(FULL, "claim 3", "1,2,3 isr 2,3 leader 3 epoch 1");
+    check(FULL, "fence 3; claim 2", "1,2,3 isr 2 elr 1 leader 2 epoch 1 unverified 1");
+    let both = "crash 3; beat 3; crash 2; beat 2; claim 2";
+    check(STOPPED, both, "1,2,3 isr 2 elr 3 leader 2 epoch 2 unverified 2,3");
+    check(FULL, "leave 3; claim 3; claim 1; claim 4", "1,2,3 isr 1,2 leader 1 epoch 0");
+}
+
+#[test]
+fn a_claim_from_an_older_state_is_refused() {
+    let image = world(FULL);
+    let known = image.partition(pid(1, 0)).unwrap().partition_epoch;
+    let image = after(&image, fence(&image, &[b(3)]).records);
+    let answer = claim_leaderships(&image, b(2), BrokerEpoch(2), &[(pid(1, 0), known)]);
+    assert_eq!(answer.reply, Ok(vec![ErrorCode::InvalidUpdateVersion]));
+    assert!(answer.records.is_empty());
+}
+
+#[test]
+fn damage_is_recorded_until_the_replica_is_in_sync_again() {
+    check(FULL, "damage 1", "1,2,3 isr 2,3 leader 2 epoch 1 damaged 1");
+    check(FULL, "damage 1; join 1", "1,2,3 isr 2,3,1 leader 2 epoch 1");
+}
+
+#[test]
+fn an_unusable_replica_does_not_block_an_unclean_election() {
+    let events = "restart 1; beat 1; restart 2; beat 2; unusable 2";
+    let leaderless = "1,2,3 isr 2 elr 3 epoch 2 damaged 2 unusable 2";
+    check(STOPPED, events, leaderless);
+    let elected = "1,2,3 isr 1 leader 1 epoch 3 damaged 2 unusable 2 recovering";
+    check(STOPPED, &format!("{events}; order"), elected);
+    check(STOPPED, &format!("{events}; unclean.leader.election.enable=true"), elected);
+    // After a restart it may have been repaired by hand.
+    check(STOPPED, &format!("{events}; restart 2; beat 2"), "1,2,3 isr 2 elr 3 leader 2 epoch 3");
+}
+
+#[test]
+fn a_damaged_replica_does_not_win_an_unclean_election() {
+    let offline = "1,2,3 isr 3 min 1 fenced 3 verifying";
+    check(offline, "damage 1; order", "1,2,3 isr 2 leader 2 epoch 1 damaged 1 recovering");
+    let only_damaged = "damage 1; fence 2; unclean.leader.election.enable=true";
+    check(offline, only_damaged, "1,2,3 isr 3 epoch 0 damaged 1");
+    let last_resort = "1,2,3 isr 1 leader 1 epoch 1 damaged 1 recovering";
+    check(offline, &format!("{only_damaged}; order"), last_resort);
+}
+
+#[test]
+fn a_damaged_leader_serves_until_an_order_names_its_partition() {
+    let alone = "1,2 isr 1 leader 1 min 1 verifying";
+    check(alone, "damage 1; order", "1,2 isr 1 leader 1 epoch 0 damaged 1");
+    check(alone, "damage 1; order-named", "1,2 isr 2 leader 2 epoch 1 damaged 1 recovering");
+    check(alone, "order-named", "1,2 isr 1 leader 1 epoch 0");
+}
+
+#[test]
+fn after_a_power_cut_any_two_replicas_are_enough() {
+    for (first, second) in [(1, 2), (2, 1), (1, 3), (3, 2)] {
+        let mut image = world(FULL);
+        image = after(&image, fence(&image, &[b(1), b(2), b(3)]).records);
+        assert_eq!(told(&image), "1,2,3 isr 3 elr 1,2 epoch 1");
+        for id in [first, second] {
+            for verb in ["crash", "beat"] {
+                image = crate::leadership::happen(&image, &format!("{verb} {id}"));
+            }
+        }
+        assert!(image.partition(pid(1, 0)).unwrap().leader.is_some(), "{}", told(&image));
+    }
+}
+
+#[test]
+fn a_controller_that_has_heard_no_broker_fences_all_or_none() {
+    let image = world(FULL);
+    let now = Duration::ZERO;
+    let mut sessions = Sessions::new(Duration::from_secs(1));
+    sessions.activate(&image, now);
+    for id in 1..=3 {
+        sessions.end(b(id), BrokerEpoch(id.into()));
+    }
+    assert_eq!(sessions.expired(&image, now), []);
+    let restarted =
+        Registration { cluster_id: "test".into(), ..crate::brokers::registration(1, 99) };
+    let refusal = register_broker(&image, &sessions, &restarted, now).reply.unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::DuplicateBrokerRegistration);
+
+    let mut with_survivor = sessions.clone();
+    with_survivor.stream_began(b(4), BrokerEpoch(4), now);
+    assert_eq!(with_survivor.expired(&image, now), [b(1), b(2), b(3)]);
+
+    sessions.end(b(4), BrokerEpoch(4));
+    let image = after(&image, register_broker(&image, &sessions, &restarted, now).records);
+    assert_eq!(told(&image), "1,2,3 isr 3 elr 1,2 epoch 1 unverified 1");
+}

@@ -1,0 +1,74 @@
+//! How replicas keep one wrong log from costing records: rules 27 to 29.
+//!
+//! Every committed record is on all members of ISR and ELR. If one of them comes back with old or
+//! missing files, a second one still has the record. So an unverified leader serves nothing until it has
+//! been compared with a second member, and a member that has more than its leader takes over.
+
+use millrace_model::{BrokerId, LeaderEpoch, Offset, Planted};
+
+use super::message::{Join, LeaderLog, Truncate};
+use super::{Claim, Core, Effects, Following, Leadership, LogView, RoleState};
+
+impl Leadership {
+    /// Whether the leader replicates to this follower. An unverified leader replicates only to the
+    /// ELR: any other replica may lack committed records too, and would vouch for nothing (rule 27).
+    pub(super) fn admits(&self, follower: BrokerId) -> bool {
+        !self.is_unverified || self.elr.contains(&follower)
+    }
+}
+
+impl Core {
+    /// The log start that an unverified leader takes over from a follower whose log matches. The
+    /// leader's own may be from before a deletion (rule 29). A tier has its start in the metadata.
+    pub(super) fn later_start_of(&self, join: &Join) -> Option<Offset> {
+        let is_unverified = self.state.leader()?.image.is_unverified;
+        let is_later = join.log_start > self.bounds.log_start;
+        (is_unverified && is_later && self.tier.is_none()).then_some(join.log_start)
+    }
+
+    /// Whether this follower must lead, and not cut its log for `truncate` (rule 28). `common` is the
+    /// end of what both logs may share, if they share anything.
+    pub(super) fn has_better_log(
+        &self,
+        truncate: &Truncate,
+        common: Option<Offset>,
+        log: &dyn LogView,
+    ) -> bool {
+        let (RoleState::Follower(follower), Some(leader)) = (&self.state, truncate.leader) else {
+            return false;
+        };
+        if !self.view.verifies_replicas || !follower.image.in_isr_or_elr {
+            return false;
+        }
+        let differs_from = common.unwrap_or_else(|| self.bounds.log_start.max(truncate.log_start));
+        // The leader knows records as committed that this log lacks. So this log is the wrong one.
+        if leader.high_watermark > differs_from.min(self.bounds.log_end) {
+            return false;
+        }
+        let loses_committed = self.high_watermark > differs_from.min(leader.log_end);
+        // After a crash the high watermark is some seconds old. So the longer log wins too.
+        let is_ahead = leader.is_unverified && is_ahead_of(&leader, log);
+        loses_committed || (is_ahead && !Planted::ObeysUnverifiedLeader.is_here())
+    }
+
+    /// Asks the controller for the leadership, and keeps the log. If the claim is refused or lost, the
+    /// next join leads to a new one.
+    pub(super) fn claim_leadership(&mut self, fx: &mut Effects) {
+        if let RoleState::Follower(follower) = &self.state {
+            let Following { partition_epoch, .. } = follower.image;
+            fx.claim = Some(Claim { id: self.id, partition_epoch });
+        }
+        self.join_later(fx);
+    }
+}
+
+/// Whether `log` is longer than the leader's by last epoch, and then by end (KIP-966). A log whose
+/// records are all deleted has no epoch, so only its end counts.
+fn is_ahead_of(leader: &LeaderLog, log: &dyn LogView) -> bool {
+    let last_epoch = log.last_epoch();
+    let log_end = log.bounds().log_end;
+    if last_epoch == LeaderEpoch::NONE || leader.last_epoch == LeaderEpoch::NONE {
+        return log_end > leader.log_end;
+    }
+    (last_epoch, log_end) > (leader.last_epoch, leader.log_end)
+}
