@@ -42,6 +42,7 @@ mod checkpoint_contents;
 mod checkpoints;
 mod cleaner;
 mod damaged_ranges;
+mod digest;
 mod directory;
 pub mod encryption;
 mod epochs;

@@ -11,6 +11,8 @@ const OFFSET_DIGITS: usize = 20;
 pub(crate) const LOCK: &str = ".lock";
 /// Exists only while a directory is closed cleanly.
 pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
+/// Beside the marker of a clean shutdown: a digest of the logs that it has left.
+pub(crate) const SEAL: &str = ".millrace-seal";
 /// Exists unless the directory failed. Without it, files may have bytes that are in the page cache
 /// only. A failure removes the file, because that works on a full disk too.
 pub(crate) const SOUND: &str = ".millrace-sound";

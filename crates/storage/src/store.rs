@@ -12,11 +12,12 @@ mod open;
 mod open_failures;
 mod recovery;
 pub(crate) mod scrub;
+mod seal;
 mod size_check;
 pub(crate) mod sleep;
 mod waking;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -73,6 +74,8 @@ pub(crate) struct StoreInner {
     ledger: Mutex<metrics::Ledger>,
     makers: Makers,
     pub(crate) closed: AtomicBool,
+    /// The logs that are being deleted, and may still have their folders.
+    leaving: Mutex<BTreeSet<PartitionId>>,
     /// See [`Store::enable_dormancy`].
     allows_sleep: AtomicBool,
     /// The dormant logs that the scrub has opened.
@@ -90,6 +93,9 @@ pub(crate) struct StoreInner {
 pub struct RecoveryReport {
     /// The broker epoch of the last clean shutdown; `None` if a directory was not closed cleanly.
     pub clean_shutdown: Option<BrokerEpoch>,
+    /// All directories are online, and have exactly the logs that the stop in `clean_shutdown` has
+    /// left: the same partitions, log starts, log ends and last epochs.
+    pub is_sealed: bool,
     /// Number of opened logs.
     pub logs: usize,
     /// Number of dormant logs, which were not opened.
@@ -275,7 +281,28 @@ impl Store {
         Ok(())
     }
 
+    /// Closes a log and renames its folder with this suffix. Returns the new path, if it had a folder.
     async fn retire(
+        &self,
+        id: PartitionId,
+        suffix: &'static str,
+    ) -> Result<Option<PathBuf>, StorageError> {
+        let is_first = {
+            // Under the lock, so that a seal either names the log or is not affected by it.
+            let mut leaving = self.0.leaving.lock();
+            if self.0.closed.load(Ordering::SeqCst) {
+                return Err(StorageError::closed());
+            }
+            leaving.insert(id)
+        };
+        let renamed = self.close_and_rename(id, suffix).await?;
+        if is_first {
+            self.0.leaving.lock().remove(&id);
+        }
+        Ok(renamed)
+    }
+
+    async fn close_and_rename(
         &self,
         id: PartitionId,
         suffix: &'static str,
@@ -324,12 +351,13 @@ impl Store {
     }
 
     /// Closes all logs cleanly: writes and syncs what is queued, completes indexes and snapshots,
-    /// and writes the marker of a clean shutdown with this broker epoch. The logs refuse appends
+    /// and writes the seal and the marker of a clean shutdown with this broker epoch. The logs refuse appends
     /// from then on. Closing twice does nothing.
     pub async fn close(&self, epoch: BrokerEpoch) -> Result<(), StorageError> {
         if self.0.closed.swap(true, Ordering::SeqCst) {
             return Ok(());
         }
+        let leaving = Arc::new(self.0.leaving.lock().clone());
         // A truncation or a move that is under way ends first. A move decides which directory closes
         // the log.
         while !self.0.refuse_changes() {
@@ -344,7 +372,9 @@ impl Store {
             let mut closed = open.ask(|reply| Job::Close(logs.clone(), reply)).await;
             if closed.is_ok() {
                 let directory = open.directory.clone();
-                closed = self.0.blocking(move |_| mark_closed(&directory, &logs, epoch)).await;
+                let leaving = leaving.clone();
+                let mark = move |_: &StoreInner| mark_closed(&directory, &logs, epoch, &leaving);
+                closed = self.0.blocking(mark).await;
             }
             if let Err(error @ (StorageError::Io { .. } | StorageError::Corrupt { .. })) = &closed {
                 open.directory.fail(error);
@@ -403,11 +433,12 @@ impl StoreInner {
     }
 }
 
-/// Writes the last checkpoints and the marker of a clean shutdown.
+/// Writes the last checkpoints, the seal and the marker of a clean shutdown.
 fn mark_closed(
     directory: &Directory,
     logs: &[Arc<Log>],
     epoch: BrokerEpoch,
+    leaving: &BTreeSet<PartitionId>,
 ) -> Result<(), StorageError> {
     checkpoints::write_logs(directory, logs, CheckpointKinds::ALL)?;
     // A log start that became durable has changed the epochs. The next start compares the two.
@@ -416,6 +447,7 @@ fn mark_closed(
         // The next start must scan the damaged logs again.
         return Ok(());
     }
+    seal::write(directory, epoch, leaving)?;
     let text = text_files::encode_clean_shutdown(epoch);
     text_files::replace(&*directory.context.host.disk, &directory.path.join(CLEAN_SHUTDOWN), text)
 }

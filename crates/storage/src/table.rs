@@ -14,6 +14,7 @@ use std::ops::Bound;
 use millrace_model::{Offset, PartitionId, Timestamp, TopicId, Uuid};
 
 use crate::agenda::NEVER;
+use crate::digest::Digest;
 use crate::names::LogName;
 use crate::settings::LogSettings;
 use crate::text_files::LogCheckpoint;
@@ -46,6 +47,7 @@ pub(crate) struct DormantSums {
     pub(crate) logs: usize,
     pub(crate) bytes: u64,
     pub(crate) segments: u64,
+    pub(crate) digest: Digest,
 }
 
 impl Table {
@@ -232,6 +234,7 @@ impl Table {
         self.encoded_bytes += codec::row_bytes(row);
         if row.is_asleep() {
             self.sums.logs += 1;
+            self.sums.digest += row.digest(id);
             self.sums.bytes += row.size_bytes;
             self.sums.segments += u64::from(row.segments);
             let earliest = &mut self.earliest_due[usize::from(row.compacts)];
@@ -246,6 +249,7 @@ impl Table {
         self.encoded_bytes -= codec::row_bytes(&row);
         if row.is_asleep() {
             self.sums.logs -= 1;
+            self.sums.digest -= row.digest(id);
             self.sums.bytes -= row.size_bytes;
             self.sums.segments -= u64::from(row.segments);
         } else if row.state == RowState::Missing {

@@ -22,6 +22,7 @@ mod overlap;
 mod pausing;
 mod races;
 mod retention;
+mod seal;
 mod starts;
 mod store;
 mod support;

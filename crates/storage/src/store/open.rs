@@ -1,7 +1,7 @@
 //! Opens a store: locks the directories, reads them, recovers their logs and starts the writers.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
@@ -16,6 +16,7 @@ use super::moving::Moves;
 use super::recovery::{self, RecoveredLogs};
 use super::{
     DirectoryState, OpenDirectory, RecoveryReport, Store, StoreInner, maintenance, metrics, scrub,
+    seal,
 };
 use crate::agenda::Agenda;
 use crate::checkpoint_contents::CheckpointContents;
@@ -41,6 +42,7 @@ pub(super) struct LockedDirectory {
     pub(super) directory: Directory,
     /// The marker of a clean shutdown, and the broker epoch in it.
     pub(super) clean: Option<Option<BrokerEpoch>>,
+    pub(super) seal: Option<String>,
 }
 
 /// The directory of a partition.
@@ -57,7 +59,7 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
     for (path, why) in &options.unusable {
         opening.add_offline(DirectoryId::default(), path, why);
     }
-    let Opening { mut report, directories, lost, logs, clean } = opening;
+    let Opening { mut report, directories, lost, logs, clean, seals } = opening;
     if directories.is_empty() {
         let why: Vec<String> = report.offline.into_iter().map(|(_, why)| why).collect();
         return Err(StorageError::NoDirectory(why.join("; ")));
@@ -79,6 +81,11 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
     // As in Kafka, all directories must have the same epoch.
     let one = clean.iter().all(|epoch| *epoch == clean[0]) && report.offline.is_empty();
     report.clean_shutdown = clean[0].filter(|_| one);
+    report.is_sealed = report.clean_shutdown.is_some_and(|epoch| {
+        directories.iter().all(|OpenDirectory { directory, .. }| {
+            seals.get(&directory.path).is_some_and(|text| seal::matches(directory, epoch, text))
+        })
+    });
     let at_a_time = options.max_concurrent_moves.unwrap_or(options.directories.len());
     let moves = Moves::new(at_a_time, context.host.clock.now());
     let inner = Arc::new_cyclic(|inner| StoreInner {
@@ -94,6 +101,7 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
         logs: RwLock::new(logs),
         ledger: Mutex::default(),
         closed: AtomicBool::new(false),
+        leaving: Mutex::default(),
         allows_sleep: AtomicBool::new(false),
         inspected: Mutex::default(),
     });
@@ -145,6 +153,8 @@ struct Opening {
     logs: BTreeMap<PartitionId, Arc<Log>>,
     /// The broker epoch of each directory's clean shutdown.
     clean: Vec<Option<BrokerEpoch>>,
+    /// The seals that were found, by the paths of their directories.
+    seals: BTreeMap<PathBuf, String>,
 }
 
 impl Opening {
@@ -157,7 +167,8 @@ impl Opening {
             let id = wanted.id;
             let shared = context.clone();
             match context.host.tasks.blocking(move || lock_directory(shared, &path, id)).await {
-                Ok((found, listing)) => {
+                Ok((mut found, listing)) => {
+                    self.seals.extend(found.seal.take().map(|text| (wanted.path.clone(), text)));
                     self.clean.push(found.clean.flatten());
                     locked.push(found);
                     listings.push(listing);
@@ -253,6 +264,7 @@ fn lock_directory(
     let root = disk.open_directory(path).doing("opening", path)?;
     let marker = text_files::read_identity(disk, &path.join(CLEAN_SHUTDOWN))?;
     let clean = marker.map(|text| text_files::decode_clean_shutdown(&text));
+    let seal = seal::take(&folder)?;
     if clean.is_some() {
         // Removed first, so that a crash during this start does not find it.
         folder.remove(CLEAN_SHUTDOWN)?;
@@ -298,7 +310,7 @@ fn lock_directory(
         high_watermarks_changed: AtomicBool::new(true),
         trash: Mutex::default(),
     };
-    Ok((LockedDirectory { directory, clean }, listing))
+    Ok((LockedDirectory { directory, clean, seal }, listing))
 }
 
 /// Lists the folders of a log directory, and removes those that are deleted or incomplete.

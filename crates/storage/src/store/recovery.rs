@@ -50,7 +50,7 @@ pub(super) async fn all(
     listings: Arc<Vec<Listing>>,
     own: usize,
 ) -> (Arc<Directory>, RecoveredLogs) {
-    let LockedDirectory { directory, clean } = found;
+    let LockedDirectory { directory, clean, .. } = found;
     let directory = Arc::new(directory);
     let matched = directory.clone();
     let awake = move || {

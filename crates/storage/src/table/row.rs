@@ -3,6 +3,7 @@
 use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicName};
 
 use crate::agenda::NEVER;
+use crate::digest::{self, Digest};
 use crate::names::LogName;
 use crate::settings::LogSettings;
 use crate::text_files::LogCheckpoint;
@@ -57,6 +58,10 @@ impl Row {
 
     pub(crate) fn is_asleep(&self) -> bool {
         matches!(self.state, RowState::Dormant | RowState::Waking)
+    }
+
+    pub(crate) fn digest(&self, id: PartitionId) -> Digest {
+        digest::of_log(id, self.log_start, self.log_end, self.last_epoch)
     }
 
     /// The entries that the log would have in the checkpoint files.
