@@ -59,11 +59,16 @@ impl CheckpointKinds {
         if self.log_starts {
             // Unlike Kafka, we also write a log start that is the base of the first segment, because
             // the files of deleted segments may come back after a crash.
-            entry.log_start = Some(state.log_start).filter(|start| *start > Offset::ZERO);
+            let start = Some(state.log_start).filter(|start| *start > Offset::ZERO);
+            *entry = entry.with_start(start, log.id().topic);
         }
         if self.high_watermarks {
-            entry.high_watermark = Some(state.high_watermark_to_checkpoint());
-            if state.bounded_high_watermark() > state.durable_end {
+            // A start trusts the epoch file up to the high watermark.
+            let has_epochs = epoch_files::is_current(log, state);
+            let wanted = Some(state.high_watermark_to_checkpoint());
+            entry.high_watermark =
+                if has_epochs { wanted } else { wanted.min(entry.high_watermark) };
+            if !has_epochs || state.bounded_high_watermark() > state.durable_end {
                 log.list(&[Duty::HighWatermark]);
             }
         }
@@ -168,8 +173,9 @@ pub(crate) fn restart_at(log: &Log, at: Offset, base: Offset) -> Result<(), Stor
     let has_offsets_to_keep = at.min(log.bounds().durable_end) > Offset::ZERO;
     change(&log.directory(), log.name(), |entry| {
         // For a new replica the name of the segment is enough.
-        let lowered = entry.log_start.map(|start| start.min(at));
-        entry.log_start = if base < at || has_offsets_to_keep { Some(at) } else { lowered };
+        let lowered = entry.start_of(log.id().topic).map(|start| start.min(at));
+        let start = if base < at || has_offsets_to_keep { Some(at) } else { lowered };
+        *entry = entry.with_start(start, log.id().topic);
         entry.recovery_point = None;
         entry.cleaned = None;
         // A crash may leave a part of the old segments. The rest is not lost then.
@@ -187,12 +193,13 @@ pub(crate) fn adopt(log: &Log, to: &Directory) -> Result<(), StorageError> {
     }
     change(to, log.name(), |entry| {
         let state = log.state();
-        *entry = LogCheckpoint {
+        let ends = LogCheckpoint {
             recovery_point: Some(state.written_end),
-            log_start: Some(state.log_start),
             high_watermark: Some(state.high_watermark_to_checkpoint()),
             cleaned,
+            ..LogCheckpoint::default()
         };
+        *entry = ends.with_start(Some(state.log_start), log.id().topic);
     })
 }
 
@@ -287,7 +294,7 @@ fn note_durable_starts(
 ) -> Vec<PartitionId> {
     let mut moved = Vec::new();
     for log in logs {
-        let Some(start) = written.get(&log.name()).log_start else {
+        let Some(start) = written.get(&log.name()).start_of(log.id().topic) else {
             continue;
         };
         let mut state = log.state();

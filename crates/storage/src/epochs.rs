@@ -1,8 +1,10 @@
 //! Where each leader epoch began in one log (Kafka class `LeaderEpochFileCache`).
 
+mod recovery;
+
 use millrace_model::{LeaderEpoch, Offset};
 
-use crate::batch::Header;
+pub(crate) use recovery::{RecoveredEpochs, Witness};
 
 /// The leader epochs of one log with their first offsets. Both rise.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,6 +32,11 @@ impl Epochs {
     /// The number of changes since the file was read. It identifies the current entries.
     pub(crate) fn changes(&self) -> u64 {
         self.changes
+    }
+
+    /// The file must be written, even if no entry changes.
+    pub(crate) fn note_unwritten(&mut self) {
+        self.changes += 1;
     }
 
     /// The newest epoch; `NONE` if the log never had one.
@@ -111,62 +118,6 @@ impl Epochs {
     pub(crate) fn clear(&mut self) {
         self.changes += u64::from(!self.entries.is_empty());
         self.entries.clear();
-    }
-}
-
-/// The epochs of a log that is recovered after a crash.
-///
-/// No checksum covers the epoch of a batch. If a batch disagrees with the epoch file, the next
-/// batch decides: if that one disagrees too, the file is stale. Otherwise the epoch of the batch is
-/// wrong.
-#[derive(Debug, Default)]
-pub(crate) struct RecoveredEpochs {
-    in_file: Epochs,
-    epochs: Epochs,
-    doubtful: Option<(LeaderEpoch, Offset)>,
-}
-
-impl RecoveredEpochs {
-    /// Begins with the epochs of the file.
-    pub(crate) fn from_file(entries: Vec<(LeaderEpoch, Offset)>) -> RecoveredEpochs {
-        let in_file = Epochs::from_file(entries);
-        RecoveredEpochs { epochs: in_file.clone(), in_file, doubtful: None }
-    }
-
-    /// Begins without a usable file.
-    pub(crate) fn without_file() -> RecoveredEpochs {
-        let mut recovered = RecoveredEpochs::default();
-        recovered.epochs.changes = 1;
-        recovered
-    }
-
-    /// The first offset that the file knows.
-    pub(crate) fn start_in_file(&self) -> Option<Offset> {
-        self.in_file.entries.first().map(|(_, start)| *start)
-    }
-
-    /// Adds a batch. Batches come in the order of their offsets.
-    pub(crate) fn claim(&mut self, header: &Header) {
-        let epoch = header.leader_epoch;
-        let offset = header.base_offset;
-        let agrees = self.in_file.agree(offset, epoch);
-        if let Some((claimed, start)) = self.doubtful.take() {
-            let epoch = if agrees { self.in_file.epoch_at(start) } else { claimed };
-            self.epochs.assign(epoch, start);
-        }
-        if agrees {
-            self.epochs.assign(epoch, offset)
-        } else {
-            self.doubtful = Some((epoch, offset))
-        }
-    }
-
-    /// The epochs after the last batch.
-    pub(crate) fn known(mut self) -> Epochs {
-        if let Some((epoch, start)) = self.doubtful {
-            self.epochs.assign(epoch, start);
-        }
-        self.epochs
     }
 }
 

@@ -7,6 +7,7 @@ mod append;
 mod by_key;
 mod disk_read;
 mod erased;
+mod future_epochs;
 pub(crate) mod key_indexer;
 mod listing;
 mod lookup;
@@ -287,8 +288,9 @@ impl Log {
         self.state().epochs.epoch_at(offset)
     }
 
-    /// Begins a leader epoch at the log end.
+    /// Begins a leader epoch at the log end. Batches of a later epoch are damage.
     pub fn start_epoch(&self, epoch: LeaderEpoch) {
+        self.limit_epochs(epoch);
         let mut state = self.state();
         let log_end = state.log_end;
         if epoch > state.epochs.last() {

@@ -8,40 +8,41 @@
 //!
 //! A last segment that ends behind the recovery point is scanned after a clean shutdown too.
 
+mod epochs;
 mod gaps;
+mod producers;
 pub(crate) mod progress;
+mod start;
 mod swaps;
 
 use std::collections::BTreeSet;
-use std::io;
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use millrace_host::disk::{self, OpenMode};
-use millrace_host::{DiskFile, log_grouped, log_limited};
+use millrace_host::disk::OpenMode;
+use millrace_host::{log_grouped, log_limited};
 use millrace_model::{Offset, Timestamp};
 
-use crate::batch::{self, Header};
+use crate::batch::Header;
 use crate::damaged_ranges::DamagedRanges;
 use crate::directory::Directory;
-use crate::epochs::RecoveredEpochs;
+use crate::end_mark::{self, EndMark};
+use crate::epochs::{RecoveredEpochs, Witness};
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::index::{ALL_IN_FILE, MAX_UNWRITTEN_ENTRIES};
 use crate::log::LogState;
-use crate::names::{self, ACCEPT_LOSS, FileKind, LEADER_EPOCHS, LOG_STARTS, RECOVERY_POINTS};
-use crate::producers::{self, ProducerStates, TxnIndexBuilder, snapshot_files};
-use crate::scan::{Scanner, Step};
-use crate::segment::{self, Extent, RebuiltSegment, Segment};
+use crate::names::{self, ACCEPT_LOSS, FileKind, LOG_STARTS, RECOVERY_POINTS};
+use crate::producers::TxnIndexBuilder;
+use crate::segment::{self, RebuiltSegment, Segment};
 use crate::segment_files::SegmentFiles;
 use crate::settings::LogSettings;
-use crate::text_files::{self, LogCheckpoint};
+use crate::table::Row;
+use crate::text_files::LogCheckpoint;
 use crate::txn_index::TxnIndex;
+use epochs::EpochFile;
+pub(crate) use producers::load_producers;
 use progress::RecoveryProgress;
-
-/// Largest leader epoch file that is read: some 3,000,000 epochs.
-const MAX_EPOCHS_BYTES: u64 = 64 << 20;
 
 /// Progress is counted each time this number of bytes was scanned.
 const PROGRESS_BYTES: u64 = 4 << 20;
@@ -55,6 +56,8 @@ pub(crate) struct LoadParams {
     maybe_unsynced: bool,
     /// Whether [`ACCEPT_LOSS`] counts. A dormant log must end where its row says.
     pub(crate) may_accept_loss: bool,
+    /// The epoch of the last record, by the row of a dormant log.
+    row_witness: Option<Witness>,
     pub(crate) settings: Arc<LogSettings>,
     pub(crate) progress: RecoveryProgress,
 }
@@ -65,13 +68,23 @@ impl LoadParams {
         let settings = Arc::new(directory.context.options.default_settings.clone());
         let progress = RecoveryProgress::new(&directory.context.host, &directory.path, logs);
         let maybe_unsynced = directory.maybe_unsynced;
-        LoadParams { directory, clean, maybe_unsynced, may_accept_loss: true, settings, progress }
+        LoadParams {
+            directory,
+            clean,
+            maybe_unsynced,
+            may_accept_loss: true,
+            row_witness: None,
+            settings,
+            progress,
+        }
     }
 
     /// The parameters for one dormant log. Its files were synced before it got its row.
-    pub(crate) fn of_dormant(directory: Arc<Directory>, clean: bool) -> LoadParams {
+    pub(crate) fn of_dormant(directory: Arc<Directory>, row: &Row, clean: bool) -> LoadParams {
         let params = LoadParams::new(directory, clean, 1);
-        LoadParams { maybe_unsynced: false, may_accept_loss: false, ..params }
+        let offsets = row.log_end.plus(-1)..row.log_end;
+        let row_witness = Some(Witness { epoch: row.last_epoch, offsets });
+        LoadParams { maybe_unsynced: false, may_accept_loss: false, row_witness, ..params }
     }
 }
 
@@ -81,7 +94,8 @@ pub(crate) struct LoadedLog {
     pub(crate) scanned: usize,
     /// Bytes that were truncated.
     pub(crate) cut_bytes: u64,
-    /// The bases of segments that do not end where the next one begins. They must be verified.
+    /// The bases of segments that must be verified: they do not end where the next one begins, or have
+    /// a batch with a wrong epoch.
     pub(crate) suspects: Vec<Offset>,
     /// An operator has accepted that the log may end before its checkpoints.
     pub(crate) accepts_loss: bool,
@@ -93,6 +107,10 @@ struct LogLoader<'a> {
     params: &'a LoadParams,
     recovery_point: Offset,
     high_watermark: Offset,
+    /// The checkpointed log start.
+    log_start: Offset,
+    epoch_file: EpochFile,
+    end_mark: Option<EndMark>,
     /// The log may end before its checkpoints, also within a batch.
     accepts_loss: bool,
     now: Timestamp,
@@ -114,6 +132,9 @@ struct LoadedSegments {
     segment_end: Option<Offset>,
     suspects: Vec<Offset>,
     epochs: RecoveredEpochs,
+    /// Whether there are batches whose epochs were not compared with the file.
+    has_unclaimed: bool,
+    last_batch: Option<Header>,
     scanned: Vec<Offset>,
     /// Whether the segment that was scanned last has transactional batches.
     transactional: bool,
@@ -128,16 +149,26 @@ pub(crate) fn open(
     checkpoint: LogCheckpoint,
     maybe_kafkas: bool,
 ) -> Result<LoadedLog, StorageError> {
-    let names: BTreeSet<String> = folder.list()?.into_iter().collect();
+    let mut names: BTreeSet<String> = folder.list()?.into_iter().collect();
+    let end_mark = take_end_mark(&mut names);
+    let was_deleting = !params.clean
+        && end_mark.is_none()
+        && names.iter().any(|name| end_mark::is_deleted_segment(name));
+    let epoch_file = EpochFile::read(folder)?;
+    // The identity may have lost its checksum, but Kafka writes none into the epoch file either.
+    let is_new_here = maybe_kafkas && !epoch_file.has_checksum && !names.contains(names::ADOPTED);
     let mut loader = LogLoader {
         folder,
         params,
         recovery_point: checkpoint.recovery_point.unwrap_or_default(),
         high_watermark: checkpoint.high_watermark.unwrap_or_default(),
+        log_start: checkpoint.log_start.unwrap_or_default(),
+        epoch_file,
+        end_mark,
         accepts_loss: params.may_accept_loss && names.contains(ACCEPT_LOSS),
         now: params.directory.context.host.clock.wall(),
         cleaned: checkpoint.cleaned,
-        adopted_gaps: (maybe_kafkas && !names.contains(names::ADOPTED)).then(Vec::new),
+        adopted_gaps: is_new_here.then(Vec::new),
         names,
         found: LoadedSegments::default(),
     };
@@ -146,20 +177,25 @@ pub(crate) fn open(
     let is_orphan =
         |(base, kind)| kind != FileKind::Snapshot && bases.binary_search(&base).is_err();
     loader.remove_where(|name| names::parse_file(name).is_some_and(is_orphan))?;
-    loader.read_epochs(&bases, checkpoint.log_start)?;
-    let log_start = checkpoint.log_start.unwrap_or_default();
-    loader.mark_missing_start(&mut bases, log_start)?;
-    loader.found.end = bases.first().copied().unwrap_or(log_start);
+    loader.mark_missing_start(&mut bases, was_deleting)?;
+    loader.begin_epochs(&bases, checkpoint.log_start)?;
+    loader.found.end = bases.first().copied().unwrap_or(loader.log_start);
     loader.open_segments(&bases)?;
     if !loader.accepts_loss && loader.names.remove(ACCEPT_LOSS) {
         // A dormant log has proved whole.
         folder.end_acceptance()?;
     }
-    match loader.finish_adoption() {
-        // The next start tries again.
-        Ok(()) | Err(StorageError::NoSpace) => loader.finish(log_start),
-        Err(error) => Err(error),
-    }
+    // On a full disk the log waits for space: its epoch file must not get a checksum before this.
+    loader.finish_adoption()?;
+    loader.finish()
+}
+
+/// The end mark among the files of a folder, unless there are several. It is no leftover.
+fn take_end_mark(names: &mut BTreeSet<String>) -> Option<EndMark> {
+    let marks = Vec::from_iter(names.iter().filter_map(|name| EndMark::parse(name)));
+    let [mark] = marks[..] else { return None };
+    names.remove(&mark.name());
+    Some(mark)
 }
 
 impl LogLoader<'_> {
@@ -191,38 +227,6 @@ impl LogLoader<'_> {
         let behind = self.names.range(names::file(base, FileKind::Log)..).skip(1);
         let mut files = behind.filter_map(|name| names::parse_file(name));
         files.find(|(_, kind)| *kind == FileKind::Log).map(|(next, _)| next)
-    }
-
-    fn read_epochs(
-        &mut self,
-        bases: &[Offset],
-        log_start: Option<Offset>,
-    ) -> Result<(), StorageError> {
-        let path = self.folder.path.join(LEADER_EPOCHS);
-        let text = match text_files::read_text(self.folder.disk.as_ref(), &path, MAX_EPOCHS_BYTES) {
-            // Decoding refuses an empty text.
-            Err(StorageError::Corrupt { .. }) => Some(String::new()),
-            text => text?,
-        };
-        match text.as_deref().map(text_files::decode_epochs) {
-            Some(Ok(entries)) if log_start.is_some() || !self.begins_before(bases, &entries)? => {
-                self.found.epochs = RecoveredEpochs::from_file(entries);
-            }
-            None if bases.is_empty() => {}
-            other => {
-                // The batches have the epochs too, so a damaged file is no error.
-                if let Some(Err(why)) = other {
-                    tracing::warn!(path = %path.display(), why, "leader epoch file is damaged; reading the epochs from the batches");
-                }
-                self.found.epochs = RecoveredEpochs::without_file();
-                for base in bases {
-                    let claim = |header: &Header| self.found.epochs.claim(header);
-                    let file = self.folder.reader(*base, FileKind::Log)?;
-                    file.read(|file| Scanner::headers(file, 0, file.len()?).for_each(claim))?;
-                }
-            }
-        }
-        Ok(())
     }
 
     fn open_segments(&mut self, bases: &[Offset]) -> Result<(), StorageError> {
@@ -264,6 +268,7 @@ impl LogLoader<'_> {
     /// Uses a segment as it is, unless an index is missing or contradicts it.
     fn trust(&mut self, base: Offset, is_last: bool) -> Result<(), StorageError> {
         let size = self.size(base)?;
+        self.found.has_unclaimed |= size > 0;
         let has = |kind| self.names.contains(&names::file(base, kind));
         if size > 0 && !(has(FileKind::Index) && has(FileKind::TimeIndex)) {
             return self.rebuild_loaded(base, size);
@@ -272,7 +277,7 @@ impl LogLoader<'_> {
         segment.txn_index = TxnIndex::unread(size);
         if is_last {
             segment.jitter_ms = self.jitter_ms();
-            match segment.load(size)? {
+            match segment.load(size, |header| self.found.last_batch = Some(*header))? {
                 // A clean shutdown has put the recovery point at the end, so the last offset may be wrong.
                 Some(end) if base < self.recovery_point && self.recovery_point < end => {
                     return self.scan_durable(base, size);
@@ -286,7 +291,10 @@ impl LogLoader<'_> {
             segment.index.written_offsets = ALL_IN_FILE;
             segment.index.written_times = ALL_IN_FILE;
             segment.max_timestamp = None;
-            self.found.segment_end = gaps::end_of(&segment.files, size)?;
+            let last = gaps::last_batch(&segment.files, size)?;
+            self.found.last_batch = last.or(self.found.last_batch);
+            self.found.segment_end =
+                if size == 0 { Some(base) } else { last.map(|last| last.next_offset()) };
         }
         self.found.segments.push(segment);
         Ok(())
@@ -299,7 +307,7 @@ impl LogLoader<'_> {
 
     /// Scans a segment that must be whole, and writes its indexes anew.
     fn scan_durable(&mut self, base: Offset, size: u64) -> Result<(), StorageError> {
-        // The epoch file covers this segment. Claims of its batches would remove the later epochs.
+        // The claims must reach the log end without a hole, and the next segments may not be scanned.
         let epochs = std::mem::take(&mut self.found.epochs);
         let mut rebuilt = self.rebuild(base, size, Offset(i64::MAX))?;
         self.found.epochs = epochs;
@@ -328,12 +336,15 @@ impl LogLoader<'_> {
             below: self.next_base(base),
             committed: self.high_watermark,
             recovery_point: self.recovery_point,
+            log_start: self.log_start,
+            end_mark: self.end_mark,
         };
         let file = self.folder.reader(base, FileKind::Log)?;
         let mut uncounted = 0;
         let rebuilt =
             segment::rebuild(&self.files(base), file.handle.as_ref(), &params, |header| {
                 self.found.epochs.claim(header);
+                self.found.last_batch = Some(*header);
                 self.found.transactional |= header.is_transactional();
                 uncounted += header.size as u64;
                 if uncounted >= PROGRESS_BYTES {
@@ -423,9 +434,10 @@ impl LogLoader<'_> {
         Ok(())
     }
 
-    fn finish(mut self, mut log_start: Offset) -> Result<LoadedLog, StorageError> {
+    fn finish(mut self) -> Result<LoadedLog, StorageError> {
+        let mut log_start = self.log_start;
         let jitter_ms = self.jitter_ms();
-        let mut epochs = std::mem::take(&mut self.found.epochs).known();
+        let mut epochs = self.finish_epochs()?;
         if self.ends_cleanly() && log_start > self.found.end {
             tracing::error!(
                 directory = %self.folder.path.display(), %log_start, end = %self.found.end,
@@ -462,6 +474,7 @@ impl LogLoader<'_> {
         let lacks_records = self.high_watermark > end && !self.accepts_loss;
         state.missing_records_end = lacks_records.then_some(self.high_watermark);
         state.epochs = epochs;
+        state.end_mark = self.end_mark;
         state.damages = damages;
         if !self.ends_cleanly() && scanned.is_empty() {
             // Recovery syncs only the logs that it has scanned. This one had no segment, and its
@@ -489,95 +502,4 @@ pub(crate) fn unflushed_bytes(folder: &Folder, point: Offset) -> Result<u64, Sto
 /// The index in `bases` of the segment that holds `offset`.
 fn floor(bases: &[Offset], offset: Offset) -> usize {
     bases.partition_point(|base| *base <= offset).saturating_sub(1)
-}
-
-/// The producers at the end of a log with these offsets. Also returns the offset of the snapshot
-/// that they come from, -1 if there is none.
-pub(crate) fn load_producers(
-    segments: &[Extent],
-    offsets: Range<Offset>,
-    high_watermark: Offset,
-    now: Timestamp,
-) -> Result<(ProducerStates, Offset), StorageError> {
-    let replay = |latest| replay_producers(segments, &offsets, high_watermark, latest);
-    let (mut producers, snapshot) = replay(offsets.end)?;
-    if snapshot > high_watermark && producers.has_markers() {
-        // A snapshot does not have the transactions whose markers are not committed yet.
-        producers.unstable.adopt_ended(replay(high_watermark)?.0.unstable);
-    }
-    producers.loaded_at = now;
-    Ok((producers, snapshot))
-}
-
-/// The producers of the newest usable snapshot up to `latest`, updated by the batches behind it.
-fn replay_producers(
-    segments: &[Extent],
-    &Range { start: log_start, end }: &Range<Offset>,
-    high_watermark: Offset,
-    latest: Offset,
-) -> Result<(ProducerStates, Offset), StorageError> {
-    let (first, _) = &segments[0];
-    let (mut producers, snapshot) = newest_snapshot(&first.folder, first.base, latest)?;
-    producers.unstable.note_high_watermark(high_watermark);
-    let from = snapshot.unwrap_or(log_start);
-    for (place, (files, size)) in segments.iter().enumerate() {
-        if segments.get(place + 1).map_or(end, |(next, _)| next.base) > from && *size > 0 {
-            let start = segment::index_floor(files, from)?;
-            let note =
-                |file: &dyn DiskFile| note_producers(file, start, *size, from, &mut producers);
-            files.read_uncached(FileKind::Log, note)?;
-        }
-    }
-    Ok((producers, snapshot.unwrap_or(Offset(-1))))
-}
-
-/// The newest readable snapshot between `first` and `end`. Damaged ones are removed, and those
-/// before `first`: the batches that followed them are gone.
-fn newest_snapshot(
-    folder: &Folder,
-    first: Offset,
-    end: Offset,
-) -> Result<(ProducerStates, Option<Offset>), StorageError> {
-    let snapshots = names::bases(&folder.list()?, FileKind::Snapshot);
-    for offset in snapshots.into_iter().rev().filter(|offset| *offset <= end) {
-        let name = names::file(offset, FileKind::Snapshot);
-        if offset >= first {
-            let path = folder.path.join(&name);
-            let content = disk::read_file(&*folder.disk, &path, producers::MAX_SNAPSHOT_BYTES);
-            let why = match producers::decode(&content.doing("reading", &path)?) {
-                Ok(producers) => return Ok((producers, Some(offset))),
-                Err(why) => why,
-            };
-            if let Some(producers) = snapshot_files::restore(folder, offset)? {
-                tracing::warn!(path = %path.display(), why, "a producer snapshot is damaged; using its copy");
-                return Ok((producers, Some(offset)));
-            }
-            tracing::warn!(path = %path.display(), why, "removing a damaged producer snapshot; reading the producers from the batches");
-        }
-        folder.remove(&name)?;
-    }
-    Ok((ProducerStates::default(), None))
-}
-
-/// Records the producers of a segment's batches from the one that holds `from` on. A log may begin
-/// within a batch.
-fn note_producers(
-    file: &dyn DiskFile,
-    start: u64,
-    size: u64,
-    from: Offset,
-    producers: &mut ProducerStates,
-) -> io::Result<()> {
-    // A damaged index must not hide a batch.
-    let Some((start, _)) = segment::seek_from_index(file, start, size, from)? else {
-        return Ok(());
-    };
-    let mut scanner = Scanner::headers(file, start, size);
-    while let Step::Batch(position, header) = scanner.next_header()? {
-        if header.next_offset() > from && header.has_producer_id() {
-            let control = header.is_control().then(|| scanner.batch(position, &header));
-            producers.note(&header, control.transpose()?.and_then(batch::control_marker), None);
-        }
-    }
-    Ok(())
 }

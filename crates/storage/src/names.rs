@@ -6,6 +6,10 @@ use millrace_model::{Offset, TopicName, Uuid};
 const MAX_NAME_LENGTH: usize = 255;
 /// Digits of an offset in a file name.
 const OFFSET_DIGITS: usize = 20;
+/// Suffix of the file that says where the segments of a log begin.
+const START_MARK: &str = ".start";
+/// Suffix of the file that says that the first segments of a log are missing.
+const MISSING_START: &str = ".missing";
 
 /// The lock of a log directory.
 pub(crate) const LOCK: &str = ".lock";
@@ -119,6 +123,32 @@ pub(crate) fn accepted_gap(from: Offset) -> String {
     format!("{:020}.gap", from.get())
 }
 
+/// The name of the empty file that says that the segments before `first` were deleted on purpose.
+pub(crate) fn start_mark(first: Offset) -> String {
+    format!("{:020}{START_MARK}", first.get())
+}
+
+/// The offset in a name that [`start_mark`] has made.
+pub(crate) fn parse_start_mark(name: &str) -> Option<Offset> {
+    parse_offset(name.strip_suffix(START_MARK)?)
+}
+
+/// The name of the empty file that says that the empty segment at `base` stands for missing ones.
+pub(crate) fn missing_start(base: Offset) -> String {
+    format!("{:020}{MISSING_START}", base.get())
+}
+
+/// The offset in a name that [`missing_start`] has made.
+pub(crate) fn parse_missing_start(name: &str) -> Option<Offset> {
+    parse_offset(name.strip_suffix(MISSING_START)?)
+}
+
+fn parse_offset(digits: &str) -> Option<Offset> {
+    let is_offset =
+        digits.len() == OFFSET_DIGITS && digits.bytes().all(|digit| digit.is_ascii_digit());
+    digits.parse().ok().filter(|_| is_offset).map(Offset)
+}
+
 /// The offsets in the names of the files of one kind.
 pub(crate) fn bases<'a>(all: impl IntoIterator<Item = &'a String>, kind: FileKind) -> Vec<Offset> {
     let files = all.into_iter().filter_map(|name| parse_file(name));
@@ -134,10 +164,7 @@ pub(crate) fn is_leftover(name: &str) -> bool {
 pub(crate) fn parse_file(name: &str) -> Option<(Offset, FileKind)> {
     let (digits, suffix) = name.split_at_checked(OFFSET_DIGITS)?;
     let kind = FileKind::ALL.into_iter().find(|kind| kind.suffix() == suffix)?;
-    if !digits.bytes().all(|digit| digit.is_ascii_digit()) {
-        return None;
-    }
-    Some((Offset(digits.parse().ok()?), kind))
+    Some((parse_offset(digits)?, kind))
 }
 
 /// The name of a partition's directory.

@@ -8,6 +8,7 @@ use millrace_model::{Offset, Timestamp};
 
 use crate::batch::{BatchPlace, Header};
 use crate::damaged_ranges::DamagedRange;
+use crate::end_mark::EndMark;
 use crate::error::{IfExists, StorageError};
 use crate::index::{self, IndexEntry, OffsetEntry, SegmentIndex, TimeEntry};
 use crate::names::FileKind;
@@ -156,8 +157,12 @@ impl Segment {
 
     /// Loads a file of `size` bytes with complete indexes into this empty segment. Only reads the
     /// batches behind the last entries of the indexes. Returns the offset that follows the last
-    /// batch; `None` if indexes and batches do not fit together.
-    pub(crate) fn load(&mut self, size: u64) -> Result<Option<Offset>, StorageError> {
+    /// batch; `None` if indexes and batches do not fit together. Calls `visit` for the last batches.
+    pub(crate) fn load(
+        &mut self,
+        size: u64,
+        mut visit: impl FnMut(&Header),
+    ) -> Result<Option<Offset>, StorageError> {
         let files = self.files.clone();
         self.size = size;
         self.written = size;
@@ -193,6 +198,7 @@ impl Segment {
             let mut end = self.base;
             let torn = Scanner::headers(file, indexed, size).for_each(|header| {
                 end = header.next_offset();
+                visit(header);
                 self.note_timestamp(header);
             })?;
             Ok(torn.is_none().then_some(end))
@@ -248,10 +254,15 @@ pub(crate) fn end_of_batches(
     from: u64,
     to: u64,
 ) -> io::Result<Option<Offset>> {
-    let mut end = None;
-    let scanner = Scanner::headers(file, from, to);
-    let torn = scanner.for_each(|header| end = Some(header.next_offset()))?;
-    Ok(end.filter(|_| torn.is_none()))
+    Ok(last_header(file, from, to)?.map(|last| last.next_offset()))
+}
+
+/// The last batch from position `from` to `to`; `None` if there is none, or if the bytes are no whole
+/// batches.
+pub(crate) fn last_header(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<Option<Header>> {
+    let mut last = None;
+    let torn = Scanner::headers(file, from, to).for_each(|header| last = Some(*header))?;
+    Ok(last.filter(|_| torn.is_none()))
 }
 
 /// The position in a segment's file where the search for `from` begins, by the index file.
@@ -307,6 +318,9 @@ pub(crate) struct RebuildParams {
     pub(crate) committed: Offset,
     /// The last known recovery point, where a batch ended.
     pub(crate) recovery_point: Offset,
+    /// The checkpointed log start.
+    pub(crate) log_start: Offset,
+    pub(crate) end_mark: Option<EndMark>,
 }
 
 /// A batch behind a gap. The next batch decides whether its offsets are right.
@@ -322,6 +336,14 @@ impl RebuildParams {
         let limit = self.below.unwrap_or(Offset(i64::MAX));
         BatchPlace { limit, ..BatchPlace::at(end) }.check(header).is_err()
             || index::relative(self.base, header.last_offset()).is_none()
+    }
+
+    /// Whether the end mark rules out a batch that may not have been synced, behind one that ends at
+    /// `end`. Before the high watermark the epoch file decides on epochs.
+    fn contradicts_mark(&self, header: &Header, end: Offset) -> bool {
+        let Some(mark) = self.end_mark.filter(|_| end >= self.durable) else { return false };
+        let is_in_file = end < self.committed.max(self.log_start);
+        !mark.allows_offset(header, end) || !(is_in_file || mark.allows_epoch(header))
     }
 
     /// Whether the gap from `end` to the last batch of the log has swallowed the high watermark, where
@@ -399,6 +421,10 @@ pub(crate) fn rebuild(
         }
         if !intact && header.next_offset() > params.durable {
             break Some("a checksum does not match".to_owned());
+        }
+        if params.contradicts_mark(&header, rebuilt.end) {
+            let (offset, epoch) = (header.base_offset, header.leader_epoch);
+            break Some(format!("no batch of epoch {epoch} at offset {offset} was synced"));
         }
         let batch = PendingBatch { position, header, intact };
         if header.base_offset > rebuilt.end {

@@ -131,7 +131,7 @@ impl Table {
         for id in std::mem::take(&mut self.woken) {
             if let Some(row) = self.rows.get_mut(&id).filter(|row| row.state == RowState::Woken) {
                 row.state = RowState::HandedOver;
-                offsets.push((id, row.name(id), row.checkpoint()));
+                offsets.push((id, row.name(id), row.checkpoint(id)));
             }
         }
         offsets

@@ -7,6 +7,9 @@
 //! Kafka's text files have no checksum, and a flipped bit turns one offset into another. So a CRC32C
 //! stands at the end of the last line, each bit written as a space or a tab: Kafka ignores white space
 //! there. A file without it, as Kafka writes it, is valid too.
+//!
+//! The checkpoints know logs by name, and an old log start could delete the records of a new topic of
+//! that name. So each log start is followed by a [`TopicTag`], in white space too.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -30,6 +33,30 @@ const MAX_IDENTITY_BYTES: u64 = 64 << 10;
 /// and one for each bit.
 const CHECKSUM_CHARS: usize = 1 + 32;
 
+/// Characters of a topic tag: a tab, and one for each bit.
+const TAG_CHARS: usize = 1 + 16;
+
+/// A hash of a topic id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct TopicTag(u16);
+
+impl TopicTag {
+    fn of(topic: TopicId) -> TopicTag {
+        TopicTag(crc32c::crc32c(&topic.0.0) as u16)
+    }
+
+    /// The tag at the end of a line, if it has one.
+    fn at_end_of(line: &str) -> Option<TopicTag> {
+        let space =
+            Some(&line[line.trim_end().len()..]).filter(|space| space.len() == TAG_CHARS)?;
+        let bits = space.bytes().skip(1).rev();
+        Some(TopicTag(bits.fold(0, |tag, bit| tag << 1 | u16::from(bit == b'\t'))))
+    }
+}
+
+/// A line of an offset checkpoint.
+type OffsetLine = (LogName, Offset, Option<TopicTag>);
+
 /// The entries of one log in the checkpoint files of its directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogCheckpoint {
@@ -37,6 +64,8 @@ pub(crate) struct LogCheckpoint {
     pub(crate) recovery_point: Option<Offset>,
     /// The log begins here; earlier records were deleted.
     pub(crate) log_start: Option<Offset>,
+    /// The topic whose log start that is; `None` if Kafka or an older release wrote it.
+    pub(crate) start_tag: Option<TopicTag>,
     pub(crate) high_watermark: Option<Offset>,
     /// Everything before it is compacted.
     pub(crate) cleaned: Option<Offset>,
@@ -48,6 +77,16 @@ pub(crate) type Checkpoints = BTreeMap<LogName, LogCheckpoint>;
 type Field = fn(&mut LogCheckpoint) -> &mut Option<Offset>;
 
 impl LogCheckpoint {
+    /// These entries with another log start, of a log of `topic`.
+    pub(crate) fn with_start(self, log_start: Option<Offset>, topic: TopicId) -> LogCheckpoint {
+        LogCheckpoint { log_start, start_tag: log_start.map(|_| TopicTag::of(topic)), ..self }
+    }
+
+    /// The log start, unless it is that of another topic with the same name.
+    pub(crate) fn start_of(self, topic: TopicId) -> Option<Offset> {
+        self.log_start.filter(|_| self.start_tag.is_none_or(|tag| tag == TopicTag::of(topic)))
+    }
+
     /// Whether records of the log were synced, and with them its folder and its identity.
     pub(crate) fn has_synced_records(self) -> bool {
         self.recovery_point > Some(Offset::ZERO)
@@ -60,7 +99,10 @@ impl LogCheckpoint {
 
     /// For each checkpoint file, whether the two entries differ in it.
     pub(crate) fn differences(mut self, mut other: LogCheckpoint) -> [bool; CHECKPOINT_FILES] {
-        FILES.map(|(_, field)| field(&mut self) != field(&mut other))
+        let has_other_tag = self.start_tag != other.start_tag;
+        FILES.map(|(name, field)| {
+            field(&mut self) != field(&mut other) || (name == LOG_STARTS && has_other_tag)
+        })
     }
 }
 
@@ -102,8 +144,12 @@ pub(crate) fn read_checkpoints(
         let offsets = offsets.inspect_err(|why| {
             tracing::error!(file = %path.display(), why, "ignoring a damaged checkpoint file; it will be written again");
         });
-        for (log, offset) in offsets.unwrap_or_default() {
-            *field(checkpoints.entry(log).or_default()) = Some(offset);
+        for (log, offset, tag) in offsets.unwrap_or_default() {
+            let entry = checkpoints.entry(log).or_default();
+            *field(entry) = Some(offset);
+            if name == LOG_STARTS {
+                entry.start_tag = tag;
+            }
         }
     }
     Ok((checkpoints, is_unwritten))
@@ -112,7 +158,7 @@ pub(crate) fn read_checkpoints(
 /// The log starts in the copy of their checkpoint, if it is intact and of the same write. An older copy
 /// could delete the records of a new log with an old name. So the checkpoint must still have the
 /// copy's text or its checksum.
-fn copied_log_starts(folder: &Folder) -> Result<Option<Vec<(LogName, Offset)>>, StorageError> {
+fn copied_log_starts(folder: &Folder) -> Result<Option<Vec<OffsetLine>>, StorageError> {
     let read = |name| {
         let file = folder.open(name, OpenMode::Read).if_exists()?;
         let content = file.map(|file| file.read(|file| read_whole(file, MAX_CHECKPOINT_BYTES)));
@@ -121,7 +167,7 @@ fn copied_log_starts(folder: &Folder) -> Result<Option<Vec<(LogName, Offset)>>, 
     let original = read(LOG_STARTS)?;
     let copy = read(LOG_STARTS_COPY)?;
     let text = str::from_utf8(&copy).ok().filter(|text| has_checksum(text));
-    let Some(text) = text.filter(|_| original.len() == copy.len()) else { return Ok(None) };
+    let Some(text) = text.filter(|_| original.len() <= copy.len()) else { return Ok(None) };
     let (entries, checksum) = copy.split_at(copy.len().saturating_sub(CHECKSUM_CHARS + 1));
     let is_same_write = original.starts_with(entries) || original.ends_with(checksum);
     Ok(decode_offsets(text).ok().filter(|_| is_same_write))
@@ -134,22 +180,25 @@ pub(crate) fn write_checkpoint(
     entries: &Checkpoints,
 ) -> Result<(), StorageError> {
     let (name, field) = FILES[file];
-    let text = encode_offsets(entries_of(entries, field));
-    if name == LOG_STARTS && entries_of(entries, field).next().is_some() {
+    let lines = entries.iter().filter_map(|(log, entry)| {
+        let tag = entry.start_tag.filter(|_| name == LOG_STARTS);
+        Some((log, (*field(&mut { *entry }))?, tag))
+    });
+    let text = encode_offsets(lines.clone());
+    if name == LOG_STARTS && lines.clone().next().is_some() {
         replace(folder.disk.as_ref(), &folder.path.join(LOG_STARTS_COPY), text.clone())?;
     }
     replace(folder.disk.as_ref(), &folder.path.join(name), text)
 }
 
-/// The entries of one file, by topic name and partition.
-fn entries_of(checkpoints: &Checkpoints, field: Field) -> impl Iterator<Item = (&LogName, Offset)> {
-    checkpoints.iter().filter_map(move |(name, log)| Some((name, (*field(&mut { *log }))?)))
-}
-
 /// The checksum of a text, in spaces and tabs.
 pub(crate) fn checksum(text: &str) -> String {
-    let crc = crc32c::crc32c(text.as_bytes());
-    let bits = (0..u32::BITS).map(|bit| if crc >> bit & 1 == 0 { ' ' } else { '\t' });
+    in_white_space(crc32c::crc32c(text.as_bytes()), u32::BITS)
+}
+
+/// A tab, and then so many bits of a number, the lowest first.
+fn in_white_space(number: u32, bits: u32) -> String {
+    let bits = (0..bits).map(|bit| if number >> bit & 1 == 0 { ' ' } else { '\t' });
     std::iter::once('\t').chain(bits).collect()
 }
 
@@ -182,8 +231,12 @@ fn encode_entries(entries: impl Iterator<Item = String>) -> String {
     format!("{text}{checksum}\n")
 }
 
-/// The words of each entry of a checkpoint.
-fn decode_entries<const WORDS: usize>(text: &str) -> Result<Vec<[&str; WORDS]>, String> {
+/// The words of each entry of a checkpoint, and its whole line.
+fn decode_entries<const WORDS: usize>(text: &str) -> Result<Vec<([&str; WORDS], &str)>, String> {
+    if !text.ends_with('\n') && !has_checksum(text) {
+        // Kafka ends each line.
+        return Err("it has lost its end".to_owned());
+    }
     let mut lines = verify_text(text)?.lines();
     let version = lines.next().unwrap_or_default();
     if version.trim() != "0" {
@@ -193,7 +246,7 @@ fn decode_entries<const WORDS: usize>(text: &str) -> Result<Vec<[&str; WORDS]>, 
     let lines = lines.filter(|line| !line.is_empty());
     let entries = lines.map(|line| {
         let words: Vec<&str> = line.split_whitespace().collect();
-        words.try_into().map_err(|_| format!("'{line}' is no entry"))
+        words.try_into().map(|words| (words, line)).map_err(|_| format!("'{line}' is no entry"))
     });
     let entries = entries.collect::<Result<Vec<_>, _>>()?;
     if count.trim().parse() != Ok(entries.len()) {
@@ -202,14 +255,21 @@ fn decode_entries<const WORDS: usize>(text: &str) -> Result<Vec<[&str; WORDS]>, 
     Ok(entries)
 }
 
-fn encode_offsets<'a>(offsets: impl Iterator<Item = (&'a LogName, Offset)>) -> String {
-    encode_entries(offsets.map(|((topic, index), offset)| format!("{topic} {index} {offset}")))
+fn encode_offsets<'a>(
+    lines: impl Iterator<Item = (&'a LogName, Offset, Option<TopicTag>)>,
+) -> String {
+    encode_entries(lines.map(|((topic, index), offset, tag)| {
+        let tag = tag.map(|TopicTag(tag)| in_white_space(tag.into(), u16::BITS));
+        format!("{topic} {index} {offset}{}", tag.unwrap_or_default())
+    }))
 }
 
-fn decode_offsets(text: &str) -> Result<Vec<(LogName, Offset)>, String> {
-    let entries = decode_entries(text)?.into_iter().map(|[topic, index, offset]| {
+fn decode_offsets(text: &str) -> Result<Vec<OffsetLine>, String> {
+    let is_ours = has_checksum(text);
+    let entries = decode_entries(text)?.into_iter().map(|([topic, index, offset], line)| {
         let name = TopicName::new(topic).ok().zip(index.parse().ok());
-        let entry = name.zip(offset.parse().ok().map(Offset));
+        let tag = TopicTag::at_end_of(line).filter(|_| is_ours);
+        let entry = name.zip(offset.parse().ok()).map(|(name, offset)| (name, Offset(offset), tag));
         entry.ok_or_else(|| format!("'{topic} {index} {offset}' is no entry"))
     });
     entries.collect()
@@ -220,7 +280,7 @@ pub(crate) fn encode_epochs(epochs: &[(LeaderEpoch, Offset)]) -> String {
 }
 
 pub(crate) fn decode_epochs(text: &str) -> Result<Vec<(LeaderEpoch, Offset)>, String> {
-    let entries = decode_entries(text)?.into_iter().map(|[epoch, start]| {
+    let entries = decode_entries(text)?.into_iter().map(|([epoch, start], _)| {
         let entry = epoch.parse().ok().map(LeaderEpoch).zip(start.parse().ok().map(Offset));
         entry.ok_or_else(|| format!("'{epoch} {start}' is no entry"))
     });
@@ -283,9 +343,9 @@ mod tests {
     #[test]
     fn offsets_are_written_as_kafka_does() {
         let offsets = [("a.b", 12, 7), ("plain", 0, 60)].map(|(topic, index, offset)| {
-            ((TopicName::new(topic).unwrap(), index), Offset(offset))
+            ((TopicName::new(topic).unwrap(), index), Offset(offset), None)
         });
-        let text = encode_offsets(offsets.iter().map(|(name, offset)| (name, *offset)));
+        let text = encode_offsets(offsets.iter().map(|(name, offset, tag)| (name, *offset, *tag)));
         assert_eq!(text.trim_end(), "0\n2\na.b 12 7\nplain 0 60");
         assert_eq!(decode_offsets(&text).unwrap(), offsets);
         assert_eq!(decode_offsets("0\n2\na.b 12 7\nplain 0 60\n").unwrap(), offsets);
@@ -329,7 +389,7 @@ mod tests {
         check("0\n0\n", decode_offsets);
         let name = (TopicName::new("t").unwrap(), 0);
         for offset in 0..100 {
-            check(&encode_offsets([(&name, Offset(offset))].into_iter()), decode_offsets);
+            check(&encode_offsets([(&name, Offset(offset), None)].into_iter()), decode_offsets);
         }
         let id = "Tt6qvHRxQMuVfnceAfvNnw".parse().unwrap();
         check(&encode_partition_metadata(id), decode_partition_metadata);

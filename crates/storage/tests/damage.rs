@@ -501,8 +501,7 @@ async fn records_that_a_replica_drops_on_purpose_are_not_missing_after_a_crash()
 async fn a_batch_with_a_wrong_epoch_is_found_by_a_start() {
     let sim = Machine::crashed_disk().await;
     let size = stored(0).len() as u64;
-    // No batch follows the last one, so its epoch cannot be checked.
-    for n in 0..BATCHES - 1 {
+    for n in 0..BATCHES {
         for byte in 12..16 {
             let rotten = sim.synced_copy();
             let position = (n % IN_SEGMENT) as u64 * size + byte;

@@ -114,7 +114,7 @@ fn shorten(sim: &SimDisk, path: &Path, len: u64) {
 
 #[tokio::test(start_paused = true)]
 async fn a_start_finds_a_missing_segment() {
-    for (base, clean) in [(SPAN, true), (SPAN, false), (3 * SPAN, true), (0, true)] {
+    for (base, clean) in [(SPAN, true), (SPAN, false), (3 * SPAN, true), (0, true), (0, false)] {
         let sim = Machine::whole().await.stop(clean).await;
         sim.mount().remove_file(&file(base, "log")).unwrap();
         // The gap stays known across a further crash.
@@ -160,8 +160,10 @@ async fn a_first_segment_can_be_put_back() {
 #[tokio::test(start_paused = true)]
 async fn only_the_gaps_that_a_log_of_kafka_came_with_are_accepted() {
     let sim = Machine::whole().await.stop(true).await;
-    // Kafka writes no checksum behind the topic id.
+    // Kafka writes no checksum behind the topic id, nor behind the epochs.
     shorten(&sim, Path::new("/data/t-0/partition.metadata"), 43);
+    let epochs = Path::new("/data/t-0/leader-epoch-checkpoint");
+    millrace_host::disk::replace_file(&*sim.mount(), epochs, "0\n1\n1 0\n".into()).unwrap();
     shorten(&sim, &file(0, "log"), stored(0).len() as u64);
     let machine = Machine::start(&sim).await;
     assert_eq!(machine.first_at(3).await.unwrap(), SPAN);

@@ -10,6 +10,7 @@ use millrace_model::{Offset, Planted};
 use super::backoff::CleanerBackoff;
 use super::segment_pass::SegmentPass;
 use crate::agenda::Duty;
+use crate::end_mark::is_deleted_segment;
 use crate::erasures::Task;
 use crate::error::StorageError;
 use crate::log::{Log, LogMode};
@@ -175,7 +176,7 @@ impl<'a> Erasing<'a> {
         let folder = self.log.folder();
         let removing = self.store.blocking(move |_| {
             let is_left =
-                |name: &&String| name.ends_with(".deleted") || name.ends_with(CLEANED_SUFFIX);
+                |name: &&String| is_deleted_segment(name) || name.ends_with(CLEANED_SUFFIX);
             folder.list()?.iter().filter(is_left).try_for_each(|name| folder.remove(name))?;
             folder.sync()
         });

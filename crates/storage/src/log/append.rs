@@ -219,6 +219,9 @@ impl Log {
                 self.publish_unstable(state);
             }
             state.epochs.assign(header.leader_epoch, header.base_offset);
+            if header.base_offset > state.log_end {
+                state.gaps_end = header.next_offset();
+            }
             state.log_end = header.next_offset();
         }
         let Some((segment, position)) = run else { return };

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::Bounds;
 use crate::batch::Header;
 use crate::damaged_ranges::DamagedRanges;
+use crate::end_mark::EndMark;
 use crate::epochs::Epochs;
 use crate::error::StorageError;
 use crate::index;
@@ -145,6 +146,10 @@ pub(crate) struct LogState {
     pub(crate) tail: Tail,
     pub(crate) pending: PendingWork,
     pub(crate) epochs: Epochs,
+    /// No batch that follows a gap reaches beyond this offset.
+    pub(crate) gaps_end: Offset,
+    /// The mark that the folder has.
+    pub(crate) end_mark: Option<EndMark>,
     pub(crate) producers: ProducerStates,
     pub(crate) admissions: Admissions,
     /// Offsets that are damaged on the disk.
@@ -182,6 +187,7 @@ impl LogState {
             written_end: log_end,
             durable_end: log_end,
             synced_end: log_end,
+            gaps_end: log_end,
             high_watermark: log_start,
             durable_log_start: log_start,
             segments,

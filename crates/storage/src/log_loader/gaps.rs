@@ -6,26 +6,27 @@
 
 use millrace_host::disk::OpenMode;
 use millrace_host::{DiskFile, log_grouped};
-use millrace_model::{LeaderEpoch, Offset};
+use millrace_model::Offset;
 
 use super::LogLoader;
+use crate::batch::Header;
 use crate::error::StorageError;
 use crate::index::{self, OffsetEntry};
 use crate::names::{self, ADOPTED, FileKind};
 use crate::segment;
 use crate::segment_files::SegmentFiles;
 
-/// The offset that follows the last batch of a closed segment; `None` if a header is damaged.
-pub(super) fn end_of(files: &SegmentFiles, size: u64) -> Result<Option<Offset>, StorageError> {
+/// The last batch of a closed segment; `None` if it has none, or if a header is damaged.
+pub(super) fn last_batch(files: &SegmentFiles, size: u64) -> Result<Option<Header>, StorageError> {
     if size == 0 {
-        return Ok(Some(files.base));
+        return Ok(None);
     }
     let (_, last) = segment::last_entry::<OffsetEntry>(files)?;
     let indexed = last.map_or(0, |entry| u64::from(entry.position));
-    files.read_uncached(FileKind::Log, |file| match segment::end_of_batches(file, indexed, size)? {
+    files.read_uncached(FileKind::Log, |file| match segment::last_header(file, indexed, size)? {
         // The index is wrong, or the file has lost its end.
-        None if indexed > 0 => segment::end_of_batches(file, 0, size),
-        end => Ok(end),
+        None if indexed > 0 => segment::last_header(file, 0, size),
+        last => Ok(last),
     })
 }
 
@@ -41,7 +42,8 @@ impl LogLoader<'_> {
         match self.found.segment_end {
             Some(end) if end == next => {}
             Some(end) if end < next => {
-                let may_be_torn = was_scanned && end >= self.recovery_point;
+                let was_missing = self.names.contains(&names::missing_start(end));
+                let may_be_torn = was_scanned && end >= self.recovery_point && !was_missing;
                 if self.explains_gap(end, next)? || self.adopts_gap(end, next, may_be_torn) {
                     self.found.segments[last].ends_early = true;
                 } else if may_be_torn {
@@ -90,55 +92,5 @@ impl LogLoader<'_> {
         let file = self.folder.reader(next, FileKind::Log)?;
         let first = file.read(|file: &dyn DiskFile| segment::first_header(file, file.len()?))?;
         Ok(first.is_some_and(|first| index::relative(end, first.last_offset()).is_none()))
-    }
-
-    /// After a clean shutdown, two files say where the log begins: the checkpoint and the leader
-    /// epochs. If both name an offset before the first segment, segments are missing. An empty one
-    /// takes their place, so that the gap lies between two segments and stays known.
-    pub(super) fn mark_missing_start(
-        &mut self,
-        bases: &mut Vec<Offset>,
-        log_start: Offset,
-    ) -> Result<(), StorageError> {
-        let Some(first_epoch) = self.found.epochs.start_in_file() else { return Ok(()) };
-        let start = first_epoch.max(log_start);
-        if self.params.clean && bases.first().is_some_and(|first| start < *first) {
-            let name = names::file(start, FileKind::Log);
-            self.folder.open(&name, OpenMode::Create)?;
-            self.folder.sync()?;
-            self.names.insert(name);
-            bases.insert(0, start);
-        } else if let Ok(place @ 1..) = bases.binary_search(&start)
-            && self.is_covered(bases[place - 1], start)?
-        {
-            // An operator has put the missing segment back.
-            self.remove(&names::file(start, FileKind::Log))?;
-            self.folder.sync()?;
-            bases.remove(place);
-        }
-        Ok(())
-    }
-
-    /// Whether the first batch has a leader epoch and lies before all of `epochs`. That is so if the
-    /// checkpoint of the log start is lost: deleted records are back, and their epochs are not.
-    pub(super) fn begins_before(
-        &self,
-        bases: &[Offset],
-        epochs: &[(LeaderEpoch, Offset)],
-    ) -> Result<bool, StorageError> {
-        let firsts = bases.first().zip(epochs.first());
-        let Some((base, (_, start))) = firsts.filter(|(base, (_, start))| *base < start) else {
-            return Ok(false);
-        };
-        let file = self.folder.reader(*base, FileKind::Log)?;
-        let first = file.read(|file: &dyn DiskFile| segment::first_header(file, file.len()?))?;
-        Ok(first.is_some_and(|header| {
-            header.base_offset < *start && header.leader_epoch != LeaderEpoch::NONE
-        }))
-    }
-
-    /// Whether the segment at `base` is empty, and the one at `before` reaches beyond it.
-    fn is_covered(&self, before: Offset, base: Offset) -> Result<bool, StorageError> {
-        Ok(self.size(base)? == 0 && end_of(&self.files(before), self.size(before)?)? > Some(base))
     }
 }

@@ -73,7 +73,7 @@ impl StoreInner {
         }
         while let Some(waiting) = unopened.logs.pop() {
             let path = &waiting.named.folder.path;
-            match self.open_now(open, &waiting) {
+            match self.open_now(open, &waiting.named, waiting.clean) {
                 Ok(()) => {
                     log_grouped!(
                         info,
@@ -116,15 +116,21 @@ impl StoreInner {
         Ok(None)
     }
 
-    fn open_now(&self, open: &OpenDirectory, waiting: &AwaitingLog) -> Result<(), StorageError> {
+    /// Opens a folder that the start has not opened. With `clean`, it was closed cleanly.
+    pub(super) fn open_now(
+        &self,
+        open: &OpenDirectory,
+        named: &PartitionDirectory,
+        clean: bool,
+    ) -> Result<(), StorageError> {
         let directory = &open.directory;
-        let params = LoadParams::new(directory.clone(), waiting.clean, 1);
-        let opened = recovery::open(&params, &waiting.named).map_err(|failure| failure.error)?;
+        let params = LoadParams::new(directory.clone(), clean, 1);
+        let opened = recovery::open(&params, named).map_err(|failure| failure.error)?;
         let Some((id, loaded)) = opened else { return Ok(()) };
         if loaded.scanned > 0 && directory.can_sync_all {
             directory.sync_all()?;
         }
-        let topic = waiting.named.key.0.clone();
+        let topic = named.key.0.clone();
         let log = Log::new(id, topic, directory.clone(), open.writer.clone(), loaded.state);
         log.verify_suspects(&loaded.suspects);
         let mut logs = self.logs.write();

@@ -106,7 +106,8 @@ fn lost_folders(directory: &Directory, listings: &[Listing]) -> Vec<PartitionDir
     folders
 }
 
-fn is_of_another_topic(
+/// Whether the folder with the name of a row has the id of another topic; may wait for the disk.
+pub(super) fn is_of_another_topic(
     directory: &Directory,
     id: PartitionId,
     row: &Row,
@@ -128,14 +129,15 @@ fn hand_over(directory: &Directory, id: PartitionId, row: &Row) {
     let mut contents = directory.checkpoints.lock();
     let name = row.name(id);
     let written = contents.get(&name);
-    let slept = row.checkpoint();
+    let slept = row.checkpoint(id);
     let entry = LogCheckpoint {
         recovery_point: written.recovery_point.max(slept.recovery_point),
-        log_start: written.log_start.max(slept.log_start),
         high_watermark: written.high_watermark.max(slept.high_watermark),
         cleaned: written.cleaned.max(slept.cleaned),
+        ..LogCheckpoint::default()
     };
-    contents.set(&name, entry);
+    let log_start = written.start_of(id.topic).max(slept.log_start);
+    contents.set(&name, entry.with_start(log_start, id.topic));
     contents.woken.push(id);
     directory.table.lock().set_state(id, RowState::HandedOver);
 }

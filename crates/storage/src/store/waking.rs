@@ -10,13 +10,14 @@ use millrace_host::log_grouped;
 use millrace_model::{Offset, PartitionId, Planted};
 
 use super::making::CreateLog;
+use super::matching::is_of_another_topic;
 use super::open::PartitionDirectory;
 use super::recovery::{self, Failure};
 use super::{OpenDirectory, StoreInner};
 use crate::agenda::Duty;
 use crate::directory::{Closed, Directory};
 use crate::error::{FailedLog, IfExists, OpenFailure, StorageError};
-use crate::log::{Log, LogMode};
+use crate::log::{Log, LogMode, LogState};
 use crate::log_loader::{LoadParams, LoadedLog};
 use crate::names::{self, LogName};
 use crate::table::{Row, RowState};
@@ -69,17 +70,12 @@ fn load(
     }
     let named = PartitionDirectory { folder, key: row.name(id) };
     let open = |clean| {
-        let params = LoadParams::of_dormant(directory.clone(), clean);
-        let opened = recovery::open_at(&params, &named, row.checkpoint(), Some(id))?;
+        let params = LoadParams::of_dormant(directory.clone(), row, clean);
+        let opened = recovery::open_at(&params, &named, row.checkpoint(id), Some(id))?;
         Ok::<_, Failure>(opened.map(|(_, loaded)| loaded))
     };
-    let has_same_size = |loaded: &LoadedLog| {
-        let size: u64 = loaded.state.live_segments().iter().map(|segment| segment.size).sum();
-        size == row.size_bytes
-    };
-    let has_same_end = |loaded: &LoadedLog| loaded.state.log_end == row.log_end;
     match open(true) {
-        Ok(Some(loaded)) if !has_same_size(&loaded) || !has_same_end(&loaded) => {}
+        Ok(Some(loaded)) if !is_as_row_says(&loaded, row) => {}
         Err(Failure { error: StorageError::Corrupt { .. }, .. }) => {}
         opened => return opened,
     }
@@ -89,12 +85,7 @@ fn load(
         "the files of a partition changed while it was dormant; checking them as after a crash"
     );
     let loaded = open(false)?;
-    if let Some(loaded) = loaded.as_ref().filter(|log| has_same_size(log) && !has_same_end(log)) {
-        // No batch follows the last one, so only the row can show that its offset is wrong.
-        let why = format!(
-            "it ends at offset {}, but the same bytes ended at {} when it became dormant",
-            loaded.state.log_end, row.log_end
-        );
+    if let Some(why) = loaded.as_ref().and_then(|loaded| contradiction(loaded, row)) {
         return Err(StorageError::corrupt(&named.folder.path, why).into());
     }
     if directory.can_sync_all {
@@ -103,6 +94,47 @@ fn load(
         synced.map_err(|error| StorageError::io("syncing", &directory.path, error))?;
     }
     Ok(loaded)
+}
+
+fn size_of(loaded: &LoadedLog) -> u64 {
+    loaded.state.live_segments().iter().map(|segment| segment.size).sum()
+}
+
+/// Whether the files have the row's epoch for the row's last record, unless that is deleted.
+fn has_last_epoch(state: &LogState, row: &Row) -> bool {
+    state.log_start >= row.log_end || state.epochs.epoch_at(row.log_end.plus(-1)) == row.last_epoch
+}
+
+fn is_as_row_says(loaded: &LoadedLog, row: &Row) -> bool {
+    let state = &loaded.state;
+    size_of(loaded) == row.size_bytes && state.log_end == row.log_end && has_last_epoch(state, row)
+}
+
+/// Why the files of a log cannot be those of its row, nor newer ones. Damage whose offsets are known
+/// does not count here, so that the rest of the log can be read.
+fn contradiction(loaded: &LoadedLog, row: &Row) -> Option<String> {
+    let state = &loaded.state;
+    let end = state.log_end;
+    let size = size_of(loaded);
+    let explains_size = end > row.log_end
+        || state.log_start > row.log_start
+        || !loaded.suspects.is_empty()
+        || state.segments.iter().any(|segment| segment.ends_early);
+    let (now, before) = if size == row.size_bytes && end != row.log_end {
+        // No batch follows the last one, so only the row can show that its offset is wrong.
+        (format!("it ends at offset {end}"), format!("the same bytes ended at {}", row.log_end))
+    } else if size < row.size_bytes && !explains_size {
+        (format!("it has {size} bytes"), format!("it had {}", row.size_bytes))
+    } else if !has_last_epoch(state, row) && loaded.suspects.is_empty() && end == row.log_end {
+        let epoch = state.epochs.last();
+        (format!("it ends in epoch {epoch}"), format!("it ended in {}", row.last_epoch))
+    } else if state.epochs.last() < row.last_epoch && state.log_start < end {
+        let epoch = state.epochs.last();
+        (format!("its newest epoch is {epoch}"), format!("that was {}", row.last_epoch))
+    } else {
+        return None;
+    };
+    Some(format!("{now}, but {before} when it became dormant"))
 }
 
 impl StoreInner {
@@ -216,21 +248,67 @@ impl StoreInner {
         let answer = match self.row_of(id) {
             _ if self.closed.load(Ordering::SeqCst) => Err(StorageError::closed()),
             None => Err(StorageError::Replaced),
-            Some((OpenDirectory { directory, .. }, row)) => {
+            Some((open, row)) => {
+                let directory = &open.directory;
                 self.end_inspection(id);
+                let is_missing = row.state == RowState::Missing;
+                let is_foreign =
+                    if is_missing { Ok(false) } else { is_of_another_topic(directory, id, &row) };
+                if matches!(is_foreign, Ok(true)) {
+                    // Before the row goes, so that the partition of the folder does not count as empty.
+                    directory.kept.lock().insert(row.name(id), Closed::Damaged);
+                }
                 directory.drop_row(id);
                 self.context.changed_logs.lock().insert(id);
-                if row.state != RowState::Missing {
-                    let from = path_of(directory, id, &row);
-                    let name = row.name(id);
-                    let to = directory.retired_path(&name, suffix);
-                    return Some(Retiring { directory: directory.clone(), name, from, to, reply });
+                match is_foreign {
+                    Ok(false) if is_missing => Ok(None),
+                    Ok(false) => {
+                        let from = path_of(directory, id, &row);
+                        let name = row.name(id);
+                        let to = directory.retired_path(&name, suffix);
+                        let directory = directory.clone();
+                        return Some(Retiring { directory, name, from, to, reply });
+                    }
+                    Ok(true) => self.open_newer_namesake(open, id, &row).map(|()| None),
+                    Err(error) => Err(error).inspect_err(|error| directory.fail(error)),
                 }
-                Ok(None)
             }
         };
         let _ = reply.send(answer);
         None
+    }
+
+    /// Opens the folder that an outdated row has hidden. It belongs to another topic of the same name.
+    fn open_newer_namesake(
+        &self,
+        open: &OpenDirectory,
+        id: PartitionId,
+        row: &Row,
+    ) -> Result<(), StorageError> {
+        let directory = &open.directory;
+        let path = path_of(directory, id, row);
+        log_grouped!(
+            warn,
+            path.display(),
+            "the replica table is older than this partition; opening it as after a crash"
+        );
+        directory.flush_removals_if_space()?;
+        let folder = Arc::new(self.context.folder(path.clone()));
+        let named = PartitionDirectory { folder, key: row.name(id) };
+        match self.open_now(open, &named, false) {
+            Ok(()) => directory.stop_keeping(&named.key),
+            Err(error) if error.is_disk_failure() => {
+                directory.fail(&error);
+                return Err(error);
+            }
+            Err(error) => {
+                let why = error.to_string();
+                tracing::error!(path = %path.display(), why, "cannot open a partition; its directory stays as it is until another replica has the data");
+                let failed = FailedLog { id: None, path, flaw: Some(OpenFailure::Damaged), why };
+                self.unusable.lock().insert(named.key, failed);
+            }
+        }
+        Ok(())
     }
 
     /// Opens a dormant log for the scrub alone. A wake or a deletion ends the reads of its segments.

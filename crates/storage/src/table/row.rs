@@ -65,13 +65,14 @@ impl Row {
     }
 
     /// The entries that the log would have in the checkpoint files.
-    pub(crate) fn checkpoint(&self) -> LogCheckpoint {
-        LogCheckpoint {
+    pub(crate) fn checkpoint(&self, id: PartitionId) -> LogCheckpoint {
+        let ends = LogCheckpoint {
             recovery_point: Some(self.log_end),
-            log_start: Some(self.log_start).filter(|start| *start > Offset::ZERO),
             high_watermark: Some(self.log_end),
             cleaned: Some(self.cleaned).filter(|cleaned| *cleaned >= Offset::ZERO),
-        }
+            ..LogCheckpoint::default()
+        };
+        ends.with_start(Some(self.log_start).filter(|start| *start > Offset::ZERO), id.topic)
     }
 
     /// Sets the due time for other settings. Where the row cannot tell, the log is due at once, and

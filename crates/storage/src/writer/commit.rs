@@ -12,6 +12,7 @@ use millrace_model::{Durability, Offset, Planted};
 use super::syncs::{MAX_DIRTY_FILES, SYNC_ALL_FROM, Unsynced, UnsyncedLog};
 use super::{Evictable, Writer, dirty_keys};
 use crate::checkpoints;
+use crate::end_mark::EndMark;
 use crate::error::{IoContext, StorageError};
 use crate::index::MAX_UNWRITTEN_ENTRIES;
 use crate::log::key_indexer::completes_run;
@@ -48,11 +49,15 @@ impl Evictable {
     }
 }
 
-/// Takes the pending work of a log, with the durability that applies to it.
-fn take_work(log: &Log) -> (PendingWork, Durability) {
+/// Takes the pending work of a log, with the durability that applies to it. Also returns the end mark
+/// that its batches need, unless the folder has it.
+fn take_work(log: &Log) -> (PendingWork, Durability, Option<EndMark>) {
     let mut state = log.state();
     log.note_change();
-    (std::mem::take(&mut state.pending), state.settings.durability)
+    let work = std::mem::take(&mut state.pending);
+    let mark = EndMark::of(&state);
+    let needs_mark = !work.chunks.is_empty() && state.end_mark != Some(mark);
+    (work, state.settings.durability, needs_mark.then_some(mark))
 }
 
 /// Returns the work to the log, before what was queued meanwhile. It is written when there is
@@ -85,12 +90,13 @@ impl Writer {
         let mut round = Unsynced::default();
         let mut dirty_before = self.dirty.len();
         for log in logs.into_values() {
-            let (mut work, durability) = take_work(&log);
+            let (mut work, durability, mark) = take_work(&log);
             if let Err(error) = self.directory.check_online() {
                 work.answer(&Err(error));
                 continue;
             }
-            match self.write(&log, &work) {
+            let marked = mark.map_or(Ok(()), |mark| log.write_end_mark(mark));
+            match marked.and_then(|()| self.write(&log, &work)) {
                 Ok(()) => {
                     written.push(self.note_written(log, work, durability, &mut round));
                     if self.dirty.len() >= dirty_before + MAX_DIRTY_FILES {

@@ -21,6 +21,7 @@ use crate::names::{self, FileKind};
 use crate::producers::{ProducerStates, snapshot_files};
 use crate::segment::{self, Extent, RebuildParams, Segment};
 use crate::segment_files::SegmentFiles;
+use crate::start_mark;
 
 /// How a log begins anew.
 pub(crate) struct Restart {
@@ -168,7 +169,7 @@ impl Writer {
         index::truncate(folder, base, |entry: OffsetEntry| u64::from(entry.position) < size)?;
         index::truncate(folder, base, |entry: TimeEntry| entry.offset < end)?;
         let mut segment = Segment::active(files.clone(), &log.settings(), &self.context.host);
-        if segment.load(size)?.is_some() {
+        if segment.load(size, |_| {})?.is_some() {
             return Ok(segment);
         }
         // The indexes contradict the batches, so they are made anew.
@@ -241,6 +242,7 @@ impl Writer {
         let snapshot = wanted.history.as_ref().map(|_| (wanted.at, FileKind::Snapshot));
         remove_files(log, |at, kind| Some((at, kind)) != snapshot)?;
         let files = retired[0].sibling(base);
+        start_mark::write(&files.folder, base)?;
         files.folder.open(&names::file(base, FileKind::Log), OpenMode::Create)?;
         self.sync_log(log)?;
 
@@ -330,8 +332,11 @@ fn find_truncation_point(log: &Log, to: Offset) -> Result<TruncationPoint, Stora
 /// the beginning of the log.
 fn remove_files(log: &Log, which: impl Fn(Offset, FileKind) -> bool) -> Result<(), StorageError> {
     let folder = log.folder();
-    let is_wanted =
-        |name: &&String| names::parse_file(name).is_some_and(|(at, kind)| which(at, kind));
+    let is_wanted = |name: &&String| match names::parse_missing_start(name) {
+        // The note goes with the segment behind the gap.
+        Some(base) => which(base.next(), FileKind::Log),
+        None => names::parse_file(name).is_some_and(|(at, kind)| which(at, kind)),
+    };
     folder.list()?.iter().rev().filter(is_wanted).try_for_each(|name| folder.remove(name))
 }
 
@@ -340,6 +345,7 @@ fn set_end(log: &Log, state: &mut LogState, end: Offset) {
     state.written_end = end;
     state.durable_end = end;
     state.synced_end = end;
+    state.gaps_end = state.gaps_end.min(end);
     state.high_watermark = state.high_watermark.min(end);
     state.generation += 1;
     log.publish_unstable(state);

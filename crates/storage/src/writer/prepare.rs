@@ -9,6 +9,7 @@ use millrace_model::{Offset, Planted};
 use super::{Job, Reply, Writer};
 use crate::checkpoints::epoch_files;
 use crate::directory::Directory;
+use crate::end_mark;
 use crate::error::{IoContext, StorageError};
 use crate::log::{Log, LogMode};
 use crate::names::{self, FileKind};
@@ -50,6 +51,7 @@ impl Writer {
         let snapshot_before = state.snapshot_end;
         drop(state);
         self.complete(log)?;
+        log.remove_end_mark()?;
         let newest = log.state().snapshot_end;
         if newest == snapshot_before || snapshot_before < Offset::ZERO {
             return Ok(());
@@ -104,7 +106,7 @@ fn sync(directory: &Directory, logs: &[Arc<Log>]) -> Result<(), StorageError> {
 /// log wakes. Syncs the names, unless the whole file system is synced later.
 fn finish_folder(directory: &Directory, log: &Log) -> Result<(), StorageError> {
     let folder = log.folder();
-    for name in folder.list()?.iter().filter(|name| name.ends_with(".deleted")) {
+    for name in folder.list()?.iter().filter(|name| end_mark::is_deleted_segment(name)) {
         folder.remove(name)?;
     }
     if directory.can_sync_all { Ok(()) } else { folder.sync() }

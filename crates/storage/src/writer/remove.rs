@@ -2,7 +2,7 @@
 //!
 //! After a power cut the log must not end before its durable end, even if it is empty. So the first
 //! segment that stays is durable before any file is removed, and the log begins there at the
-//! latest.
+//! latest. The start mark is durable by then too, so that a start can tell this from a loss.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::error::{IfExists, StorageError};
 use crate::log::{Log, LogMode};
 use crate::names::{self, FileKind};
 use crate::segment_files::SegmentFiles;
-use crate::trash;
+use crate::{start_mark, trash};
 
 impl Writer {
     /// Removes the segments before the log start. If the disk is too full for that, it is tried
@@ -57,6 +57,11 @@ impl Writer {
         folder.open(&names::file(first, FileKind::Log), OpenMode::Create)?;
         // The first remaining snapshot has the producers of the removed segments.
         folder.sync_files(first, &[FileKind::Snapshot])?;
+        let is_marked = match start_mark::write(&folder, first) {
+            // Only the removal can make room. Until the mark follows, a crash looks like damage.
+            Err(StorageError::NoSpace) => false,
+            marked => marked.map(|()| true)?,
+        };
         checkpoints::sync_dir_entries(log)?;
 
         let mut state = log.state();
@@ -69,7 +74,11 @@ impl Writer {
         state.unsynced_dir_entries = true;
         drop(state);
         log.note_change();
-        removed.iter().try_for_each(|files| self.discard(log, files, &FileKind::ALL))
+        if !is_marked {
+            self.directory.note_full();
+        }
+        removed.iter().try_for_each(|files| self.discard(log, files, &FileKind::ALL))?;
+        if is_marked { Ok(()) } else { start_mark::write(&folder, first) }
     }
 
     /// Renames the files of a retired segment, to remove them after a delay. On a full disk they are

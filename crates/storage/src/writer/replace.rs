@@ -142,6 +142,7 @@ impl Writer {
         if wanted.dropped_marker {
             remove_snapshots_up_to(&new.folder, new.base)?;
         }
+        wanted.log.allow_gaps(wanted.replaced.last().map_or(new.base, |last| last.end))?;
         change_suffix(new, CLEANED_SUFFIX, SWAP)
     }
 

@@ -1,0 +1,47 @@
+//! Finds leader epochs in a log that no leader has had yet.
+
+use millrace_model::LeaderEpoch;
+
+use super::{Log, LogMode};
+use crate::damaged_ranges::DamagedRange;
+
+impl Log {
+    /// Removes the epochs above `current`, the partition's leader epoch in metadata that is not older
+    /// than the log. The log is damaged from their first batch on. [`Log::start_epoch`] calls this.
+    pub fn limit_epochs(&self, current: LeaderEpoch) {
+        let mut state = self.state();
+        let start = state.epochs.start_of_next(current);
+        let Some(start) = start.filter(|_| state.mode == LogMode::Open) else { return };
+        let newest = state.epochs.last();
+        state.epochs.truncate_from_end(start);
+        self.note_change();
+        let start = start.max(state.log_start);
+        if start >= state.written_end {
+            return;
+        }
+        if state.epochs.entries().is_empty() {
+            // Without an entry, a batch could have any epoch.
+            state.epochs.assign(LeaderEpoch(0), start);
+        }
+        // The place of the batch is not known without the disk. Until then its whole segment counts.
+        let place = state.floor(start);
+        let view = state.view(place);
+        let segment = view.base();
+        let whole =
+            DamagedRange { from: segment, to: view.end, segment, position: 0, resume: view.size };
+        state.damages.set(segment, vec![whole]);
+        let suspects = Vec::from_iter(state.segments[place..].iter().map(|suspect| suspect.base));
+        drop(state);
+        tracing::error!(
+            partition = %self.id, topic = %self.topic, %start, epoch = %newest, %current,
+            "a batch has a leader epoch that the partition has not reached, so the log is damaged; check the disk"
+        );
+        let log = self.arc();
+        let tasks = self.context.host.tasks.clone();
+        self.context.host.tasks.spawn(async move {
+            let verified = log.clone();
+            tasks.blocking(move || verified.verify_suspects(&suspects)).await;
+            log.context.options.events.damaged(log.id);
+        });
+    }
+}

@@ -1,0 +1,95 @@
+//! Finds that the first segments of a log are missing.
+//!
+//! Other replicas take over a later log start, and delete their records before it. So a log start must
+//! be one that was decided, and never follows from an absent file.
+
+use millrace_host::DiskFile;
+use millrace_host::disk::OpenMode;
+use millrace_model::{LeaderEpoch, Offset};
+
+use super::{LogLoader, gaps};
+use crate::error::StorageError;
+use crate::names::{self, FileKind};
+use crate::{segment, start_mark};
+
+impl LogLoader<'_> {
+    /// If no record explains where the first segment begins, an empty one takes the place of the missing
+    /// ones. The gap then lies between two segments, and stays known.
+    ///
+    /// With `was_deleting`, Kafka or an older release was stopped while it deleted segments. They write
+    /// the log start afterwards.
+    pub(super) fn mark_missing_start(
+        &mut self,
+        bases: &mut Vec<Offset>,
+        was_deleting: bool,
+    ) -> Result<(), StorageError> {
+        let first = bases.first().copied().unwrap_or(self.log_start);
+        let marked = start_mark::find(&self.names).unwrap_or_default();
+        let first_epoch = self.epoch_file.start();
+        // Kafka leaves a log start out of its checkpoint if a segment begins there.
+        let of_kafka = first_epoch.filter(|_| self.epoch_file.lacks_checksum());
+        let start = self.log_start.max(marked.min(first)).max(of_kafka.unwrap_or_default());
+        // Epochs are dropped only when a log start is durable.
+        let is_recorded = start >= first || first_epoch >= Some(first);
+        let is_foreign = self.adopted_gaps.is_some() && !(self.params.clean && of_kafka.is_some());
+        let is_accepted = !is_recorded && (was_deleting || is_foreign);
+        if marked > first || is_accepted {
+            start_mark::write(self.folder, first)?;
+            self.folder.sync()?;
+        }
+        if !is_recorded && !is_accepted {
+            for name in [names::missing_start(start), names::file(start, FileKind::Log)] {
+                self.folder.open(&name, OpenMode::Create)?;
+                self.names.insert(name);
+            }
+            self.folder.sync()?;
+            bases.insert(0, start);
+        } else if let Ok(place @ 1..) = bases.binary_search(&start)
+            && self.is_covered(bases[place - 1], start)?
+        {
+            // An operator has put the missing segment back.
+            self.remove(&names::file(start, FileKind::Log))?;
+            self.folder.sync()?;
+            bases.remove(place);
+        }
+        self.forget_former_losses(bases)
+    }
+
+    /// Removes the notes of missing segments that are back, or lie before the log start now.
+    fn forget_former_losses(&mut self, bases: &[Offset]) -> Result<(), StorageError> {
+        let noted = self.names.iter().filter_map(|name| names::parse_missing_start(name));
+        for base in Vec::from_iter(noted) {
+            if !bases.contains(&base) || self.size(base)? > 0 {
+                self.remove(&names::missing_start(base))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the first batch has a leader epoch and lies before `first_epoch`. That is so if the
+    /// checkpoint of the log start is lost: deleted records are back, and their epochs are not.
+    pub(super) fn begins_before(
+        &self,
+        bases: &[Offset],
+        first_epoch: Option<Offset>,
+    ) -> Result<bool, StorageError> {
+        let firsts = bases.first().zip(first_epoch);
+        let Some((base, start)) = firsts.filter(|(base, start)| *base < start) else {
+            return Ok(false);
+        };
+        let file = self.folder.reader(*base, FileKind::Log)?;
+        let first = file.read(|file: &dyn DiskFile| segment::first_header(file, file.len()?))?;
+        Ok(first.is_some_and(|header| {
+            header.base_offset < start && header.leader_epoch != LeaderEpoch::NONE
+        }))
+    }
+
+    /// Whether the segment at `base` is empty, and the one at `before` reaches beyond it.
+    fn is_covered(&self, before: Offset, base: Offset) -> Result<bool, StorageError> {
+        if self.size(base)? > 0 {
+            return Ok(false);
+        }
+        let last = gaps::last_batch(&self.files(before), self.size(before)?)?;
+        Ok(last.is_some_and(|last| last.next_offset() > base))
+    }
+}

@@ -1,0 +1,377 @@
+//! The files of one log contradict each other. The log then never reports a log start, a log end or an
+//! epoch that it did not have, and its intact batches stay readable.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_host::disk::OpenMode;
+use millrace_host::disk::sim::SimDisk;
+use millrace_model::{LeaderEpoch, Offset};
+use millrace_storage::{Log, OpenFailure, ReadError};
+
+use crate::dormant::{A_WHILE, Machine, TABLE, id, put_to_sleep, settings};
+use crate::seal::{Saved, put_back, remove, save};
+use crate::support::*;
+
+const EPOCHS: &str = "leader-epoch-checkpoint";
+const FOLDER: &str = "/data/t-0";
+/// Batches of three records in a segment.
+const IN_SEGMENT: i64 = 4;
+/// Positions in the header of a batch.
+const BASE_OFFSET: u64 = 0;
+const EPOCH: u64 = 12;
+
+/// How the log is left before its files change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stop {
+    Clean,
+    Asleep,
+    /// A kill after the checkpoints have the last batch.
+    LateKill,
+    /// A kill before they have it.
+    EarlyKill,
+}
+
+const STOPS: [Stop; 4] = [Stop::Clean, Stop::Asleep, Stop::LateKill, Stop::EarlyKill];
+
+fn stored(base: i64, epoch: i32) -> Bytes {
+    Batch { timestamp: NOW.0, ..Batch::default() }.stored(base, epoch)
+}
+
+fn segment(base: i64) -> String {
+    format!("{FOLDER}/{base:020}.log")
+}
+
+/// Appends a committed batch for each epoch.
+async fn write(machine: &Machine, epochs: &[i32]) -> Arc<Log> {
+    let log = machine.wake(0).await.unwrap();
+    for epoch in epochs {
+        let end = log.bounds().log_end;
+        log.append_as_follower(end, stored(end.0, *epoch)).unwrap();
+    }
+    log.make_durable().await.unwrap();
+    log.note_high_watermark(log.bounds().log_end);
+    log
+}
+
+/// Stops, lets `fault` change the files, and starts again.
+async fn restart(machine: Machine, stop: Stop, fault: impl FnOnce(&Machine)) -> Machine {
+    match stop {
+        Stop::Clean => return machine.restart(fault).await,
+        Stop::Asleep => {
+            put_to_sleep(&machine.store, &machine.wake(0).await.unwrap()).await.unwrap();
+            return machine.restart(fault).await;
+        }
+        Stop::LateKill => tokio::time::sleep(A_WHILE).await,
+        Stop::EarlyKill => {}
+    }
+    fault(&machine);
+    machine.sim.kill();
+    Machine::on(machine.sim, &["/data"]).await
+}
+
+/// Overwrites a field in the header of a batch of a log without gaps.
+fn overwrite(machine: &Machine, batch: i64, field: u64, value: &[u8]) {
+    let path = segment(batch / IN_SEGMENT * IN_SEGMENT * 3);
+    let file = machine.host.disk.open(Path::new(&path), OpenMode::ReadWrite).unwrap();
+    let position = (batch % IN_SEGMENT) as u64 * stored(0, 0).len() as u64 + field;
+    file.write_at(&[Bytes::copy_from_slice(value)], position).unwrap();
+}
+
+fn remove_all(machine: &Machine, folder: &str, part: &str) {
+    for name in machine.names(folder).iter().filter(|name| name.contains(part)) {
+        remove(machine, &format!("{folder}/{name}"));
+    }
+}
+
+async fn read(machine: &Machine, log: &Log, batch: i64) -> Result<Vec<u8>, ReadError> {
+    let plan = log.read(Offset(3 * batch), 1, Offset(i64::MAX), true)?;
+    Ok(plan.load_verified(&machine.host.tasks).await?.concat())
+}
+
+/// The log has these epochs, and all its batches but for the `damaged` one can be read.
+async fn expect(machine: &Machine, epochs: &[i32], damaged: Option<i64>, case: &str) {
+    let log = machine.wake(0).await.unwrap_or_else(|error| panic!("{case}: {error}"));
+    assert_eq!(log.bounds().log_end, Offset(3 * epochs.len() as i64), "{case}");
+    assert_eq!(log.last_epoch(), LeaderEpoch(*epochs.last().unwrap()), "{case}");
+    for (batch, epoch) in (0..).zip(epochs) {
+        assert_eq!(log.epoch_at(Offset(3 * batch)), LeaderEpoch(*epoch), "{case}, batch {batch}");
+        let wanted = (Some(batch) != damaged).then(|| stored(3 * batch, *epoch).to_vec());
+        assert_eq!(read(machine, &log, batch).await.ok(), wanted, "{case}, batch {batch}");
+    }
+    assert_eq!(log.damaged_from(), damaged.map(|batch| Offset(3 * batch)), "{case}");
+}
+
+#[test]
+fn a_flipped_epoch_never_enters_the_epochs_of_the_log() {
+    for epochs in [[1, 1, 2, 2, 2, 4, 4], [1, 1, 2, 2, 2, 2, 4]] {
+        for stop in STOPS {
+            for batch in [4, 5, 6] {
+                for wrong in [0, 1, 2, 3, 4, 5, 65_540, i32::MIN] {
+                    if wrong != epochs[batch as usize] {
+                        simulate(check_flipped_epoch(epochs, stop, batch, wrong));
+                    }
+                }
+            }
+        }
+    }
+}
+
+async fn check_flipped_epoch(epochs: [i32; 7], stop: Stop, batch: i64, wrong: i32) {
+    let case = format!("{epochs:?}, {stop:?}, batch {batch} has epoch {wrong}");
+    let machine = Machine::new().await;
+    write(&machine, &epochs[..5]).await;
+    tokio::time::sleep(A_WHILE).await;
+    write(&machine, &epochs[5..]).await;
+    let flip = |machine: &Machine| overwrite(machine, batch, EPOCH, &wrong.to_be_bytes());
+    let machine = restart(machine, stop, flip).await;
+    let log = machine.wake(0).await.unwrap();
+    if stop == Stop::EarlyKill && batch >= 5 {
+        // Behind the checkpoints, damage counts as a torn end.
+        return expect(&machine, &epochs[..batch as usize], None, &case).await;
+    }
+    if batch == 6 {
+        assert_eq!(log.damaged_from(), Some(Offset(18)), "{case}: found without a read");
+    }
+    expect(&machine, &epochs, Some(batch), &case).await;
+    tokio::time::sleep(A_WHILE).await;
+    expect(&machine.crash().await, &epochs, Some(batch), &case).await;
+}
+
+#[test]
+fn an_old_or_cut_epoch_file_is_made_anew() {
+    let file = format!("{FOLDER}/{EPOCHS}");
+    for later in [&[3][..], &[3, 3, 3], &[2, 3], &[2, 2, 2, 2, 2, 3]] {
+        for stop in STOPS {
+            for is_cut in [false, true] {
+                simulate(async {
+                    let machine = Machine::new().await;
+                    write(&machine, &[1; 5]).await;
+                    tokio::time::sleep(A_WHILE).await;
+                    let old = save(&machine, FOLDER);
+                    write(&machine, later).await;
+                    tokio::time::sleep(A_WHILE).await;
+                    // The checksum and one digit are gone.
+                    let text = String::from_utf8(machine.read(&file)).unwrap();
+                    let cut = format!("{}\n", &text[..text.trim_end().len() - 1]);
+                    let wrong = if is_cut { vec![(file.clone(), cut.into_bytes())] } else { old };
+                    let fault = |machine: &Machine| put_back(machine, &wrong, EPOCHS);
+                    let machine = restart(machine, stop, fault).await;
+                    let case = format!("{later:?}, {stop:?}, cut: {is_cut}");
+                    expect(&machine, &[&[1; 5], later].concat(), None, &case).await;
+                });
+            }
+        }
+    }
+}
+
+#[test]
+fn an_epoch_above_that_of_the_leader_is_damage_and_refuses_no_append() {
+    for batches in [1, 6] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &vec![0; batches as usize]).await;
+            let fault = |machine: &Machine| {
+                overwrite(machine, batches - 1, EPOCH, &65_536_i32.to_be_bytes());
+                remove_all(machine, FOLDER, EPOCHS);
+                remove_all(machine, FOLDER, ".millrace-end");
+            };
+            let machine = machine.restart(fault).await;
+            let log = machine.wake(0).await.unwrap();
+            log.start_epoch(LeaderEpoch(1));
+            assert!(log.damaged_from().is_some());
+            append_as_leader(&log, Batch::default().bytes(), LeaderEpoch(1), NOW).unwrap();
+            tokio::time::sleep(A_WHILE).await;
+            assert_eq!(log.damaged_from(), Some(Offset(3 * (batches - 1))));
+            assert!(machine.told.damaged.lock().unwrap().contains(&id(0)));
+            assert_eq!(machine.crash().await.wake(0).await.unwrap().last_epoch(), LeaderEpoch(1));
+        });
+    }
+}
+
+#[test]
+fn files_that_are_behind_their_row_are_damage() {
+    let smaller = Batch { value_bytes: 1, ..Batch::default() }.stored(3, 2);
+    for last in [stored(3, 1), smaller] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &[1, 2]).await;
+            let fault = |machine: &Machine| {
+                let content = [stored(0, 1), last].concat();
+                put_back(machine, &vec![(segment(0), content)], ".log");
+                remove_all(machine, FOLDER, EPOCHS);
+            };
+            let machine = restart(machine, Stop::Asleep, fault).await;
+            assert!(machine.wake(0).await.is_err());
+            assert_eq!(machine.store.unusable(&topic("t"), 0), Some(OpenFailure::Damaged));
+        });
+    }
+}
+
+#[test]
+fn missing_first_segments_never_move_the_log_start() {
+    for stop in STOPS {
+        for start in [0, 12] {
+            for also in ["nothing", "log-start", "checkpoint"] {
+                simulate(check_missing_start(stop, start, also));
+            }
+        }
+    }
+}
+
+/// `also` is a part of the names of other files that are lost.
+async fn check_missing_start(stop: Stop, start: i64, also: &str) {
+    let case = format!("{stop:?}, from {start}, without {also}");
+    let machine = Machine::new().await;
+    write(&machine, &[1; 14]).await.advance_log_start(Offset(start));
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    let fault = |machine: &Machine| {
+        for base in (start..36).step_by(12) {
+            remove_all(machine, FOLDER, &format!("{base:020}.log"));
+        }
+        remove_all(machine, "/data", also);
+        remove_all(machine, FOLDER, also);
+    };
+    let mut machine = restart(machine, stop, fault).await;
+    for _ in 0..2 {
+        let log = machine.wake(0).await.unwrap();
+        assert_eq!(log.bounds().log_start, Offset(start), "{case}");
+        assert_eq!(log.damaged_from(), Some(Offset(start)), "{case}");
+        assert_eq!(read(&machine, &log, 13).await.unwrap(), stored(39, 1), "{case}");
+        machine = machine.crash().await;
+    }
+}
+
+#[test]
+fn a_power_cut_while_segments_go_is_no_damage() {
+    for restarts in [false, true] {
+        for changes in 0..40 {
+            simulate(async move {
+                let machine = Machine::on(SimDisk::new(changes), &["/data"]).await;
+                let log = write(&machine, &[1; 14]).await;
+                machine.sim.crash_after(changes);
+                if restarts {
+                    // The power may fail meanwhile.
+                    let _ = log.restart_at(Offset(100)).await;
+                } else {
+                    log.advance_log_start(Offset(25));
+                }
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                let log = machine.crash().await.wake(0).await.unwrap();
+                assert_eq!(log.damaged_from(), None, "after {changes} changes");
+            });
+        }
+    }
+}
+
+/// Such a release removes the end mark, writes no start mark, and writes the log start last.
+#[test]
+fn what_an_older_release_leaves_in_a_crash_is_no_damage() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &[1; 6]).await;
+        let run_older_release = |machine: &Machine| {
+            remove_all(machine, FOLDER, ".millrace-end");
+            let deleted = segment(0) + ".deleted";
+            machine.host.disk.rename(Path::new(&segment(0)), Path::new(&deleted)).unwrap();
+            let longer = [machine.read(&segment(12)), stored(30, 2).to_vec()].concat();
+            put_back(machine, &vec![(segment(12), longer)], ".log");
+        };
+        let mut machine = restart(machine, Stop::LateKill, run_older_release).await;
+        for _ in 0..2 {
+            let log = machine.wake(0).await.unwrap();
+            assert_eq!((log.bounds().log_start, log.bounds().log_end), (Offset(12), Offset(33)));
+            assert_eq!((log.last_epoch(), log.damaged_from()), (LeaderEpoch(2), None));
+            machine = machine.crash().await;
+        }
+    });
+}
+
+#[test]
+fn an_identity_without_its_checksum_makes_no_gap_kafkas() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &[1; 14]).await;
+        let fault = |machine: &Machine| {
+            let path = format!("{FOLDER}/partition.metadata");
+            let cut = machine.read(&path).trim_ascii_end().to_vec();
+            put_back(machine, &vec![(path, cut)], "");
+            remove(machine, &segment(12));
+        };
+        let log = machine.restart(fault).await.wake(0).await.unwrap();
+        assert_eq!(log.damaged_from(), Some(Offset(12)));
+    });
+}
+
+#[test]
+fn a_raised_offset_behind_the_checkpoints_ends_the_log() {
+    // The last batch follows the one before it, or a gap that the leader's compaction has left.
+    for base in [6, 50] {
+        for by in [0, 1, 128, 1 << 20] {
+            simulate(async move {
+                let machine = Machine::new().await;
+                let log = write(&machine, &[1]).await;
+                tokio::time::sleep(A_WHILE).await;
+                write(&machine, &[1]).await;
+                log.append_as_follower(Offset(6), stored(base, 1)).unwrap();
+                log.make_durable().await.unwrap();
+                let raise = |machine: &Machine| {
+                    overwrite(machine, 2, BASE_OFFSET, &(base + by).to_be_bytes());
+                };
+                let log = restart(machine, Stop::EarlyKill, raise).await.wake(0).await.unwrap();
+                let end = if by == 0 { base + 3 } else { 6 };
+                assert_eq!(log.bounds().log_end, Offset(end), "{base} raised by {by}");
+            });
+        }
+    }
+}
+
+/// A machine on which the topic `t` was deleted and made again, and the files of its directory from
+/// before that. The first topic began at offset 4.
+async fn with_recreated_topic(sleeps: bool) -> (Machine, Saved) {
+    let machine = Machine::new().await;
+    let log = write(&machine, &[1, 1]).await;
+    log.advance_log_start(Offset(4));
+    tokio::time::sleep(A_WHILE).await;
+    if sleeps {
+        put_to_sleep(&machine.store, &log).await.unwrap();
+        tokio::time::sleep(A_WHILE).await;
+    }
+    let old = save(&machine, "/data");
+    machine.store.delete(id(0)).await.unwrap();
+    let log = machine.store.create(partition(2, 0), &topic("t"), settings()).await.unwrap();
+    (0..3).for_each(|_| _ = append(&log, Batch::default()));
+    log.make_durable().await.unwrap();
+    log.note_high_watermark(Offset(9));
+    if sleeps {
+        put_to_sleep(&machine.store, &log).await.unwrap();
+    }
+    (machine, old)
+}
+
+#[test]
+fn an_old_table_does_not_make_a_stray_of_a_new_topic() {
+    simulate(async {
+        let (machine, old) = with_recreated_topic(true).await;
+        let machine = machine.restart(|machine| put_back(machine, &old, TABLE)).await;
+        assert!(!machine.report.is_sealed);
+        machine.store.rename_to_stray(id(0)).await.unwrap();
+        assert_eq!(machine.store.log(partition(2, 0)).unwrap().bounds().log_end, Offset(9));
+        let machine = machine.crash().await;
+        assert_eq!(machine.store.log(partition(2, 0)).unwrap().bounds().log_end, Offset(9));
+    });
+}
+
+#[test]
+fn the_log_start_of_a_former_topic_deletes_no_record_of_a_new_one() {
+    for suffix in ["log-start-offset-checkpoint", ""] {
+        simulate(async move {
+            let (machine, old) = with_recreated_topic(false).await;
+            let machine = machine.restart(|machine| put_back(machine, &old, suffix)).await;
+            let bounds = machine.store.log(partition(2, 0)).unwrap().bounds();
+            assert_eq!((bounds.log_start, bounds.log_end), (Offset(0), Offset(9)), "{suffix:?}");
+        });
+    }
+}
