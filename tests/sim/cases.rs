@@ -15,7 +15,7 @@ use crate::workload::scenarios::{OF_GROUPS, Scenario};
 use crate::workload::streams::FIRST_STREAMS_SEED;
 use crate::workload::tiers::FIRST_TIER_SEED;
 use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
-use crate::{child, planted, seal, soak};
+use crate::{child, planted, seal, soak, wrong_node};
 
 type Case = (&'static str, fn() -> Result<String, String>);
 
@@ -48,6 +48,7 @@ const CASES: &[Case] = &[
     ("erasure_bugs", erasure_bugs),
     ("tier_seeds", tier_seeds),
     ("tier_bugs", tier_bugs),
+    ("wrong_node_seeds", wrong_node_seeds),
 ];
 
 /// Seeds that found a bug in Millrace, and what it was.
@@ -203,6 +204,9 @@ const ERASURE_BUG_SEEDS: u64 = 60;
 const TIERS: usize = 8;
 /// A bug in tiers must be found within so many seeds.
 const TIER_BUG_SEEDS: u64 = 200;
+
+/// The number of seeds with a wrong node that are the same every time, and of new ones.
+const WRONG_NODE: [usize; 2] = [40, 20];
 
 /// Runs the cases whose names contain `filter`.
 pub fn run(filter: Option<&str>) -> ExitCode {
@@ -420,6 +424,22 @@ fn tier_bugs() -> Result<String, String> {
         lines.push(format!("\n    {bug:?} in tier seed {number}: {how:.100}"));
     }
     Ok(format!("{} planted bugs found{}", lines.len(), lines.concat()))
+}
+
+/// Seeds with a wrong node. One gives the same run twice, in which files are damaged and records read.
+fn wrong_node_seeds() -> Result<String, String> {
+    let start = wrong_node::SEEDS.start;
+    let [first, again] = [start; 2].map(|seed| child::run(seed, &[]).report);
+    if first.lines().next() != again.lines().next() {
+        return Err(format!("one seed, two runs:\n{first}\n{again}"));
+    }
+    for wanted in ["damages", "stops", "fetches"] {
+        if !soak::counts(&first).any(|(what, count)| what == wanted && count > 0) {
+            return Err(format!("a seed with a wrong node has no {wanted}:\n{first}"));
+        }
+    }
+    let [fixed, fresh] = WRONG_NODE;
+    sound((start..).take(fixed).chain((start + first_drawn_seed()..).take(fresh)))
 }
 
 /// The scenarios of transactions.

@@ -74,6 +74,10 @@ pub struct BrokerMachine {
     pub machine: Machine,
     /// When it is to be started again, if it is not running.
     pub restart_at: Option<Duration>,
+    /// Lines of properties that replace the usual ones.
+    pub properties: String,
+    /// Why its last process ended without being told to.
+    pub failure: Option<String>,
     status: SharedStatus,
     stop: Option<oneshot::Sender<()>>,
     /// Crashes of the disk that the simulation knows of.
@@ -169,6 +173,8 @@ impl Cluster {
                 id,
                 machine: Machine::new(&broker_name(id), rng.random(), &network, &clock),
                 restart_at: None,
+                properties: String::new(),
+                failure: None,
                 status: Arc::new(Mutex::new(Status::Down)),
                 stop: None,
                 known_crashes: 0,
@@ -241,9 +247,7 @@ impl Cluster {
     pub fn power_off(&mut self, id: i32) {
         let expected = self.broker(id).node().map(|node| durable_survives::expect(&node));
         let broker = self.broker(id);
-        broker.forget();
-        broker.machine.power_off();
-        broker.known_crashes = broker.machine.disk.crashes();
+        broker.lose_power();
         if self.damaged != Some(id) {
             let disk = encryption::decrypted(&self.broker(id).machine.disk);
             let lost = durable_survives::lost(&*disk, &expected.unwrap_or_default());
@@ -493,6 +497,7 @@ impl Cluster {
                 self.findings.push(what);
             }
             broker.kill();
+            broker.failure = (why != TOLD).then(|| why.clone());
             broker.restart_at.get_or_insert(now + Duration::from_millis(500));
             // An operator replaces a failed disk.
             let lost_disk = self.damaged == Some(id) && self.rot.is_none();
@@ -568,6 +573,13 @@ impl BrokerMachine {
     pub fn kill(&mut self) {
         self.forget();
         self.machine.kill();
+        self.known_crashes = self.machine.disk.crashes();
+    }
+
+    /// Cuts the power of the machine.
+    pub fn lose_power(&mut self) {
+        self.forget();
+        self.machine.power_off();
         self.known_crashes = self.machine.disk.crashes();
     }
 

@@ -23,6 +23,7 @@ mod speed;
 mod stalls;
 mod trace;
 mod workload;
+mod wrong_node;
 
 use std::process::ExitCode;
 

@@ -9,6 +9,7 @@ use crate::workload::churn::{self, FIRST_CHURN_SEED};
 use crate::workload::erasure;
 use crate::workload::tiers::{self, FIRST_TIER_SEED};
 use crate::workload::transactions::{FIRST_LEAN_SEED, is_lean};
+use crate::wrong_node;
 
 /// What is to be done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +69,8 @@ sim --seed N [--aloud]          one seed; --faults K leaves out all faults after
 sim --seed N --large B P        B brokers with P partitions lose a rack and restart in turn;
                                 other drills are --slow-metadata and --slow-reconciler
 sim --seed N --shrink           looks for the fewest faults with which it fails
-sim --soak MINUTES [--seeds N] [--from N] [--jobs N] [--lean | --churn | --erasure | --tiers]
+sim --soak MINUTES [--seeds N] [--from N] [--jobs N]
+                                [--lean | --churn | --erasure | --tiers | --wrong-node]
 sim --scenario NAME [--seed N]  one scenario of transactions or of groups
 sim --planted [NAME] [--seeds N] all planted bugs, or one; with --seed N: that seed with that bug";
 
@@ -111,6 +113,7 @@ impl Options {
                 "--churn" => to_range = Some(to_churn),
                 "--erasure" => to_range = Some(to_erasure),
                 "--tiers" => to_range = Some(to_tiers),
+                "--wrong-node" => to_range = Some(to_wrong_node),
                 "--lean" => lean = true,
                 "--scenario" => scenario = words.next(),
                 "--shrink" => shrink = true,
@@ -182,4 +185,9 @@ fn to_erasure(seed: u64) -> u64 {
 /// Moves a seed into the range of tier seeds, unless it is there already.
 fn to_tiers(seed: u64) -> u64 {
     if tiers::is_in(seed) { seed } else { FIRST_TIER_SEED + seed }
+}
+
+/// Moves a seed into the range of those with a wrong node, unless it is there already.
+fn to_wrong_node(seed: u64) -> u64 {
+    if wrong_node::SEEDS.contains(&seed) { seed } else { wrong_node::SEEDS.start + seed }
 }

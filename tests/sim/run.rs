@@ -32,7 +32,7 @@ use crate::trace::event;
 use crate::workload::tiers::TierClient;
 use crate::workload::transactions::is_lean;
 use crate::workload::{self, Client, GROUPS, Stage, TOPICS};
-use crate::{cases, planted, rot, seal, trace};
+use crate::{cases, planted, rot, seal, trace, wrong_node};
 
 /// What a run is made from.
 #[derive(Clone, Debug)]
@@ -172,6 +172,14 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
     if let Some(drill) = plan.drill {
         return drill::run(drill, plan.seed);
     }
+    if wrong_node::SEEDS.contains(&plan.seed) {
+        return wrong_node::run(plan.seed, plan.most_faults.unwrap_or(usize::MAX));
+    }
+    run_with_weather(plan)
+}
+
+/// A run in which faults come and go under a steady load.
+fn run_with_weather(plan: &Plan) -> Result<Figures, String> {
     let size = Size { brokers: BROKERS, clients: if is_lean(plan.seed) { 1 } else { 2 } };
     let mut run = Run {
         cluster: Cluster::new(plan.seed, size),

@@ -17,7 +17,8 @@ struct Trace {
     lines: VecDeque<String>,
     digest: u64,
     aloud: bool,
-    panics: Vec<String>,
+    /// Each panic with its speaker.
+    panics: Vec<(String, String)>,
     speaker: String,
     muted: bool,
     /// What brokers logged that only a faulty disk explains, each with its speaker.
@@ -120,13 +121,19 @@ pub fn digest() -> u64 {
 pub fn panicked(what: String) {
     let _ = TRACE.try_with(|trace| {
         if let Ok(mut trace) = trace.try_borrow_mut() {
-            trace.panics.push(what);
+            let speaker = trace.speaker.clone();
+            trace.panics.push((speaker, what));
         }
     });
 }
 
 /// The panics since they were last asked for.
 pub fn take_panics() -> Vec<String> {
+    take_panics_of_machines().into_iter().map(|(_, what)| what).collect()
+}
+
+/// The same, each with the name of its machine.
+pub fn take_panics_of_machines() -> Vec<(String, String)> {
     TRACE.with_borrow_mut(|trace| std::mem::take(&mut trace.panics))
 }
 

@@ -8,7 +8,7 @@
 //! The simulation (`sim/`) and real processes (`chaos/`) run this same code: it uses only a [`Host`].
 
 mod admin;
-mod batches;
+pub mod batches;
 pub mod files;
 mod ledger;
 mod offsets;

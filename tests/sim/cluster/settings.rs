@@ -125,8 +125,9 @@ impl Cluster {
              group.consumer.heartbeat.interval.ms=300\n"
         );
         let keys = self.encryption.as_ref().map(Encryption::properties).unwrap_or_default();
-        let config =
-            Config::parse(&(text + &keys)).expect("the simulation's own settings are valid");
+        let own = self.brokers.iter().filter(|broker| broker.id == id);
+        let text = own.fold(text + &keys, |text, broker| text + &broker.properties);
+        let config = Config::parse(&text).expect("the simulation's own settings are valid");
         Config { cluster_id: Some(CLUSTER_ID.to_owned()), ..config }
     }
 }

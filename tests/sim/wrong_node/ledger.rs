@@ -1,0 +1,189 @@
+//! What was acknowledged, and whether answers and files agree with it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::Path;
+
+use millrace_host::Disk;
+use millrace_model::TopicId;
+
+use super::Run;
+use super::damage::{DATA, read_tree};
+use super::invariant::{NOT_HIDDEN, NOT_LOST, STAYS_DELETED};
+use super::plan::{Kind, Topic};
+use crate::churn::batches::{self, Batch};
+use crate::soak::COUNTS;
+
+/// All that the clients of a run know.
+#[derive(Default)]
+pub struct Ledger {
+    /// The topics that must exist, by name.
+    pub logs: BTreeMap<&'static str, Log>,
+    /// The topics whose deletion was acknowledged.
+    pub deleted: Vec<TopicId>,
+    /// Broken invariants.
+    pub findings: Vec<String>,
+    /// The number of records that were sent. Each has its number in a header.
+    pub serials: u32,
+    counts: BTreeMap<&'static str, u64>,
+}
+
+/// The only partition of a topic.
+#[derive(Clone)]
+pub struct Log {
+    pub topic: Topic,
+    pub id: TopicId,
+    /// The numbers of the records that were sent to it.
+    pub sent: BTreeSet<u32>,
+    /// The acknowledged records by offset.
+    pub acked: BTreeMap<i64, Acked>,
+    /// Records before this offset may be gone.
+    pub delete_asked: i64,
+    /// Records before this offset must be gone.
+    pub delete_acked: i64,
+}
+
+/// An acknowledged record.
+#[derive(Clone, Copy)]
+pub struct Acked {
+    pub serial: u32,
+    /// Whether no other record has its key, so that compaction must keep it.
+    pub stays: bool,
+}
+
+impl Ledger {
+    /// Counts an event for the figures.
+    pub fn count(&mut self, what: &'static str) {
+        *self.counts.entry(what).or_default() += 1;
+    }
+
+    /// The number of acknowledged records.
+    pub fn acked(&self) -> u64 {
+        self.counts.get("records").copied().unwrap_or(0)
+    }
+
+    /// The topics that must exist.
+    pub fn live_topics(&self) -> Vec<Topic> {
+        self.logs.values().map(|log| log.topic).collect()
+    }
+
+    /// The log of this topic, unless its deletion has begun.
+    pub fn log(&mut self, id: TopicId) -> Option<&mut Log> {
+        self.logs.values_mut().find(|log| log.id == id)
+    }
+}
+
+impl fmt::Display for Ledger {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let counts = self.counts.iter().map(|(what, count)| format!("{count} {what}"));
+        write!(out, "{COUNTS}{}", Vec::from_iter(counts).join(", "))
+    }
+}
+
+impl Log {
+    /// The log of a new topic.
+    pub fn new(topic: Topic, id: TopicId) -> Log {
+        let sent = BTreeSet::new();
+        Log { topic, id, sent, acked: BTreeMap::new(), delete_asked: 0, delete_acked: 0 }
+    }
+
+    /// The offset after the last acknowledged record.
+    pub fn end(&self) -> i64 {
+        self.acked.last_key_value().map_or(0, |(offset, _)| offset + 1)
+    }
+
+    /// Notes an acknowledgement.
+    pub fn place(&mut self, offset: i64, record: Acked) -> Result<(), String> {
+        match self.acked.insert(offset, record) {
+            None => Ok(()),
+            Some(_) => Err(format!(
+                "{NOT_LOST}: {} gave offset {offset} to a second record",
+                self.topic.name
+            )),
+        }
+    }
+
+    /// Judges the batches that a fetch at `from` has brought.
+    pub fn check_fetched(&self, from: i64, fetched: &[Batch]) -> Result<(), String> {
+        let found = serials(fetched);
+        if let Some((offset, _)) = found.iter().find(|(_, serial)| !self.sent.contains(serial)) {
+            return Err(format!("{STAYS_DELETED}: offset {offset} has a record of another topic"));
+        }
+        let end = fetched.last().map_or(from, |batch| batch.end).max(from);
+        for (offset, record) in self.acked.range(from..end) {
+            match found.iter().find(|(found, _)| found == offset) {
+                Some((_, serial)) if *serial != record.serial => {
+                    return Err(format!("{NOT_HIDDEN}: offset {offset} has another record"));
+                }
+                None if record.stays => {
+                    return Err(format!("{NOT_HIDDEN}: the answer skips offset {offset}"));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The offsets of the records that must exist, and are not among these.
+    fn lacking(&self, found: &BTreeSet<(i64, u32)>) -> Vec<i64> {
+        let kept = self.acked.range(self.delete_asked..).filter(|(_, record)| record.stays);
+        let lacking = kept.filter(|(offset, record)| !found.contains(&(**offset, record.serial)));
+        lacking.map(|(offset, _)| *offset).collect()
+    }
+}
+
+/// The offset and the number of each record.
+fn serials(batches: &[Batch]) -> BTreeSet<(i64, u32)> {
+    let records = batches.iter().flat_map(|batch| &batch.records);
+    records.map(|(offset, record)| (*offset, record.serial.unwrap_or(0))).collect()
+}
+
+/// The records in the segments of a topic. A compacted segment may still have its temporary name.
+fn stored(disk: &dyn Disk, topic: Topic) -> BTreeSet<(i64, u32)> {
+    let tree = read_tree(disk, &Path::new(DATA).join(format!("{}-0", topic.name)));
+    let segments = tree.iter().filter(|(path, _)| {
+        let name = path.to_string_lossy();
+        name.ends_with(".log") || (topic.kind == Kind::Compacted && name.contains(".log."))
+    });
+    let contents = segments.filter_map(|(_, bytes)| bytes.as_deref());
+    contents.flat_map(|bytes| serials(&batches::parse_valid(bytes).0)).collect()
+}
+
+impl Run {
+    /// Each acknowledged record was on two disks, so a healthy node must have it at any time. With
+    /// `on_both`, both must have it.
+    pub(super) fn check_files(&mut self, on_both: bool) -> Result<(), String> {
+        let healthy = self.plan.healthy().into_iter();
+        let disks = Vec::from_iter(healthy.map(|id| self.cluster.broker(id).machine.disk.mount()));
+        for log in self.ledger.lock().logs.values() {
+            let [first, second] = [0, 1].map(|place| stored(&*disks[place], log.topic));
+            let (found, holders) = if on_both {
+                (&first & &second, "one healthy node")
+            } else {
+                (&first | &second, "both healthy nodes")
+            };
+            let lacking = log.lacking(&found);
+            if let (Some(from), Some(to)) = (lacking.first(), lacking.last()) {
+                return Err(format!(
+                    "{NOT_LOST}: the files of {holders} lack {} records of {}, from {from} to {to}",
+                    lacking.len(),
+                    log.topic.name
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The metadata has each topic that was made, and none that was deleted.
+    pub(super) fn check_topics(&self) -> Result<(), String> {
+        let image = self.cluster.newest_image().expect("a whole cluster has metadata");
+        let ledger = self.ledger.lock();
+        if let Some(log) = ledger.logs.values().find(|log| image.topic(log.id).is_none()) {
+            return Err(format!("{NOT_LOST}: the topic {} is gone", log.topic.name));
+        }
+        match ledger.deleted.iter().find_map(|id| image.topic(*id)) {
+            Some(topic) => Err(format!("{STAYS_DELETED}: the deleted topic {} exists", topic.name)),
+            None => Ok(()),
+        }
+    }
+}
