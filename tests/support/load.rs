@@ -1,15 +1,19 @@
 //! Load from stock librdkafka producers, paced, with every answer written down.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::Write;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
+use millrace_model::Timestamp;
 use millrace_testkit::history::{Mark, Placed};
 use millrace_testkit::wait;
 use rdkafka::ClientContext;
-use rdkafka::config::ClientConfig;
+use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::error::KafkaError;
 use rdkafka::message::{DeliveryResult, Message};
 use rdkafka::producer::{BaseRecord, Producer, ProducerContext, ThreadedProducer};
@@ -36,6 +40,8 @@ pub struct Pace {
     pub settings: BTreeMap<String, String>,
     /// The number of the first producer; a second load on a topic begins beyond the first one's.
     pub first_producer: u32,
+    /// A file for what librdkafka logs about errors, producer ids, epochs and sequences.
+    pub log: Option<PathBuf>,
 }
 
 impl Default for Pace {
@@ -46,6 +52,7 @@ impl Default for Pace {
             value_bytes: 200,
             settings: BTreeMap::new(),
             first_producer: 1,
+            log: None,
         }
     }
 }
@@ -148,7 +155,7 @@ pub fn send_one(
         .set("request.timeout.ms", "3000")
         .set("socket.timeout.ms", "5000")
         .set("message.timeout.ms", "10000");
-    let listener = Listener { answers: answers.clone() };
+    let listener = Listener { answers: answers.clone(), log: None };
     let producer: ThreadedProducer<Listener> =
         config.create_with_context(listener).expect("the settings of the producer are right");
     let unmarked = Mark { producer: 0, sequence: 0 };
@@ -177,17 +184,30 @@ fn producer(bootstrap: &str, pace: &Pace, answers: Shared) -> ThreadedProducer<L
     for (key, value) in &pace.settings {
         config.set(key, value);
     }
+    let log = pace.log.as_ref().map(|path| {
+        config.set("debug", "eos").set_log_level(RDKafkaLogLevel::Debug);
+        File::options().create(true).append(true).open(path).expect("the log can be opened")
+    });
     config
-        .create_with_context(Listener { answers })
+        .create_with_context(Listener { answers, log })
         .expect("the settings of the producer are right")
 }
 
 /// Writes down each delivery report.
 struct Listener {
     answers: Shared,
+    log: Option<File>,
 }
 
-impl ClientContext for Listener {}
+impl ClientContext for Listener {
+    fn log(&self, _level: RDKafkaLogLevel, facility: &str, message: &str) {
+        let Some(mut file) = self.log.as_ref() else { return };
+        let now = SystemTime::UNIX_EPOCH.elapsed().expect("it is later").as_millis();
+        let line = format!("{} {facility} {message}\n", Timestamp(now as i64).to_utc());
+        // One call writes the whole line, so the lines of two producers do not mix.
+        file.write_all(line.as_bytes()).expect("the log can be written");
+    }
+}
 
 impl ProducerContext for Listener {
     type DeliveryOpaque = Box<(i32, Mark)>;

@@ -48,6 +48,18 @@ struct ManyTopics {
     printed: Lines<BufReader<ChildStdout>>,
 }
 
+/// The file with the log of the producers. A failure names it. A producer that raises its epoch can
+/// write records twice, and only this log says why it did.
+struct ProducersLog(PathBuf);
+
+impl Drop for ProducersLog {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("librdkafka's log is in {}; DRAIN marks a new epoch", self.0.display());
+        }
+    }
+}
+
 #[test]
 fn brokers_upgraded_one_at_a_time_under_load() {
     let old =
@@ -58,7 +70,11 @@ fn brokers_upgraded_one_at_a_time_under_load() {
     let count = std::env::var("MILLRACE_UPGRADE_TOPICS").ok();
     // With many topics, an older version misses the heartbeats of a short session.
     options.short_times &= count.is_none();
-    let run = Run::start("upgrade", &options, &Workload::default());
+    let cluster = Cluster::start(&options);
+    let producers_log = ProducersLog(cluster.folder().join("librdkafka.log"));
+    let mut workload = Workload::default();
+    workload.pace.log = Some(producers_log.0.clone());
+    let run = Run::on("upgrade", cluster, &workload);
     let many_topics = count.map(|count| ManyTopics::write(&run.cluster, count));
     let group = GroupRun::of_three(&run.cluster, "shared", Protocol::Consumer);
     let new = System::from_environment();
@@ -202,9 +218,10 @@ impl Upgrade {
         self.wait_levels(&levels);
     }
 
-    /// The shared states and dormant replicas begin under load, on logs that the older version wrote.
+    /// Shared states, dormant replicas and verified replicas begin under load, on logs that the older
+    /// version wrote.
     fn allow_large_clusters(&mut self) {
-        self.expect_success("features upgrade --feature millrace.records.version=4");
+        self.expect_success("features upgrade --feature millrace.records.version=6");
         for broker in self.run.cluster.ids() {
             self.run.cluster.node_mut(broker).set_property("millrace.replica.idle.ms", "500");
             self.replace(broker, &self.new.clone());
