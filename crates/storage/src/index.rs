@@ -92,6 +92,8 @@ pub(crate) struct SegmentIndex {
     pub(crate) last_time: Option<TimeEntry>,
     /// Bytes appended since the newest offset entry.
     pub(crate) bytes_since_entry: u64,
+    /// The entry that the last batch has or would have, and whether it has it.
+    pub(crate) last_batch: Option<(OffsetEntry, bool)>,
 }
 
 impl SegmentIndex {
@@ -118,6 +120,19 @@ impl SegmentIndex {
     pub(crate) fn is_full(&self, max_bytes: u64) -> bool {
         self.written_offsets + self.offsets.len() as u64 >= max_bytes / OffsetEntry::BYTES
             || self.written_times + self.times.len() as u64 + 1 >= max_bytes / TimeEntry::BYTES
+    }
+
+    /// Notes the next batch, which begins at relative offset `first`. It gets its entry if that
+    /// `is_due`. The batches on both sides of a gap always get theirs; see [`crate::offset_check`].
+    pub(crate) fn add_batch(&mut self, first: u32, entry: OffsetEntry, is_due: bool) {
+        let follows_gap = first > self.last_batch.map_or(0, |(last, _)| last.offset + 1);
+        if let Some((last, false)) = self.last_batch.filter(|_| follows_gap) {
+            self.offsets.push(last);
+        }
+        if is_due || follows_gap {
+            self.offsets.push(entry);
+        }
+        self.last_batch = Some((entry, is_due || follows_gap));
     }
 
     /// Adds the largest timestamp so far, unless the newest entry has it.

@@ -26,7 +26,7 @@ use millrace_model::{Offset, Timestamp};
 use crate::batch::Header;
 use crate::damaged_ranges::DamagedRanges;
 use crate::directory::Directory;
-use crate::end_mark::{self, EndMark};
+use crate::end_mark::EndMark;
 use crate::epochs::{RecoveredEpochs, Witness};
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
@@ -151,9 +151,9 @@ pub(crate) fn open(
 ) -> Result<LoadedLog, StorageError> {
     let mut names: BTreeSet<String> = folder.list()?.into_iter().collect();
     let end_mark = take_end_mark(&mut names);
-    let was_deleting = !params.clean
-        && end_mark.is_none()
-        && names.iter().any(|name| end_mark::is_deleted_segment(name));
+    let deleted = names.iter().filter_map(|name| names::parse_file(name.strip_suffix(".deleted")?));
+    let last_deleted = deleted.map(|(base, _)| base).max();
+    let deleted_by_others = last_deleted.filter(|_| !params.clean && end_mark.is_none());
     let epoch_file = EpochFile::read(folder)?;
     // The identity may have lost its checksum, but Kafka writes none into the epoch file either.
     let is_new_here = maybe_kafkas && !epoch_file.has_checksum && !names.contains(names::ADOPTED);
@@ -177,7 +177,7 @@ pub(crate) fn open(
     let is_orphan =
         |(base, kind)| kind != FileKind::Snapshot && bases.binary_search(&base).is_err();
     loader.remove_where(|name| names::parse_file(name).is_some_and(is_orphan))?;
-    loader.mark_missing_start(&mut bases, was_deleting)?;
+    loader.mark_missing_start(&mut bases, deleted_by_others)?;
     loader.begin_epochs(&bases, checkpoint.log_start)?;
     loader.found.end = bases.first().copied().unwrap_or(loader.log_start);
     loader.open_segments(&bases)?;

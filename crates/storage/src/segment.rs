@@ -135,17 +135,25 @@ impl Segment {
         if self.size == 0 {
             self.first_timestamp = Some(batch.max_timestamp);
         }
-        if self.index.bytes_since_entry > interval_bytes
-            && let Some(offset) = index::relative(self.base, batch.last_offset())
-            && let Ok(place) = u32::try_from(position)
+        if let Some(first) = index::relative(self.base, batch.base_offset)
+            && let Some(entry) = self.entry_of(batch, position)
         {
-            self.index.offsets.push(OffsetEntry { offset, position: place });
-            self.add_time();
-            self.index.bytes_since_entry = 0;
+            let is_due = self.index.bytes_since_entry > interval_bytes;
+            self.index.add_batch(first, entry, is_due);
+            if is_due {
+                self.add_time();
+                self.index.bytes_since_entry = 0;
+            }
         }
         self.index.bytes_since_entry += batch.size as u64;
         self.size += batch.size as u64;
         position
+    }
+
+    /// The entry of the offset index for a batch; `None` if its numbers are too large.
+    fn entry_of(&self, batch: &Header, position: u64) -> Option<OffsetEntry> {
+        let offset = index::relative(self.base, batch.last_offset())?;
+        Some(OffsetEntry { offset, position: position.try_into().ok()? })
     }
 
     /// Writes the index entries that are in memory.
@@ -199,6 +207,11 @@ impl Segment {
             let torn = Scanner::headers(file, indexed, size).for_each(|header| {
                 end = header.next_offset();
                 visit(header);
+                // Right for the last batch, which comes last.
+                let position = size - header.size as u64;
+                let has_entry = entries > 0 && position == indexed;
+                self.index.last_batch =
+                    self.entry_of(header, position).map(|last| (last, has_entry));
                 self.note_timestamp(header);
             })?;
             Ok(torn.is_none().then_some(end))

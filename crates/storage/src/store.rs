@@ -76,6 +76,8 @@ pub(crate) struct StoreInner {
     pub(crate) closed: AtomicBool,
     /// The logs that are being deleted, and may still have their folders.
     leaving: Mutex<BTreeSet<PartitionId>>,
+    /// The start found rows, which may be older than their folders.
+    has_old_rows: bool,
     /// See [`Store::enable_dormancy`].
     allows_sleep: AtomicBool,
     /// The dormant logs that the scrub has opened.

@@ -18,6 +18,7 @@ use crate::error::{IfExists, StorageError};
 use crate::index::{self, IndexEntry, OffsetEntry};
 use crate::log::Log;
 use crate::names::{self, FileKind};
+use crate::offset_check::{OffsetCheck, Shifted};
 use crate::scan::{Scanner, Step};
 use crate::segment::BatchAt;
 use crate::segment_files::SegmentFiles;
@@ -46,6 +47,9 @@ pub(crate) struct SegmentVerifier {
     gap: Option<BatchPosition>,
     /// The second of two overlapping batches. It is right if the next batch follows it without a gap.
     doubtful: Option<BatchAt>,
+    offsets: OffsetCheck,
+    /// The position behind the last batch that was in its place.
+    passed: u64,
     found: Vec<DamagedRange>,
     /// The end of the last damaged range is not known yet. It is the next batch that fits.
     open: bool,
@@ -68,6 +72,8 @@ impl SegmentVerifier {
             expected,
             gap: None,
             doubtful: None,
+            offsets: OffsetCheck::default(),
+            passed: 0,
             found: Vec::new(),
             open: false,
         }
@@ -94,6 +100,10 @@ impl SegmentVerifier {
             return Ok(VerifyProgress::More(read));
         }
         self.close(self.segment.end, self.segment.size);
+        if self.passed == self.segment.size {
+            let shifted = self.offsets.finish(&self.log, &self.segment, self.segment.end);
+            self.add_shifted(shifted, self.segment.end, self.segment.size);
+        }
         let covered = self.found.last().map_or(self.expected, |last| last.to.max(self.expected));
         if self.segment.must_reach_end && covered < self.segment.end {
             self.add_missing_rest();
@@ -169,7 +179,21 @@ impl SegmentVerifier {
         let begins = header.base_offset;
         self.gap = (begins > offset).then_some(BatchPosition { offset, position });
         self.close(begins, position);
+        if self.passed == position {
+            let shifted = self.offsets.add(&self.log, &self.segment, (position, *header));
+            self.add_shifted(shifted, begins, position);
+        } else {
+            self.offsets.resume((position, *header), begins);
+        }
+        self.passed = position + header.size as u64;
         self.expected = header.next_offset();
+    }
+
+    /// The true offsets of a shifted batch may lie anywhere up to the next one, at `to` and `resume`.
+    fn add_shifted(&mut self, shifted: Option<Shifted>, to: Offset, resume: u64) {
+        if let Some(Shifted { from, position }) = shifted {
+            self.add(BatchPosition { offset: from, position }, to, resume);
+        }
     }
 
     /// This batch or the one before it has a wrong offset.

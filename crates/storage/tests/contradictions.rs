@@ -78,6 +78,7 @@ fn overwrite(machine: &Machine, batch: i64, field: u64, value: &[u8]) {
     let file = machine.host.disk.open(Path::new(&path), OpenMode::ReadWrite).unwrap();
     let position = (batch % IN_SEGMENT) as u64 * stored(0, 0).len() as u64 + field;
     file.write_at(&[Bytes::copy_from_slice(value)], position).unwrap();
+    file.sync_data().unwrap();
 }
 
 fn remove_all(machine: &Machine, folder: &str, part: &str) {

@@ -193,7 +193,8 @@ async fn the_same_batches_make_the_same_files() {
             assert_eq!(made, kafka, "{file}");
         }
         let made = fs::read_dir(dir.path().join(&partition)).unwrap().map(Result::unwrap);
-        // Only a log with transactions has files that Kafka does not write.
+        // Kafka writes no end mark, and no checksum of the aborted transactions.
+        let made = made.filter(|file| !file.file_name().to_string_lossy().contains("millrace-end"));
         let is_checksum =
             |path: &Path| name == "txn" && path.extension() == Some("txncrc".as_ref());
         let made = made.filter(|file| !is_checksum(&file.path())).count();

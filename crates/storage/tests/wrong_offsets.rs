@@ -139,6 +139,29 @@ async fn among_gaps_a_batch_that_runs_into_another_is_found() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn among_gaps_a_batch_that_still_lies_between_its_neighbours_is_found() {
+    for (place, by) in [(1, -1), (1, -7), (4, -4), (5, 1), (5, 4), (6, -2), (6, 4)] {
+        expect_truth(&COMPACTED, place, by, &[place, place + 1]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_scrub_and_compaction_find_a_batch_that_lies_between_its_neighbours() {
+    for scrubs in [true, false] {
+        let machine = Machine::with(&COMPACTED, 4096).await;
+        machine.shift(6, 4);
+        if scrubs {
+            machine.store.set_scrub_rate(1 << 20);
+        } else {
+            machine.log.note_high_watermark(machine.log.bounds().log_end);
+        }
+        tokio::time::sleep(std::time::Duration::from_secs(120)).await;
+        assert_eq!(machine.log.damaged_from(), Some(Offset(36)), "scrubs: {scrubs}");
+        machine.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_repair_of_a_segment_that_ends_short_begins_before_a_batch_that_may_be_lowered() {
     let machine = Machine::with(&COMPACTED, 1).await;
     machine.shift(7, -1);

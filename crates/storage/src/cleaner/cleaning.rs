@@ -22,6 +22,7 @@ use crate::error::{IfExists, StorageError};
 use crate::index;
 use crate::log::{Log, LogMode};
 use crate::names::{CLEANED_SUFFIX, FileKind};
+use crate::offset_check::{OffsetCheck, SHIFTED};
 use crate::open_files::SegmentNumber;
 use crate::producers::TxnIndexBuilder;
 use crate::scan::{ReadBuffer, Scanner, Step as Scanned};
@@ -77,6 +78,7 @@ pub(crate) struct Cleaning {
     window: Option<(SegmentNumber, ReadBuffer)>,
     /// Where the next batch belongs.
     place: BatchPlace,
+    offsets: OffsetCheck,
     map: OffsetMap,
     outcomes: Option<TransactionOutcomes>,
     transactions: CleanedTransactions,
@@ -102,6 +104,7 @@ impl Cleaning {
             now,
             window: None,
             place: BatchPlace::at(Offset::ZERO),
+            offsets: OffsetCheck::default(),
             map,
             outcomes: None,
             transactions: CleanedTransactions::default(),
@@ -155,6 +158,7 @@ impl Cleaning {
         let window = self.window.take().filter(|(read_of, _)| *read_of == files.number);
         if at == 0 || window.is_none() {
             self.place.expected = source.base();
+            self.offsets = OffsetCheck::default();
         }
         self.place.limit = source.end;
         if source.size == 0 {
@@ -180,6 +184,9 @@ impl Cleaning {
             let knows_epoch = log.state().knows_epoch(&header);
             let fits = self.place.advance(&header, knows_epoch);
             fits.map_err(|why| self.found_damage(files, &why))?;
+            if self.offsets.add(&log, source, (position, header)).is_some() {
+                return Err(self.found_damage(files, SHIFTED));
+            }
             let bytes = files.checked(FileKind::Log, scanner.batch(position, &header))?;
             check_record_sizes(bytes, &header, max_record_bytes)
                 .map_err(StorageError::Oversized)?;
@@ -193,7 +200,10 @@ impl Cleaning {
     }
 
     /// Fails if records are missing behind the last batch. A merged segment would hide that.
-    fn check_end(&self, source: &CompleteSegment) -> Result<(), StorageError> {
+    fn check_end(&mut self, source: &CompleteSegment) -> Result<(), StorageError> {
+        if self.offsets.finish(&self.log, source, source.end).is_some() {
+            return Err(self.found_damage(&source.files, SHIFTED));
+        }
         if source.must_reach_end && self.place.expected < source.end {
             return Err(self.found_damage(&source.files, "it ends before the next segment"));
         }

@@ -13,6 +13,7 @@ use crate::erasures::Task;
 use crate::error::StorageError;
 use crate::log::Log;
 use crate::names::FileKind;
+use crate::offset_check::{OffsetCheck, SHIFTED};
 use crate::producers::TxnIndexBuilder;
 use crate::scan::{ReadBuffer, Scanner, Step};
 use crate::segment_view::{CompleteSegment, SegmentView};
@@ -26,6 +27,7 @@ pub(super) struct SegmentPass {
     at: u64,
     window: ReadBuffer,
     place: BatchPlace,
+    offsets: OffsetCheck,
     /// The records that each task has met.
     found: Vec<u64>,
     copies: bool,
@@ -43,6 +45,7 @@ impl SegmentPass {
             at: 0,
             window: ReadBuffer::default(),
             place: BatchPlace { limit: source.end, ..BatchPlace::at(source.base()) },
+            offsets: OffsetCheck::default(),
             source,
             copies: false,
             output: None,
@@ -101,11 +104,17 @@ impl SegmentPass {
                 {
                     return Err(corrupt("it ends before the next segment".to_owned()));
                 }
-                Step::End => return Ok(false),
+                Step::End => {
+                    let shifted = self.offsets.finish(&self.log, &self.source, self.source.end);
+                    return shifted.map_or(Ok(false), |_| Err(corrupt(SHIFTED.to_owned())));
+                }
                 Step::Torn(why) => return Err(corrupt(why)),
             };
             let knows_epoch = self.log.state().knows_epoch(&header);
             self.place.advance(&header, knows_epoch).map_err(corrupt)?;
+            if self.offsets.add(&self.log, &self.source, (position, header)).is_some() {
+                return Err(corrupt(SHIFTED.to_owned()));
+            }
             let bytes = files.checked(FileKind::Log, scanner.batch(position, &header))?;
             let left = self.erase(bytes).map_err(corrupt)?;
             if let Some(output) = &mut self.output {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_host::DiskFile;
 use millrace_model::{Offset, Planted};
 
 use super::segment_search::{Joint, Searched, SegmentSearch};
@@ -10,6 +11,7 @@ use super::{Log, LogMode, ReadHint};
 use crate::batch::{self, HEADER_BYTES};
 use crate::error::{ReadError, StorageError};
 use crate::names::FileKind;
+use crate::offset_check::OffsetCheck;
 use crate::read_plan::FileRange;
 use crate::scan::{Scanner, Step};
 use crate::tail;
@@ -46,9 +48,11 @@ impl DiskRead {
         Some(self.accept(self.read_page_cache()?))
     }
 
-    /// Like [`DiskRead::load_from_page_cache`], if the batches are intact.
+    /// Like [`DiskRead::load_from_page_cache`], if the batches are intact. Batches beside a gap need the
+    /// index too, which may wait for the disk.
     pub(crate) fn load_verified_from_page_cache(&self) -> Option<Bytes> {
-        Some(self.accept(self.read_page_cache().filter(|read| self.is_intact(read))?))
+        let read = self.read_page_cache()?;
+        (!self.touches_gap(&read) && self.is_intact(&read)).then(|| self.accept(read))
     }
 
     /// Reads batches; may wait for the disk. `None` if no whole batch is within the bounds.
@@ -65,7 +69,9 @@ impl DiskRead {
     }
 
     fn read_verified(&mut self) -> Result<Option<Bytes>, ReadError> {
-        if let Some(read) = self.read()?.filter(|read| self.is_intact(read)) {
+        if let Some(read) = self.read()?.filter(|read| self.is_intact(read))
+            && !(self.touches_gap(&read) && self.has_shifted_batch(&read))
+        {
             return Ok(Some(self.accept(read)));
         }
         // Finding no batch is suspect too: there must be one, unless it has a wrong offset.
@@ -85,16 +91,59 @@ impl DiskRead {
 
     /// Whether the batches are intact, and their offsets fit between those of their neighbours.
     fn is_intact(&self, read: &Unverified) -> bool {
-        let mut state = self.log.state();
-        let may_have_gaps = state.settings.compact
-            || state.segment_of(&self.search.segment.files).is_ok_and(|segment| segment.sparse);
-        drop(state);
+        let may_have_gaps = self.may_have_gaps();
         let fits = if may_have_gaps {
             read.joint != Joint::Overlap && self.ends_before_next(read)
         } else {
             read.joint == Joint::Tight
         };
         fits && self.log.is_intact(self.from(), &read.batches, !may_have_gaps)
+    }
+
+    fn may_have_gaps(&self) -> bool {
+        let mut state = self.log.state();
+        state.settings.compact
+            || state.segment_of(&self.search.segment.files).is_ok_and(|segment| segment.sparse)
+    }
+
+    /// Whether there is a gap before, between or behind the batches.
+    fn touches_gap(&self, read: &Unverified) -> bool {
+        let Some(end) = read.end else { return false };
+        let has_inner_gap = || {
+            let mut next = None;
+            batch::whole_batches(&read.batches).any(|(_, header)| {
+                next.replace(header.next_offset()).is_some_and(|next| next < header.base_offset)
+            })
+        };
+        read.joint == Joint::Gap
+            || read.next_base > Some(end.offset)
+            || (self.may_have_gaps() && has_inner_gap())
+    }
+
+    /// Whether the index has other offsets for one of the batches, or for one that the search has passed.
+    fn has_shifted_batch(&self, read: &Unverified) -> bool {
+        let Some(end) = read.end else { return false };
+        let start = end.position - read.batches.len() as u64;
+        let segment = &self.search.segment;
+        let mut batches = Vec::new();
+        let indexed = self.search.indexed().unwrap_or(start).max(self.search.least);
+        if indexed < start {
+            let mut position = indexed;
+            let note = |header: &batch::Header| {
+                batches.push((position, *header));
+                position += header.size as u64;
+            };
+            let scan = |file: &dyn DiskFile| Scanner::headers(file, indexed, start).for_each(note);
+            if !matches!(segment.files.read(FileKind::Log, scan), Ok(None)) {
+                // The index is wrong, or the segment has left the log.
+                batches.clear();
+            }
+        }
+        let own =
+            batch::whole_batches(&read.batches).map(|(at, header)| (start + at as u64, header));
+        let mut check = OffsetCheck::default();
+        batches.into_iter().chain(own).any(|batch| check.add(&self.log, segment, batch).is_some())
+            || check.finish(&self.log, segment, read.next_base.unwrap_or(end.offset)).is_some()
     }
 
     /// Among gaps, only the next batch can show that the offset of the last one was raised. If the next

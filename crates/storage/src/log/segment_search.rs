@@ -87,11 +87,13 @@ impl SegmentSearch {
         {
             return Ok(Searched { batch: Some(batch), joint: Joint::Tight });
         }
-        let indexed = match self.indexed {
-            Some(position) => position,
-            None => self.segment.index_floor(self.from.plus(-1))?,
-        };
+        let indexed = self.indexed()?;
         files.read(FileKind::Log, |file| self.seek_from_index(file, indexed))
+    }
+
+    /// The position of a batch that ends before `from` by the index, or 0; may wait for the disk.
+    pub(super) fn indexed(&self) -> Result<u64, StorageError> {
+        self.indexed.map_or_else(|| self.segment.index_floor(self.from.plus(-1)), Ok)
     }
 
     /// Skips the damage before `from` that was found since the search was planned. Returns whether there

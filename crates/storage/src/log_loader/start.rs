@@ -16,12 +16,12 @@ impl LogLoader<'_> {
     /// If no record explains where the first segment begins, an empty one takes the place of the missing
     /// ones. The gap then lies between two segments, and stays known.
     ///
-    /// With `was_deleting`, Kafka or an older release was stopped while it deleted segments. They write
-    /// the log start afterwards.
+    /// `deleted` is the base of the last segment that Kafka or an older release may have deleted just
+    /// before a crash. They write the log start afterwards.
     pub(super) fn mark_missing_start(
         &mut self,
         bases: &mut Vec<Offset>,
-        was_deleting: bool,
+        deleted: Option<Offset>,
     ) -> Result<(), StorageError> {
         let first = bases.first().copied().unwrap_or(self.log_start);
         let marked = start_mark::find(&self.names).unwrap_or_default();
@@ -32,6 +32,7 @@ impl LogLoader<'_> {
         // Epochs are dropped only when a log start is durable.
         let is_recorded = start >= first || first_epoch >= Some(first);
         let is_foreign = self.adopted_gaps.is_some() && !(self.params.clean && of_kafka.is_some());
+        let was_deleting = deleted.is_some_and(|base| (start..first).contains(&base));
         let is_accepted = !is_recorded && (was_deleting || is_foreign);
         if marked > first || is_accepted {
             start_mark::write(self.folder, first)?;

@@ -102,6 +102,7 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
         ledger: Mutex::default(),
         closed: AtomicBool::new(false),
         leaving: Mutex::default(),
+        has_old_rows: report.dormant > 0,
         allows_sleep: AtomicBool::new(false),
         inspected: Mutex::default(),
     });

@@ -252,8 +252,11 @@ impl StoreInner {
                 let directory = &open.directory;
                 self.end_inspection(id);
                 let is_missing = row.state == RowState::Missing;
-                let is_foreign =
-                    if is_missing { Ok(false) } else { is_of_another_topic(directory, id, &row) };
+                let is_foreign = if self.has_old_rows && !is_missing {
+                    is_of_another_topic(directory, id, &row)
+                } else {
+                    Ok(false)
+                };
                 if matches!(is_foreign, Ok(true)) {
                     // Before the row goes, so that the partition of the folder does not count as empty.
                     directory.kept.lock().insert(row.name(id), Closed::Damaged);
