@@ -44,7 +44,7 @@ pub(super) fn register(resources: &NodeResources, node: &Arc<Node>, report: &Rec
         directories: online.iter().map(|directory| directory.id).collect(),
         has_offline_directories: !offline.is_empty(),
         clean_shutdown_epoch: report.clean_shutdown,
-        is_sealed: report.clean_shutdown.is_some(),
+        is_sealed: report.is_sealed,
     };
     let session = node.quorum.start_session(registration, node.lifecycle.reconciled.subscribe());
     let session = node.broker().session.get_or_init(|| Arc::new(session));
