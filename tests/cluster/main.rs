@@ -17,6 +17,7 @@ mod controller_killed_while_acks_all;
 mod coordinator_killed;
 mod data_of_released_versions_opened;
 mod disk_full;
+mod disk_not_mounted;
 mod doctor;
 mod durability_changed_under_faults;
 mod encrypted_at_rest;

@@ -513,6 +513,28 @@ pub const MAX_REBALANCE_STREAKS: usize = 64;
 /// default of `max.poll.interval.ms`, which is the period of the most common loop.
 pub const REBALANCE_STREAK_PAUSE: std::time::Duration = std::time::Duration::from_secs(900);
 
+/// How long a broker keeps records that it has set aside: enough for a weekend and a holiday.
+pub const SET_ASIDE_FOR: std::time::Duration = std::time::Duration::from_secs(7 * 24 * 3600);
+
+/// How long a replica waits for room to set records aside. Then it drops them, so that a full disk
+/// does not stop replication.
+pub const SET_ASIDE_SPACE_WAIT: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// The stray folders of one log directory that are checked for their age at a time.
+pub const STRAYS_VISITED: usize = 1_000;
+
+/// The time between two checks of [`STRAYS_VISITED`] folders.
+pub const STRAYS_VISITED_EVERY: std::time::Duration = std::time::Duration::from_secs(1);
+
+/// The stray folders that a full log directory removes at a time. Checkpoints wait meanwhile.
+pub const STRAYS_REMOVED_FOR_ROOM: usize = 64;
+
+/// The stray folders that one broker names to `millrace doctor`. It only counts the others.
+pub const MAX_STRAYS_REPORTED: usize = 100;
+
+/// The largest list of a node's directories that a start reads: hundreds of the longest paths.
+pub const MAX_DIRECTORY_LIST_BYTES: u64 = 1 << 20;
+
 /// `millrace doctor` counts how often each broker was fenced within this time.
 pub const RECENT_FENCINGS_WITHIN: std::time::Duration = std::time::Duration::from_secs(10 * 60);
 

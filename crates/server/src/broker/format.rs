@@ -7,6 +7,7 @@
 
 mod bootstrap;
 mod features;
+mod neighbours;
 mod open;
 #[cfg(test)]
 mod tests;

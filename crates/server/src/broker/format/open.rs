@@ -1,5 +1,6 @@
 //! Opens the directories of a starting node, and formats new ones.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use millrace_config::{Config, broker};
@@ -8,6 +9,7 @@ use millrace_model::DirectoryId;
 use millrace_quorum::METADATA_FOLDER;
 use millrace_storage::{LogDirectory, MetaProperties, encryption};
 
+use super::neighbours::Neighbours;
 use super::{
     Bootstrap, ConfigError, FormatOptions, cannot_read, check_identity, directories, format,
     is_its_own_bootstrap, new_directory, read_identity, refuse, write_identity,
@@ -28,75 +30,113 @@ pub struct Formatted {
     pub bootstrap: Bootstrap,
 }
 
+/// The directories of a node as a start finds them.
+#[derive(Default)]
+struct Found {
+    cluster_id: Option<String>,
+    formatted: Vec<(PathBuf, Option<DirectoryId>)>,
+    empty: Vec<PathBuf>,
+    unusable: Vec<(PathBuf, String)>,
+}
+
 /// Reads the identity of all directories. New ones are formatted if the cluster id is known, from the
-/// settings or from another directory. Waits for the disk.
+/// settings or from another directory, and the node lacks no directory that it had. Waits for the disk.
 ///
 /// # Errors
-/// The cluster id is unknown, a directory belongs to another cluster or node, or the metadata
-/// directory cannot be used.
+/// The cluster id is unknown, a directory belongs to another cluster or node, an empty one may be the
+/// mount point of a missing disk, or the metadata directory cannot be used.
 pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
     let disk = &*host.disk;
     refuse_data_of_kafka(disk, &config.metadata_log_dir)?;
-    let metadata_dir = config.metadata_log_dir.display();
-    // The configuration without the unusable directories.
-    let mut usable = config.clone();
-    let mut unusable = Vec::new();
-    let mut leave_out = |path: PathBuf, why: String| {
-        if path == config.metadata_log_dir {
-            return refuse(format!(
-                "Encountered I/O error in metadata log directory {metadata_dir}. Cannot continue: \
-                 {why}"
-            ));
-        }
-        usable.log_dirs.retain(|dir| *dir != path);
-        unusable.push((path, why));
-        Ok(())
-    };
-    let mut cluster_id = config.cluster_id.clone();
-    let mut empty = Vec::new();
-    for path in directories(config) {
-        match MetaProperties::read(disk, &path) {
-            Ok(Some(found)) => {
-                let expected = cluster_id.get_or_insert_with(|| found.cluster_id.clone());
-                check_identity(config, expected, &path, &found)?;
-                if found.is_encrypted && host.keys.is_none() {
-                    return refuse(encryption::refusal_without_keys(&path));
-                }
-            }
-            Ok(None) => empty.push(path),
-            Err(error) if error.is_disk_failure() => leave_out(path, error.to_string())?,
-            Err(error) => return refuse(cannot_read(&path, &error)),
-        }
-    }
-    if !config.first_start.scram_users.is_empty() && !empty.contains(&config.metadata_log_dir) {
+    let mut found = Found::read(config, host)?;
+    let is_new_node = found.empty.contains(&config.metadata_log_dir);
+    if !config.first_start.scram_users.is_empty() && !is_new_node {
         tracing::warn!(
             "Variables create SCRAM users only at the cluster's first start; change or remove \
              them with kafka-configs.sh."
         );
     }
-    if !empty.is_empty() {
-        let Some(cluster_id) = cluster_id.or_else(|| config.first_start.cluster_id.clone()) else {
+    let neighbours = Neighbours::read(disk, &found.formatted);
+    if !found.empty.is_empty() {
+        let cluster_id = found.cluster_id.take().or_else(|| config.first_start.cluster_id.clone());
+        let Some(cluster_id) = cluster_id else {
             return refuse(format!(
-                "The directory {metadata_dir} is not formatted; run: millrace format -t CLUSTER_ID \
-                 -c server.properties"
+                "The directory {} is not formatted; run: millrace format -t CLUSTER_ID \
+                 -c server.properties",
+                config.metadata_log_dir.display()
             ));
         };
-        let options = first_options(config, cluster_id, empty.contains(&config.metadata_log_dir));
-        for path in empty {
-            disk.create_directories(&path).or_else(|error| leave_out(path, error.to_string()))?;
+        neighbours.check_is_new(config, &cluster_id, &found.empty, &found.unusable)?;
+        for path in std::mem::take(&mut found.empty) {
+            let made = disk.create_directories(&path);
+            made.or_else(|error| found.leave_out(config, path, error.to_string()))?;
         }
-        for line in format(&usable, &options, host)? {
+        let options = first_options(config, cluster_id, is_new_node);
+        for line in format(&found.usable(config), &options, host)? {
             tracing::info!("{line}");
         }
     }
     let (cluster_id, metadata_directory) = read_or_refuse(config, &config.metadata_log_dir, host)?;
+    let mut in_use = BTreeMap::from([(metadata_directory, config.metadata_log_dir.clone())]);
     let mut log_directories = Vec::new();
-    for path in usable.log_dirs.into_iter().filter(|_| config.is_broker) {
+    for path in found.usable(config).log_dirs.into_iter().filter(|_| config.is_broker) {
         let (_, id) = read_or_refuse(config, &path, host)?;
+        in_use.insert(id, path.clone());
         log_directories.push(LogDirectory { path, id });
     }
     let bootstrap = Bootstrap::read(disk, &config.metadata_log_dir)?;
+    let unusable = found.unusable;
+    neighbours.record(disk, &in_use, &unusable);
     Ok(Formatted { cluster_id, metadata_directory, log_directories, unusable, bootstrap })
+}
+
+impl Found {
+    fn read(config: &Config, host: &Host) -> Result<Found, ConfigError> {
+        let mut found = Found { cluster_id: config.cluster_id.clone(), ..Found::default() };
+        for path in directories(config) {
+            match MetaProperties::read(&*host.disk, &path) {
+                Ok(Some(identity)) => {
+                    let expected =
+                        found.cluster_id.get_or_insert_with(|| identity.cluster_id.clone());
+                    check_identity(config, expected, &path, &identity)?;
+                    if identity.is_encrypted && host.keys.is_none() {
+                        return refuse(encryption::refusal_without_keys(&path));
+                    }
+                    found.formatted.push((path, identity.directory_id));
+                }
+                Ok(None) => found.empty.push(path),
+                Err(error) if error.is_disk_failure() => {
+                    found.leave_out(config, path, error.to_string())?;
+                }
+                Err(error) => return refuse(cannot_read(&path, &error)),
+            }
+        }
+        Ok(found)
+    }
+
+    /// The node starts without this directory, unless it has the metadata.
+    fn leave_out(
+        &mut self,
+        config: &Config,
+        path: PathBuf,
+        why: String,
+    ) -> Result<(), ConfigError> {
+        if path == config.metadata_log_dir {
+            return refuse(format!(
+                "Encountered I/O error in metadata log directory {}. Cannot continue: {why}",
+                path.display()
+            ));
+        }
+        self.unusable.push((path, why));
+        Ok(())
+    }
+
+    /// The configuration without the unusable directories.
+    fn usable(&self, config: &Config) -> Config {
+        let mut usable = config.clone();
+        usable.log_dirs.retain(|path| self.unusable.iter().all(|(failed, _)| failed != path));
+        usable
+    }
 }
 
 fn first_options(config: &Config, cluster_id: String, is_new_node: bool) -> FormatOptions {

@@ -111,11 +111,9 @@ fn a_controller_that_joins_is_formatted_at_its_start_and_so_is_a_new_disk() {
     let mut joining = place.config(&format!("{servers}controller.quorum.auto.join.enable=true\n"));
     joining.cluster_id = Some(CLUSTER.to_owned());
     assert!(open(&joining, &place.host).expect("formatted").bootstrap.controllers.is_empty());
-    std::fs::remove_dir_all(place.root.path().join("b")).expect("it is there");
-    assert_eq!(
-        open(&place.config(servers), &place.host).expect("formatted").log_directories.len(),
-        2
-    );
+    let mut grown = place.config(servers);
+    grown.log_dirs.push(place.root.path().join("c"));
+    assert_eq!(open(&grown, &place.host).expect("formatted").log_directories.len(), 3);
 }
 
 #[test]
