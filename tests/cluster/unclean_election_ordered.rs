@@ -1,11 +1,14 @@
 //! Every replica that holds all is gone, and the operator orders an unclean election: it works, and
-//! only then. (R23)
+//! only then. The records that it cuts are set aside. (R23)
 
+use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use millrace_testkit::admin::NewTopic;
 use millrace_testkit::{Cluster, Options, replicas, wait};
 use millrace_tests::load::send_one;
+use serde_json::Value;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -29,6 +32,11 @@ fn unclean_election_ordered() {
         partitions[0].isr.len() == 1
     });
     assert_eq!(send("only node 4 has it"), Ok(1));
+    let checkpoint = cluster.node(4).data().join("replication-offset-checkpoint");
+    wait::until("node 4 to store its high watermark", MINUTE, || {
+        let text = fs::read_to_string(&checkpoint).unwrap_or_default();
+        if text.contains("torn 0 2") { Ok(()) } else { Err(text) }
+    });
     cluster.kill(4);
     cluster.restart(5);
     cluster.wait_partitions("torn", "no leader", MINUTE, |seen| seen[0].leader.is_none());
@@ -42,4 +50,30 @@ fn unclean_election_ordered() {
     cluster.restart(4);
     cluster.wait_in_sync("torn", MINUTE);
     assert_eq!(replicas::differences(&cluster, "torn"), Vec::<String>::new());
+
+    let [finding] = &set_aside(&cluster)[..] else { panic!("{:?}", set_aside(&cluster)) };
+    assert_eq!(finding["severity"], "warning");
+    let problem = "broker 4 has set aside offsets 1 to 1 of partition torn-0: they were committed, \
+                   and the leader lacks them";
+    assert_eq!(finding["problem"], problem);
+    let advised = finding["steps"][0]["commands"][0].as_str().expect("a command");
+    let binary = cluster.tool("doctor").get_program().to_string_lossy().into_owned();
+    let line = advised.replace("do millrace ", &format!("do {binary} "));
+    let dumped = Command::new("sh").args(["-c", &line]).output().expect("a shell");
+    let records = String::from_utf8_lossy(&dumped.stdout);
+    assert!(records.contains("only node 4 has it") && !records.contains("both"), "{dumped:?}");
+
+    cluster.tool_output("topics --delete --topic torn").expect("a live cluster");
+    wait::until("the folder to go with its topic", MINUTE, || match &set_aside(&cluster)[..] {
+        [] => Ok(()),
+        left => Err(format!("{left:?}")),
+    });
+}
+
+/// What doctor says of records that are set aside.
+fn set_aside(cluster: &Cluster) -> Vec<Value> {
+    let output = cluster.tool("doctor -o json").output().expect("doctor runs");
+    let report: Value = serde_json::from_slice(&output.stdout).expect("a report");
+    let findings = report["findings"].as_array().into_iter().flatten();
+    findings.filter(|finding| finding["check"] == "set-aside").cloned().collect()
 }

@@ -76,6 +76,10 @@ pub trait Disk: Send + Sync + 'static {
     fn remove_empty_directory(&self, _path: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
+    /// Gives a file a second name, which must not exist. Not every file system can.
+    fn link(&self, _from: &Path, _to: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// The keys of the encrypted directory that holds `path`, for a caller that seals its own files.
     /// Waits for no disk.
     fn keys_of(&self, _path: &Path) -> Option<DirectoryKeys> {
@@ -246,6 +250,10 @@ impl Disk for RealDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(from, to)
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::hard_link(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {

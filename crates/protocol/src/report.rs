@@ -21,6 +21,9 @@ const TIER_TAG: u32 = 10_010;
 /// The tag of the [`KeysReport`] beside a [`NodeReport`]. Only a node with master keys sends it.
 const KEYS_TAG: u32 = 10_020;
 
+/// The tag of the [`SetAsideReport`] beside a [`NodeReport`]. Only a broker with such folders sends it.
+const SET_ASIDE_TAG: u32 = 10_050;
+
 macro_rules! reports {
     ($($(#[$doc:meta])* $name:ident { $($(#[$about:meta])* $field:ident: $type:ty,)* })*) => {$(
         $(#[$doc])*
@@ -93,6 +96,32 @@ reports! {
         is_slow: bool,
         /// The median of its recent waits for a sync; 0 if there were too few.
         sync_ms: u32,
+    }
+
+    /// The folders with records that a broker has set aside.
+    SetAsideReport {
+        /// The number of folders.
+        count: u32,
+        /// Some of them. Those with records that their partitions may lack come first.
+        folders: Vec<StrayReport>,
+    }
+
+    /// A folder with records that are set aside.
+    StrayReport {
+        /// The folder's path.
+        path: String,
+        /// The topic of the records.
+        topic: String,
+        /// The partition of the records.
+        partition: i32,
+        /// `cut`, `diverged`, `duplicate`, `repaired` or `reassigned`; empty if it is not known.
+        reason: String,
+        /// The first offset.
+        from: i64,
+        /// The offset after the last record; equal to `from` if the offsets are not known.
+        to: i64,
+        /// When the broker removes the folder, in milliseconds since 1970; -1 for never.
+        expires_ms: i64,
     }
 
     /// The certificate that expires first, of a listener's chain and its trusted authority.
@@ -265,6 +294,11 @@ pub fn add_fencings(fields: &mut TaggedFields, fencings: Vec<FencingReport>) {
     push(fields, FENCINGS_TAG, &fencings);
 }
 
+/// Adds the folders that are set aside to the tagged fields that hold a [`NodeReport`].
+pub fn add_set_aside(fields: &mut TaggedFields, set_aside: &SetAsideReport) {
+    push(fields, SET_ASIDE_TAG, set_aside);
+}
+
 /// Adds the report of the store to the tagged fields that hold a [`NodeReport`].
 pub fn add_tier(fields: &mut TaggedFields, tier: &TierReport) {
     push(fields, TIER_TAG, tier);
@@ -290,6 +324,11 @@ pub fn read<'a, T: ReadWire<'a>>(fields: &'a TaggedFields) -> Option<T> {
 /// The recent fencings in the tagged fields of a response; `None` if they are missing or malformed.
 pub fn read_fencings(fields: &TaggedFields) -> Option<Vec<FencingReport>> {
     read_tag(fields, FENCINGS_TAG)
+}
+
+/// The folders that are set aside in the tagged fields of a response; none if the report is missing.
+pub fn read_set_aside(fields: &TaggedFields) -> SetAsideReport {
+    read_tag(fields, SET_ASIDE_TAG).unwrap_or_default()
 }
 
 /// The report of the store in the tagged fields of a response; `None` if it is missing or malformed.

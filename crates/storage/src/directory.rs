@@ -26,6 +26,7 @@ use crate::keys::queue::IndexerQueue;
 use crate::names::{self, LogName, SOUND};
 use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
+use crate::strays::Strays;
 use crate::sync_health::SyncHealth;
 use crate::table::Table;
 use crate::table::file::TableFile;
@@ -173,6 +174,8 @@ pub(crate) struct Directory {
     pub(crate) high_watermarks_changed: AtomicBool,
     /// Renamed files that are removed later.
     pub(crate) trash: Mutex<Trash>,
+    /// The folders that are set aside.
+    pub(crate) strays: Strays,
 }
 
 impl Directory {

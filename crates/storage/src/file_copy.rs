@@ -113,7 +113,7 @@ impl LogCopy {
 }
 
 /// The piece of a file that begins at `from` and ends at `upto` or before.
-fn read_piece(file: &dyn DiskFile, from: u64, upto: u64) -> io::Result<Vec<u8>> {
+pub(crate) fn read_piece(file: &dyn DiskFile, from: u64, upto: u64) -> io::Result<Vec<u8>> {
     let left = upto.min(file.len()?).saturating_sub(from);
     let mut bytes = vec![0; usize::try_from(left).unwrap_or(usize::MAX).min(PIECE_BYTES)];
     let read = file.read_at(&mut bytes, from)?;

@@ -13,6 +13,8 @@
 //! An idle log can sleep: it is then only a row in the replica table of its directory, and a start
 //! does not open it. See [`Store::prepare_sleep`] and [`Store::presence`].
 //!
+//! Committed records are kept for a while before they are cut; see [`Log::set_aside`] and [`Stray`].
+//!
 //! The writer owns the files of a log; `OWNERSHIP.md` has the rules for all other threads.
 //!
 //! **Invariants**
@@ -71,6 +73,7 @@ mod settings;
 mod space;
 mod start_mark;
 mod store;
+mod strays;
 mod sync_health;
 mod table;
 mod tail;
@@ -102,4 +105,5 @@ pub use store::metrics::{DirectoryMetrics, LogSize, StoreMetrics};
 pub use store::moving::{FutureLog, MoveRefusal};
 pub use store::sleep::SleepRefusal;
 pub use store::{DirectoryState, RecoveryReport, Store};
+pub use strays::{Stray, StrayLabel, StrayReason};
 pub use txn_index::AbortedTransaction;

@@ -14,6 +14,7 @@ mod lookup;
 mod recompress;
 mod retention;
 mod segment_search;
+mod set_aside;
 mod state;
 mod tiers;
 mod transactions;

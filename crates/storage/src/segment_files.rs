@@ -8,7 +8,7 @@
 mod key_index;
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -143,6 +143,14 @@ impl SegmentFiles {
         // If the segment is still in use now, the name was its own during the call.
         self.check()?;
         Ok(opened?.handle)
+    }
+
+    /// Gives the `.log` file a second name; may wait for the disk. False if that is not possible.
+    pub(crate) fn link(&self, to: &Path) -> Result<bool, StorageError> {
+        let is_named = self.unnamed.lock().is_empty();
+        let is_linked = is_named && self.folder.disk.link(&self.path(FileKind::Log), to).is_ok();
+        // If the segment is still in use now, the name was its own during the call.
+        self.check().map(|()| is_linked)
     }
 
     /// Serves these handles in the place of the names, until [`SegmentFiles::note_named`].

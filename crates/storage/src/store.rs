@@ -15,6 +15,8 @@ pub(crate) mod scrub;
 mod seal;
 mod size_check;
 pub(crate) mod sleep;
+mod strays;
+mod twins;
 mod waking;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -271,15 +273,22 @@ impl Store {
         self.0.blocking(move |store| trash::remove(&*store.context.host.disk, &items)).await
     }
 
-    /// Closes a log and renames its directory with `-stray`. The files stay.
+    /// Closes a log and renames its directory with `-stray`. The files stay, until an operator removes
+    /// them or [`Store::expire_strays_of`] lets them expire.
     pub async fn rename_to_stray(&self, id: PartitionId) -> Result<(), StorageError> {
-        if let Some(path) = self.retire(id, STRAY_DIRECTORY).await? {
-            log_grouped!(
-                warn,
-                path.display(),
-                "no partition of the cluster belongs to this directory; it was renamed and can be deleted"
-            );
-        }
+        let Some(path) = self.retire(id, STRAY_DIRECTORY).await? else { return Ok(()) };
+        log_grouped!(
+            warn,
+            path.display(),
+            "the metadata gives this broker no replica for this folder, so it was set aside; millrace doctor says what becomes of it"
+        );
+        let remember = move |store: &StoreInner| {
+            let mut directories = store.working_directories();
+            if let Some(directory) = directories.find(|found| path.parent() == Some(&found.path)) {
+                directory.strays.add(&*store.context.host.disk, path);
+            }
+        };
+        self.0.blocking(remember).await;
         Ok(())
     }
 

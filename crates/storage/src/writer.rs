@@ -36,7 +36,7 @@ use crate::space;
 use follower_cache::FollowerCacheTrimmer;
 use syncs::{DirtyFiles, Syncs};
 
-pub(crate) use control::Restart;
+pub(crate) use control::{Restart, first_dropped};
 pub(crate) use relocate::Relocation;
 pub(crate) use replace::{Replacement, remove_cleaned};
 

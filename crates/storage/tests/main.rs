@@ -24,6 +24,7 @@ mod pausing;
 mod races;
 mod retention;
 mod seal;
+mod set_aside;
 mod starts;
 mod store;
 mod support;

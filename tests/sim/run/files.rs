@@ -11,6 +11,7 @@ use crate::churn::files::{self, BrokerDisk, Partition};
 use crate::cluster::{GROUP_OFFSETS, broker_name};
 use crate::encryption::decrypted;
 use crate::trace::event;
+use crate::workload::tiers::UNCLEAN;
 use crate::workload::{churn, transactions};
 use crate::{seal, trace};
 
@@ -89,7 +90,12 @@ impl Run {
         })?;
         let disks = self.disks();
         let now_ms = (seal::BEGIN + self.cluster.now).as_millis() as i64;
-        verdict(files::check(&disks, &partitions, &mut self.cluster.ledger.lock(), now_ms))
+        let mut ledger = self.cluster.ledger.lock();
+        let mut findings = files::check(&disks, &partitions, &mut ledger, now_ms);
+        if ledger.faulty_disks.is_empty() {
+            findings.extend(disks.iter().flat_map(|disk| files::cut_records(disk, UNCLEAN)));
+        }
+        verdict(findings)
     }
 
     /// The partitions of the workloads and of the internal topics.

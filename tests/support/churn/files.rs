@@ -95,6 +95,24 @@ pub fn check(
     findings
 }
 
+/// A sentence for each folder in which a broker has set aside committed records that its leader lacked,
+/// but for those of the topic `unclean`.
+pub fn cut_records(broker: &BrokerDisk, unclean: &str) -> Vec<String> {
+    let mut findings = Vec::new();
+    for directory in &broker.directories {
+        for entry in broker.disk.list(directory).unwrap_or_default() {
+            let folder = directory.join(&entry.name);
+            let label = read_file(&*broker.disk, &folder.join("set-aside"), MAX_FILE_BYTES);
+            let is_cut = label.is_ok_and(|label| label.starts_with(b"reason=cut\n"));
+            if is_cut && !entry.name.starts_with(&format!("{unclean}-")) {
+                let place = format!("{} on broker {}", folder.display(), broker.broker);
+                findings.push(format!("committed records were cut without a cause: {place}"));
+            }
+        }
+    }
+    findings
+}
+
 /// Checks the recovery points of the plan's topics, at any moment: a start must find the batches
 /// and the leader epochs before them. Nothing may write to the disk meanwhile.
 pub fn check_recovery_points(broker: &BrokerDisk, plan: &Plan) -> Vec<String> {

@@ -98,6 +98,10 @@ impl Disk for PacedDisk {
         self.call(DiskCall::Rename, |disk| disk.rename(from, to))
     }
 
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.call(DiskCall::Rename, |disk| disk.link(from, to))
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.call(DiskCall::Remove, |disk| disk.remove_file(path))
     }

@@ -342,6 +342,12 @@ impl Disk for MountedDisk {
         state.tree.rename(from, to)
     }
 
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut state = self.state()?;
+        state.begin_change(self.incarnation)?;
+        state.tree.link(from, to)
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state()?;
         state.tree.file(path)?;

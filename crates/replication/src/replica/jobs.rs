@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::log_grouped;
-use millrace_model::Durability;
-use millrace_storage::{Log, StorageError};
+use millrace_model::limits::SET_ASIDE_SPACE_WAIT;
+use millrace_model::{Durability, Offset};
+use millrace_storage::{Log, StorageError, Stray, StrayReason};
 
 use super::Replica;
 use crate::core::Job;
@@ -118,7 +119,11 @@ impl Replica {
         self.shared.host.tasks.spawn(async move {
             let restarts = matches!(job, Job::Restart(_));
             let first_batches = if restarts { replica.lock().first_batches.take() } else { None };
-            replica.warn_of_lost_records(&log, job);
+            match Box::pin(replica.set_aside(&log, job)).await {
+                Ok(()) => {}
+                Err(StorageError::Deleted) => return,
+                Err(error) => return replica.job_failed(&error),
+            }
             loop {
                 let done = match job {
                     Job::Open => return,
@@ -157,19 +162,69 @@ impl Replica {
         });
     }
 
-    /// Warns if a job deletes committed records, unless that is to fetch a damaged log again.
-    fn warn_of_lost_records(&self, log: &Log, job: Job) {
-        let (Job::Cut(kept_end) | Job::Restart(kept_end)) = job else { return };
-        let from = kept_end.max(log.bounds().log_start);
-        let to = log.high_watermark_checkpoint();
-        if from < to && log.damaged_from().is_none() {
+    /// Keeps the committed records that a job is about to drop, unless the leader has deleted them.
+    async fn set_aside(&self, log: &Log, job: Job) -> Result<(), StorageError> {
+        let Some((from, reason)) = self.first_to_keep(log, job) else { return Ok(()) };
+        let committed = log.high_watermark_checkpoint();
+        let clock = &self.shared.host.clock;
+        let deadline = clock.now() + SET_ASIDE_SPACE_WAIT;
+        loop {
+            match log.set_aside(from, committed, reason).await {
+                Ok(stray) => {
+                    stray.inspect(|stray| self.log_set_aside(stray, from, committed));
+                    return Ok(());
+                }
+                Err(StorageError::NoSpace) if clock.now() >= deadline => {
+                    log_grouped!(
+                        error,
+                        format!("{}-{}", self.topic, self.id.index),
+                        "deleting committed records without a copy, since the disk has no room to set them aside",
+                        %from,
+                        to = %committed,
+                        reason = reason.name()
+                    );
+                    return Ok(());
+                }
+                Err(StorageError::NoSpace | StorageError::Busy) => tokio::time::sleep(RETRY).await,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// From which offset on a job drops records that no recorded decision has deleted, and why.
+    fn first_to_keep(&self, log: &Log, job: Job) -> Option<(Offset, StrayReason)> {
+        let bounds = log.bounds();
+        let damaged = log.damaged_from().map(|damaged| damaged.max(bounds.log_start));
+        let from = match job {
+            Job::Cut(to) if damaged == Some(to) => return Some((to, StrayReason::Repaired)),
+            Job::Cut(from) | Job::Restart(from) => from,
+            Job::RestartAtTier => {
+                let tier = self.tier()?;
+                let last = tier.end.plus(-1);
+                let has_last =
+                    !tier.is_empty() && (bounds.log_start..bounds.log_end).contains(&last);
+                // After an unclean election, the tier may have other records at the same offsets.
+                if has_last && log.epoch_at(last) != tier.end_epoch { tier.start } else { tier.end }
+            }
+            Job::Open | Job::MakeDurable(_) => return None,
+        };
+        Some((from.max(bounds.log_start), StrayReason::Cut))
+    }
+
+    fn log_set_aside(&self, stray: &Stray, from: Offset, to: Offset) {
+        let partition = format!("{}-{}", self.topic, self.id.index);
+        let folder = stray.path.display();
+        if stray.is_loss() {
             log_grouped!(
                 warn,
-                format!("{}-{}", self.topic, self.id.index),
-                "deleting committed records, since the leader does not have them; unless an unclean election, an accepted loss or compaction explains that, check the leader's disk",
+                partition,
+                "set committed records aside, since the leader does not have them; unless an unclean election, an accepted loss or compaction explains that, check the leader's disk",
                 %from,
-                %to
+                %to,
+                %folder
             );
+        } else {
+            log_grouped!(info, partition, "set aside the records that a repair replaces", %from, %to, %folder);
         }
     }
 

@@ -73,6 +73,7 @@ impl Reconciler {
                 if !delta.is_empty() || *applied_epoch != own_epoch {
                     self.apply(&delta, &image, own_epoch, &mut derived);
                     self.rename_unusable_strays(&image).await;
+                    self.remove_strays_of_deleted_topics(&delta);
                     applied = Some((image, own_epoch));
                 }
             } else if image.broker(self.node.id).is_some_and(|own| Some(own.epoch) == own_epoch) {
@@ -174,6 +175,16 @@ impl Reconciler {
         };
         futures::stream::iter(strays).for_each_concurrent(RENAMES_AT_A_TIME, rename).await;
         self.rename_unusable_strays(image).await;
+        // If the metadata does not know a partition, the metadata may be wrong. That folder stays.
+        store.expire_strays_of(|id| image.partition(id).is_some() && is_stray(&id)).await;
+    }
+
+    fn remove_strays_of_deleted_topics(&self, delta: &Delta) {
+        let store = self.node.broker().store.clone();
+        if !delta.topics_deleted.is_empty() && store.strays(0).0 > 0 {
+            let topics = delta.topics_deleted.iter().map(|topic| topic.id).collect();
+            self.node.host.tasks.spawn(async move { store.remove_strays_of(topics).await });
+        }
     }
 
     /// Renames the directories that failed to open, unless this broker still has a replica of their

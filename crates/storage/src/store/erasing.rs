@@ -12,7 +12,7 @@ use crate::erasures::{ErasureRule, ErasureStage, Task};
 use crate::error::{IoContext, StorageError};
 use crate::log::Log;
 use crate::names::{self, FUTURE_DIRECTORY, PARTITION_METADATA};
-use crate::{text_files, trash};
+use crate::text_files;
 
 impl Store {
     /// Applies an order to the logs of these partitions, also to logs that are made later. Returns
@@ -94,6 +94,7 @@ impl StoreInner {
         topics: &[(TopicId, TopicName)],
     ) -> Result<(), StorageError> {
         let disk = self.context.host.disk.as_ref();
+        let _naming = directory.strays.naming.lock();
         for entry in disk.list(&directory.path).doing("listing", &directory.path)? {
             let Some(is_of) = names::retired_topic(&entry.name) else { continue };
             if !topics.iter().any(|(_, name)| is_of(name)) {
@@ -112,7 +113,7 @@ impl StoreInner {
             let id = identity.and_then(|text| text_files::decode_partition_metadata(&text).ok());
             // The folder may be that of a former topic of the same name.
             if id.is_none_or(|id| topics.iter().any(|(erased, _)| *erased == id)) {
-                trash::remove(disk, &[(path.clone(), trash::Kind::Directory)])?;
+                directory.strays.remove(disk, &path)?;
                 if disk.exists(&path) {
                     return Err(StorageError::Busy);
                 }

@@ -152,6 +152,7 @@ impl StoreInner {
             return directory.fail(why);
         }
         space::measure(directory);
+        super::strays::maintain(directory, now);
         if directory.table_lags.load(Ordering::SeqCst) {
             // An error shows in the directory's health.
             let _ = directory.flush_table();

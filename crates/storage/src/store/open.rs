@@ -17,6 +17,7 @@ use super::recovery::{self, RecoveredLogs};
 use super::{
     DirectoryState, OpenDirectory, RecoveryReport, Store, StoreInner, maintenance, metrics, scrub,
     seal,
+    twins,
 };
 use crate::agenda::Agenda;
 use crate::checkpoint_contents::CheckpointContents;
@@ -33,6 +34,7 @@ use crate::names::{
 };
 use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
+use crate::strays::Strays;
 use crate::table;
 use crate::text_files;
 use crate::writer::Writer;
@@ -222,18 +224,13 @@ impl Opening {
         self.directories.push(OpenDirectory { directory, writer, awaiting_space });
     }
 
-    /// Chooses between two logs of one partition: keeps the longer one and renames the other. That
-    /// happens when a move was interrupted at its end, or when a directory came back.
+    /// Chooses between two logs of one partition, and sets the other aside. That happens when a move
+    /// was interrupted at its end, or when a directory came back.
     async fn choose(&mut self, context: &StoreContext, one: Arc<Log>, two: Arc<Log>) -> Arc<Log> {
-        let reach = |log: &Log| (log.last_epoch(), log.bounds().log_end);
-        let (kept, other) = if reach(&two) > reach(&one) { (two, one) } else { (one, two) };
-        let directory = other.directory();
-        let from = other.path();
-        let aside = directory.retired_path(&other.name(), STRAY_DIRECTORY);
-        tracing::warn!(kept = %kept.path().display(), aside = %aside.display(), "found a partition in two directories; renamed the shorter log");
-        if let Err(error) =
-            context.host.tasks.blocking(move || directory.rename(&from, aside)).await
-        {
+        let (kept, other) = if twins::wins(&two, &one) { (two, one) } else { (one, two) };
+        let pair = (kept.clone(), other.clone());
+        let set_aside = move || twins::set_aside(&pair.0, &pair.1);
+        if let Err(error) = context.host.tasks.blocking(set_aside).await {
             other.directory().kept.lock().insert(other.name(), Closed::Damaged);
             let id = Some(other.id());
             let path = other.path();
@@ -274,7 +271,8 @@ fn lock_directory(
     let checkpoints = CheckpointContents::read(&folder)?;
     let maybe_unsynced = clean.is_none() && !disk.exists(&path.join(SOUND));
     let (table, table_file) = table::file::read(&folder, maybe_unsynced)?;
-    let listing = list_folders(&folder)?;
+    let strays = Strays::default();
+    let listing = list_folders(&folder, &strays)?;
     let directory = Directory {
         context,
         path: path.to_owned(),
@@ -310,12 +308,13 @@ fn lock_directory(
         log_starts_changed: AtomicBool::new(false),
         high_watermarks_changed: AtomicBool::new(true),
         trash: Mutex::default(),
+        strays,
     };
     Ok((LockedDirectory { directory, clean, seal }, listing))
 }
 
 /// Lists the folders of a log directory, and removes those that are deleted or incomplete.
-fn list_folders(root: &Folder) -> Result<Listing, StorageError> {
+fn list_folders(root: &Folder, strays: &Strays) -> Result<Listing, StorageError> {
     let mut folders = Vec::new();
     for entry in root.disk.list(&root.path).doing("listing", &root.path)? {
         if !entry.is_directory || entry.name == CLUSTER_METADATA {
@@ -325,6 +324,8 @@ fn list_folders(root: &Folder) -> Result<Listing, StorageError> {
         if entry.name.ends_with(DELETED_DIRECTORY) || entry.name.ends_with(FUTURE_DIRECTORY) {
             let path = root.path.join(&entry.name);
             root.disk.remove_directory(&path).doing("removing", &path)?;
+        } else if entry.name.ends_with(STRAY_DIRECTORY) {
+            strays.add(&*root.disk, root.path.join(&entry.name));
         } else {
             folders.push(entry.name);
         }

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use millrace_model::{PartitionId, TopicName};
+use millrace_model::{Offset, PartitionId, TopicName};
 use tokio::sync::oneshot;
 
 use super::making::MakerJob;
@@ -12,6 +12,7 @@ use crate::checkpoints;
 use crate::directory::{Closed, Directory};
 use crate::error::{IfExists, OpenFailure, StorageError};
 use crate::names::{self, LogName, STRAY_DIRECTORY};
+use crate::strays::{StrayLabel, StrayReason};
 use crate::writer::Reply;
 
 /// A job to give up a log that failed to open.
@@ -115,7 +116,11 @@ fn set_aside(directory: &Directory, key: &LogName) -> Result<(), StorageError> {
     }
     let aside = directory.retired_path(key, STRAY_DIRECTORY);
     if let Some(aside) = directory.rename(&path, aside).if_exists()? {
-        tracing::warn!(path = %aside.display(), "renamed a partition directory that could not be opened; it can be deleted when the partition is in sync");
+        tracing::warn!(path = %aside.display(), "set aside a partition directory that could not be opened; the broker keeps it for seven days, or until the disk needs the room");
+        let since = directory.context.host.clock.wall();
+        let offsets = Offset::ZERO..Offset::ZERO;
+        let label = StrayLabel { reason: StrayReason::Repaired, since, offsets };
+        directory.strays.label(&directory.context.folder(aside), &label);
     }
     Ok(())
 }

@@ -55,6 +55,13 @@ impl TruncationPoint {
         whole.chain([(state.segments[cut].files.clone(), self.position)]).collect()
     }
 
+    /// Whether a repair cuts a compacted log within a transaction. The leader's compaction may have
+    /// removed the marker that would be cut off, so the log must become empty.
+    fn drops_whole_log(&self, log: &Log, to: Offset) -> Result<bool, StorageError> {
+        let repairs = log.state().damages.holding(to).is_some();
+        Ok(repairs && log.settings().compact && self.is_within_transaction(log)?)
+    }
+
     /// Whether a transaction is open here; reads the files.
     fn is_within_transaction(&self, log: &Log) -> Result<bool, StorageError> {
         let extents = self.extents(&log.state());
@@ -80,9 +87,7 @@ impl Writer {
             // The log start lies in a batch that is removed, so the log becomes empty.
             return self.restart(log, Restart::empty(log_start));
         }
-        let repairs = log.state().damages.holding(to).is_some();
-        if repairs && log.settings().compact && cut.is_within_transaction(log)? {
-            // The leader's compaction may have removed the marker that would be cut off here.
+        if cut.drops_whole_log(log, to)? {
             return self.restart(log, Restart::empty(log_start));
         }
         log.write_index(cut.segment)?;
@@ -301,6 +306,18 @@ impl Writer {
         // partition and is renamed again.
         self.directory.rename(&folder.path, self.directory.path.join(name))
     }
+}
+
+/// Where the bytes begin that a truncation to `to` drops: the segment, the position in it, and the
+/// offset there. Reads the files.
+pub(crate) fn first_dropped(log: &Log, to: Offset) -> Result<(Offset, u64, Offset), StorageError> {
+    let cut = find_truncation_point(log, to)?;
+    if !cut.drops_whole_log(log, to)? {
+        return Ok((cut.segment, cut.position, cut.end));
+    }
+    let state = log.state();
+    let first = state.segments[state.floor(state.log_start)].base;
+    Ok((first, 0, first))
 }
 
 fn find_truncation_point(log: &Log, to: Offset) -> Result<TruncationPoint, StorageError> {

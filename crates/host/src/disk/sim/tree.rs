@@ -208,6 +208,15 @@ impl FileTree {
         self.change_names(old_parent, NameChange::Remove(old))
     }
 
+    pub(super) fn link(&mut self, from: &Path, to: &Path) -> io::Result<()> {
+        let inode = self.file(from)?;
+        if self.find(to).is_ok() {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        let (parent, name) = self.parent(to)?;
+        self.change_names(parent, NameChange::Set(name, inode))
+    }
+
     pub(super) fn remove(&mut self, path: &Path) -> io::Result<()> {
         let (parent, name) = self.parent(path)?;
         self.change_names(parent, NameChange::Remove(name))
@@ -310,6 +319,9 @@ impl FileTree {
             }
             next += 1;
         }
+        // A file may have several names.
+        found.sort_unstable();
+        found.dedup();
         found
     }
 

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use millrace_model::limits::MAX_STRAYS_REPORTED;
 use millrace_protocol::TaggedFields;
 use millrace_protocol::report::{self, DirectoryReport, FencingReport, KeysReport, NodeReport};
-use millrace_storage::{DirectoryHealth, Store};
+use millrace_protocol::report::{SetAsideReport, StrayReport};
+use millrace_storage::{DirectoryHealth, Store, Stray};
 
 use crate::node::Node;
 use crate::node::tiers::master_keys_in_use;
@@ -21,7 +23,25 @@ pub fn fields(node: &Node) -> TaggedFields {
     if let Some(master) = &node.host.keys {
         report::add_keys(&mut fields, &keys(node, master.fingerprints()));
     }
+    let strays = node.broker.get().map(|broker| broker.store.strays(MAX_STRAYS_REPORTED));
+    if let Some((count @ 1.., shown)) = strays {
+        let folders = shown.iter().map(stray).collect();
+        report::add_set_aside(&mut fields, &SetAsideReport { count: capped(count), folders });
+    }
     fields
+}
+
+fn stray(stray: &Stray) -> StrayReport {
+    let label = stray.label.as_ref();
+    StrayReport {
+        path: stray.path.display().to_string(),
+        topic: stray.topic.to_string(),
+        partition: stray.index,
+        reason: label.map_or("", |label| label.reason.name()).to_owned(),
+        from: label.map_or(0, |label| label.offsets.start.get()),
+        to: label.map_or(0, |label| label.offsets.end.get()),
+        expires_ms: stray.expires().map_or(-1, |expires| expires.get()),
+    }
 }
 
 fn of_itself(node: &Node) -> NodeReport {

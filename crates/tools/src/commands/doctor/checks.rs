@@ -8,6 +8,7 @@ mod master_keys;
 mod nodes;
 mod placement;
 mod quorum;
+mod set_aside;
 mod settings;
 mod size;
 mod tiers;
@@ -33,6 +34,7 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     nodes::upgrade,
     placement::check,
     quorum::check,
+    set_aside::check,
     settings::of_brokers,
     settings::of_topics,
     settings::throttles,

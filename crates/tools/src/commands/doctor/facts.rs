@@ -7,7 +7,8 @@ use millrace_client::admin::configs::ConfigEntry;
 use millrace_client::{TopicPartition, TransactionDescription};
 use millrace_model::{BrokerId, Offset, ProducerId, Timestamp};
 use millrace_protocol::report::{
-    DirectoryReport, FencingReport, KeysReport, NodeReport, RebalanceReport, TierReport,
+    DirectoryReport, FencingReport, KeysReport, NodeReport, RebalanceReport, SetAsideReport,
+    TierReport,
 };
 
 /// The names of the settings that are gathered.
@@ -71,6 +72,8 @@ pub struct Broker {
     pub tier: Option<TierReport>,
     /// Its master keys, if it encrypts.
     pub keys: Option<KeysReport>,
+    /// The folders with records that it has set aside.
+    pub set_aside: SetAsideReport,
     pub clock: Option<Clock>,
     pub directories: BTreeMap<String, Directory>,
     /// The highest level of each feature that the broker supports.

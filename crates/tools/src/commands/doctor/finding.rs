@@ -31,6 +31,7 @@ pub enum Check {
     DiskSlow,
     DamagedData,
     TierDamaged,
+    SetAside,
     NoLeader,
     ReplicasBehind,
     HangingTransaction,

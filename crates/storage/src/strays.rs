@@ -1,0 +1,176 @@
+//! Folders that are set aside: cut records, replaced logs, and logs that the metadata does not give
+//! to this broker. Their names end in `-stray`, so no start opens them, and neither does Kafka.
+//!
+//! A file in the folder says why and since when it is set aside. A folder without that file may hold
+//! the only copy of its records, and is never removed for its age or for room.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use millrace_host::{Disk, Mutex};
+use millrace_model::limits::SET_ASIDE_FOR;
+use millrace_model::{Offset, Timestamp, TopicId, TopicName};
+
+use crate::error::StorageError;
+use crate::files::{Folder, NamedFile};
+use crate::names::{self, PARTITION_METADATA, STRAY_DIRECTORY};
+use crate::{text_files, trash};
+
+/// The file that holds a [`StrayLabel`].
+const LABEL: &str = "set-aside";
+
+/// Why a folder was set aside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StrayReason {
+    /// The records were committed, and were cut since the leader lacks them.
+    Cut,
+    /// Two directories had the log, and the copy in use may lack records of this one.
+    Diverged,
+    /// Two directories had the log, and the copy in use continues this one.
+    Duplicate,
+    /// The log was damaged or could not be opened, and was given up from these records on.
+    Repaired,
+    /// The partition has moved to other brokers.
+    Reassigned,
+}
+
+/// Why and since when a folder is set aside.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StrayLabel {
+    /// Why the folder was set aside.
+    pub reason: StrayReason,
+    /// When the folder was set aside.
+    pub since: Timestamp,
+    /// The offsets of its records; empty if they are not known.
+    pub offsets: Range<Offset>,
+}
+
+/// A folder that is set aside.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stray {
+    /// The folder.
+    pub path: PathBuf,
+    /// The topic in the folder's name. A very long name is cut.
+    pub topic: TopicName,
+    /// The number of the partition.
+    pub index: i32,
+    /// The topic's id, if it can be read.
+    pub topic_id: Option<TopicId>,
+    /// `None` if the metadata does not know the partition, or an older release made the folder.
+    pub label: Option<StrayLabel>,
+}
+
+/// The stray folders of one log directory.
+#[derive(Default)]
+pub(crate) struct Strays {
+    pub(crate) known: Mutex<BTreeMap<PathBuf, Stray>>,
+    /// Held while a folder gets its final name, and while an erasure looks for folders. So the
+    /// erasure finds a folder under one of its names.
+    pub(crate) naming: Mutex<()>,
+    /// When the next periodic visit is due, and the last folder of the one before.
+    pub(crate) visit: Mutex<Option<(tokio::time::Instant, PathBuf)>>,
+}
+
+impl StrayReason {
+    const NAMES: [(StrayReason, &str); 5] = [
+        (StrayReason::Cut, "cut"),
+        (StrayReason::Diverged, "diverged"),
+        (StrayReason::Duplicate, "duplicate"),
+        (StrayReason::Repaired, "repaired"),
+        (StrayReason::Reassigned, "reassigned"),
+    ];
+
+    /// The reason's name in the folder's file and in reports. The names never change.
+    pub fn name(self) -> &'static str {
+        let found = StrayReason::NAMES.iter().find(|(reason, _)| *reason == self);
+        found.expect("each reason has a name").1
+    }
+
+    /// Whether the partition lacks records of such a folder, or may lack them.
+    pub fn is_loss(self) -> bool {
+        matches!(self, StrayReason::Cut | StrayReason::Diverged)
+    }
+}
+
+impl StrayLabel {
+    /// Writes the label into a folder, without a sync.
+    pub(crate) fn write(&self, folder: &Folder) -> Result<NamedFile, StorageError> {
+        let Range { start, end } = self.offsets;
+        let reason = self.reason.name();
+        let text = format!("reason={reason}\nsince={}\nfrom={start}\nto={end}", self.since.get());
+        let checksum = text_files::checksum(&text);
+        folder.write(LABEL, format!("{text}{checksum}\n").into())
+    }
+
+    fn decode(text: &str) -> Option<StrayLabel> {
+        let text = text_files::verify_text(text).ok().filter(|_| text_files::has_checksum(text))?;
+        let value = |key| text.lines().find_map(|line| line.strip_prefix(key));
+        let number = |key| value(key)?.parse().ok();
+        let name = value("reason=")?;
+        let (reason, _) = StrayReason::NAMES.into_iter().find(|(_, known)| *known == name)?;
+        let offsets = Offset(number("from=")?)..Offset(number("to=")?);
+        Some(StrayLabel { reason, since: Timestamp(number("since=")?), offsets })
+    }
+}
+
+impl Stray {
+    /// When the broker removes the folder; `None` if only an operator does.
+    pub fn expires(&self) -> Option<Timestamp> {
+        let label = self.label.as_ref().filter(|label| label.reason != StrayReason::Diverged)?;
+        let span = i64::try_from(SET_ASIDE_FOR.as_millis()).unwrap_or(i64::MAX);
+        Some(Timestamp(label.since.get().saturating_add(span)))
+    }
+
+    /// Whether the partition lacks records of the folder, or may lack them.
+    pub fn is_loss(&self) -> bool {
+        self.label.as_ref().is_some_and(|label| label.reason.is_loss())
+    }
+
+    /// Reads a folder; `None` if it has not the name of a stray. Waits for the disk.
+    fn read(disk: &dyn Disk, path: PathBuf) -> Option<Stray> {
+        let name = path.file_name()?.to_str()?.strip_suffix(STRAY_DIRECTORY)?;
+        let (topic, index) = names::parse_partition(name.rsplit_once('.')?.0)?;
+        let text = |name| text_files::read_identity(disk, &path.join(name)).ok().flatten();
+        let identity = text(PARTITION_METADATA);
+        let topic_id = identity.and_then(|text| text_files::decode_partition_metadata(&text).ok());
+        let label = text(LABEL).and_then(|text| StrayLabel::decode(&text));
+        Some(Stray { path, topic, index, topic_id, label })
+    }
+}
+
+impl Strays {
+    /// Reads a stray folder and remembers it. Waits for the disk.
+    pub(crate) fn add(&self, disk: &dyn Disk, path: PathBuf) {
+        if let Some(stray) = Stray::read(disk, path) {
+            self.known.lock().insert(stray.path.clone(), stray);
+        }
+    }
+
+    /// Labels a folder that has the name of a stray, and remembers it. If the label is lost, the
+    /// folder only stays longer. Waits for the disk.
+    pub(crate) fn label(&self, folder: &Folder, label: &StrayLabel) {
+        if let Err(error) = label.write(folder) {
+            tracing::debug!(%error, "cannot label a stray folder; it stays until it is removed");
+        }
+        self.add(&*folder.disk, folder.path.clone());
+    }
+
+    /// Removes a folder. Waits for the disk.
+    pub(crate) fn remove(&self, disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
+        trash::remove(disk, &[(path.to_owned(), trash::Kind::Directory)])?;
+        self.known.lock().remove(path);
+        Ok(())
+    }
+
+    /// Removes the oldest folder that may go for room; those with records that the partition lacks
+    /// go last. Returns false if there is none. Waits for the disk.
+    pub(crate) fn make_room(&self, disk: &dyn Disk) -> Result<bool, StorageError> {
+        let rank = |stray: &Stray| Some((stray.is_loss(), stray.expires()?, stray.path.clone()));
+        let first = self.known.lock().values().filter_map(rank).min();
+        let Some((.., path)) = first else { return Ok(false) };
+        self.remove(disk, &path)?;
+        tracing::warn!(path = %path.display(), "removed a folder that was set aside, since the disk needs the room");
+        Ok(true)
+    }
+}

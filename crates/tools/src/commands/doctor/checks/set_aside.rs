@@ -1,0 +1,73 @@
+//! Folders with records that brokers have set aside.
+
+use millrace_model::BrokerId;
+use millrace_protocol::report::StrayReport;
+
+use crate::commands::doctor::facts::Facts;
+use crate::commands::doctor::finding::{Check, Finding, Severity};
+use crate::commands::doctor::wording::{Commands, counted};
+use crate::explanation::quoted;
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// One finding for each folder that a broker names, and one for those that it only counts.
+pub fn check(facts: &Facts, _: &Commands) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (id, broker) in &facts.brokers {
+        let report = &broker.set_aside;
+        findings.extend(report.folders.iter().map(|folder| describe(facts, *id, folder)));
+        if let more @ 1.. = (report.count as usize).saturating_sub(report.folders.len()) {
+            let problem = format!("broker {id} has set aside {}", counted(more, "more folder"));
+            let advice = "list the folders in its log directories whose names end in -stray";
+            findings.push(Check::SetAside.found(Severity::Note, problem).step(advice, []));
+        }
+    }
+    findings
+}
+
+fn describe(facts: &Facts, id: BrokerId, folder: &StrayReport) -> Finding {
+    let (severity, why, advice) = explain(&folder.reason);
+    let StrayReport { path, topic, partition, from, to, .. } = folder;
+    let records =
+        if from < to { format!("offsets {from} to {}", to - 1) } else { "a log".to_owned() };
+    let problem =
+        format!("broker {id} has set aside {records} of partition {topic}-{partition}: {why}");
+    let fate = if folder.expires_ms < 0 {
+        format!("{path} stays until you remove it")
+    } else {
+        let hours = folder.expires_ms.saturating_sub(facts.now.get()).max(0) / HOUR_MS;
+        let left = counted(usize::try_from(hours).unwrap_or(0), "hour");
+        format!("the broker removes {path} in {left}, or sooner if the disk needs the room")
+    };
+    let read = format!(
+        "for file in {}/*.log; do millrace dump-log --print-data-log --files \"$file\"; done",
+        quoted(path)
+    );
+    Check::SetAside.found(severity, problem).effect(&fate).step(advice, [read])
+}
+
+/// The severity, the cause and the advice for a reason of [`StrayReport`].
+fn explain(reason: &str) -> (Severity, &'static str, &'static str) {
+    const RESCUE: &str = "on that machine, read the records and produce again those that you need; \
+                          then remove the folder";
+    const READ: &str = "nothing, unless you miss records; on that machine, this reads them";
+    match reason {
+        "cut" => (Severity::Warning, "they were committed, and the leader lacks them", RESCUE),
+        "diverged" => (
+            Severity::Warning,
+            "two directories had the log, and the copy in use may lack these records",
+            RESCUE,
+        ),
+        "duplicate" => {
+            (Severity::Note, "two directories had the log, and the copy in use continues it", READ)
+        }
+        "repaired" => (Severity::Note, "a repair replaced this copy", READ),
+        "reassigned" => (Severity::Note, "the partition has moved to other brokers", READ),
+        _ => (
+            Severity::Note,
+            "no replica of the cluster belongs to it, and it may be the only copy",
+            "if the topic was deleted on purpose, remove the folder; otherwise follow \"Records \
+             that are set aside\" in the manual; on that machine, this reads the records",
+        ),
+    }
+}
