@@ -135,6 +135,8 @@ impl FolderDamage {
         let epochs = folder.join(EPOCHS);
         match self {
             FolderDamage::Nothing => {}
+            // A broker that is killed before its first checkpoint has written no such file.
+            FolderDamage::LostEpochFile | FolderDamage::CutEpochFile if !epochs.exists() => {}
             FolderDamage::OldFolder => {
                 remove(folder);
                 copy(old, folder);
@@ -186,7 +188,7 @@ pub fn copy(from: &Path, to: &Path) {
         fs::create_dir_all(to).expect("the folder can be made");
         names(from).iter().for_each(|name| copy(&from.join(name), &to.join(name)));
     } else if let Err(error) = fs::copy(from, to) {
-        // A call of the paused process may still have renamed a temporary file.
+        // The file may be a temporary one that was just renamed, or may not be written yet.
         assert!(!from.exists(), "copying {}: {error}", from.display());
     }
 }
