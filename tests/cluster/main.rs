@@ -37,6 +37,7 @@ mod leader_that_is_controller_killed;
 mod link_between_two_brokers_flaps;
 mod link_cut_one_way;
 mod log_directory_failed;
+mod majority_lost_for_good;
 mod metadata_file_corrupted;
 mod min_insync_replicas_changed_under_faults;
 mod moved_to_tls;

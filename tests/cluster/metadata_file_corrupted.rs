@@ -1,5 +1,5 @@
-//! Bytes of a node's metadata log change on its disk: it refuses that file or heals from the
-//! others, and never takes it for the deletion of a topic. (R27)
+//! Bytes of a node's metadata log change on its disk: it heals from the others, and never takes the
+//! damage for the deletion of a topic. (R27)
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -46,16 +46,8 @@ fn metadata_file_corrupted() {
     fs::write(file, bytes).expect("the file can be written");
     run.cluster.node_mut(victim).start();
     run.wait_progress(MINUTE);
-    // Either it is back by itself, or it said no and ended; then a new disk helps.
-    let ended = run.cluster.node_mut(victim).wait_ended(Duration::from_secs(3));
-    if ended.is_some() {
-        let said = run.cluster.node(victim).output();
-        assert!(!said.contains("panicked"), "it should refuse in words:\n{said}");
-        run.cluster.node_mut(victim).kill_if_running();
-        run.cluster.restart_wiped(victim);
-    } else {
-        run.cluster.wait_started(victim);
-    }
+    run.cluster.wait_started(victim);
+    run.cluster.wait_voters_caught_up(MINUTE);
     run.cluster.wait_in_sync(TOPIC, MINUTE);
     run.finish().expect_sound();
 }

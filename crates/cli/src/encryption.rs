@@ -45,7 +45,7 @@ impl<T: Args> WithKeys<T> {
 }
 
 /// A node's settings and its master keys. Needs a runtime.
-fn load(file: &Path) -> Result<(Config, Host, Option<MasterKeys>), Failure> {
+pub fn load(file: &Path) -> Result<(Config, Host, Option<MasterKeys>), Failure> {
     let (config, _) = node_config::load(Some(file), &[])?;
     let tasks = Tasks::on(tokio::runtime::Handle::current());
     let host = Host::real(tasks.clone(), tasks);
@@ -63,8 +63,7 @@ pub fn convert(file: &Path, form: Form, output: Output) -> Result<(), Failure> {
             file.display()
         )));
     };
-    let metadata = &config.metadata_log_dir;
-    let _alone = lock(metadata, File::try_lock).map_err(|Taken| convert::in_use(metadata))?;
+    let _alone = hold_stopped_node(&config.metadata_log_dir)?;
     let node = StoppedNode { disk, random, master, directories: format::directories(&config) };
     let progress = Progress::new("rewritten files", None);
     let count = node.convert(form, &|count| progress.set(count))?;
@@ -87,7 +86,15 @@ pub fn convert(file: &Path, form: Form, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Keeps `storage encrypt` and `decrypt` away from a node while the result is held. A controller has
+/// Keeps a node from starting while the result is held.
+///
+/// # Errors
+/// While the node runs.
+pub fn hold_stopped_node(metadata: &Path) -> Result<Option<File>, Failure> {
+    lock(metadata, File::try_lock).map_err(|Taken| convert::in_use(metadata))
+}
+
+/// Keeps the commands that rewrite files away from a node while the result is held. A controller has
 /// no log directory whose lock would do that. `None` if the metadata directory does not exist yet.
 ///
 /// # Errors
@@ -95,7 +102,8 @@ pub fn convert(file: &Path, form: Form, output: Output) -> Result<(), Failure> {
 pub fn hold_node(metadata: &Path) -> Result<Option<File>, Failure> {
     lock(metadata, File::try_lock_shared).map_err(|Taken| {
         Failure::new(format!(
-            "`millrace storage` is rewriting {}; start the node when it has ended.",
+            "`millrace storage` or `millrace quorum recover` is rewriting {}; start the node when \
+             it has ended.",
             metadata.display()
         ))
     })

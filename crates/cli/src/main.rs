@@ -20,6 +20,7 @@ mod memory;
 mod node_config;
 mod property;
 mod random_uuid;
+mod recover;
 mod security;
 mod short_forms;
 mod start;
@@ -159,7 +160,10 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Storage(args) => block_on(Box::pin(storage::run(args))),
         Command::DumpLog(args) => args.run(dump_log::run),
         Command::MetadataShell(args) => args.run(shell::run),
-        Command::Tool(tool) => tool.run(),
+        Command::Tool(tool) => match tool.recovery() {
+            Some((args, output)) => block_on(Box::pin(async move { recover::run(&args, output) })),
+            None => tool.run(),
+        },
         Command::Config(args) => block_on(Box::pin(config::run(args))),
         Command::Backup(args) => millrace_backup::save::run(&args),
         Command::Restore(args) => millrace_backup::restore::run(&args),

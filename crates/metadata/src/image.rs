@@ -6,6 +6,7 @@ mod apply;
 mod delta;
 mod erasures;
 mod index;
+mod lost_majority;
 mod rows;
 mod security;
 mod settings;

@@ -52,20 +52,26 @@ impl Control for ControlService {
         }
         let members = status.membership.nodes().filter(|_| searches);
         let is_live = status.leads().is_some() || peers.liveness.live_leader() == status.leader;
-        let leader = status.leader.filter(|_| is_live).and_then(|id| {
+        let with_place = |id: RaftId| {
             let place = status.membership.get_node(&id)?;
             Some(raft::Member { id: Some(encode_id(&id)), node: Some(encode_place(place)) })
-        });
+        };
+        let leader = status.leader.filter(|_| is_live).and_then(with_place);
+        let voters = status.membership.voter_ids().filter(|_| searches).filter_map(with_place);
+        // A node that has set its metadata aside must not help to form a new quorum.
+        let is_behind = inner.member.standing.has_lost_metadata();
         Ok(Response::new(wire::HelloReply {
             id: Some(encode_id(&peers.me)),
-            empty: inner.log.is_empty(),
-            pristine: inner.log.is_pristine(),
+            empty: inner.log.is_empty() && !is_behind,
+            pristine: inner.log.is_pristine() && !is_behind,
             leader,
             term: status.term,
             incarnation: control_wire::encode_uuid(inner.identity().incarnation.0),
             can_become_voter: inner.member.options.is_controller,
             place: searches.then(|| encode_place(&inner.member.options.place)),
             members: members.map(|(id, _)| encode_id(id)).collect(),
+            voters: voters.collect(),
+            is_behind,
         }))
     }
 

@@ -1,35 +1,122 @@
-//! Says in this node's log when no majority of the controllers answers, and when one does again.
+//! Why no controller is active. The node's log says so, and says when a majority answers again.
 
+use std::collections::BTreeSet;
+use std::fmt;
 use std::time::Duration;
 
+use millrace_model::BrokerId;
 use millrace_model::limits::CONTROLLER_LOST_AFTER;
 
 use crate::hello;
+use crate::log::LogStore;
 use crate::member::Member;
 
 /// How often a node without a controller looks for one.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Reports when this node has no active controller. Runs until openraft stops.
-pub(crate) async fn report(Member { peers, mut status, .. }: Member) {
-    let mut is_lost = false;
+/// The voters, as a node without an active controller finds them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outage {
+    /// The voters that do not answer.
+    pub silent: BTreeSet<BrokerId>,
+    /// The voters that run on a new disk, or have lost metadata. They cannot elect a leader.
+    pub without_metadata: BTreeSet<BrokerId>,
+    /// The other voters.
+    pub sound: BTreeSet<BrokerId>,
+}
+
+impl Outage {
+    /// Asks the voters.
+    pub(crate) async fn find(member: &Member, log: &LogStore) -> Outage {
+        let peers = &member.peers;
+        let membership = member.status.borrow().membership.clone();
+        let mut outage = Outage { silent: peers.other_voters(), ..Outage::default() };
+        let limit = peers.times.slow_probe_timeout();
+        let hellos = hello::ask_all(peers, outage.silent.iter().copied(), limit).await;
+        let own = (peers.me, log.is_empty() || member.standing.has_lost_metadata());
+        let own = Some(own).filter(|_| peers.voters.borrow().contains_key(&peers.me.node));
+        let others = hellos.iter().map(|hello| (hello.id, hello.empty || hello.is_behind));
+        for (id, lacks_metadata) in others.chain(own) {
+            let is_new = membership.log_id().is_some() && membership.voter_ids().all(|v| v != id);
+            outage.silent.remove(&id.node);
+            if lacks_metadata || is_new {
+                outage.without_metadata.insert(id.node);
+            } else {
+                outage.sound.insert(id.node);
+            }
+        }
+        // The voters of a cluster that is not formed yet have lost nothing.
+        let is_unformed = log.is_empty() && hellos.iter().all(|hello| hello.empty);
+        if is_unformed && !member.standing.has_lost_metadata() {
+            outage.sound.append(&mut outage.without_metadata);
+        }
+        outage
+    }
+
+    /// Whether the voters that still have metadata are no majority, even if all silent ones return.
+    pub fn needs_recovery(&self) -> bool {
+        let lost = self.without_metadata.len();
+        lost > 0 && lost >= self.silent.len() + self.sound.len()
+    }
+}
+
+impl fmt::Display for Outage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "no majority of the controllers answers")?;
+        if !self.without_metadata.is_empty() {
+            let verb = if self.without_metadata.len() == 1 { "runs" } else { "run" };
+            write!(f, "; {} {verb} without metadata", named(&self.without_metadata))?;
+        }
+        let recover =
+            "stop a controller that has metadata, and run `millrace quorum recover` there";
+        if self.needs_recovery() {
+            write!(f, ", so the majority is gone for good: {recover}")
+        } else if self.silent.is_empty() {
+            write!(f, "; check the network between the controllers, and their disks")
+        } else {
+            let silent = named(&self.silent);
+            write!(
+                f,
+                "; start {silent} or repair the network. If a majority of the disks is lost "
+            )?;
+            write!(f, "for good, {recover}")
+        }
+    }
+}
+
+/// "controller 2", or "controllers 2, 3 and 4".
+fn named(nodes: &BTreeSet<BrokerId>) -> String {
+    let mut names = Vec::from_iter(nodes.iter().map(BrokerId::to_string));
+    let last = names.pop().unwrap_or_default();
+    if names.is_empty() {
+        format!("controller {last}")
+    } else {
+        format!("controllers {} and {last}", names.join(", "))
+    }
+}
+
+/// Reports when this node has no active controller, and when the voters without metadata change. Runs
+/// until openraft stops.
+pub(crate) async fn report(mut member: Member, log: LogStore) {
+    let mut reported: Option<Outage> = None;
     loop {
-        let since = peers.liveness.time_since_majority();
-        if since < CONTROLLER_LOST_AFTER && is_lost {
+        let since = member.peers.liveness.time_since_majority();
+        if since >= CONTROLLER_LOST_AFTER {
+            let outage = Outage::find(&member, &log).await;
+            if reported.as_ref().is_none_or(|old| old.without_metadata != outage.without_metadata) {
+                tracing::warn!(
+                    silent = ?outage.silent.iter().map(|node| node.get()).collect::<Vec<_>>(),
+                    seconds = since.as_secs(),
+                    "{outage}. Until then no topic or setting can change, and no partition gets a \
+                     new leader"
+                );
+            }
+            reported = Some(outage);
+        } else if reported.take().is_some() {
             tracing::info!("a majority of the controllers answers again");
-            is_lost = false;
-        } else if since >= CONTROLLER_LOST_AFTER && !is_lost {
-            let silent = hello::unreachable(&peers, peers.other_voters()).await;
-            tracing::warn!(
-                silent = ?silent.iter().map(|node| node.get()).collect::<Vec<_>>(),
-                seconds = since.as_secs(),
-                "no majority of the controllers answers: until one does, no topic or setting can \
-                 change and no partition gets a new leader"
-            );
-            is_lost = true;
         }
         let pause = CONTROLLER_LOST_AFTER.saturating_sub(since).max(CHECK_INTERVAL);
-        let stopped = status.wait_for(|status| status.stopped.is_some());
+        let stopped = member.status.wait_for(|status| status.stopped.is_some());
         if tokio::time::timeout(pause, stopped).await.is_ok() {
             return;
         }

@@ -24,8 +24,10 @@ use openraft::raft::TransferLeaderRequest;
 use tokio::time::Instant;
 
 use crate::hello;
+use crate::log::LogStore;
 use crate::member::Member;
 use crate::quorum_status::QuorumStatus;
+use crate::standing::Candidate;
 use crate::types::RaftId;
 use crate::wire;
 
@@ -43,6 +45,7 @@ const ASK_INTERVAL: Duration = Duration::from_millis(25);
 
 pub(crate) struct Elections {
     member: Member,
+    log: LogStore,
     /// The newest term that this voter has seen.
     term: Option<u64>,
     last_candidacy: Option<Instant>,
@@ -50,8 +53,14 @@ pub(crate) struct Elections {
 }
 
 impl Elections {
-    pub(crate) fn new(member: Member) -> Elections {
-        Elections { member, term: None, last_candidacy: None, round_timeout: FIRST_ROUND_TIMEOUT }
+    pub(crate) fn new(member: Member, log: LogStore) -> Elections {
+        Elections {
+            member,
+            log,
+            term: None,
+            last_candidacy: None,
+            round_timeout: FIRST_ROUND_TIMEOUT,
+        }
     }
 
     /// Runs until openraft stops.
@@ -149,8 +158,18 @@ impl Elections {
 
     /// Stands for election, and waits for the end of the round or a change of the status.
     async fn campaign(&mut self) -> Option<Option<()>> {
+        if !self.may_stand().await {
+            return self.unless_changed(tokio::time::sleep(ASK_INTERVAL)).await;
+        }
         self.member.raft.trigger().elect(true).await.ok()?;
         self.unless_changed(tokio::time::sleep(self.round_timeout)).await
+    }
+
+    /// A candidate votes for itself, so it needs what a vote for another node needs.
+    async fn may_stand(&self) -> bool {
+        let term = self.member.status.borrow().term + 1;
+        let candidate = Candidate { term, last: self.log.last() };
+        self.member.standing.may_elect(candidate, self.log.is_pristine()).await
     }
 
     /// How long this voter leaves to the voters before it: `stagger` to each.
@@ -178,7 +197,7 @@ impl Elections {
         let mut leaders = answers.iter().filter_map(|answer| answer.leader.as_ref());
         let led = leaders.any(|(leader, _)| *leader != status.me)
             || self.member.peers.liveness.live_leader().is_some();
-        if !led && 2 * (answers.len() + 1) > voters.len() {
+        if !led && 2 * (answers.len() + 1) > voters.len() && self.may_stand().await {
             let now = self.member.host.clock.now();
             let round_end = self.last_candidacy.map_or(now, |at| now.max(at + self.round_timeout));
             let handover = self.member.peers.liveness.last_handover();

@@ -3,7 +3,8 @@
 //! The first membership is made only when every configured voter says that its directory is empty.
 //! If any of them or a bootstrap server holds metadata, the quorum exists, and this node asks its leader
 //! to join. A voter whose disk was wiped joins as a learner, and replaces its old directory once it has
-//! caught up. A node that the quorum has forgotten joins again as a learner.
+//! caught up. A node that the quorum has forgotten joins again as a learner. After a recovery, a
+//! controller takes the vacancy with its node id in the same way.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use crate::hello::{self, Hello};
 use crate::log::LogStore;
 use crate::member::Member;
 use crate::quorum_status::QuorumStatus;
+use crate::types::RaftId;
 use crate::{discovery, wire};
 
 /// How long joining may take; it includes catching up with the log.
@@ -58,7 +60,9 @@ impl Formation {
             if self.lacks_leader() {
                 let mut hellos = discovery::search(&self.member).await;
                 // A node whose id has passed to another directory stays outside.
-                let is_free = |hello: &Hello| hello.members.iter().all(|id| id.node != now.me.node);
+                let takes_id =
+                    |id: &RaftId| id.node == now.me.node && *id != RaftId::vacancy(id.node);
+                let is_free = |hello: &Hello| !hello.members.iter().any(takes_id);
                 hellos.retain(|hello| !hello.members.is_empty() && is_free(hello));
                 self.join(&hellos).await;
             }
@@ -74,7 +78,8 @@ impl Formation {
     async fn become_member(&mut self) {
         while self.member.running_status().is_some_and(|status| !self.is_done(&status)) {
             let mut hellos = discovery::search(&self.member).await;
-            if hellos.iter().any(|hello| !hello.empty) || !self.log.is_empty() {
+            let had_metadata = !self.log.is_empty() || self.member.standing.has_lost_metadata();
+            if had_metadata || hellos.iter().any(|hello| !hello.empty) {
                 if self.join(&hellos).await {
                     return;
                 }
@@ -91,10 +96,11 @@ impl Formation {
     fn is_done(&self, status: &QuorumStatus) -> bool {
         let me = status.me;
         let mut voters = status.membership.voter_ids();
+        let is_vacant = status.membership.get_node(&RaftId::vacancy(me.node)).is_some();
         if self.member.options.is_controller
-            && voters.any(|voter| voter.node == me.node && voter != me)
+            && (is_vacant || voters.any(|voter| voter.node == me.node && voter != me))
         {
-            // This node's place among the voters still belongs to its old directory.
+            // This node's place among the voters is vacant, or still belongs to its old directory.
             return false;
         }
         // A learner's address may have changed while it was away.

@@ -9,6 +9,7 @@ use millrace_model::liveness::PeerState;
 use millrace_model::{BrokerId, Incarnation, NodeAddress};
 use millrace_rpc::proto::control::control_client::ControlClient;
 use millrace_rpc::proto::control::{HelloReply, HelloRequest};
+use millrace_rpc::proto::raft;
 use millrace_rpc::tonic::Code;
 use millrace_rpc::{ChannelPurpose, ConnectionFailure, PeerChannel};
 
@@ -28,12 +29,16 @@ pub(crate) struct Hello {
     /// The node's metadata log has no entries, and the node has not voted.
     pub(crate) pristine: bool,
     pub(crate) leader: Option<(RaftId, NodeAddress)>,
-    term: u64,
+    pub(crate) term: u64,
     pub(crate) can_become_voter: bool,
     /// The node's address and the members in its log. Only [`announce`] gets them, and not from
     /// older releases.
     pub(crate) place: Option<NodeAddress>,
     pub(crate) members: Vec<RaftId>,
+    /// Those of the members that vote; older releases name none.
+    pub(crate) voters: Vec<(RaftId, NodeAddress)>,
+    /// The node has lost metadata, and has not caught up yet.
+    pub(crate) is_behind: bool,
 }
 
 impl Hello {
@@ -48,21 +53,24 @@ pub(crate) fn newest_leader(hellos: &[Hello]) -> Option<&(RaftId, NodeAddress)> 
     hellos.iter().max_by_key(|hello| (hello.leader.is_some(), hello.term))?.leader.as_ref()
 }
 
+fn decode_member(member: &raft::Member) -> Result<(RaftId, NodeAddress), Malformed> {
+    let id = wire::decode_id(member.id.as_ref().ok_or(Malformed("member"))?)?;
+    Ok((id, wire::decode_place(member.node.as_ref())?))
+}
+
 fn decode(reply: &HelloReply) -> Result<Hello, Malformed> {
-    let leader = reply.leader.as_ref().map(|member| {
-        let id = wire::decode_id(member.id.as_ref().ok_or(Malformed("leader"))?)?;
-        Ok((id, wire::decode_place(member.node.as_ref())?))
-    });
     Ok(Hello {
         id: wire::decode_id(reply.id.as_ref().ok_or(Malformed("hello"))?)?,
         incarnation: Incarnation(control_wire::decode_uuid(&reply.incarnation)?),
         empty: reply.empty,
         pristine: reply.pristine,
-        leader: leader.transpose()?,
+        leader: reply.leader.as_ref().map(decode_member).transpose()?,
         term: reply.term,
         can_become_voter: reply.can_become_voter,
         place: wire::decode_place(reply.place.as_ref()).ok(),
         members: reply.members.iter().map(wire::decode_id).collect::<Result<_, _>>()?,
+        voters: reply.voters.iter().map(decode_member).collect::<Result<_, _>>()?,
+        is_behind: reply.is_behind,
     })
 }
 

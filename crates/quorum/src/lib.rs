@@ -5,6 +5,8 @@
 //!   sooner than by timeout: `elections`.
 //! - Changes of the members: `membership`; of the voters (KIP-853): `voters`, `own_voter`; finding
 //!   voters that have changed: `discovery`.
+//! - A node whose files are old or damaged: `open` and `repair` set them aside, `standing` and `survey` keep
+//!   it from harming an election. A majority that is lost for good: `controller_loss`, `recover`.
 //! - Whether the leader and the controller are alive: `liveness`; probes: `hello`.
 //! - The active controller, one task on the leader that decides: `controller`; what brokers ask of
 //!   it: `controller_session` and `session_server`, `controller_requests` and `control_service`.
@@ -38,15 +40,20 @@ mod member;
 mod membership;
 mod metrics;
 mod network;
+mod open;
 mod options;
 mod own_voter;
 mod peers;
 mod quorum_status;
 mod raft_service;
+mod recover;
+mod repair;
 mod sealing;
 mod session_server;
+mod standing;
 mod start;
 mod state_machine;
+mod survey;
 mod tick_control;
 mod tier_requests;
 mod types;
@@ -66,12 +73,14 @@ use millrace_rpc::{PeerIdentity, Routes};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+pub use self::controller_loss::Outage;
 pub use self::controller_session::{BrokerStatus, ControllerSession};
 pub use self::convert::convert;
 pub use self::describe::{QuorumDescription, ReplicaProgress};
 pub use self::error::{ControllerRequestError, DecideError, ForwardError, QuorumError};
 pub use self::metrics::{DecisionMetrics, QuorumMetrics};
 pub use self::options::{Balance, Bootstrap, ForwardHandler, Forwarded, QuorumOptions, Timing};
+pub use self::recover::Survivor;
 pub use self::start::METADATA_FOLDER;
 pub use self::types::RaftId;
 pub use self::voters::VoterChange;
@@ -136,7 +145,7 @@ impl Quorum {
     pub fn routes(&self) -> Routes {
         let inner = &self.0;
         let limit = limits::MAX_PEER_MESSAGE_BYTES;
-        let raft = RaftService { member: inner.member.clone() };
+        let raft = RaftService::new(inner);
         let raft =
             RaftServer::new(raft).max_decoding_message_size(limit).max_encoding_message_size(limit);
         let control = ControlServer::new(ControlService(inner.clone()))
@@ -187,6 +196,9 @@ impl Quorum {
 
     /// Whether this node votes, and no node id has two voters, as it has while a lost disk is replaced.
     pub fn is_complete(&self) -> bool {
+        if self.0.member.standing.has_lost_metadata() {
+            return false;
+        }
         let status = self.0.member.status.borrow();
         let mut seen = BTreeSet::new();
         let mut voters = status.membership.voter_ids();
@@ -223,6 +235,11 @@ impl Quorum {
     /// [`limits::CONTROLLER_LOST_AFTER`].
     pub fn has_controller(&self) -> bool {
         self.time_since_controller() < limits::CONTROLLER_LOST_AFTER
+    }
+
+    /// Asks the voters why no controller is active.
+    pub async fn outage(&self) -> Outage {
+        Outage::find(&self.0.member, &self.0.log).await
     }
 
     /// Probes `nodes`, and returns those that do not answer in time: by default half a second.

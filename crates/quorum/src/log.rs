@@ -31,7 +31,7 @@ use prost::Message;
 use tokio::sync::{Notify, oneshot};
 
 use self::index::{EntryLookup, Index, Queued};
-pub(crate) use self::state::Owner;
+pub(crate) use self::state::{Owner, QuorumState};
 use self::writer::{Job, Update, Write, Writer};
 use crate::sealing::{Kind, Sealing};
 use crate::types::{Entry, LogId, TypeConfig, Vote};
@@ -93,6 +93,14 @@ impl LogStore {
     /// Whether no entry was ever here.
     pub(crate) fn is_empty(&self) -> bool {
         self.index.lock().last().is_none()
+    }
+
+    pub(crate) fn last(&self) -> Option<LogId> {
+        self.index.lock().last()
+    }
+
+    pub(crate) fn vote(&self) -> Option<Vote> {
+        self.index.lock().vote
     }
 
     /// The last entry that may be gone from the log.

@@ -17,6 +17,7 @@ use crate::error::DecideError;
 use crate::options::QuorumOptions;
 use crate::peers::Peers;
 use crate::quorum_status::QuorumStatus;
+use crate::standing::Standing;
 
 /// Each task has a clone, so that it sees each change of the status.
 #[derive(Clone)]
@@ -24,6 +25,7 @@ pub(crate) struct Member {
     pub(crate) raft: Raft,
     pub(crate) host: Host,
     pub(crate) peers: Peers,
+    pub(crate) standing: Standing,
     pub(crate) options: Arc<QuorumOptions>,
     pub(crate) status: watch::Receiver<QuorumStatus>,
     pub(crate) images: watch::Receiver<Arc<Image>>,

@@ -74,8 +74,8 @@ impl MembershipChange {
         None
     }
 
-    /// Adds a node to the quorum. A controller replaces the voter with its node id, if there is one.
-    /// Every other node becomes an observer.
+    /// Adds a node to the quorum. A controller replaces the voter or the vacancy with its node id, if there
+    /// is one. Every other node becomes an observer.
     pub(crate) async fn admit(
         self,
         id: RaftId,
@@ -89,8 +89,10 @@ impl MembershipChange {
         self.member.peers.learn_address(id.node, &place);
         let former = self.before.nodes().map(|(former, _)| *former);
         let former = former.filter(|old| old.node == id.node && *old != id);
-        let (voters, learners): (BTreeSet<_>, _) = former.partition(|old| all_voters.contains(old));
-        let takes_over = is_controller && !voters.is_empty();
+        let (voters, learners): (BTreeSet<_>, BTreeSet<_>) =
+            former.partition(|old| all_voters.contains(old));
+        let takes_over =
+            is_controller && (!voters.is_empty() || learners.contains(&RaftId::vacancy(id.node)));
         let mut changes = if takes_over {
             // Returns when the new directory has caught up with the log.
             let learning = self.member.raft.add_learner(id, place, true).await;
@@ -144,6 +146,9 @@ pub(crate) async fn forget_silent_observers(inner: Weak<QuorumInner>, timeout: D
         {
             let mut gone = &inner.contacts.silent(&inner.member) - &change.voters();
             gone.retain(|id| inner.member.images.borrow().broker(id.node).is_none());
+            // A vacancy waits as long as its controller is registered.
+            let is_registered = |node| inner.member.images.borrow().controller(node).is_some();
+            gone.retain(|id| *id != RaftId::vacancy(id.node) || !is_registered(id.node));
             let nodes = Vec::from_iter(gone.iter().map(|id| id.node.get()));
             if !gone.is_empty() && change.commit(vec![Step::RemoveNodes(gone)]).await.is_ok() {
                 tracing::info!(?nodes, "removed silent observers from the quorum");

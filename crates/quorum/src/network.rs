@@ -98,6 +98,11 @@ impl PeerClient {
             .max_encoding_message_size(limits::MAX_PEER_MESSAGE_BYTES)
     }
 
+    fn note_acknowledged(&self, term: u64, last: Option<LogId>) {
+        let mut newest = self.acknowledged.lock();
+        *newest = (term, last).max(*newest);
+    }
+
     async fn ask_vote(
         &self,
         request: VoteRequest<TypeConfig>,
@@ -168,22 +173,21 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         match reply.outcome {
             Some(Outcome::Success(_)) => {
                 let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
-                let mut newest = self.acknowledged.lock();
-                *newest = (term, last).max(*newest);
+                self.note_acknowledged(term, last);
                 Ok(AppendEntriesResponse::Success)
             }
-            // If this conflict were passed on, it would stop openraft on the leader.
-            Some(Outcome::Conflict(_)) if acknowledged >= rpc.prev_log_id => {
-                let node = self.target.node;
-                log_limited!(
-                    error,
-                    node,
-                    "controller {node} lost entries of the metadata log that it had acknowledged: its \
-                     disk does not keep what it reports as written, and must be replaced"
-                );
-                Err(failed(&Status::data_loss("acknowledged entries are gone")))
+            Some(Outcome::Conflict(_)) => {
+                if acknowledged >= rpc.prev_log_id {
+                    let node = self.target.node;
+                    log_limited!(
+                        warn,
+                        node,
+                        "node {node} lost entries of the metadata log that it had acknowledged, and \
+                         gets them again; unless it was restored from a snapshot, check its disk"
+                    );
+                }
+                Ok(AppendEntriesResponse::Conflict)
             }
-            Some(Outcome::Conflict(_)) => Ok(AppendEntriesResponse::Conflict),
             Some(Outcome::Higher(vote)) => {
                 let vote = wire::decode_vote(&vote).map_err(|e| failed(&e))?;
                 Ok(AppendEntriesResponse::HigherVote(vote))
@@ -217,6 +221,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let limit = SNAPSHOT_TIMEOUT + transfer_time(snapshot.snapshot.len());
         let target = self.target;
+        let last = snapshot.meta.last_log_id;
         let chunks = self.tasks.blocking(move || chunks(target, vote, &snapshot)).await;
         let chunks = futures::stream::iter(chunks);
         let mut client = RaftClient::new(self.snapshots.clone());
@@ -226,8 +231,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             closed = cancel => return Err(StreamingError::Closed(closed)),
             reply = sending => reply?.into_inner(),
         };
-        let vote = wire::decode_some_vote(reply.vote.as_ref()).map_err(|e| failed(&e))?;
-        Ok(SnapshotResponse::new(vote))
+        let answer = wire::decode_some_vote(reply.vote.as_ref()).map_err(|e| failed(&e))?;
+        if answer == vote {
+            self.note_acknowledged(vote.leader_id().term, last);
+        }
+        Ok(SnapshotResponse::new(answer))
     }
 
     async fn transfer_leader(

@@ -7,19 +7,29 @@ use millrace_rpc::proto::raft::append_reply::Outcome;
 use millrace_rpc::proto::raft::raft_server::Raft as Service;
 use millrace_rpc::tonic::{Request, Response, Status, Streaming, async_trait};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
+use tokio::sync::watch;
 
-use crate::elections;
+use crate::log::LogStore;
 use crate::member::Member;
-use crate::types::{LogId, Snapshot, SnapshotMeta, TypeConfig, Vote};
-use crate::wire;
+use crate::standing::{self, Candidate};
+use crate::state_machine::AppliedState;
+use crate::types::{LogId, RaftId, Snapshot, SnapshotMeta, TypeConfig, Vote};
+use crate::{QuorumInner, elections, wire};
 
 pub(crate) struct RaftService {
-    pub(crate) member: Member,
+    member: Member,
+    log: LogStore,
+    applied: watch::Receiver<AppliedState>,
 }
 
 impl RaftService {
+    pub(crate) fn new(inner: &QuorumInner) -> RaftService {
+        let applied = inner.published.applied.subscribe();
+        RaftService { member: inner.member.clone(), log: inner.log.clone(), applied }
+    }
+
     /// A call meant for another directory must not reach this one: the disk behind the address may
     /// have been wiped, and it has another identity now.
     fn check_target(&self, to: Option<&raft::Id>) -> Result<(), Status> {
@@ -31,15 +41,65 @@ impl RaftService {
         Ok(())
     }
 
+    /// Refuses a leader that this node must not follow. `sent` are the entries that its message names.
+    async fn check_leader(&self, vote: Vote, sent: &[LogId]) -> Result<(), Status> {
+        let status = self.member.status.borrow().clone();
+        let leader = vote.leader_id().voted_for;
+        self.check_not_replaced(leader)?;
+        // openraft tells a deposed leader of the higher vote, and stores nothing.
+        let applied = self.applied.borrow().last;
+        if self.log.vote().is_some_and(|own| vote.leader_id().term < own.leader_id().term) {
+            return Ok(());
+        }
+        if applied.is_some_and(|applied| sent.iter().any(|id| standing::contradict(*id, applied))) {
+            // A leader that this node does not know as a voter may be one from before a recovery.
+            let is_voter = status.membership.voter_ids().any(|voter| voter == leader);
+            if is_voter && self.member.standing.note_contradiction() {
+                tracing::error!(
+                    "the log of controller {} contradicts metadata that this node has applied, since \
+                     a voter with an old disk helped to elect it; restart this node, which then sets \
+                     its metadata aside and copies the leader's",
+                    leader.node
+                );
+            }
+            return Err(Status::failed_precondition("this node has applied other entries"));
+        }
+        if !self.member.standing.may_follow(vote).await {
+            return Err(Status::unavailable("this node waits for the other voters"));
+        }
+        Ok(())
+    }
+
+    /// A voter that `millrace quorum recover` has removed may return with its disk. It must not depose the
+    /// leader; it joins anew.
+    fn check_not_replaced(&self, caller: RaftId) -> Result<(), Status> {
+        let status = self.member.status.borrow();
+        let is_member = |id| status.membership.get_node(&id).is_some();
+        if status.leads().is_some() && is_member(RaftId::vacancy(caller.node)) && !is_member(caller)
+        {
+            return Err(Status::failed_precondition("the quorum was recovered without the caller"));
+        }
+        Ok(())
+    }
+
     /// The log lacks an entry that this node acknowledged to the calling leader. With its vote, a
     /// leader could be elected that lacks committed entries.
-    fn end_for_lost_entries(&self, missing: Option<LogId>) {
-        let index = missing.map_or(0, |id| id.index);
-        (self.member.host.fatal)(&format!(
-            "the metadata log lacks entry {index}, which this node had acknowledged as written: the \
-             disk does not keep what it reports as written. Replace it, and start this node with an \
-             empty metadata directory; it then joins the quorum anew"
-        ));
+    fn note_lost_entries(&self, missing: Option<LogId>) {
+        if self.member.options.is_controller && self.member.standing.note_lost_entries() {
+            let index = missing.map_or(0, |id| id.index);
+            tracing::warn!(
+                "the metadata log lacks entry {index}, which this node had acknowledged as written; \
+                 it copies the metadata from the other controllers, and does not vote until then. \
+                 Unless the node was restored from a snapshot, check its disk"
+            );
+        }
+    }
+
+    /// Whether openraft may decide on this request for a vote.
+    async fn may_elect(&self, request: &VoteRequest<TypeConfig>) -> bool {
+        let candidate =
+            Candidate { term: request.vote.leader_id().term, last: request.last_log_id };
+        self.member.standing.may_elect(candidate, self.log.is_pristine()).await
     }
 }
 
@@ -65,14 +125,24 @@ impl Service for RaftService {
             leader_commit: request.committed.as_ref().map(wire::decode_log_id),
             entries: entries.collect::<Result<_, _>>()?,
         };
+        let sent = Vec::from_iter(
+            previous.into_iter().chain(rpc.entries.iter().map(|entry| entry.log_id)),
+        );
+        self.check_leader(vote, &sent).await?;
+        // The leader knows all that is committed once it has committed an entry of its own.
+        let committed = rpc.leader_commit.filter(|id| id.leader_id.term == vote.leader_id().term);
         let outcome = match self.member.raft.append_entries(rpc).await.map_err(stopped)? {
             AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
                 self.member.peers.liveness.confirm_leader(vote.leader_id().voted_for);
+                let matched = sent.last().copied();
+                if committed.is_some() && matched >= committed.max(acknowledged) {
+                    self.member.standing.note_caught_up(matched);
+                }
                 Outcome::Success(true)
             }
             AppendEntriesResponse::Conflict => {
                 if acknowledged.is_some() && acknowledged >= previous {
-                    self.end_for_lost_entries(previous);
+                    self.note_lost_entries(previous);
                 }
                 self.member.peers.liveness.confirm_leader(vote.leader_id().voted_for);
                 Outcome::Conflict(true)
@@ -93,7 +163,17 @@ impl Service for RaftService {
             last_log_id: request.last.as_ref().map(wire::decode_log_id),
             leadership_transfer: request.leadership_transfer,
         };
-        let answer = if request.pre_vote {
+        self.check_not_replaced(rpc.vote.leader_id().voted_for)?;
+        let is_survey = request.pre_vote && rpc.vote.leader_id().term == 0;
+        if is_survey && self.member.standing.has_lost_metadata() {
+            return Err(Status::unavailable("this node has lost metadata"));
+        }
+        let answer = if is_survey {
+            self.member.raft.pre_vote(rpc).await
+        } else if !self.may_elect(&rpc).await {
+            // The candidate still learns of a higher term.
+            Ok(VoteResponse::new(self.member.status.borrow().vote, self.log.last(), false))
+        } else if request.pre_vote {
             elections::recheck_leader(&self.member).await;
             self.member.raft.pre_vote(rpc).await
         } else {
@@ -112,6 +192,7 @@ impl Service for RaftService {
         request: Request<Streaming<raft::SnapshotChunk>>,
     ) -> Result<Response<raft::SnapshotReply>, Status> {
         let (vote, snapshot) = self.receive(request.into_inner()).await?;
+        self.check_leader(vote, snapshot.meta.last_log_id.as_slice()).await?;
         self.member.peers.liveness.confirm_leader(vote.leader_id().voted_for);
         let installing = self.member.raft.install_full_snapshot(vote, snapshot);
         let answer = installing.await.map_err(stopped)?;
@@ -127,6 +208,9 @@ impl Service for RaftService {
         let from = wire::decode_some_vote(request.from.as_ref())?;
         let to = wire::decode_id(request.to.as_ref().ok_or(wire::Malformed("target"))?)?;
         let last = request.last.as_ref().map(wire::decode_log_id);
+        if to == self.member.peers.me {
+            self.check_leader(from, last.as_slice()).await?;
+        }
         // A leader that names itself has lost its majority. The request drops its lease.
         let status = self.member.status.borrow().clone();
         let is_isolated = from.leader_id().voted_for == to && from == status.vote;

@@ -10,15 +10,15 @@ use crate::controller::ControllerTask;
 use crate::elections::Elections;
 use crate::error::QuorumError;
 use crate::formation::Formation;
-use crate::log::{LogStore, Owner};
 use crate::member::Member;
 use crate::network::Network;
+use crate::open::{self, Opened};
 use crate::options::QuorumOptions;
 use crate::peers::Peers;
-use crate::state_machine::{Machine, Published};
+use crate::standing::{Stage, Standing};
 use crate::{
     Quorum, QuorumInner, Raft, checkpoint_trigger, controller_loss, controller_registration,
-    describe, discovery, membership, own_voter, quorum_status, tick_control,
+    describe, discovery, membership, own_voter, quorum_status, survey, tick_control,
 };
 
 /// The quorum's directory within the metadata directory.
@@ -33,7 +33,8 @@ impl Quorum {
     /// nodes. Mount [`Quorum::routes`] at once: the others need this node to answer.
     ///
     /// # Errors
-    /// If the metadata on disk is damaged, belongs to another node or cluster, or cannot be read.
+    /// If the metadata on disk belongs to another node or cluster, or cannot be read. If it is damaged,
+    /// and this node is the only voter.
     // Not an `async fn`, or each crate that calls it would compile openraft again.
     #[inline(never)]
     pub fn start(options: QuorumOptions) -> BoxFuture<'static, Result<Quorum, QuorumError>> {
@@ -60,6 +61,10 @@ fn config(options: &QuorumOptions, cluster_id: &str) -> Result<Config, QuorumErr
         election_timeout_max: ms(times.lease()),
         // On a busy machine this would stop the heartbeats of a leader whose followers answer late.
         quorum_loss_probe_interval: None,
+        // `survey` turns this on.
+        enable_elect: false,
+        // A member whose disk went back gets its entries again. `standing` keeps elections safe meanwhile.
+        allow_log_reversion: Some(true),
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
         broadcast_submitted_on_append: Some(true),
@@ -82,22 +87,22 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let host = options.host.clone();
     let peers = Peers::new(&options);
     let cluster_id = &options.channels.identity().cluster_id;
-    let directory = options.metadata_dir.join(METADATA_FOLDER);
-    let owner = Owner { cluster_id: cluster_id.to_string(), id: peers.me };
-    let mut log = LogStore::open(&host, &directory, owner).await?;
-    let published = Published::new();
-    let machine = Machine::open(&host, directory, log.purged(), published.clone()).await?;
-    let checkpoint_end = published.applied.borrow().last;
-    log.skip_to_checkpoint(checkpoint_end).await?;
-    machine.keep_spare(log.purged()).await;
+    let Opened { log, machine, published, repair } = open::open(&options, peers.me).await?;
     let config = Arc::new(config(&options, cluster_id)?);
     let network = Network::new(peers.clone(), host.metadata.clone());
     let raft = Raft::new(peers.me, config, network, log.clone(), machine).await;
     let raft = raft.map_err(|error| QuorumError::Stopped(error.to_string()))?;
     let status = quorum_status::follow(&raft, &host);
+    repair.iter().for_each(|repair| peers.learn_membership(&repair.membership));
     peers.learn_membership(&status.borrow().membership);
     let images = published.images.subscribe();
-    let member = Member { raft, host, peers, options: Arc::new(options), status, images };
+    let stage = match repair {
+        _ if !options.is_controller => Stage::Trusted,
+        Some(_) => Stage::Behind(None),
+        None => Stage::Started(None),
+    };
+    let standing = Standing::new(stage, host.clock.now());
+    let member = Member { raft, host, peers, standing, options: Arc::new(options), status, images };
     let is_controller = member.options.is_controller;
     let by_bytes = checkpoint_trigger::run(member.clone(), log.clone(), &published);
     member.spawn("quorum checkpoints", by_bytes);
@@ -111,9 +116,10 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         decisions: Arc::default(),
         own_epoch: Default::default(),
     });
-    member.spawn("quorum formation", Formation { member: member.clone(), log }.run());
-    member.spawn("controller watch", controller_loss::report(member.clone()));
-    member.spawn("quorum elections", Elections::new(member.clone()).run());
+    member.spawn("quorum survey", survey::run(member.clone(), repair));
+    member.spawn("quorum formation", Formation { member: member.clone(), log: log.clone() }.run());
+    member.spawn("controller watch", controller_loss::report(member.clone(), log.clone()));
+    member.spawn("quorum elections", Elections::new(member.clone(), log).run());
     member.spawn("quorum addresses", discovery::follow_addresses(member.clone()));
     if is_controller {
         let weak = Arc::downgrade(&inner);

@@ -232,7 +232,8 @@ impl Files {
         self.counts.bytes.store(encoded.len() as u64, Ordering::Relaxed);
         self.counts.loaded.fetch_add(1, Ordering::Relaxed);
         let decoding = self.tasks.blocking(move || Image::decode_snapshot(encoded));
-        decoding.await.map_err(invalid_data)
+        // The checksum has matched, so this is no damage: a newer release wrote the image.
+        decoding.await.map_err(io::Error::other)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use millrace_model::{BrokerId, DirectoryId, ImageVersion, NodeAddress};
+use millrace_model::{BrokerId, DirectoryId, ImageVersion, NodeAddress, Uuid};
 use openraft::impls::leader_id_std;
 use openraft::vote::RaftLeaderId;
 
@@ -15,6 +15,14 @@ pub struct RaftId {
     pub node: BrokerId,
     /// The member's metadata directory.
     pub directory: DirectoryId,
+}
+
+impl RaftId {
+    /// The observer that keeps the place of a voter which `millrace quorum recover` has removed. Its
+    /// directory is the id that Kafka reserves for a lost one (class `DirectoryId`).
+    pub(crate) fn vacancy(node: BrokerId) -> RaftId {
+        RaftId { node, directory: DirectoryId(Uuid(1_u128.to_be_bytes())) }
+    }
 }
 
 impl fmt::Display for RaftId {

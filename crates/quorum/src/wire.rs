@@ -125,22 +125,31 @@ pub(crate) fn decode_entry(entry: raft::Entry) -> Result<Entry, Malformed> {
     Ok(Entry { log_id, payload })
 }
 
+pub(crate) fn encode_stored_membership(stored: &StoredMembership) -> raft::StoredMembership {
+    raft::StoredMembership {
+        log_id: stored.log_id().as_ref().map(encode_log_id),
+        membership: Some(encode_membership(stored.membership())),
+    }
+}
+
+pub(crate) fn decode_stored_membership(
+    stored: &raft::StoredMembership,
+) -> Result<StoredMembership, Malformed> {
+    let membership = decode_membership(stored.membership.as_ref().ok_or(Malformed("snapshot"))?)?;
+    Ok(StoredMembership::new(stored.log_id.as_ref().map(decode_log_id), membership))
+}
+
 pub(crate) fn encode_meta(meta: &SnapshotMeta) -> raft::SnapshotMeta {
     raft::SnapshotMeta {
         last: meta.last_log_id.as_ref().map(encode_log_id),
-        membership: Some(raft::StoredMembership {
-            log_id: meta.last_membership.log_id().as_ref().map(encode_log_id),
-            membership: Some(encode_membership(meta.last_membership.membership())),
-        }),
+        membership: Some(encode_stored_membership(&meta.last_membership)),
     }
 }
 
 pub(crate) fn decode_meta(meta: &raft::SnapshotMeta) -> Result<SnapshotMeta, Malformed> {
     let stored = meta.membership.as_ref().ok_or(Malformed("snapshot"))?;
-    let membership = decode_membership(stored.membership.as_ref().ok_or(Malformed("snapshot"))?)?;
-    let log_id = stored.log_id.as_ref().map(decode_log_id);
     let last_log_id = meta.last.as_ref().map(decode_log_id);
-    Ok(SnapshotMeta { last_log_id, last_membership: StoredMembership::new(log_id, membership) })
+    Ok(SnapshotMeta { last_log_id, last_membership: decode_stored_membership(stored)? })
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ pub mod moves;
 pub(crate) mod produce;
 pub(crate) mod producer_perf;
 pub(crate) mod queue;
-pub(crate) mod quorum;
+pub mod quorum;
 pub(crate) mod reassign_partitions;
 pub(crate) mod records;
 pub(crate) mod replica_verification;

@@ -137,7 +137,7 @@ verbs! {
     Features(features::FeaturesArgs) => features::run,
     /// Show the id and the nodes of a cluster, or unregister a node
     Cluster(cluster::ClusterArgs) => cluster::run,
-    /// Show the metadata quorum, and add or remove controllers
+    /// Show the metadata quorum, add or remove controllers, or recover it
     #[command(alias = "metadata-quorum")]
     Quorum(quorum::QuorumArgs) => quorum::run,
     /// List, describe or delete groups of Kafka Streams applications, or move their offsets
@@ -150,6 +150,13 @@ verbs! {
     Doctor(doctor::DoctorArgs) => doctor::run,
     /// Explain what holds a transaction or a partition back
     Txn(txn::TxnArgs) => txn::run,
+}
+
+impl Tool {
+    /// The arguments of `quorum recover`, which the binary runs: it needs the code of a node.
+    pub fn recovery(&self) -> Option<(quorum::RecoverArgs, output::Output)> {
+        if let Tool::Quorum(args) = self { args.recovery() } else { None }
+    }
 }
 
 /// Runs a command on a runtime of this thread.

@@ -1,7 +1,8 @@
 //! A disk changes a byte that was synced long ago. If it is in a batch, sometimes the power fails
 //! right after, so that a start is the first to read it. If it is in the metadata log, the broker
-//! refuses to start, and its disk is replaced. One disk at a time, and only while the others have
-//! everything: what a majority has lost cannot be repaired.
+//! sets its metadata aside and copies it from the others; only a broker without others refuses to
+//! start. One disk at a time, and only while the others have everything: what a majority has lost
+//! cannot be repaired.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -66,7 +67,12 @@ fn metadata(cluster: &mut Cluster, rng: &mut StdRng, id: i32) -> Option<Struck> 
         return Struck::once(format!("broker {id} loses its power"));
     };
     let at = rng.random_range(0..file.limit);
-    cluster.rot_metadata(id, &file.path, at)?;
+    if cluster.brokers.len() == 1 {
+        cluster.rot_metadata(id, &file.path, at)?;
+    } else {
+        cluster.broker(id).machine.disk.flip_bit(&file.path, at).ok()?;
+        cluster.damaged(id);
+    }
     let path = file.path.display();
     Struck::once(format!(
         "the power of broker {id} fails, and its disk changes byte {at} of {path}"

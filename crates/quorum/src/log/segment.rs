@@ -188,6 +188,18 @@ pub(crate) fn split(content: &Bytes) -> (Vec<Frame>, u64, usize) {
     (frames, position as u64, content.len() - position - mark_bytes)
 }
 
+/// The readable entries of a segment, also those behind damage.
+pub(crate) fn salvage(content: &Bytes) -> Vec<Frame> {
+    let mut frames = Vec::new();
+    let mut position = 0;
+    while position < content.len() {
+        let frame = decode(content, position);
+        position += frame.as_ref().map_or(1, |frame| HEADER_BYTES + frame.entry.len());
+        frames.extend(frame.filter(|frame| frame.index != MARK));
+    }
+    frames
+}
+
 /// Fails if the unreadable bytes from `end` on are damage, and not a torn tail. Only the last segment
 /// may end with a torn entry; the others may end with a torn mark.
 pub(crate) fn check_torn(content: &Bytes, end: u64, path: &Path, is_last: bool) -> io::Result<()> {

@@ -21,7 +21,7 @@ pub(crate) struct Owner {
     pub(crate) id: RaftId,
 }
 
-pub(super) struct QuorumState {
+pub(crate) struct QuorumState {
     owner: Owner,
     vote: Option<Vote>,
     purged: Option<LogId>,
@@ -40,6 +40,23 @@ impl QuorumState {
             let log_reached = None;
             return Ok(QuorumState { owner, vote, purged, log_reached, is_saved: true });
         }
+        let state = QuorumState::read(disk, directory)?;
+        let Owner { cluster_id, id } = &state.owner;
+        if *cluster_id != owner.cluster_id || *id != owner.id {
+            return Err(io::Error::other(format!(
+                "the metadata in {} belongs to node {id} of cluster {cluster_id}, this is node {} of \
+                 cluster {}",
+                directory.display(),
+                owner.id,
+                owner.cluster_id
+            )));
+        }
+        Ok(state)
+    }
+
+    /// Reads the state of any owner.
+    pub(crate) fn read(disk: &dyn Disk, directory: &Path) -> io::Result<QuorumState> {
+        let path = directory.join(NAME);
         let damaged = |why: &str| invalid_data(format!("{} is damaged: {why}", path.display()));
         let content = disk::read_file(disk, &path, u64::MAX)?;
         let (sum, content) = content.split_first_chunk().ok_or_else(|| damaged("it is cut off"))?;
@@ -47,20 +64,13 @@ impl QuorumState {
             return Err(damaged("its checksum does not match"));
         }
         let stored = raft::State::decode(content).map_err(|error| damaged(&error.to_string()))?;
-        if stored.version != VERSION {
-            return Err(damaged(&format!("version {} is not known", stored.version)));
+        if stored.version > VERSION {
+            let path = path.display();
+            let what = format!("{path} has version {}, of a newer release", stored.version);
+            return Err(io::Error::other(what));
         }
         let id = wire::decode_id(&stored.id.ok_or_else(|| damaged("it has no node id"))?)?;
-        if stored.cluster_id != owner.cluster_id || id != owner.id {
-            return Err(invalid_data(format!(
-                "the metadata in {} belongs to node {id} of cluster {}, this is node {} of \
-                 cluster {}",
-                directory.display(),
-                stored.cluster_id,
-                owner.id,
-                owner.cluster_id
-            )));
-        }
+        let owner = Owner { cluster_id: stored.cluster_id, id };
         let vote = stored.vote.as_ref().map(wire::decode_vote).transpose()?;
         let purged = stored.purged.as_ref().map(wire::decode_log_id);
         // If the directory sync after the last rename failed, the disk may still hold the previous
@@ -68,7 +78,11 @@ impl QuorumState {
         Ok(QuorumState { owner, vote, purged, log_reached: stored.log_reached, is_saved: false })
     }
 
-    pub(super) fn vote(&self) -> Option<Vote> {
+    pub(crate) fn id(&self) -> RaftId {
+        self.owner.id
+    }
+
+    pub(crate) fn vote(&self) -> Option<Vote> {
         self.vote
     }
 
@@ -83,11 +97,11 @@ impl QuorumState {
     }
 
     /// An index that was durable. A log that ends before it is damaged.
-    pub(super) fn log_reached(&self) -> Option<u64> {
+    pub(crate) fn log_reached(&self) -> Option<u64> {
         self.log_reached
     }
 
-    pub(super) fn set_vote(&mut self, vote: Vote) {
+    pub(crate) fn set_vote(&mut self, vote: Vote) {
         self.vote = Some(vote);
         self.is_saved = false;
     }
@@ -104,7 +118,7 @@ impl QuorumState {
 
     /// Makes the values durable, unless they are. After an error the file holds the old or the new
     /// ones.
-    pub(super) fn save(&mut self, disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+    pub(crate) fn save(&mut self, disk: &dyn Disk, directory: &Path) -> io::Result<()> {
         if self.is_saved {
             return Ok(());
         }

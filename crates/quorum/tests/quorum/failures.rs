@@ -314,7 +314,7 @@ fn a_panic_of_the_controller_ends_its_node() {
 }
 
 #[test]
-fn a_voter_whose_disk_lost_what_it_acknowledged_ends_and_says_so() {
+fn a_voter_whose_disk_lost_what_it_acknowledged_says_so_and_catches_up() {
     trace();
     let mut cluster = Cluster::started(3, 3);
     cluster.confirm("early", "1");
@@ -334,10 +334,11 @@ fn a_voter_whose_disk_lost_what_it_acknowledged_ends_and_says_so() {
     before.iter().for_each(|(file, content)| std::fs::write(file, content).unwrap());
     cluster.start(voter).unwrap();
     until("the node and the controller to say so", || {
-        let own = logged(&["the process ends at once: the metadata log lacks entry"]);
-        let text = format!("controller {voter} lost entries of the metadata log");
+        let own = logged(&["the metadata log lacks entry"]);
+        let text = format!("node {voter} lost entries of the metadata log");
         (!own.is_empty() && !logged(&[&text]).is_empty()).then_some(())
     });
+    cluster.wait_for_setting("late", "1");
     assert_eq!(cluster.wait_for_controller(), controller);
     cluster.kill(voter);
     cluster.confirm("after", "1");

@@ -10,3 +10,4 @@ mod membership;
 mod power;
 mod sessions;
 mod voters;
+mod wrong_voter;

@@ -5,16 +5,19 @@
 //!
 //! Every node responds with the view of the quorum's leader. The topic is
 //! `__cluster_metadata`, its only partition 0.
+//!
+//! Without a leader the answer is NOT_LEADER_OR_FOLLOWER. Unlike Kafka's it says why, and lists the voters
+//! that run without metadata, with the log end offset 0.
 
 use std::collections::BTreeSet;
 
 use millrace_metadata::Refusal;
-use millrace_model::{ErrorCode, Uuid};
+use millrace_model::{BrokerId, ErrorCode, Uuid};
 use millrace_protocol::messages::describe_quorum_request::DescribeQuorumRequest;
 use millrace_protocol::messages::describe_quorum_response::{
     DescribeQuorumResponse, Listener, Node, PartitionData, ReplicaState, TopicData,
 };
-use millrace_quorum::{QuorumDescription, ReplicaProgress};
+use millrace_quorum::{Outage, QuorumDescription, ReplicaProgress};
 
 use super::Context;
 use crate::api::common::internal::CLUSTER_METADATA;
@@ -27,14 +30,19 @@ pub async fn handle(context: &Context, request: DescribeQuorumRequest) -> Descri
     if !asks_for_metadata(&request) {
         return unknown(&request);
     }
-    let (partition, nodes) = match context.node.quorum.describe().await {
-        Ok(description) if context.api_version < 2 => (partition(&description, false), Vec::new()),
-        Ok(description) => (partition(&description, true), nodes(context, &description)),
-        Err(error) => {
-            tracing::debug!(%error, "cannot describe the quorum");
-            let error_code = ErrorCode::NotLeaderOrFollower.code();
-            (PartitionData { error_code, ..Default::default() }, Vec::new())
+    let quorum = &context.node.quorum;
+    let described = if quorum.has_controller() {
+        let described = quorum.describe().await;
+        described.inspect_err(|error| tracing::debug!(%error, "cannot describe the quorum")).ok()
+    } else {
+        None
+    };
+    let (partition, nodes) = match described {
+        Some(description) if context.api_version < 2 => {
+            (partition(&description, false), Vec::new())
         }
+        Some(description) => (partition(&description, true), nodes(context, &description)),
+        None => (without_leader(&quorum.outage().await), Vec::new()),
     };
     let topics = vec![TopicData::new(CLUSTER_METADATA.to_owned(), vec![partition])];
     DescribeQuorumResponse { topics, nodes, ..Default::default() }
@@ -65,6 +73,21 @@ fn unknown(request: &DescribeQuorumRequest) -> DescribeQuorumResponse {
         TopicData::new(topic.topic_name.clone(), partitions.collect())
     });
     DescribeQuorumResponse { topics: topics.collect(), ..Default::default() }
+}
+
+fn without_leader(outage: &Outage) -> PartitionData {
+    let voter = |id: &BrokerId| ReplicaState {
+        replica_id: id.get(),
+        log_end_offset: if outage.without_metadata.contains(id) { 0 } else { -1 },
+        ..Default::default()
+    };
+    let voters = &(&outage.sound | &outage.silent) | &outage.without_metadata;
+    PartitionData {
+        error_code: ErrorCode::NotLeaderOrFollower.code(),
+        error_message: Some(outage.to_string()),
+        current_voters: voters.iter().map(voter).collect(),
+        ..Default::default()
+    }
 }
 
 /// Describes the metadata partition. Versions before 2 have no field for directory ids.

@@ -3,9 +3,11 @@
 
 mod voters;
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
-use millrace_client::{QuorumInfo, QuorumReplica};
-use millrace_model::BrokerId;
+use millrace_client::{ClientError, QuorumInfo, QuorumReplica};
+use millrace_model::{BrokerId, ErrorCode};
 use serde_json::{Value, json};
 
 use crate::connect::AnyBootstrap;
@@ -14,7 +16,7 @@ use crate::java;
 use crate::output::Output;
 use crate::table::Table;
 
-/// Show the metadata quorum, and add or remove controllers.
+/// Show the metadata quorum, add or remove controllers, or recover it.
 #[derive(Args, Debug)]
 pub struct QuorumArgs {
     #[command(flatten)]
@@ -33,6 +35,32 @@ enum QuorumCommand {
     AddController(voters::AddArgs),
     /// Make a voter an observer
     RemoveController(voters::RemoveArgs),
+    /// Make a stopped controller the only voter, after a majority is lost for good
+    Recover(RecoverArgs),
+}
+
+/// The arguments of `millrace quorum recover`.
+#[derive(Args, Clone, Debug)]
+pub struct RecoverArgs {
+    /// The properties of the stopped controller
+    #[arg(short, long, value_name = "FILE")]
+    pub config: PathBuf,
+    /// Show what the controller knows and what may be lost, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask
+    #[arg(long, conflicts_with = "dry_run")]
+    pub yes: bool,
+}
+
+impl QuorumArgs {
+    /// The arguments of `recover`, if that is the command.
+    pub(crate) fn recovery(&self) -> Option<(RecoverArgs, Output)> {
+        match &self.command {
+            QuorumCommand::Recover(args) => Some((args.clone(), self.output)),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Args, Debug)]
@@ -54,14 +82,16 @@ pub async fn run(args: QuorumArgs) -> Result<(), Failure> {
         QuorumCommand::Describe(what) => describe(&args, what).await,
         QuorumCommand::AddController(add) => add.run(&args.bootstrap, args.output).await,
         QuorumCommand::RemoveController(remove) => remove.run(&args.bootstrap, args.output).await,
+        QuorumCommand::Recover(_) => {
+            Err(Failure::new("Only the binary of a node can recover a quorum; run millrace there."))
+        }
     }
 }
 
 async fn describe(args: &QuorumArgs, describe: &DescribeArgs) -> Result<(), Failure> {
     describe.check().map_err(Failure::new)?;
     let cluster = args.bootstrap.cluster("quorum")?;
-    let quorum =
-        cluster.describe_quorum().await.map_err(|error| Failure::new(java::exception(&error)))?;
+    let quorum = cluster.describe_quorum().await.map_err(|error| failure(&error))?;
     let now = cluster.host().clock.wall().get();
     if args.output.is_json() {
         args.output.json(&document(&quorum));
@@ -71,6 +101,19 @@ async fn describe(args: &QuorumArgs, describe: &DescribeArgs) -> Result<(), Fail
         print!("{}", replication(&quorum, describe.human_readable.then_some(now)));
     }
     Ok(())
+}
+
+/// The code for a quorum without a leader is one of partitions, and so is its usual text.
+fn failure(error: &ClientError) -> Failure {
+    match error {
+        ClientError::Broker { code: ErrorCode::NotLeaderOrFollower, message, .. } => {
+            let why = message.as_deref().filter(|why| !why.is_empty());
+            let why = why.unwrap_or("no majority of the controllers answers");
+            let class = "org.apache.kafka.common.errors.NotLeaderOrFollowerException";
+            Failure::new(java::with_class(class, format!("The quorum has no leader: {why}.")))
+        }
+        error => Failure::new(java::exception(error)),
+    }
 }
 
 impl DescribeArgs {

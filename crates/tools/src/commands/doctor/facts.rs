@@ -41,6 +41,8 @@ pub struct Facts {
     /// All registered brokers.
     pub brokers: BTreeMap<BrokerId, Broker>,
     pub quorum: Quorum,
+    /// While the quorum is lost: for each voter, whether it runs without metadata.
+    pub voters_without_metadata: BTreeMap<BrokerId, bool>,
     /// The finalized level of each feature that is on.
     pub features: BTreeMap<String, i16>,
     pub partitions: BTreeMap<TopicPartition, Partition>,

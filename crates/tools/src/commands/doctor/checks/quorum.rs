@@ -19,14 +19,7 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let voters = match &facts.quorum {
         Quorum::Unknown => return Vec::new(),
         Quorum::Voters(voters) => voters,
-        Quorum::Lost => {
-            let advice = "start the controllers that the brokers' logs name as silent, or repair \
-                          the network between them; then this answers again";
-            let finding = Check::NoQuorum
-                .found(Severity::Critical, "no majority of the controllers answers".to_owned())
-                .effect("no partition gets a new leader, and no topic or setting can change");
-            return vec![finding.step(advice, describe())];
-        }
+        Quorum::Lost => return vec![lost(facts, commands)],
     };
     let mut findings = Vec::new();
     for (id, _) in voters.iter().filter(|(id, age)| is_stale(**age) && !is_blamed(facts, **id)) {
@@ -50,6 +43,37 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         findings.push(Check::SeparateControllers.found(Severity::Note, problem));
     }
     findings
+}
+
+/// The finding for a quorum without a leader. Voters that run without metadata cannot elect one.
+fn lost(facts: &Facts, commands: &Commands) -> Finding {
+    let voters = &facts.voters_without_metadata;
+    let empty = Vec::from_iter(voters.iter().filter(|(_, is_empty)| **is_empty).map(|(id, _)| id));
+    let is_gone = !empty.is_empty() && 2 * empty.len() >= voters.len();
+    let verb = if empty.len() == 1 { "runs" } else { "run" };
+    let without = format!("{} {verb} without metadata", named("controller", &empty));
+    let problem = match empty.len() {
+        0 => "no majority of the controllers answers".to_owned(),
+        _ if is_gone => format!("the majority of the controllers is gone: {without}"),
+        _ => format!("no majority of the controllers answers, and {without}"),
+    };
+    let finding = Check::NoQuorum
+        .found(Severity::Critical, problem)
+        .effect("no partition gets a new leader, and no topic or setting can change");
+    let recover = ["millrace quorum recover --config FILE".to_owned()];
+    let describe = [commands.line("quorum", "describe --replication")];
+    if is_gone {
+        let first = "if their old disks still exist, start them on those; otherwise stop all nodes, \
+                     and make a controller that has metadata the only voter";
+        let then = "start that controller, and then the other nodes; the lost controllers copy the \
+                    metadata, and vote again";
+        return finding.step(first, recover).step(then, describe);
+    }
+    let start = "start the controllers that the brokers' logs name as silent, or repair the network \
+                 between them; then this answers again";
+    let otherwise = "only if the disks of a majority are lost for good: stop all nodes, and make a \
+                     controller that has metadata the only voter";
+    finding.step(start, describe).step(otherwise, recover)
 }
 
 /// What the loss of a node means for the quorum, if it is a voter.

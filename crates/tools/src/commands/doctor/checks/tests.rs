@@ -124,6 +124,14 @@ fn silence_means_death_only_without_a_controller() {
 }
 
 #[test]
+fn controllers_without_metadata_are_no_majority() {
+    check("Critical no-quorum", "the majority of the controllers is gone", |facts| {
+        facts.quorum = Quorum::Lost;
+        facts.voters_without_metadata = (1..=3).map(|id| (BrokerId(id), id > 1)).collect();
+    });
+}
+
+#[test]
 fn a_quorum_is_weak_if_the_next_fault_ends_it() {
     let voters = |ages: &[(i32, i64)]| {
         let ages = ages.iter().map(|(id, age)| (BrokerId(*id), Some(*age))).collect();

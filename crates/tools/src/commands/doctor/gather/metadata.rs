@@ -22,6 +22,9 @@ const PARTITIONS: Subject = Subject { name: "partitions", right: "Describe on so
 const MOVES: Subject = Subject::of_cluster("reassignments");
 const QUORUM: Subject = Subject::of_cluster("quorum");
 
+/// A broker without a controller probes the voters, and then answers. An older release would wait.
+const OUTAGE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+
 /// Above so many topics, a survey takes longer than an operator expects.
 const MANY_TOPICS: usize = 50_000;
 
@@ -45,6 +48,24 @@ pub async fn gather(survey: &Survey, source: BrokerId, facts: &mut Facts) {
     } else {
         quorum(survey, source).await.unwrap_or_default()
     };
+    if matches!(facts.quorum, Quorum::Lost) {
+        facts.voters_without_metadata = lost_voters(survey, source).await.unwrap_or_default();
+    }
+}
+
+/// For each voter of a quorum without a leader, whether it runs without metadata.
+async fn lost_voters(survey: &Survey, source: BrokerId) -> Option<BTreeMap<BrokerId, bool>> {
+    survey.tries(Operation::Describe, QUORUM).then_some(())?;
+    let connection = survey.connect(source, QUORUM).await?;
+    let answer = connection.call(&describe_quorum(), OUTAGE_TIMEOUT).await;
+    let answer = answer.inspect_err(|_| connection.close()).ok()?;
+    let voters = answer.topics.first()?.partitions.first()?.current_voters.iter();
+    Some(voters.map(|voter| (BrokerId(voter.replica_id), voter.log_end_offset == 0)).collect())
+}
+
+fn describe_quorum() -> DescribeQuorumRequest {
+    let topics = vec![TopicData::new(CLUSTER_METADATA.to_owned(), vec![PartitionData::new(0)])];
+    DescribeQuorumRequest { topics, ..Default::default() }
 }
 
 async fn add_topics(survey: &Survey, source: BrokerId, facts: &mut Facts) {
@@ -140,8 +161,7 @@ async fn moves(
 
 async fn quorum(survey: &Survey, source: BrokerId) -> Option<Quorum> {
     survey.tries(Operation::Describe, QUORUM).then_some(())?;
-    let topics = vec![TopicData::new(CLUSTER_METADATA.to_owned(), vec![PartitionData::new(0)])];
-    let request = DescribeQuorumRequest { topics, ..Default::default() };
+    let request = describe_quorum();
     let connection = survey.connect(source, QUORUM).await?;
     let answer = match connection.call(&request, survey.cluster.request_timeout()).await {
         // If the broker itself still answers, it has waited for a controller.

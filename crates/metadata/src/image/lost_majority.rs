@@ -1,0 +1,31 @@
+//! The image with which a cluster goes on after it has lost the majority of its controllers.
+
+use millrace_model::{ImageVersion, LeaderEpoch, PartitionEpoch, ProducerId};
+
+use super::Image;
+
+/// More changes than one partition can have had since the survivor's metadata. The epochs have 31 bits.
+const EPOCH_JUMP: i32 = 1_000_000;
+
+/// A billion blocks of producer ids.
+const PRODUCER_ID_JUMP: i64 = 1_000_000_000_000;
+
+impl Image {
+    /// This image, with counters beyond all that the lost controllers can have given out. Logs and clients
+    /// may hold leader epochs and producer ids that this image has never seen. Broker epochs follow
+    /// `version`, which must jump too.
+    #[must_use]
+    pub fn after_lost_majority(mut self, version: ImageVersion) -> Image {
+        self.version = version;
+        self.next_producer_id =
+            ProducerId(self.next_producer_id.get().saturating_add(PRODUCER_ID_JUMP));
+        self.partitions.rewrite(|before| {
+            let mut row = before.clone();
+            row.leader_epoch = LeaderEpoch(row.leader_epoch.get().saturating_add(EPOCH_JUMP));
+            row.partition_epoch =
+                PartitionEpoch(row.partition_epoch.get().saturating_add(EPOCH_JUMP));
+            Some(row)
+        });
+        self
+    }
+}

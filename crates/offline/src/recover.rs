@@ -1,0 +1,172 @@
+//! `millrace quorum recover`: makes a stopped controller the only voter, after a majority is lost for good.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use millrace_host::Disk;
+use millrace_metadata::Image;
+use millrace_model::{BrokerId, Timestamp};
+use millrace_quorum::Survivor;
+use millrace_storage::{StorageError, encryption};
+use millrace_tools::commands::quorum::RecoverArgs;
+use millrace_tools::failure::Failure;
+use millrace_tools::output::Output;
+use serde_json::{Value, json};
+
+use crate::convert::in_use;
+
+/// How many partitions a line of text names. JSON has all.
+const MAX_NAMED: usize = 10;
+
+/// The partitions that cannot go on by themselves if the other voters have lost their records too.
+#[derive(Default)]
+struct Stranded {
+    /// A replica survives, but it was neither in sync nor eligible to lead.
+    unclean: Vec<String>,
+    /// All replicas were on the lost nodes.
+    gone: Vec<String>,
+}
+
+/// Shows what the metadata in `directory` holds and what may be lost, asks, and recovers.
+///
+/// # Errors
+/// Before any change: if the node runs, its metadata cannot be read, or the answer is no. Later: if the
+/// disk fails.
+pub fn run(
+    disk: &dyn Disk,
+    directory: &Path,
+    args: &RecoverArgs,
+    now: Timestamp,
+    output: Output,
+) -> Result<(), Failure> {
+    let path = directory.display();
+    let unusable = |why: String| {
+        Failure::new(format!(
+            "Cannot recover from {path}: {why}; run the command on a controller that still has its \
+             metadata."
+        ))
+    };
+    let _lock = encryption::lock(disk, directory).map_err(|error| match error {
+        StorageError::Locked(_) => in_use(directory),
+        error => unusable(error.to_string()),
+    })?;
+    let survivor = Survivor::read(disk, directory).map_err(|error| unusable(error.to_string()))?;
+    let id = survivor.id();
+    let stranded = Stranded::find(&survivor.state.image, &survivor.lost);
+    let mut document = document(&survivor, &stranded);
+    output.line(knowledge(&survivor));
+    if survivor.is_only_voter() {
+        output.line(format!("Controller {id} is the only voter already; nothing was changed."));
+    } else {
+        output.line(risks(&survivor, &stranded));
+        if args.dry_run {
+            output.line("Nothing was changed.");
+        } else {
+            if !args.yes {
+                confirm(id)?;
+            }
+            let copy = survivor.recover(disk, now).map_err(|error| {
+                Failure::new(format!("Cannot write to {path}: {error}; mend that, and try again."))
+            })?;
+            output.line(next_steps(id, &copy));
+            document["recovered"] = true.into();
+        }
+    }
+    output.json(&document);
+    Ok(())
+}
+
+impl Stranded {
+    fn find(image: &Image, lost: &BTreeSet<BrokerId>) -> Stranded {
+        let mut stranded = Stranded::default();
+        for topic in image.topics() {
+            for (index, (_, partition)) in image.partitions_of(topic.id).enumerate() {
+                let name = || format!("{}-{index}", topic.name);
+                if partition.replicas.iter().all(|id| lost.contains(id)) {
+                    stranded.gone.push(name());
+                } else if partition.isr.iter().chain(&partition.elr).all(|id| lost.contains(id)) {
+                    stranded.unclean.push(name());
+                }
+            }
+        }
+        stranded
+    }
+}
+
+fn knowledge(survivor: &Survivor) -> String {
+    let state = &survivor.state;
+    format!(
+        "Cluster:        {}\nController:     {}\nOther voters:   {}\n\
+         Metadata:       epoch {}, end offset {}\nTopics:         {}\nPartitions:     {}\n",
+        state.image.cluster_id().unwrap_or_default(),
+        survivor.id(),
+        listed(&Vec::from_iter(survivor.lost.iter().map(BrokerId::to_string))),
+        state.term,
+        state.end,
+        state.image.topic_count(),
+        state.image.partition_count(),
+    )
+}
+
+fn risks(survivor: &Survivor, stranded: &Stranded) -> String {
+    let behind =
+        "- This controller is known to lack metadata that it once had. Prefer another one.\n";
+    format!(
+        "What may be lost:\n{}\
+         - Changes that the other voters made without this one: topics, settings, ACLs, users, ISRs.\n\
+         - Records that only the other voters had.\n\
+         - Partitions in sync only on the other voters, which need an unclean election: {}\n\
+         - Partitions with replicas only on the other voters: {}\n\n\
+         If several controllers still have metadata, recover only the one with the highest epoch, and\n\
+         then the highest end offset. Stop all other nodes first.\n",
+        if survivor.is_behind { behind } else { "" },
+        listed(&stranded.unclean),
+        listed(&stranded.gone),
+    )
+}
+
+fn next_steps(id: BrokerId, copy: &Path) -> String {
+    format!(
+        "Controller {id} is now the only voter. Its former metadata is in {}.\n\
+         1. Start it, and then the other nodes that still have their disks.\n\
+         2. Format each lost controller with the cluster's id, and start it under its old node.id.\n   \
+         It copies the metadata, and votes again.\n\
+         3. Run `millrace doctor`. It names the partitions that still lack a leader.",
+        copy.display()
+    )
+}
+
+fn listed(names: &[String]) -> String {
+    match names.len() {
+        0 => "none".to_owned(),
+        1..=MAX_NAMED => names.join(", "),
+        count => format!("{} and {} more", names[..MAX_NAMED].join(", "), count - MAX_NAMED),
+    }
+}
+
+fn document(survivor: &Survivor, stranded: &Stranded) -> Value {
+    let state = &survivor.state;
+    json!({
+        "clusterId": state.image.cluster_id(),
+        "controller": survivor.id().get(),
+        "otherVoters": Value::from_iter(survivor.lost.iter().map(|id| id.get())),
+        "epoch": state.term,
+        "endOffset": state.end,
+        "lacksMetadata": survivor.is_behind,
+        "topics": state.image.topic_count(),
+        "partitions": state.image.partition_count(),
+        "needUncleanElection": stranded.unclean,
+        "withoutReplica": stranded.gone,
+        "recovered": false,
+    })
+}
+
+fn confirm(id: BrokerId) -> Result<(), Failure> {
+    eprint!("Make controller {id} the only voter? This cannot be undone. [y/N] ");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
+        return Ok(());
+    }
+    Err(Failure::new("Nothing was changed; answer y, or give --yes."))
+}

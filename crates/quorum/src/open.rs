@@ -1,0 +1,81 @@
+//! Opens this node's metadata at a start. Damaged files are set aside if other voters have the metadata.
+
+use std::io;
+use std::path::Path;
+
+use crate::log::{LogStore, Owner};
+use crate::options::QuorumOptions;
+use crate::repair::{self, Repair};
+use crate::start::METADATA_FOLDER;
+use crate::state_machine::{Machine, Published};
+use crate::types::{RaftId, StoredMembership};
+use crate::wire::invalid_data;
+
+/// The metadata on disk.
+pub(crate) struct Opened {
+    pub(crate) log: LogStore,
+    pub(crate) machine: Machine,
+    pub(crate) published: Published,
+    /// The repair that this start begins or continues.
+    pub(crate) repair: Option<Repair>,
+}
+
+/// Only errors of the kind `InvalidData` are damage. The metadata of another node or of a newer release is
+/// never set aside.
+pub(crate) async fn open(options: &QuorumOptions, me: RaftId) -> io::Result<Opened> {
+    let folder = options.metadata_dir.join(METADATA_FOLDER);
+    let damage = match open_files(options, me, &folder).await {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => error,
+        opened => return opened,
+    };
+    let host = &options.host;
+    let disk = host.disk.clone();
+    let path = folder.clone();
+    let salvaging = host.control.blocking(move || repair::salvage_membership(&*disk, &path));
+    let membership = salvaging.await?;
+    if !has_other_voters(options, me, &membership) {
+        return Err(invalid_data(format!(
+            "{damage}; this node is the only voter, so no other node can repair its metadata: put \
+             {} back from a copy",
+            folder.display()
+        )));
+    }
+    tracing::error!("the metadata of this node is damaged; check the disk: {damage}");
+    let repair = Repair::setting_aside(membership, host.clock.wall());
+    let disk = host.disk.clone();
+    let path = folder.clone();
+    host.control.blocking(move || repair.save(&*disk, &path)).await?;
+    open_files(options, me, &folder).await
+}
+
+/// The configuration decides only where no membership can be read, since the voters may have changed.
+fn has_other_voters(options: &QuorumOptions, me: RaftId, membership: &StoredMembership) -> bool {
+    if membership.log_id().is_some() {
+        return membership.voter_ids().any(|voter| voter.node != me.node);
+    }
+    options.voters.is_empty() || options.voters.iter().any(|voter| voter.id != me.node)
+}
+
+async fn open_files(options: &QuorumOptions, me: RaftId, folder: &Path) -> io::Result<Opened> {
+    let host = &options.host;
+    let disk = host.disk.clone();
+    let path = folder.to_owned();
+    let resuming = host.control.blocking(move || {
+        Repair::load(&*disk, &path)?.map(|repair| repair.move_files(&*disk, &path)).transpose()
+    });
+    let repair = resuming.await?;
+    let owner = Owner { cluster_id: options.channels.identity().cluster_id.to_string(), id: me };
+    let mut log = LogStore::open(host, folder, owner).await?;
+    let published = Published::new();
+    let machine = Machine::open(host, folder.to_owned(), log.purged(), published.clone()).await?;
+    let checkpoint_end = published.applied.borrow().last;
+    // A vote is saved before the entries of its term.
+    let written_in = log.last().max(checkpoint_end).map_or(0, |last| last.leader_id.term);
+    if log.vote().map_or(0, |vote| vote.leader_id().term) < written_in {
+        let what = format!("quorum-state in {} is missing or older than the log", folder.display());
+        return Err(invalid_data(what));
+    }
+    log.skip_to_checkpoint(checkpoint_end).await?;
+    machine.keep_spare(log.purged()).await;
+    Ok(Opened { log, machine, published, repair })
+}

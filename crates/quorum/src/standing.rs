@@ -1,0 +1,216 @@
+//! Whether this node's metadata can be trusted in an election.
+//!
+//! Raft assumes that a voter never forgets a vote or an entry. A voter whose disk went back breaks that,
+//! and cannot see it in its own files. So a controller asks the other voters after each start, until it has
+//! caught up with a leader. What it may do meanwhile depends on its [`Stage`]. `survey` does the asking.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::types::{LogId, Vote};
+
+/// After its start a voter waits this long for the other voters, before it takes part in an election
+/// without them. One of them may have entries that this voter's disk has lost.
+const START_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Clones share their state.
+#[derive(Clone)]
+pub(crate) struct Standing {
+    stage: watch::Sender<Stage>,
+    started_at: Instant,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Stage {
+    /// Nothing speaks against this node's files, and it has not caught up yet. It helps no candidate that
+    /// is behind a voter that answers. `None` until the first survey has ended.
+    Started(Option<Survey>),
+    /// This node has lost metadata. It takes no part until a survey has reached a voter of every majority
+    /// that it was in. That survey then stands in for what it has forgotten.
+    Behind(Option<Survey>),
+    /// The leader's log contradicts entries that this node has applied. It takes no part in this run.
+    Contradicted,
+    /// This node has caught up with a leader. Raft's own rules suffice.
+    Trusted,
+}
+
+/// What the other voters have answered.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Survey {
+    /// The newest entry among the voters that answered.
+    pub(crate) last: Option<LogId>,
+    /// The highest term in which one of them has voted.
+    pub(crate) term: u64,
+    /// The highest term that is known to have had a leader, also from earlier surveys.
+    pub(crate) led_term: u64,
+    pub(crate) all_answered: bool,
+    /// Every majority that includes this node also includes a voter that answered with metadata.
+    pub(crate) covers_majorities: bool,
+}
+
+/// A node that asks for votes; it may be this one.
+#[derive(Clone, Copy)]
+pub(crate) struct Candidate {
+    pub(crate) term: u64,
+    pub(crate) last: Option<LogId>,
+}
+
+impl Stage {
+    /// `is_pristine`: this node has no entry and no vote. `has_waited`: [`START_PATIENCE`] is over.
+    fn may_elect(&self, candidate: Candidate, is_pristine: bool, has_waited: bool) -> bool {
+        // Before the first leader, nothing is committed.
+        let is_first = candidate.last.is_none_or(|last| last.leader_id.term == 0);
+        match self {
+            Stage::Trusted => true,
+            Stage::Started(Some(survey)) => {
+                // A pristine voter of a quorum that has had a leader may have lost all its files.
+                let knows_enough = if is_pristine {
+                    survey.covers_majorities
+                } else {
+                    survey.all_answered || has_waited
+                };
+                (is_first || knows_enough)
+                    && candidate.last >= survey.last
+                    && candidate.term > survey.led_term
+            }
+            Stage::Behind(Some(survey)) => {
+                candidate.last >= survey.last && candidate.term > survey.term
+            }
+            Stage::Started(None) | Stage::Behind(None) | Stage::Contradicted => false,
+        }
+    }
+
+    fn may_follow(&self, term: u64) -> bool {
+        match self {
+            Stage::Trusted => true,
+            Stage::Started(Some(survey)) => term >= survey.led_term,
+            Stage::Behind(Some(survey)) => term >= survey.term,
+            Stage::Started(None) | Stage::Behind(None) | Stage::Contradicted => false,
+        }
+    }
+}
+
+impl Standing {
+    pub(crate) fn new(stage: Stage, now: Instant) -> Standing {
+        Standing { stage: watch::Sender::new(stage), started_at: now }
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Stage> {
+        self.stage.subscribe()
+    }
+
+    /// Whether this node is known to lack metadata that it had.
+    pub(crate) fn has_lost_metadata(&self) -> bool {
+        matches!(*self.stage.borrow(), Stage::Behind(_) | Stage::Contradicted)
+    }
+
+    /// Whether this node may vote for the candidate. Waits for the first survey.
+    pub(crate) async fn may_elect(&self, candidate: Candidate, is_pristine: bool) -> bool {
+        let stage = self.surveyed().await;
+        stage.may_elect(candidate, is_pristine, self.started_at.elapsed() >= START_PATIENCE)
+    }
+
+    /// Whether this node may store the entries of this leader. Waits for the first survey.
+    pub(crate) async fn may_follow(&self, leader: Vote) -> bool {
+        self.surveyed().await.may_follow(leader.leader_id().term)
+    }
+
+    async fn surveyed(&self) -> Stage {
+        let mut stages = self.stage.subscribe();
+        let surveyed = stages.wait_for(|stage| *stage != Stage::Started(None)).await;
+        surveyed.expect("this object holds the sender").clone()
+    }
+
+    /// Takes a survey that began in the stage `asked_in`.
+    pub(crate) fn note_survey(&self, asked_in: &Stage, survey: Survey) {
+        self.change(|stage| match stage {
+            _ if stage != asked_in => None,
+            Stage::Started(before) => {
+                let led_term = survey.led_term.max(before.unwrap_or_default().led_term);
+                Some(Stage::Started(Some(Survey { led_term, ..survey })))
+            }
+            Stage::Behind(None) if survey.covers_majorities => Some(Stage::Behind(Some(survey))),
+            _ => None,
+        });
+    }
+
+    /// This node's log matches the leader's up to `matched`, which includes all that is committed.
+    pub(crate) fn note_caught_up(&self, matched: Option<LogId>) {
+        self.change(|stage| match stage {
+            Stage::Started(Some(_)) => Some(Stage::Trusted),
+            Stage::Behind(Some(survey)) if matched >= survey.last => Some(Stage::Trusted),
+            _ => None,
+        });
+    }
+
+    /// This node lacks an entry that it has acknowledged. Returns whether that is news.
+    pub(crate) fn note_lost_entries(&self) -> bool {
+        self.change(|stage| {
+            matches!(stage, Stage::Started(_) | Stage::Trusted).then_some(Stage::Behind(None))
+        })
+    }
+
+    /// Returns whether the contradiction is news.
+    pub(crate) fn note_contradiction(&self) -> bool {
+        self.change(|_| Some(Stage::Contradicted))
+    }
+
+    fn change(&self, next: impl FnOnce(&Stage) -> Option<Stage>) -> bool {
+        self.stage.send_if_modified(|stage| {
+            let next = next(stage).filter(|next| next != stage);
+            next.map(|next| *stage = next).is_some()
+        })
+    }
+}
+
+/// Whether one log cannot hold both entries. Terms never fall along a log.
+pub(crate) fn contradict(one: LogId, other: LogId) -> bool {
+    let terms = one.leader_id.term.cmp(&other.leader_id.term);
+    terms.is_ne() && terms != one.index.cmp(&other.index)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::log_id;
+
+    fn survey() -> Survey {
+        Survey { last: Some(log_id(3, 20)), term: 5, led_term: 3, ..Survey::default() }
+    }
+
+    fn candidate(term: u64, index: u64) -> Candidate {
+        Candidate { term, last: Some(log_id(3, index)) }
+    }
+
+    #[test]
+    fn a_started_voter_waits_for_silent_voters_and_helps_only_the_newest_log() {
+        let stage = Stage::Started(Some(survey()));
+        assert!(!stage.may_elect(candidate(4, 20), false, false));
+        assert!(stage.may_elect(candidate(4, 20), false, true));
+        assert!(!stage.may_elect(candidate(4, 19), false, true));
+        assert!(!stage.may_elect(candidate(3, 20), false, true));
+        assert!(!stage.may_elect(candidate(4, 20), true, true));
+        assert!(stage.may_follow(3) && !stage.may_follow(2));
+    }
+
+    #[test]
+    fn a_voter_that_is_behind_takes_no_part_in_a_term_in_which_it_may_have_voted() {
+        assert!(!Stage::Behind(None).may_elect(candidate(9, 99), false, true));
+        assert!(!Stage::Behind(None).may_follow(9));
+        let stage = Stage::Behind(Some(survey()));
+        assert!(!stage.may_elect(candidate(5, 20), false, true));
+        assert!(stage.may_elect(candidate(6, 20), false, true));
+        assert!(stage.may_follow(5) && !stage.may_follow(4));
+    }
+
+    #[test]
+    fn entries_contradict_if_the_term_would_fall() {
+        assert!(contradict(log_id(3, 10), log_id(2, 10)));
+        assert!(contradict(log_id(3, 9), log_id(2, 10)));
+        assert!(contradict(log_id(2, 10), log_id(3, 9)));
+        assert!(!contradict(log_id(3, 11), log_id(2, 10)));
+        assert!(!contradict(log_id(2, 9), log_id(2, 10)));
+    }
+}

@@ -1,0 +1,85 @@
+//! The drill of `docs/operate/lost-majority.md`: two of three nodes lose their disks, and the survivor's
+//! metadata is older than its records. All records are read back, and the quorum has three voters again.
+
+use std::fs::{self, File};
+use std::ops::Range;
+use std::process::Command;
+use std::time::Duration;
+
+use millrace_testkit::{Cluster, Options, wait};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+#[test]
+fn majority_lost_for_good() {
+    let mut cluster = Cluster::start(&Options::three());
+    cluster.tool_output("topics create orders --partitions 3 --replication-factor 3").unwrap();
+    cluster.wait_in_sync("orders", MINUTE);
+    cluster.wait_voters_caught_up(MINUTE);
+    let metadata = cluster.node(1).data().join("__millrace_metadata");
+    let files = fs::read_dir(&metadata).unwrap().map(|file| file.unwrap().path());
+    let old = Vec::from_iter(files.map(|file| (fs::read(&file).unwrap(), file)));
+    // These records have leader epochs and producer ids that the old metadata does not know.
+    for (id, numbers) in [(2, 0..50), (3, 50..100)] {
+        cluster.stop(id);
+        cluster.restart(id);
+        cluster.wait_in_sync("orders", MINUTE);
+        produce(&cluster, numbers);
+    }
+    cluster.kill(2);
+    cluster.kill(3);
+    let cluster_id = cluster.cluster_id().to_owned();
+    for id in [2, 3] {
+        cluster.node_mut(id).wipe();
+        cluster.node(id).format(&cluster_id);
+        cluster.node_mut(id).start();
+    }
+    for line in ["doctor", "quorum describe --status"] {
+        wait::until("the cause to be named", MINUTE, || {
+            let said = cluster.tool_output(line).unwrap_or_else(|said| said);
+            let is_named = said.contains("controllers 2") && said.contains("run without metadata");
+            if is_named && said.contains("millrace quorum recover") { Ok(()) } else { Err(said) }
+        });
+    }
+    let refusal = recover(&cluster, "--yes").unwrap_err();
+    assert!(refusal.contains("stop"), "{refusal}");
+    (1..=3).for_each(|id| cluster.kill(id));
+    old.iter().for_each(|(content, file)| fs::write(file, content).unwrap());
+
+    let shown = recover(&cluster, "--dry-run").unwrap();
+    assert!(shown.contains("Other voters:   2, 3") && shown.contains("may be lost"), "{shown}");
+    let done = recover(&cluster, "--yes").unwrap();
+    assert!(done.contains("Controller 1 is now the only voter"), "{done}");
+    (1..=3).for_each(|id| cluster.restart(id));
+    cluster.wait_in_sync("orders", MINUTE);
+    wait::until("three voters", MINUTE, || match cluster.admin().quorum()? {
+        quorum if quorum.voters.len() == 3 => Ok(()),
+        quorum => Err(format!("{quorum:?}")),
+    });
+    cluster.wait_voters_caught_up(MINUTE);
+    produce(&cluster, 100..150);
+    cluster.kill(1);
+    produce(&cluster, 150..200);
+    let consume = "consume orders --from-beginning --max-messages 200 --timeout-ms 60000";
+    let read = cluster.tool_output(consume).unwrap();
+    let mut numbers = Vec::from_iter(read.lines().map(|line| line.parse::<u32>().unwrap()));
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(0..200));
+}
+
+/// Runs the command on node 1. Returns its output, or its errors if it fails.
+fn recover(cluster: &Cluster, option: &str) -> Result<String, String> {
+    let mut command = Command::new(cluster.tool("quorum").get_program());
+    command.args(["quorum", "recover", option, "--config"]).arg(cluster.node(1).properties_file());
+    let ended = command.output().unwrap();
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    if ended.status.success() { Ok(text(&ended.stdout)) } else { Err(text(&ended.stderr)) }
+}
+
+fn produce(cluster: &Cluster, numbers: Range<u32>) {
+    let input = cluster.folder().join("input");
+    fs::write(&input, String::from_iter(numbers.map(|n| format!("{n}:{n}\n")))).unwrap();
+    let line = "produce orders --property parse.key=true --property key.separator=:";
+    let ended = cluster.tool(line).stdin(File::open(input).unwrap()).output().unwrap();
+    assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
+}
