@@ -436,7 +436,8 @@ pub(crate) fn rebuild(
             break Some("a checksum does not match".to_owned());
         }
         if params.contradicts_mark(&header, rebuilt.end) {
-            let (offset, epoch) = (header.base_offset, header.leader_epoch);
+            let offset = header.base_offset;
+            let epoch = header.leader_epoch;
             break Some(format!("no batch of epoch {epoch} at offset {offset} was synced"));
         }
         let batch = PendingBatch { position, header, intact };

@@ -64,7 +64,10 @@ impl RecoveredEpochs {
             _ => InFile::Differs,
         };
         let offsets = header.base_offset..header.next_offset();
-        match self.runs.last_mut() {
+        // A newer batch differs from the file by right, so it is no witness for an older one.
+        let is_older = |start: Offset| start < self.current_end;
+        let last = self.runs.last_mut();
+        match last.filter(|run| is_older(run.offsets.start) == is_older(offsets.start)) {
             Some(run) if run.epoch == epoch && run.in_file == in_file => {
                 run.offsets.end = offsets.end;
                 run.is_single = false;
@@ -130,7 +133,7 @@ impl RecoveredEpochs {
         let says = |run: Option<&Run>, what| run.is_some_and(|run| run.in_file == what);
         let is_outdated = start >= self.current_end
             || says(before, InFile::Differs)
-            || says(behind, InFile::Differs);
+            || says(behind.filter(|run| run.offsets.start < self.current_end), InFile::Differs);
         run.in_file == InFile::Differs && (says(behind, InFile::Agrees) || !is_outdated)
     }
 }
