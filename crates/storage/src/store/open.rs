@@ -260,8 +260,11 @@ fn lock_directory(
     }
     let guard = crate::encryption::lock(disk, path)?;
     let root = disk.open_directory(path).doing("opening", path)?;
-    let marker = text_files::read_identity(disk, &path.join(CLEAN_SHUTDOWN))?;
-    let clean = marker.map(|text| text_files::decode_clean_shutdown(&text));
+    let clean = match text_files::read_identity(disk, &path.join(CLEAN_SHUTDOWN)) {
+        // A marker that is no text names no epoch, like any other that cannot be decoded.
+        Err(StorageError::Corrupt { .. }) => Some(None),
+        marker => marker?.map(|text| text_files::decode_clean_shutdown(&text)),
+    };
     let seal = seal::take(&folder)?;
     if clean.is_some() {
         // Removed first, so that a crash during this start does not find it.
