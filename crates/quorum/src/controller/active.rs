@@ -74,6 +74,8 @@ pub(super) struct ActiveController<'a> {
     registering: BTreeSet<BrokerId>,
     /// For each broker, the answer to the last decision on one of its heartbeats.
     queued_heartbeats: BTreeMap<BrokerId, oneshot::Receiver<DecisionResult<()>>>,
+    /// The answers to the first decisions of this term, until they have arrived.
+    bootstrapping: Vec<oneshot::Receiver<DecisionResult<()>>>,
     /// The answer to the last decision to fence.
     fencing: Option<oneshot::Receiver<DecisionResult<()>>>,
     /// The answer to the last decision to rebalance: whether it has left more to do.
@@ -104,6 +106,7 @@ impl<'a> ActiveController<'a> {
             held: Vec::new(),
             registering: BTreeSet::new(),
             queued_heartbeats: BTreeMap::new(),
+            bootstrapping: Vec::new(),
             fencing: None,
             rebalancing: None,
             last_sweep: now,
@@ -208,6 +211,7 @@ impl<'a> ActiveController<'a> {
         self.next_sweep = self.last_sweep + wait.clamp(MIN_SWEEP_INTERVAL, SWEEP_INTERVAL);
         match self.majority() {
             PeerState::Alive => {
+                self.repeat_failed_bootstrap();
                 self.fence_expired_brokers(now);
                 self.return_leaders(now);
             }
@@ -347,7 +351,7 @@ impl<'a> ActiveController<'a> {
         let random = self.member.host.random.clone();
         let cluster_id = self.member.peers.channels.identity().cluster_id.clone();
         let membership = self.member.status.borrow().membership.clone();
-        self.queue_own_decision(Priority::Urgent, move |image, _, _| {
+        let forming = self.queue_own_decision(Priority::Urgent, move |image, _, _| {
             let Bootstrap { features, settings, users } = &bootstrap;
             let decision = decide::bootstrap(image, &cluster_id, features, settings, users);
             if let Err(refusal) = &decision.reply {
@@ -356,10 +360,26 @@ impl<'a> ActiveController<'a> {
             let voters = membership.voter_ids().map(|voter| voter.node).collect();
             decision.with_first_voters(voters).with_decoy_key(image, || random.uuid()).map(drop)
         });
+        self.bootstrapping = vec![forming];
         if let Some(registration) = self.member.options.registration.clone() {
-            self.queue_own_decision(Priority::Urgent, move |image, _, _| {
+            let registering = self.queue_own_decision(Priority::Urgent, move |image, _, _| {
                 decide::register_controller(image, &registration).map(drop)
             });
+            self.bootstrapping.push(registering);
+        }
+    }
+
+    /// A write fails if the majority is silent for a moment, and the term may outlast that. A cluster
+    /// without its first records would run without its settings, users and features.
+    fn repeat_failed_bootstrap(&mut self) {
+        let mut has_failed = false;
+        self.bootstrapping.retain_mut(|answer| {
+            let answer = answer.try_recv();
+            has_failed |= matches!(answer, Ok(Err(_)) | Err(TryRecvError::Closed));
+            matches!(answer, Err(TryRecvError::Empty))
+        });
+        if has_failed {
+            self.bootstrap_cluster();
         }
     }
 
