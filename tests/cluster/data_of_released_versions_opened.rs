@@ -5,6 +5,7 @@
 //! Format 3 has `metadata.version` 4.4-IV2, and an ACL for a range of addresses.
 //! Format 4 has dormant replicas in a replica table.
 //! Format 5 has a tier, an erasure and encrypted files.
+//! Format 6 has a seal, the marks of its logs, and level 6 of `millrace.records.version`.
 
 mod tiered;
 
