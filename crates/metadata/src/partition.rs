@@ -172,6 +172,15 @@ impl SharedState {
         self.leader.is_some_and(|leader| self.doubts.unverified.contains(&leader))
     }
 
+    /// Whether the ISR has a member that may commit records. Its only member may be unverified (rule 26).
+    pub(crate) fn has_verified_isr(&self) -> bool {
+        match self.isr[..] {
+            [] => false,
+            [only] => !self.doubts.unverified.contains(&only),
+            _ => true,
+        }
+    }
+
     /// Whether the partition may lose its leader or an ISR member with `broker`'s replica.
     pub(crate) fn depends_on(&self, broker: BrokerId) -> bool {
         self.isr.contains(&broker) || (self.has_unverified_leader() && self.elr.contains(&broker))

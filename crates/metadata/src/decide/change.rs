@@ -36,8 +36,8 @@ pub(super) struct Change<'a> {
     /// A replica that restarts empty, and its new directory.
     moved: Option<(BrokerId, DirectoryId)>,
     pub election: Election,
-    /// `min.insync.replicas` changed, which invalidates the ELR (rule 12). If the ISR is empty, the
-    /// ELR stays, because the high watermark cannot move under either value.
+    /// `min.insync.replicas` changed, which invalidates the ELR (rule 12). If the ISR is empty or
+    /// unverified, the ELR stays, because the high watermark cannot move under either value.
     pub forget_elr: bool,
     /// Raises the leader epoch even if the leader stays.
     pub new_epoch: bool,
@@ -100,7 +100,10 @@ impl<'a> Change<'a> {
     /// are as a clean stop left them (rule 26).
     pub fn restarted(&mut self, broker: BrokerId, is_proved: bool) {
         self.without(broker);
-        if !is_proved && self.image.verifies_replicas() && !Planted::RestartTrusted.is_here() {
+        if Planted::RestartTrusted.is_here() {
+            return;
+        }
+        if !is_proved && self.image.verifies_replicas() {
             self.next.doubts.unverified.push(broker);
         }
     }
@@ -168,19 +171,20 @@ impl<'a> Change<'a> {
     fn settle_elr(&mut self) {
         let min_insync = self.min_insync(&self.next);
         let forget = self.forget_elr || min_insync != self.min_insync(self.before);
-        let known = if forget && !self.next.isr.is_empty() { &[] } else { &self.before.elr[..] };
+        let can_commit = self.next.has_verified_isr();
+        let known = if forget && can_commit { &[] } else { &self.before.elr[..] };
         let eligible = |broker: &BrokerId| {
             (known.contains(broker) || self.before.isr.contains(broker))
                 && !self.next.isr.contains(broker)
                 && self.distrusted != Some(*broker)
         };
         let elr: Vec<_> = self.next.replicas.iter().copied().filter(eligible).collect();
-        let needed = self.next.isr.len() < min_insync;
+        let needed = self.next.isr.len() < min_insync || !can_commit;
         self.next.elr = if needed { elr } else { Vec::new() };
     }
 
     /// Rule 26: a replica is verified once it is in sync with another one, or no other member of ISR or
-    /// ELR is left to compare it with.
+    /// ELR is left to compare it with. A verified ISR of `min.insync.replicas` needs no ELR.
     fn settle_doubts(&mut self) {
         let next = &mut self.next;
         let usable = next.isr_and_elr().filter(|member| !next.doubts.unusable.contains(member));
@@ -188,6 +192,10 @@ impl<'a> Change<'a> {
         let SharedState { doubts, isr, elr, replicas, .. } = next;
         doubts.unverified.retain(|one| can_compare && (elr.contains(one) || *isr == [*one]));
         doubts.order_by(replicas);
+        if self.next.has_verified_isr() && self.next.isr.len() >= self.min_insync(&self.next) {
+            self.next.elr.clear();
+            self.next.doubts.unverified.clear();
+        }
     }
 
     /// Rule 11: picks the leader from the ISR, else from the ELR, else uncleanly. A leader from
@@ -197,19 +205,23 @@ impl<'a> Change<'a> {
             let is_in_sync = self.next.isr.contains(&claimant);
             return Some(if is_in_sync { claimant } else { self.promote(claimant) });
         }
-        if self.replaces_damaged_leader() {
+        if self.overrules_doubted_leader() {
             return self.elect_unclean();
         }
         self.leader_from_isr().or_else(|| self.elect_from_elr()).or_else(|| self.elect_unclean())
     }
 
-    /// Rule 30: whether an ordered unclean election finds a damaged leader, and a sound replica beside it.
-    pub fn replaces_damaged_leader(&self) -> bool {
+    /// Whether an unclean election is ordered for a leader that may not serve all records: one that is
+    /// unverified (rule 27), or one that is damaged and has a sound replica beside it (rule 30).
+    pub fn overrules_doubted_leader(&self) -> bool {
         let is_damaged = |broker: &BrokerId| self.next.doubts.damaged.contains(broker);
         let is_successor = |broker: &BrokerId| self.can_lead(*broker) && !is_damaged(broker);
+        let is_replaceable = || {
+            self.before.leader.as_ref().is_some_and(is_damaged)
+                && self.next.replicas.iter().any(is_successor)
+        };
         self.election == Election::Unclean
-            && self.before.leader.as_ref().is_some_and(is_damaged)
-            && self.next.replicas.iter().any(is_successor)
+            && (self.before.has_unverified_leader() || is_replaceable())
     }
 
     /// Rule 26: an unverified replica leads only while another member can be compared with it, and no
@@ -246,9 +258,6 @@ impl<'a> Change<'a> {
         let former = std::mem::replace(&mut self.next.isr, vec![leader]);
         self.next.elr.retain(|member| *member != leader);
         self.next.elr.extend(former.into_iter().filter(|member| self.distrusted != Some(*member)));
-        if self.min_insync(&self.next) <= 1 {
-            self.next.elr.clear();
-        }
         self.settle_doubts();
         leader
     }
@@ -264,6 +273,7 @@ impl<'a> Change<'a> {
             if let Some(broker) = self.image.broker(*replica).filter(|b| !b.has_online(*directory))
             {
                 *directory = broker.default_directory();
+                self.next.doubts.forget_damage(*replica);
             }
         }
         Some(leader)

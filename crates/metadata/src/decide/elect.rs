@@ -28,8 +28,8 @@ pub struct ElectionOutcome {
 }
 
 /// Elects leaders for the named partitions. If `partitions` is `None`, it covers all partitions and
-/// leaves those that need no election out of the reply. An unclean election replaces a damaged leader
-/// only in a partition that is named.
+/// leaves those that need no election out of the reply. An unclean election overrules a damaged or
+/// unverified leader only in a partition that is named.
 ///
 /// Codes: UNKNOWN_TOPIC_OR_PARTITION, ELECTION_NOT_NEEDED, PREFERRED_LEADER_NOT_AVAILABLE,
 /// ELIGIBLE_LEADERS_NOT_AVAILABLE.
@@ -70,8 +70,8 @@ impl Draft {
         };
         let mut unclean = Change::of(&self.image, id);
         unclean.election = Election::Unclean;
-        let replaces_damaged = kind == ElectionKind::Unclean && unclean.replaces_damaged_leader();
-        if kind.is_satisfied(partition) && !replaces_damaged {
+        let is_overruled = kind == ElectionKind::Unclean && unclean.overrules_doubted_leader();
+        if kind.is_satisfied(partition) && !is_overruled {
             let why = "Leader election not needed for topic partition.";
             return refuse(ErrorCode::ElectionNotNeeded, why);
         }

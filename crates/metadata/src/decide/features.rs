@@ -89,6 +89,8 @@ fn check(image: &Image, local: BrokerId, update: &FeatureUpdate) -> Result<(), S
         check_node(format!("Controller {}", controller.id), &controller.features, update)?;
     }
     let why = match update.kind {
+        // Each level of this feature includes the lower ones, and a new cluster begins at the highest.
+        UpgradeKind::Upgrade if update.name == RECORDS_FEATURE => return Ok(()),
         UpgradeKind::Upgrade if update.level < present => {
             "Can't downgrade the version of this feature without setting the upgrade type to \
              either safe or unsafe downgrade."

@@ -59,7 +59,7 @@ impl Image {
         rule(subset(&p.adding) && subset(&p.removing), "it adds and removes only replicas")?;
         rule(p.replicas.iter().any(|b| !p.removing.contains(b)), "it keeps a replica")?;
         rule(!p.isr.iter().any(|b| p.elr.contains(b)), "ISR and ELR are disjoint")?;
-        let under_min = p.isr.len() < self.min_insync_of(p);
+        let under_min = p.isr.len() < self.min_insync_of(p) || !p.has_verified_isr();
         rule(p.elr.is_empty() || under_min, "an ISR of min.insync.replicas has no ELR beside it")?;
         let fenced = |b: &BrokerId| self.broker(*b).is_none_or(|b| b.fenced);
         rule(p.isr.len() < 2 || !p.isr.iter().any(fenced), "only the last ISR member is fenced")?;

@@ -40,7 +40,19 @@ fn two_unverified_members_verify_each_other_and_no_other_replica_does() {
     check(STOPPED, both, waiting);
     check(STOPPED, &format!("{both}; join 1"), waiting);
     check(STOPPED, &format!("{both}; join 2"), "1,2,3 isr 3,2 leader 3 epoch 1");
+    let overruled = "1,2,3 isr 3 leader 3 epoch 1 recovering";
+    check(STOPPED, &format!("{both}; order-named"), overruled);
     check(STOPPED, &format!("{both}; fence 2"), "1,2,3 isr 3 elr 2 epoch 2 unverified 2,3");
+}
+
+#[test]
+fn another_minimum_verifies_no_replica() {
+    for minimum in [1, 3] {
+        let events = format!("crash 3; beat 3; min.insync.replicas={minimum}");
+        check(STOPPED, &events, "1,2,3 isr 3 elr 2 epoch 0 unverified 3");
+        let events = format!("{events}; crash 2; beat 2; join 2");
+        check(STOPPED, &events, "1,2,3 isr 3,2 leader 3 epoch 1");
+    }
 }
 
 #[test]

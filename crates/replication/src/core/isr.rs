@@ -30,7 +30,8 @@ impl Core {
         let RoleState::Leader(leader) = &mut self.state else {
             return;
         };
-        if leader.phase == Phase::Preparing || !self.view.shows(self.me) {
+        let may_commit = leader.phase == Phase::Prepared && !leader.image.is_unverified;
+        if !may_commit || !self.view.shows(self.me) {
             return;
         }
         let mut enough_in_sync = leader.image.isr.len() >= leader.image.min_isr;

@@ -46,9 +46,11 @@ impl Core {
             return false;
         }
         let loses_committed = self.high_watermark > differs_from.min(leader.log_end);
+        if Planted::ObeysUnverifiedLeader.is_here() {
+            return loses_committed;
+        }
         // After a crash the high watermark is some seconds old. So the longer log wins too.
-        let is_ahead = leader.is_unverified && is_ahead_of(&leader, log);
-        loses_committed || (is_ahead && !Planted::ObeysUnverifiedLeader.is_here())
+        loses_committed || (leader.is_unverified && is_ahead_of(&leader, log))
     }
 
     /// Asks the controller for the leadership, and keeps the log. If the claim is refused or lost, the

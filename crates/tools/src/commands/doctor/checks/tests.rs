@@ -83,7 +83,7 @@ fn a_missing_replica_is_blamed_on_one_cause() {
         partition.isr = vec![];
         partition.eligible = vec![BrokerId(3)];
     });
-    check("Critical no-leader, Critical broker-down", "start broker 3", |facts| {
+    check("Critical broker-down, Critical no-leader", "start broker 3", |facts| {
         kill(facts, 3);
         let partition = first(facts);
         partition.leader = None;
