@@ -236,10 +236,11 @@ fn a_replica_that_lacks_its_first_records_is_no_source() {
     }
     let whole = segments(&cluster, 3, "one");
     remove(&mut cluster, 1, &[("one", 3)]);
-    // After a crash, a broker takes a missing first segment for deleted.
+    // With a start mark, a broker takes a missing first segment for deleted.
     cluster.kill(2);
-    let first = cluster.node(2).partition("one-0").join(format!("{:020}.log", 0));
-    fs::remove_file(first).expect("the segment exists");
+    let folder = cluster.node(2).partition("one-0");
+    fs::remove_file(folder.join(format!("{:020}.log", 0))).expect("the segment exists");
+    fs::write(folder.join(format!("{:020}.start", 1)), "").expect("the folder exists");
     cluster.restart(2);
     cluster.wait_in_sync("one", MINUTE);
     lead(&cluster, "one", [1, 2, 3]);

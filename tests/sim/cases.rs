@@ -131,6 +131,7 @@ const REGRESSIONS: &[(u64, &str)] = &[
     (2_002_612_280_000_183, "deleted records came back after a checkpoint had rotted"),
     (2_002_612_280_000_247, "records came back without epochs after a checkpoint had rotted"),
     (2_002_612_280_000_288, "an in-sync replica began anew before offsets that it had deleted"),
+    (2_001_798_570_682_159, "a wake took deleted segments that its row had counted for lost ones"),
     (2_002_612_281_030_033, "a broker stopped before it had deleted the log of a deleted topic"),
 ];
 const OUT_OF_ORDER: &str =

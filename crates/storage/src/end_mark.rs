@@ -9,12 +9,9 @@
 //! The name ends in `.deleted`, so Kafka and older releases remove it when they open the log. A mark
 //! that exists is therefore current. Without one, recovery checks less.
 
-use millrace_host::disk::OpenMode;
 use millrace_model::{LeaderEpoch, Offset};
 
 use crate::batch::Header;
-use crate::error::{IfExists, StorageError};
-use crate::log::{Log, LogState};
 
 const PREFIX: &str = ".millrace-end.";
 const SUFFIX: &str = ".deleted";
@@ -26,18 +23,10 @@ pub(crate) struct EndMark {
     pub(crate) epoch: LeaderEpoch,
     pub(crate) epoch_start: Offset,
     /// No batch that follows a gap reaches beyond this offset.
-    gaps_end: Offset,
+    pub(crate) gaps_end: Offset,
 }
 
 impl EndMark {
-    /// The mark for all batches of a log, written or not.
-    pub(crate) fn of(state: &LogState) -> EndMark {
-        let mut entries = state.epochs.entries().iter();
-        let newest = entries.rfind(|(_, start)| *start < state.log_end).copied();
-        let (epoch, epoch_start) = newest.unwrap_or((LeaderEpoch::NONE, Offset(i64::MAX)));
-        EndMark { epoch, epoch_start, gaps_end: state.gaps_end }
-    }
-
     /// The mark with this file name; `None` for any other name.
     pub(crate) fn parse(name: &str) -> Option<EndMark> {
         let mut numbers = name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.split('.');
@@ -69,38 +58,4 @@ impl EndMark {
 /// Whether a file is what remains of a deleted segment.
 pub(crate) fn is_deleted_segment(name: &str) -> bool {
     name.ends_with(SUFFIX) && !name.starts_with(PREFIX)
-}
-
-/// Only the writer changes the mark.
-impl Log {
-    /// Gives the folder this mark. The next sync of the log covers it.
-    pub(crate) fn write_end_mark(&self, mark: EndMark) -> Result<(), StorageError> {
-        let folder = self.folder();
-        let before = self.state().end_mark;
-        let rename = |before: EndMark| folder.rename(&before.name(), &mark.name()).if_exists();
-        if before.map(rename).transpose()?.flatten().is_none() {
-            folder.open(&mark.name(), OpenMode::Create)?;
-        }
-        let mut state = self.state();
-        state.end_mark = Some(mark);
-        state.unsynced_dir_entries = true;
-        Ok(())
-    }
-
-    /// Allows gaps up to `end`, before compaction leaves them.
-    pub(crate) fn allow_gaps(&self, end: Offset) -> Result<(), StorageError> {
-        let mut state = self.state();
-        state.gaps_end = state.gaps_end.max(end);
-        let outdated = state.end_mark.filter(|mark| mark.gaps_end < end);
-        drop(state);
-        outdated.map_or(Ok(()), |mark| self.write_end_mark(EndMark { gaps_end: end, ..mark }))
-    }
-
-    /// Removes the mark of a log that is about to sleep. Its row is the witness then.
-    pub(crate) fn remove_end_mark(&self) -> Result<(), StorageError> {
-        let Some(mark) = self.state().end_mark else { return Ok(()) };
-        self.folder().remove(&mark.name())?;
-        self.state().end_mark = None;
-        Ok(())
-    }
 }

@@ -123,7 +123,7 @@ impl SegmentIndex {
     }
 
     /// Notes the next batch, which begins at relative offset `first`. It gets its entry if that
-    /// `is_due`. The batches on both sides of a gap always get theirs; see [`crate::offset_check`].
+    /// `is_due`. The batches on both sides of a gap always get theirs; see [`crate::log::offset_check`].
     pub(crate) fn add_batch(&mut self, first: u32, entry: OffsetEntry, is_due: bool) {
         let follows_gap = first > self.last_batch.map_or(0, |(last, _)| last.offset + 1);
         if let Some((last, false)) = self.last_batch.filter(|_| follows_gap) {

@@ -61,7 +61,6 @@ mod log;
 mod log_loader;
 mod meta;
 mod names;
-mod offset_check;
 mod open_files;
 mod producers;
 mod read_plan;

@@ -17,7 +17,7 @@ use std::path::Path;
 use bytes::Bytes;
 use millrace_host::disk::OpenMode;
 use millrace_host::{Disk, disk};
-use millrace_model::{BrokerEpoch, LeaderEpoch, Offset, TopicId, TopicName};
+use millrace_model::{BrokerEpoch, LeaderEpoch, Offset, PartitionId, TopicId, TopicName};
 
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::files::{Folder, read_whole};
@@ -287,11 +287,28 @@ pub(crate) fn decode_epochs(text: &str) -> Result<Vec<(LeaderEpoch, Offset)>, St
     entries.collect()
 }
 
-pub(crate) fn encode_partition_metadata(topic: TopicId) -> String {
+pub(crate) fn encode_partition_metadata(id: PartitionId) -> String {
     // Kafka reads two lines.
-    let text = format!("version: 0\ntopic_id: {topic}\n");
+    let text = format!("version: 0\ntopic_id: {}\n{}", id.topic, index_tag(id.index));
     let checksum = checksum(&text);
     text + &checksum
+}
+
+/// The lowest 16 bits of a partition's number. The topic id alone would let the folder of one partition
+/// pass for that of another.
+fn index_tag(index: i32) -> String {
+    in_white_space(index.cast_unsigned(), u16::BITS)
+}
+
+/// Like [`decode_partition_metadata`], for the folder of partition `index`. The files of Kafka and of
+/// older releases name no partition.
+pub(crate) fn decode_identity_of(index: i32, text: &str) -> Result<TopicId, String> {
+    let topic = decode_partition_metadata(text)?;
+    let tag = verify_text(text)?.split('\n').nth(2).filter(|_| has_checksum(text));
+    if tag.is_some_and(|tag| !tag.is_empty() && tag != index_tag(index)) {
+        return Err("the folder is that of another partition of its topic".to_owned());
+    }
+    Ok(topic)
 }
 
 pub(crate) fn decode_partition_metadata(text: &str) -> Result<TopicId, String> {
@@ -392,14 +409,23 @@ mod tests {
             check(&encode_offsets([(&name, Offset(offset), None)].into_iter()), decode_offsets);
         }
         let id = "Tt6qvHRxQMuVfnceAfvNnw".parse().unwrap();
-        check(&encode_partition_metadata(id), decode_partition_metadata);
+        check(
+            &encode_partition_metadata(PartitionId { topic: id, index: 3 }),
+            decode_partition_metadata,
+        );
     }
 
     #[test]
     fn identities_are_written_as_kafka_does() {
         let text = "version: 0\ntopic_id: Tt6qvHRxQMuVfnceAfvNnw";
         let id = decode_partition_metadata(text).unwrap();
-        assert_eq!(encode_partition_metadata(id).trim_end(), text);
+        let written = encode_partition_metadata(PartitionId { topic: id, index: 3 });
+        assert_eq!(written.trim_end(), text);
+        assert_eq!(decode_identity_of(3, &written), Ok(id));
+        assert!(decode_identity_of(2, &written).is_err());
+        let older = format!("{text}\n{}", checksum(&format!("{text}\n")));
+        assert_eq!(decode_identity_of(2, &older), Ok(id));
+        assert_eq!(decode_identity_of(2, text), Ok(id));
         assert!(decode_partition_metadata("version: 1\ntopic_id: x").is_err());
         assert!(decode_partition_metadata("version: 0\n").is_err());
 

@@ -129,6 +129,19 @@ async fn check_flipped_epoch(epochs: [i32; 7], stop: Stop, batch: i64, wrong: i3
     let flip = |machine: &Machine| overwrite(machine, batch, EPOCH, &wrong.to_be_bytes());
     let machine = restart(machine, stop, flip).await;
     let log = machine.wake(0).await.unwrap();
+    // Behind the checkpoints, only the newest epoch has a witness. An earlier one is checked for its order.
+    let lacks_witness = stop == Stop::EarlyKill && batch == 5 && epochs[5] < epochs[6];
+    if lacks_witness && log.bounds().log_end > Offset(15) {
+        if !(epochs[4]..=epochs[6]).contains(&wrong) {
+            return expect(&machine, &epochs, Some(batch), &case).await;
+        }
+        assert_eq!(
+            (log.bounds().log_end, log.last_epoch()),
+            (Offset(21), LeaderEpoch(4)),
+            "{case}"
+        );
+        return assert_eq!(read(&machine, &log, 6).await.unwrap(), stored(18, 4), "{case}");
+    }
     if stop == Stop::EarlyKill && batch >= 5 {
         // Behind the checkpoints, damage counts as a torn end.
         return expect(&machine, &epochs[..batch as usize], None, &case).await;

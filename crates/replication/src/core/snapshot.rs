@@ -110,8 +110,12 @@ impl Core {
     /// Whether this is a follower outside the ISR that has copied nothing yet. Its offsets say nothing
     /// about the partition.
     pub fn awaits_first_records(&self) -> bool {
+        self.follows_from_outside() && self.bounds.log_start == self.bounds.log_end
+    }
+
+    /// Whether this is a follower outside ISR and ELR.
+    pub fn follows_from_outside(&self) -> bool {
         matches!(&self.state, RoleState::Follower(follower) if !follower.image.in_isr_or_elr)
-            && self.bounds.log_start == self.bounds.log_end
     }
 
     /// The last stable offset, if the oldest transaction without a committed marker begins at

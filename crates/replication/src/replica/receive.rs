@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use millrace_host::{HeldWakeups, log_limited};
 use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, Planted};
+use millrace_protocol::batch::BatchHeader;
 use millrace_rpc::proto::replication as proto;
 
 use super::{Actions, Replica};
@@ -112,6 +113,13 @@ impl Replica {
                 if let Some(first) = across_start {
                     inner.first_batches = Some(self.log().without_erased(first.clone()));
                     return inner.core.restart_with_batch(fx);
+                }
+                let first = batches.first().and_then(|batch| BatchHeader::parse(batch).ok());
+                let ends_within_batch = first.is_some_and(|first| first.base_offset < base);
+                // A member of ISR or ELR keeps its log, since the leader's may be the wrong one.
+                if ends_within_batch && inner.core.follows_from_outside() {
+                    self.log().distrust_all();
+                    return inner.core.append_failed(fx);
                 }
                 let appended = batches.into_iter().try_fold(base, |base, batch| {
                     self.log().append_as_follower(base, batch).map(|bounds| bounds.log_end)

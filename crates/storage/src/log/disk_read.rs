@@ -10,8 +10,8 @@ use super::segment_search::{Joint, Searched, SegmentSearch};
 use super::{Log, LogMode, ReadHint};
 use crate::batch::{self, HEADER_BYTES};
 use crate::error::{ReadError, StorageError};
+use crate::log::offset_check::OffsetCheck;
 use crate::names::FileKind;
-use crate::offset_check::OffsetCheck;
 use crate::read_plan::FileRange;
 use crate::scan::{Scanner, Step};
 use crate::tail;
@@ -52,7 +52,12 @@ impl DiskRead {
     /// index too, which may wait for the disk.
     pub(crate) fn load_verified_from_page_cache(&self) -> Option<Bytes> {
         let read = self.read_page_cache()?;
-        (!self.touches_gap(&read) && self.is_intact(&read)).then(|| self.accept(read))
+        let mut needs_index = self.touches_gap(&read);
+        // An old position looks like a gap, so that check would hide the planted bug.
+        if Planted::OldPositionInNewFile.is_here() {
+            needs_index = false;
+        }
+        (!needs_index && self.is_intact(&read)).then(|| self.accept(read))
     }
 
     /// Reads batches; may wait for the disk. `None` if no whole batch is within the bounds.

@@ -135,7 +135,7 @@ impl Log {
         label: &StrayLabel,
     ) -> Result<(), StorageError> {
         folder.disk.create_directories(&folder.path).doing("making", &folder.path)?;
-        let identity = text_files::encode_partition_metadata(self.id.topic);
+        let identity = text_files::encode_partition_metadata(self.id);
         folder.write(PARTITION_METADATA, identity.into())?.sync()?;
         label.write(folder)?.sync()?;
         for (place, part) in parts.iter().enumerate() {

@@ -262,7 +262,7 @@ impl StoreInner {
     /// Makes the files of a new log.
     fn make(&self, folder: &Arc<Folder>, job: &CreateLog) -> Result<LogState, StorageError> {
         folder.disk.create_directories(&folder.path).doing("making", &folder.path)?;
-        let identity = text_files::encode_partition_metadata(job.id.topic);
+        let identity = text_files::encode_partition_metadata(job.id);
         folder.open(PARTITION_METADATA, OpenMode::CreateNew)?.write_at(identity.into(), 0)?;
         folder.open(&names::file(Offset::ZERO, FileKind::Log), OpenMode::CreateNew)?;
         let settings = Arc::new(job.settings.clone());

@@ -16,8 +16,7 @@ use super::moving::Moves;
 use super::recovery::{self, RecoveredLogs};
 use super::{
     DirectoryState, OpenDirectory, RecoveryReport, Store, StoreInner, maintenance, metrics, scrub,
-    seal,
-    twins,
+    seal, twins,
 };
 use crate::agenda::Agenda;
 use crate::checkpoint_contents::CheckpointContents;

@@ -227,7 +227,7 @@ pub(super) fn open_at(
     let identity = folder.path.join(PARTITION_METADATA);
     let text = text_files::read_identity(folder.disk.as_ref(), &identity)?;
     let topic = text.as_deref().ok_or_else(|| "it is missing".to_owned());
-    let id = match topic.and_then(text_files::decode_partition_metadata) {
+    let id = match topic.and_then(|text| text_files::decode_identity_of(key.1, text)) {
         Ok(topic) => PartitionId { topic, index: key.1 },
         Err(_) if may_begin_anew(params, folder, checkpoint)? => {
             if checkpoint.has_records() {

@@ -116,7 +116,11 @@ fn contradiction(loaded: &LoadedLog, row: &Row) -> Option<String> {
     let state = &loaded.state;
     let end = state.log_end;
     let size = size_of(loaded);
+    // A row also counts the segments before its log start that retention has not removed yet.
+    let had_deleted_segments =
+        end == row.log_end && state.live_segments().len() < row.segments as usize;
     let explains_size = end > row.log_end
+        || had_deleted_segments
         || state.log_start > row.log_start
         || !loaded.suspects.is_empty()
         || state.segments.iter().any(|segment| segment.ends_early);

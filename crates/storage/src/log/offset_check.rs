@@ -50,7 +50,8 @@ impl OffsetCheck {
         segment: &SegmentView,
         (position, header): BatchAt,
     ) -> Option<Shifted> {
-        let end = self.waiting.map_or(segment.base(), |((_, before), _)| before.next_offset());
+        let end =
+            self.waiting.map_or_else(|| segment.base(), |((_, before), _)| before.next_offset());
         let shifted = self.finish(log, segment, header.base_offset);
         self.waiting = Some(((position, header), end));
         shifted

@@ -1,11 +1,32 @@
-//! Finds leader epochs in a log that no leader has had yet.
+//! Damage that only the cluster can show: leader epochs that no leader has had yet, and batches that the
+//! leader does not have.
 
 use millrace_model::LeaderEpoch;
 
 use super::{Log, LogMode};
 use crate::damaged_ranges::DamagedRange;
+use crate::segment_view::SegmentView;
 
 impl Log {
+    /// Calls the whole log damaged, since its batches end at other offsets than the leader's. Its files
+    /// are then those of another log, such as a former topic of the same name.
+    pub fn distrust_all(&self) {
+        let mut state = self.state();
+        if state.mode != LogMode::Open || state.log_start >= state.written_end {
+            return;
+        }
+        let view = state.view(state.floor(state.log_start));
+        let segment = view.base();
+        state.damages.set(segment, vec![whole(&view)]);
+        drop(state);
+        tracing::error!(
+            partition = %self.id, topic = %self.topic,
+            "the batches of this log are not those of the leader, so the log is damaged; check whether its files were replaced"
+        );
+        let log = self.arc();
+        self.context.host.tasks.spawn(async move { log.context.options.events.damaged(log.id) });
+    }
+
     /// Removes the epochs above `current`, the partition's leader epoch in metadata that is not older
     /// than the log. The log is damaged from their first batch on. [`Log::start_epoch`] calls this.
     pub fn limit_epochs(&self, current: LeaderEpoch) {
@@ -27,9 +48,7 @@ impl Log {
         let place = state.floor(start);
         let view = state.view(place);
         let segment = view.base();
-        let whole =
-            DamagedRange { from: segment, to: view.end, segment, position: 0, resume: view.size };
-        state.damages.set(segment, vec![whole]);
+        state.damages.set(segment, vec![whole(&view)]);
         let suspects = Vec::from_iter(state.segments[place..].iter().map(|suspect| suspect.base));
         drop(state);
         tracing::error!(
@@ -44,4 +63,9 @@ impl Log {
             log.context.options.events.damaged(log.id);
         });
     }
+}
+
+fn whole(view: &SegmentView) -> DamagedRange {
+    let segment = view.base();
+    DamagedRange { from: segment, to: view.end, segment, position: 0, resume: view.size }
 }
