@@ -59,11 +59,10 @@ impl Formation {
             }
             if self.lacks_leader() {
                 let mut hellos = discovery::search(&self.member).await;
-                // A node whose id has passed to another directory stays outside.
-                let takes_id =
-                    |id: &RaftId| id.node == now.me.node && *id != RaftId::vacancy(id.node);
-                let is_free = |hello: &Hello| !hello.members.iter().any(takes_id);
-                hellos.retain(|hello| !hello.members.is_empty() && is_free(hello));
+                // This node's id may have passed to another directory while its disk was not mounted.
+                // The leader refuses the join if that directory's node runs.
+                hellos
+                    .retain(|hello| !hello.members.is_empty() && !hello.members.contains(&now.me));
                 self.join(&hellos).await;
             }
         }

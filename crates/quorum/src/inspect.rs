@@ -13,8 +13,8 @@ use prost::Message;
 
 use crate::checkpoint;
 use crate::log::segment;
+use crate::options::METADATA_FOLDER;
 use crate::sealing::{Kind, Sealing};
-use crate::start::METADATA_FOLDER;
 use crate::types::{Payload, RaftId, Snapshot};
 use crate::wire::{self, invalid_data};
 

@@ -79,9 +79,10 @@ pub use self::convert::convert;
 pub use self::describe::{QuorumDescription, ReplicaProgress};
 pub use self::error::{ControllerRequestError, DecideError, ForwardError, QuorumError};
 pub use self::metrics::{DecisionMetrics, QuorumMetrics};
-pub use self::options::{Balance, Bootstrap, ForwardHandler, Forwarded, QuorumOptions, Timing};
+pub use self::options::{
+    Balance, Bootstrap, ForwardHandler, Forwarded, METADATA_FOLDER, QuorumOptions, Timing,
+};
 pub use self::recover::Survivor;
-pub use self::start::METADATA_FOLDER;
 pub use self::types::RaftId;
 pub use self::voters::VoterChange;
 

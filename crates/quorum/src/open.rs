@@ -4,9 +4,8 @@ use std::io;
 use std::path::Path;
 
 use crate::log::{LogStore, Owner};
-use crate::options::QuorumOptions;
+use crate::options::{METADATA_FOLDER, QuorumOptions};
 use crate::repair::{self, Repair};
-use crate::start::METADATA_FOLDER;
 use crate::state_machine::{Machine, Published};
 use crate::types::{RaftId, StoredMembership};
 use crate::wire::invalid_data;

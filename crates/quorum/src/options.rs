@@ -14,6 +14,9 @@ use millrace_rpc::PeerChannels;
 
 use crate::error::ForwardError;
 
+/// The quorum's directory within the metadata directory.
+pub const METADATA_FOLDER: &str = "__millrace_metadata";
+
 /// Everything that [`crate::Quorum::start`] needs; this node's identity is that of `channels`.
 pub struct QuorumOptions {
     /// `controller.quorum.voters`, or the initial controllers of a formatted quorum.

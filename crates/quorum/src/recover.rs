@@ -15,8 +15,8 @@ use millrace_model::{BrokerId, ImageVersion, Timestamp};
 use crate::checkpoint::{self, Source};
 use crate::inspect::{self, StoredImage};
 use crate::log::QuorumState;
+use crate::options::METADATA_FOLDER;
 use crate::repair::{self, Repair};
-use crate::start::METADATA_FOLDER;
 use crate::types::{Membership, RaftId, Snapshot, SnapshotMeta, StoredMembership, Vote, log_id};
 use crate::wire::invalid_data;
 

@@ -21,9 +21,6 @@ use crate::{
     describe, discovery, membership, own_voter, quorum_status, survey, tick_control,
 };
 
-/// The quorum's directory within the metadata directory.
-pub const METADATA_FOLDER: &str = "__millrace_metadata";
-
 /// Commits that may wait for the state machine. Beyond them openraft waits too, and answers no heartbeat. A
 /// node that applies slowly or loads a large snapshot stays below this for minutes.
 const MAX_WAITING_APPLIES: u64 = 65_536;

@@ -15,9 +15,9 @@ use millrace_rpc::proto::raft::raft_client::RaftClient;
 
 use crate::hello::Hello;
 use crate::member::Member;
+use crate::options::METADATA_FOLDER;
 use crate::repair::Repair;
 use crate::standing::{Stage, Survey};
-use crate::start::METADATA_FOLDER;
 use crate::types::{LogId, RaftId, StoredMembership, Vote};
 use crate::{discovery, wire};
 
