@@ -71,15 +71,17 @@ fn majority_lost_for_good() {
 fn recover(cluster: &Cluster, option: &str) -> Result<String, String> {
     let mut command = Command::new(cluster.tool("quorum").get_program());
     command.args(["quorum", "recover", option, "--config"]).arg(cluster.node(1).properties_file());
-    let ended = command.output().unwrap();
+    let ended = command.output().expect("the binary runs");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if ended.status.success() { Ok(text(&ended.stdout)) } else { Err(text(&ended.stderr)) }
 }
 
 fn produce(cluster: &Cluster, numbers: Range<u32>) {
     let input = cluster.folder().join("input");
-    fs::write(&input, String::from_iter(numbers.map(|n| format!("{n}:{n}\n")))).unwrap();
+    fs::write(&input, String::from_iter(numbers.map(|n| format!("{n}:{n}\n"))))
+        .expect("the folder exists");
     let line = "produce orders --property parse.key=true --property key.separator=:";
-    let ended = cluster.tool(line).stdin(File::open(input).unwrap()).output().unwrap();
+    let input = File::open(input).expect("it was just written");
+    let ended = cluster.tool(line).stdin(input).output().expect("the binary runs");
     assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
 }

@@ -110,10 +110,7 @@ impl Options {
                 "--faults" => most_faults = usize::try_from(number("--faults")?).ok(),
                 "--test-threads" => _ = number("--test-threads")?,
                 "--aloud" => aloud = true,
-                "--churn" => to_range = Some(to_churn),
-                "--erasure" => to_range = Some(to_erasure),
-                "--tiers" => to_range = Some(to_tiers),
-                "--wrong-node" => to_range = Some(to_wrong_node),
+                option if range_of(option).is_some() => to_range = range_of(option),
                 "--lean" => lean = true,
                 "--scenario" => scenario = words.next(),
                 "--shrink" => shrink = true,
@@ -151,6 +148,17 @@ impl Options {
             (None, None, None) => Task::Cases(filter),
         };
         Ok(Options { task, aloud, planted, most_faults, alone, drill, scenario })
+    }
+}
+
+/// For an option that chooses a kind of short run: what turns a number into a seed of that kind.
+fn range_of(option: &str) -> Option<fn(u64) -> u64> {
+    match option {
+        "--churn" => Some(to_churn),
+        "--erasure" => Some(to_erasure),
+        "--tiers" => Some(to_tiers),
+        "--wrong-node" => Some(to_wrong_node),
+        _ => None,
     }
 }
 

@@ -55,7 +55,7 @@ impl Neighbours {
     ) -> Result<(), ConfigError> {
         let missing = self.lacking.values().filter(|path| !is_among(unusable, path));
         let missing = Vec::from_iter(missing);
-        let suspect = empty.iter().find(|path| missing.contains(path)).or(empty.first());
+        let suspect = empty.iter().find(|path| missing.contains(path)).or_else(|| empty.first());
         let Some(suspect) = suspect else { return Ok(()) };
         let why = match missing.first() {
             Some(_) if missing.contains(&suspect) => "this node had data there".to_owned(),
