@@ -116,9 +116,9 @@ fn contradiction(loaded: &LoadedLog, row: &Row) -> Option<String> {
     let state = &loaded.state;
     let end = state.log_end;
     let size = size_of(loaded);
-    // A row also counts the segments before its log start that retention has not removed yet.
-    let had_deleted_segments =
-        end == row.log_end && state.live_segments().len() < row.segments as usize;
+    // A row also counts segments before its log start. Retention may remove them while the log falls asleep.
+    let has_fewer_segments = state.live_segments().len() < row.segments as usize;
+    let had_deleted_segments = end == row.log_end && (has_fewer_segments || row.log_start >= end);
     let explains_size = end > row.log_end
         || had_deleted_segments
         || state.log_start > row.log_start
