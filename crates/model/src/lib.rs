@@ -11,6 +11,7 @@ mod error;
 mod id;
 pub mod limits;
 pub mod liveness;
+mod matched;
 mod number;
 mod planted;
 mod principal;
@@ -28,6 +29,7 @@ pub use durability::Durability;
 pub use erasure::{ErasedKeys, ErasureEnd};
 pub use error::ErrorCode;
 pub use id::{PartitionId, TopicName, TopicNameError};
+pub use matched::Matched;
 pub use number::{
     BrokerEpoch, BrokerId, ControllerEpoch, ImageVersion, LeaderEpoch, Offset, PartitionEpoch,
     ProducerEpoch, ProducerId, Sequence,

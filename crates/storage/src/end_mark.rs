@@ -12,9 +12,9 @@
 use millrace_model::{LeaderEpoch, Offset};
 
 use crate::batch::Header;
+use crate::names::{MARK_PREFIX, MARK_SUFFIX};
 
-const PREFIX: &str = ".millrace-end.";
-const SUFFIX: &str = ".deleted";
+const KIND: &str = "end.";
 
 /// What the name of the file says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,8 @@ pub(crate) struct EndMark {
 impl EndMark {
     /// The mark with this file name; `None` for any other name.
     pub(crate) fn parse(name: &str) -> Option<EndMark> {
-        let mut numbers = name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.split('.');
+        let numbers = name.strip_prefix(MARK_PREFIX)?.strip_prefix(KIND)?;
+        let mut numbers = numbers.strip_suffix(MARK_SUFFIX)?.split('.');
         let mark = EndMark {
             epoch: LeaderEpoch(numbers.next()?.parse().ok()?),
             epoch_start: Offset(numbers.next()?.parse().ok()?),
@@ -40,7 +41,7 @@ impl EndMark {
 
     pub(crate) fn name(&self) -> String {
         let EndMark { epoch, epoch_start, gaps_end } = self;
-        format!("{PREFIX}{}.{}.{}{SUFFIX}", epoch.0, epoch_start.get(), gaps_end.get())
+        format!("{MARK_PREFIX}{KIND}{}.{epoch_start}.{gaps_end}{MARK_SUFFIX}", epoch.0)
     }
 
     /// Whether a batch can follow one that ends at `end`.
@@ -53,9 +54,4 @@ impl EndMark {
         header.leader_epoch == LeaderEpoch::NONE
             || (header.leader_epoch == self.epoch) == (header.base_offset >= self.epoch_start)
     }
-}
-
-/// Whether a file is what remains of a deleted segment.
-pub(crate) fn is_deleted_segment(name: &str) -> bool {
-    name.ends_with(SUFFIX) && !name.starts_with(PREFIX)
 }

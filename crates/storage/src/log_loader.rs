@@ -10,6 +10,7 @@
 
 mod epochs;
 mod gaps;
+mod marks;
 mod producers;
 pub(crate) mod progress;
 mod start;
@@ -21,7 +22,7 @@ use std::sync::atomic::Ordering;
 
 use millrace_host::disk::OpenMode;
 use millrace_host::{log_grouped, log_limited};
-use millrace_model::{Offset, Timestamp};
+use millrace_model::{Offset, PartitionId, Timestamp};
 
 use crate::batch::Header;
 use crate::damaged_ranges::DamagedRanges;
@@ -41,6 +42,7 @@ use crate::table::Row;
 use crate::text_files::LogCheckpoint;
 use crate::txn_index::TxnIndex;
 use epochs::EpochFile;
+use marks::FoundMarks;
 pub(crate) use producers::load_producers;
 use progress::RecoveryProgress;
 
@@ -94,8 +96,8 @@ pub(crate) struct LoadedLog {
     pub(crate) scanned: usize,
     /// Bytes that were truncated.
     pub(crate) cut_bytes: u64,
-    /// The bases of segments that must be verified: they do not end where the next one begins, or have
-    /// a batch with a wrong epoch.
+    /// The bases of segments that must be verified: they do not end where the next one begins, have
+    /// a batch with a wrong epoch, or contradict their mark.
     pub(crate) suspects: Vec<Offset>,
     /// An operator has accepted that the log may end before its checkpoints.
     pub(crate) accepts_loss: bool,
@@ -111,6 +113,7 @@ struct LogLoader<'a> {
     log_start: Offset,
     epoch_file: EpochFile,
     end_mark: Option<EndMark>,
+    marks: FoundMarks,
     /// The log may end before its checkpoints, also within a batch.
     accepts_loss: bool,
     now: Timestamp,
@@ -145,18 +148,22 @@ struct LoadedSegments {
 /// Opens a partition's directory. With `maybe_kafkas`, Kafka may have made it.
 pub(crate) fn open(
     folder: &Arc<Folder>,
+    id: PartitionId,
     params: &LoadParams,
     checkpoint: LogCheckpoint,
     maybe_kafkas: bool,
 ) -> Result<LoadedLog, StorageError> {
     let mut names: BTreeSet<String> = folder.list()?.into_iter().collect();
     let end_mark = take_end_mark(&mut names);
+    let marks = FoundMarks::take(&mut names, id);
     let deleted = names.iter().filter_map(|name| names::parse_file(name.strip_suffix(".deleted")?));
     let last_deleted = deleted.map(|(base, _)| base).max();
     let deleted_by_others = last_deleted.filter(|_| !params.clean && end_mark.is_none());
     let epoch_file = EpochFile::read(folder)?;
     // The identity may have lost its checksum, but Kafka writes none into the epoch file either.
-    let is_new_here = maybe_kafkas && !epoch_file.has_checksum && !names.contains(names::ADOPTED);
+    let was_here =
+        epoch_file.has_checksum || names.contains(names::ADOPTED) || marks.prove_own_log();
+    let is_new_here = maybe_kafkas && !was_here;
     let mut loader = LogLoader {
         folder,
         params,
@@ -165,6 +172,7 @@ pub(crate) fn open(
         log_start: checkpoint.log_start.unwrap_or_default(),
         epoch_file,
         end_mark,
+        marks,
         accepts_loss: params.may_accept_loss && names.contains(ACCEPT_LOSS),
         now: params.directory.context.host.clock.wall(),
         cleaned: checkpoint.cleaned,
@@ -457,6 +465,9 @@ impl LogLoader<'_> {
         let LoadedSegments {
             mut segments, end, scanned, cut_bytes, mut damages, mut suspects, ..
         } = std::mem::take(&mut self.found);
+        suspects.extend(self.marks.assign(self.folder, &mut segments)?);
+        suspects.sort_unstable();
+        suspects.dedup();
         segments.iter_mut().rev().skip(1).for_each(|closed| closed.is_complete = true);
         segments.last_mut().map_or(Ok(()), Segment::check_appends)?;
         let extents: Vec<_> = segments.iter().map(Segment::extent).collect();
@@ -475,6 +486,10 @@ impl LogLoader<'_> {
         state.missing_records_end = lacks_records.then_some(self.high_watermark);
         state.epochs = epochs;
         state.end_mark = self.end_mark;
+        state.matched_mark = self.marks.matched;
+        state.matched = state.matched_mark;
+        state.dropped_mark = self.marks.dropped_end.map(|dropped| dropped.0);
+        state.dropped_end = state.dropped_mark.or(self.cleaned).map(|dropped| dropped.min(end));
         state.damages = damages;
         if !self.ends_cleanly() && scanned.is_empty() {
             // Recovery syncs only the logs that it has scanned. This one had no segment, and its

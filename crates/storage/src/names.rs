@@ -62,6 +62,11 @@ pub(crate) const CLEANED_SUFFIX: &str = ".cleaned";
 /// Suffix of the files of a compacted segment while they replace the old ones.
 pub(crate) const SWAP: &str = ".swap";
 
+/// How the names of the empty files begin that are witnesses for the segments of a log.
+pub(crate) const MARK_PREFIX: &str = ".millrace-";
+/// How these names end. Kafka and older releases remove such files when they open the log.
+pub(crate) const MARK_SUFFIX: &str = ".deleted";
+
 /// The name of a log: topic and partition.
 pub(crate) type LogName = (TopicName, i32);
 
@@ -158,6 +163,11 @@ pub(crate) fn bases<'a>(all: impl IntoIterator<Item = &'a String>, kind: FileKin
 /// Whether a file is deleted or incomplete, so that a start removes it.
 pub(crate) fn is_leftover(name: &str) -> bool {
     [".deleted", CLEANED_SUFFIX, ".tmp"].iter().any(|suffix| name.ends_with(suffix))
+}
+
+/// Whether a file is what remains of a deleted segment.
+pub(crate) fn is_deleted_segment(name: &str) -> bool {
+    name.ends_with(MARK_SUFFIX) && !name.starts_with(MARK_PREFIX)
 }
 
 /// The segment and kind of a file name; `None` for any other name.

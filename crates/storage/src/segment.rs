@@ -14,6 +14,7 @@ use crate::index::{self, IndexEntry, OffsetEntry, SegmentIndex, TimeEntry};
 use crate::names::FileKind;
 use crate::scan::{Scanner, Step};
 use crate::segment_files::SegmentFiles;
+use crate::segment_mark::SegmentMark;
 use crate::settings::LogSettings;
 use crate::txn_index::{MAX_ABORTED, TxnIndex};
 
@@ -38,6 +39,8 @@ pub(crate) struct Segment {
     pub(crate) written: u64,
     pub(crate) index: SegmentIndex,
     pub(crate) txn_index: TxnIndex,
+    /// What the file must be like; `None` if the segment is empty.
+    pub(crate) mark: Option<SegmentMark>,
     /// Timestamp of the first batch; `None` if the segment is empty. Only known for the active
     /// segment.
     pub(crate) first_timestamp: Option<Timestamp>,
@@ -72,6 +75,7 @@ impl Segment {
             written: 0,
             index: SegmentIndex::default(),
             txn_index: TxnIndex::default(),
+            mark: None,
             first_timestamp: None,
             hides_timestamps: false,
             created: now,
@@ -133,7 +137,7 @@ impl Segment {
         let position = self.size;
         self.note_timestamp(batch);
         if self.size == 0 {
-            self.first_timestamp = Some(batch.max_timestamp);
+            self.note_first(batch);
         }
         if let Some(first) = index::relative(self.base, batch.base_offset)
             && let Some(entry) = self.entry_of(batch, position)
@@ -195,7 +199,7 @@ impl Segment {
             return Ok((size == 0).then_some(self.base));
         }
         files.read_uncached(FileKind::Log, |file| {
-            self.first_timestamp = first_timestamp(file, size)?;
+            first_header(file, size)?.inspect(|first| self.note_first(first));
             if timed < indexed {
                 let scanner = Scanner::headers(file, timed, indexed);
                 if scanner.for_each(|header| self.note_timestamp(header))?.is_some() {
@@ -216,6 +220,11 @@ impl Segment {
             })?;
             Ok(torn.is_none().then_some(end))
         })
+    }
+
+    fn note_first(&mut self, batch: &Header) {
+        self.mark = Some(SegmentMark::of(batch));
+        self.first_timestamp = Some(batch.max_timestamp);
     }
 
     fn note_timestamp(&mut self, batch: &Header) {

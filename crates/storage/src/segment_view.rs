@@ -1,8 +1,10 @@
 //! What a reader takes of a segment under the log's lock, to read it without the lock.
 
+use std::io;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use millrace_host::DiskFile;
 use millrace_model::{Offset, Planted};
 
 use crate::error::{IfExists, StorageError};
@@ -10,6 +12,7 @@ use crate::index;
 use crate::names::FileKind;
 use crate::segment::{self, BatchAt, Segment};
 use crate::segment_files::SegmentFiles;
+use crate::segment_mark::SegmentMark;
 
 /// The written part of a segment at one moment. These bytes do not change until the segment is
 /// retired.
@@ -22,6 +25,7 @@ pub(crate) struct SegmentView {
     pub(crate) end: Offset,
     /// The last batch must reach `end`. Otherwise records are missing.
     pub(crate) must_reach_end: bool,
+    pub(crate) mark: Option<SegmentMark>,
     /// Entries in the `.index` file.
     index_entries: u64,
 }
@@ -39,12 +43,18 @@ impl SegmentView {
             size: segment.written,
             end,
             must_reach_end: segment.is_complete && !segment.ends_early,
+            mark: segment.mark.filter(|_| segment.written > 0),
             index_entries: segment.index.written_offsets,
         }
     }
 
     pub(crate) fn base(&self) -> Offset {
         self.files.base
+    }
+
+    /// Whether the `.log` file holds another segment than this one; may wait for the disk.
+    pub(crate) fn is_foreign(&self, file: &dyn DiskFile) -> io::Result<bool> {
+        self.mark.map_or(Ok(false), |mark| mark.is_contradicted_by(file))
     }
 
     /// The first batch that ends after `from`; may wait for the disk.

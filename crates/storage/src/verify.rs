@@ -130,6 +130,10 @@ impl SegmentVerifier {
     }
 
     fn walk(&mut self, file: &dyn DiskFile, bytes: u64) -> io::Result<()> {
+        if self.at == 0 && self.segment.is_foreign(file)? {
+            self.add_foreign();
+            return Ok(());
+        }
         let size = self.segment.size;
         let until = self.at.saturating_add(bytes.max(1));
         let mut scanner = Scanner::whole(file, self.at, size);
@@ -148,6 +152,21 @@ impl SegmentVerifier {
             self.at = scanner.position();
         }
         Ok(())
+    }
+
+    /// The file holds another segment, so none of its batches counts.
+    fn add_foreign(&mut self) {
+        let base = self.segment.base();
+        log_limited!(
+            error, self.log.id(), directory = %self.log.path().display(), segment = %base,
+            accept_by_removing = self.segment.mark.map(|mark| mark.name(base, self.log.id())),
+            "a segment is older than the log, or belongs to another partition or a deleted topic; \
+             another replica will supply the records. If there is none, put the right file back, or \
+             accept this one by removing the named file in this directory, and restart the broker"
+        );
+        self.add(BatchPosition { offset: base, position: 0 }, self.segment.end, self.segment.size);
+        self.at = self.segment.size;
+        self.expected = self.segment.end;
     }
 
     /// The file is missing, or it ends before the next segment begins.

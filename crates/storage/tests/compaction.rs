@@ -574,3 +574,53 @@ fn compaction_waits_while_a_record_exceeds_the_limit_of_decompression() {
         }
     });
 }
+
+#[test]
+fn a_log_remembers_how_far_it_has_dropped_tombstones() {
+    simulate(async {
+        let random = Random::from_seed(3);
+        let sim = SimDisk::new(3);
+        let machine = Machine::start(&sim, |_| {}).await.unwrap();
+        let mut model = Model::new();
+        machine.fill(&random, 60, &mut model).await;
+        machine.log.reconfigure(LogSettings { delete_retention_ms: 60_000, ..compact() });
+        pass(3_000).await;
+        assert_eq!(machine.log.dropped_end(), Offset::ZERO);
+        let first_end = machine.active_base();
+        let before = machine.read().await.unwrap();
+        let last = before.iter().rfind(|entry| entry.value.is_none() && entry.offset < first_end);
+        pass(130_000).await;
+        machine.fill(&random, 20, &mut model).await;
+        pass(3_000).await;
+        let dropped_end = machine.log.dropped_end();
+        assert!((last.unwrap().offset + 1..=first_end).contains(&dropped_end.0), "{dropped_end}");
+        sim.crash();
+        let machine = Machine::start(&sim, |_| {}).await.unwrap();
+        assert_eq!(machine.log.dropped_end(), dropped_end);
+    });
+}
+
+#[test]
+fn a_segment_from_before_its_compaction_is_damage() {
+    simulate(async {
+        let sim = SimDisk::new(3);
+        let machine = Machine::start(&sim, |_| {}).await.unwrap();
+        // The first batch stays as it is.
+        for key in [&b"first"[..]].into_iter().chain([&b"other"[..]; 40]) {
+            let mut builder = BatchBuilder::compressed(Compression::None);
+            builder.push(NOW, Some(key), Some(b"value"), &[]);
+            append_as_leader(&machine.log, builder.build().unwrap(), LeaderEpoch(0), NOW).unwrap();
+        }
+        machine.log.make_durable().await.unwrap();
+        let path = Path::new("/data/t-0/00000000000000000000.log");
+        let old = millrace_host::disk::read_file(&*machine.host.disk, path, u64::MAX).unwrap();
+        machine.log.note_high_watermark(machine.log.bounds().log_end);
+        machine.log.reconfigure(compact());
+        pass(3_000).await;
+        machine.store.close(BrokerEpoch(1)).await.unwrap();
+        millrace_host::disk::replace_file(&*machine.host.disk, path, old.into()).unwrap();
+        sim.kill();
+        let machine = Machine::start(&sim, |_| {}).await.unwrap();
+        assert_eq!(machine.log.damaged_from(), Some(Offset::ZERO));
+    });
+}

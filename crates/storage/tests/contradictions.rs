@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_host::disk::OpenMode;
 use millrace_host::disk::sim::SimDisk;
-use millrace_model::{LeaderEpoch, Offset};
+use millrace_model::{LeaderEpoch, Matched, Offset};
 use millrace_storage::{Log, OpenFailure, ReadError};
 
 use crate::dormant::{A_WHILE, Machine, TABLE, id, put_to_sleep, settings};
@@ -287,7 +287,7 @@ fn what_an_older_release_leaves_in_a_crash_is_no_damage() {
         let machine = Machine::new().await;
         write(&machine, &[1; 6]).await;
         let run_older_release = |machine: &Machine| {
-            remove_all(machine, FOLDER, ".millrace-end");
+            remove_all(machine, FOLDER, ".millrace-");
             let deleted = segment(0) + ".deleted";
             machine.host.disk.rename(Path::new(&segment(0)), Path::new(&deleted)).unwrap();
             let longer = [machine.read(&segment(12)), stored(30, 2).to_vec()].concat();
@@ -388,4 +388,111 @@ fn the_log_start_of_a_former_topic_deletes_no_record_of_a_new_one() {
             assert_eq!((bounds.log_start, bounds.log_end), (Offset(0), Offset(9)), "{suffix:?}");
         });
     }
+}
+
+/// The first segment of another partition, with the offsets, epochs and sizes that [`write`] gives.
+async fn sibling_with_other_records(machine: &Machine) -> Saved {
+    let log = machine.wake(1).await.unwrap();
+    for base in (0..IN_SEGMENT).map(|batch| 3 * batch) {
+        let batch = Batch { timestamp: NOW.0, seed: 1, ..Batch::default() };
+        log.append_as_follower(Offset(base), batch.stored(base, 1)).unwrap();
+    }
+    log.make_durable().await.unwrap();
+    let moved = |(path, content): (String, _)| (path.replace("t-1", "t-0"), content);
+    save(machine, "/data/t-1").into_iter().map(moved).collect()
+}
+
+#[test]
+fn a_segment_of_another_partition_is_damage() {
+    // The segment is the active one or a closed one, and comes with its mark or without.
+    for (batches, brings_mark) in [(4, false), (4, true), (6, false), (6, true)] {
+        for stop in STOPS {
+            simulate(async move {
+                let case = format!("{stop:?}, {batches} batches, {brings_mark}");
+                let machine = Machine::new().await;
+                let foreign = sibling_with_other_records(&machine).await;
+                write(&machine, &vec![1; batches]).await;
+                let machine = restart(machine, stop, |machine| {
+                    put_back(machine, &foreign, ".log");
+                    if brings_mark {
+                        remove_all(machine, FOLDER, ".millrace-segment.0.");
+                        put_back(machine, &foreign, ".deleted");
+                    }
+                })
+                .await;
+                let log = machine.wake(0).await.unwrap();
+                assert_eq!(log.damaged_from(), Some(Offset::ZERO), "{case}");
+                for batch in 0..batches as i64 {
+                    let is_served = read(&machine, &log, batch).await.is_ok();
+                    assert_eq!(is_served, batch >= IN_SEGMENT, "{case}, batch {batch}");
+                }
+                // The repair leaves no trace of the other segment.
+                log.truncate_to(Offset::ZERO).await.unwrap();
+                write(&machine, &[2; 5]).await;
+                expect(&machine.crash().await, &[2; 5], None, &case).await;
+            });
+        }
+    }
+}
+
+#[test]
+fn a_segment_that_is_overwritten_while_the_log_is_open_is_not_served() {
+    simulate(async {
+        let machine = Machine::new().await;
+        let foreign = sibling_with_other_records(&machine).await;
+        write(&machine, &[1; 6]).await;
+        let machine = machine.restart(|_| {}).await;
+        let log = machine.wake(0).await.unwrap();
+        read(&machine, &log, 0).await.unwrap();
+        let (_, content) = foreign.iter().find(|(path, _)| *path == segment(0)).unwrap();
+        overwrite(&machine, 0, 0, content);
+        assert!(matches!(read(&machine, &log, 1).await, Err(ReadError::Damaged { .. })));
+        assert_eq!(log.damaged_from(), Some(Offset::ZERO));
+    });
+}
+
+#[test]
+fn an_operator_accepts_another_segment_by_removing_its_mark() {
+    simulate(async {
+        let machine = Machine::new().await;
+        let foreign = sibling_with_other_records(&machine).await;
+        write(&machine, &[1; 6]).await;
+        let machine = machine.restart(|machine| put_back(machine, &foreign, ".log")).await;
+        let accept = |machine: &Machine| remove_all(machine, FOLDER, ".millrace-segment.0.");
+        let machine = machine.restart(accept).await;
+        let log = machine.wake(0).await.unwrap();
+        assert!(log.damaged_from().is_none() && read(&machine, &log, 0).await.is_ok());
+    });
+}
+
+#[test]
+fn a_start_mark_of_another_log_moves_no_log_start() {
+    for stop in STOPS {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &[1; 6]).await;
+            let machine = restart(machine, stop, |machine| {
+                remove(machine, &segment(0));
+                put_back(machine, &vec![(format!("{FOLDER}/{:020}.start", 12), Vec::new())], "");
+            })
+            .await;
+            let log = machine.wake(0).await.unwrap();
+            let found = (log.bounds().log_start, log.damaged_from());
+            assert_eq!(found, (Offset::ZERO, Some(Offset::ZERO)), "{stop:?}");
+        });
+    }
+}
+
+#[test]
+fn a_noted_match_survives_a_power_cut() {
+    simulate(async {
+        let machine = Machine::new().await;
+        let log = write(&machine, &[1, 1]).await;
+        let matched = |epoch| Matched { epoch, end: Offset(6), last_epoch: LeaderEpoch(1) };
+        for epoch in [3, 7, 5] {
+            log.note_match(matched(LeaderEpoch(epoch))).await.unwrap();
+        }
+        let machine = machine.crash().await;
+        assert_eq!(machine.wake(0).await.unwrap().matched(), Some(matched(LeaderEpoch(5))));
+    });
 }

@@ -329,7 +329,7 @@ fn retention_asks_for_a_wake_when_it_is_due_also_by_new_settings() {
         tokio::time::sleep(A_WHILE).await;
         put_to_sleep(&machine.store, &log).await.unwrap();
         assert_eq!(machine.store.dormant(id(0)).unwrap().last_epoch, LeaderEpoch::NONE);
-        assert!(!machine.names("/data/t-0").iter().any(|name| name.ends_with(".deleted")));
+        assert!(!machine.names("/data/t-0").iter().any(|name| name.ends_with(".log.deleted")));
 
         machine.take_wanted();
         machine.store.reconfigure_dormant(id(1), &keeping(1_000));

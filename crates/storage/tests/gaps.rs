@@ -160,7 +160,11 @@ async fn a_first_segment_can_be_put_back() {
 #[tokio::test(start_paused = true)]
 async fn only_the_gaps_that_a_log_of_kafka_came_with_are_accepted() {
     let sim = Machine::whole().await.stop(true).await;
-    // Kafka writes no checksum behind the topic id, nor behind the epochs.
+    // Kafka writes no marks, and no checksum behind the topic id or the epochs.
+    let folder = Path::new("/data/t-0");
+    for mark in sim.mount().list(folder).unwrap().iter().filter(|f| f.name.ends_with(".deleted")) {
+        sim.mount().remove_file(&folder.join(&mark.name)).unwrap();
+    }
     shorten(&sim, Path::new("/data/t-0/partition.metadata"), 43);
     let epochs = Path::new("/data/t-0/leader-epoch-checkpoint");
     millrace_host::disk::replace_file(&*sim.mount(), epochs, "0\n1\n1 0\n".into()).unwrap();

@@ -194,7 +194,7 @@ async fn the_same_batches_make_the_same_files() {
         }
         let made = fs::read_dir(dir.path().join(&partition)).unwrap().map(Result::unwrap);
         // Kafka writes no end mark, and no checksum of the aborted transactions.
-        let made = made.filter(|file| !file.file_name().to_string_lossy().contains("millrace-end"));
+        let made = made.filter(|file| !file.file_name().to_string_lossy().ends_with(".deleted"));
         let is_checksum =
             |path: &Path| name == "txn" && path.extension() == Some("txncrc".as_ref());
         let made = made.filter(|file| !is_checksum(&file.path())).count();

@@ -96,7 +96,7 @@ async fn old_segments_are_deleted_by_record_time_and_their_files_later() {
     assert_eq!(machine.files("0000.log.deleted").len(), 1);
     pass(Duration::from_secs(70)).await;
     let mut deleted = machine.files(".deleted");
-    deleted.retain(|name| !name.starts_with(".millrace-end"));
+    deleted.retain(|name| !name.starts_with(".millrace-"));
     assert_eq!(deleted, Vec::<String>::new());
     pass(Duration::from_secs(20 * 60)).await;
     // All segments are too old, also the active one. An empty one replaces it.

@@ -460,7 +460,8 @@ impl DiskFile for OpenHandle {
         if state.tree.rng.random_bool(0.5) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        let len = state.tree.rng.random_range(0..=buf.len());
+        // Like the kernel, it returns no bytes only at the end of the file. Half of the reads are whole.
+        let len = state.tree.rng.random_range(0..=2 * buf.len()).max(1).min(buf.len());
         state.tree.read(self.inode, offset, &mut buf[..len])
     }
 

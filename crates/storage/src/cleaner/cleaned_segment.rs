@@ -1,7 +1,7 @@
 //! Writes a compacted segment. Its files end in `.cleaned` until it replaces the old segments.
 
 use bytes::{Bytes, BytesMut};
-use millrace_model::Timestamp;
+use millrace_model::{Offset, Timestamp};
 
 use crate::batch::{self, Header};
 use crate::error::StorageError;
@@ -30,6 +30,8 @@ pub(crate) struct CleanedSegment {
     dropped: Option<Header>,
     /// Whether a transaction marker was removed.
     pub(crate) dropped_marker: bool,
+    /// The end of the last batch that has lost a tombstone or a marker; 0 if none has.
+    pub(crate) dropped_end: Offset,
 }
 
 impl CleanedSegment {
@@ -48,6 +50,7 @@ impl CleanedSegment {
             unsynced: 0,
             dropped: None,
             dropped_marker: false,
+            dropped_end: Offset::ZERO,
         })
     }
 
@@ -97,6 +100,7 @@ impl CleanedSegment {
         self.segment.txn_index = aborted.end_segment();
         self.segment.add_time();
         self.segment.written = self.segment.size;
+        self.segment.mark = self.segment.mark.map(|mark| mark.with_size(self.segment.size));
         let Segment { files, index, .. } = &mut self.segment;
         let mut handles = Vec::new();
         let contents = [

@@ -27,6 +27,7 @@ use crate::open_files::SegmentNumber;
 use crate::producers::TxnIndexBuilder;
 use crate::scan::{ReadBuffer, Scanner, Step as Scanned};
 use crate::segment_files::SegmentFiles;
+use crate::segment_mark::FOREIGN;
 use crate::segment_view::CompleteSegment;
 use crate::settings::LogSettings;
 use crate::writer::{Replacement, remove_cleaned};
@@ -165,6 +166,9 @@ impl Cleaning {
             return self.check_end(source).map(|()| None);
         }
         let file = files.open(FileKind::Log)?;
+        if files.checked(FileKind::Log, source.is_foreign(&*file))? {
+            return Err(self.found_damage(files, FOREIGN));
+        }
         let window = window.map(|(_, buffer)| buffer).unwrap_or_default();
         let mut scanner = Scanner::resume(file.as_ref(), at, source.size, window);
         let max_record_bytes = log.settings().max_decompressed_message_bytes;
@@ -381,7 +385,11 @@ impl Cleaning {
         let mut written = 0;
         let walked = self.walk(source, (self.at, limit), |this, bytes, header| {
             let kept = filter::filter(bytes, header, &this.map, &mut this.transactions, rules);
-            match kept.map_err(|why| this.damaged(header, &why))? {
+            let kept = kept.map_err(|why| this.damaged(header, &why))?;
+            if kept != FilterResult::Whole && rules.has_expired(header) {
+                output.dropped_end = header.next_offset();
+            }
+            match kept {
                 FilterResult::Whole => written += output.add(bytes, &mut this.aborted)?,
                 FilterResult::Part(bytes) => written += output.add(&bytes, &mut this.aborted)?,
                 FilterResult::Nothing => output.note_dropped(header),
@@ -404,11 +412,12 @@ impl Cleaning {
     ) -> Result<Step, StorageError> {
         let log = self.log.clone();
         let generation = self.generation;
-        let dropped_marker = new.dropped_marker;
+        let CleanedSegment { dropped_marker, dropped_end, .. } = new;
         let files = new.segment.files.clone();
         let segment = new.finish(&mut self.aborted).inspect_err(|_| _ = remove_cleaned(&files))?;
         self.stats.left_bytes += segment.size;
-        let replacement = Replacement { log, segment, replaced, generation, dropped_marker };
+        let replacement =
+            Replacement { log, segment, replaced, generation, dropped_marker, dropped_end };
         Ok(Step::Replace(Box::new(replacement)))
     }
 

@@ -62,7 +62,7 @@ pub(crate) fn filter(
     if Planted::MarkerCleanedEarly.is_here() {
         is_deletable |= is_control;
     }
-    let expired = header.delete_horizon().is_some_and(|at| at <= rules.now);
+    let expired = rules.has_expired(header);
     let drop_records = is_deletable && (!is_control || (expired && !rules.keeps_markers));
     let keep_empty = rules.is_last_of_producer(header) || header.next_offset() == rules.upper;
     if drop_records && !keep_empty {
@@ -97,6 +97,11 @@ pub(crate) fn filter(
 }
 
 impl Rules {
+    /// Whether the tombstones or the marker of a batch have been kept for `delete.retention.ms`.
+    pub(crate) fn has_expired(&self, header: &Header) -> bool {
+        header.delete_horizon().is_some_and(|at| at <= self.now)
+    }
+
     fn is_last_of_producer(&self, header: &Header) -> bool {
         if !header.has_producer_id() {
             return false;

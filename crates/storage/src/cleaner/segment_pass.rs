@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_model::Offset;
 
 use super::cleaned_segment::CleanedSegment;
 use super::cleaning::YIELD_INTERVAL_BYTES;
@@ -16,6 +17,7 @@ use crate::log::offset_check::{OffsetCheck, SHIFTED};
 use crate::names::FileKind;
 use crate::producers::TxnIndexBuilder;
 use crate::scan::{ReadBuffer, Scanner, Step};
+use crate::segment_mark::FOREIGN;
 use crate::segment_view::{CompleteSegment, SegmentView};
 use crate::txn_index::TxnIndex;
 use crate::writer::{Replacement, remove_cleaned};
@@ -89,6 +91,9 @@ impl SegmentPass {
             self.output = Some(CleanedSegment::create(&self.log, &files, now)?);
         }
         let file = files.open(FileKind::Log)?;
+        if files.checked(FileKind::Log, self.source.is_foreign(&*file))? {
+            return Err(corrupt(FOREIGN.to_owned()));
+        }
         let window = std::mem::take(&mut self.window);
         let mut scanner = Scanner::resume(file.as_ref(), self.at, self.source.size, window);
         let mut yielded_at = self.at;
@@ -170,8 +175,15 @@ impl SegmentPass {
             let _ = remove_cleaned(&files);
             log.handle_read_error(error)
         })?;
-        let replaced = vec![source];
-        Ok((Replacement { log, segment, replaced, generation, dropped_marker: false }, found))
+        let replacement = Replacement {
+            log,
+            segment,
+            replaced: vec![source],
+            generation,
+            dropped_marker: false,
+            dropped_end: Offset::ZERO,
+        };
+        Ok((replacement, found))
     }
 }
 

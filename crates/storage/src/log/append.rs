@@ -198,6 +198,9 @@ impl Log {
         // Under the lock, so that an erasure either finds the batches in the log or is known here.
         let batches = if followed { self.without_erased(batches) } else { batches };
         let base = state.log_end;
+        if base <= state.log_start {
+            state.filled_since = Some(now);
+        }
         // A run of batches for one segment: its start in `batches`, its segment and position.
         let mut start = 0;
         let mut run: Option<(Arc<SegmentFiles>, u64)> = None;
@@ -219,9 +222,7 @@ impl Log {
                 self.publish_unstable(state);
             }
             state.epochs.assign(header.leader_epoch, header.base_offset);
-            if header.base_offset > state.log_end {
-                state.gaps_end = header.next_offset();
-            }
+            state.note_missing_offsets(&header);
             state.log_end = header.next_offset();
         }
         let Some((segment, position)) = run else { return };

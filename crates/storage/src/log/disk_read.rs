@@ -14,6 +14,7 @@ use crate::log::offset_check::OffsetCheck;
 use crate::names::FileKind;
 use crate::read_plan::FileRange;
 use crate::scan::{Scanner, Step};
+use crate::segment_mark::FOREIGN;
 use crate::tail;
 
 /// A read of batches that are not in the tail.
@@ -57,7 +58,21 @@ impl DiskRead {
         if Planted::OldPositionInNewFile.is_here() {
             needs_index = false;
         }
-        (!needs_index && self.is_intact(&read)).then(|| self.accept(read))
+        let is_sound = !needs_index && self.is_own_by_page_cache() && self.is_intact(&read);
+        is_sound.then(|| self.accept(read))
+    }
+
+    /// Whether the file still holds this segment, and no other one was put in its place.
+    fn is_own_by_page_cache(&self) -> bool {
+        let segment = &self.search.segment;
+        let file = segment.files.cached(FileKind::Log);
+        segment.mark.is_none_or(|mark| file.is_some_and(|file| mark.is_confirmed_by_cache(&*file)))
+    }
+
+    /// Like [`DiskRead::is_own_by_page_cache`], but may wait for the disk.
+    fn is_own(&self) -> bool {
+        let segment = &self.search.segment;
+        matches!(segment.files.read(FileKind::Log, |file| segment.is_foreign(file)), Ok(false))
     }
 
     /// Reads batches; may wait for the disk. `None` if no whole batch is within the bounds.
@@ -75,6 +90,7 @@ impl DiskRead {
 
     fn read_verified(&mut self) -> Result<Option<Bytes>, ReadError> {
         if let Some(read) = self.read()?.filter(|read| self.is_intact(read))
+            && self.is_own()
             && !(self.touches_gap(&read) && self.has_shifted_batch(&read))
         {
             return Ok(Some(self.accept(read)));
@@ -83,7 +99,14 @@ impl DiskRead {
         self.fail_if_damaged()?;
         // An earlier batch with a wrong offset may have passed for the wanted one.
         self.search.skip_new_damage(&self.log.state());
-        self.read()?.map(|read| self.intact_part(&read.batches)).transpose()
+        let read = self.read()?;
+        if read.is_some() && !self.is_own() {
+            self.fail_if_damaged()?;
+            // The name has the right file again, and the open one is another.
+            let path = self.search.segment.files.path(FileKind::Log);
+            return Err(StorageError::corrupt(&path, FOREIGN).into());
+        }
+        read.map(|read| self.intact_part(&read.batches)).transpose()
     }
 
     /// Notes where the batches end, for the read that follows.

@@ -202,6 +202,9 @@ fn read_largest_time(segment: &SegmentView) -> Result<LargestTime, StorageError>
     if segment.size == 0 {
         return Ok(LargestTime { found: None, is_certain: true });
     }
+    if segment.files.read(FileKind::Log, |file| segment.is_foreign(file))? {
+        return Ok(LargestTime { found: None, is_certain: false });
+    }
     let (_, last) = segment::last_entry::<TimeEntry>(&segment.files)?;
     let from = confirmed_position(segment, last)?.unwrap_or(0);
     segment.files.read(FileKind::Log, |file| segment::largest_time(file, from, segment.size))

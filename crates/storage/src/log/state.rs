@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::Host;
-use millrace_model::{LeaderEpoch, Offset, Planted, Timestamp};
+use millrace_model::{LeaderEpoch, Matched, Offset, Planted, Timestamp};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -94,6 +94,8 @@ pub(crate) struct PendingWork {
     pub(crate) txn_indexes: BTreeSet<Offset>,
     /// Snapshots to write, by offset.
     pub(crate) snapshots: Vec<(Offset, Bytes)>,
+    /// The matched mark to write. It is dropped if the write fails.
+    pub(crate) matched: Option<Matched>,
     pub(crate) waiters: Vec<Waiter>,
 }
 
@@ -150,6 +152,18 @@ pub(crate) struct LogState {
     pub(crate) gaps_end: Offset,
     /// The mark that the folder has.
     pub(crate) end_mark: Option<EndMark>,
+    /// See [`super::Log::dropped_end`]; `None` in a log that was never compacted.
+    pub(crate) dropped_end: Option<Offset>,
+    /// The offset in the dropped mark that the folder has.
+    pub(crate) dropped_mark: Option<Offset>,
+    /// See [`super::Log::inherit_dropped_end`].
+    pub(crate) inherited_dropped_end: Offset,
+    /// When the log got its first batch, if it was empty in this run.
+    pub(crate) filled_since: Option<Timestamp>,
+    /// See [`super::Log::matched`].
+    pub(crate) matched: Option<Matched>,
+    /// The matched mark that the folder has, synced or not.
+    pub(crate) matched_mark: Option<Matched>,
     pub(crate) producers: ProducerStates,
     pub(crate) admissions: Admissions,
     /// Offsets that are damaged on the disk.
@@ -314,6 +328,17 @@ impl LogState {
         }
         let interval_bytes = self.settings.index_interval_bytes;
         self.active_mut().add(batch, interval_bytes)
+    }
+
+    /// Notes what compaction has left out of the next batch, or before it.
+    pub(super) fn note_missing_offsets(&mut self, batch: &Header) {
+        if batch.base_offset > self.log_end {
+            self.gaps_end = batch.next_offset();
+        }
+        if self.inherited_dropped_end > self.log_end {
+            let end = self.inherited_dropped_end.min(batch.next_offset());
+            self.dropped_end = self.dropped_end.max(Some(end));
+        }
     }
 
     /// Closes the active segment, which is not empty, and begins one at `base`.

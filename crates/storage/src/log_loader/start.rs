@@ -24,8 +24,10 @@ impl LogLoader<'_> {
         deleted: Option<Offset>,
     ) -> Result<(), StorageError> {
         let first = bases.first().copied().unwrap_or(self.log_start);
-        let marked = start_mark::find(&self.names).unwrap_or_default();
-        let first_epoch = self.epoch_file.start();
+        // A segment that has its mark was not deleted here. A file that says so is that of another log.
+        let kept = self.marks.first_base(self.log_start..first).unwrap_or(Offset(i64::MAX));
+        let marked = start_mark::find(&self.names).unwrap_or_default().min(kept);
+        let first_epoch = self.epoch_file.start().map(|start| start.min(kept));
         // Kafka leaves a log start out of its checkpoint if a segment begins there.
         let of_kafka = first_epoch.filter(|_| self.epoch_file.lacks_checksum());
         let start = self.log_start.max(marked.min(first)).max(of_kafka.unwrap_or_default());

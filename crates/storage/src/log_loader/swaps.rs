@@ -44,6 +44,9 @@ impl LogLoader<'_> {
             return Err(StorageError::corrupt(&file.path, why));
         }
         tracing::info!(directory = %self.folder.path.display(), %base, %end, "completing a compaction");
+        self.marks.remove(self.folder, base..end)?;
+        // A power cut must not leave the new segment with the old mark.
+        self.folder.sync()?;
         let is_replaced =
             |(old, kind)| (base..end).contains(&old) && (old > base || kind != FileKind::Snapshot);
         self.remove_where(|name| names::parse_file(name).is_some_and(is_replaced))?;

@@ -49,15 +49,30 @@ impl Evictable {
     }
 }
 
-/// Takes the pending work of a log, with the durability that applies to it. Also returns the end mark
-/// that its batches need, unless the folder has it.
-fn take_work(log: &Log) -> (PendingWork, Durability, Option<EndMark>) {
+/// The marks that batches need, and that their folder lacks.
+struct NewMarks {
+    end: Option<EndMark>,
+    dropped: Option<Offset>,
+}
+
+impl NewMarks {
+    fn write(&self, log: &Log) -> Result<(), StorageError> {
+        self.end.map_or(Ok(()), |mark| log.write_end_mark(mark))?;
+        self.dropped.map_or(Ok(()), |end| log.write_dropped_mark(end))
+    }
+}
+
+/// Takes the pending work of a log, with the durability that applies to it and the marks that it needs.
+fn take_work(log: &Log) -> (PendingWork, Durability, NewMarks) {
     let mut state = log.state();
     log.note_change();
     let work = std::mem::take(&mut state.pending);
-    let mark = EndMark::of(&state);
-    let needs_mark = !work.chunks.is_empty() && state.end_mark != Some(mark);
-    (work, state.settings.durability, needs_mark.then_some(mark))
+    let has_batches = !work.chunks.is_empty();
+    let marks = NewMarks {
+        end: Some(EndMark::of(&state)).filter(|mark| has_batches && state.end_mark != Some(*mark)),
+        dropped: state.dropped_end.filter(|end| has_batches && state.dropped_mark != Some(*end)),
+    };
+    (work, state.settings.durability, marks)
 }
 
 /// Returns the work to the log, before what was queued meanwhile. It is written when there is
@@ -90,13 +105,12 @@ impl Writer {
         let mut round = Unsynced::default();
         let mut dirty_before = self.dirty.len();
         for log in logs.into_values() {
-            let (mut work, durability, mark) = take_work(&log);
+            let (mut work, durability, marks) = take_work(&log);
             if let Err(error) = self.directory.check_online() {
                 work.answer(&Err(error));
                 continue;
             }
-            let marked = mark.map_or(Ok(()), |mark| log.write_end_mark(mark));
-            match marked.and_then(|()| self.write(&log, &work)) {
+            match marks.write(&log).and_then(|()| self.write(&log, &work)) {
                 Ok(()) => {
                     written.push(self.note_written(log, work, durability, &mut round));
                     if self.dirty.len() >= dirty_before + MAX_DIRTY_FILES {
@@ -182,6 +196,7 @@ impl Writer {
             self.release(log, *base)?;
             log.write_index(*base)?;
         }
+        work.matched.map_or(Ok(()), |matched| log.write_matched_mark(matched))?;
         for base in &work.txn_indexes {
             log.write_txn_index(*base, false)?;
         }
@@ -209,6 +224,7 @@ impl Writer {
             if file.len()? > 0 {
                 file.set_len(0)?;
             }
+            log.write_segment_mark(segment.base)?;
             let settings = log.settings();
             if settings.preallocate {
                 // If the space cannot be reserved, the file grows with each batch.

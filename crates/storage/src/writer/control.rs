@@ -21,6 +21,7 @@ use crate::names::{self, FileKind};
 use crate::producers::{ProducerStates, snapshot_files};
 use crate::segment::{self, Extent, RebuildParams, Segment};
 use crate::segment_files::SegmentFiles;
+use crate::segment_mark::SegmentMark;
 use crate::start_mark;
 
 /// How a log begins anew.
@@ -99,6 +100,7 @@ impl Writer {
         let mut state = log.state();
         let place = state.floor(cut.segment);
         let mut extents = cut.extents(&state);
+        let mark = state.segments[place].mark.filter(|_| cut.position > 0);
         let retired = state.retire_from(place);
         state.lower_durable_end(cut.end);
         let log_start = state.log_start;
@@ -113,6 +115,8 @@ impl Writer {
         // The same file holds other batches from now on, so it is another segment.
         let files = retired[0].sibling(cut.segment);
         let mut active = self.truncate_segment(log, &files, cut)?;
+        active.mark = mark.map(SegmentMark::without_size);
+        log.cut_segment_marks(cut.segment, active.mark)?;
         active.check_appends()?;
         extents[place] = active.extent();
         let now = self.context.host.clock.wall();
@@ -246,6 +250,7 @@ impl Writer {
         let retired = self.drop_segments(log);
         let snapshot = wanted.history.as_ref().map(|_| (wanted.at, FileKind::Snapshot));
         remove_files(log, |at, kind| Some((at, kind)) != snapshot)?;
+        log.cut_segment_marks(Offset::ZERO, None)?;
         let files = retired[0].sibling(base);
         start_mark::write(&files.folder, base)?;
         files.folder.open(&names::file(base, FileKind::Log), OpenMode::Create)?;
@@ -363,6 +368,7 @@ fn set_end(log: &Log, state: &mut LogState, end: Offset) {
     state.durable_end = end;
     state.synced_end = end;
     state.gaps_end = state.gaps_end.min(end);
+    state.dropped_end = state.dropped_end.map(|dropped| dropped.min(end));
     state.high_watermark = state.high_watermark.min(end);
     state.generation += 1;
     log.publish_unstable(state);

@@ -9,7 +9,6 @@ use millrace_model::{Offset, Planted};
 use super::{Job, Reply, Writer};
 use crate::checkpoints::epoch_files;
 use crate::directory::Directory;
-use crate::end_mark;
 use crate::error::{IoContext, StorageError};
 use crate::log::{Log, LogMode};
 use crate::names::{self, FileKind};
@@ -106,7 +105,7 @@ fn sync(directory: &Directory, logs: &[Arc<Log>]) -> Result<(), StorageError> {
 /// log wakes. Syncs the names, unless the whole file system is synced later.
 fn finish_folder(directory: &Directory, log: &Log) -> Result<(), StorageError> {
     let folder = log.folder();
-    for name in folder.list()?.iter().filter(|name| end_mark::is_deleted_segment(name)) {
+    for name in folder.list()?.iter().filter(|name| names::is_deleted_segment(name)) {
         folder.remove(name)?;
     }
     if directory.can_sync_all { Ok(()) } else { folder.sync() }

@@ -77,6 +77,7 @@ impl Writer {
         }
         log.write_index(active)?;
         copy.complete(&log.folder(), &segments)?;
+        log.copy_marks(&copy.target)?;
         let state = log.state();
         let epochs = text_files::encode_epochs(state.epochs.entries());
         let epoch_changes = state.epochs.changes();

@@ -62,6 +62,11 @@ impl Writer {
             Err(StorageError::NoSpace) => false,
             marked => marked.map(|()| true)?,
         };
+        // A start takes a segment for lost as long as it has its mark.
+        let state = log.state();
+        let marks = Vec::from_iter(state.segments[..count].iter().map(|old| (old.base, old.mark)));
+        drop(state);
+        marks.into_iter().try_for_each(|(base, mark)| log.remove_segment_mark(base, mark))?;
         checkpoints::sync_dir_entries(log)?;
 
         let mut state = log.state();

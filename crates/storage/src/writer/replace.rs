@@ -36,6 +36,8 @@ pub(crate) struct Replacement {
     pub(crate) generation: u64,
     /// Whether a transaction marker was removed.
     pub(crate) dropped_marker: bool,
+    /// The end of the last batch that has lost a tombstone or a marker; 0 if none has.
+    pub(crate) dropped_end: Offset,
 }
 
 /// Removes the files of a compacted segment that will not be used.
@@ -143,6 +145,10 @@ impl Writer {
             remove_snapshots_up_to(&new.folder, new.base)?;
         }
         wanted.log.allow_gaps(wanted.replaced.last().map_or(new.base, |last| last.end))?;
+        wanted.log.allow_drops(wanted.dropped_end)?;
+        for old in &wanted.replaced {
+            wanted.log.remove_segment_mark(old.base(), old.mark)?;
+        }
         change_suffix(new, CLEANED_SUFFIX, SWAP)
     }
 
@@ -164,6 +170,10 @@ impl Writer {
         }
         change_suffix(new, SWAP, "")?;
         new.note_named();
-        checkpoints::sync_dir_entries(log)
+        match log.write_segment_mark(new.base) {
+            // The next start makes the mark.
+            Ok(()) | Err(StorageError::NoSpace) => checkpoints::sync_dir_entries(log),
+            Err(error) => Err(error),
+        }
     }
 }

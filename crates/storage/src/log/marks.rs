@@ -1,0 +1,210 @@
+//! Keeps the marks of a log current: its [`EndMark`], its [`NumberMark`]s, and those of its segments.
+
+use millrace_host::disk::OpenMode;
+use millrace_model::{LeaderEpoch, Matched, Offset};
+use tokio::sync::oneshot;
+
+use super::{Log, LogState};
+use crate::end_mark::EndMark;
+use crate::error::{IfExists, StorageError};
+use crate::files::Folder;
+use crate::number_mark::{DroppedEnd, NumberMark};
+use crate::segment::Segment;
+use crate::segment_mark::SegmentMark;
+
+impl EndMark {
+    /// The mark for all batches of a log, written or not.
+    pub(crate) fn of(state: &LogState) -> EndMark {
+        let mut entries = state.epochs.entries().iter();
+        let newest = entries.rfind(|(_, start)| *start < state.log_end).copied();
+        let (epoch, epoch_start) = newest.unwrap_or((LeaderEpoch::NONE, Offset(i64::MAX)));
+        EndMark { epoch, epoch_start, gaps_end: state.gaps_end }
+    }
+}
+
+impl Log {
+    /// Compaction may have dropped tombstones and transaction markers before this offset, and none behind it.
+    /// All before it is committed. A replica that ends earlier may still have the records that they deleted or aborted.
+    pub fn dropped_end(&self) -> Offset {
+        self.state().dropped_end.unwrap_or_default()
+    }
+
+    /// Takes the leader's [`Log::dropped_end`] over, as far as the next batches reach. A follower calls this
+    /// before it appends them.
+    pub fn inherit_dropped_end(&self, end: Offset) {
+        self.state().inherited_dropped_end = end;
+    }
+
+    /// Whether the log has got all its records within `delete.retention.ms`. No replica can have dropped a
+    /// tombstone or a marker for one of them yet.
+    pub fn is_fresh_copy(&self) -> bool {
+        let now = self.context.host.clock.wall().get();
+        let state = self.state();
+        let age = state.filled_since.map(|since| now.saturating_sub(since.get()));
+        age.is_some_and(|age| age < state.settings.delete_retention_ms)
+    }
+
+    /// The latest value that [`Log::note_match`] has stored. The log may have been cut since.
+    pub fn matched(&self) -> Option<Matched> {
+        self.state().matched
+    }
+
+    /// Stores durably how far this log has matched that of a leader. On a disk without any room,
+    /// the value is kept in memory only, so that the log can still be read. One call runs at a time.
+    ///
+    /// # Errors
+    /// As [`Log::make_durable`].
+    pub async fn note_match(&self, matched: Matched) -> Result<(), StorageError> {
+        let (waiter, done) = oneshot::channel();
+        {
+            let mut state = self.state();
+            self.check_changeable(&state)?;
+            state.pending.matched = Some(matched);
+            state.pending.waiters.push(waiter);
+            self.queue(&mut state);
+        }
+        match done.await.unwrap_or_else(|_| self.directory().writer_gone()) {
+            Ok(()) | Err(StorageError::NoSpace) => {}
+            Err(error) => return Err(error),
+        }
+        self.state().matched = Some(matched);
+        Ok(())
+    }
+}
+
+/// Only the writer changes marks.
+impl Log {
+    /// Gives the folder this mark. The next sync of the log covers it.
+    pub(crate) fn write_end_mark(&self, mark: EndMark) -> Result<(), StorageError> {
+        let before = self.state().end_mark;
+        rename_or_create(&self.folder(), before.map(|before| before.name()), &mark.name())?;
+        let mut state = self.state();
+        state.end_mark = Some(mark);
+        state.unsynced_dir_entries = true;
+        Ok(())
+    }
+
+    /// Allows gaps up to `end`, before compaction leaves them.
+    pub(crate) fn allow_gaps(&self, end: Offset) -> Result<(), StorageError> {
+        let mut state = self.state();
+        state.gaps_end = state.gaps_end.max(end);
+        let outdated = state.end_mark.filter(|mark| mark.gaps_end < end);
+        drop(state);
+        outdated.map_or(Ok(()), |mark| self.write_end_mark(EndMark { gaps_end: end, ..mark }))
+    }
+
+    /// Removes the mark of a log that is about to sleep. Its row is the witness then.
+    pub(crate) fn remove_end_mark(&self) -> Result<(), StorageError> {
+        let Some(mark) = self.state().end_mark else { return Ok(()) };
+        self.folder().remove(&mark.name())?;
+        self.state().end_mark = None;
+        Ok(())
+    }
+
+    /// Gives the folder the dropped mark for `end`. The next sync of the log covers it.
+    pub(crate) fn write_dropped_mark(&self, end: Offset) -> Result<(), StorageError> {
+        let before = self.state().dropped_mark;
+        if before == Some(end) {
+            return Ok(());
+        }
+        self.write_number_mark(before.map(DroppedEnd), DroppedEnd(end))?;
+        let mut state = self.state();
+        state.dropped_mark = Some(end);
+        state.unsynced_dir_entries = true;
+        Ok(())
+    }
+
+    /// Gives the folder this matched mark. The next sync of the log covers it.
+    pub(crate) fn write_matched_mark(&self, matched: Matched) -> Result<(), StorageError> {
+        let before = self.state().matched_mark;
+        self.write_number_mark(before, matched)?;
+        let mut state = self.state();
+        state.matched_mark = Some(matched);
+        state.unsynced_dir_entries = true;
+        Ok(())
+    }
+
+    fn write_number_mark<M: NumberMark>(
+        &self,
+        before: Option<M>,
+        mark: M,
+    ) -> Result<(), StorageError> {
+        let before = before.map(|before| before.name(self.id));
+        rename_or_create(&self.folder(), before, &mark.name(self.id))
+    }
+
+    /// Notes that compaction is about to drop tombstones and markers before `end`.
+    pub(crate) fn allow_drops(&self, end: Offset) -> Result<(), StorageError> {
+        let mut state = self.state();
+        let end = end.max(state.dropped_end.unwrap_or_default());
+        state.dropped_end = Some(end);
+        drop(state);
+        self.write_dropped_mark(end)
+    }
+
+    /// Gives the segment at `base` its mark. The caller syncs the folder.
+    pub(crate) fn write_segment_mark(&self, base: Offset) -> Result<(), StorageError> {
+        let mark = self.state().segment_mut(base).and_then(|segment| segment.mark);
+        let Some(mark) = mark else { return Ok(()) };
+        self.folder().open(&mark.name(base, self.id), OpenMode::Create).map(drop)
+    }
+
+    /// Removes a mark of the segment at `base`. The caller syncs the folder.
+    pub(crate) fn remove_segment_mark(
+        &self,
+        base: Offset,
+        mark: Option<SegmentMark>,
+    ) -> Result<(), StorageError> {
+        mark.map_or(Ok(()), |mark| self.folder().remove(&mark.name(base, self.id)))
+    }
+
+    /// Durably removes the marks of the segments from `from` on, whose files are removed or cut. The
+    /// one at `from` keeps the mark `kept`.
+    pub(crate) fn cut_segment_marks(
+        &self,
+        from: Offset,
+        kept: Option<SegmentMark>,
+    ) -> Result<(), StorageError> {
+        let folder = self.folder();
+        let kept = kept.map(|mark| mark.name(from, self.id));
+        let mut names = folder.list()?;
+        names.retain(|name| {
+            let is_cut = SegmentMark::parse(name, self.id).is_some_and(|(base, _)| base >= from);
+            is_cut && Some(name) != kept.as_ref()
+        });
+        let Some(first) = names.pop() else { return Ok(()) };
+        // A segment that came back without its mark would pass for the right one.
+        folder.sync()?;
+        match kept {
+            // A rename needs no free inode.
+            Some(kept) => folder.rename(&first, &kept)?,
+            None => folder.remove(&first)?,
+        }
+        names.iter().try_for_each(|name| folder.remove(name))?;
+        folder.sync()
+    }
+
+    /// Gives a copy of the log all marks but the end mark. The caller syncs it.
+    pub(crate) fn copy_marks(&self, to: &Folder) -> Result<(), StorageError> {
+        let state = self.state();
+        let name = |segment: &Segment| Some(segment.mark?.name(segment.base, self.id));
+        let mut names = Vec::from_iter(state.segments.iter().filter_map(name));
+        names.extend(state.dropped_mark.map(|end| DroppedEnd(end).name(self.id)));
+        names.extend(state.matched_mark.map(|matched| matched.name(self.id)));
+        drop(state);
+        names.iter().try_for_each(|name| to.open(name, OpenMode::Create).map(drop))
+    }
+}
+
+fn rename_or_create(
+    folder: &Folder,
+    before: Option<String>,
+    name: &str,
+) -> Result<(), StorageError> {
+    let before = before.filter(|before| before != name);
+    let renamed = before.map(|before| folder.rename(&before, name).if_exists());
+    if renamed.transpose()?.flatten().is_none() {
+        folder.open(name, OpenMode::Create)?;
+    }
+    Ok(())
+}

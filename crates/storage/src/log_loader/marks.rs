@@ -1,0 +1,111 @@
+//! Compares the segments of a log that is being opened with their marks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use millrace_host::disk::OpenMode;
+use millrace_model::{Matched, Offset, PartitionId};
+
+use crate::error::StorageError;
+use crate::files::Folder;
+use crate::names::FileKind;
+use crate::number_mark::{DroppedEnd, NumberMark};
+use crate::segment::{self, Segment};
+use crate::segment_mark::SegmentMark;
+
+/// The marks that a folder has, other than its end mark.
+pub(super) struct FoundMarks {
+    id: PartitionId,
+    /// A segment has several if an older copy of the folder was laid over it.
+    of_segments: BTreeMap<Offset, Vec<SegmentMark>>,
+    pub(super) dropped_end: Option<DroppedEnd>,
+    pub(super) matched: Option<Matched>,
+}
+
+impl FoundMarks {
+    /// Takes the marks out of the names of a folder. They are no leftovers.
+    pub(super) fn take(names: &mut BTreeSet<String>, id: PartitionId) -> FoundMarks {
+        let mut of_segments = BTreeMap::<Offset, Vec<SegmentMark>>::new();
+        names.retain(|name| {
+            let Some((base, mark)) = SegmentMark::parse(name, id) else { return true };
+            of_segments.entry(base).or_default().push(mark);
+            false
+        });
+        let dropped_end = DroppedEnd::take(names, id);
+        FoundMarks { id, of_segments, dropped_end, matched: Matched::take(names, id) }
+    }
+
+    /// Whether neither Kafka nor an older release has opened the log since it got a mark.
+    pub(super) fn prove_own_log(&self) -> bool {
+        !self.of_segments.is_empty()
+    }
+
+    /// The first of these bases that has a mark. Retention removes the marks before the segments.
+    pub(super) fn first_base(&self, bases: Range<Offset>) -> Option<Offset> {
+        self.of_segments
+            .range(bases.start..)
+            .next()
+            .map(|(base, _)| *base)
+            .filter(|base| *base < bases.end)
+    }
+
+    /// Removes the marks of the segments with these bases.
+    pub(super) fn remove(
+        &mut self,
+        folder: &Folder,
+        bases: Range<Offset>,
+    ) -> Result<(), StorageError> {
+        for (base, marks) in self.of_segments.extract_if(bases, |_, _| true) {
+            marks.iter().try_for_each(|mark| folder.remove(&mark.name(base, self.id)))?;
+        }
+        Ok(())
+    }
+
+    /// Gives each segment its mark, and leaves no other mark in the folder. Returns the bases of the
+    /// segments that contradict theirs.
+    pub(super) fn assign(
+        &mut self,
+        folder: &Folder,
+        segments: &mut [Segment],
+    ) -> Result<Vec<Offset>, StorageError> {
+        let active = segments.last().map(|segment| segment.base);
+        let mut suspects = Vec::new();
+        for segment in segments.iter_mut().filter(|segment| segment.size > 0) {
+            let base = segment.base;
+            let found = mark_by_batches(segment)?;
+            let stored = self.of_segments.entry(base).or_default();
+            let fits = |mark: &SegmentMark| found.is_some_and(|own| mark.allows(own, segment.size));
+            let contradicted = stored.iter().copied().find(|mark| !fits(mark));
+            suspects.extend(contradicted.map(|_| base));
+            let fitting = stored.first().copied().or(found);
+            let fitting =
+                fitting.map(|mark| if Some(base) == active { mark.without_size() } else { mark });
+            segment.mark = contradicted.or(fitting);
+            let Some(mark) = segment.mark else { continue };
+            if stored.extract_if(.., |stored| *stored == mark).count() == 0 {
+                match folder.open(&mark.name(base, self.id), OpenMode::Create) {
+                    // A log must open on a full disk. The next start makes the mark.
+                    Ok(_) | Err(StorageError::NoSpace) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        if self.of_segments.values().any(|marks| !marks.is_empty()) {
+            // After a power cut, such a mark would contradict the next batches.
+            self.remove(folder, Offset(i64::MIN)..Offset(i64::MAX))?;
+            folder.sync()?;
+        }
+        Ok(suspects)
+    }
+}
+
+/// The mark that follows from a segment's first batch; `None` if its header is damaged.
+fn mark_by_batches(segment: &Segment) -> Result<Option<SegmentMark>, StorageError> {
+    if segment.mark.is_some() {
+        return Ok(segment.mark);
+    }
+    let first = segment
+        .files
+        .read_uncached(FileKind::Log, |file| segment::first_header(file, segment.size));
+    Ok(first?.as_ref().map(SegmentMark::of))
+}

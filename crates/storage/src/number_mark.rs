@@ -1,0 +1,76 @@
+//! Marks that hold a few numbers in the name of an empty file.
+//!
+//! Their names end in `.deleted`, so Kafka and older releases remove them when they open the log. A mark that
+//! exists is therefore current. The names also have a checksum of the partition's id, so a mark of another
+//! partition is a leftover.
+
+use std::collections::BTreeSet;
+
+use millrace_model::{LeaderEpoch, Matched, Offset, PartitionId};
+
+use crate::names::{MARK_PREFIX, MARK_SUFFIX};
+use crate::segment_mark::checksum_of;
+
+/// A value of which a folder has one mark. If it has several, the largest counts.
+pub(crate) trait NumberMark: Copy + Ord {
+    /// The word before the numbers.
+    const KIND: &'static str;
+
+    /// The numbers, with dots between them.
+    fn encode(self) -> String;
+
+    fn decode(numbers: &str) -> Option<Self>;
+
+    fn name(self, id: PartitionId) -> String {
+        format!(
+            "{MARK_PREFIX}{}.{}.{:08x}{MARK_SUFFIX}",
+            Self::KIND,
+            self.encode(),
+            checksum_of(id)
+        )
+    }
+
+    /// Takes the mark out of the names of a folder. It is no leftover.
+    fn take(names: &mut BTreeSet<String>, id: PartitionId) -> Option<Self> {
+        let parse = |name: &String| {
+            let rest = name.strip_prefix(MARK_PREFIX)?.strip_prefix(Self::KIND)?;
+            let (numbers, _) =
+                rest.strip_prefix('.')?.strip_suffix(MARK_SUFFIX)?.rsplit_once('.')?;
+            Self::decode(numbers).filter(|mark| mark.name(id) == *name)
+        };
+        names.iter().filter_map(parse).max().filter(|largest| names.remove(&largest.name(id)))
+    }
+}
+
+/// [`crate::Log::dropped_end`]. Without this mark, the offset up to which the log is compacted counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct DroppedEnd(pub(crate) Offset);
+
+impl NumberMark for DroppedEnd {
+    const KIND: &'static str = "dropped";
+
+    fn encode(self) -> String {
+        self.0.to_string()
+    }
+
+    fn decode(numbers: &str) -> Option<DroppedEnd> {
+        Some(DroppedEnd(Offset(numbers.parse().ok()?)))
+    }
+}
+
+impl NumberMark for Matched {
+    const KIND: &'static str = "matched";
+
+    fn encode(self) -> String {
+        format!("{}.{}.{}", self.epoch, self.end, self.last_epoch)
+    }
+
+    fn decode(numbers: &str) -> Option<Matched> {
+        let mut numbers = numbers.split('.');
+        Some(Matched {
+            epoch: LeaderEpoch(numbers.next()?.parse().ok()?),
+            end: Offset(numbers.next()?.parse().ok()?),
+            last_epoch: LeaderEpoch(numbers.next()?.parse().ok()?),
+        })
+    }
+}

@@ -1,0 +1,99 @@
+//! Segment marks: each segment is bound to its partition by the name of an empty file.
+//!
+//! Nothing in a batch says which topic it belongs to. So a segment of another partition, of a deleted topic
+//! with the same name, or from before a compaction would pass for the right one. The mark has the checksum
+//! of the segment's first batch, mixed with the partition's id. It also has the size of a segment that
+//! compaction or an erasure has written, since such a segment may keep its first batch.
+//!
+//! A mark is synced with the first batch, and outlasts a truncation of the batches. Its name ends in `.deleted`,
+//! so Kafka and older releases remove it when they open the log. A segment without a mark gets one.
+
+use std::io;
+
+use millrace_host::DiskFile;
+use millrace_model::{Offset, PartitionId};
+
+use crate::batch::{self, HEADER_BYTES, Header};
+use crate::names::{MARK_PREFIX, MARK_SUFFIX};
+use crate::scan::{Scanner, Step};
+
+const KIND: &str = "segment.";
+
+/// Why a segment that contradicts its mark is damaged.
+pub(crate) const FOREIGN: &str = "the segment is not the one that this log has written";
+
+/// What the file of a segment must be like.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SegmentMark {
+    /// The checksum of the first batch.
+    first_checksum: u32,
+    /// The bytes of a segment that takes no more batches; 0 if they are not known.
+    size: u32,
+}
+
+impl SegmentMark {
+    /// The mark of a segment that begins with this batch.
+    pub(crate) fn of(first: &Header) -> SegmentMark {
+        SegmentMark { first_checksum: first.crc, size: 0 }
+    }
+
+    /// The same mark for a segment that keeps this size.
+    pub(crate) fn with_size(self, size: u64) -> SegmentMark {
+        SegmentMark { size: size.try_into().unwrap_or(0), ..self }
+    }
+
+    /// The same mark for a segment that may grow.
+    pub(crate) fn without_size(self) -> SegmentMark {
+        SegmentMark { size: 0, ..self }
+    }
+
+    /// The base of the segment and its mark, as a name in the folder of `id` gives them.
+    pub(crate) fn parse(name: &str, id: PartitionId) -> Option<(Offset, SegmentMark)> {
+        let numbers = name.strip_prefix(MARK_PREFIX)?.strip_prefix(KIND)?;
+        let mut numbers = numbers.strip_suffix(MARK_SUFFIX)?.split('.');
+        let base = Offset(numbers.next()?.parse().ok()?);
+        let first_checksum = u32::from_str_radix(numbers.next()?, 16).ok()? ^ checksum_of(id);
+        let mark = SegmentMark { first_checksum, size: numbers.next()?.parse().ok()? };
+        (mark.name(base, id) == name).then_some((base, mark))
+    }
+
+    pub(crate) fn name(self, base: Offset, id: PartitionId) -> String {
+        let checksum = self.first_checksum ^ checksum_of(id);
+        format!("{MARK_PREFIX}{KIND}{base}.{checksum:08x}.{}{MARK_SUFFIX}", self.size)
+    }
+
+    /// Whether a file of `size` bytes with the first batch of `found` can be this segment.
+    pub(crate) fn allows(self, found: SegmentMark, size: u64) -> bool {
+        self.first_checksum == found.first_checksum && (self.size == 0 || size <= self.size.into())
+    }
+
+    /// Whether the page cache shows that `file` is this segment. Waits for no disk.
+    pub(crate) fn is_confirmed_by_cache(self, file: &dyn DiskFile) -> bool {
+        let mut bytes = [0; HEADER_BYTES];
+        let ends_in_time = || matches!(file.read_at_nowait(&mut [0], self.size.into()), Ok(0));
+        matches!(file.read_at_nowait(&mut bytes, 0), Ok(HEADER_BYTES))
+            && self.begins(&bytes)
+            && (self.size == 0 || ends_in_time())
+    }
+
+    /// Whether `file` is another segment; may wait for the disk. A damaged first batch does not prove that.
+    pub(crate) fn is_contradicted_by(self, file: &dyn DiskFile) -> io::Result<bool> {
+        if self.size > 0 && file.len()? > self.size.into() {
+            return Ok(true);
+        }
+        let mut bytes = [0; HEADER_BYTES];
+        if file.read_at(&mut bytes, 0)? < HEADER_BYTES || self.begins(&bytes) {
+            return Ok(false);
+        }
+        Ok(matches!(Scanner::whole(file, 0, file.len()?).next_verified()?, Step::Batch(..)))
+    }
+
+    fn begins(self, bytes: &[u8]) -> bool {
+        batch::parse(bytes).is_ok_and(|first| first.crc == self.first_checksum)
+    }
+}
+
+/// What binds the name of a mark to its partition.
+pub(crate) fn checksum_of(id: PartitionId) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(&id.topic.0.0), &id.index.to_be_bytes())
+}
