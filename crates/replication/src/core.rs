@@ -10,17 +10,21 @@
 //! - `follower`: joining, appending, acknowledging
 //! - `repair`: damaged logs
 //! - `verify`: leaders that may be wrong, and followers that take over from them
+//! - `inherited`: the evidence that records of older epochs were committed
+//! - `outdated`: followers that are older than the leader's compaction
 //! - `dormancy`: falling asleep, waking, and comparing dormant logs
 //! - `tiers`: the log start of a tiered partition, and restarts at the end of the tier
 
 mod dormancy;
 mod effect;
 mod follower;
+mod inherited;
 mod isr;
 mod leader;
 pub mod message;
 #[cfg(test)]
 mod model;
+mod outdated;
 mod progress;
 mod repair;
 mod snapshot;
@@ -32,12 +36,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_model::{
-    BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId, Tier,
+    BrokerEpoch, BrokerId, LeaderEpoch, Matched, Offset, PartitionEpoch, PartitionId, Tier,
 };
 
 pub use dormancy::{Comparison, DormantLog, FollowerRow, Memory, PendingAdditions};
 pub use effect::{Claim, Effects, IsrChange, Job};
 use follower::{Follower, Stage};
+use inherited::Evidence;
 use leader::Leader;
 pub use leader::Outgoing;
 use progress::{LogMatch, Progress};
@@ -90,6 +95,18 @@ pub trait LogView {
     /// The first offset that it may have after a power cut.
     fn durable_log_start(&self) -> Offset {
         self.bounds().log_start
+    }
+    /// The latest value that [`Job::NoteMatch`] has stored.
+    fn matched(&self) -> Option<Matched> {
+        None
+    }
+    /// Compaction may have dropped tombstones and transaction markers before this offset.
+    fn dropped_end(&self) -> Offset {
+        Offset::ZERO
+    }
+    /// Whether it has got all its records within `delete.retention.ms`.
+    fn is_fresh_copy(&self) -> bool {
+        false
     }
     /// The first offset that is known to be damaged on the disk.
     fn damaged_from(&self) -> Option<Offset> {
@@ -242,7 +259,7 @@ pub struct Core {
     synced: bool,
     high_watermark: Offset,
     state: RoleState,
-    /// The running job. While it changes the log, nothing else may.
+    /// The running job that opens or changes the log. Nothing else may change it meanwhile.
     job: Option<Job>,
     /// A newer assignment, which waits for the job or for a newer image.
     waiting: Option<Assignment>,
@@ -255,6 +272,7 @@ pub struct Core {
     additions: Option<PendingAdditions>,
     /// The pointer to the partition's tier in the newest image.
     tier: Option<Arc<Tier>>,
+    evidence: Evidence,
 }
 
 impl Core {
@@ -275,6 +293,7 @@ impl Core {
             woke_in: LeaderEpoch::NONE,
             additions: None,
             tier: None,
+            evidence: Evidence::default(),
         }
     }
 
@@ -290,6 +309,7 @@ impl Core {
         self.job = None;
         self.bounds = log.bounds();
         self.high_watermark = checkpoint.min(self.bounds.log_end).max(self.bounds.log_start);
+        self.evidence = Evidence::of_opened(self.high_watermark);
         self.take_waiting(log, now, fx);
         self.validate();
     }
@@ -354,9 +374,11 @@ impl Core {
         match job {
             Job::Open => unreachable!("a log that opens ends in `opened`"),
             Job::MakeDurable(epoch) => self.serve(epoch, log, now, fx),
-            Job::Cut(_) | Job::Restart(_) | Job::RestartAtTier => {
+            Job::NoteMatch(_) => self.match_noted(log, now, fx),
+            Job::Cut(_) | Job::Restart(_) | Job::CopyAnew(_) | Job::RestartAtTier => {
                 assert_eq!(self.job, Some(job), "one job at a time");
                 self.job = None;
+                self.evidence.cut_to(log.bounds().log_end);
                 self.refresh_bounds(log);
                 self.high_watermark = self.high_watermark.min(self.bounds.log_end);
                 self.take_waiting(log, now, fx);
@@ -368,8 +390,7 @@ impl Core {
 
     /// The log has grown, more of it is durable, or its start has moved.
     pub fn log_moved(&mut self, log: &dyn LogView, now: ActiveTime, fx: &mut Effects) {
-        if matches!(self.job, Some(Job::Cut(_) | Job::Restart(_) | Job::RestartAtTier | Job::Open))
-        {
+        if self.job.is_some() {
             return;
         }
         let before = self.bounds;
@@ -389,6 +410,7 @@ impl Core {
     fn refresh_bounds(&mut self, log: &dyn LogView) {
         self.bounds = log.bounds();
         self.high_watermark = self.high_watermark.max(self.bounds.log_start);
+        self.refresh_evidence(log);
     }
 
     /// Takes the waiting assignment up, if that is possible by now.
@@ -417,8 +439,7 @@ impl Core {
                 old.image = follow;
             }
             (Some(Assignment::Follow(image)), _) => {
-                let joined = image.epoch <= self.woke_in;
-                let follower = Follower { image, joined, is_behind: false, stage: Stage::Detached };
+                let follower = Follower::new(image, image.epoch <= self.woke_in);
                 self.become_state(RoleState::Follower(follower), fx);
             }
         }
@@ -434,6 +455,7 @@ impl Core {
             (now, next) => now.epochs().0 <= next.epochs().0,
         };
         if legal {
+            self.evidence.end_role(self.high_watermark);
             self.state = next;
             fx.role_changed = true;
         }

@@ -25,7 +25,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_host::Mutex;
 use millrace_model::{
-    BrokerId, DirectoryId, Durability, LeaderEpoch, Offset, PartitionId, TopicName,
+    BrokerId, DirectoryId, Durability, LeaderEpoch, Matched, Offset, PartitionId, TopicName,
 };
 use millrace_storage::{Bounds, Log, LogSettings, StorageError};
 use tokio::time::Instant;
@@ -134,6 +134,18 @@ impl LogView for LogRef<'_> {
 
     fn durable_log_start(&self) -> Offset {
         self.log.map_or(Offset::ZERO, |log| log.durable_log_start())
+    }
+
+    fn matched(&self) -> Option<Matched> {
+        self.log.and_then(|log| log.matched())
+    }
+
+    fn is_fresh_copy(&self) -> bool {
+        self.log.is_some_and(|log| log.is_fresh_copy())
+    }
+
+    fn dropped_end(&self) -> Offset {
+        self.log.map_or(Offset::ZERO, |log| log.dropped_end())
     }
 
     fn damaged_from(&self) -> Option<Offset> {

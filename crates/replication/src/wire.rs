@@ -3,7 +3,7 @@
 mod pieces;
 
 use bytes::Bytes;
-use millrace_model::{BrokerEpoch, LeaderEpoch, Offset, PartitionId, TopicId, Uuid};
+use millrace_model::{BrokerEpoch, LeaderEpoch, Matched, Offset, PartitionId, TopicId, Uuid};
 use millrace_protocol::batch::BatchHeader;
 use millrace_rpc::proto::replication as proto;
 
@@ -43,6 +43,7 @@ pub(crate) fn from_join(id: PartitionId, join: &Join) -> proto::Join {
         log_start: join.log_start.0,
         log_end: join.log_end.0,
         last_epoch: join.last_epoch.0,
+        may_be_outdated: join.may_be_outdated,
     }
 }
 
@@ -53,6 +54,7 @@ pub(crate) fn to_join(join: &proto::Join, stream: StreamId, broker_epoch: Broker
         log_start: Offset(join.log_start),
         log_end: Offset(join.log_end),
         last_epoch: LeaderEpoch(join.last_epoch),
+        may_be_outdated: join.may_be_outdated,
     }
 }
 
@@ -96,7 +98,12 @@ pub(crate) fn wake(id: PartitionId, epoch: LeaderEpoch) -> proto::Wake {
     proto::Wake { topic: topic(id), partition: id.index, leader_epoch: epoch.0 }
 }
 
-pub(crate) fn append(id: PartitionId, next: &Outgoing, batches: Vec<Bytes>) -> proto::Append {
+pub(crate) fn append(
+    id: PartitionId,
+    next: &Outgoing,
+    batches: Vec<Bytes>,
+    dropped_end: Offset,
+) -> proto::Append {
     proto::Append {
         topic: topic(id),
         partition: id.index,
@@ -107,6 +114,7 @@ pub(crate) fn append(id: PartitionId, next: &Outgoing, batches: Vec<Bytes>) -> p
         high_watermark: next.offsets.high_watermark.0,
         log_start: next.offsets.log_start.0,
         local_log_start: next.offsets.log_start.0,
+        dropped_end: dropped_end.0,
     }
 }
 
@@ -135,9 +143,15 @@ pub(crate) fn from_truncate(
         end: truncate.end.0,
         log_start: truncate.log_start.0,
         is_tiered: truncate.is_tiered,
+        is_outdated: truncate.is_outdated,
         leader: truncate.leader.map(|leader| proto::LeaderLog {
             log_end: leader.log_end.0,
             last_epoch: leader.last_epoch.0,
+            matched: leader.matched.map(|matched| proto::Matched {
+                epoch: matched.epoch.0,
+                end: matched.end.0,
+                last_epoch: matched.last_epoch.0,
+            }),
             high_watermark: leader.high_watermark.0,
             is_unverified: leader.is_unverified,
         }),
@@ -150,9 +164,15 @@ pub(crate) fn to_truncate(truncate: &proto::Truncate) -> Truncate {
         end: Offset(truncate.end),
         log_start: Offset(truncate.log_start),
         is_tiered: truncate.is_tiered,
+        is_outdated: truncate.is_outdated,
         leader: truncate.leader.map(|leader| LeaderLog {
             log_end: Offset(leader.log_end),
             last_epoch: LeaderEpoch(leader.last_epoch),
+            matched: leader.matched.map(|matched| Matched {
+                epoch: LeaderEpoch(matched.epoch),
+                end: Offset(matched.end.max(0)),
+                last_epoch: LeaderEpoch(matched.last_epoch),
+            }),
             high_watermark: Offset(leader.high_watermark),
             is_unverified: leader.is_unverified,
         }),

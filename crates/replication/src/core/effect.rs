@@ -1,6 +1,8 @@
 //! What is to be done after a decision.
 
-use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId};
+use millrace_model::{
+    BrokerEpoch, BrokerId, LeaderEpoch, Matched, Offset, PartitionEpoch, PartitionId,
+};
 
 use super::message::{MessageToFollower, MessageToLeader};
 
@@ -38,10 +40,14 @@ pub enum Job {
     Open,
     /// Makes the whole log of a new leader durable.
     MakeDurable(LeaderEpoch),
+    /// Stores durably how far the log matches the leader's (rule 31). The log stays in use.
+    NoteMatch(Matched),
     /// Truncates a follower's log to this offset, durably.
     Cut(Offset),
     /// Deletes a follower's records and begins its log at this offset, durably.
     Restart(Offset),
+    /// Like [`Job::Restart`], for a log that is older than the leader's compaction (rule 32).
+    CopyAnew(Offset),
     /// Deletes all records and begins the log at the end of the tier, with the producers there.
     RestartAtTier,
 }

@@ -40,7 +40,16 @@ pub(crate) struct Follower {
     pub(crate) joined: bool,
     /// Whether the leader's high watermark was beyond this log in its last message.
     pub(crate) is_behind: bool,
+    /// Whether the follower has begun to copy the whole log in this leader epoch (rule 32).
+    pub(crate) has_copied_anew: bool,
     pub(crate) stage: Stage,
+}
+
+impl Follower {
+    /// A follower without a stream.
+    pub(super) fn new(image: Following, joined: bool) -> Follower {
+        Follower { image, joined, is_behind: false, has_copied_anew: false, stage: Stage::Detached }
+    }
 }
 
 impl Stage {
@@ -176,7 +185,11 @@ impl Core {
         let LogBounds { log_start, log_end, .. } = self.bounds;
         self.set_stage(Stage::Joining { stream, acked });
         let header = MessageHeader { stream, broker_epoch, epoch, round: self.rounds };
-        let join = Join { header, log_start, log_end, last_epoch: log.last_epoch() };
+        let has_copied_anew =
+            matches!(&self.state, RoleState::Follower(own) if own.has_copied_anew);
+        let may_be_outdated = acked.is_none() && !has_copied_anew && !log.is_fresh_copy();
+        let last_epoch = log.last_epoch();
+        let join = Join { header, log_start, log_end, last_epoch, may_be_outdated };
         fx.to_leader = Some((leader, MessageToLeader::Join(join)));
     }
 
@@ -241,6 +254,7 @@ impl Core {
         self.refresh_bounds(log);
         if let RoleState::Follower(follower) = &mut self.state {
             follower.is_behind = offsets.high_watermark > self.bounds.log_end;
+            self.evidence.leader_high_watermark = offsets.high_watermark;
         }
         let hint = offsets.high_watermark.min(self.bounds.log_end);
         if hint > self.high_watermark {
@@ -270,7 +284,7 @@ impl Core {
     }
 
     /// Sends an `Ack` if it says something new, or if it `repeats`.
-    fn send_ack(&mut self, repeats: bool, log: &dyn LogView, fx: &mut Effects) {
+    pub(super) fn send_ack(&mut self, repeats: bool, log: &dyn LogView, fx: &mut Effects) {
         let Some(broker_epoch) = self.view.own_epoch else {
             return;
         };
@@ -283,6 +297,9 @@ impl Core {
         let Some((leader, epoch)) = self.following() else {
             return;
         };
+        if self.waits_for_evidence(fx) {
+            return;
+        }
         let mut durable_end = self.bounds.durable_end;
         if Planted::AckFromMemory.is_here() {
             durable_end = self.bounds.log_end;
@@ -316,6 +333,12 @@ impl Core {
             // The leader counts on this log, so only a new leadership can settle the contradiction.
             fx.refused_cut = Some((keeps, acked));
             self.claim_leadership(fx);
+        } else if joining && truncate.is_outdated {
+            if let RoleState::Follower(follower) = &mut self.state {
+                follower.has_copied_anew = true;
+            }
+            self.start_job(Job::CopyAnew(keeps), fx);
+            self.set_stage(Stage::Truncating { stream });
         } else if joining && self.has_better_log(&truncate, common, log) {
             self.claim_leadership(fx);
         } else if joining {
@@ -432,6 +455,7 @@ mod tests {
             log_start: Offset::ZERO,
             log_end: Offset::ZERO,
             last_epoch: LeaderEpoch::NONE,
+            may_be_outdated: false,
         };
         core.join(BrokerId(2), join, &Empty, &mut fx);
         let Some((to, MessageToFollower::Refusal(stream, _))) = fx.to_follower else {
@@ -465,9 +489,7 @@ mod tests {
             let truncate = Truncate {
                 epoch: LeaderEpoch(1),
                 end: Offset(end),
-                log_start: Offset(55),
-                is_tiered: false,
-                leader: None,
+                ..Truncate::restart_at(Offset(55))
             };
             follower().truncate(truncate, &Trimmed, &mut fx);
             assert_eq!(fx.job, Some(Job::Restart(Offset(restart))));

@@ -3,7 +3,7 @@
 use millrace_model::limits::MIN_HEALTHY_ISR;
 use millrace_model::{BrokerEpoch, BrokerId, Offset, Planted};
 
-use super::leader::{Leader, Phase};
+use super::leader::Leader;
 use super::{ActiveTime, Core, Effects, IsrChange, Progress, RoleState};
 
 /// The request to the controller. There is one at a time (rule 5).
@@ -27,13 +27,12 @@ impl Request {
 impl Core {
     /// Moves the high watermark, if more is committed by now (rule 3).
     pub(super) fn move_high_watermark(&mut self, fx: &mut Effects) {
+        if self.serving().is_none() || self.waits_for_evidence(fx) {
+            return;
+        }
         let RoleState::Leader(leader) = &mut self.state else {
             return;
         };
-        let may_commit = leader.phase == Phase::Prepared && !leader.image.is_unverified;
-        if !may_commit || !self.view.shows(self.me) {
-            return;
-        }
         let mut enough_in_sync = leader.image.isr.len() >= leader.image.min_isr;
         enough_in_sync |= Planted::CommitsBelowMinIsr.is_here();
         if !enough_in_sync {

@@ -9,7 +9,7 @@ use super::message::{
 };
 use super::{
     ActiveTime, Core, Effects, Job, Leadership, LogBounds, LogMatch, LogView, Progress, RoleState,
-    View, tiers,
+    View, inherited, tiers,
 };
 
 /// The phase of a leadership.
@@ -156,6 +156,7 @@ impl Core {
         leader.unconfirmed = lead.confirm_fsync.then_some(leader.unconfirmed.unwrap_or(log_end));
         if lead.partition_epoch > leader.image.partition_epoch {
             fx.role_changed |= leader.image.is_unverified != lead.is_unverified;
+            fx.low_watermark_moved |= leader.image.isr.len() == 1;
             leader.image = lead;
             // Requests of the older partition epoch cannot be granted any more.
             leader.pending.clear();
@@ -194,6 +195,7 @@ impl Core {
         let is_admitted = image.is_some_and(|image| image.admits(from));
         let is_unverified = image.is_some_and(|image| image.is_unverified);
         let later_start = self.later_start_of(&join);
+        let copy_anew = self.order_to_copy_anew(&join, log);
         let Some(follower) = self.state.progress(epoch, from).filter(|_| is_admitted) else {
             return self.refuse(from, stream, RefusalReason::WrongEpoch, fx);
         };
@@ -208,11 +210,12 @@ impl Core {
         }
         follower.queued = false;
         follower.advance_queued = false;
-        if let Some(truncate) = find_divergence(&join, log, self.tier.as_deref()) {
+        if let Some(truncate) = find_divergence(&join, log, self.tier.as_deref()).or(copy_anew) {
             follower.state = LogMatch::Diverged;
             let leader = Some(LeaderLog {
                 log_end: log.bounds().log_end,
                 last_epoch: log.last_epoch(),
+                matched: inherited::valid_match(log),
                 high_watermark: self.high_watermark,
                 is_unverified,
             });
@@ -354,9 +357,14 @@ impl Core {
 
     /// The offset before which no live replica has records (Kafka method
     /// `Partition.lowWatermarkIfLeader`). `None` on a broker that does not lead, and until every
-    /// live replica has reported its log start.
+    /// live replica has reported its log start. Also while the leader is alone in an ISR that needs two members,
+    /// since one disk may forget a deletion (rule 29).
     pub fn low_watermark(&self, log: &dyn LogView) -> Option<Offset> {
-        let mut live = self.state.leader()?.followers.iter().filter(|follower| !follower.is_gone);
+        let leader = self.state.leader()?;
+        if self.view.verifies_replicas && leader.image.isr.len() == 1 && leader.image.min_isr > 1 {
+            return None;
+        }
+        let mut live = leader.followers.iter().filter(|follower| !follower.is_gone);
         let own = log.durable_log_start();
         let own = self.tier().map_or(own, |tier| own.min(tier.log_start(own)));
         live.try_fold(own, |low, follower| Some(low.min(follower.log_start?)))
@@ -392,8 +400,7 @@ fn find_divergence(join: &Join, log: &dyn LogView, tier: Option<&Tier>) -> Optio
     }
     let LogBounds { log_start, log_end, .. } = log.bounds();
     let is_tiered = tier.is_some_and(|tier| !tier.is_empty() && tier.end >= log_start);
-    let restart =
-        Truncate { epoch: LeaderEpoch::NONE, end: log_start, log_start, is_tiered, leader: None };
+    let restart = Truncate { is_tiered, ..Truncate::restart_at(log_start) };
     if join.log_end < log_start {
         return Some(restart);
     }
@@ -435,7 +442,10 @@ mod tests {
             LeaderEpoch(3)
         }
 
-        fn end_offset_for(&self, _: LeaderEpoch) -> (LeaderEpoch, Offset) {
+        fn end_offset_for(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
+            if epoch < LeaderEpoch(3) {
+                return (LeaderEpoch::NONE, Offset::ZERO);
+            }
             (LeaderEpoch(3), Offset(self.0))
         }
     }
@@ -479,6 +489,7 @@ mod tests {
             log_start: Offset::ZERO,
             log_end: Offset::ZERO,
             last_epoch: LeaderEpoch::NONE,
+            may_be_outdated: false,
         };
         core.join(FOLLOWER, join, &log, &mut fx);
         acknowledge(&mut core, 0);
@@ -513,8 +524,13 @@ mod tests {
         let stream = StreamId(7);
         let broker_epoch = BrokerEpoch(12);
         let header = MessageHeader { stream, broker_epoch, epoch: LeaderEpoch(3), round: 2 };
-        let join =
-            Join { header, log_start: Offset::ZERO, log_end: Offset(2), last_epoch: header.epoch };
+        let join = Join {
+            header,
+            log_start: Offset::ZERO,
+            log_end: Offset(2),
+            last_epoch: header.epoch,
+            may_be_outdated: false,
+        };
         core.join(FOLLOWER, join, &Records(3), &mut Effects::default());
         assert!(core.has_acknowledged_all_sent(FOLLOWER));
         core.sent(FOLLOWER, header, Offset(3));

@@ -1,6 +1,6 @@
 //! Messages between the replicas of one partition.
 
-use millrace_model::{BrokerEpoch, LeaderEpoch, Offset};
+use millrace_model::{BrokerEpoch, LeaderEpoch, Matched, Offset};
 
 /// Number of a stream. Each stream that a follower's process opens has a larger one than those
 /// before.
@@ -48,6 +48,8 @@ pub struct Join {
     pub log_end: Offset,
     /// The epoch of its last record; `LeaderEpoch::NONE` if it has none.
     pub last_epoch: LeaderEpoch,
+    /// Whether its log may be older than the leader's compaction (rule 32).
+    pub may_be_outdated: bool,
 }
 
 /// Follower: "below this offset, my log equals yours and is durable."
@@ -86,8 +88,24 @@ pub struct Truncate {
     pub log_start: Offset,
     /// Whether the tier has records, and reaches `log_start`.
     pub is_tiered: bool,
+    /// Whether the logs agree, and the follower's is only older than the leader's compaction (rule 32).
+    pub is_outdated: bool,
     /// The leader's own log; `None` if its release does not tell.
     pub leader: Option<LeaderLog>,
+}
+
+impl Truncate {
+    /// The order to begin anew at the leader's `log_start`.
+    pub(crate) fn restart_at(log_start: Offset) -> Truncate {
+        Truncate {
+            epoch: LeaderEpoch::NONE,
+            end: log_start,
+            log_start,
+            is_tiered: false,
+            is_outdated: false,
+            leader: None,
+        }
+    }
 }
 
 /// What a follower needs to tell whether its own log is the better one (rule 28).
@@ -97,6 +115,8 @@ pub struct LeaderLog {
     pub log_end: Offset,
     /// The epoch of its last record; `LeaderEpoch::NONE` if it has none.
     pub last_epoch: LeaderEpoch,
+    /// How far it has matched the log of an earlier leader (rule 31).
+    pub matched: Option<Matched>,
     /// The leader's high watermark.
     pub high_watermark: Offset,
     /// Whether the leader is unverified (rule 27).

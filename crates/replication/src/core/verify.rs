@@ -4,8 +4,12 @@
 //! missing files, a second one still has the record. So an unverified leader serves nothing until it has
 //! been compared with a second member, and a member that has more than its leader takes over.
 
-use millrace_model::{BrokerId, LeaderEpoch, Offset, Planted};
+#[cfg(test)]
+mod tests;
 
+use millrace_model::{BrokerId, LeaderEpoch, Matched, Offset, Planted};
+
+use super::inherited::{has_record, valid_match};
 use super::message::{Join, LeaderLog, Truncate};
 use super::{Claim, Core, Effects, Following, Leadership, LogView, RoleState};
 
@@ -50,7 +54,7 @@ impl Core {
             return loses_committed;
         }
         // After a crash the high watermark is some seconds old. So the longer log wins too.
-        loses_committed || (leader.is_unverified && is_ahead_of(&leader, log))
+        loses_committed || (leader.is_unverified && is_ahead_of(&leader, log, differs_from))
     }
 
     /// Asks the controller for the leadership, and keeps the log. If the claim is refused or lost, the
@@ -64,13 +68,24 @@ impl Core {
     }
 }
 
-/// Whether `log` is longer than the leader's by last epoch, and then by end (KIP-966). A log whose
-/// records are all deleted has no epoch, so only its end counts.
-fn is_ahead_of(leader: &LeaderLog, log: &dyn LogView) -> bool {
+/// Whether `log` continues the leader's, or differs from it and is newer: by the last epoch that it has
+/// written or matched, and then by end (KIP-966, rule 31). A log whose records are all deleted has no epoch,
+/// so only its end counts.
+fn is_ahead_of(leader: &LeaderLog, log: &dyn LogView, differs_from: Offset) -> bool {
     let last_epoch = log.last_epoch();
     let log_end = log.bounds().log_end;
     if last_epoch == LeaderEpoch::NONE || leader.last_epoch == LeaderEpoch::NONE {
         return log_end > leader.log_end;
     }
-    (last_epoch, log_end) > (leader.last_epoch, leader.log_end)
+    let (epoch, end) = log.end_offset_for(leader.last_epoch);
+    if epoch == leader.last_epoch && end >= leader.log_end {
+        return log_end > leader.log_end;
+    }
+    // A match counts only if it covers a record that the other log lacks.
+    let own = valid_match(log).filter(|matched| matched.end > differs_from);
+    let of_leader = leader.matched.filter(|matched| !has_record(log, matched));
+    let rank = |matched: Option<Matched>, last_epoch: LeaderEpoch, log_end| {
+        (matched.map_or(last_epoch, |matched| matched.epoch.max(last_epoch)), last_epoch, log_end)
+    };
+    rank(own, last_epoch, log_end) > rank(of_leader, leader.last_epoch, leader.log_end)
 }

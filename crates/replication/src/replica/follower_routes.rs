@@ -220,7 +220,8 @@ impl Replica {
         if let Some(limits) = inner.limits(to) {
             self.shared.throttle.spend(limits, bytes, self.shared.host.clock.now());
         }
-        Some(NextMessage::Batches(wire::append(self.id, next, parts), more))
+        let dropped_end = self.log().dropped_end();
+        Some(NextMessage::Batches(wire::append(self.id, next, parts, dropped_end), more))
     }
 
     fn read_failed(
@@ -363,7 +364,13 @@ mod tests {
         let header =
             MessageHeader { stream: by.id, broker_epoch: BROKER_EPOCH, epoch: EPOCH, round };
         let last_epoch = LeaderEpoch::NONE;
-        let join = Join { header, log_start: Offset::ZERO, log_end: Offset::ZERO, last_epoch };
+        let join = Join {
+            header,
+            log_start: Offset::ZERO,
+            log_end: Offset::ZERO,
+            last_epoch,
+            may_be_outdated: false,
+        };
         replica.handle_join(by, join, &mut Actions::default());
     }
 

@@ -128,7 +128,9 @@ impl Replica {
                 let done = match job {
                     Job::Open => return,
                     Job::MakeDurable(_) => log.make_durable().await,
+                    Job::NoteMatch(matched) => log.note_match(matched).await,
                     Job::Cut(to) => log.truncate_to(to).await,
+                    Job::CopyAnew(at) => log.restart_at(at).await,
                     Job::RestartAtTier => Box::pin(replica.restart_at_tier(&log)).await,
                     Job::Restart(at) => match first_batches.clone() {
                         Some(batches) => log.restart_within(at, batches).await,
@@ -148,7 +150,10 @@ impl Replica {
                 Job::Cut(to) => {
                     log_grouped!(info, replica.id, "truncated the log to what it has in common with the leader's", %to);
                 }
-                Job::RestartAtTier => {}
+                Job::CopyAnew(_) => {
+                    log_grouped!(info, replica.id, "copying a compacted log anew, since the leader has dropped tombstones or markers that this replica never got");
+                }
+                Job::RestartAtTier | Job::NoteMatch(_) => {}
                 Job::Restart(_) if first_batches.is_some() => {}
                 Job::Restart(at) => {
                     log_grouped!(info, replica.id, "deleted all records; the log begins where the leader's does", %at);
@@ -197,6 +202,7 @@ impl Replica {
         let damaged = log.damaged_from().map(|damaged| damaged.max(bounds.log_start));
         let from = match job {
             Job::Cut(to) if damaged == Some(to) => return Some((to, StrayReason::Repaired)),
+            Job::CopyAnew(_) => return Some((bounds.log_start, StrayReason::Repaired)),
             Job::Cut(from) | Job::Restart(from) => from,
             Job::RestartAtTier => {
                 let tier = self.tier()?;
@@ -206,7 +212,7 @@ impl Replica {
                 // After an unclean election, the tier may have other records at the same offsets.
                 if has_last && log.epoch_at(last) != tier.end_epoch { tier.start } else { tier.end }
             }
-            Job::Open | Job::MakeDurable(_) => return None,
+            Job::Open | Job::MakeDurable(_) | Job::NoteMatch(_) => return None,
         };
         Some((from.max(bounds.log_start), StrayReason::Cut))
     }

@@ -14,6 +14,15 @@ use crate::shared::ReplicationContext;
 use crate::shared::dormancy::WakeReason;
 use crate::wire;
 
+/// The batches of an `Append`.
+struct Batches {
+    /// Where the follower's log must end.
+    base: Offset,
+    parts: Vec<Bytes>,
+    /// See [`millrace_storage::Log::dropped_end`].
+    dropped_end: Offset,
+}
+
 /// Handles a message, and returns the bytes of its batches once their logs have room for more.
 pub(crate) async fn handle_leader_message(
     shared: &Arc<ReplicationContext>,
@@ -51,7 +60,11 @@ pub(crate) async fn handle_leader_message(
         };
         let header = header(append.leader_epoch, append.round);
         let offsets = offsets(append.high_watermark, append.log_start);
-        let batches = Some((Offset(append.base), append.batches));
+        let batches = Some(Batches {
+            base: Offset(append.base),
+            parts: append.batches,
+            dropped_end: Offset(append.dropped_end),
+        });
         replica.follow(leader, &header, offsets, batches, &mut actions);
         full_logs.extend(replica.open_log().filter(|log| !log.has_room()).cloned());
     }
@@ -92,16 +105,19 @@ impl Replica {
         leader: BrokerId,
         header: &MessageHeader,
         offsets: LeaderOffsets,
-        batches: Option<(Offset, Vec<Bytes>)>,
+        batches: Option<Batches>,
         actions: &mut Actions,
     ) {
         self.decide(actions, |inner, log, _, fx| {
             if !inner.core.accepts(leader, header) {
                 return;
             }
-            if let Some((base, batches)) = batches {
+            if let Some(Batches { base, parts: batches, dropped_end }) = batches {
                 if !inner.core.may_append(base, fx) {
                     return;
+                }
+                if dropped_end > base {
+                    self.log().inherit_dropped_end(dropped_end);
                 }
                 let bytes = batches.iter().map(Bytes::len).sum();
                 self.shared.metrics.received.add(bytes, inner.adding.contains(&self.shared.node));

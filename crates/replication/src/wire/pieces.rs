@@ -75,6 +75,7 @@ mod tests {
             high_watermark: 5,
             log_start: 1,
             local_log_start: 1,
+            dropped_end: 2,
         };
         let message = proto::LeaderMessage {
             broker_epoch: 11,

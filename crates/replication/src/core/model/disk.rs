@@ -1,6 +1,6 @@
 //! What a node of the model keeps.
 
-use millrace_model::{LeaderEpoch, Offset};
+use millrace_model::{LeaderEpoch, Matched, Offset};
 
 use crate::core::{LogBounds, LogView};
 
@@ -17,6 +17,7 @@ pub(super) struct Disk {
     pub(super) start: usize,
     pub(super) durable: usize,
     pub(super) high_watermark: Offset,
+    pub(super) matched: Option<Matched>,
     /// From here on it cannot be read.
     pub(super) damaged: Option<usize>,
 }
@@ -54,6 +55,10 @@ impl LogView for Disk {
 
     fn epoch_at(&self, offset: Offset) -> LeaderEpoch {
         self.entries[offset.0 as usize].epoch
+    }
+
+    fn matched(&self) -> Option<Matched> {
+        self.matched
     }
 
     fn damaged_from(&self) -> Option<Offset> {

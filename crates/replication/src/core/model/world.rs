@@ -319,7 +319,8 @@ impl World {
             Job::RestartAtTier => self.restart_at_tier(id),
             Job::MakeDurable(_) => disk.durable = disk.entries.len(),
             Job::Cut(to) => disk.cut(to.0 as usize),
-            Job::Restart(at) => {
+            Job::NoteMatch(matched) => disk.matched = disk.matched.max(Some(matched)),
+            Job::Restart(at) | Job::CopyAnew(at) => {
                 disk.cut(0);
                 disk.start = at.0 as usize;
             }

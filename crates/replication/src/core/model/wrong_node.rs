@@ -31,7 +31,11 @@ impl World {
         let Some(wrong) = self.wrong.as_ref().filter(|wrong| wrong.id == id) else { return };
         let disk = &mut self.nodes[id].disk;
         match self.chance.below(3) {
-            0 => *disk = wrong.snapshot.clone(),
+            // The snapshot may be laid over the files, which leaves the newer marks.
+            0 => {
+                let kept = disk.matched.filter(|_| self.chance.below(2) == 0);
+                *disk = Disk { matched: kept.or(wrong.snapshot.matched), ..wrong.snapshot.clone() };
+            }
             1 => disk.cut(self.chance.below(disk.entries.len() + 1)),
             _ => {}
         }

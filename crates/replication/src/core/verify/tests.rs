@@ -1,0 +1,221 @@
+//! Two replicas that meet after a restart: rules 28, 29, 31 and 32.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use millrace_model::{BrokerEpoch, PartitionEpoch, PartitionId, TopicId};
+
+use super::*;
+use crate::core::message::{Ack, LeaderOffsets, MessageToFollower, MessageToLeader, StreamId};
+use crate::core::{Assignment, Job, LogBounds, PeerView, Rules, View};
+
+const LEADER: BrokerId = BrokerId(1);
+const FOLLOWER: BrokerId = BrokerId(2);
+const BROKER_EPOCH: BrokerEpoch = BrokerEpoch(7);
+const EPOCH: LeaderEpoch = LeaderEpoch(9);
+const NOW: Duration = Duration::ZERO;
+
+/// A log that begins at 0 and is durable.
+#[derive(Clone, Copy, Default)]
+struct Records {
+    /// The epoch of each record.
+    epochs: &'static [i32],
+    high_watermark: i64,
+    matched: Option<Matched>,
+    dropped_end: i64,
+    is_fresh_copy: bool,
+}
+
+impl LogView for Records {
+    fn bounds(&self) -> LogBounds {
+        let log_end = Offset(self.epochs.len() as i64);
+        LogBounds { log_start: Offset::ZERO, log_end, durable_end: log_end }
+    }
+
+    fn last_epoch(&self) -> LeaderEpoch {
+        LeaderEpoch(self.epochs.last().copied().unwrap_or(-1))
+    }
+
+    fn end_offset_for(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
+        let known = &self.epochs[..self.epochs.partition_point(|own| *own <= epoch.get())];
+        (LeaderEpoch(known.last().copied().unwrap_or(-1)), Offset(known.len() as i64))
+    }
+
+    fn epoch_at(&self, offset: Offset) -> LeaderEpoch {
+        LeaderEpoch(self.epochs[offset.get() as usize])
+    }
+
+    fn matched(&self) -> Option<Matched> {
+        self.matched
+    }
+
+    fn dropped_end(&self) -> Offset {
+        Offset(self.dropped_end)
+    }
+
+    fn is_fresh_copy(&self) -> bool {
+        self.is_fresh_copy
+    }
+}
+
+fn records(epochs: &'static [i32], high_watermark: i64) -> Records {
+    Records { epochs, high_watermark, ..Records::default() }
+}
+
+fn matched(epoch: i32, end: i64, last_epoch: i32) -> Option<Matched> {
+    Some(Matched {
+        epoch: LeaderEpoch(epoch),
+        end: Offset(end),
+        last_epoch: LeaderEpoch(last_epoch),
+    })
+}
+
+fn assigned(me: BrokerId, log: &Records, assignment: Assignment, fx: &mut Effects) -> Core {
+    let peer = PeerView { epoch: BROKER_EPOCH, fenced: false, shutting_down: false, slow: false };
+    let brokers = [(LEADER, peer), (FOLLOWER, peer)].into();
+    let view = View { own_epoch: Some(BROKER_EPOCH), brokers, verifies_replicas: true };
+    let id = PartitionId { topic: TopicId::default(), index: 0 };
+    let mut core = Core::new(id, me, Rules::default(), Arc::new(view));
+    core.opened(log, Offset(log.high_watermark), NOW, fx);
+    core.assign(assignment, log, NOW, fx);
+    core
+}
+
+/// A leader with this ISR, which needs two members. The follower is in the ELR if it is not in the ISR.
+fn leader(log: &Records, isr: &[BrokerId], is_unverified: bool) -> (Core, Effects) {
+    let lead = Leadership {
+        epoch: EPOCH,
+        replicas: vec![LEADER, FOLLOWER],
+        isr: isr.to_vec(),
+        elr: Vec::from_iter((isr.len() == 1).then_some(FOLLOWER)),
+        min_isr: 2,
+        is_unverified,
+        ..Leadership::default()
+    };
+    let mut core = assigned(LEADER, log, Assignment::Lead(lead), &mut Effects::default());
+    let mut fx = Effects::default();
+    core.job_done(Job::MakeDurable(EPOCH), log, NOW, &mut fx);
+    (core, fx)
+}
+
+/// A member of ISR or ELR, and its join.
+fn follower(log: &Records) -> (Core, Join) {
+    let partition_epoch = PartitionEpoch::default();
+    let follow =
+        Following { leader: Some(LEADER), epoch: EPOCH, partition_epoch, in_isr_or_elr: true };
+    let mut fx = Effects::default();
+    let mut core = assigned(FOLLOWER, log, Assignment::Follow(follow), &mut fx);
+    core.attach(LEADER, StreamId(1), log, &mut fx);
+    let Some((_, MessageToLeader::Join(join))) = fx.to_leader else { panic!("no join: {fx:?}") };
+    (core, join)
+}
+
+/// What a follower does after its join. It does nothing if the logs match.
+fn meet(mut leader: Core, of_leader: &Records, of_follower: &Records) -> Effects {
+    let (mut follower, join) = follower(of_follower);
+    let mut answer = Effects::default();
+    leader.join(FOLLOWER, join, of_leader, &mut answer);
+    let mut fx = Effects::default();
+    if let Some((_, MessageToFollower::Truncate(_, truncate))) = answer.to_follower {
+        follower.truncate(truncate, of_follower, &mut fx);
+    }
+    fx
+}
+
+/// `winner` keeps its log, whichever of the two unverified members is elected.
+fn expect_winner(winner: &Records, loser: &Records) {
+    let fx = meet(leader(winner, &[LEADER], true).0, winner, loser);
+    assert!(fx.claim.is_none() && matches!(fx.job, Some(Job::Cut(_))), "{fx:?}");
+    let fx = meet(leader(loser, &[LEADER], true).0, loser, winner);
+    assert!(fx.claim.is_some() && fx.job.is_none(), "{fx:?}");
+}
+
+#[test]
+fn records_that_a_later_leader_has_committed_win_against_a_newer_epoch() {
+    let inherited = records(&[5, 5], 1);
+    let overruled = records(&[5, 6], 1);
+    expect_winner(&overruled, &inherited);
+    expect_winner(&Records { matched: matched(7, 2, 5), ..inherited }, &overruled);
+}
+
+#[test]
+fn a_match_counts_only_for_the_records_that_it_names() {
+    let committed = records(&[5, 5, 7], 1);
+    for newer_mark in [matched(8, 1, 5), matched(8, 2, 5), matched(8, 3, 7)] {
+        expect_winner(&committed, &Records { matched: newer_mark, ..records(&[5, 6], 1) });
+    }
+}
+
+#[test]
+fn a_follower_stores_the_match_before_it_acknowledges_records_of_an_older_epoch() {
+    let offsets = LeaderOffsets { high_watermark: Offset(1), log_start: Offset::ZERO };
+    let answered = |log: &Records| {
+        let (mut core, _) = follower(log);
+        let mut fx = Effects::default();
+        core.followed(offsets, log, &mut fx);
+        (core, fx)
+    };
+    // No leadership lies in between, or the high watermark is stored.
+    for log in [records(&[5, 8], 1), records(&[5], 1)] {
+        let (_, fx) = answered(&log);
+        assert!(fx.job.is_none() && fx.to_leader.is_some(), "{fx:?}");
+    }
+    // The stored match is from metadata that the cluster has lost.
+    let log = Records { matched: matched(12, 2, 7), ..records(&[5, 7, 9], 1) };
+    let (mut core, fx) = answered(&log);
+    let job = matched(9, 2, 7).map(Job::NoteMatch);
+    assert!(fx.job == job && fx.to_leader.is_none(), "{fx:?}");
+    let mut fx = Effects::default();
+    core.job_done(job.unwrap(), &Records { matched: matched(9, 2, 7), ..log }, NOW, &mut fx);
+    assert!(matches!(fx.to_leader, Some((_, MessageToLeader::Ack(..)))), "{fx:?}");
+}
+
+#[test]
+fn a_leader_stores_the_match_before_it_commits_records_of_an_older_epoch() {
+    let log = records(&[5, 5], 1);
+    assert_eq!(leader(&log, &[LEADER], true).1.job, None, "it may be the wrong one");
+    let (mut core, fx) = leader(&log, &[LEADER, FOLLOWER], false);
+    assert_eq!(fx.job, matched(9, 2, 5).map(Job::NoteMatch));
+    core.join(FOLLOWER, follower(&log).1, &log, &mut Effects::default());
+    core.ack(FOLLOWER, ack(2, 0), NOW, &mut Effects::default());
+    assert_eq!(core.high_watermark(), Offset(1));
+    let log = Records { matched: matched(9, 2, 5), ..log };
+    core.job_done(fx.job.unwrap(), &log, NOW, &mut Effects::default());
+    assert_eq!(core.high_watermark(), Offset(2));
+}
+
+fn ack(durable_end: i64, log_start: i64) -> Ack {
+    Ack {
+        broker_epoch: BROKER_EPOCH,
+        epoch: EPOCH,
+        durable_end: Offset(durable_end),
+        synced: true,
+        log_start: Offset(log_start),
+    }
+}
+
+#[test]
+fn a_follower_that_ends_before_a_dropped_tombstone_copies_the_log_anew() {
+    let compacted = Records { dropped_end: 3, ..records(&[5, 5, 5, 5], 4) };
+    let job = |log: Records| meet(leader(&compacted, &[LEADER], false).0, &compacted, &log).job;
+    let old = records(&[5, 5], 2);
+    assert_eq!(job(old), Some(Job::CopyAnew(Offset::ZERO)));
+    assert_eq!(job(records(&[5, 5, 5], 3)), None);
+    assert_eq!(job(records(&[], 0)), None);
+    assert_eq!(job(Records { is_fresh_copy: true, ..old }), None);
+    // After a crash, the leader is unverified and has an old high watermark.
+    let crashed = Records { high_watermark: 0, ..compacted };
+    let fx = meet(leader(&crashed, &[LEADER], true).0, &crashed, &old);
+    assert_eq!(fx.job, Some(Job::CopyAnew(Offset::ZERO)));
+}
+
+#[test]
+fn a_deletion_is_not_confirmed_by_one_member_alone() {
+    let log = records(&[8], 1);
+    for (isr, confirmed) in [(&[LEADER][..], None), (&[LEADER, FOLLOWER], Some(Offset::ZERO))] {
+        let (mut core, _) = leader(&log, isr, false);
+        core.join(FOLLOWER, follower(&log).1, &log, &mut Effects::default());
+        core.ack(FOLLOWER, ack(1, 0), NOW, &mut Effects::default());
+        assert_eq!(core.low_watermark(&log), confirmed);
+    }
+}
