@@ -26,7 +26,9 @@ use millrace_model::{
 
 use crate::broker::{Broker, ControllerRegistration, Degradation};
 use crate::config::{ReplicationSettings, Resource, ResourceKind};
-use crate::feature::{RECORDS_FEATURE, RECORDS_IN_USE, SHARED_STATES, VERIFIED_REPLICAS};
+use crate::feature::{
+    EPOCH_JUMPS, RECORDS_FEATURE, RECORDS_IN_USE, SHARED_STATES, VERIFIED_REPLICAS,
+};
 use crate::partition::{Partition, SharedState};
 use crate::record::UnknownFields;
 
@@ -109,6 +111,11 @@ impl Image {
     /// Once true, it stays true.
     pub fn verifies_replicas(&self) -> bool {
         self.feature(RECORDS_FEATURE) >= VERIFIED_REPLICAS
+    }
+
+    /// Whether a controller may raise all leader epochs. Once true, it stays true.
+    pub fn has_epoch_jumps(&self) -> bool {
+        self.feature(RECORDS_FEATURE) >= EPOCH_JUMPS
     }
 
     /// Whether one record may change many partitions.

@@ -147,6 +147,14 @@ pub enum Record {
         /// The epoch of the broker's registration.
         broker_epoch: BrokerEpoch,
     },
+    /// Numbers are left out, since lost metadata may have used them. Each partition epoch rises by one.
+    /// Needs `millrace.records.version` 7.
+    EpochJump {
+        /// By how much each leader epoch rises.
+        leader_epochs: i32,
+        /// By how much the first free producer id rises.
+        producer_ids: i64,
+    },
     /// An ACL, credential or quota changed.
     Security(SecurityRecord),
     /// A tier changed.

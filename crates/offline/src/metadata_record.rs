@@ -133,10 +133,15 @@ fn fields(record: &Record) -> (&'static str, Value) {
         Record::ProducerIds { next, broker, broker_epoch } => {
             ("ProducerIds", of_broker(broker, broker_epoch, ("nextProducerId", next.get().into())))
         }
+        Record::EpochJump { leader_epochs, producer_ids } => jump(*leader_epochs, *producer_ids),
         Record::Security(record) => security(record),
         Record::Tier(record) => tier(record),
         Record::Erasure(record) => erasure(record),
     }
+}
+
+fn jump(leader_epochs: i32, producer_ids: i64) -> (&'static str, Value) {
+    ("EpochJump", object! {"leaderEpochs": leader_epochs, "producerIds": producer_ids})
 }
 
 /// The hashes of the keys are left out.

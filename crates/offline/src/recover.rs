@@ -131,7 +131,8 @@ fn next_steps(id: BrokerId, copy: &Path) -> String {
          1. Start it, and then the other nodes that still have their disks.\n\
          2. Format each lost controller with the cluster's id, and start it under its old node.id.\n   \
          It copies the metadata, and votes again.\n\
-         3. Run `millrace doctor`. It names the partitions that still lack a leader.",
+         3. Run `millrace doctor`. It names the partitions that still lack a leader. If this node had crashed,\n\
+         \x20  some wait until a lost broker is back under its old node.id, or is unregistered.",
         copy.display()
     )
 }

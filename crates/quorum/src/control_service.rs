@@ -72,6 +72,7 @@ impl Control for ControlService {
             members: members.map(|(id, _)| encode_id(id)).collect(),
             voters: voters.collect(),
             is_behind,
+            voter_count: peers.voter_count.get().encode(),
         }))
     }
 

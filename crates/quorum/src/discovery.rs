@@ -42,6 +42,22 @@ pub(crate) async fn search(member: &Member) -> Vec<Hello> {
     hellos
 }
 
+/// Asks each other controller that the configuration names. Returns the answers, and the addresses that gave none.
+pub(crate) async fn ask_configured(member: &Member) -> (Vec<Hello>, Vec<NodeAddress>) {
+    let Member { peers, options, .. } = member;
+    let voters = options.voters.iter().filter(|voter| voter.id != peers.me.node);
+    let mut places =
+        BTreeSet::from_iter(voters.map(|voter| &voter.place).chain(&options.bootstrap_servers));
+    places.remove(&options.place);
+    let asking = places.iter().map(|at| {
+        hello::announce(peers, peers.channels.channel_to_address(&at.host, at.port), &options.place)
+    });
+    let answers = join_all(Vec::from_iter(asking)).await;
+    let silent = places.iter().zip(&answers).filter(|(_, answer)| answer.is_none());
+    let silent = silent.map(|(place, _)| NodeAddress::clone(place)).collect();
+    (answers.into_iter().flatten().collect(), silent)
+}
+
 /// A channel to each address at which a controller may be.
 fn controllers(member: &Member, membership: &StoredMembership) -> Vec<PeerChannel> {
     let Member { peers, options, .. } = member;

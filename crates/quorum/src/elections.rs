@@ -23,13 +23,12 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 use tokio::time::Instant;
 
-use crate::hello;
 use crate::log::LogStore;
 use crate::member::Member;
 use crate::quorum_status::QuorumStatus;
 use crate::standing::Candidate;
 use crate::types::RaftId;
-use crate::wire;
+use crate::{hello, lost_terms, wire};
 
 /// A voter stands at least this much later than the one before it.
 const STAGGER: Duration = Duration::from_millis(30);
@@ -169,7 +168,7 @@ impl Elections {
     async fn may_stand(&self) -> bool {
         let term = self.member.status.borrow().term + 1;
         let candidate = Candidate { term, last: self.log.last() };
-        self.member.standing.may_elect(candidate, self.log.is_pristine()).await
+        lost_terms::may_elect(&self.member, &self.log, candidate).await
     }
 
     /// How long this voter leaves to the voters before it: `stagger` to each.

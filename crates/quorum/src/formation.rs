@@ -134,6 +134,9 @@ impl Formation {
             }
             members.insert(*id, voter.place.clone());
         }
+        if members.len() == 1 {
+            self.member.peers.voter_count.note_alone(0);
+        }
         tracing::info!(voters = members.len(), "forming the quorum");
         if let Err(error) = self.member.raft.initialize(members).await {
             tracing::debug!(%error, "the quorum is formed already");

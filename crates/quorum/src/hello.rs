@@ -15,6 +15,7 @@ use millrace_rpc::{ChannelPurpose, ConnectionFailure, PeerChannel};
 
 use crate::control_wire;
 use crate::peers::Peers;
+use crate::sole_voter::VoterCount;
 use crate::types::RaftId;
 use crate::wire::{self, Malformed};
 
@@ -39,6 +40,7 @@ pub(crate) struct Hello {
     pub(crate) voters: Vec<(RaftId, NodeAddress)>,
     /// The node has lost metadata, and has not caught up yet.
     pub(crate) is_behind: bool,
+    pub(crate) voter_count: VoterCount,
 }
 
 impl Hello {
@@ -71,6 +73,7 @@ fn decode(reply: &HelloReply) -> Result<Hello, Malformed> {
         members: reply.members.iter().map(wire::decode_id).collect::<Result<_, _>>()?,
         voters: reply.voters.iter().map(decode_member).collect::<Result<_, _>>()?,
         is_behind: reply.is_behind,
+        voter_count: VoterCount::decode(reply.voter_count.as_ref()),
     })
 }
 

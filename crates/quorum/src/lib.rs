@@ -36,6 +36,7 @@ mod hello;
 pub mod inspect;
 mod liveness;
 mod log;
+mod lost_terms;
 mod member;
 mod membership;
 mod metrics;
@@ -50,6 +51,7 @@ mod recover;
 mod repair;
 mod sealing;
 mod session_server;
+mod sole_voter;
 mod standing;
 mod start;
 mod state_machine;
@@ -262,6 +264,9 @@ impl Quorum {
     pub async fn failed(&self) -> QuorumError {
         let mut status = self.0.member.status.clone();
         let stopped = status.wait_for(|status| status.stopped.is_some()).await;
+        if self.0.member.standing.is_outdated() {
+            return QuorumError::Stopped(survey::OUTDATED.to_owned());
+        }
         let why = stopped.ok().and_then(|status| status.stopped.clone());
         QuorumError::Stopped(why.unwrap_or_else(|| "it was dropped".to_owned()))
     }

@@ -54,6 +54,9 @@ impl MembershipChange {
         let changing = self.member.host.control.clone().spawn(async move {
             let MembershipChange { member, _lock, .. } = self;
             for step in steps {
+                if changes_voters(&step) {
+                    member.peers.voter_count.note_change();
+                }
                 if let Err(error) = member.raft.change_membership(step, false).await {
                     finish_change(member).await;
                     return Err(error.to_string());
@@ -109,6 +112,14 @@ impl MembershipChange {
             tracing::info!(%id, "a controller joined as an observer; add-controller makes it a voter");
         }
         Ok(())
+    }
+}
+
+fn changes_voters(step: &Step) -> bool {
+    match step {
+        Step::AddNodes(_) | Step::SetNodes(_) | Step::RemoveNodes(_) => false,
+        Step::Batch(steps) => steps.iter().any(changes_voters),
+        _ => true,
     }
 }
 

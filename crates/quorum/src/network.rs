@@ -21,6 +21,7 @@ use openraft::raft::{
 use prost::Message;
 
 use crate::peers::Peers;
+use crate::sole_voter::VoterCount;
 use crate::types::{LogId, RaftId, Snapshot, TypeConfig, Vote};
 use crate::wire;
 
@@ -115,6 +116,7 @@ impl PeerClient {
             last: request.last_log_id.as_ref().map(wire::encode_log_id),
             leadership_transfer: request.leadership_transfer,
             pre_vote,
+            voter_count: self.peers.voter_count.get().encode(),
         };
         let reply = within(limit, self.client().request_vote(request)).await?.into_inner();
         let vote = wire::decode_some_vote(reply.vote.as_ref()).map_err(|e| failed(&e))?;
@@ -159,6 +161,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             committed: rpc.leader_commit.as_ref().map(wire::encode_log_id),
             entries: rpc.entries.iter().map(wire::encode_entry).collect(),
             acknowledged: acknowledged.as_ref().map(wire::encode_log_id),
+            voter_count: self.peers.voter_count.get().encode(),
         };
         let bytes = request.encoded_len();
         let limit = if rpc.entries.is_empty() {
@@ -222,7 +225,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let limit = SNAPSHOT_TIMEOUT + transfer_time(snapshot.snapshot.len());
         let target = self.target;
         let last = snapshot.meta.last_log_id;
-        let chunks = self.tasks.blocking(move || chunks(target, vote, &snapshot)).await;
+        let count = self.peers.voter_count.get();
+        let chunks = self.tasks.blocking(move || chunks(target, vote, count, &snapshot)).await;
         let chunks = futures::stream::iter(chunks);
         let mut client = RaftClient::new(self.snapshots.clone());
         let sending = within(limit, client.install_snapshot(chunks));
@@ -258,7 +262,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     }
 }
 
-fn chunks(target: RaftId, vote: Vote, snapshot: &Snapshot) -> Vec<raft::SnapshotChunk> {
+fn chunks(
+    target: RaftId,
+    vote: Vote,
+    count: VoterCount,
+    snapshot: &Snapshot,
+) -> Vec<raft::SnapshotChunk> {
     let data = &snapshot.snapshot;
     let starts = (0..data.len().max(1)).step_by(CHUNK_BYTES);
     let mut chunks: Vec<_> = starts
@@ -270,6 +279,7 @@ fn chunks(target: RaftId, vote: Vote, snapshot: &Snapshot) -> Vec<raft::Snapshot
     if let Some(first) = chunks.first_mut() {
         first.to = Some(wire::encode_id(&target));
         first.vote = Some(wire::encode_vote(&vote));
+        first.voter_count = count.encode();
         first.meta = Some(wire::encode_meta(&snapshot.meta));
     }
     if let Some(last) = chunks.last_mut() {

@@ -38,7 +38,7 @@ pub struct QuorumOptions {
     pub channels: PeerChannels,
     /// The timeouts of elections and of calls between the members.
     pub times: QuorumTimes,
-    /// When the quorum tidies up.
+    /// When the quorum tidies up, and how long it waits at a start.
     pub timing: Timing,
     /// `broker.session.timeout.ms`, and at least four heartbeat intervals.
     pub session_timeout: Duration,
@@ -65,7 +65,7 @@ pub struct Bootstrap {
     pub users: Vec<ScramUser>,
 }
 
-/// When the quorum tidies up.
+/// When the quorum tidies up, and how long it waits at a start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// A checkpoint is made after this many entries.
@@ -75,6 +75,9 @@ pub struct Timing {
     pub bytes_per_checkpoint: u64,
     /// An observer that is silent for this long is no longer listed.
     pub observer_timeout: Duration,
+    /// `millrace.quorum.start.wait.ms`: after its start a voter waits this long for the other voters, before it
+    /// takes part in an election without them. One of them may have entries that this voter's disk has lost.
+    pub start_wait: Duration,
 }
 
 impl Default for Timing {
@@ -83,6 +86,7 @@ impl Default for Timing {
             entries_per_checkpoint: 5_000,
             bytes_per_checkpoint: 20 * 1024 * 1024,
             observer_timeout: Duration::from_secs(300),
+            start_wait: Duration::from_secs(2),
         }
     }
 }

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use crate::liveness::Liveness;
 use crate::options::QuorumOptions;
+use crate::sole_voter::OwnVoterCount;
 use crate::types::{RaftId, StoredMembership};
 
 /// Clones share their state.
@@ -27,6 +28,7 @@ pub(crate) struct Peers {
     pub(crate) voters: watch::Sender<BTreeMap<BrokerId, NodeAddress>>,
     /// New addresses that voters have announced, until `discovery` tries them.
     pub(crate) announced: watch::Sender<BTreeMap<RaftId, NodeAddress>>,
+    pub(crate) voter_count: OwnVoterCount,
     /// Nodes whose address the configuration gives.
     configured: Arc<BTreeSet<BrokerId>>,
     book: Arc<Mutex<AddressBook>>,
@@ -56,6 +58,7 @@ impl Peers {
             liveness: Arc::new(Liveness::new(options.host.clock.clone(), options.times, timeouts)),
             voters: watch::Sender::default(),
             announced: watch::Sender::default(),
+            voter_count: OwnVoterCount::default(),
             configured: Arc::new(voters.clone()),
             book: Arc::new(Mutex::new(AddressBook { voters, ..AddressBook::default() })),
         };
@@ -95,6 +98,7 @@ impl Peers {
         if membership.log_id().is_none() {
             return;
         }
+        self.voter_count.note_membership(membership);
         self.update(|book| {
             // If a node had two directories, the address of the remaining one counts.
             let gone = book.recorded.keys().filter(|id| membership.get_node(id).is_none());

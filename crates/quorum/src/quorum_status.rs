@@ -52,8 +52,11 @@ impl QuorumStatus {
     }
 }
 
-/// Follows openraft's server metrics until it stops. Its other metrics change with every message.
-pub(crate) fn follow(raft: &Raft, host: &Host) -> watch::Receiver<QuorumStatus> {
+/// Follows openraft's server metrics until it stops. Its other metrics change with every message. The first
+/// status has the membership and the vote that are on the disk.
+pub(crate) async fn follow(raft: &Raft, host: &Host) -> watch::Receiver<QuorumStatus> {
+    // openraft reports its first metrics before it takes a request. If it has stopped, the task below says so.
+    let _ = raft.with_raft_state(|_| ()).await;
     let (sender, receiver) = watch::channel(QuorumStatus::of(raft));
     let raft = raft.clone();
     host.spawn_essential(&host.control, "quorum status", async move {

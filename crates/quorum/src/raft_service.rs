@@ -13,10 +13,11 @@ use tokio::sync::watch;
 
 use crate::log::LogStore;
 use crate::member::Member;
+use crate::sole_voter::VoterCount;
 use crate::standing::{self, Candidate};
 use crate::state_machine::AppliedState;
 use crate::types::{LogId, RaftId, Snapshot, SnapshotMeta, TypeConfig, Vote};
-use crate::{QuorumInner, elections, wire};
+use crate::{QuorumInner, elections, lost_terms, wire};
 
 pub(crate) struct RaftService {
     member: Member,
@@ -36,7 +37,28 @@ impl RaftService {
         let to = wire::decode_id(to.ok_or(wire::Malformed("target"))?)?;
         if to != self.member.peers.me {
             let what = format!("this is {}, the call is for {to}", self.member.peers.me);
-            return Err(Status::failed_precondition(what));
+            let has_new_disk = to.node == self.member.peers.me.node;
+            return Err(if has_new_disk {
+                Status::data_loss(what)
+            } else {
+                Status::failed_precondition(what)
+            });
+        }
+        Ok(())
+    }
+
+    /// Refuses a call if its sender or this node has gone back to a time when it was the only voter.
+    fn check_voter_count(&self, sent: Option<&raft::VoterCount>) -> Result<(), Status> {
+        let sent = VoterCount::decode(sent);
+        let own = self.member.peers.voter_count.get();
+        if own.outdates(sent) {
+            return Err(Status::failed_precondition("the caller is no longer the only voter"));
+        }
+        if sent.outdates(own) {
+            self.member.standing.note_outdated();
+        }
+        if self.member.standing.is_outdated() {
+            return Err(Status::data_loss("this node has lost metadata"));
         }
         Ok(())
     }
@@ -99,7 +121,7 @@ impl RaftService {
     async fn may_elect(&self, request: &VoteRequest<TypeConfig>) -> bool {
         let candidate =
             Candidate { term: request.vote.leader_id().term, last: request.last_log_id };
-        self.member.standing.may_elect(candidate, self.log.is_pristine()).await
+        lost_terms::may_elect(&self.member, &self.log, candidate).await
     }
 }
 
@@ -115,6 +137,7 @@ impl Service for RaftService {
     ) -> Result<Response<raft::AppendReply>, Status> {
         let request = request.into_inner();
         self.check_target(request.to.as_ref())?;
+        self.check_voter_count(request.voter_count.as_ref())?;
         let vote = wire::decode_some_vote(request.vote.as_ref())?;
         let acknowledged = request.acknowledged.as_ref().map(wire::decode_log_id);
         let previous = request.previous.as_ref().map(wire::decode_log_id);
@@ -158,6 +181,7 @@ impl Service for RaftService {
     ) -> Result<Response<raft::VoteReply>, Status> {
         let request = request.into_inner();
         self.check_target(request.to.as_ref())?;
+        self.check_voter_count(request.voter_count.as_ref())?;
         let rpc = VoteRequest::<TypeConfig> {
             vote: wire::decode_some_vote(request.vote.as_ref())?,
             last_log_id: request.last.as_ref().map(wire::decode_log_id),
@@ -166,13 +190,14 @@ impl Service for RaftService {
         self.check_not_replaced(rpc.vote.leader_id().voted_for)?;
         let is_survey = request.pre_vote && rpc.vote.leader_id().term == 0;
         if is_survey && self.member.standing.has_lost_metadata() {
-            return Err(Status::unavailable("this node has lost metadata"));
+            return Err(Status::data_loss("this node has lost metadata"));
         }
         let answer = if is_survey {
             self.member.raft.pre_vote(rpc).await
         } else if !self.may_elect(&rpc).await {
             // The candidate still learns of a higher term.
-            Ok(VoteResponse::new(self.member.status.borrow().vote, self.log.last(), false))
+            let vote = self.log.vote().unwrap_or_else(|| self.member.status.borrow().vote);
+            Ok(VoteResponse::new(vote, self.log.last(), false))
         } else if request.pre_vote {
             elections::recheck_leader(&self.member).await;
             self.member.raft.pre_vote(rpc).await
@@ -238,6 +263,7 @@ impl RaftService {
         while let Some(chunk) = chunks.message().await? {
             if begun.is_none() {
                 self.check_target(chunk.to.as_ref())?;
+                self.check_voter_count(chunk.voter_count.as_ref())?;
                 let vote = wire::decode_some_vote(chunk.vote.as_ref())?;
                 let meta = chunk.meta.as_ref().ok_or(wire::Malformed("snapshot"))?;
                 begun = Some((vote, wire::decode_meta(meta)?));

@@ -15,6 +15,7 @@ use millrace_model::{BrokerId, ImageVersion, Timestamp};
 use crate::checkpoint::{self, Source};
 use crate::inspect::{self, StoredImage};
 use crate::log::QuorumState;
+use crate::lost_terms;
 use crate::options::METADATA_FOLDER;
 use crate::repair::{self, Repair};
 use crate::types::{Membership, RaftId, Snapshot, SnapshotMeta, StoredMembership, Vote, log_id};
@@ -82,7 +83,7 @@ impl Survivor {
     /// If the disk fails. The command can then run again.
     pub fn recover(mut self, disk: &dyn Disk, now: Timestamp) -> io::Result<PathBuf> {
         let voted_in = self.quorum_state.vote().map_or(0, |vote| vote.leader_id().term);
-        let term = voted_in.max(self.state.term) + TERM_JUMP;
+        let term = voted_in.max(self.state.term).max(lost_terms::term_by_clock(now)) + TERM_JUMP;
         let last = log_id(term, self.state.end + INDEX_JUMP);
         let image = self.fenced_image()?.after_lost_majority(ImageVersion(last.index + 1));
         let last_membership = StoredMembership::new(Some(last), self.new_membership()?);

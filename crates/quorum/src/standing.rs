@@ -11,15 +11,13 @@ use tokio::time::Instant;
 
 use crate::types::{LogId, Vote};
 
-/// After its start a voter waits this long for the other voters, before it takes part in an election
-/// without them. One of them may have entries that this voter's disk has lost.
-const START_PATIENCE: Duration = Duration::from_secs(2);
-
 /// Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Standing {
     stage: watch::Sender<Stage>,
     started_at: Instant,
+    /// See [`Timing::start_wait`](crate::Timing::start_wait).
+    start_wait: Duration,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -32,6 +30,8 @@ pub(crate) enum Stage {
     Behind(Option<Survey>),
     /// The leader's log contradicts entries that this node has applied. It takes no part in this run.
     Contradicted,
+    /// This node's files are from when it was the only voter. It must end, since it may lead by them.
+    Outdated,
     /// This node has caught up with a leader. Raft's own rules suffice.
     Trusted,
 }
@@ -57,11 +57,16 @@ pub(crate) struct Candidate {
     pub(crate) last: Option<LogId>,
 }
 
+impl Candidate {
+    /// Whether the quorum has had no leader yet, so that nothing is committed.
+    pub(crate) fn is_first(self) -> bool {
+        self.last.is_none_or(|last| last.leader_id.term == 0)
+    }
+}
+
 impl Stage {
-    /// `is_pristine`: this node has no entry and no vote. `has_waited`: [`START_PATIENCE`] is over.
+    /// `is_pristine`: this node has no entry and no vote. `has_waited`: the wait at its start is over.
     fn may_elect(&self, candidate: Candidate, is_pristine: bool, has_waited: bool) -> bool {
-        // Before the first leader, nothing is committed.
-        let is_first = candidate.last.is_none_or(|last| last.leader_id.term == 0);
         match self {
             Stage::Trusted => true,
             Stage::Started(Some(survey)) => {
@@ -71,14 +76,16 @@ impl Stage {
                 } else {
                     survey.all_answered || has_waited
                 };
-                (is_first || knows_enough)
+                (candidate.is_first() || knows_enough)
                     && candidate.last >= survey.last
                     && candidate.term > survey.led_term
             }
             Stage::Behind(Some(survey)) => {
                 candidate.last >= survey.last && candidate.term > survey.term
             }
-            Stage::Started(None) | Stage::Behind(None) | Stage::Contradicted => false,
+            Stage::Started(None) | Stage::Behind(None) | Stage::Contradicted | Stage::Outdated => {
+                false
+            }
         }
     }
 
@@ -87,14 +94,16 @@ impl Stage {
             Stage::Trusted => true,
             Stage::Started(Some(survey)) => term >= survey.led_term,
             Stage::Behind(Some(survey)) => term >= survey.term,
-            Stage::Started(None) | Stage::Behind(None) | Stage::Contradicted => false,
+            Stage::Started(None) | Stage::Behind(None) | Stage::Contradicted | Stage::Outdated => {
+                false
+            }
         }
     }
 }
 
 impl Standing {
-    pub(crate) fn new(stage: Stage, now: Instant) -> Standing {
-        Standing { stage: watch::Sender::new(stage), started_at: now }
+    pub(crate) fn new(stage: Stage, now: Instant, start_wait: Duration) -> Standing {
+        Standing { stage: watch::Sender::new(stage), started_at: now, start_wait }
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Stage> {
@@ -103,13 +112,27 @@ impl Standing {
 
     /// Whether this node is known to lack metadata that it had.
     pub(crate) fn has_lost_metadata(&self) -> bool {
-        matches!(*self.stage.borrow(), Stage::Behind(_) | Stage::Contradicted)
+        matches!(*self.stage.borrow(), Stage::Behind(_) | Stage::Contradicted | Stage::Outdated)
+    }
+
+    pub(crate) fn is_outdated(&self) -> bool {
+        *self.stage.borrow() == Stage::Outdated
+    }
+
+    /// Whether the wait at the start is over.
+    pub(crate) fn has_waited(&self) -> bool {
+        self.started_at.elapsed() >= self.start_wait
+    }
+
+    /// Whether this node has not caught up since its start, and a voter is silent. That voter may have
+    /// entries that all others lack.
+    pub(crate) fn misses_a_voter(&self) -> bool {
+        matches!(*self.stage.borrow(), Stage::Started(Some(survey)) if !survey.all_answered)
     }
 
     /// Whether this node may vote for the candidate. Waits for the first survey.
     pub(crate) async fn may_elect(&self, candidate: Candidate, is_pristine: bool) -> bool {
-        let stage = self.surveyed().await;
-        stage.may_elect(candidate, is_pristine, self.started_at.elapsed() >= START_PATIENCE)
+        self.surveyed().await.may_elect(candidate, is_pristine, self.has_waited())
     }
 
     /// Whether this node may store the entries of this leader. Waits for the first survey.
@@ -154,7 +177,12 @@ impl Standing {
 
     /// Returns whether the contradiction is news.
     pub(crate) fn note_contradiction(&self) -> bool {
-        self.change(|_| Some(Stage::Contradicted))
+        self.change(|stage| (*stage != Stage::Outdated).then_some(Stage::Contradicted))
+    }
+
+    /// Another node knows a change of the voters that this one has lost.
+    pub(crate) fn note_outdated(&self) {
+        self.change(|_| Some(Stage::Outdated));
     }
 
     fn change(&self, next: impl FnOnce(&Stage) -> Option<Stage>) -> bool {

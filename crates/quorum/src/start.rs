@@ -89,16 +89,17 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let network = Network::new(peers.clone(), host.metadata.clone());
     let raft = Raft::new(peers.me, config, network, log.clone(), machine).await;
     let raft = raft.map_err(|error| QuorumError::Stopped(error.to_string()))?;
-    let status = quorum_status::follow(&raft, &host);
+    let status = quorum_status::follow(&raft, &host).await;
     repair.iter().for_each(|repair| peers.learn_membership(&repair.membership));
     peers.learn_membership(&status.borrow().membership);
+    peers.voter_count.note_start(peers.me, &status.borrow().membership);
     let images = published.images.subscribe();
     let stage = match repair {
         _ if !options.is_controller => Stage::Trusted,
         Some(_) => Stage::Behind(None),
         None => Stage::Started(None),
     };
-    let standing = Standing::new(stage, host.clock.now());
+    let standing = Standing::new(stage, host.clock.now(), options.timing.start_wait);
     let member = Member { raft, host, peers, standing, options: Arc::new(options), status, images };
     let is_controller = member.options.is_controller;
     let by_bytes = checkpoint_trigger::run(member.clone(), log.clone(), &published);

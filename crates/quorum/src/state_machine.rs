@@ -22,6 +22,7 @@ use tokio::sync::watch;
 
 use crate::checkpoint::{self, Source};
 use crate::error::is_full;
+use crate::lost_terms;
 use crate::types::{
     Applied, LogId, Payload, Proposal, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
 };
@@ -35,6 +36,8 @@ const SPACE_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) struct AppliedState {
     pub(crate) last: Option<LogId>,
     pub(crate) membership: StoredMembership,
+    /// Whether terms were left out since the last batch; see `lost_terms`.
+    pub(crate) follows_gap: bool,
 }
 
 /// How the rest of the node learns what was applied.
@@ -131,8 +134,11 @@ impl Machine {
     async fn install(&mut self, image: Image, meta: &SnapshotMeta) {
         let published = self.published.clone();
         self.host.metadata.run(async move { published.publish(Arc::new(image)) }).await;
-        self.state =
-            AppliedState { last: meta.last_log_id, membership: meta.last_membership.clone() };
+        self.state = AppliedState {
+            last: meta.last_log_id,
+            membership: meta.last_membership.clone(),
+            follows_gap: false,
+        };
         self.published.applied.send_replace(self.state.clone());
     }
 }
@@ -266,6 +272,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 piece_bytes = 0;
             }
             let (entry, responder) = entry?;
+            self.state.follows_gap |=
+                lost_terms::is_gap(self.state.last, entry.log_id.leader_id.term);
+            self.state.follows_gap &= !matches!(entry.payload, Payload::Normal(_));
             let proposal = match entry.payload {
                 Payload::Blank => None,
                 Payload::Normal(proposal) => Some(proposal),
@@ -291,7 +300,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        let AppliedState { last, membership } = self.state.clone();
+        let AppliedState { last, membership, .. } = self.state.clone();
         let meta = SnapshotMeta { last_log_id: last, last_membership: membership };
         Builder {
             files: self.files.clone(),

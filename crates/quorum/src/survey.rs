@@ -12,6 +12,7 @@ use millrace_host::log_limited;
 use millrace_rpc::ChannelPurpose;
 use millrace_rpc::proto::raft;
 use millrace_rpc::proto::raft::raft_client::RaftClient;
+use millrace_rpc::tonic::Code;
 
 use crate::hello::Hello;
 use crate::member::Member;
@@ -27,8 +28,22 @@ const INTERVAL: Duration = Duration::from_millis(25);
 /// The pause between two attempts to write or remove the file.
 const FILE_PAUSE: Duration = Duration::from_secs(1);
 
-/// A voter that has lost metadata says after this long which voters it waits for.
+/// A voter says after this long which voters it waits for.
 const COMPLAIN_AFTER: Duration = Duration::from_secs(5);
+
+/// Why a node ends that is [`Stage::Outdated`].
+pub(crate) const OUTDATED: &str = "this node's metadata is from a time when it was the only controller, and the quorum \
+    has grown since; start the node again, and it sets that metadata aside and copies the quorum's from \
+    the controllers that its configuration names";
+
+/// What a voter says to the question.
+enum Answer {
+    /// Its vote and its last entry.
+    Has(Vote, Option<LogId>),
+    /// Its node runs, and has lost its metadata or its disk.
+    Lost,
+    Silent,
+}
 
 /// Runs until openraft stops. `repair` is what the file held at the start.
 pub(crate) async fn run(mut member: Member, mut repair: Option<Repair>) {
@@ -42,19 +57,17 @@ pub(crate) async fn run(mut member: Member, mut repair: Option<Repair>) {
         // Until then only `elections` makes this node a candidate, and asks `standing` first.
         member.raft.runtime_config().elect(stage == Stage::Trusted);
         let is_recorded = record(&member, &stage, &mut repair).await;
+        if is_recorded && stage == Stage::Outdated {
+            // An error says that openraft has stopped already.
+            let _ = member.raft.shutdown().await;
+            return;
+        }
         if is_recorded && matches!(stage, Stage::Started(_) | Stage::Behind(None)) {
             let known = repair.as_ref().map_or(&*status.membership, |repair| &repair.membership);
             let (survey, silent) = ask_voters(&member, known).await;
             member.standing.note_survey(&stage, survey);
-            let is_stuck = stage == Stage::Behind(None) && !survey.covers_majorities;
-            if is_stuck && member.host.clock.now() > started_at + COMPLAIN_AFTER {
-                let me = status.me;
-                log_limited!(
-                    warn,
-                    me,
-                    "this controller has lost metadata, and cannot rejoin the quorum before \
-                     controllers {silent:?} answer with theirs; start them"
-                );
+            if member.host.clock.now() > started_at + COMPLAIN_AFTER {
+                complain(&member, &stage, &survey, &silent);
             }
             tokio::time::sleep(INTERVAL).await;
             continue;
@@ -68,6 +81,27 @@ pub(crate) async fn run(mut member: Member, mut repair: Option<Repair>) {
     }
 }
 
+/// Tells the operator which controllers this one waits for, if any.
+fn complain(member: &Member, stage: &Stage, survey: &Survey, silent: &[String]) {
+    let me = member.peers.me;
+    let silent = silent.join(", ");
+    if *stage == Stage::Behind(None) && !survey.covers_majorities {
+        log_limited!(
+            warn,
+            me,
+            "this controller has lost metadata, and cannot rejoin the quorum before \
+             controllers [{silent}] answer with theirs; start them"
+        );
+    } else if !survey.all_answered && !member.standing.has_waited() {
+        log_limited!(
+            warn,
+            me,
+            "this controller takes part in no election before controllers [{silent}] answer; start \
+             them, or lower millrace.quorum.start.wait.ms if no disk was put back from a snapshot"
+        );
+    }
+}
+
 /// Makes the file say what the stage does. Returns false if the disk refuses.
 async fn record(member: &Member, stage: &Stage, repair: &mut Option<Repair>) -> bool {
     let membership = || StoredMembership::clone(&member.status.borrow().membership);
@@ -76,6 +110,10 @@ async fn record(member: &Member, stage: &Stage, repair: &mut Option<Repair>) -> 
         (Stage::Behind(_), None) => Some(Repair { set_aside: None, membership: membership() }),
         (Stage::Contradicted, None | Some(Repair { set_aside: None, .. })) => {
             Some(Repair::setting_aside(membership(), member.host.clock.wall()))
+        }
+        // The membership that this node knows would make it a majority again.
+        (Stage::Outdated, None | Some(Repair { set_aside: None, .. })) => {
+            Some(Repair::setting_aside(StoredMembership::default(), member.host.clock.wall()))
         }
         _ => return true,
     };
@@ -98,24 +136,30 @@ async fn record(member: &Member, stage: &Stage, repair: &mut Option<Repair>) -> 
     true
 }
 
-/// Returns the survey, and the numbers of the voters that gave no metadata to it.
-async fn ask_voters(member: &Member, known: &StoredMembership) -> (Survey, Vec<i32>) {
+/// Returns the survey, and the numbers or addresses of the controllers that gave no metadata to it.
+async fn ask_voters(member: &Member, known: &StoredMembership) -> (Survey, Vec<String>) {
     let me = member.peers.me;
+    if known.voter_ids().eq([me]) && !member.standing.has_lost_metadata() {
+        return ask_as_only_voter(member).await;
+    }
     let (voters, is_observer) = find_voters(member, known).await;
     let others = voters.iter().filter(|id| id.node != me.node);
-    let answers = join_all(others.map(|id| async { Some((id.node, ask(member, *id).await?)) }));
+    let answers = join_all(others.map(|id| async { (id.node, ask(member, *id).await) }));
     // While a directory is replaced, its node has two voters.
     let nodes = BTreeSet::from_iter(voters.iter().map(|id| id.node).chain([me.node]));
     let mut silent = &nodes - &[me.node].into();
     let mut uninformed = silent.clone();
     let mut survey = Survey::default();
-    for (node, (vote, last)) in answers.await.into_iter().flatten() {
+    for (node, answer) in answers.await {
+        if !matches!(answer, Answer::Silent) {
+            silent.remove(&node);
+        }
+        let Answer::Has(vote, last) = answer else { continue };
         let term = vote.leader_id().term;
         let written_in = last.map_or(0, |last| last.leader_id.term);
         survey.last = survey.last.max(last);
         survey.term = survey.term.max(term);
         survey.led_term = survey.led_term.max(if vote.is_committed() { term } else { written_in });
-        silent.remove(&node);
         if term > 0 || last.is_some() {
             uninformed.remove(&node);
         }
@@ -124,7 +168,20 @@ async fn ask_voters(member: &Member, known: &StoredMembership) -> (Survey, Vec<i
     // Beside this node, a majority has half of the voters, rounded down.
     let is_covered = uninformed.len() < (nodes.len() / 2).max(1);
     survey.covers_majorities = is_observer || (!voters.is_empty() && is_covered);
-    (survey, uninformed.iter().map(|node| node.get()).collect())
+    (survey, uninformed.iter().map(ToString::to_string).collect())
+}
+
+/// The only voter asks the controllers of its configuration whether it has lost a change of the voters.
+async fn ask_as_only_voter(member: &Member) -> (Survey, Vec<String>) {
+    let (hellos, silent) = discovery::ask_configured(member).await;
+    let own = member.peers.voter_count.get();
+    let knows_me = |hello: &&Hello| hello.members.contains(&member.peers.me);
+    if hellos.iter().filter(knows_me).any(|hello| hello.voter_count.outdates(own)) {
+        member.standing.note_outdated();
+    }
+    let survey =
+        Survey { all_answered: silent.is_empty(), covers_majorities: true, ..Survey::default() };
+    (survey, silent.iter().map(ToString::to_string).collect())
 }
 
 /// The voters, and whether the leader says that this node is none of them. A node that may have lost
@@ -156,19 +213,25 @@ fn guess_voters(member: &Member, hello: &Hello) -> Vec<RaftId> {
     hello.members.iter().copied().filter(may_vote).collect()
 }
 
-/// A voter's vote and last entry. A voter that has lost metadata gives no answer.
-async fn ask(member: &Member, voter: RaftId) -> Option<(Vote, Option<LogId>)> {
+async fn ask(member: &Member, voter: RaftId) -> Answer {
     let peers = &member.peers;
     let request = raft::VoteRequest {
         to: Some(wire::encode_id(&voter)),
         vote: Some(wire::encode_vote(&Vote::new(0, peers.me))),
         pre_vote: true,
+        voter_count: peers.voter_count.get().encode(),
         ..raft::VoteRequest::default()
     };
     let mut client = RaftClient::new(peers.channels.channel(voter.node, ChannelPurpose::Raft));
     let asking = client.request_vote(request);
-    let answer = tokio::time::timeout(peers.times.slow_probe_timeout(), asking).await;
-    let reply = answer.ok()?.ok()?.into_inner();
-    let vote = wire::decode_some_vote(reply.vote.as_ref()).ok()?;
-    Some((vote, reply.last.as_ref().map(wire::decode_log_id)))
+    match tokio::time::timeout(peers.times.slow_probe_timeout(), asking).await {
+        Ok(Ok(reply)) => {
+            let raft::VoteReply { vote, last, .. } = reply.into_inner();
+            let last = last.as_ref().map(wire::decode_log_id);
+            wire::decode_some_vote(vote.as_ref())
+                .map_or(Answer::Silent, |vote| Answer::Has(vote, last))
+        }
+        Ok(Err(status)) if status.code() == Code::DataLoss => Answer::Lost,
+        Ok(Err(_)) | Err(_) => Answer::Silent,
+    }
 }

@@ -6,17 +6,17 @@
 //!
 //! [`SHARED_STATES`] is never raised by a first use. The operator finalizes it, or a new cluster does
 //! once its first voters and a broker have registered, and no older node has. So the first use
-//! of [`TIERS_AND_ERASURE`], which lies above it, is refused until then. [`VERIFIED_REPLICAS`] is raised
-//! in the same two ways.
+//! of [`TIERS_AND_ERASURE`], which lies above it, is refused until then. [`VERIFIED_REPLICAS`] and
+//! [`EPOCH_JUMPS`] are raised in the same two ways.
 
 use millrace_model::topic_names::{GROUP_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use millrace_model::{BrokerId, ErrorCode, release};
 
 use super::{Decision, Draft, Refusal, all_or_nothing, refuse};
 use crate::feature::{
-    FeatureRange, KAFKA_4_4_RECORDS, LEVEL_OF_KAFKA_4_3, RECORDS_FEATURE, RECORDS_IN_USE,
-    SECURITY_RECORDS, SHARED_STATES, TIERS_AND_ERASURE, VERIFIED_REPLICAS, VOTER_CHANGES, names,
-    supports,
+    EPOCH_JUMPS, FeatureRange, KAFKA_4_4_RECORDS, LEVEL_OF_KAFKA_4_3, RECORDS_FEATURE,
+    RECORDS_IN_USE, SECURITY_RECORDS, SHARED_STATES, TIERS_AND_ERASURE, VERIFIED_REPLICAS,
+    VOTER_CHANGES, names, supports,
 };
 use crate::image::Image;
 use crate::record::{Record, SecurityRecord};
@@ -109,7 +109,8 @@ fn records_of(level: i16) -> &'static str {
         VOTER_CHANGES => "changes of the voters",
         SHARED_STATES => "dormant replicas",
         TIERS_AND_ERASURE => "tiers and erasures",
-        _ => "verified replicas",
+        VERIFIED_REPLICAS => "verified replicas",
+        _ => "jumps of leader epochs",
     }
 }
 
@@ -187,7 +188,7 @@ impl Draft {
         let Some(voters) = self.image.first_voters() else { return };
         let has_broker = self.image.brokers().next().is_some();
         let all_can_read = |level: &i16| check_readers(&self.image, voters, *level).is_ok();
-        let level = [VERIFIED_REPLICAS, SHARED_STATES].into_iter().find(all_can_read);
+        let level = [EPOCH_JUMPS, VERIFIED_REPLICAS, SHARED_STATES].into_iter().find(all_can_read);
         if let Some(level) = level.filter(|_| has_broker) {
             self.finalize_records(level);
         }

@@ -154,6 +154,12 @@ impl Image {
                 return Err(format!("ids up to {} are allocated already", self.next_producer_id));
             }
             Record::ProducerIds { next, .. } => self.next_producer_id = *next,
+            Record::EpochJump { .. } if !self.has_epoch_jumps() => {
+                return Err(NOT_ANNOUNCED.to_owned());
+            }
+            &Record::EpochJump { leader_epochs, producer_ids } => {
+                self.raise_counters(leader_epochs, 1, producer_ids);
+            }
             Record::Security(_) if !self.has_security_records() => {
                 return Err(NOT_ANNOUNCED.to_owned());
             }

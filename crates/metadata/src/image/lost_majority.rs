@@ -1,4 +1,4 @@
-//! The image with which a cluster goes on after it has lost the majority of its controllers.
+//! The image with which a cluster goes on after it has lost metadata, or may have.
 
 use millrace_model::{ImageVersion, LeaderEpoch, PartitionEpoch, ProducerId};
 
@@ -17,15 +17,25 @@ impl Image {
     #[must_use]
     pub fn after_lost_majority(mut self, version: ImageVersion) -> Image {
         self.version = version;
+        self.raise_counters(EPOCH_JUMP, EPOCH_JUMP, PRODUCER_ID_JUMP);
+        self
+    }
+
+    /// Raises the epochs of all partitions, and the first free producer id, by these amounts.
+    pub(super) fn raise_counters(
+        &mut self,
+        leader_epochs: i32,
+        partition_epochs: i32,
+        producer_ids: i64,
+    ) {
         self.next_producer_id =
-            ProducerId(self.next_producer_id.get().saturating_add(PRODUCER_ID_JUMP));
+            ProducerId(self.next_producer_id.get().saturating_add(producer_ids));
         self.partitions.rewrite(|before| {
             let mut row = before.clone();
-            row.leader_epoch = LeaderEpoch(row.leader_epoch.get().saturating_add(EPOCH_JUMP));
+            row.leader_epoch = LeaderEpoch(row.leader_epoch.get().saturating_add(leader_epochs));
             row.partition_epoch =
-                PartitionEpoch(row.partition_epoch.get().saturating_add(EPOCH_JUMP));
+                PartitionEpoch(row.partition_epoch.get().saturating_add(partition_epochs));
             Some(row)
         });
-        self
     }
 }

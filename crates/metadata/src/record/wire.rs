@@ -57,6 +57,7 @@ const NAMES: &[&str] = &[
     "ErasureReport",
     "ErasureForgotten",
     "ErasedTopic",
+    "EpochJump",
 ];
 
 /// The version that every record is written in today.
@@ -225,6 +226,14 @@ struct Doubts {
 }
 
 #[derive(Clone, PartialEq, Message)]
+struct EpochJump {
+    #[prost(int32, tag = "1")]
+    leader_epochs: i32,
+    #[prost(int64, tag = "2")]
+    producer_ids: i64,
+}
+
+#[derive(Clone, PartialEq, Message)]
 struct StateChanges {
     /// Each is an encoded [`Partition`].
     #[prost(bytes = "vec", repeated, tag = "1")]
@@ -304,6 +313,7 @@ impl Record {
             Record::Erasure(ErasureRecord::Report(_)) => 33,
             Record::Erasure(ErasureRecord::Forgotten(_)) => 34,
             Record::Erasure(ErasureRecord::Topic(_)) => 35,
+            Record::EpochJump { .. } => 36,
         }
     }
 

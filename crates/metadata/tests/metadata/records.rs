@@ -31,7 +31,7 @@ fn records_have_the_bytes_they_always_had() {
 #[test]
 fn every_number_has_a_golden_record() {
     let numbers: Vec<u32> = golden().iter().map(|(r, _)| r.number()).collect();
-    assert_eq!(numbers, (1..=35).collect::<Vec<_>>());
+    assert_eq!(numbers, (1..=36).collect::<Vec<_>>());
 }
 
 fn check_refused(bytes: &[u8], why: &str) {
@@ -45,7 +45,7 @@ fn what_is_from_the_future_is_named() {
     check_refused(
         &[0x12, 0x03, 0x08, 0xe7, 0x24],
         "metadata record type 4711 (version 0) is not known to this build, which knows types 1 to \
-         35",
+         36",
     );
     check_refused(
         &[0x12, 0x04, 0x08, 0x01, 0x10, 0x09],

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use millrace_metadata::Sessions;
 use millrace_metadata::decide::*;
+use millrace_metadata::{Record, Sessions, feature_names};
 use millrace_model::*;
 
 use crate::common::*;
@@ -167,4 +167,20 @@ fn a_controller_that_has_heard_no_broker_fences_all_or_none() {
     sessions.end(b(4), BrokerEpoch(4));
     let image = after(&image, register_broker(&image, &sessions, &restarted, now).records);
     assert_eq!(told(&image), "1,2,3 isr 3 elr 1,2 epoch 1 unverified 1");
+}
+
+#[test]
+fn epochs_and_producer_ids_jump_from_level_7_on() {
+    let image = world(FULL);
+    assert_eq!(jump_epochs(&image, |range| range.start), Decision::unchanged(false));
+    let level = Record::FeatureLevel { name: feature_names::RECORDS.into(), level: 7 };
+    let before = after(&image, vec![level]);
+    let jumped = after(&before, jump_epochs(&before, |range| range.start).records);
+    assert_eq!(jumped.next_producer_id().get(), before.next_producer_id().get() + 1_000_000_000);
+    assert!(before.partitions().count() > 0);
+    for ((_, old), (_, new)) in before.partitions().zip(jumped.partitions()) {
+        assert_eq!(new.leader_epoch.get(), old.leader_epoch.get() + 10_000);
+        assert_eq!(new.partition_epoch, old.partition_epoch.next());
+        assert_eq!((new.leader, &new.isr), (old.leader, &old.isr));
+    }
 }

@@ -76,6 +76,8 @@ pub(super) struct ActiveController<'a> {
     queued_heartbeats: BTreeMap<BrokerId, oneshot::Receiver<DecisionResult<()>>>,
     /// The answers to the first decisions of this term, until they have arrived.
     bootstrapping: Vec<oneshot::Receiver<DecisionResult<()>>>,
+    /// Whether this controller was elected without one of the voters, which may know newer epochs.
+    must_jump: bool,
     /// The answer to the last decision to fence.
     fencing: Option<oneshot::Receiver<DecisionResult<()>>>,
     /// The answer to the last decision to rebalance: whether it has left more to do.
@@ -92,6 +94,7 @@ impl<'a> ActiveController<'a> {
     pub(super) fn new(controller: &'a mut ControllerTask, term: u64) -> ActiveController<'a> {
         let member = controller.member.clone();
         let now = member.host.clock.now();
+        let must_jump = controller.applied.borrow().follows_gap;
         ActiveController {
             clock: ActiveClock::new(member.host.clock.clone(), LONGEST_SWEEP_GAP),
             sessions: Sessions::new(member.options.session_timeout)
@@ -107,6 +110,7 @@ impl<'a> ActiveController<'a> {
             registering: BTreeSet::new(),
             queued_heartbeats: BTreeMap::new(),
             bootstrapping: Vec::new(),
+            must_jump,
             fencing: None,
             rebalancing: None,
             last_sweep: now,
@@ -345,7 +349,8 @@ impl<'a> ActiveController<'a> {
         }));
     }
 
-    /// The first decisions of a new controller: the cluster exists, and this controller is registered.
+    /// The first decisions of a new controller: the cluster exists, no number is used twice, and this
+    /// controller is registered.
     fn bootstrap_cluster(&mut self) {
         let bootstrap = self.member.options.bootstrap.clone();
         let random = self.member.host.random.clone();
@@ -361,6 +366,17 @@ impl<'a> ActiveController<'a> {
             decision.with_first_voters(voters).with_decoy_key(image, || random.uuid()).map(drop)
         });
         self.bootstrapping = vec![forming];
+        if self.must_jump {
+            let random = self.member.host.random.clone();
+            let jumping = self.queue_own_decision(Priority::Urgent, move |image, _, _| {
+                let decision = decide::jump_epochs(image, |range| random.range(range));
+                if decision.reply {
+                    tracing::info!("the quorum goes on without one of its controllers: leaving out the leader epochs and producer ids which that one may know");
+                }
+                decision.map(drop)
+            });
+            self.bootstrapping.push(jumping);
+        }
         if let Some(registration) = self.member.options.registration.clone() {
             let registering = self.queue_own_decision(Priority::Urgent, move |image, _, _| {
                 decide::register_controller(image, &registration).map(drop)

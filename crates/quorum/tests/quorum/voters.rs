@@ -10,6 +10,7 @@ use millrace_quorum::{QuorumOptions, RaftId, VoterChange};
 use tokio::task::JoinHandle;
 
 use crate::cluster::{Cluster, Knowing, logged, trace, until};
+use crate::wrong_voter::{files, folder, put_back, wait_repaired};
 
 /// A cluster at `kraft.version` 1 with `voters` first voters; the nodes up to `controllers` have the
 /// controller role. Every node keeps the configuration of its first start.
@@ -289,4 +290,46 @@ fn a_forgotten_observer_joins_its_quorum_again_but_no_other() {
     cluster.start(1).unwrap();
     until("the observer to refuse", || logged(&["node 1 is in a quorum that shares no"]).pop());
     assert_eq!(cluster.get(2, "before").as_deref(), Some("yes"));
+}
+
+#[test]
+fn a_voter_from_when_it_was_alone_ends_and_is_repaired() {
+    for starts_first in [true, false] {
+        let mut cluster = dynamic(Knowing::BootstrapServers, 1, 3, 3);
+        let places = Vec::from_iter((1..=3).map(|id| cluster.place(id)));
+        cluster.adjust(move |options| options.bootstrap_servers = places.clone());
+        cluster.timing.start_wait = Duration::from_millis(100);
+        cluster.start_all();
+        cluster.confirm("early", "1");
+        cluster.wait_for_setting("early", "1");
+        let old = files(&folder(&cluster, 1));
+        (2..=3).for_each(|id| cluster.change(&cluster.adding(id)));
+        cluster.confirm("late", "1");
+        cluster.wait_for_setting("late", "1");
+        (1..=3).for_each(|id| cluster.kill(id));
+        put_back(&folder(&cluster, 1), &old);
+        // Each start raises its term above that of the others.
+        for round in (0..3).filter(|_| starts_first) {
+            cluster.start(1).unwrap();
+            cluster.confirm("fork", &round.to_string());
+            if round < 2 {
+                cluster.kill(1);
+            }
+        }
+        (2..=3).for_each(|id| cluster.start(id).unwrap());
+        if !starts_first {
+            cluster.start(1).unwrap();
+        }
+        let outdated = cluster.quorum(1).clone();
+        let why = cluster.on(1, async move { outdated.failed().await.to_string() });
+        assert!(why.contains("when it was the only controller"), "{why}");
+        cluster.kill(1);
+        cluster.start(1).unwrap();
+        cluster.confirm("after", "1");
+        cluster.wait_for_setting("after", "1");
+        wait_repaired(&cluster, 1);
+        for id in 1..=3 {
+            assert_eq!((cluster.get(id, "late").is_some(), cluster.get(id, "fork")), (true, None));
+        }
+    }
 }

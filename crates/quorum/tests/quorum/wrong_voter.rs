@@ -10,21 +10,21 @@ use millrace_quorum::{METADATA_FOLDER, Survivor};
 
 use crate::cluster::{Cluster, logged, trace, until};
 
-type Files = Vec<(PathBuf, Vec<u8>)>;
+pub type Files = Vec<(PathBuf, Vec<u8>)>;
 
 /// Changes a metadata folder, given an older copy of its files.
 type Damage = fn(&Path, &Files);
 
-fn folder(cluster: &Cluster, id: i32) -> PathBuf {
+pub fn folder(cluster: &Cluster, id: i32) -> PathBuf {
     cluster.folder(id).join(METADATA_FOLDER)
 }
 
-fn files(folder: &Path) -> Files {
+pub fn files(folder: &Path) -> Files {
     let paths = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
     paths.filter_map(|path| Some((path.clone(), fs::read(path).ok()?))).collect()
 }
 
-fn put_back(folder: &Path, old: &Files) {
+pub fn put_back(folder: &Path, old: &Files) {
     files(folder).iter().for_each(|(path, _)| fs::remove_file(path).unwrap());
     old.iter().for_each(|(path, content)| fs::write(path, content).unwrap());
 }
@@ -40,7 +40,7 @@ fn flip_log(folder: &Path, _: &Files) {
     rewrite(folder, ".entries", |content| content[40] ^= 1);
 }
 
-fn wait_repaired(cluster: &Cluster, id: i32) {
+pub fn wait_repaired(cluster: &Cluster, id: i32) {
     until("the repair to end", || {
         let is_recorded = folder(cluster, id).join("repair").exists();
         (cluster.quorum(id).is_complete() && !is_recorded).then_some(())
@@ -149,6 +149,21 @@ fn voters_that_start_together_elect_the_newest_log() {
     cluster.start(2).unwrap();
     // Several elections would fit into this time.
     std::thread::sleep(std::time::Duration::from_millis(500));
+    cluster.start(3).unwrap();
+    cluster.confirm("after", "1");
+    cluster.wait_for_setting("after", "1");
+    assert!((1..=3).all(|id| cluster.get(id, "late").is_some()));
+}
+
+#[test]
+fn voters_that_wait_for_all_lose_nothing_to_a_late_one() {
+    let mut cluster = only_the_third_has_a_change();
+    cluster.timing.start_wait = std::time::Duration::MAX;
+    cluster.start(1).unwrap();
+    cluster.start(2).unwrap();
+    until("a voter to say whom it waits for", || {
+        logged(&["takes part in no election before controllers [3] answer"]).pop()
+    });
     cluster.start(3).unwrap();
     cluster.confirm("after", "1");
     cluster.wait_for_setting("after", "1");

@@ -27,6 +27,8 @@ pub(super) fn options(
     let settings = &resources.config.settings;
     let given = |name: &str| Some((name.to_owned(), settings.given_by_name(name)?.to_owned()));
     let entries_per_checkpoint = settings.get(broker::MILLRACE_METADATA_ENTRIES_BETWEEN_SNAPSHOTS);
+    let start_wait = u64::try_from(settings.get::<i64>(broker::MILLRACE_QUORUM_START_WAIT_MS));
+    let start_wait = start_wait.map_or(Duration::MAX, Duration::from_millis);
     let listeners = advertised(resources, |name| {
         if config.is_controller {
             config.is_controller_listener(name)
@@ -55,7 +57,7 @@ pub(super) fn options(
             settings.get(broker::CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS),
             settings.get(broker::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS),
         ),
-        timing: Timing { entries_per_checkpoint, ..Timing::default() },
+        timing: Timing { entries_per_checkpoint, start_wait, ..Timing::default() },
         session_timeout: config.session_timeout,
         heartbeat_interval: millis_or_zero(settings.get(broker::BROKER_HEARTBEAT_INTERVAL_MS)),
         balance: settings.get::<bool>(broker::AUTO_LEADER_REBALANCE_ENABLE).then(|| Balance {

@@ -45,6 +45,9 @@ pub(super) fn payload_of(record: &Record) -> Vec<u8> {
             with(&partition.unknown, &change_message(&as_change(*id, partition)))
         }
         Record::PartitionChange(change) => change_payload(change),
+        &Record::EpochJump { leader_epochs, producer_ids } => {
+            super::EpochJump { leader_epochs, producer_ids }.encode_to_vec()
+        }
         Record::StateChanges(changes) => {
             super::StateChanges { changes: changes.iter().map(change_payload).collect() }
                 .encode_to_vec()
@@ -123,6 +126,10 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<Record> {
         26 => decode_list(payload)?,
         27..=31 => Record::Tier(tiers::record_of(number, payload)?),
         32..=35 => Record::Erasure(erasures::record_of(number, payload)?),
+        36 => {
+            let super::EpochJump { leader_epochs, producer_ids } = Message::decode(payload)?;
+            Record::EpochJump { leader_epochs, producer_ids }
+        }
         _ => Record::Security(security::record_of(number, payload)?),
     })
 }

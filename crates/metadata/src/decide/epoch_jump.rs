@@ -1,0 +1,36 @@
+//! Keeps leader epochs and producer ids unique when the quorum goes on without having heard every voter.
+//!
+//! The silent voter may have changes that the others lack, if one of them has gone back to a snapshot. Its
+//! logs, and clients, may then hold numbers that this image has not given out. Equal epochs would make
+//! different records pass for the same. The lost changes may include such a jump, so its length is random.
+
+use std::ops::Range;
+
+use super::{Decision, Draft};
+use crate::image::Image;
+use crate::record::Record;
+
+/// At least more leaderships than a partition has while one voter is down.
+const LEADER_EPOCHS: Range<u64> = 10_000..210_000;
+
+/// At least a million blocks.
+const PRODUCER_IDS: Range<u64> = 1_000_000_000..10_000_000_000_000;
+
+/// No jump begins above this leader epoch, so that elections never run out of epochs.
+const HIGHEST_EPOCH: i32 = i32::MAX / 2;
+
+/// Raises all leader epochs and the next producer id away from what lost metadata can have held. `draw` picks
+/// a random number of a range. The reply says whether they rose; a cluster below level 7 of
+/// `millrace.records.version` has no record for it.
+pub fn jump_epochs(image: &Image, draw: impl Fn(Range<u64>) -> u64) -> Decision<bool> {
+    let has_room = || image.partitions().all(|(_, row)| row.leader_epoch.get() <= HIGHEST_EPOCH);
+    if !image.has_epoch_jumps() || !has_room() {
+        return Decision::unchanged(false);
+    }
+    let mut draft = Draft::of(image);
+    draft.push(Record::EpochJump {
+        leader_epochs: draw(LEADER_EPOCHS).try_into().expect("the range fits"),
+        producer_ids: draw(PRODUCER_IDS).cast_signed(),
+    });
+    draft.finish(true)
+}

@@ -1,0 +1,65 @@
+//! Leaves out terms when a quorum goes on without having heard every voter.
+//!
+//! If one voter has gone back to a snapshot, the silent voter may have entries of terms that no running node
+//! knows. Raft takes entries with equal term and index for the same, so those terms must not be used again.
+//! So a voter that has not heard all others since its start takes part only in an election far above the
+//! candidate's last entry. The gap in the log then tells the new controller to raise the leader epochs too.
+
+use std::ops::Range;
+
+use millrace_model::Timestamp;
+use openraft::raft::VoteRequest;
+
+use crate::log::LogStore;
+use crate::member::Member;
+use crate::standing::Candidate;
+use crate::types::{LogId, RaftId, Vote};
+
+/// A rise of the term by this much is taken for one that was made on purpose. Failed elections seldom add
+/// as much, and a mistake only raises epochs.
+const GAP: u64 = 32;
+
+/// How many terms a voter leaves out if its clock gives too few.
+const BY_CHANCE: Range<u64> = GAP..10_000;
+
+/// 2026-01-01, in seconds since 1970. See [`term_by_clock`].
+const ORIGIN: i64 = 1_767_225_600;
+
+/// Kafka's protocol has 31 bits for the term. A clock that gives more than half of that is wrong.
+const HIGHEST_BY_CLOCK: u64 = 1 << 30;
+
+/// A term that no lost metadata has reached, if the clock is right; else 0. It rises by one each second,
+/// which is more than elections add. So a quorum that goes on later has a higher term.
+pub(crate) fn term_by_clock(now: Timestamp) -> u64 {
+    let seconds = u64::try_from(now.get() / 1000 - ORIGIN).unwrap_or(0);
+    if seconds <= HIGHEST_BY_CLOCK { seconds } else { 0 }
+}
+
+/// Whether terms were left out between the entry `last` and `term`.
+pub(crate) fn is_gap(last: Option<LogId>, term: u64) -> bool {
+    last.is_some_and(|last| term >= last.leader_id.term + GAP)
+}
+
+/// Whether this node may take part in the election of `candidate`, which may be this node. If only the term is
+/// too low, this node raises its own. A candidate learns that term from the refusal.
+pub(crate) async fn may_elect(member: &Member, log: &LogStore, candidate: Candidate) -> bool {
+    if !member.standing.may_elect(candidate, log.is_pristine()).await {
+        return false;
+    }
+    let has_heard_all = !member.standing.misses_a_voter();
+    if has_heard_all || candidate.is_first() || is_gap(candidate.last, candidate.term) {
+        return true;
+    }
+    let own = log.vote().map_or(0, |vote| vote.leader_id().term);
+    if !is_gap(candidate.last, own) {
+        let from = own.max(candidate.term);
+        let by_clock =
+            Some(term_by_clock(member.host.clock.wall())).filter(|term| *term >= from + GAP);
+        let term = by_clock.unwrap_or_else(|| from + member.host.random.range(BY_CHANCE));
+        // A vote is openraft's only way to a higher term. No node has this id.
+        let vote = Vote::new(term, RaftId::vacancy(member.peers.me.node));
+        // It is refused while a leader's lease lasts. The next election tries again.
+        let _ = member.raft.vote(VoteRequest::new(vote, log.last())).await;
+    }
+    false
+}
