@@ -2,7 +2,7 @@
 //! request. Faults explain any error, so only answers without an error are judged, and
 //! OFFSET_OUT_OF_RANGE, which makes a consumer skip records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use millrace_protocol::messages::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
 use rand::Rng;
-use rand::seq::SliceRandom;
+use rand::seq::{IteratorRandom, SliceRandom};
 use tokio::sync::oneshot;
 
 use super::invariant::{NOT_HIDDEN, STAYS_DELETED};
@@ -49,8 +49,6 @@ pub struct Clients {
 struct Leader {
     broker: i32,
     epoch: i32,
-    /// The number of members of the ISR whose nodes run.
-    running_in_sync: usize,
     /// What was known of the log before the first request.
     log: Log,
     client: ClusterClient,
@@ -121,11 +119,9 @@ impl Run {
         let partition = image.partition(PartitionId { topic: log.id, index: 0 })?;
         let broker = partition.leader?.get();
         self.cluster.broker(broker).node()?;
-        let running = partition.isr.iter().filter(|id| self.cluster.broker(id.get()).is_up());
         Some(Leader {
             broker,
             epoch: partition.leader_epoch.get(),
-            running_in_sync: running.count(),
             log,
             client: self.clients.of_broker[&broker].clone(),
             ledger: self.ledger.clone(),
@@ -161,9 +157,15 @@ impl Run {
             let serial = ledger.serials;
             ledger.log(log.id).expect("the log has a leader").sent.insert(serial);
             let stays = log.topic.kind != Kind::Compacted || self.rng.random_ratio(1, 3);
-            let key = if stays { serial } else { 0 }.to_be_bytes().to_vec();
-            marks.push(Acked { serial, stays });
-            records.push(Record { key: Some(key), value: Some(vec![0; 8]), serial: Some(serial) });
+            let is_mortal = !stays && self.rng.random_ratio(1, 2);
+            let mortals = log.acked.iter().filter(|(_, record)| record.is_mortal);
+            let dead = mortals.choose(&mut self.rng).filter(|_| !stays && !is_mortal);
+            let own_key = if stays || is_mortal { serial } else { 0 };
+            let key = dead.map_or(own_key, |(_, record)| record.serial).to_be_bytes().to_vec();
+            let deletes = dead.map(|(offset, _)| *offset);
+            marks.push(Acked { serial, stays, is_mortal, deletes });
+            let value = deletes.is_none().then(|| vec![0; 8]);
+            records.push(Record { key: Some(key), value, serial: Some(serial) });
         }
         (marks, batches::encode(&records, now, None))
     }
@@ -176,13 +178,9 @@ impl Run {
         Ok(self.finish(begun)? && have_leaders)
     }
 
-    /// Deletes the first records of a topic. It needs two replicas, since the wrong node alone cannot
-    /// be trusted to remember a deletion.
+    /// Deletes the first records of a topic.
     pub(super) fn trim(&mut self) -> Result<(), String> {
-        let leader = self.leader(self.topic(Kind::Trimmed));
-        let Some(leader) = leader.filter(|leader| leader.running_in_sync >= 2) else {
-            return Ok(());
-        };
+        let Some(leader) = self.leader(self.topic(Kind::Trimmed)) else { return Ok(()) };
         let room = leader.log.end() - leader.log.delete_asked;
         if room > 0 {
             let before = leader.log.delete_asked + self.rng.random_range(1..=(room + 1) / 2);
@@ -233,6 +231,7 @@ impl Run {
             ("cleanup.policy", policy.to_owned()),
             ("internal.segment.bytes", self.plan.segment_bytes.to_string()),
             ("retention.ms", "-1".to_owned()),
+            ("delete.retention.ms", "100".to_owned()),
         ];
         let new = NewTopic {
             name: topic.name.to_owned(),
@@ -332,6 +331,7 @@ impl Leader {
                 Err(error) => return Err(error),
             }
         }
+        let mut read = BTreeSet::new();
         for mut from in [(log.end() - 1).max(log.delete_asked), log.delete_asked] {
             while from < log.end() {
                 let fetched = self.fetch(from).await.inspect_err(|error| {
@@ -339,6 +339,7 @@ impl Leader {
                         self.report(&format!("{NOT_HIDDEN}: offset {from} is out of range"));
                     }
                 })?;
+                read.extend(offsets_of(&fetched));
                 let checked =
                     self.ledger.lock().log(log.id).map(|log| log.check_fetched(from, &fetched));
                 checked.and_then(Result::err).iter().for_each(|finding| self.report(finding));
@@ -348,6 +349,12 @@ impl Leader {
                     code: ErrorCode::OffsetNotAvailable,
                     message: Some(format!("{} has nothing at offset {from}", log.topic.name)),
                 })?;
+            }
+        }
+        // Compaction may have dropped a record and its tombstone between two fetches.
+        for dead in log.without_tombstone(&read) {
+            if offsets_of(&self.fetch(dead).await?).any(|offset| offset == dead) {
+                self.report(&format!("{STAYS_DELETED}: offset {dead} has outlived its tombstone"));
             }
         }
         Ok(())
@@ -374,6 +381,10 @@ impl Leader {
             ClientError::Codec(what)
         })
     }
+}
+
+fn offsets_of(batches: &[Batch]) -> impl Iterator<Item = i64> {
+    batches.iter().flat_map(|batch| &batch.records).map(|(offset, _)| *offset)
 }
 
 /// The request names the topic by its id, so that a late batch cannot reach the next topic of that name.

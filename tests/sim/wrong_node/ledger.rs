@@ -49,6 +49,10 @@ pub struct Acked {
     pub serial: u32,
     /// Whether no other record has its key, so that compaction must keep it.
     pub stays: bool,
+    /// Whether its key is its number, and may get a tombstone.
+    pub is_mortal: bool,
+    /// For a tombstone: the offset of the record that it deletes.
+    pub deletes: Option<i64>,
 }
 
 impl Ledger {
@@ -122,6 +126,12 @@ impl Log {
             }
         }
         Ok(())
+    }
+
+    /// The offsets of those of the read records whose acknowledged tombstone was not read.
+    pub fn without_tombstone(&self, read: &BTreeSet<i64>) -> Vec<i64> {
+        let unread = self.acked.iter().filter(|(offset, _)| !read.contains(offset));
+        unread.filter_map(|(_, record)| record.deletes).filter(|dead| read.contains(dead)).collect()
     }
 
     /// The offsets of the records that must exist, and are not among these.

@@ -34,8 +34,8 @@ pub enum Stop {
 /// What is known of the wrong node's copy of the metadata.
 ///
 /// A voter that has forgotten entries can form a quorum with a voter that never had them. While the
-/// third voter is down, no protocol can tell that from a power cut. So such a node starts only while
-/// both healthy nodes run, and they do not stop before it has caught up.
+/// third voter is down, no protocol can tell that from a power cut. So unless controllers wait for all
+/// voters, such a node starts only while both healthy nodes run, and they do not stop before it has caught up.
 #[derive(Default)]
 struct Doubt {
     /// Its files were damaged since its last start.
@@ -167,7 +167,7 @@ impl Run {
             return;
         }
         let Supervisor { doubt, stopping, .. } = &mut self.supervisor;
-        if doubt.is_damaged {
+        if doubt.is_damaged && !self.plan.waits_for_all_voters {
             let mut others = self.cluster.brokers.iter().filter(|broker| broker.id != wrong);
             if !others.all(|broker| broker.is_up() && !stopping.contains(&broker.id)) {
                 return;

@@ -16,7 +16,7 @@ pub enum Kind {
     Trimmed,
     /// It is deleted and made anew.
     Remade,
-    /// It is compacted.
+    /// It is compacted, and some of its keys are deleted.
     Compacted,
 }
 
@@ -42,6 +42,8 @@ pub struct Plan {
     pub hits_metadata: bool,
     /// Whether `meta.properties` and `bootstrap.properties` are among the victims.
     pub hits_identity: bool,
+    /// Whether a controller that starts waits for all others, so that any order of starts is safe.
+    pub waits_for_all_voters: bool,
     pub topics: Vec<Topic>,
     pub segment_bytes: u64,
     properties: Vec<(&'static str, &'static str)>,
@@ -83,7 +85,7 @@ impl Plan {
             Topic { name: "trimmed", kind: Kind::Trimmed },
             Topic { name: "remade", kind: Kind::Remade },
         ];
-        if rng.random_ratio(1, 4) {
+        if rng.random_ratio(1, 2) {
             topics.push(Topic { name: "compacted", kind: Kind::Compacted });
         }
         let hits_metadata = rng.random_ratio(1, 4);
@@ -94,6 +96,7 @@ impl Plan {
             changes,
             hits_metadata,
             hits_identity: hits_metadata && rng.random_ratio(1, 3),
+            waits_for_all_voters: hits_metadata && rng.random(),
             topics,
             segment_bytes: one_of(rng, &[300, 700, 3_000]),
             properties: PROPERTIES.iter().map(|(name, all)| (*name, one_of(rng, all))).collect(),
@@ -103,7 +106,9 @@ impl Plan {
     /// The lines for the properties of each broker.
     pub fn properties(&self) -> String {
         let drawn = self.properties.iter().map(|(name, value)| format!("{name}={value}\n"));
-        drawn.fold(FIXED.to_owned(), |text, line| text + &line)
+        let wait =
+            if self.waits_for_all_voters { "millrace.quorum.start.wait.ms=-1\n" } else { "" };
+        drawn.fold(FIXED.to_owned() + wait, |text, line| text + &line)
     }
 
     /// The ids of the two other nodes.
