@@ -76,7 +76,8 @@ fn recover(cluster: &Cluster, option: &str) -> Result<String, String> {
     if ended.status.success() { Ok(text(&ended.stdout)) } else { Err(text(&ended.stderr)) }
 }
 
-fn produce(cluster: &Cluster, numbers: Range<u32>) {
+/// Writes these numbers to `orders`.
+pub fn produce(cluster: &Cluster, numbers: Range<u32>) {
     let input = cluster.folder().join("input");
     fs::write(&input, String::from_iter(numbers.map(|n| format!("{n}:{n}\n"))))
         .expect("the folder exists");

@@ -6,7 +6,7 @@
 //! for each kind. `MILLRACE_TEST_WRONG_NODE=all` runs all cells, and `control` runs the usual ones
 //! without damage.
 
-mod damage;
+pub mod damage;
 mod records;
 
 use std::io::{Read, Write};

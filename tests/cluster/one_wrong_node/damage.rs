@@ -48,6 +48,8 @@ pub enum FolderDamage {
     Nothing,
     OldFolder,
     OldEpochFile,
+    /// The first segment is that of the predecessor of `remade`.
+    ForeignSegment,
     LostFolder,
     LostEpochFile,
     LostFirstSegments,
@@ -66,10 +68,11 @@ pub enum FolderDamage {
 }
 
 /// The damage of each partition, by its index.
-pub const OF_FOLDER: [FolderDamage; 18] = [
+pub const OF_FOLDER: [FolderDamage; 19] = [
     FolderDamage::Nothing,
     FolderDamage::OldFolder,
     FolderDamage::OldEpochFile,
+    FolderDamage::ForeignSegment,
     FolderDamage::LostFolder,
     FolderDamage::LostEpochFile,
     FolderDamage::LostFirstSegments,
@@ -142,6 +145,9 @@ impl FolderDamage {
                 copy(old, folder);
             }
             FolderDamage::OldEpochFile => copy(&old.join(EPOCHS), &epochs),
+            FolderDamage::ForeignSegment => {
+                copy(&self::segments(&old.with_file_name("remade-0"))[0], &segments[0]);
+            }
             FolderDamage::LostFolder => remove(folder),
             FolderDamage::LostEpochFile => remove(&epochs),
             FolderDamage::LostFirstSegments => remove_segments(&segments[..count - 1]),
