@@ -103,6 +103,11 @@ impl SegmentFiles {
         self.cache.get(FileKey { segment: self.number, kind })
     }
 
+    /// Makes the next read open the files by their names.
+    pub(crate) fn open_anew(&self) {
+        self.cache.close(self.number);
+    }
+
     /// Opens a file through the cache; may wait for the disk. A truncation changes a file in place,
     /// so the caller must pass what it reads through [`SegmentFiles::checked`].
     pub(crate) fn open(&self, kind: FileKind) -> Result<Arc<dyn DiskFile>, StorageError> {

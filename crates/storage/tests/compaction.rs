@@ -624,3 +624,25 @@ fn a_segment_from_before_its_compaction_is_damage() {
         assert_eq!(machine.log.damaged_from(), Some(Offset::ZERO));
     });
 }
+
+#[test]
+fn an_epoch_whose_batches_are_compacted_away_survives_a_crash() {
+    simulate(async {
+        let sim = SimDisk::new(3);
+        let machine = Machine::start(&sim, |_| {}).await.unwrap();
+        for offset in 0..60 {
+            let mut builder = BatchBuilder::compressed(Compression::None);
+            builder.push(NOW, Some(b"key"), Some(b"value"), &[]);
+            let epoch = LeaderEpoch((offset / 2).min(3));
+            append_as_leader(&machine.log, builder.build().unwrap(), epoch, NOW).unwrap();
+        }
+        machine.log.make_durable().await.unwrap();
+        machine.log.note_high_watermark(machine.log.bounds().log_end);
+        machine.log.reconfigure(compact());
+        pass(3_000).await;
+        assert!(machine.read().await.unwrap()[0].offset > 6);
+        sim.crash();
+        let machine = Machine::start(&sim, |_| {}).await.unwrap();
+        assert_eq!(machine.log.end_offset_for(LeaderEpoch(1)), (LeaderEpoch(1), Offset(4)));
+    });
+}

@@ -452,6 +452,24 @@ fn a_segment_that_is_overwritten_while_the_log_is_open_is_not_served() {
 }
 
 #[test]
+fn a_segment_that_is_put_back_while_its_wrong_file_is_open_is_served_again() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &[1; 6]).await;
+        let machine = machine.restart(|_| {}).await;
+        let log = machine.wake(0).await.unwrap();
+        read(&machine, &log, 0).await.unwrap();
+        let right = machine.read(&segment(0));
+        overwrite(&machine, 1, 0, &[0xff; 30]);
+        let name = segment(0);
+        millrace_host::disk::replace_file(&*machine.host.disk, Path::new(&name), right.into())
+            .unwrap();
+        assert!(read(&machine, &log, 1).await.is_err());
+        assert!(read(&machine, &log, 1).await.is_ok() && log.damaged_from().is_none());
+    });
+}
+
+#[test]
 fn an_operator_accepts_another_segment_by_removing_its_mark() {
     simulate(async {
         let machine = Machine::new().await;

@@ -219,6 +219,10 @@ impl DiskRead {
 
     /// Says why the segment of a read has left the log.
     fn explain(&self, error: ReadError) -> ReadError {
+        if matches!(error, ReadError::Storage(StorageError::Corrupt { .. })) {
+            // The verifier found no damage under the file's name, so the open file may be another one.
+            self.search.segment.files.open_anew();
+        }
         let state = self.log.state();
         let from = self.from();
         match error {

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use millrace_model::{Offset, Planted};
 
 use super::Writer;
-use crate::checkpoints;
+use crate::checkpoints::{self, epoch_files};
 use crate::error::StorageError;
 use crate::files::Folder;
 use crate::index::ALL_IN_FILE;
@@ -140,6 +140,8 @@ impl Writer {
             return Err(StorageError::Replaced);
         }
         drop(state);
+        // A start cannot find an epoch in the batches once they are gone.
+        epoch_files::write(&self.directory, std::slice::from_ref(&wanted.log))?;
         let new = &wanted.segment.files;
         if wanted.dropped_marker {
             remove_snapshots_up_to(&new.folder, new.base)?;
