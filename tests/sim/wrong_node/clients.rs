@@ -155,11 +155,13 @@ impl Run {
         for _ in 0..self.rng.random_range(1..4) {
             ledger.serials += 1;
             let serial = ledger.serials;
-            ledger.log(log.id).expect("the log has a leader").sent.insert(serial);
+            let current = ledger.log(log.id).expect("the log has a leader");
+            current.sent.insert(serial);
             let stays = log.topic.kind != Kind::Compacted || self.rng.random_ratio(1, 3);
             let is_mortal = !stays && self.rng.random_ratio(1, 2);
             let mortals = log.acked.iter().filter(|(_, record)| record.is_mortal);
             let dead = mortals.choose(&mut self.rng).filter(|_| !stays && !is_mortal);
+            let dead = dead.filter(|(offset, _)| current.buried.insert(**offset));
             let own_key = if stays || is_mortal { serial } else { 0 };
             let key = dead.map_or(own_key, |(_, record)| record.serial).to_be_bytes().to_vec();
             let deletes = dead.map(|(offset, _)| *offset);

@@ -35,6 +35,8 @@ pub struct Log {
     pub id: TopicId,
     /// The numbers of the records that were sent to it.
     pub sent: BTreeSet<u32>,
+    /// The offsets of the records for which a tombstone was sent. A second one would replace the first.
+    pub buried: BTreeSet<i64>,
     /// The acknowledged records by offset.
     pub acked: BTreeMap<i64, Acked>,
     /// Records before this offset may be gone.
@@ -87,8 +89,8 @@ impl fmt::Display for Ledger {
 impl Log {
     /// The log of a new topic.
     pub fn new(topic: Topic, id: TopicId) -> Log {
-        let sent = BTreeSet::new();
-        Log { topic, id, sent, acked: BTreeMap::new(), delete_asked: 0, delete_acked: 0 }
+        let (sent, buried) = Default::default();
+        Log { topic, id, sent, buried, acked: BTreeMap::new(), delete_asked: 0, delete_acked: 0 }
     }
 
     /// The offset after the last acknowledged record.
