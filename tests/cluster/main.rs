@@ -51,6 +51,7 @@ mod quorum_lost_and_regained;
 mod replica_lacks_records;
 mod replicas_moved_between_directories;
 mod rolling_restart;
+mod snapshot_of_the_only_voter;
 mod snapshot_while_a_voter_is_away;
 mod stopped_while_acks_one;
 mod stopped_while_metadata_disks_stall;

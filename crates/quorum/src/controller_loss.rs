@@ -56,7 +56,12 @@ impl Outage {
     /// Whether the voters that still have metadata are no majority, even if all silent ones return.
     pub fn needs_recovery(&self) -> bool {
         let lost = self.without_metadata.len();
-        lost > 0 && lost >= self.silent.len() + self.sound.len()
+        !self.knows_one_voter() && lost > 0 && lost >= self.silent.len() + self.sound.len()
+    }
+
+    /// Whether a node without metadata knows only itself. The others may have a quorum.
+    fn knows_one_voter(&self) -> bool {
+        self.without_metadata.len() == 1 && self.silent.is_empty() && self.sound.is_empty()
     }
 }
 
@@ -71,6 +76,12 @@ impl fmt::Display for Outage {
             "stop a controller that has metadata, and run `millrace quorum recover` there";
         if self.needs_recovery() {
             write!(f, ", so the majority is gone for good: {recover}")
+        } else if self.knows_one_voter() {
+            write!(
+                f,
+                "; name the other controllers in controller.quorum.bootstrap.servers, or put "
+            )?;
+            write!(f, "its metadata back from a copy")
         } else if self.silent.is_empty() {
             write!(f, "; check the network between the controllers, and their disks")
         } else {

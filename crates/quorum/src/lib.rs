@@ -34,6 +34,7 @@ mod error;
 mod formation;
 mod hello;
 pub mod inspect;
+mod led_alone;
 mod liveness;
 mod log;
 mod lost_terms;

@@ -28,11 +28,33 @@ const ORIGIN: i64 = 1_767_225_600;
 /// Kafka's protocol has 31 bits for the term. A clock that gives more than half of that is wrong.
 const HIGHEST_BY_CLOCK: u64 = 1 << 30;
 
-/// A term that no lost metadata has reached, if the clock is right; else 0. It rises by one each second,
-/// which is more than elections add. So a quorum that goes on later has a higher term.
-pub(crate) fn term_by_clock(now: Timestamp) -> u64 {
-    let seconds = u64::try_from(now.get() / 1000 - ORIGIN).unwrap_or(0);
-    if seconds <= HIGHEST_BY_CLOCK { seconds } else { 0 }
+/// What a recovery adds to the term: more elections than the lost voters can have held without the survivor.
+const RECOVERY: u64 = 1_000_000;
+
+/// A term that is further ahead of the clock than this is taken for one behind a recovery.
+const AHEAD_BY_CHANCE: u64 = 100_000;
+
+fn seconds(now: Timestamp) -> Option<u64> {
+    let seconds = u64::try_from(now.get() / 1000 - ORIGIN).ok()?;
+    (seconds <= HIGHEST_BY_CLOCK).then_some(seconds)
+}
+
+/// The lowest term from `least` on that is `seconds` and a number of recoveries.
+fn with_recoveries(seconds: u64, least: u64) -> u64 {
+    seconds + least.saturating_sub(seconds).div_ceil(RECOVERY) * RECOVERY
+}
+
+/// A term far above `from` that no lost metadata has reached, if the clock is right. It rises by one each
+/// second, which is more than elections add. So a quorum that goes on later has a higher term.
+fn term_by_clock(now: Timestamp, from: u64) -> Option<u64> {
+    let term = with_recoveries(seconds(now)?, from.saturating_sub(AHEAD_BY_CHANCE));
+    (term >= from + GAP).then_some(term)
+}
+
+/// The term with which a survivor goes on that has reached `from`. [`term_by_clock`] continues it.
+pub(crate) fn term_after_recovery(now: Timestamp, from: u64) -> u64 {
+    let seconds = seconds(now).unwrap_or(0);
+    with_recoveries(seconds, from.max(seconds) + RECOVERY)
 }
 
 /// Whether terms were left out between the entry `last` and `term`.
@@ -53,8 +75,7 @@ pub(crate) async fn may_elect(member: &Member, log: &LogStore, candidate: Candid
     let own = log.vote().map_or(0, |vote| vote.leader_id().term);
     if !is_gap(candidate.last, own) {
         let from = own.max(candidate.term);
-        let by_clock =
-            Some(term_by_clock(member.host.clock.wall())).filter(|term| *term >= from + GAP);
+        let by_clock = term_by_clock(member.host.clock.wall(), from);
         let term = by_clock.unwrap_or_else(|| from + member.host.random.range(BY_CHANCE));
         // A vote is openraft's only way to a higher term. No node has this id.
         let vote = Vote::new(term, RaftId::vacancy(member.peers.me.node));
@@ -62,4 +83,34 @@ pub(crate) async fn may_elect(member: &Member, log: &LogStore, candidate: Candid
         let _ = member.raft.vote(VoteRequest::new(vote, log.last())).await;
     }
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(seconds: i64) -> Timestamp {
+        Timestamp((ORIGIN + seconds) * 1000)
+    }
+
+    #[test]
+    fn a_later_start_has_a_higher_term_also_after_recoveries() {
+        let start = 30_000_000;
+        let mut from = 7;
+        for _ in 0..3 {
+            let earlier = term_by_clock(at(start + 60), from).unwrap();
+            assert_eq!(term_by_clock(at(start + 3660), from), Some(earlier + 3600));
+            from = term_after_recovery(at(start), from);
+            assert!(from > earlier + AHEAD_BY_CHANCE);
+        }
+    }
+
+    #[test]
+    fn a_wrong_clock_or_one_that_is_too_close_gives_no_term() {
+        assert_eq!(term_by_clock(at(-1), 7), None);
+        assert_eq!(term_by_clock(at(1 << 31), 7), None);
+        assert_eq!(term_by_clock(at(500), 490), None);
+        assert_eq!(term_by_clock(at(500), 9000), None);
+        assert!(term_after_recovery(at(-1), 7) >= 7 + RECOVERY);
+    }
 }

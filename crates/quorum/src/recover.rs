@@ -21,10 +21,6 @@ use crate::repair::{self, Repair};
 use crate::types::{Membership, RaftId, Snapshot, SnapshotMeta, StoredMembership, Vote, log_id};
 use crate::wire::invalid_data;
 
-/// More elections than the lost voters can have held without the survivor. Kafka's protocol has 31 bits
-/// for the term.
-const TERM_JUMP: u64 = 1_000_000;
-
 /// More entries than the lost voters can have written without the survivor. Broker epochs follow the index.
 const INDEX_JUMP: u64 = 1_000_000_000;
 
@@ -83,7 +79,7 @@ impl Survivor {
     /// If the disk fails. The command can then run again.
     pub fn recover(mut self, disk: &dyn Disk, now: Timestamp) -> io::Result<PathBuf> {
         let voted_in = self.quorum_state.vote().map_or(0, |vote| vote.leader_id().term);
-        let term = voted_in.max(self.state.term).max(lost_terms::term_by_clock(now)) + TERM_JUMP;
+        let term = lost_terms::term_after_recovery(now, voted_in.max(self.state.term));
         let last = log_id(term, self.state.end + INDEX_JUMP);
         let image = self.fenced_image()?.after_lost_majority(ImageVersion(last.index + 1));
         let last_membership = StoredMembership::new(Some(last), self.new_membership()?);

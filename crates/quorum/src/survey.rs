@@ -20,7 +20,7 @@ use crate::options::METADATA_FOLDER;
 use crate::repair::Repair;
 use crate::standing::{Stage, Survey};
 use crate::types::{LogId, RaftId, StoredMembership, Vote};
-use crate::{discovery, wire};
+use crate::{discovery, led_alone, wire};
 
 /// The pause between two surveys.
 const INTERVAL: Duration = Duration::from_millis(25);
@@ -85,7 +85,14 @@ pub(crate) async fn run(mut member: Member, mut repair: Option<Repair>) {
 fn complain(member: &Member, stage: &Stage, survey: &Survey, silent: &[String]) {
     let me = member.peers.me;
     let silent = silent.join(", ");
-    if *stage == Stage::Behind(None) && !survey.covers_majorities {
+    if *stage == Stage::Behind(None) && !survey.covers_majorities && silent.is_empty() {
+        log_limited!(
+            warn,
+            me,
+            "this controller has lost metadata, and finds no other one; start the others, and name \
+             them in controller.quorum.bootstrap.servers"
+        );
+    } else if *stage == Stage::Behind(None) && !survey.covers_majorities {
         log_limited!(
             warn,
             me,
@@ -120,7 +127,11 @@ async fn record(member: &Member, stage: &Stage, repair: &mut Option<Repair>) -> 
     let disk = member.host.disk.clone();
     let folder = member.options.metadata_dir.join(METADATA_FOLDER);
     let content = wanted.clone();
+    let is_outdated = *stage == Stage::Outdated;
     let writing = member.host.control.blocking(move || match content {
+        Some(repair) if is_outdated => {
+            led_alone::save(&*disk, &folder).and_then(|()| repair.save(&*disk, &folder))
+        }
         Some(repair) => repair.save(&*disk, &folder),
         None => Repair::remove(&*disk, &folder),
     });

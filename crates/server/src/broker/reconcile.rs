@@ -13,6 +13,7 @@ mod throttles;
 
 use std::mem::replace;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::StreamExt;
 use millrace_config::broker;
@@ -78,6 +79,7 @@ impl Reconciler {
                 }
             } else if image.broker(self.node.id).is_some_and(|own| Some(own.epoch) == own_epoch) {
                 erasures.begin(&self.node, &image, true);
+                self.set_aside_if_led_alone(&image).await;
                 self.apply(
                     &Delta::between(&Image::default(), &image),
                     &image,
@@ -160,23 +162,53 @@ impl Reconciler {
     /// Renames the logs on disk that the image does not assign to this broker.
     async fn rename_stray_logs(&self, image: &Image) {
         let store = &self.node.broker().store;
-        let open = store.logs().into_iter().map(|log| log.id());
         let is_stray = |id: &PartitionId| !self.has_replica(image.partition(*id));
+        self.rename_logs(&is_stray).await;
+        self.rename_unusable_strays(image).await;
+        // If the metadata does not know a partition, the metadata may be wrong. That folder stays.
+        store.expire_strays_of(|id| image.partition(id).is_some() && is_stray(&id)).await;
+    }
+
+    /// Renames the logs that this node may have written in another history, if another replica has all
+    /// committed records. This runs before the first replica starts.
+    async fn set_aside_if_led_alone(&self, image: &Image) {
+        if !self.node.quorum.may_have_led_alone().await {
+            return;
+        }
+        tracing::warn!(
+            "this node may have served by itself from an old snapshot, so it sets its replicas aside \
+             and copies them from the others"
+        );
+        let has_other_member = |partition: &Partition| {
+            partition.isr.iter().chain(partition.elr.iter()).any(|member| *member != self.node.id)
+        };
+        let is_spare = |id: &PartitionId| image.partition(*id).is_some_and(has_other_member);
+        if self.rename_logs(&is_spare).await
+            && let Err(error) = self.node.quorum.forget_led_alone().await
+        {
+            tracing::error!(%error, "the next start sets the replicas aside again; check the disk of the metadata");
+        }
+    }
+
+    /// Renames these logs to `-stray`. Returns whether that has worked for all.
+    async fn rename_logs(&self, is_stray: &(dyn Fn(&PartitionId) -> bool + Sync)) -> bool {
+        let store = &self.node.broker().store;
+        let open = store.logs().into_iter().map(|log| log.id());
         let mut strays = Vec::from_iter(open.chain(store.unopened()).filter(is_stray));
         let mut rows = store.dormant_logs(None, ROWS_AT_A_TIME);
         while let Some(last) = rows.last().map(|row| row.id) {
             strays.extend(rows.iter().map(|row| row.id).filter(is_stray));
             rows = store.dormant_logs(Some(last), ROWS_AT_A_TIME);
         }
+        let has_failed = &AtomicBool::new(false);
         let rename = |id: PartitionId| async move {
             if let Err(error) = store.rename_to_stray(id).await {
+                has_failed.store(true, Ordering::Relaxed);
                 tracing::error!(partition = %id, %error, "cannot rename a stray log");
             }
         };
         futures::stream::iter(strays).for_each_concurrent(RENAMES_AT_A_TIME, rename).await;
-        self.rename_unusable_strays(image).await;
-        // If the metadata does not know a partition, the metadata may be wrong. That folder stays.
-        store.expire_strays_of(|id| image.partition(id).is_some() && is_stray(&id)).await;
+        !has_failed.load(Ordering::Relaxed)
     }
 
     fn remove_strays_of_deleted_topics(&self, delta: &Delta) {
