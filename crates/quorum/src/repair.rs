@@ -16,7 +16,7 @@ use prost::Message;
 use crate::log::segment;
 use crate::sealing::{Kind, Sealing};
 use crate::types::{Payload, StoredMembership};
-use crate::{checkpoint, led_alone, wire};
+use crate::{checkpoint, wire};
 
 const NAME: &str = "repair";
 
@@ -76,7 +76,7 @@ impl Repair {
         disk.create_directories(&aside)?;
         disk.open_directory(folder)?.sync()?;
         for file in disk.list(folder)? {
-            if !file.is_directory && file.name != NAME && file.name != led_alone::NAME {
+            if !file.is_directory && file.name != NAME {
                 disk.rename(&folder.join(&file.name), &aside.join(&file.name))?;
             }
         }

@@ -470,6 +470,22 @@ fn a_segment_that_is_put_back_while_its_wrong_file_is_open_is_served_again() {
 }
 
 #[test]
+fn a_raised_last_offset_is_found_after_a_crash_between_a_sleep_and_its_row() {
+    simulate(async {
+        let machine = Machine::new().await;
+        let log = write(&machine, &[1; 3]).await;
+        put_to_sleep(&machine.store, &log).await.unwrap();
+        let machine = restart(machine, Stop::EarlyKill, |machine| {
+            remove_all(machine, "/data", ".millrace-replicas");
+            overwrite(machine, 2, 0, &14_i64.to_be_bytes());
+        })
+        .await;
+        let log = machine.wake(0).await.unwrap();
+        assert!(log.bounds().log_end <= Offset(9), "{:?}", log.bounds());
+    });
+}
+
+#[test]
 fn an_operator_accepts_another_segment_by_removing_its_mark() {
     simulate(async {
         let machine = Machine::new().await;

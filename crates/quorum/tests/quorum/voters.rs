@@ -328,8 +328,6 @@ fn a_voter_from_when_it_was_alone_ends_and_is_repaired() {
         cluster.confirm("after", "1");
         cluster.wait_for_setting("after", "1");
         wait_repaired(&cluster, 1);
-        let repaired = cluster.quorum(1).clone();
-        assert!(cluster.on(1, async move { repaired.may_have_led_alone().await }));
         for id in 1..=3 {
             assert_eq!((cluster.get(id, "late").is_some(), cluster.get(id, "fork")), (true, None));
         }

@@ -93,14 +93,6 @@ impl Log {
         outdated.map_or(Ok(()), |mark| self.write_end_mark(EndMark { gaps_end: end, ..mark }))
     }
 
-    /// Removes the mark of a log that is about to sleep. Its row is the witness then.
-    pub(crate) fn remove_end_mark(&self) -> Result<(), StorageError> {
-        let Some(mark) = self.state().end_mark else { return Ok(()) };
-        self.folder().remove(&mark.name())?;
-        self.state().end_mark = None;
-        Ok(())
-    }
-
     /// Gives the folder the dropped mark for `end`. The next sync of the log covers it.
     pub(crate) fn write_dropped_mark(&self, end: Offset) -> Result<(), StorageError> {
         let before = self.state().dropped_mark;

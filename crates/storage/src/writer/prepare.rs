@@ -50,7 +50,6 @@ impl Writer {
         let snapshot_before = state.snapshot_end;
         drop(state);
         self.complete(log)?;
-        log.remove_end_mark()?;
         let newest = log.state().snapshot_end;
         if newest == snapshot_before || snapshot_before < Offset::ZERO {
             return Ok(());
