@@ -516,6 +516,10 @@ pub const REBALANCE_STREAK_PAUSE: std::time::Duration = std::time::Duration::fro
 /// How long a broker keeps records that it has set aside: enough for a weekend and a holiday.
 pub const SET_ASIDE_FOR: std::time::Duration = std::time::Duration::from_secs(7 * 24 * 3600);
 
+/// The least that a controller adds to all leader epochs if it may lack metadata: more leaderships than a
+/// partition has while one voter is down.
+pub const LEAST_EPOCH_JUMP: u16 = 10_000;
+
 /// How long a replica waits for room to set records aside. Then it drops them, so that a full disk
 /// does not stop replication.
 pub const SET_ASIDE_SPACE_WAIT: std::time::Duration = std::time::Duration::from_secs(10);

@@ -34,7 +34,6 @@ mod error;
 mod formation;
 mod hello;
 pub mod inspect;
-mod led_alone;
 mod liveness;
 mod log;
 mod lost_terms;
@@ -113,6 +112,7 @@ pub(crate) struct QuorumInner {
     contacts: Arc<describe::MemberContacts>,
     own_epoch: Mutex<Option<BrokerEpoch>>,
     decisions: Arc<DecisionMetrics>,
+    started_as_only_voter: bool,
 }
 
 impl QuorumInner {
@@ -196,6 +196,16 @@ impl Quorum {
     /// Whether this node is part of the quorum, as a voter or as a learner.
     pub fn is_member(&self) -> bool {
         self.0.member.status.borrow().is_member()
+    }
+
+    /// Whether this node is the only voter by its own metadata.
+    pub fn is_only_voter(&self) -> bool {
+        self.0.member.status.borrow().membership.voter_ids().eq([self.0.member.peers.me])
+    }
+
+    /// Whether this node was the only voter by the metadata that it found at its start.
+    pub fn started_as_only_voter(&self) -> bool {
+        self.0.started_as_only_voter
     }
 
     /// Whether this node votes, and no node id has two voters, as it has while a lost disk is replaced.

@@ -20,7 +20,7 @@ use crate::options::METADATA_FOLDER;
 use crate::repair::Repair;
 use crate::standing::{Stage, Survey};
 use crate::types::{LogId, RaftId, StoredMembership, Vote};
-use crate::{discovery, led_alone, wire};
+use crate::{discovery, wire};
 
 /// The pause between two surveys.
 const INTERVAL: Duration = Duration::from_millis(25);
@@ -127,11 +127,7 @@ async fn record(member: &Member, stage: &Stage, repair: &mut Option<Repair>) -> 
     let disk = member.host.disk.clone();
     let folder = member.options.metadata_dir.join(METADATA_FOLDER);
     let content = wanted.clone();
-    let is_outdated = *stage == Stage::Outdated;
     let writing = member.host.control.blocking(move || match content {
-        Some(repair) if is_outdated => {
-            led_alone::save(&*disk, &folder).and_then(|()| repair.save(&*disk, &folder))
-        }
         Some(repair) => repair.save(&*disk, &folder),
         None => Repair::remove(&*disk, &folder),
     });

@@ -17,6 +17,7 @@ mod health;
 pub mod inspect;
 mod log_settings;
 mod logs;
+mod only_voter;
 mod quorum;
 mod reconcile;
 mod start;

@@ -33,6 +33,8 @@ pub enum StrayReason {
     Repaired,
     /// The partition has moved to other brokers.
     Reassigned,
+    /// The cluster has gone on without this node's metadata, and the records may have been acknowledged.
+    Doubtful,
 }
 
 /// Why and since when a folder is set aside.
@@ -73,12 +75,13 @@ pub(crate) struct Strays {
 }
 
 impl StrayReason {
-    const NAMES: [(StrayReason, &str); 5] = [
+    const NAMES: [(StrayReason, &str); 6] = [
         (StrayReason::Cut, "cut"),
         (StrayReason::Diverged, "diverged"),
         (StrayReason::Duplicate, "duplicate"),
         (StrayReason::Repaired, "repaired"),
         (StrayReason::Reassigned, "reassigned"),
+        (StrayReason::Doubtful, "doubtful"),
     ];
 
     /// The reason's name in the folder's file and in reports. The names never change.

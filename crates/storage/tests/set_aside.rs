@@ -173,7 +173,10 @@ fn folders_expire_after_seven_days_unless_the_metadata_does_not_know_them() {
         cut(&machine.wake(0).await.unwrap(), Offset(3), StrayReason::Cut).await.unwrap();
         machine.store.rename_to_stray(id(1)).await.unwrap();
         machine.store.rename_to_stray(id(2)).await.unwrap();
-        machine.store.expire_strays_of(|partition| partition == id(1)).await;
+        machine
+            .store
+            .expire_strays_of(StrayReason::Reassigned, |partition| partition == id(1))
+            .await;
         machine.store.close(BrokerEpoch(1)).await.unwrap();
         let week_ms = SET_ASIDE_FOR.as_millis() as i64;
         for (later_ms, expected) in [(week_ms - 60_000, 3), (week_ms + 60_000, 1)] {

@@ -10,8 +10,8 @@ use super::{Decision, Draft};
 use crate::image::Image;
 use crate::record::Record;
 
-/// At least more leaderships than a partition has while one voter is down.
-const LEADER_EPOCHS: Range<u64> = 10_000..210_000;
+/// What is added to each leader epoch.
+const LEADER_EPOCHS: Range<u64> = millrace_model::limits::LEAST_EPOCH_JUMP as u64..210_000;
 
 /// At least a million blocks.
 const PRODUCER_IDS: Range<u64> = 1_000_000_000..10_000_000_000_000;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::log_grouped;
-use millrace_model::limits::SET_ASIDE_SPACE_WAIT;
+use millrace_model::limits::{LEAST_EPOCH_JUMP, SET_ASIDE_SPACE_WAIT};
 use millrace_model::{Durability, Offset};
 use millrace_storage::{Log, StorageError, Stray, StrayReason};
 
@@ -169,8 +169,11 @@ impl Replica {
 
     /// Keeps the committed records that a job is about to drop, unless the leader has deleted them.
     async fn set_aside(&self, log: &Log, job: Job) -> Result<(), StorageError> {
-        let Some((from, reason)) = self.first_to_keep(log, job) else { return Ok(()) };
-        let committed = log.high_watermark_checkpoint();
+        let Some((from, mut reason)) = self.first_to_keep(log, job) else { return Ok(()) };
+        let mut committed = log.high_watermark_checkpoint();
+        if from >= committed && matches!(job, Job::Cut(_)) && self.has_missed_a_jump(log, from) {
+            (committed, reason) = (log.bounds().log_end, StrayReason::Doubtful);
+        }
         let clock = &self.shared.host.clock;
         let deadline = clock.now() + SET_ASIDE_SPACE_WAIT;
         loop {
@@ -194,6 +197,14 @@ impl Replica {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Whether the epochs have jumped since the last record before `from`. The leader may then lack committed
+    /// records, and after a crash this log's high watermark is too old to show it.
+    fn has_missed_a_jump(&self, log: &Log, from: Offset) -> bool {
+        let common = log.epoch_at(from.plus(-1).max(log.bounds().log_start));
+        let current = self.lock().core.epoch();
+        current.get().saturating_sub(common.get()) >= i32::from(LEAST_EPOCH_JUMP)
     }
 
     /// From which offset on a job drops records that no recorded decision has deleted, and why.

@@ -23,10 +23,12 @@ use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, PartitionId, TopicName
 use millrace_quorum::BrokerStatus;
 use millrace_replication::{ClusterView, PeerView};
 use millrace_rpc::{PeerChannels, PeerListener};
+use millrace_storage::StrayReason;
 use tokio::sync::watch;
 
 use crate::broker::erasures::Erasures;
 use crate::broker::log_settings::{rate, reconfigure_store};
+use crate::broker::only_voter::OnlyVoterMark;
 use crate::node::Node;
 use changes::Comparison;
 use placement::{ImagePlacement, ResolvedSettings};
@@ -54,7 +56,12 @@ struct Derived {
 
 impl Reconciler {
     /// Follows the images and this broker's registration until the node stops.
-    pub async fn run(self, mut status: watch::Receiver<BrokerStatus>) {
+    pub(super) async fn run(
+        self,
+        mut status: watch::Receiver<BrokerStatus>,
+        mut mark: OnlyVoterMark,
+    ) {
+        let mut voters = self.node.quorum.voters();
         let mut images = self.node.quorum.images();
         let settings = ResolvedSettings::new(self.node.config());
         let mut derived = Derived { settings, throttled: ThrottledTopics::default() };
@@ -79,7 +86,10 @@ impl Reconciler {
                 }
             } else if image.broker(self.node.id).is_some_and(|own| Some(own.epoch) == own_epoch) {
                 erasures.begin(&self.node, &image, true);
-                self.set_aside_if_led_alone(&image).await;
+                if mark.has_foreign_logs {
+                    mark.has_foreign_logs = !self.set_foreign_logs_aside(&image).await;
+                }
+                mark.update().await;
                 self.apply(
                     &Delta::between(&Image::default(), &image),
                     &image,
@@ -91,6 +101,7 @@ impl Reconciler {
                 applied = Some((image, own_epoch));
             }
             if applied.is_some() {
+                mark.update().await;
                 erasures.end(&self.node, &newest);
                 self.node.lifecycle.reconciled.send_replace(Some(version));
             }
@@ -99,6 +110,7 @@ impl Reconciler {
                 () = self.node.lifecycle.stopping.cancelled() => return,
                 changed = images.changed() => if changed.is_err() { return },
                 changed = status.changed() => if changed.is_err() { return },
+                changed = voters.changed() => if changed.is_err() { return },
             }
         }
     }
@@ -166,28 +178,24 @@ impl Reconciler {
         self.rename_logs(&is_stray).await;
         self.rename_unusable_strays(image).await;
         // If the metadata does not know a partition, the metadata may be wrong. That folder stays.
-        store.expire_strays_of(|id| image.partition(id).is_some() && is_stray(&id)).await;
+        let has_moved = |id| image.partition(id).is_some() && is_stray(&id);
+        store.expire_strays_of(StrayReason::Reassigned, has_moved).await;
     }
 
     /// Renames the logs that this node may have written in another history, if another replica has all
-    /// committed records. This runs before the first replica starts.
-    async fn set_aside_if_led_alone(&self, image: &Image) {
-        if !self.node.quorum.may_have_led_alone().await {
-            return;
-        }
+    /// committed records. This runs before the first replica starts. Returns whether it has worked.
+    async fn set_foreign_logs_aside(&self, image: &Image) -> bool {
         tracing::warn!(
-            "this node may have served by itself from an old snapshot, so it sets its replicas aside \
-             and copies them from the others"
+            "this node's logs are from a time when it was the only controller, so it sets them \
+             aside and copies them from the other replicas"
         );
         let has_other_member = |partition: &Partition| {
-            partition.isr.iter().chain(partition.elr.iter()).any(|member| *member != self.node.id)
+            partition.isr.iter().chain(&partition.elr).any(|member| *member != self.node.id)
         };
         let is_spare = |id: &PartitionId| image.partition(*id).is_some_and(has_other_member);
-        if self.rename_logs(&is_spare).await
-            && let Err(error) = self.node.quorum.forget_led_alone().await
-        {
-            tracing::error!(%error, "the next start sets the replicas aside again; check the disk of the metadata");
-        }
+        let has_worked = self.rename_logs(&is_spare).await;
+        self.node.broker().store.expire_strays_of(StrayReason::Doubtful, |id| is_spare(&id)).await;
+        has_worked
     }
 
     /// Renames these logs to `-stray`. Returns whether that has worked for all.

@@ -130,7 +130,7 @@ impl Broker {
             let report = logs::open(&resources, &node, tiers).await?;
             tiers::start(&node);
             peers.push(serve(of_brokers, broker_routes(&node)));
-            watchers::register(&resources, &node, &report);
+            watchers::register(&resources, &node, &report).await;
         } else {
             node.spawn("dynamic settings", watchers::follow_dynamic_settings(node.clone()));
             node.spawn("readiness", watchers::serve_when_quorum_formed(node.clone()));

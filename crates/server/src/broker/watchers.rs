@@ -13,6 +13,7 @@ use super::change_log::log_changes;
 use super::controller_client::report_directory_health;
 use super::quorum::advertised;
 use super::start::NodeResources;
+use crate::broker::only_voter::OnlyVoterMark;
 use crate::broker::reconcile::{Reconciler, apply_dynamic_settings};
 use crate::node::Node;
 
@@ -26,7 +27,8 @@ pub(super) async fn watch_quorum(node: Arc<Node>) {
 }
 
 /// Registers the broker, and starts the tasks that follow its registration and the metadata.
-pub(super) fn register(resources: &NodeResources, node: &Arc<Node>, report: &RecoveryReport) {
+pub(super) async fn register(resources: &NodeResources, node: &Arc<Node>, report: &RecoveryReport) {
+    let mark = OnlyVoterMark::find(node).await;
     let store = &node.broker().store;
     let (online, offline): (Vec<_>, Vec<_>) =
         store.directories().into_iter().partition(|directory| directory.offline().is_none());
@@ -43,8 +45,8 @@ pub(super) fn register(resources: &NodeResources, node: &Arc<Node>, report: &Rec
         features,
         directories: online.iter().map(|directory| directory.id).collect(),
         has_offline_directories: !offline.is_empty(),
-        clean_shutdown_epoch: report.clean_shutdown,
-        is_sealed: report.is_sealed,
+        clean_shutdown_epoch: report.clean_shutdown.filter(|_| !mark.has_foreign_logs),
+        is_sealed: report.is_sealed && !mark.has_foreign_logs,
     };
     let session = node.quorum.start_session(registration, node.lifecycle.reconciled.subscribe());
     let session = node.broker().session.get_or_init(|| Arc::new(session));
@@ -53,7 +55,8 @@ pub(super) fn register(resources: &NodeResources, node: &Arc<Node>, report: &Rec
     session.report_failed_directories(&Vec::from_iter(failed.map(|directory| directory.id)));
     report_directory_health(session, store);
     let reconciler = Reconciler { node: node.clone(), channels: resources.channels.clone() };
-    node.host.spawn_essential(&node.host.reconciler, "reconciler", reconciler.run(session.state()));
+    let reconciling = reconciler.run(session.state(), mark);
+    node.host.spawn_essential(&node.host.reconciler, "reconciler", reconciling);
     node.spawn("log of changes", log_changes(node.clone()));
     node.spawn("readiness", serve_when_unfenced(node.clone()));
     node.spawn("registration", log_registration_refusals(session.state()));

@@ -34,15 +34,19 @@ impl Store {
         (count, shown)
     }
 
-    /// Lets the folders without a label expire whose partitions are on other brokers now.
-    pub async fn expire_strays_of(&self, has_moved: impl Fn(PartitionId) -> bool) {
+    /// Gives the folders without a label a reason, and so lets them expire, if other brokers have their partitions.
+    pub async fn expire_strays_of(
+        &self,
+        reason: StrayReason,
+        is_elsewhere: impl Fn(PartitionId) -> bool,
+    ) {
         let is_spare = |stray: &Stray| {
             let id = stray.topic_id.map(|topic| PartitionId { topic, index: stray.index });
-            stray.label.is_none() && id.is_some_and(&has_moved)
+            stray.label.is_none() && id.is_some_and(&is_elsewhere)
         };
         let since = self.0.context.host.clock.wall();
         let offsets = Offset::ZERO..Offset::ZERO;
-        let label = StrayLabel { reason: StrayReason::Reassigned, since, offsets };
+        let label = StrayLabel { reason, since, offsets };
         let write = move |directory: &Directory, path: PathBuf| {
             directory.strays.label(&directory.context.folder(path), &label);
         };

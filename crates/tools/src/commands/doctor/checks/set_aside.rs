@@ -62,6 +62,11 @@ fn explain(reason: &str) -> (Severity, &'static str, &'static str) {
             (Severity::Note, "two directories had the log, and the copy in use continues it", READ)
         }
         "repaired" => (Severity::Note, "a repair replaced this copy", READ),
+        "doubtful" => (
+            Severity::Note,
+            "the cluster went on without this node, and may have acknowledged some of them",
+            READ,
+        ),
         "reassigned" => (Severity::Note, "the partition has moved to other brokers", READ),
         _ => (
             Severity::Note,
