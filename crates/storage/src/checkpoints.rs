@@ -138,9 +138,10 @@ fn change(
 pub(crate) fn note_cleaned(log: &Log, end: Offset, generation: u64) -> Result<(), StorageError> {
     let mut result = Err(StorageError::Replaced);
     change(&log.directory(), log.name(), |entry| {
-        let state = log.state();
+        let mut state = log.state();
         if state.mode == LogMode::Open && state.generation == generation {
             entry.cleaned = Some(end);
+            state.is_all_dirty = false;
             result = Ok(());
         }
     })?;

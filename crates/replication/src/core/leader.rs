@@ -4,12 +4,12 @@ use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, Planted, Tier};
 
 use super::isr::Request;
 use super::message::{
-    Ack, Join, LeaderLog, LeaderOffsets, MessageHeader, MessageToFollower, Refusal, RefusalReason,
-    StreamId, Truncate,
+    Ack, Join, LeaderOffsets, MessageHeader, MessageToFollower, Refusal, RefusalReason, StreamId,
+    Truncate,
 };
 use super::{
     ActiveTime, Core, Effects, Job, Leadership, LogBounds, LogMatch, LogView, Progress, RoleState,
-    View, inherited, tiers,
+    View, tiers,
 };
 
 /// The phase of a leadership.
@@ -212,13 +212,7 @@ impl Core {
         follower.advance_queued = false;
         if let Some(truncate) = find_divergence(&join, log, self.tier.as_deref()).or(copy_anew) {
             follower.state = LogMatch::Diverged;
-            let leader = Some(LeaderLog {
-                log_end: log.bounds().log_end,
-                last_epoch: log.last_epoch(),
-                matched: inherited::valid_match(log),
-                high_watermark: self.high_watermark,
-                is_unverified,
-            });
+            let leader = Some(self.describe_log(log, is_unverified));
             let truncate = Truncate { leader, ..truncate };
             fx.to_follower = Some((from, MessageToFollower::Truncate(join.header, truncate)));
         } else {

@@ -30,6 +30,33 @@ impl Core {
         (is_unverified && is_later && self.tier.is_none()).then_some(join.log_start)
     }
 
+    /// What a follower needs to judge a `Truncate`. An unverified leader counts its log only up to its first
+    /// damage, since the offsets and epochs from there on may be those of another log (rule 28).
+    pub(super) fn describe_log(&self, log: &dyn LogView, is_unverified: bool) -> LeaderLog {
+        let bounds = log.bounds();
+        let whole = LeaderLog {
+            log_end: bounds.log_end,
+            last_epoch: log.last_epoch(),
+            matched: valid_match(log),
+            high_watermark: self.high_watermark,
+            is_unverified,
+        };
+        let Some(damaged) = log.damaged_from().filter(|_| is_unverified) else { return whole };
+        let log_end = damaged.min(bounds.log_end);
+        let has_records = log_end > bounds.log_start;
+        LeaderLog {
+            log_end,
+            last_epoch: if has_records {
+                log.epoch_at(log_end.plus(-1))
+            } else {
+                LeaderEpoch::NONE
+            },
+            matched: whole.matched.filter(|matched| matched.end <= log_end),
+            high_watermark: self.high_watermark.min(log_end),
+            is_unverified,
+        }
+    }
+
     /// Whether this follower must lead, and not cut its log for `truncate` (rule 28). `common` is the
     /// end of what both logs may share, if they share anything.
     pub(super) fn has_better_log(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use millrace_host::log_grouped;
 use millrace_model::limits::{LEAST_EPOCH_JUMP, SET_ASIDE_SPACE_WAIT};
-use millrace_model::{Durability, Offset};
+use millrace_model::{Durability, LeaderEpoch, Offset};
 use millrace_storage::{Log, StorageError, Stray, StrayReason};
 
 use super::Replica;
@@ -202,7 +202,8 @@ impl Replica {
     /// Whether the epochs have jumped since the last record before `from`. The leader may then lack committed
     /// records, and after a crash this log's high watermark is too old to show it.
     fn has_missed_a_jump(&self, log: &Log, from: Offset) -> bool {
-        let common = log.epoch_at(from.plus(-1).max(log.bounds().log_start));
+        let has_common = from > log.bounds().log_start;
+        let common = if has_common { log.epoch_at(from.plus(-1)) } else { LeaderEpoch::NONE };
         let current = self.lock().core.epoch();
         current.get().saturating_sub(common.get()) >= i32::from(LEAST_EPOCH_JUMP)
     }

@@ -156,6 +156,8 @@ pub(crate) struct LogState {
     pub(crate) dropped_end: Option<Offset>,
     /// The offset in the dropped mark that the folder has.
     pub(crate) dropped_mark: Option<Offset>,
+    /// Older segments may be back, so the next compaction must map the keys of the whole log.
+    pub(crate) is_all_dirty: bool,
     /// See [`super::Log::inherit_dropped_end`].
     pub(crate) inherited_dropped_end: Offset,
     /// When the log got its first batch, if it was empty in this run.
@@ -199,6 +201,7 @@ impl LogState {
             log_start,
             log_end,
             written_end: log_end,
+            is_all_dirty: false,
             durable_end: log_end,
             synced_end: log_end,
             gaps_end: log_end,

@@ -24,6 +24,7 @@ struct Records {
     matched: Option<Matched>,
     dropped_end: i64,
     is_fresh_copy: bool,
+    damaged_from: Option<Offset>,
 }
 
 impl LogView for Records {
@@ -51,6 +52,10 @@ impl LogView for Records {
 
     fn dropped_end(&self) -> Offset {
         Offset(self.dropped_end)
+    }
+
+    fn damaged_from(&self) -> Option<Offset> {
+        self.damaged_from
     }
 
     fn is_fresh_copy(&self) -> bool {
@@ -136,6 +141,16 @@ fn records_that_a_later_leader_has_committed_win_against_a_newer_epoch() {
     let overruled = records(&[5, 6], 1);
     expect_winner(&overruled, &inherited);
     expect_winner(&Records { matched: matched(7, 2, 5), ..inherited }, &overruled);
+}
+
+#[test]
+fn an_unverified_leader_wins_nothing_by_its_damaged_records() {
+    let sound = records(&[0, 0, 0], 0);
+    for from in [0, 1] {
+        let foreign = Records { damaged_from: Some(Offset(from)), ..records(&[0, 2, 2], 3) };
+        let fx = meet(leader(&foreign, &[LEADER], true).0, &foreign, &sound);
+        assert!(fx.claim.is_some() && fx.job.is_none(), "{fx:?}");
+    }
 }
 
 #[test]
