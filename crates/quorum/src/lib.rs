@@ -63,6 +63,7 @@ mod voters;
 mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -112,7 +113,6 @@ pub(crate) struct QuorumInner {
     contacts: Arc<describe::MemberContacts>,
     own_epoch: Mutex<Option<BrokerEpoch>>,
     decisions: Arc<DecisionMetrics>,
-    started_as_only_voter: bool,
 }
 
 impl QuorumInner {
@@ -203,9 +203,9 @@ impl Quorum {
         self.0.member.status.borrow().membership.voter_ids().eq([self.0.member.peers.me])
     }
 
-    /// Whether this node was the only voter by the metadata that it found at its start.
-    pub fn started_as_only_voter(&self) -> bool {
-        self.0.started_as_only_voter
+    /// The folder with this node's metadata. A repair moves all its files away.
+    pub fn folder(&self) -> PathBuf {
+        self.0.member.options.metadata_dir.join(METADATA_FOLDER)
     }
 
     /// Whether this node votes, and no node id has two voters, as it has while a lost disk is replaced.

@@ -86,7 +86,7 @@ impl RaftService {
             }
             return Err(Status::failed_precondition("this node has applied other entries"));
         }
-        if !self.member.standing.may_follow(vote).await {
+        if !self.member.standing.may_follow(vote, status.is_voter()).await {
             return Err(Status::unavailable("this node waits for the other voters"));
         }
         Ok(())

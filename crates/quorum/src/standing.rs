@@ -136,10 +136,10 @@ impl Standing {
     }
 
     /// Whether this node may store the entries of this leader. Waits for the first survey.
-    pub(crate) async fn may_follow(&self, leader: Vote) -> bool {
+    pub(crate) async fn may_follow(&self, leader: Vote, is_voter: bool) -> bool {
         let stage = self.surveyed().await;
         // The caller may be a leader that was frozen while this node and the silent voter went on.
-        let waits_for_all = self.start_wait == Duration::MAX && self.misses_a_voter();
+        let waits_for_all = is_voter && self.start_wait == Duration::MAX && self.misses_a_voter();
         !waits_for_all && stage.may_follow(leader.leader_id().term)
     }
 

@@ -93,7 +93,6 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     repair.iter().for_each(|repair| peers.learn_membership(&repair.membership));
     peers.learn_membership(&status.borrow().membership);
     peers.voter_count.note_start(peers.me, &status.borrow().membership);
-    let started_as_only_voter = status.borrow().membership.voter_ids().eq([peers.me]);
     let images = published.images.subscribe();
     let stage = match repair {
         _ if !options.is_controller => Stage::Trusted,
@@ -114,7 +113,6 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         contacts: Arc::default(),
         decisions: Arc::default(),
         own_epoch: Default::default(),
-        started_as_only_voter,
     });
     member.spawn("quorum survey", survey::run(member.clone(), repair));
     member.spawn("quorum formation", Formation { member: member.clone(), log: log.clone() }.run());
