@@ -185,7 +185,7 @@ const FRESH: u64 = 5;
 const LEAN: usize = 20;
 
 /// The number of lean seeds with churn that are the same every time, and of new ones.
-const CHURN: usize = 50;
+const CHURN: usize = 60;
 
 /// The number of fixed seeds of each kind with encryption.
 const ENCRYPTED: [usize; 3] = [1, 1, 12];

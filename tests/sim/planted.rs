@@ -21,7 +21,7 @@ use crate::{child, invariants};
 
 /// The search in seeds with churn begins behind so many. `ReadSkipsDeleted` needs a rare order of jobs,
 /// and a change of the brokers can move it to other seeds.
-pub const SKIPPED_CHURN_SEEDS: usize = 20;
+pub const SKIPPED_CHURN_SEEDS: usize = 10;
 
 /// The bugs that show only while the files of a log change.
 const IN_CHURN: [Planted; 9] = [
