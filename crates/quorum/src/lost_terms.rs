@@ -4,6 +4,7 @@
 //! knows. Raft takes entries with equal term and index for the same, so those terms must not be used again.
 //! So a voter that has not heard all others since its start takes part only in an election far above the
 //! candidate's last entry. The gap in the log then tells the new controller to raise the leader epochs too.
+//! Such a voter also deposes a leader that was elected before it started, since that one may have been frozen.
 
 use std::ops::Range;
 
@@ -70,19 +71,43 @@ pub(crate) async fn may_elect(member: &Member, log: &LogStore, candidate: Candid
     }
     let has_heard_all = !member.standing.misses_a_voter();
     if has_heard_all || candidate.is_first() || is_gap(candidate.last, candidate.term) {
+        member.standing.note_safe_term(candidate.term);
         return true;
     }
-    let own = log.vote().map_or(0, |vote| vote.leader_id().term);
-    if !is_gap(candidate.last, own) {
-        let from = own.max(candidate.term);
-        let by_clock = term_by_clock(member.host.clock.wall(), from);
-        let term = by_clock.unwrap_or_else(|| from + member.host.random.range(BY_CHANCE));
-        // A vote is openraft's only way to a higher term. No node has this id.
-        let vote = Vote::new(term, RaftId::vacancy(member.peers.me.node));
-        // It is refused while a leader's lease lasts. The next election tries again.
-        let _ = member.raft.vote(VoteRequest::new(vote, log.last())).await;
+    if !is_gap(candidate.last, own_term(log)) {
+        leave_out_terms(member, log, candidate.term).await;
     }
     false
+}
+
+/// Whether this voter may follow the leader of `term`. If not, and its wait at the start is over, it raises its
+/// own term. The leader learns that term from the next answer, and stands for election again.
+pub(crate) async fn may_follow(member: &Member, log: &LogStore, term: u64) -> bool {
+    if !member.standing.doubts_leader(term) {
+        return true;
+    }
+    if member.standing.has_waited() {
+        leave_out_terms(member, log, term).await;
+    }
+    false
+}
+
+fn own_term(log: &LogStore) -> u64 {
+    log.vote().map_or(0, |vote| vote.leader_id().term)
+}
+
+/// Raises this node's term far above its own and `seen`.
+async fn leave_out_terms(member: &Member, log: &LogStore, seen: u64) {
+    let from = own_term(log).max(seen);
+    let by_clock = term_by_clock(member.host.clock.wall(), from);
+    let term = by_clock.unwrap_or_else(|| from + member.host.random.range(BY_CHANCE));
+    // A vote is openraft's only way to a higher term. No node has this id.
+    let vote = Vote::new(term, RaftId::vacancy(member.peers.me.node));
+    // It is refused while a leader's lease lasts. The next request tries again.
+    let answer = member.raft.vote(VoteRequest::new(vote, log.last())).await;
+    if answer.is_ok_and(|answer| answer.vote_granted) {
+        member.standing.note_safe_term(term);
+    }
 }
 
 #[cfg(test)]

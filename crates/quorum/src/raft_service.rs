@@ -86,7 +86,10 @@ impl RaftService {
             }
             return Err(Status::failed_precondition("this node has applied other entries"));
         }
-        if !self.member.standing.may_follow(vote, status.is_voter()).await {
+        let term = vote.leader_id().term;
+        let may_follow = self.member.standing.may_follow(vote, status.is_voter()).await
+            && (!status.is_voter() || lost_terms::may_follow(&self.member, &self.log, term).await);
+        if !may_follow {
             return Err(Status::unavailable("this node waits for the other voters"));
         }
         Ok(())

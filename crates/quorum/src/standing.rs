@@ -4,6 +4,8 @@
 //! and cannot see it in its own files. So a controller asks the other voters after each start, until it has
 //! caught up with a leader. What it may do meanwhile depends on its [`Stage`]. `survey` does the asking.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -18,6 +20,9 @@ pub(crate) struct Standing {
     started_at: Instant,
     /// See [`Timing::start_wait`](crate::Timing::start_wait).
     start_wait: Duration,
+    /// No leader of this term or a later one lacks entries that this node has forgotten, unless it has left
+    /// out terms. `u64::MAX` while no such term is known.
+    first_safe_term: Arc<AtomicU64>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -103,7 +108,8 @@ impl Stage {
 
 impl Standing {
     pub(crate) fn new(stage: Stage, now: Instant, start_wait: Duration) -> Standing {
-        Standing { stage: watch::Sender::new(stage), started_at: now, start_wait }
+        let first_safe_term = Arc::new(AtomicU64::new(u64::MAX));
+        Standing { stage: watch::Sender::new(stage), started_at: now, start_wait, first_safe_term }
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Stage> {
@@ -130,6 +136,17 @@ impl Standing {
         matches!(*self.stage.borrow(), Stage::Started(Some(survey)) if !survey.all_answered)
     }
 
+    /// Whether the leader of this term may have been frozen or cut off while this node and a silent voter
+    /// went on without it.
+    pub(crate) fn doubts_leader(&self, term: u64) -> bool {
+        self.misses_a_voter() && term < self.first_safe_term.load(Ordering::Relaxed)
+    }
+
+    /// Leaders of this term and of later ones were not elected before this node started, or need no doubt.
+    pub(crate) fn note_safe_term(&self, term: u64) {
+        self.first_safe_term.fetch_min(term, Ordering::Relaxed);
+    }
+
     /// Whether this node may vote for the candidate. Waits for the first survey.
     pub(crate) async fn may_elect(&self, candidate: Candidate, is_pristine: bool) -> bool {
         self.surveyed().await.may_elect(candidate, is_pristine, self.has_waited())
@@ -151,6 +168,9 @@ impl Standing {
 
     /// Takes a survey that began in the stage `asked_in`.
     pub(crate) fn note_survey(&self, asked_in: &Stage, survey: Survey) {
+        if survey.covers_majorities {
+            self.note_safe_term(survey.led_term);
+        }
         self.change(|stage| match stage {
             _ if stage != asked_in => None,
             Stage::Started(before) => {

@@ -171,6 +171,30 @@ fn voters_that_wait_for_all_lose_nothing_to_a_late_one() {
 }
 
 #[test]
+fn a_leader_that_was_frozen_does_not_go_on_in_its_old_term_with_a_restarted_voter() {
+    let mut cluster = three();
+    let leader = cluster.wait_for_controller();
+    let restored = cluster.another(leader);
+    let silent = 6 - leader - restored;
+    let frozen = cluster.freeze(leader);
+    let old = files(&folder(&cluster, restored));
+    until("the others to go on", || {
+        let active = [restored, silent].into_iter().find(|id| cluster.quorum(*id).is_active())?;
+        cluster.set(active, "late", "1").ok()
+    });
+    let lost_term = cluster.quorum(restored).epoch();
+    cluster.kill(restored);
+    cluster.kill(silent);
+    put_back(&folder(&cluster, restored), &old);
+    cluster.start(restored).unwrap();
+    drop(frozen);
+    cluster.confirm("after", "1");
+    cluster.wait_for_setting("after", "1");
+    let term = cluster.quorum(leader).epoch();
+    assert!(term > lost_term + 30, "term {term} follows the lost term {lost_term}");
+}
+
+#[test]
 fn a_voter_whose_checkpoint_the_others_have_lost_does_not_end() {
     trace();
     let mut cluster = Cluster::new(3, 3);
