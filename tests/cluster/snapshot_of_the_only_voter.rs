@@ -2,6 +2,7 @@
 //! was alone, and serves by itself. What it commits then must not replace the records of the others.
 
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use millrace_testkit::{Cluster, Options, replicas, wait};
@@ -55,8 +56,35 @@ fn snapshot_of_the_only_voter() {
     let read = cluster.tool_output("consume orders --from-beginning --max-messages 20").unwrap();
     let numbers = Vec::from_iter(read.lines().map(|line| line.parse::<u32>().unwrap()));
     assert_eq!(numbers, Vec::from_iter((0..10).chain(100..110)));
-    let mut names = fs::read_dir(&data).unwrap().map(|entry| entry.unwrap().file_name());
-    assert!(names.any(|name| name.to_string_lossy().ends_with("-stray")), "nothing is set aside");
+    assert!(has_stray(&data), "nothing is set aside");
+}
+
+/// A crash just after the second voter has joined leaves the marks of the only voter in all folders.
+#[test]
+fn marks_of_the_only_voter_that_a_crash_has_left() {
+    let options = Options::three();
+    if !options.system.is_millrace() {
+        return;
+    }
+    let mut cluster = Cluster::start(&options);
+    cluster.tool_output("topics create orders --partitions 1 --replication-factor 3").unwrap();
+    cluster.wait_in_sync("orders", MINUTE);
+    produce(&cluster, 0..10);
+    cluster.kill(1);
+    let data = cluster.node(1).data().to_owned();
+    let folders = [data.join("__millrace_metadata"), data.clone()];
+    let marks = folders.map(|folder| folder.join(".millrace-only-voter"));
+    marks.iter().for_each(|mark| fs::write(mark, "").unwrap());
+
+    cluster.restart(1);
+    cluster.wait_in_sync("orders", MINUTE);
+    assert!(marks.iter().all(|mark| !mark.exists()), "a mark is left");
+    assert!(!has_stray(&data), "sound logs were set aside");
+}
+
+fn has_stray(data: &Path) -> bool {
+    let mut entries = fs::read_dir(data).expect("the node has its directory").flatten();
+    entries.any(|entry| entry.file_name().to_string_lossy().ends_with("-stray"))
 }
 
 /// Nodes 2 and 3 become voters and replicas.

@@ -21,7 +21,7 @@ pub(super) struct OnlyVoterMark {
     node: Arc<Node>,
     /// Whether all directories have the file, or none; `None` if only some have it.
     exists: Option<bool>,
-    /// The logs may be from another history, and are not set aside yet.
+    /// The logs may be from another history. They must be set aside before the first update.
     pub(super) has_foreign_logs: bool,
 }
 
@@ -43,7 +43,7 @@ impl OnlyVoterMark {
     /// Writes or removes the file, durably, if the voters have changed.
     pub(super) async fn update(&mut self) {
         let is_wanted = self.node.quorum.is_only_voter();
-        if self.has_foreign_logs || self.exists == Some(is_wanted) {
+        if self.exists == Some(is_wanted) {
             return;
         }
         let disk = self.node.host.disk.clone();
@@ -80,6 +80,8 @@ fn set(disk: &dyn Disk, folder: &Path, is_wanted: bool) -> io::Result<()> {
     if is_wanted {
         disk.open(&path, OpenMode::Create)?;
     } else if disk.exists(&path) {
+        // Logs that were set aside must not return without the file.
+        disk.open_directory(folder)?.sync()?;
         disk.remove_file(&path)?;
     }
     disk.open_directory(folder)?.sync()

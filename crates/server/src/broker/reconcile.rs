@@ -40,6 +40,10 @@ const ROWS_AT_A_TIME: usize = 10_000;
 /// How many stray logs are renamed at a time. They share their syncs.
 const RENAMES_AT_A_TIME: usize = 1024;
 
+/// Why a node ends that would otherwise serve logs of another history.
+const CANNOT_SET_ASIDE: &str = "this node cannot set aside a log from the time when it was the only \
+    controller; repair the directory that the log above names, or empty it, and start the node again";
+
 /// Keeps the replicas of this broker in line with the newest image.
 pub struct Reconciler {
     /// The node whose replicas follow the images.
@@ -86,8 +90,9 @@ impl Reconciler {
                 }
             } else if image.broker(self.node.id).is_some_and(|own| Some(own.epoch) == own_epoch) {
                 erasures.begin(&self.node, &image, true);
-                if mark.has_foreign_logs {
-                    mark.has_foreign_logs = !self.set_foreign_logs_aside(&image).await;
+                if mark.has_foreign_logs && !self.set_foreign_logs_aside(&image).await {
+                    self.node.lifecycle.failed.send_replace(Some(CANNOT_SET_ASIDE.to_owned()));
+                    return;
                 }
                 mark.update().await;
                 self.apply(
@@ -186,8 +191,8 @@ impl Reconciler {
     /// committed records. This runs before the first replica starts. Returns whether it has worked.
     async fn set_foreign_logs_aside(&self, image: &Image) -> bool {
         tracing::warn!(
-            "this node's logs are from a time when it was the only controller, so it sets them \
-             aside and copies them from the other replicas"
+            "this node's logs are from a time when it was the only controller; it sets aside those \
+             that another replica has, and copies them from there"
         );
         let has_other_member = |partition: &Partition| {
             partition.isr.iter().chain(&partition.elr).any(|member| *member != self.node.id)
