@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::Host;
-use millrace_host::disk::read_file;
 use millrace_host::disk::sim::{DiskFault, DiskOperation, SimDisk};
+use millrace_host::disk::{read_file, replace_file};
 use millrace_model::{
     BrokerEpoch, DirectoryId, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId,
     Sequence, Timestamp, Uuid,
@@ -370,6 +370,40 @@ fn compaction_asks_for_a_wake_and_keeps_its_offset() {
         assert_eq!(machine.read("/data/cleaner-offset-checkpoint"), b"0\n0\n");
         // With its cleaner offset lost, the log would be dirty and refuse.
         put_to_sleep(&machine.store, &wake().await.unwrap()).await.unwrap();
+    });
+}
+
+#[test]
+fn files_from_before_a_compaction_that_return_to_a_dormant_log_are_compacted_again() {
+    simulate(async {
+        let machine = Machine::new().await;
+        let name = topic("t");
+        let log = machine.wake(0).await.unwrap();
+        for _ in 0..30 {
+            let mut batch = BatchBuilder::new(BatchOptions::default());
+            batch.push(NOW, Some(b"key"), Some(b"value"), &[]);
+            append_as_leader(&log, batch.build().unwrap(), LeaderEpoch(0), NOW).unwrap();
+        }
+        commit(&log).await;
+        let size = log.size_bytes();
+        put_to_sleep(&machine.store, &log).await.unwrap();
+        let paths = || machine.names("/data/t-0").into_iter().map(|at| format!("/data/t-0/{at}"));
+        let old = Vec::from_iter(paths().map(|path| (machine.read(&path), path)));
+        let compact = async || {
+            let compacting = LogSettings { compact: true, ..settings() };
+            let log = machine.store.create(id(0), &name, compacting).await.unwrap();
+            commit(&log).await;
+            tokio::time::sleep(5 * A_WHILE).await;
+            assert!(log.size_bytes() < size / 2, "{} of {size} bytes", log.size_bytes());
+            put_to_sleep(&machine.store, &log).await.unwrap();
+        };
+        compact().await;
+        let disk = &*machine.host.disk;
+        paths().for_each(|path| disk.remove_file(Path::new(&path)).unwrap());
+        for (content, path) in old {
+            replace_file(disk, Path::new(&path), content.into()).unwrap();
+        }
+        compact().await;
     });
 }
 
