@@ -7,11 +7,13 @@ use millrace_config::Config;
 use millrace_host::Disk;
 use millrace_host::disk::RealDisk;
 use millrace_objects::sim::SimBucket;
+use millrace_replication::Role;
 use millrace_server::{Broker, Host, Tasks};
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 
 use super::wire::Wire;
+use crate::fetching::until;
 
 pub const CLUSTER_ID: &str = "pdsRlKyZQWSKJHVWdtpZqg";
 
@@ -53,7 +55,20 @@ impl TestNode {
     pub async fn restart_after(self, meanwhile: impl Future<Output = ()>) -> TestNode {
         self.broker.stop().await;
         meanwhile.await;
-        TestNode::serve(self.config, self.directory, self.disk, self.bucket, None).await
+        let node = TestNode::serve(self.config, self.directory, self.disk, self.bucket, None).await;
+        until(|| !node.is_becoming_a_leader()).await;
+        node
+    }
+
+    /// A node is ready before its open logs have taken up their leaderships. Until then a fetch gets
+    /// NOT_LEADER_OR_FOLLOWER, as on Kafka, and clients ask again.
+    fn is_becoming_a_leader(&self) -> bool {
+        let node = self.broker.node();
+        let image = node.image();
+        node.broker().replicas.all().iter().any(|replica| {
+            let leader = image.partition(replica.id()).and_then(|partition| partition.leader);
+            leader == Some(node.id) && !replica.serves() && replica.state().role != Role::Offline
+        })
     }
 
     /// Like [`TestNode::restart`], but the node then acts on its metadata on `reconciler`.

@@ -16,6 +16,7 @@ async fn a_consumer_reads_through_tier_and_log_also_after_a_restart() {
     // Cold records leave at once and without local ones, though the fetch would wait for more.
     let request = FetchRequest { max_wait_ms: 600_000, min_bytes: 1 << 20, ..fetch_from(22) };
     let data = ask(&mut tiered.wire, &request).await;
+    assert_eq!(code(data.error_code), OK);
     assert_eq!((bases(&data), data.log_start_offset, data.high_watermark), (vec![21], 0, 27));
     assert_eq!(tiered.read_from(4).await, every_third(3..27));
     assert_eq!(code(tiered.fetch(28).await.error_code), ErrorCode::OffsetOutOfRange);
