@@ -141,7 +141,7 @@ pub(crate) fn note_cleaned(log: &Log, end: Offset, generation: u64) -> Result<()
         let mut state = log.state();
         if state.mode == LogMode::Open && state.generation == generation {
             entry.cleaned = Some(end);
-            state.is_all_dirty = false;
+            log.note_compacted(&mut state, end);
             result = Ok(());
         }
     })?;

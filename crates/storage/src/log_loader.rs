@@ -490,6 +490,8 @@ impl LogLoader<'_> {
         state.matched = state.matched_mark;
         state.dropped_mark = self.marks.dropped_end.map(|dropped| dropped.0);
         state.dropped_end = state.dropped_mark.or(self.cleaned).map(|dropped| dropped.min(end));
+        state.compacted_mark = self.marks.compacted_end.map(|compacted| compacted.0);
+        state.compacted_end = state.compacted_mark.map(|compacted| compacted.min(end));
         state.damages = damages;
         if !self.ends_cleanly() && scanned.is_empty() {
             // Recovery syncs only the logs that it has scanned. This one had no segment, and its

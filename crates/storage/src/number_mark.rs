@@ -58,6 +58,23 @@ impl NumberMark for DroppedEnd {
     }
 }
 
+/// Before this offset, the segments beside the mark have each key only once. The checkpoint of the cleaner says
+/// the same, but it does not go back with an older copy of the folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CompactedEnd(pub(crate) Offset);
+
+impl NumberMark for CompactedEnd {
+    const KIND: &'static str = "compacted";
+
+    fn encode(self) -> String {
+        self.0.to_string()
+    }
+
+    fn decode(numbers: &str) -> Option<CompactedEnd> {
+        Some(CompactedEnd(Offset(numbers.parse().ok()?)))
+    }
+}
+
 impl NumberMark for Matched {
     const KIND: &'static str = "matched";
 

@@ -375,9 +375,17 @@ fn compaction_asks_for_a_wake_and_keeps_its_offset() {
 
 #[test]
 fn files_from_before_a_compaction_that_return_to_a_dormant_log_are_compacted_again() {
+    check_old_files_are_compacted(false);
+}
+
+#[test]
+fn files_from_before_a_compaction_that_a_start_finds_are_compacted_again() {
+    check_old_files_are_compacted(true);
+}
+
+fn check_old_files_are_compacted(is_stopped: bool) {
     simulate(async {
-        let machine = Machine::new().await;
-        let name = topic("t");
+        let mut machine = Machine::new().await;
         let log = machine.wake(0).await.unwrap();
         for _ in 0..30 {
             let mut batch = BatchBuilder::new(BatchOptions::default());
@@ -387,23 +395,33 @@ fn files_from_before_a_compaction_that_return_to_a_dormant_log_are_compacted_aga
         commit(&log).await;
         let size = log.size_bytes();
         put_to_sleep(&machine.store, &log).await.unwrap();
-        let paths = || machine.names("/data/t-0").into_iter().map(|at| format!("/data/t-0/{at}"));
-        let old = Vec::from_iter(paths().map(|path| (machine.read(&path), path)));
-        let compact = async || {
-            let compacting = LogSettings { compact: true, ..settings() };
-            let log = machine.store.create(id(0), &name, compacting).await.unwrap();
+        let paths = |machine: &Machine| {
+            machine.names("/data/t-0").into_iter().map(|name| format!("/data/t-0/{name}"))
+        };
+        let old = Vec::from_iter(paths(&machine).map(|path| (machine.read(&path), path)));
+        let put_back = |machine: &Machine| {
+            let disk = &*machine.host.disk;
+            paths(machine).for_each(|path| disk.remove_file(Path::new(&path)).unwrap());
+            for (content, path) in old {
+                replace_file(disk, Path::new(&path), content.into()).unwrap();
+            }
+        };
+        let compact = async |machine: &Machine| {
+            let log = machine.wake(0).await.unwrap();
+            log.reconfigure(LogSettings { compact: true, ..settings() });
             commit(&log).await;
             tokio::time::sleep(5 * A_WHILE).await;
             assert!(log.size_bytes() < size / 2, "{} of {size} bytes", log.size_bytes());
-            put_to_sleep(&machine.store, &log).await.unwrap();
+            log
         };
-        compact().await;
-        let disk = &*machine.host.disk;
-        paths().for_each(|path| disk.remove_file(Path::new(&path)).unwrap());
-        for (content, path) in old {
-            replace_file(disk, Path::new(&path), content.into()).unwrap();
+        let log = compact(&machine).await;
+        if is_stopped {
+            machine = machine.restart(put_back).await;
+        } else {
+            put_to_sleep(&machine.store, &log).await.unwrap();
+            put_back(&machine);
         }
-        compact().await;
+        compact(&machine).await;
     });
 }
 

@@ -43,8 +43,7 @@ pub(crate) fn of(log: &Log, now: Timestamp) -> Result<Option<Range>, StorageErro
     if state.mode != LogMode::Open || log.is_offline() {
         return Ok(None);
     }
-    let known = cleaned.filter(|at| (state.log_start..=state.log_end).contains(at));
-    let first_dirty = known.filter(|_| !state.is_all_dirty).unwrap_or(state.log_start);
+    let first_dirty = state.first_dirty(cleaned);
     let dirty: Vec<CompleteSegment> = state.complete_segments(first_dirty).collect();
     // A follower's high watermark may be far ahead of what its writer has finished.
     let complete_end = dirty.last().map_or(first_dirty, |last| last.end);

@@ -8,7 +8,7 @@ use super::{Log, LogState};
 use crate::end_mark::EndMark;
 use crate::error::{IfExists, StorageError};
 use crate::files::Folder;
-use crate::number_mark::{DroppedEnd, NumberMark};
+use crate::number_mark::{CompactedEnd, DroppedEnd, NumberMark};
 use crate::segment::Segment;
 use crate::segment_mark::SegmentMark;
 
@@ -22,7 +22,22 @@ impl EndMark {
     }
 }
 
+impl LogState {
+    /// Where compaction must begin to map keys, if the checkpoint of the cleaner says `cleaned`.
+    pub(crate) fn first_dirty(&self, cleaned: Option<Offset>) -> Offset {
+        let known = cleaned.min(self.compacted_end);
+        known.filter(|at| (self.log_start..=self.log_end).contains(at)).unwrap_or(self.log_start)
+    }
+}
+
 impl Log {
+    /// Notes that compaction has ended at `end`. If a crash comes before the writer has made the mark, that
+    /// compaction is repeated.
+    pub(crate) fn note_compacted(&self, state: &mut LogState, end: Offset) {
+        state.compacted_end = Some(end);
+        self.queue(state);
+    }
+
     /// Compaction may have dropped tombstones and transaction markers before this offset, and none behind it.
     /// All before it is committed. A replica that ends earlier may still have the records that they deleted or aborted.
     pub fn dropped_end(&self) -> Offset {
@@ -106,6 +121,20 @@ impl Log {
         Ok(())
     }
 
+    /// Gives the folder the compacted mark for `end`. The next sync of the log covers it.
+    pub(crate) fn write_compacted_mark(&self, end: Offset) -> Result<(), StorageError> {
+        let before = self.state().compacted_mark;
+        match self.write_number_mark(before.map(CompactedEnd), CompactedEnd(end)) {
+            // Without a mark, the next start only compacts more.
+            Err(StorageError::NoSpace) if before.is_none_or(|before| before < end) => return Ok(()),
+            written => written?,
+        }
+        let mut state = self.state();
+        state.compacted_mark = Some(end);
+        state.unsynced_dir_entries = true;
+        Ok(())
+    }
+
     /// Gives the folder this matched mark. The next sync of the log covers it.
     pub(crate) fn write_matched_mark(&self, matched: Matched) -> Result<(), StorageError> {
         let before = self.state().matched_mark;
@@ -182,6 +211,7 @@ impl Log {
         let name = |segment: &Segment| Some(segment.mark?.name(segment.base, self.id));
         let mut names = Vec::from_iter(state.segments.iter().filter_map(name));
         names.extend(state.dropped_mark.map(|end| DroppedEnd(end).name(self.id)));
+        names.extend(state.compacted_mark.map(|end| CompactedEnd(end).name(self.id)));
         names.extend(state.matched_mark.map(|matched| matched.name(self.id)));
         drop(state);
         names.iter().try_for_each(|name| to.open(name, OpenMode::Create).map(drop))

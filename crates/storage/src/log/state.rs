@@ -156,8 +156,10 @@ pub(crate) struct LogState {
     pub(crate) dropped_end: Option<Offset>,
     /// The offset in the dropped mark that the folder has.
     pub(crate) dropped_mark: Option<Offset>,
-    /// Older segments may be back, so the next compaction must map the keys of the whole log.
-    pub(crate) is_all_dirty: bool,
+    /// How far these segments are known to be compacted.
+    pub(crate) compacted_end: Option<Offset>,
+    /// The offset in the compacted mark that the folder has.
+    pub(crate) compacted_mark: Option<Offset>,
     /// See [`super::Log::inherit_dropped_end`].
     pub(crate) inherited_dropped_end: Offset,
     /// When the log got its first batch, if it was empty in this run.
@@ -201,7 +203,8 @@ impl LogState {
             log_start,
             log_end,
             written_end: log_end,
-            is_all_dirty: false,
+            compacted_end: None,
+            compacted_mark: None,
             durable_end: log_end,
             synced_end: log_end,
             gaps_end: log_end,

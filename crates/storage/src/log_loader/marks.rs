@@ -9,7 +9,7 @@ use millrace_model::{Matched, Offset, PartitionId};
 use crate::error::StorageError;
 use crate::files::Folder;
 use crate::names::FileKind;
-use crate::number_mark::{DroppedEnd, NumberMark};
+use crate::number_mark::{CompactedEnd, DroppedEnd, NumberMark};
 use crate::segment::{self, Segment};
 use crate::segment_mark::SegmentMark;
 
@@ -19,6 +19,7 @@ pub(super) struct FoundMarks {
     /// A segment has several if an older copy of the folder was laid over it.
     of_segments: BTreeMap<Offset, Vec<SegmentMark>>,
     pub(super) dropped_end: Option<DroppedEnd>,
+    pub(super) compacted_end: Option<CompactedEnd>,
     pub(super) matched: Option<Matched>,
 }
 
@@ -32,7 +33,14 @@ impl FoundMarks {
             false
         });
         let dropped_end = DroppedEnd::take(names, id);
-        FoundMarks { id, of_segments, dropped_end, matched: Matched::take(names, id) }
+        let compacted_end = CompactedEnd::take(names, id);
+        FoundMarks {
+            id,
+            of_segments,
+            dropped_end,
+            compacted_end,
+            matched: Matched::take(names, id),
+        }
     }
 
     /// Whether neither Kafka nor an older release has opened the log since it got a mark.

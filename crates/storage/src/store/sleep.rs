@@ -132,7 +132,7 @@ impl StoreInner {
         let first = state.view(0);
         let size_bytes: u64 = state.segments.iter().map(|segment| segment.size).sum();
         let uploaded = settings.tier.as_ref().map(|tier| tier.end);
-        let first_dirty = uploaded.or(cleaned).unwrap_or(state.log_start);
+        let first_dirty = uploaded.unwrap_or_else(|| state.first_dirty(cleaned));
         let first_end = state.segments.get(1).map_or(state.log_end, |second| second.base);
         let closing = state.closing_time();
         let is_dirty = state.complete_segments(first_dirty).next().is_some();

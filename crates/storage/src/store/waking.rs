@@ -84,8 +84,7 @@ fn load(
         named.folder.path.display(),
         "the files of a partition changed while it was dormant; checking them as after a crash"
     );
-    let mut loaded = open(false)?;
-    loaded.iter_mut().for_each(|loaded| loaded.state.is_all_dirty = true);
+    let loaded = open(false)?;
     if let Some(why) = loaded.as_ref().and_then(|loaded| contradiction(loaded, row)) {
         return Err(StorageError::corrupt(&named.folder.path, why).into());
     }

@@ -53,12 +53,14 @@ impl Evictable {
 struct NewMarks {
     end: Option<EndMark>,
     dropped: Option<Offset>,
+    compacted: Option<Offset>,
 }
 
 impl NewMarks {
     fn write(&self, log: &Log) -> Result<(), StorageError> {
         self.end.map_or(Ok(()), |mark| log.write_end_mark(mark))?;
-        self.dropped.map_or(Ok(()), |end| log.write_dropped_mark(end))
+        self.dropped.map_or(Ok(()), |end| log.write_dropped_mark(end))?;
+        self.compacted.map_or(Ok(()), |end| log.write_compacted_mark(end))
     }
 }
 
@@ -71,6 +73,7 @@ fn take_work(log: &Log) -> (PendingWork, Durability, NewMarks) {
     let marks = NewMarks {
         end: Some(EndMark::of(&state)).filter(|mark| has_batches && state.end_mark != Some(*mark)),
         dropped: state.dropped_end.filter(|end| has_batches && state.dropped_mark != Some(*end)),
+        compacted: state.compacted_end.filter(|end| state.compacted_mark != Some(*end)),
     };
     (work, state.settings.durability, marks)
 }
