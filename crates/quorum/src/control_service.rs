@@ -50,6 +50,11 @@ impl Control for ControlService {
         {
             peers.announced.send_modify(|announced| _ = announced.insert(from, place));
         }
+        if let Some(applied) = &request.get_ref().applied
+            && status.membership.get_node(&from).is_some()
+        {
+            inner.member.standing.note_applied_elsewhere(crate::wire::decode_log_id(applied));
+        }
         let members = status.membership.nodes().filter(|_| searches);
         let is_live = status.leads().is_some() || peers.liveness.live_leader() == status.leader;
         let with_place = |id: RaftId| {

@@ -23,7 +23,8 @@ pub(crate) use self::round::Priority;
 use crate::error::DecideError;
 use crate::member::Member;
 use crate::membership;
-use crate::state_machine::{AppliedState, Published};
+use crate::state_machine::Published;
+use crate::types::AppliedState;
 
 /// Requests that wait for the controller; further callers wait until there is room.
 const INBOX_CAPACITY: usize = 4096;

@@ -49,9 +49,9 @@ pub(crate) async fn ask_configured(member: &Member) -> (Vec<Hello>, Vec<NodeAddr
     let mut places =
         BTreeSet::from_iter(voters.map(|voter| &voter.place).chain(&options.bootstrap_servers));
     places.remove(&options.place);
-    let asking = places.iter().map(|at| {
-        hello::announce(peers, peers.channels.channel_to_address(&at.host, at.port), &options.place)
-    });
+    let asking = places
+        .iter()
+        .map(|at| hello::announce(member, peers.channels.channel_to_address(&at.host, at.port)));
     let answers = join_all(Vec::from_iter(asking)).await;
     let silent = places.iter().zip(&answers).filter(|(_, answer)| answer.is_none());
     let silent = silent.map(|(place, _)| NodeAddress::clone(place)).collect();
@@ -87,8 +87,7 @@ fn observers(member: &Member, membership: &StoredMembership) -> Vec<PeerChannel>
 }
 
 async fn ask(member: &Member, channels: Vec<PeerChannel>, own: &StoredMembership) -> Vec<Hello> {
-    let Member { peers, options, .. } = member;
-    let asking = channels.into_iter().map(|to| hello::announce(peers, to, &options.place));
+    let asking = channels.into_iter().map(|to| hello::announce(member, to));
     let mut hellos = Vec::from_iter(join_all(asking).await.into_iter().flatten());
     let me = member.peers.me;
     hellos.retain(|hello| hello.id != me && !is_of_another_quorum(hello, me, own));

@@ -14,6 +14,7 @@ use millrace_rpc::tonic::Code;
 use millrace_rpc::{ChannelPurpose, ConnectionFailure, PeerChannel};
 
 use crate::control_wire;
+use crate::member::Member;
 use crate::peers::Peers;
 use crate::sole_voter::VoterCount;
 use crate::types::RaftId;
@@ -77,14 +78,14 @@ fn decode(reply: &HelloReply) -> Result<Hello, Malformed> {
     })
 }
 
-/// Asks in search of the quorum, and tells this node's address.
-pub(crate) async fn announce(
-    peers: &Peers,
-    channel: PeerChannel,
-    own: &NodeAddress,
-) -> Option<Hello> {
-    let request = HelloRequest { place: Some(wire::encode_place(own)) };
-    send(channel, request, peers.times.slow_probe_timeout()).await.ok()
+/// Asks in search of the quorum. Tells this node's address, and how far it has applied the metadata.
+pub(crate) async fn announce(member: &Member, channel: PeerChannel) -> Option<Hello> {
+    let applied = member.applied.borrow().last.filter(|_| !member.standing.has_lost_metadata());
+    let request = HelloRequest {
+        place: Some(wire::encode_place(&member.options.place)),
+        applied: applied.as_ref().map(wire::encode_log_id),
+    };
+    send(channel, request, member.peers.times.slow_probe_timeout()).await.ok()
 }
 
 /// The answer of `id`, if that is the node at `place`.

@@ -18,6 +18,7 @@ use crate::options::QuorumOptions;
 use crate::peers::Peers;
 use crate::quorum_status::QuorumStatus;
 use crate::standing::Standing;
+use crate::types::AppliedState;
 
 /// Each task has a clone, so that it sees each change of the status.
 #[derive(Clone)]
@@ -28,6 +29,7 @@ pub(crate) struct Member {
     pub(crate) standing: Standing,
     pub(crate) options: Arc<QuorumOptions>,
     pub(crate) status: watch::Receiver<QuorumStatus>,
+    pub(crate) applied: watch::Receiver<AppliedState>,
     pub(crate) images: watch::Receiver<Arc<Image>>,
 }
 

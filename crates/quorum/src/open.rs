@@ -3,8 +3,10 @@
 use std::io;
 use std::path::Path;
 
+use millrace_host::Disk;
+
 use crate::log::{LogStore, Owner};
-use crate::options::{METADATA_FOLDER, QuorumOptions};
+use crate::options::{METADATA_FOLDER, ONLY_VOTER_FILE, QuorumOptions};
 use crate::repair::{self, Repair};
 use crate::state_machine::{Machine, Published};
 use crate::types::{RaftId, StoredMembership};
@@ -55,6 +57,15 @@ fn has_other_voters(options: &QuorumOptions, me: RaftId, membership: &StoredMemb
     options.voters.is_empty() || options.voters.iter().any(|voter| voter.id != me.node)
 }
 
+fn remove_only_voter_file(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
+    let path = folder.join(ONLY_VOTER_FILE);
+    if !disk.exists(&path) {
+        return Ok(());
+    }
+    disk.remove_file(&path)?;
+    disk.open_directory(folder)?.sync()
+}
+
 async fn open_files(options: &QuorumOptions, me: RaftId, folder: &Path) -> io::Result<Opened> {
     let host = &options.host;
     let disk = host.disk.clone();
@@ -73,6 +84,11 @@ async fn open_files(options: &QuorumOptions, me: RaftId, folder: &Path) -> io::R
     if log.vote().map_or(0, |vote| vote.leader_id().term) < written_in {
         let what = format!("quorum-state in {} is missing or older than the log", folder.display());
         return Err(invalid_data(what));
+    }
+    if log.last().max(checkpoint_end).is_none() {
+        let disk = host.disk.clone();
+        let path = folder.to_owned();
+        host.control.blocking(move || remove_only_voter_file(&*disk, &path)).await?;
     }
     log.skip_to_checkpoint(checkpoint_end).await?;
     machine.keep_spare(log.purged()).await;

@@ -17,6 +17,10 @@ use crate::error::ForwardError;
 /// The quorum's directory within the metadata directory.
 pub const METADATA_FOLDER: &str = "__millrace_metadata";
 
+/// A file in [`METADATA_FOLDER`] by which a broker notes that this metadata is that of the only voter. It must go
+/// when the metadata goes. So it is not hidden, and a start without metadata removes it.
+pub const ONLY_VOTER_FILE: &str = "only-voter";
+
 /// Everything that [`crate::Quorum::start`] needs; this node's identity is that of `channels`.
 pub struct QuorumOptions {
     /// `controller.quorum.voters`, or the initial controllers of a formatted quorum.

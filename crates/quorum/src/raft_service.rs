@@ -9,26 +9,22 @@ use millrace_rpc::tonic::{Request, Response, Status, Streaming, async_trait};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
-use tokio::sync::watch;
 
 use crate::log::LogStore;
 use crate::member::Member;
 use crate::sole_voter::VoterCount;
 use crate::standing::{self, Candidate};
-use crate::state_machine::AppliedState;
 use crate::types::{LogId, RaftId, Snapshot, SnapshotMeta, TypeConfig, Vote};
 use crate::{QuorumInner, elections, lost_terms, wire};
 
 pub(crate) struct RaftService {
     member: Member,
     log: LogStore,
-    applied: watch::Receiver<AppliedState>,
 }
 
 impl RaftService {
     pub(crate) fn new(inner: &QuorumInner) -> RaftService {
-        let applied = inner.published.applied.subscribe();
-        RaftService { member: inner.member.clone(), log: inner.log.clone(), applied }
+        RaftService { member: inner.member.clone(), log: inner.log.clone() }
     }
 
     /// A call meant for another directory must not reach this one: the disk behind the address may
@@ -69,7 +65,7 @@ impl RaftService {
         let leader = vote.leader_id().voted_for;
         self.check_not_replaced(leader)?;
         // openraft tells a deposed leader of the higher vote, and stores nothing.
-        let applied = self.applied.borrow().last;
+        let applied = self.member.applied.borrow().last;
         if self.log.vote().is_some_and(|own| vote.leader_id().term < own.leader_id().term) {
             return Ok(());
         }
@@ -86,10 +82,7 @@ impl RaftService {
             }
             return Err(Status::failed_precondition("this node has applied other entries"));
         }
-        let term = vote.leader_id().term;
-        let may_follow = self.member.standing.may_follow(vote, status.is_voter()).await
-            && (!status.is_voter() || lost_terms::may_follow(&self.member, &self.log, term).await);
-        if !may_follow {
+        if !lost_terms::may_follow(&self.member, &self.log, vote.leader_id().term).await {
             return Err(Status::unavailable("this node waits for the other voters"));
         }
         Ok(())
@@ -208,7 +201,11 @@ impl Service for RaftService {
             self.member.raft.vote(rpc).await
         };
         let answer = answer.map_err(stopped)?;
+        let known = request.known_membership.as_ref().map(wire::decode_log_id);
+        let own = self.member.status.borrow().membership.clone();
+        let is_news = is_survey && *own.log_id() > known;
         Ok(Response::new(raft::VoteReply {
+            membership: is_news.then(|| wire::encode_stored_membership(&own)),
             vote: Some(wire::encode_vote(&answer.vote)),
             granted: answer.vote_granted,
             last: answer.last_log_id.as_ref().map(wire::encode_log_id),

@@ -5,13 +5,13 @@
 //! caught up with a leader. What it may do meanwhile depends on its [`Stage`]. `survey` does the asking.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use millrace_host::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::types::{LogId, Vote};
+use crate::types::LogId;
 
 /// Clones share their state.
 #[derive(Clone)]
@@ -20,9 +20,26 @@ pub(crate) struct Standing {
     started_at: Instant,
     /// See [`Timing::start_wait`](crate::Timing::start_wait).
     start_wait: Duration,
+    evidence: Arc<Mutex<Evidence>>,
+}
+
+/// What a node has learnt since its start, beside the latest survey.
+#[derive(Default)]
+struct Evidence {
     /// No leader of this term or a later one lacks entries that this node has forgotten, unless it has left
-    /// out terms. `u64::MAX` while no such term is known.
-    first_safe_term: Arc<AtomicU64>,
+    /// out terms.
+    first_safe_term: Option<u64>,
+    /// The newest entry that another member says it has applied. That entry is committed.
+    applied_elsewhere: Option<LogId>,
+}
+
+/// What this node does when a leader calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Follow,
+    Wait,
+    /// The leader may have been frozen or cut off while this node and a silent voter went on without it.
+    Depose,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -53,6 +70,8 @@ pub(crate) struct Survey {
     pub(crate) all_answered: bool,
     /// Every majority that includes this node also includes a voter that answered with metadata.
     pub(crate) covers_majorities: bool,
+    /// This node votes, by the newest membership that it or an answering voter knows.
+    pub(crate) is_voter: bool,
 }
 
 /// A node that asks for votes; it may be this one.
@@ -108,8 +127,12 @@ impl Stage {
 
 impl Standing {
     pub(crate) fn new(stage: Stage, now: Instant, start_wait: Duration) -> Standing {
-        let first_safe_term = Arc::new(AtomicU64::new(u64::MAX));
-        Standing { stage: watch::Sender::new(stage), started_at: now, start_wait, first_safe_term }
+        Standing {
+            stage: watch::Sender::new(stage),
+            started_at: now,
+            start_wait,
+            evidence: Arc::default(),
+        }
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Stage> {
@@ -136,28 +159,52 @@ impl Standing {
         matches!(*self.stage.borrow(), Stage::Started(Some(survey)) if !survey.all_answered)
     }
 
-    /// Whether the leader of this term may have been frozen or cut off while this node and a silent voter
-    /// went on without it.
-    pub(crate) fn doubts_leader(&self, term: u64) -> bool {
-        self.misses_a_voter() && term < self.first_safe_term.load(Ordering::Relaxed)
-    }
-
     /// Leaders of this term and of later ones were not elected before this node started, or need no doubt.
     pub(crate) fn note_safe_term(&self, term: u64) {
-        self.first_safe_term.fetch_min(term, Ordering::Relaxed);
+        let first = &mut self.evidence.lock().first_safe_term;
+        *first = Some(first.map_or(term, |first| first.min(term)));
+    }
+
+    pub(crate) fn note_applied_elsewhere(&self, applied: LogId) {
+        let newest = &mut self.evidence.lock().applied_elsewhere;
+        *newest = Some(applied).max(*newest);
+    }
+
+    /// Whether a log that ends at `last` is known to lack committed entries, which a silent voter may have.
+    pub(crate) fn lacks_committed(&self, last: Option<LogId>) -> bool {
+        self.misses_a_voter() && last < self.evidence.lock().applied_elsewhere
     }
 
     /// Whether this node may vote for the candidate. Waits for the first survey.
     pub(crate) async fn may_elect(&self, candidate: Candidate, is_pristine: bool) -> bool {
         self.surveyed().await.may_elect(candidate, is_pristine, self.has_waited())
+            && !self.lacks_committed(candidate.last)
     }
 
-    /// Whether this node may store the entries of this leader. Waits for the first survey.
-    pub(crate) async fn may_follow(&self, leader: Vote, is_voter: bool) -> bool {
+    /// What this node does about the leader of `term`. Waits for the first survey.
+    pub(crate) async fn judge_leader(&self, term: u64, is_pristine: bool) -> Verdict {
         let stage = self.surveyed().await;
-        // The caller may be a leader that was frozen while this node and the silent voter went on.
-        let waits_for_all = is_voter && self.start_wait == Duration::MAX && self.misses_a_voter();
-        !waits_for_all && stage.may_follow(leader.leader_id().term)
+        if !stage.may_follow(term) {
+            return Verdict::Wait;
+        }
+        let Stage::Started(Some(survey)) = stage else { return Verdict::Follow };
+        let misses_a_voter = survey.is_voter && !survey.all_answered;
+        if misses_a_voter && self.start_wait == Duration::MAX {
+            return Verdict::Wait;
+        }
+        if self.evidence.lock().first_safe_term.is_some_and(|first| first <= term) {
+            return Verdict::Follow;
+        }
+        // A pristine voter may have lost all its files. Without an answer, the survey is older than this call.
+        if is_pristine || survey.last.is_none() {
+            Verdict::Wait
+        } else if !misses_a_voter {
+            Verdict::Follow
+        } else if self.has_waited() {
+            Verdict::Depose
+        } else {
+            Verdict::Wait
+        }
     }
 
     async fn surveyed(&self) -> Stage {
@@ -168,7 +215,8 @@ impl Standing {
 
     /// Takes a survey that began in the stage `asked_in`.
     pub(crate) fn note_survey(&self, asked_in: &Stage, survey: Survey) {
-        if survey.covers_majorities {
+        let is_observer = survey.last.is_some() && !survey.is_voter;
+        if survey.covers_majorities || is_observer {
             self.note_safe_term(survey.led_term);
         }
         self.change(|stage| match stage {

@@ -100,7 +100,9 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         None => Stage::Started(None),
     };
     let standing = Standing::new(stage, host.clock.now(), options.timing.start_wait);
-    let member = Member { raft, host, peers, standing, options: Arc::new(options), status, images };
+    let options = Arc::new(options);
+    let applied = published.applied.subscribe();
+    let member = Member { raft, host, peers, standing, options, status, applied, images };
     let is_controller = member.options.is_controller;
     let by_bytes = checkpoint_trigger::run(member.clone(), log.clone(), &published);
     member.spawn("quorum checkpoints", by_bytes);

@@ -24,21 +24,13 @@ use crate::checkpoint::{self, Source};
 use crate::error::is_full;
 use crate::lost_terms;
 use crate::types::{
-    Applied, LogId, Payload, Proposal, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
+    Applied, AppliedState, LogId, Payload, Proposal, Snapshot, SnapshotMeta, StoredMembership,
+    TypeConfig,
 };
 use crate::wire::invalid_data;
 
 /// How long a checkpoint that found no space waits before it is tried again.
 const SPACE_PAUSE: Duration = Duration::from_secs(1);
-
-/// What a node has applied.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct AppliedState {
-    pub(crate) last: Option<LogId>,
-    pub(crate) membership: StoredMembership,
-    /// Whether terms were left out since the last batch; see `lost_terms`.
-    pub(crate) follows_gap: bool,
-}
 
 /// How the rest of the node learns what was applied.
 #[derive(Clone, Default)]

@@ -2,7 +2,7 @@
 //! file that carries a loss of metadata over a restart. The rules are in `standing`.
 //!
 //! The question is a pre-vote for term 0. It changes nothing, and every release answers it with its vote
-//! and its last entry.
+//! and its last entry. This node may have forgotten a change of the voters, so an answer also brings a newer membership.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use millrace_rpc::ChannelPurpose;
 use millrace_rpc::proto::raft;
 use millrace_rpc::proto::raft::raft_client::RaftClient;
 use millrace_rpc::tonic::Code;
+use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::hello::Hello;
 use crate::member::Member;
@@ -40,6 +41,8 @@ pub(crate) const OUTDATED: &str = "this node's metadata is from a time when it w
 enum Answer {
     /// Its vote and its last entry.
     Has(Vote, Option<LogId>),
+    /// It knows a membership that is newer than the one by which this survey asks.
+    Knows(StoredMembership),
     /// Its node runs, and has lost its metadata or its disk.
     Lost,
     Silent,
@@ -49,6 +52,7 @@ enum Answer {
 pub(crate) async fn run(mut member: Member, mut repair: Option<Repair>) {
     let mut stages = member.standing.subscribe();
     let started_at = member.host.clock.now();
+    let mut told = StoredMembership::default();
     while let Some(status) = member.running_status() {
         if status.leads().is_some() {
             member.standing.note_caught_up(Some(crate::types::log_id(status.term, u64::MAX)));
@@ -63,8 +67,8 @@ pub(crate) async fn run(mut member: Member, mut repair: Option<Repair>) {
             return;
         }
         if is_recorded && matches!(stage, Stage::Started(_) | Stage::Behind(None)) {
-            let known = repair.as_ref().map_or(&*status.membership, |repair| &repair.membership);
-            let (survey, silent) = ask_voters(&member, known).await;
+            let own = repair.as_ref().map_or(&*status.membership, |repair| &repair.membership);
+            let (survey, silent) = ask_all(&member, own, &mut told).await;
             member.standing.note_survey(&stage, survey);
             if member.host.clock.now() > started_at + COMPLAIN_AFTER {
                 complain(&member, &stage, &survey, &silent);
@@ -85,6 +89,7 @@ pub(crate) async fn run(mut member: Member, mut repair: Option<Repair>) {
 fn complain(member: &Member, stage: &Stage, survey: &Survey, silent: &[String]) {
     let me = member.peers.me;
     let silent = silent.join(", ");
+    let own_last = member.raft.data_metrics().borrow_watched().last_log;
     if *stage == Stage::Behind(None) && !survey.covers_majorities && silent.is_empty() {
         log_limited!(
             warn,
@@ -98,6 +103,21 @@ fn complain(member: &Member, stage: &Stage, survey: &Survey, silent: &[String]) 
             me,
             "this controller has lost metadata, and cannot rejoin the quorum before \
              controllers [{silent}] answer with theirs; start them"
+        );
+    } else if own_last.is_none() && survey.last.is_some() && !survey.covers_majorities {
+        log_limited!(
+            warn,
+            me,
+            "this controller has no metadata, and cannot join the quorum before controllers \
+             [{silent}] answer with theirs; start them"
+        );
+    } else if member.standing.lacks_committed(survey.last.max(own_last)) {
+        log_limited!(
+            warn,
+            me,
+            "another node has applied metadata that the running controllers lack, as after a disk was \
+             put back from a snapshot; start controllers [{silent}], or run `millrace quorum recover` \
+             if they are lost for good"
         );
     } else if !survey.all_answered && !member.standing.has_waited() {
         log_limited!(
@@ -144,14 +164,36 @@ async fn record(member: &Member, stage: &Stage, repair: &mut Option<Repair>) -> 
 }
 
 /// Returns the survey, and the numbers or addresses of the controllers that gave no metadata to it.
-async fn ask_voters(member: &Member, known: &StoredMembership) -> (Survey, Vec<String>) {
-    let me = member.peers.me;
-    if known.voter_ids().eq([me]) && !member.standing.has_lost_metadata() {
+/// `told` is the newest membership that an answer has brought.
+async fn ask_all(
+    member: &Member,
+    own: &StoredMembership,
+    told: &mut StoredMembership,
+) -> (Survey, Vec<String>) {
+    if own.voter_ids().eq([member.peers.me]) && !member.standing.has_lost_metadata() {
         return ask_as_only_voter(member).await;
     }
+    loop {
+        let known = if told.log_id() > own.log_id() { &*told } else { own };
+        match ask_voters(member, known).await {
+            Ok(found) => return found,
+            Err(newer) => *told = newer,
+        }
+        let voters = told.voter_ids().filter_map(|id| Some((id, told.get_node(&id)?)));
+        voters.for_each(|(id, place)| member.peers.learn_member(id, place));
+    }
+}
+
+/// # Errors
+/// A membership that is newer than `known`. The survey must be repeated by that one.
+async fn ask_voters(
+    member: &Member,
+    known: &StoredMembership,
+) -> Result<(Survey, Vec<String>), StoredMembership> {
+    let me = member.peers.me;
     let (voters, is_observer) = find_voters(member, known).await;
     let others = voters.iter().filter(|id| id.node != me.node);
-    let answers = join_all(others.map(|id| async { (id.node, ask(member, *id).await) }));
+    let answers = join_all(others.map(|id| async { (id.node, ask(member, *id, known).await) }));
     // While a directory is replaced, its node has two voters.
     let nodes = BTreeSet::from_iter(voters.iter().map(|id| id.node).chain([me.node]));
     let mut silent = &nodes - &[me.node].into();
@@ -161,7 +203,11 @@ async fn ask_voters(member: &Member, known: &StoredMembership) -> (Survey, Vec<S
         if !matches!(answer, Answer::Silent) {
             silent.remove(&node);
         }
-        let Answer::Has(vote, last) = answer else { continue };
+        let (vote, last) = match answer {
+            Answer::Has(vote, last) => (vote, last),
+            Answer::Knows(newer) => return Err(newer),
+            Answer::Lost | Answer::Silent => continue,
+        };
         let term = vote.leader_id().term;
         let written_in = last.map_or(0, |last| last.leader_id.term);
         survey.last = survey.last.max(last);
@@ -175,7 +221,8 @@ async fn ask_voters(member: &Member, known: &StoredMembership) -> (Survey, Vec<S
     // Beside this node, a majority has half of the voters, rounded down.
     let is_covered = uninformed.len() < (nodes.len() / 2).max(1);
     survey.covers_majorities = is_observer || (!voters.is_empty() && is_covered);
-    (survey, uninformed.iter().map(ToString::to_string).collect())
+    survey.is_voter = voters.contains(&me);
+    Ok((survey, uninformed.iter().map(ToString::to_string).collect()))
 }
 
 /// The only voter asks the controllers of its configuration whether it has lost a change of the voters.
@@ -186,8 +233,12 @@ async fn ask_as_only_voter(member: &Member) -> (Survey, Vec<String>) {
     if hellos.iter().filter(knows_me).any(|hello| hello.voter_count.outdates(own)) {
         member.standing.note_outdated();
     }
-    let survey =
-        Survey { all_answered: silent.is_empty(), covers_majorities: true, ..Survey::default() };
+    let survey = Survey {
+        all_answered: silent.is_empty(),
+        covers_majorities: true,
+        is_voter: true,
+        ..Survey::default()
+    };
     (survey, silent.iter().map(ToString::to_string).collect())
 }
 
@@ -220,20 +271,25 @@ fn guess_voters(member: &Member, hello: &Hello) -> Vec<RaftId> {
     hello.members.iter().copied().filter(may_vote).collect()
 }
 
-async fn ask(member: &Member, voter: RaftId) -> Answer {
+async fn ask(member: &Member, voter: RaftId, known: &StoredMembership) -> Answer {
     let peers = &member.peers;
     let request = raft::VoteRequest {
         to: Some(wire::encode_id(&voter)),
         vote: Some(wire::encode_vote(&Vote::new(0, peers.me))),
         pre_vote: true,
         voter_count: peers.voter_count.get().encode(),
+        known_membership: known.log_id().as_ref().map(wire::encode_log_id),
         ..raft::VoteRequest::default()
     };
     let mut client = RaftClient::new(peers.channels.channel(voter.node, ChannelPurpose::Raft));
     let asking = client.request_vote(request);
     match tokio::time::timeout(peers.times.slow_probe_timeout(), asking).await {
         Ok(Ok(reply)) => {
-            let raft::VoteReply { vote, last, .. } = reply.into_inner();
+            let raft::VoteReply { vote, last, membership, .. } = reply.into_inner();
+            let sent = membership.and_then(|sent| wire::decode_stored_membership(&sent).ok());
+            if let Some(newer) = sent.filter(|sent| sent.log_id() > known.log_id()) {
+                return Answer::Knows(newer);
+            }
             let last = last.as_ref().map(wire::decode_log_id);
             wire::decode_some_vote(vote.as_ref())
                 .map_or(Answer::Silent, |vote| Answer::Has(vote, last))

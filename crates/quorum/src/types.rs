@@ -81,3 +81,12 @@ pub(crate) type Snapshot = openraft::storage::Snapshot<Term, RaftId, NodeAddress
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(Term::from(term), index)
 }
+
+/// What a node has applied.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AppliedState {
+    pub(crate) last: Option<LogId>,
+    pub(crate) membership: StoredMembership,
+    /// Whether terms were left out since the last batch; see `lost_terms`.
+    pub(crate) follows_gap: bool,
+}

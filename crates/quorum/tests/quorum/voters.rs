@@ -293,6 +293,42 @@ fn a_forgotten_observer_joins_its_quorum_again_but_no_other() {
 }
 
 #[test]
+fn a_voter_from_before_the_third_was_added_waits_for_the_third() {
+    let mut cluster = dynamic(Knowing::BootstrapServers, 2, 3, 3);
+    cluster.timing.start_wait = Duration::MAX;
+    cluster.start_all();
+    cluster.expect_progress("early");
+    let restored = cluster.wait_for_controller();
+    let old = files(&folder(&cluster, restored));
+    cluster.change(&cluster.adding(3));
+    cluster.expect_members(&[1, 2, 3], &[]);
+    cluster.expect_progress("grown");
+    cluster.kill(restored);
+    cluster.kill(3);
+    put_back(&folder(&cluster, restored), &old);
+    cluster.start(restored).unwrap();
+    until("the restored voter to say whom it waits for", || {
+        logged(&["takes part in no election before controllers [3] answer"]).pop()
+    });
+    cluster.start(3).unwrap();
+    cluster.expect_progress("after");
+}
+
+#[test]
+fn a_voter_that_waits_for_all_does_not_wait_for_one_that_was_removed() {
+    let mut cluster = dynamic(Knowing::BootstrapServers, 3, 4, 4);
+    cluster.timing.start_wait = Duration::MAX;
+    cluster.start_all();
+    cluster.expect_progress("before");
+    cluster.kill(3);
+    cluster.change(&cluster.adding(4));
+    cluster.change(&cluster.removing(2));
+    cluster.kill(2);
+    cluster.start(3).unwrap();
+    cluster.expect_progress("after");
+}
+
+#[test]
 fn a_voter_from_when_it_was_alone_ends_and_is_repaired() {
     for starts_first in [true, false] {
         let mut cluster = dynamic(Knowing::BootstrapServers, 1, 3, 3);

@@ -195,6 +195,59 @@ fn a_leader_that_was_frozen_does_not_go_on_in_its_old_term_with_a_restarted_vote
 }
 
 #[test]
+fn a_voter_without_files_gives_no_leader_a_majority_while_another_voter_is_silent() {
+    let mut cluster = three();
+    let leader = cluster.wait_for_controller();
+    let emptied = cluster.another(leader);
+    // The new leader does not know how far that voter was.
+    cluster.kill(leader);
+    cluster.kill(emptied);
+    cluster.start(leader).unwrap();
+    cluster.confirm("late", "1");
+    let leader = cluster.wait_for_controller();
+    let silent = 6 - leader - emptied;
+    cluster.kill(silent);
+    fs::remove_dir_all(folder(&cluster, emptied)).unwrap();
+    cluster.start(emptied).unwrap();
+    until("the voter to say whom it waits for", || {
+        assert_eq!(cluster.get(emptied, "early"), None, "it has followed the leader");
+        logged(&["has no metadata", &format!("before controllers [{silent}] answer")]).pop()
+    });
+    cluster.start(silent).unwrap();
+    cluster.confirm("after", "1");
+    cluster.wait_for_setting("after", "1");
+}
+
+#[test]
+fn voters_wait_for_a_silent_one_if_a_broker_has_applied_what_they_lack() {
+    trace();
+    let mut cluster = Cluster::new(3, 4);
+    // A broker searches once a second.
+    cluster.timing.start_wait = std::time::Duration::from_secs(5);
+    cluster.start_all();
+    cluster.confirm("early", "1");
+    cluster.wait_for_setting("early", "1");
+    let old = files(&folder(&cluster, 1));
+    cluster.kill(2);
+    cluster.confirm("late", "1");
+    cluster.wait_for_setting("late", "1");
+    cluster.kill(1);
+    cluster.kill(3);
+    put_back(&folder(&cluster, 1), &old);
+    cluster.start(1).unwrap();
+    cluster.start(2).unwrap();
+    until("a voter to say whom it waits for", || {
+        logged(&["that the running controllers lack", "start controllers [3]"]).pop()
+    });
+    // Several elections would fit into this time.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    cluster.start(3).unwrap();
+    cluster.confirm("after", "1");
+    cluster.wait_for_setting("after", "1");
+    assert!((1..=4).all(|id| cluster.get(id, "late").is_some()));
+}
+
+#[test]
 fn a_voter_whose_checkpoint_the_others_have_lost_does_not_end() {
     trace();
     let mut cluster = Cluster::new(3, 3);

@@ -2,8 +2,8 @@
 //!
 //! A node that goes back to a time when it was the only voter leads, and commits records by itself. Its
 //! leader epochs and high watermarks then look sound, and mean nothing to the others. So each log directory
-//! has the file while its node is the only voter. The metadata folder gets it first, and loses it last. If only
-//! a log directory has it, the metadata was replaced, and the logs must be too.
+//! has the file while its node is the only voter. The metadata folder gets its own file first, and loses it last.
+//! If only a log directory has a file, the metadata was replaced, and the logs must be too.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use millrace_host::disk::OpenMode;
 use millrace_host::{Disk, log_limited};
+use millrace_quorum::ONLY_VOTER_FILE;
 
 use crate::node::Node;
 
@@ -29,8 +30,8 @@ impl OnlyVoterMark {
     /// Looks for the file at the start of a node.
     pub(super) async fn find(node: &Arc<Node>) -> OnlyVoterMark {
         let disk = node.host.disk.clone();
-        let folders = folders(node);
-        let look = move || Vec::from_iter(folders.iter().map(|at| disk.exists(&at.join(NAME))));
+        let paths = paths(node);
+        let look = move || Vec::from_iter(paths.iter().map(|path| disk.exists(path)));
         let found = node.host.tasks.blocking(look).await;
         let is_found = found.contains(&true);
         OnlyVoterMark {
@@ -47,19 +48,19 @@ impl OnlyVoterMark {
             return;
         }
         let disk = self.node.host.disk.clone();
-        let mut folders = folders(&self.node);
+        let mut paths = paths(&self.node);
         if !is_wanted {
             // An offline directory may return with its file.
-            if folders.len() <= self.node.broker().store.directories().len() {
-                folders.remove(0);
+            if paths.len() <= self.node.broker().store.directories().len() {
+                paths.remove(0);
             }
-            folders.reverse();
+            paths.reverse();
         }
         let change = move || {
-            folders.iter().all(|folder| {
-                let changed = set(&*disk, folder, is_wanted).inspect_err(|error| {
-                    let folder = folder.display();
-                    log_limited!(warn, folder, %folder, %error, "cannot change {NAME}; check the disk");
+            paths.iter().all(|path| {
+                let changed = set(&*disk, path, is_wanted).inspect_err(|error| {
+                    let path = path.display();
+                    log_limited!(warn, path, %error, "cannot change {path}; check the disk");
                 });
                 changed.is_ok()
             })
@@ -68,21 +69,22 @@ impl OnlyVoterMark {
     }
 }
 
-/// The folder of the metadata, and then the log directories that are online.
-fn folders(node: &Node) -> Vec<PathBuf> {
+/// The file in the folder of the metadata, and then those in the log directories that are online.
+fn paths(node: &Node) -> Vec<PathBuf> {
     let directories = node.broker().store.directories().into_iter();
-    let online = directories.filter(|found| found.offline().is_none()).map(|found| found.path);
-    [node.quorum.folder()].into_iter().chain(online).collect()
+    let online =
+        directories.filter(|found| found.offline().is_none()).map(|found| found.path.join(NAME));
+    [node.quorum.folder().join(ONLY_VOTER_FILE)].into_iter().chain(online).collect()
 }
 
-fn set(disk: &dyn Disk, folder: &Path, is_wanted: bool) -> io::Result<()> {
-    let path = folder.join(NAME);
+fn set(disk: &dyn Disk, path: &Path, is_wanted: bool) -> io::Result<()> {
+    let folder = path.parent().expect("the file is in a folder");
     if is_wanted {
-        disk.open(&path, OpenMode::Create)?;
-    } else if disk.exists(&path) {
+        disk.open(path, OpenMode::Create)?;
+    } else if disk.exists(path) {
         // Logs that were set aside must not return without the file.
         disk.open_directory(folder)?.sync()?;
-        disk.remove_file(&path)?;
+        disk.remove_file(path)?;
     }
     disk.open_directory(folder)?.sync()
 }
