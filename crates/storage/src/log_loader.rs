@@ -285,9 +285,10 @@ impl LogLoader<'_> {
         segment.txn_index = TxnIndex::unread(size);
         if is_last {
             segment.jitter_ms = self.jitter_ms();
+            let has_witness = base < self.recovery_point || self.end_mark.is_some();
             match segment.load(size, |header| self.found.last_batch = Some(*header))? {
                 // A clean shutdown has put the recovery point at the end, so the last offset may be wrong.
-                Some(end) if base < self.recovery_point && self.recovery_point < end => {
+                Some(end) if has_witness && self.recovery_point < end => {
                     return self.scan_durable(base, size);
                 }
                 Some(end) => self.found.end = self.found.end.max(end),

@@ -360,10 +360,10 @@ impl RebuildParams {
             || index::relative(self.base, header.last_offset()).is_none()
     }
 
-    /// Whether the end mark rules out a batch that may not have been synced, behind one that ends at
+    /// Whether the end mark rules out a batch that no checkpoint covers, behind one that ends at
     /// `end`. Before the high watermark the epoch file decides on epochs.
     fn contradicts_mark(&self, header: &Header, end: Offset) -> bool {
-        let Some(mark) = self.end_mark.filter(|_| end >= self.durable) else { return false };
+        let Some(mark) = self.end_mark.filter(|_| end >= self.recovery_point) else { return false };
         let is_in_file = end < self.committed.max(self.log_start);
         !mark.allows_offset(header, end) || !(is_in_file || mark.allows_epoch(header))
     }

@@ -486,6 +486,21 @@ fn a_raised_last_offset_is_found_after_a_crash_between_a_sleep_and_its_row() {
 }
 
 #[test]
+fn a_raised_last_offset_is_found_after_a_clean_stop_without_the_row() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &[1; 3]).await;
+        let machine = restart(machine, Stop::Asleep, |machine| {
+            remove_all(machine, "/data", ".millrace-replicas");
+            overwrite(machine, 2, BASE_OFFSET, &14_i64.to_be_bytes());
+        })
+        .await;
+        let end = machine.wake(0).await.ok().map(|log| log.bounds().log_end);
+        assert!(end <= Some(Offset(9)), "{end:?}");
+    });
+}
+
+#[test]
 fn an_operator_accepts_another_segment_by_removing_its_mark() {
     simulate(async {
         let machine = Machine::new().await;
