@@ -37,7 +37,10 @@ impl Outage {
         let own = Some(own).filter(|_| peers.voters.borrow().contains_key(&peers.me.node));
         let others = hellos.iter().map(|hello| (hello.id, hello.empty || hello.is_behind));
         for (id, lacks_metadata) in others.chain(own) {
-            let is_new = membership.log_id().is_some() && membership.voter_ids().all(|v| v != id);
+            // A node of another number has not lost a disk: it became a voter while this node was away.
+            let mut same_node =
+                membership.voter_ids().filter(|voter| voter.node == id.node).peekable();
+            let is_new = same_node.peek().is_some() && same_node.all(|voter| voter != id);
             outage.silent.remove(&id.node);
             if lacks_metadata || is_new {
                 outage.without_metadata.insert(id.node);

@@ -80,7 +80,10 @@ fn decode(reply: &HelloReply) -> Result<Hello, Malformed> {
 
 /// Asks in search of the quorum. Tells this node's address, and how far it has applied the metadata.
 pub(crate) async fn announce(member: &Member, channel: PeerChannel) -> Option<Hello> {
-    let applied = member.applied.borrow().last.filter(|_| !member.standing.has_lost_metadata());
+    // A node that starts as the only voter may have gone back to that time, and have decided by itself since.
+    let is_alone = matches!(member.peers.voter_count.get(), VoterCount::AloneSince(_));
+    let is_witness = !is_alone && !member.standing.has_lost_metadata();
+    let applied = member.applied.borrow().last.filter(|_| is_witness);
     let request = HelloRequest {
         place: Some(wire::encode_place(&member.options.place)),
         applied: applied.as_ref().map(wire::encode_log_id),

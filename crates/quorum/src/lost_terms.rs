@@ -13,7 +13,7 @@ use openraft::raft::VoteRequest;
 
 use crate::log::LogStore;
 use crate::member::Member;
-use crate::standing::{Candidate, Verdict};
+use crate::standing::{Candidate, Leader, Verdict};
 use crate::types::{LogId, RaftId, Vote};
 
 /// A rise of the term by this much is taken for one that was made on purpose. Failed elections seldom add
@@ -80,12 +80,12 @@ pub(crate) async fn may_elect(member: &Member, log: &LogStore, candidate: Candid
     false
 }
 
-/// Whether this node may store the entries of the leader of `term`. To depose that leader, this node raises its
+/// Whether this node may store the entries of `leader`. To depose that leader, this node raises its
 /// own term. The leader learns that term from the next answer, and stands for election again.
-pub(crate) async fn may_follow(member: &Member, log: &LogStore, term: u64) -> bool {
-    let verdict = member.standing.judge_leader(term, log.is_pristine()).await;
+pub(crate) async fn may_follow(member: &Member, log: &LogStore, leader: Leader) -> bool {
+    let verdict = member.standing.judge_leader(leader, log.is_pristine()).await;
     if verdict == Verdict::Depose {
-        leave_out_terms(member, log, term).await;
+        leave_out_terms(member, log, leader.term).await;
     }
     verdict == Verdict::Follow
 }

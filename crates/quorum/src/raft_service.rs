@@ -13,7 +13,7 @@ use openraft::raft::{
 use crate::log::LogStore;
 use crate::member::Member;
 use crate::sole_voter::VoterCount;
-use crate::standing::{self, Candidate};
+use crate::standing::{self, Candidate, Leader};
 use crate::types::{LogId, RaftId, Snapshot, SnapshotMeta, TypeConfig, Vote};
 use crate::{QuorumInner, elections, lost_terms, wire};
 
@@ -69,9 +69,9 @@ impl RaftService {
         if self.log.vote().is_some_and(|own| vote.leader_id().term < own.leader_id().term) {
             return Ok(());
         }
+        let is_voter = status.membership.voter_ids().any(|voter| voter == leader);
         if applied.is_some_and(|applied| sent.iter().any(|id| standing::contradict(*id, applied))) {
             // A leader that this node does not know as a voter may be one from before a recovery.
-            let is_voter = status.membership.voter_ids().any(|voter| voter == leader);
             if is_voter && self.member.standing.note_contradiction() {
                 tracing::error!(
                     "the log of controller {} contradicts metadata that this node has applied, since \
@@ -82,7 +82,8 @@ impl RaftService {
             }
             return Err(Status::failed_precondition("this node has applied other entries"));
         }
-        if !lost_terms::may_follow(&self.member, &self.log, vote.leader_id().term).await {
+        let caller = Leader { term: vote.leader_id().term, is_stranger: !is_voter };
+        if !lost_terms::may_follow(&self.member, &self.log, caller).await {
             return Err(Status::unavailable("this node waits for the other voters"));
         }
         Ok(())

@@ -81,6 +81,14 @@ pub(crate) struct Candidate {
     pub(crate) last: Option<LogId>,
 }
 
+/// A node that calls as the leader.
+#[derive(Clone, Copy)]
+pub(crate) struct Leader {
+    pub(crate) term: u64,
+    /// It is no voter by this node's membership.
+    pub(crate) is_stranger: bool,
+}
+
 impl Candidate {
     /// Whether the quorum has had no leader yet, so that nothing is committed.
     pub(crate) fn is_first(self) -> bool {
@@ -181,8 +189,9 @@ impl Standing {
             && !self.lacks_committed(candidate.last)
     }
 
-    /// What this node does about the leader of `term`. Waits for the first survey.
-    pub(crate) async fn judge_leader(&self, term: u64, is_pristine: bool) -> Verdict {
+    /// What this node does about a leader that calls. Waits for the first survey.
+    pub(crate) async fn judge_leader(&self, leader: Leader, is_pristine: bool) -> Verdict {
+        let term = leader.term;
         let stage = self.surveyed().await;
         if !stage.may_follow(term) {
             return Verdict::Wait;
@@ -195,10 +204,12 @@ impl Standing {
         if self.evidence.lock().first_safe_term.is_some_and(|first| first <= term) {
             return Verdict::Follow;
         }
-        // A pristine voter may have lost all its files. Without an answer, the survey is older than this call.
-        if is_pristine || survey.last.is_none() {
+        // A pristine voter may have lost all its files. If a voter calls that has not answered, the survey is
+        // older than the call. A stranger may never be asked, so then all voters count as silent.
+        let is_unanswered = survey.last.is_none();
+        if is_pristine || (is_unanswered && !leader.is_stranger) {
             Verdict::Wait
-        } else if !misses_a_voter {
+        } else if !misses_a_voter && !is_unanswered {
             Verdict::Follow
         } else if self.has_waited() {
             Verdict::Depose

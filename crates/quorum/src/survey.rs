@@ -3,6 +3,7 @@
 //!
 //! The question is a pre-vote for term 0. It changes nothing, and every release answers it with its vote
 //! and its last entry. This node may have forgotten a change of the voters, so an answer also brings a newer membership.
+//! If no voter that it knows answers, they may all have been replaced. It then asks whichever nodes a search finds.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,6 +26,9 @@ use crate::{discovery, wire};
 
 /// The pause between two surveys.
 const INTERVAL: Duration = Duration::from_millis(25);
+
+/// The pause before each search for nodes that know other voters.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pause between two attempts to write or remove the file.
 const FILE_PAUSE: Duration = Duration::from_secs(1);
@@ -53,6 +57,7 @@ pub(crate) async fn run(mut member: Member, mut repair: Option<Repair>) {
     let mut stages = member.standing.subscribe();
     let started_at = member.host.clock.now();
     let mut told = StoredMembership::default();
+    let mut searched_at = started_at;
     while let Some(status) = member.running_status() {
         if status.leads().is_some() {
             member.standing.note_caught_up(Some(crate::types::log_id(status.term, u64::MAX)));
@@ -70,6 +75,10 @@ pub(crate) async fn run(mut member: Member, mut repair: Option<Repair>) {
             let own = repair.as_ref().map_or(&*status.membership, |repair| &repair.membership);
             let (survey, silent) = ask_all(&member, own, &mut told).await;
             member.standing.note_survey(&stage, survey);
+            if survey.last.is_none() && member.host.clock.now() > searched_at + SEARCH_INTERVAL {
+                ask_strangers(&member, own, &mut told).await;
+                searched_at = member.host.clock.now();
+            }
             if member.host.clock.now() > started_at + COMPLAIN_AFTER {
                 complain(&member, &stage, &survey, &silent);
             }
@@ -170,17 +179,48 @@ async fn ask_all(
     own: &StoredMembership,
     told: &mut StoredMembership,
 ) -> (Survey, Vec<String>) {
-    if own.voter_ids().eq([member.peers.me]) && !member.standing.has_lost_metadata() {
+    if is_only_voter(member, own) {
         return ask_as_only_voter(member).await;
     }
     loop {
-        let known = if told.log_id() > own.log_id() { &*told } else { own };
-        match ask_voters(member, known).await {
+        match ask_voters(member, newest(own, told)).await {
             Ok(found) => return found,
-            Err(newer) => *told = newer,
+            Err(newer) => learn(member, told, newer),
         }
-        let voters = told.voter_ids().filter_map(|id| Some((id, told.get_node(&id)?)));
-        voters.for_each(|(id, place)| member.peers.learn_member(id, place));
+    }
+}
+
+fn is_only_voter(member: &Member, own: &StoredMembership) -> bool {
+    own.voter_ids().eq([member.peers.me]) && !member.standing.has_lost_metadata()
+}
+
+fn newest<'a>(own: &'a StoredMembership, told: &'a StoredMembership) -> &'a StoredMembership {
+    if told.log_id() > own.log_id() { told } else { own }
+}
+
+/// Makes the next surveys ask by `newer`.
+fn learn(member: &Member, told: &mut StoredMembership, newer: StoredMembership) {
+    let voters = newer.voter_ids().filter_map(|id| Some((id, newer.get_node(&id)?)));
+    voters.for_each(|(id, place)| member.peers.learn_member(id, place));
+    *told = newer;
+}
+
+/// Asks the nodes that a search finds for a newer membership.
+async fn ask_strangers(member: &Member, own: &StoredMembership, told: &mut StoredMembership) {
+    // Without a membership, each survey searches by itself.
+    if own.log_id().is_none() || is_only_voter(member, own) {
+        return;
+    }
+    for hello in discovery::search(member).await {
+        let known = newest(own, told);
+        let is_stranger = !hello.empty && known.voter_ids().all(|id| id != hello.id);
+        let Some(place) = hello.place.filter(|_| is_stranger) else { continue };
+        if member.peers.address(hello.id.node).is_none() {
+            member.peers.learn_address(hello.id.node, &place);
+        }
+        if let Answer::Knows(newer) = ask(member, hello.id, known).await {
+            learn(member, told, newer);
+        }
     }
 }
 

@@ -143,6 +143,39 @@ fn all_voters_are_replaced_and_no_node_needs_a_new_configuration() {
     cluster.expect_members(&[4, 5, 6], &[1, 2, 3, 7, 8]);
 }
 
+/// Replaces the voters 1 to 3 by 4 to 6 while controller 7 is down. That one has never heard of them.
+fn replace_all_voters_behind_a_controller() -> Cluster {
+    let mut cluster = dynamic(Knowing::BootstrapServers, 3, 7, 7);
+    [1, 2, 3, 7].into_iter().for_each(|id| cluster.start(id).unwrap());
+    cluster.expect_progress("before");
+    cluster.kill(7);
+    (4..=6).for_each(|id| cluster.start(id).unwrap());
+    for old in 1..=3 {
+        cluster.change(&cluster.adding(old + 3));
+        cluster.change(&cluster.removing(old));
+        cluster.kill(old);
+    }
+    cluster
+}
+
+#[test]
+fn a_controller_that_knows_only_replaced_voters_asks_those_of_its_configuration() {
+    let mut cluster = replace_all_voters_behind_a_controller();
+    let places = Vec::from_iter((4..=6).map(|id| cluster.place(id)));
+    cluster.adjust(move |options| options.bootstrap_servers = places.clone());
+    cluster.timing.start_wait = Duration::MAX;
+    cluster.start(7).unwrap();
+    cluster.expect_progress("after");
+}
+
+#[test]
+fn a_controller_that_gets_no_answer_follows_the_leader_that_calls_it() {
+    let mut cluster = replace_all_voters_behind_a_controller();
+    cluster.start(7).unwrap();
+    cluster.expect_progress("after");
+    assert_eq!(logged(&["the majority is gone for good"]), [""; 0]);
+}
+
 #[test]
 fn the_active_controller_hands_over_and_observes() {
     let mut cluster = dynamic(Knowing::BootstrapServers, 1, 2, 2);
@@ -324,6 +357,32 @@ fn a_voter_that_waits_for_all_does_not_wait_for_one_that_was_removed() {
     cluster.change(&cluster.adding(4));
     cluster.change(&cluster.removing(2));
     cluster.kill(2);
+    cluster.start(3).unwrap();
+    cluster.expect_progress("after");
+}
+
+#[test]
+fn what_a_voter_from_when_it_was_alone_has_applied_keeps_no_other_voter_waiting() {
+    let mut cluster = dynamic(Knowing::BootstrapServers, 1, 3, 3);
+    let places = Vec::from_iter((1..=3).map(|id| cluster.place(id)));
+    cluster.adjust(move |options| options.bootstrap_servers = places.clone());
+    cluster.timing.start_wait = Duration::from_millis(100);
+    cluster.start_all();
+    cluster.expect_progress("early");
+    let old = files(&folder(&cluster, 1));
+    (2..=3).for_each(|id| cluster.change(&cluster.adding(id)));
+    cluster.expect_progress("late");
+    (1..=3).for_each(|id| cluster.kill(id));
+    put_back(&folder(&cluster, 1), &old);
+    // At its next start, the node has applied its checkpoint.
+    cluster.timing.entries_per_checkpoint = 10;
+    cluster.start(1).unwrap();
+    (0..60).for_each(|round| cluster.confirm("fork", &round.to_string()));
+    cluster.kill(1);
+    [2, 1].into_iter().for_each(|id| cluster.start(id).unwrap());
+    let outdated = cluster.quorum(1).clone();
+    cluster.on(1, async move { outdated.failed().await });
+    cluster.kill(1);
     cluster.start(3).unwrap();
     cluster.expect_progress("after");
 }
