@@ -10,6 +10,7 @@ use millrace_host::disk::{read_file, replace_file};
 use millrace_host::{Disk, properties};
 use millrace_metadata::{ScramUser, feature_names};
 use millrace_model::{BrokerId, DirectoryId, NodeAddress};
+use millrace_quorum::METADATA_FOLDER;
 
 use super::{ConfigError, features, refuse, users};
 
@@ -74,31 +75,43 @@ impl Bootstrap {
         replace_file(disk, &directory.join(FILE), Bytes::from(text))
     }
 
-    /// Reads the file. A directory without one has the default features.
+    /// Reads the file. A directory without one has the default features. So has one with a broken
+    /// file, if the node has run before: the metadata then holds what the cluster began with.
     pub(super) fn read(disk: &dyn Disk, directory: &Path) -> Result<Bootstrap, ConfigError> {
         let path = directory.join(FILE);
         if !disk.exists(&path) {
             return Ok(Bootstrap::unwritten());
         }
-        let broken =
-            |why: String| ConfigError(format!("The file {} is broken: {why}", path.display()));
-        let bytes =
-            read_file(disk, &path, MAX_FILE_BYTES).map_err(|error| broken(error.to_string()))?;
-        let written = properties::parse(&bytes).map_err(|error| broken(error.to_string()))?;
+        let why = match Bootstrap::parse(disk, &path) {
+            Ok(bootstrap) => return Ok(bootstrap),
+            Err(why) => why,
+        };
+        let broken = format!("The file {} is broken ({why})", path.display());
+        if !disk.exists(&directory.join(METADATA_FOLDER)) {
+            return refuse(format!("{broken}; empty that directory, and format it again."));
+        }
+        tracing::warn!("{broken}; a cluster that has formed does not need it, so remove it.");
+        Ok(Bootstrap::unwritten())
+    }
+
+    fn parse(disk: &dyn Disk, path: &Path) -> Result<Bootstrap, String> {
+        let bytes = read_file(disk, path, MAX_FILE_BYTES).map_err(|error| error.to_string())?;
+        let written = properties::parse(&bytes).map_err(|error| error.to_string())?;
         let value = |name: &str| written.get(name).cloned().unwrap_or_default();
         if value("version") != "1" {
-            return Err(broken("its version is not 1".to_owned()));
+            return Err("its version is not 1".to_owned());
         }
         let mut features = Vec::new();
         for entry in value("features").split(',').filter(|entry| !entry.is_empty()) {
             let parsed = entry
                 .split_once('=')
                 .and_then(|(name, level)| Some((name.to_owned(), level.parse().ok()?)));
-            features.push(parsed.ok_or_else(|| broken(format!("no feature: {entry}")))?);
+            features.push(parsed.ok_or_else(|| format!("no feature: {entry}"))?);
         }
         let users: Option<_> = value("users").split_terminator(',').map(users::from_text).collect();
-        let users = users.ok_or_else(|| broken("a user cannot be read".to_owned()))?;
-        Ok(Bootstrap { features, users, controllers: parse_controllers(&value("controllers"))? })
+        let users = users.ok_or("a user cannot be read")?;
+        let controllers = parse_controllers(&value("controllers")).map_err(|error| error.0)?;
+        Ok(Bootstrap { features, users, controllers })
     }
 }
 
