@@ -217,7 +217,11 @@ impl Run {
             self.check_topics()?;
             // The wrong node may find damage only now, and give the leadership away again.
             self.elect(&topics, leader)?;
-            self.insist(invariant::NOT_HIDDEN, "all records to be read", |run| run.read(&topics))?;
+            // Each fetch may wake a log. On a slow disk, four wakes in a row outlast the wait for an answer.
+            for topic in &topics {
+                let read = |run: &mut Run| run.read(&[*topic]);
+                self.insist(invariant::NOT_HIDDEN, "all records to be read", read)?;
+            }
             self.insist(invariant::TAKES_WRITES, "acknowledgements", |run| run.write(&topics))?;
         }
         self.until_whole()?;
