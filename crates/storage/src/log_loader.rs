@@ -159,7 +159,7 @@ pub(crate) fn open(
     let deleted = names.iter().filter_map(|name| names::parse_file(name.strip_suffix(".deleted")?));
     let last_deleted = deleted.map(|(base, _)| base).max();
     let deleted_by_others = last_deleted.filter(|_| !params.clean && end_mark.is_none());
-    let epoch_file = EpochFile::read(folder)?;
+    let epoch_file = EpochFile::read(folder, id)?;
     // The identity may have lost its checksum, but Kafka writes none into the epoch file either.
     let was_here =
         epoch_file.has_checksum || names.contains(names::ADOPTED) || marks.prove_own_log();
@@ -487,6 +487,7 @@ impl LogLoader<'_> {
         state.missing_records_end = lacks_records.then_some(self.high_watermark);
         state.epochs = epochs;
         state.end_mark = self.end_mark;
+        state.gaps_end = self.end_mark.map_or(end, |mark| mark.gaps_end.min(end));
         state.matched_mark = self.marks.matched;
         state.matched = state.matched_mark;
         state.dropped_mark = self.marks.dropped_end.map(|dropped| dropped.0);

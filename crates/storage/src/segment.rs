@@ -368,6 +368,12 @@ impl RebuildParams {
         !mark.allows_offset(header, end) || !(is_in_file || mark.allows_epoch(header))
     }
 
+    /// Whether the end mark rules out the gap from `end` to a batch of the last segment. The batch behind that
+    /// one and the checkpoints may be wrong too.
+    fn is_unknown_gap(&self, header: &Header, end: Offset) -> bool {
+        self.below.is_none() && self.end_mark.is_some_and(|mark| !mark.allows_offset(header, end))
+    }
+
     /// Whether the gap from `end` to the last batch of the log has swallowed the high watermark, where
     /// a batch began. Elsewhere such a gap is compaction's, which may be ahead of the checkpoint.
     fn skips_high_watermark(&self, last: &Header, end: Offset) -> bool {
@@ -428,7 +434,7 @@ pub(crate) fn rebuild(
                         || params.is_raised_from_checkpoint(&batch.header, rebuilt.end)
                 }
             };
-            if is_shifted {
+            if is_shifted || params.is_unknown_gap(&batch.header, rebuilt.end) {
                 break Some(misplaced(&batch.header));
             }
             rebuilt.add(batch, params.interval_bytes, &mut visit);

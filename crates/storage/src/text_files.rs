@@ -9,7 +9,8 @@
 //! there. A file without it, as Kafka writes it, is valid too.
 //!
 //! The checkpoints know logs by name, and an old log start could delete the records of a new topic of
-//! that name. So each log start is followed by a [`TopicTag`], in white space too.
+//! that name. So each log start is followed by a [`TopicTag`], in white space too. The last leader epoch is
+//! followed by a tag of its partition, since the epochs of another log could truncate the followers of this one.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -43,6 +44,15 @@ pub(crate) struct TopicTag(u16);
 impl TopicTag {
     fn of(topic: TopicId) -> TopicTag {
         TopicTag(crc32c::crc32c(&topic.0.0) as u16)
+    }
+
+    /// A tag that also differs between the partitions of a topic.
+    fn of_partition(id: PartitionId) -> TopicTag {
+        TopicTag(TopicTag::of(id.topic).0 ^ id.index as u16)
+    }
+
+    fn encode(self) -> String {
+        in_white_space(self.0.into(), u16::BITS)
     }
 
     /// The tag at the end of a line, if it has one.
@@ -259,7 +269,7 @@ fn encode_offsets<'a>(
     lines: impl Iterator<Item = (&'a LogName, Offset, Option<TopicTag>)>,
 ) -> String {
     encode_entries(lines.map(|((topic, index), offset, tag)| {
-        let tag = tag.map(|TopicTag(tag)| in_white_space(tag.into(), u16::BITS));
+        let tag = tag.map(TopicTag::encode);
         format!("{topic} {index} {offset}{}", tag.unwrap_or_default())
     }))
 }
@@ -275,12 +285,25 @@ fn decode_offsets(text: &str) -> Result<Vec<OffsetLine>, String> {
     entries.collect()
 }
 
-pub(crate) fn encode_epochs(epochs: &[(LeaderEpoch, Offset)]) -> String {
-    encode_entries(epochs.iter().map(|(epoch, start)| format!("{epoch} {start}")))
+pub(crate) fn encode_epochs(id: PartitionId, epochs: &[(LeaderEpoch, Offset)]) -> String {
+    let mut lines = Vec::from_iter(epochs.iter().map(|(epoch, start)| format!("{epoch} {start}")));
+    if let Some(last) = lines.last_mut() {
+        *last += &TopicTag::of_partition(id).encode();
+    }
+    encode_entries(lines.into_iter())
 }
 
-pub(crate) fn decode_epochs(text: &str) -> Result<Vec<(LeaderEpoch, Offset)>, String> {
-    let entries = decode_entries(text)?.into_iter().map(|([epoch, start], _)| {
+/// The files of Kafka and of older releases name no partition, and pass for those of any.
+pub(crate) fn decode_epochs(
+    id: PartitionId,
+    text: &str,
+) -> Result<Vec<(LeaderEpoch, Offset)>, String> {
+    let entries = decode_entries(text)?;
+    let tag = entries.last().and_then(|(_, line)| TopicTag::at_end_of(line));
+    if has_checksum(text) && tag.is_some_and(|tag| tag != TopicTag::of_partition(id)) {
+        return Err("it is that of another partition".to_owned());
+    }
+    let entries = entries.into_iter().map(|([epoch, start], _)| {
         let entry = epoch.parse().ok().map(LeaderEpoch).zip(start.parse().ok().map(Offset));
         entry.ok_or_else(|| format!("'{epoch} {start}' is no entry"))
     });
@@ -377,15 +400,19 @@ mod tests {
             assert!(decode_offsets(bad).is_err(), "{bad:?}");
         }
         for bad in ["0\n1\n5\n", "0\n1\nx 5\n", "0\n2\n1 5\n"] {
-            assert!(decode_epochs(bad).is_err(), "{bad:?}");
+            assert!(decode_epochs(partition(), bad).is_err(), "{bad:?}");
         }
+    }
+
+    fn partition() -> PartitionId {
+        PartitionId { topic: "Tt6qvHRxQMuVfnceAfvNnw".parse().unwrap(), index: 3 }
     }
 
     #[test]
     fn epochs_are_written_as_kafka_does() {
         let epochs = vec![(LeaderEpoch(0), Offset(0)), (LeaderEpoch(5), Offset(100))];
-        assert_eq!(encode_epochs(&epochs).trim_end(), "0\n2\n0 0\n5 100");
-        assert_eq!(decode_epochs("0\n2\n0 0\n5 100\n"), Ok(epochs));
+        assert_eq!(encode_epochs(partition(), &epochs).trim_end(), "0\n2\n0 0\n5 100");
+        assert_eq!(decode_epochs(partition(), "0\n2\n0 0\n5 100\n"), Ok(epochs));
     }
 
     #[test]
@@ -400,8 +427,11 @@ mod tests {
             }
         }
         check(
-            &encode_epochs(&[(LeaderEpoch(0), Offset(0)), (LeaderEpoch(5), Offset(100))]),
-            decode_epochs,
+            &encode_epochs(
+                partition(),
+                &[(LeaderEpoch(0), Offset(0)), (LeaderEpoch(5), Offset(100))],
+            ),
+            |text| decode_epochs(partition(), text),
         );
         check("0\n0\n", decode_offsets);
         let name = (TopicName::new("t").unwrap(), 0);

@@ -545,3 +545,66 @@ fn a_noted_match_survives_a_power_cut() {
         assert_eq!(machine.wake(0).await.unwrap().matched(), Some(matched(LeaderEpoch(5))));
     });
 }
+
+#[test]
+fn the_epoch_file_of_another_partition_is_made_anew() {
+    for stop in STOPS {
+        simulate(async move {
+            let machine = Machine::new().await;
+            let sibling = machine.wake(1).await.unwrap();
+            for (base, epoch) in [(0, 1), (3, 2)] {
+                sibling.append_as_follower(Offset(base), stored(base, epoch)).unwrap();
+            }
+            sibling.make_durable().await.unwrap();
+            sibling.note_high_watermark(Offset(6));
+            let epochs = [1, 1, 1, 2, 2, 2];
+            write(&machine, &epochs).await;
+            tokio::time::sleep(A_WHILE).await;
+            let text = machine.read(&format!("/data/t-1/{EPOCHS}"));
+            let foreign = vec![(format!("{FOLDER}/{EPOCHS}"), text)];
+            let machine = restart(machine, stop, |machine| put_back(machine, &foreign, "")).await;
+            expect(&machine, &epochs, None, &format!("{stop:?}")).await;
+        });
+    }
+}
+
+#[test]
+fn an_old_epoch_file_keeps_no_epoch_that_begins_within_a_batch() {
+    for stop in STOPS {
+        simulate(async move {
+            let machine = Machine::new().await;
+            let log = write(&machine, &[1]).await;
+            let short = Batch { count: 1, timestamp: NOW.0, ..Batch::default() }.stored(3, 1);
+            log.append_as_follower(Offset(3), short).unwrap();
+            log.append_as_follower(Offset(4), stored(4, 2)).unwrap();
+            tokio::time::sleep(A_WHILE).await;
+            let old = save(&machine, FOLDER);
+            log.truncate_to(Offset(3)).await.unwrap();
+            write(&machine, &[1, 1]).await;
+            tokio::time::sleep(A_WHILE).await;
+            let machine = restart(machine, stop, |machine| put_back(machine, &old, EPOCHS)).await;
+            expect(&machine, &[1; 3], None, &format!("{stop:?}")).await;
+        });
+    }
+}
+
+#[test]
+fn a_raised_batch_does_not_stand_in_for_a_lost_one_behind_it() {
+    for stop in STOPS {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &[1; 3]).await;
+            // The log has been opened since it got these batches.
+            let machine = machine.restart(|_| {}).await;
+            write(&machine, &[1]).await;
+            let machine = restart(machine, stop, |machine| {
+                overwrite(machine, 2, BASE_OFFSET, &9_i64.to_be_bytes());
+                overwrite(machine, 3, BASE_OFFSET, &(1_i64 << 40).to_be_bytes());
+            })
+            .await;
+            let Ok(log) = machine.wake(0).await else { return };
+            let is_whole = log.bounds().log_end == Offset(12) && log.damaged_from().is_none();
+            assert!(!is_whole, "{stop:?}");
+        });
+    }
+}

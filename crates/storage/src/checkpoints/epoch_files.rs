@@ -59,7 +59,7 @@ fn changed(directory: &Directory, log: &Log) -> Option<EpochFile> {
     let is_here = std::ptr::eq(&*place.directory, directory) && state.mode != LogMode::Dormant;
     (is_here && !is_current(log, &state)).then(|| EpochFile {
         place,
-        text: text_files::encode_epochs(state.epochs.entries()),
+        text: text_files::encode_epochs(log.id(), state.epochs.entries()),
         changes: state.epochs.changes(),
     })
 }

@@ -108,7 +108,9 @@ impl RecoveredEpochs {
             // A batch before the first entry could have any epoch, so that entry covers the doubted ones.
             let uncovered = doubted.first().filter(|_| epochs.entries().is_empty());
             let start = uncovered.copied().unwrap_or(run.offsets.start);
-            if epochs.epoch_at(start.max(self.log_start)) != run.epoch {
+            // An epoch of an outdated file may begin within a batch.
+            let ends = [start.max(self.log_start), run.offsets.end.plus(-1)];
+            if ends.iter().any(|offset| epochs.epoch_at(*offset) != run.epoch) {
                 epochs.assign(run.epoch, start);
             }
             believed = Some(run);

@@ -4,7 +4,7 @@
 //! all batches are read, and [`RecoveredEpochs`] weighs them against the file.
 
 use millrace_host::log_grouped;
-use millrace_model::Offset;
+use millrace_model::{Offset, PartitionId};
 
 use super::LogLoader;
 use crate::batch::Header;
@@ -27,7 +27,7 @@ pub(super) struct EpochFile {
 }
 
 impl EpochFile {
-    pub(super) fn read(folder: &Folder) -> Result<EpochFile, StorageError> {
+    pub(super) fn read(folder: &Folder, id: PartitionId) -> Result<EpochFile, StorageError> {
         let path = folder.path.join(LEADER_EPOCHS);
         let text = match text_files::read_text(folder.disk.as_ref(), &path, MAX_EPOCHS_BYTES) {
             Ok(Some(text)) => text,
@@ -37,7 +37,7 @@ impl EpochFile {
             Err(error) => return Err(error),
         };
         // The batches have the epochs too, so a damaged file is no error.
-        let entries = text_files::decode_epochs(&text).inspect_err(|why| {
+        let entries = text_files::decode_epochs(id, &text).inspect_err(|why| {
             tracing::warn!(path = %path.display(), why, "leader epoch file is damaged; reading the epochs from the batches");
         });
         let epochs = entries.ok().map(Epochs::from_file);

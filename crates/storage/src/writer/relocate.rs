@@ -79,7 +79,7 @@ impl Writer {
         copy.complete(&log.folder(), &segments)?;
         log.copy_marks(&copy.target)?;
         let state = log.state();
-        let epochs = text_files::encode_epochs(state.epochs.entries());
+        let epochs = text_files::encode_epochs(log.id(), state.epochs.entries());
         let epoch_changes = state.epochs.changes();
         drop(state);
         let future = &copy.target;
