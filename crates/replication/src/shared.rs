@@ -230,6 +230,11 @@ impl ReplicationContext {
         self.deleting.borrow().contains(&id)
     }
 
+    /// Whether this partition has a replica, or a task that makes or deletes its log.
+    pub(crate) fn looks_after(&self, id: PartitionId) -> bool {
+        self.replica(id).is_some() || self.making.borrow().contains_key(&id) || self.is_deleting(id)
+    }
+
     /// Waits while this partition's log is being deleted.
     pub(crate) async fn wait_until_deleted(&self, id: PartitionId) {
         let mut deleting = self.deleting.subscribe();

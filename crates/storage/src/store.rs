@@ -8,6 +8,7 @@ mod making;
 mod matching;
 pub(crate) mod metrics;
 pub(crate) mod moving;
+mod namesakes;
 mod open;
 mod open_failures;
 mod recovery;

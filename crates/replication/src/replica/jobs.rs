@@ -64,13 +64,27 @@ impl Replica {
                     }
                     match store.unusable(&self.topic, self.id.index) {
                         Some(why) => self.recover_unusable_directory(why, &mut pause).await?,
-                        None => tokio::time::sleep(OCCUPIED_RETRY).await,
+                        None => {
+                            tokio::time::sleep(OCCUPIED_RETRY).await;
+                            self.set_namesake_aside().await?;
+                        }
                     }
                 }
                 Err(error) => return Err(error),
             }
         }
         Ok(None)
+    }
+
+    /// Sets aside the log of another topic that has this one's folder name, unless that log is about to go.
+    async fn set_namesake_aside(self: &Arc<Self>) -> Result<(), StorageError> {
+        let store = &self.shared.store;
+        match store.namesake(self.id, &self.topic) {
+            Some(other) if self.is_current() && !self.shared.looks_after(other) => {
+                store.rename_to_stray(other).await
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Whether the partition is still assigned to this broker.

@@ -282,9 +282,8 @@ impl Cluster {
 
     /// A replica's segments as they lie on the disk: each file's base offset and bytes.
     pub fn segments(&self, broker: i32, index: i32) -> Vec<(String, Vec<u8>)> {
-        let folder = self.broker(broker).folder.path();
-        let folder = folder.join(format!("{}-{index}", topic()));
-        let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap());
+        let files =
+            std::fs::read_dir(self.folder(broker, index)).unwrap().map(|file| file.unwrap());
         let logs = files.filter(|file| file.path().extension().is_some_and(|ext| ext == "log"));
         let mut segments: Vec<_> = logs
             .map(|file| {
@@ -294,6 +293,10 @@ impl Cluster {
             .collect();
         segments.sort();
         segments
+    }
+
+    pub fn folder(&self, broker: i32, index: i32) -> std::path::PathBuf {
+        self.broker(broker).folder.path().join(format!("{}-{index}", topic()))
     }
 
     /// All the bytes of a replica's segments.

@@ -64,3 +64,27 @@ fn the_last_in_sync_replica_does_not_make_another_one_delete_what_it_lacks() {
         assert_eq!(values(&cluster.wait_to_agree(0, &[2, 1]).await), ["kept"; 5]);
     });
 }
+
+#[test]
+fn a_folder_that_appears_in_the_way_of_a_new_replica_is_set_aside() {
+    for identity in ["version: 0\ntopic_id: Tt6qvHRxQMuVfnceAfvNnw", "damaged"] {
+        run(async {
+            let cluster = Cluster::started(Setup::default(), 2).await;
+            cluster.create(1, &[1], &[1], 1).await;
+            cluster.produce(1, 1, batch(b"old"), Acks::All).await.unwrap();
+            let (name, old) = cluster.segments(1, 1).remove(0);
+            let folder = cluster.folder(2, 0);
+            std::fs::create_dir(&folder).unwrap();
+            std::fs::write(folder.join(&name), &old).unwrap();
+            std::fs::write(folder.join("partition.metadata"), identity).unwrap();
+            cluster.create(0, &[1, 2], &[1], 1).await;
+            cluster.produce(1, 0, batch(b"new"), Acks::All).await.unwrap();
+            cluster.wait_for_isr(0, &[1, 2]).await;
+            cluster.wait_to_agree(0, &[1, 2]).await;
+            let all = std::fs::read_dir(folder.parent().unwrap()).unwrap();
+            let mut all = all.map(|entry| entry.unwrap().path());
+            let aside = all.find(|path| path.to_str().unwrap().ends_with("-stray")).unwrap();
+            assert_eq!(std::fs::read(aside.join(name)).unwrap(), old);
+        });
+    }
+}

@@ -8,12 +8,18 @@ use millrace_model::Timestamp;
 use super::{Log, LogMode, LogState};
 use crate::agenda::{Duty, LogRef, NEVER};
 use crate::directory::Directory;
+use crate::names::LogName;
 
 pub(super) fn upgrade(log: &LogRef) -> Option<Arc<Log>> {
     log.upgrade()?.downcast().ok()
 }
 
 impl Directory {
+    /// The awake log whose folder has this name.
+    pub(crate) fn log_named(&self, name: &LogName) -> Option<Arc<Log>> {
+        upgrade(self.logs.lock().get(name)?)
+    }
+
     /// Counts a log as open here.
     pub(crate) fn admit(&self, log: &Log) {
         self.logs.lock().insert(log.name(), log.weak());

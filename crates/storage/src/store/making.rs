@@ -183,7 +183,10 @@ impl StoreInner {
     }
 
     /// The log and the row of a partition at one moment.
-    fn find(&self, id: PartitionId) -> (Option<Arc<Log>>, Option<(&OpenDirectory, Row)>) {
+    pub(super) fn find(
+        &self,
+        id: PartitionId,
+    ) -> (Option<Arc<Log>>, Option<(&OpenDirectory, Row)>) {
         let logs = self.logs.read();
         (logs.get(&id).cloned(), self.row_of(id))
     }
@@ -197,6 +200,7 @@ impl StoreInner {
         for open in self.working() {
             let path = open.directory.path.join(&name);
             if disk.exists(&path) || open.directory.has_unopened(&key) {
+                self.open_if_unknown(open, &key)?;
                 return Err(open.directory.occupied(path, &key));
             }
         }

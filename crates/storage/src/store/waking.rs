@@ -293,29 +293,13 @@ impl StoreInner {
         row: &Row,
     ) -> Result<(), StorageError> {
         let directory = &open.directory;
-        let path = path_of(directory, id, row);
         log_grouped!(
             warn,
-            path.display(),
+            path_of(directory, id, row).display(),
             "the replica table is older than this partition; opening it as after a crash"
         );
         directory.flush_removals_if_space()?;
-        let folder = Arc::new(self.context.folder(path.clone()));
-        let named = PartitionDirectory { folder, key: row.name(id) };
-        match self.open_now(open, &named, false) {
-            Ok(()) => directory.stop_keeping(&named.key),
-            Err(error) if error.is_disk_failure() => {
-                directory.fail(&error);
-                return Err(error);
-            }
-            Err(error) => {
-                let why = error.to_string();
-                tracing::error!(path = %path.display(), why, "cannot open a partition; its directory stays as it is until another replica has the data");
-                let failed = FailedLog { id: None, path, flaw: Some(OpenFailure::Damaged), why };
-                self.unusable.lock().insert(named.key, failed);
-            }
-        }
-        Ok(())
+        self.open_found_folder(open, row.name(id))
     }
 
     /// Opens a dormant log for the scrub alone. A wake or a deletion ends the reads of its segments.

@@ -1,0 +1,87 @@
+//! Folders that take the name of a new log, and that the start did not open. An outdated row may have hidden
+//! such a folder, or an operator has put it back while the broker ran. It is opened as a start would open it.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use millrace_host::log_grouped;
+use millrace_model::{PartitionId, TopicName};
+
+use super::open::PartitionDirectory;
+use super::{OpenDirectory, Store, StoreInner};
+use crate::directory::Closed;
+use crate::error::{FailedLog, OpenFailure, StorageError};
+use crate::names::{self, LogName, PARTITION_METADATA};
+use crate::text_files;
+
+impl Store {
+    /// The awake log that has the folder name of partition `id`, and belongs to another topic.
+    pub fn namesake(&self, id: PartitionId, topic: &TopicName) -> Option<PartitionId> {
+        let name = (topic.clone(), id.index);
+        let named = self.0.working_directories().filter_map(|found| found.log_named(&name));
+        named.map(|log| log.id()).find(|other| *other != id)
+    }
+}
+
+impl StoreInner {
+    /// Opens the folder of this name, unless the store knows it. Runs on the maker of the name.
+    pub(super) fn open_if_unknown(
+        &self,
+        open: &OpenDirectory,
+        name: &LogName,
+    ) -> Result<(), StorageError> {
+        let directory = &open.directory;
+        let disk = self.context.host.disk.as_ref();
+        let path = directory.path.join(names::partition(&name.0, name.1));
+        // In the order in which a log passes these states: it is awake, sleeps, leaves, and is renamed.
+        let is_known = directory.kept.lock().contains_key(name)
+            || directory.log_named(name).is_some()
+            || self.is_log_or_row(&path, name.1)
+            || !self.leaving.lock().is_empty();
+        if is_known || !disk.exists(&path) {
+            return Ok(());
+        }
+        log_grouped!(
+            warn,
+            path.display(),
+            "a folder has appeared in the place of a new replica; opening it as after a crash"
+        );
+        directory.kept.lock().insert(name.clone(), Closed::Damaged);
+        self.open_found_folder(open, name.clone())
+    }
+
+    /// Whether the identity in `folder` names a partition that has a log or a row.
+    fn is_log_or_row(&self, folder: &Path, index: i32) -> bool {
+        let identity = folder.join(PARTITION_METADATA);
+        let text = text_files::read_identity(self.context.host.disk.as_ref(), &identity);
+        let topic =
+            text.ok().flatten().and_then(|text| text_files::decode_partition_metadata(&text).ok());
+        topic.is_some_and(|topic| !matches!(self.find(PartitionId { topic, index }), (None, None)))
+    }
+
+    /// Opens a folder that its directory keeps as damaged. If that fails, the folder counts as unusable.
+    pub(super) fn open_found_folder(
+        &self,
+        open: &OpenDirectory,
+        key: LogName,
+    ) -> Result<(), StorageError> {
+        let directory = &open.directory;
+        let path = directory.path.join(names::partition(&key.0, key.1));
+        let folder = Arc::new(self.context.folder(path.clone()));
+        let named = PartitionDirectory { folder, key };
+        match self.open_now(open, &named, false) {
+            Ok(()) => directory.stop_keeping(&named.key),
+            Err(error) if error.is_disk_failure() => {
+                directory.fail(&error);
+                return Err(error);
+            }
+            Err(error) => {
+                let why = error.to_string();
+                tracing::error!(path = %path.display(), why, "cannot open a partition; its directory stays as it is until another replica has the data");
+                let failed = FailedLog { id: None, path, flaw: Some(OpenFailure::Damaged), why };
+                self.unusable.lock().insert(named.key, failed);
+            }
+        }
+        Ok(())
+    }
+}
