@@ -19,11 +19,13 @@ const KIND: &str = "end.";
 /// What the name of the file says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EndMark {
-    /// The epoch of all batches from `epoch_start` on, and of none before.
+    /// The epoch of all batches from `epoch_start` on, and of none from `known_from` up to there.
     pub(crate) epoch: LeaderEpoch,
     pub(crate) epoch_start: Offset,
     /// No batch that follows a gap reaches beyond this offset.
     pub(crate) gaps_end: Offset,
+    /// The records before this offset are deleted, and the log has forgotten their epochs.
+    pub(crate) known_from: Offset,
 }
 
 impl EndMark {
@@ -35,13 +37,14 @@ impl EndMark {
             epoch: LeaderEpoch(numbers.next()?.parse().ok()?),
             epoch_start: Offset(numbers.next()?.parse().ok()?),
             gaps_end: Offset(numbers.next()?.parse().ok()?),
+            known_from: Offset(numbers.next()?.parse().ok()?),
         };
         (mark.name() == name).then_some(mark)
     }
 
     pub(crate) fn name(&self) -> String {
-        let EndMark { epoch, epoch_start, gaps_end } = self;
-        format!("{MARK_PREFIX}{KIND}{}.{epoch_start}.{gaps_end}{MARK_SUFFIX}", epoch.0)
+        let EndMark { epoch, epoch_start, gaps_end, known_from } = self;
+        format!("{MARK_PREFIX}{KIND}{epoch}.{epoch_start}.{gaps_end}.{known_from}{MARK_SUFFIX}")
     }
 
     /// Whether a batch can follow one that ends at `end`.
@@ -52,6 +55,7 @@ impl EndMark {
     /// Whether a batch can have its epoch.
     pub(crate) fn allows_epoch(&self, header: &Header) -> bool {
         header.leader_epoch == LeaderEpoch::NONE
+            || header.base_offset < self.known_from
             || (header.leader_epoch == self.epoch) == (header.base_offset >= self.epoch_start)
     }
 }

@@ -608,3 +608,40 @@ fn a_raised_batch_does_not_stand_in_for_a_lost_one_behind_it() {
         });
     }
 }
+
+#[test]
+fn deleted_batches_do_not_contradict_the_end_mark_when_the_checkpoints_are_gone() {
+    for stop in STOPS {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &[1, 2, 2]).await.advance_log_start(Offset(6));
+            write(&machine, &[2]).await;
+            tokio::time::sleep(A_WHILE).await;
+            let machine = restart(machine, stop, |machine| {
+                for part in ["checkpoint", ".millrace-replicas", ".millrace-log-starts"] {
+                    remove_all(machine, "/data", part);
+                }
+            })
+            .await;
+            let log = machine.wake(0).await.unwrap_or_else(|error| panic!("{stop:?}: {error}"));
+            for batch in [2, 3] {
+                let found = read(&machine, &log, batch).await.ok();
+                assert_eq!(found, Some(stored(3 * batch, 2).to_vec()), "{stop:?}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_move_takes_the_end_mark_along() {
+    simulate(async {
+        let machine = Machine::on(SimDisk::new(1), &["/data", "/more"]).await;
+        let log = write(&machine, &[1; 3]).await;
+        let first = log.directory_id();
+        machine.store.move_log(id(0), Path::new("/more")).unwrap();
+        while log.directory_id() == first {
+            tokio::time::sleep(A_WHILE).await;
+        }
+        assert!(machine.names("/more/t-0").iter().any(|name| name.starts_with(".millrace-end")));
+    });
+}

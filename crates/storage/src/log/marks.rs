@@ -18,7 +18,8 @@ impl EndMark {
         let mut entries = state.epochs.entries().iter();
         let newest = entries.rfind(|(_, start)| *start < state.log_end).copied();
         let (epoch, epoch_start) = newest.unwrap_or((LeaderEpoch::NONE, Offset(i64::MAX)));
-        EndMark { epoch, epoch_start, gaps_end: state.gaps_end }
+        let known_from = state.epochs.entries().first().map_or(Offset::ZERO, |(_, start)| *start);
+        EndMark { epoch, epoch_start, gaps_end: state.gaps_end, known_from }
     }
 }
 
@@ -210,6 +211,7 @@ impl Log {
         let state = self.state();
         let name = |segment: &Segment| Some(segment.mark?.name(segment.base, self.id));
         let mut names = Vec::from_iter(state.segments.iter().filter_map(name));
+        names.extend(state.end_mark.map(|mark| mark.name()));
         names.extend(state.dropped_mark.map(|end| DroppedEnd(end).name(self.id)));
         names.extend(state.compacted_mark.map(|end| CompactedEnd(end).name(self.id)));
         names.extend(state.matched_mark.map(|matched| matched.name(self.id)));

@@ -116,8 +116,6 @@ impl Writer {
         state.durable_end = state.durable_end.max(state.written_end);
         state.unsynced_closed_segments.clear();
         state.unsynced_dir_entries = false;
-        // It was not copied. The next batch makes a new one.
-        state.end_mark = None;
         state.directory_unsynced.store(false, Ordering::Relaxed);
         if Planted::MoveForgetsEpoch.is_here() {
             place.written_epoch_changes.store(state.epochs.changes(), Ordering::SeqCst);
