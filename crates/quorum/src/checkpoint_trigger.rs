@@ -4,6 +4,9 @@
 //! most about as many as its checkpoint has, and all checkpoints stay in proportion to the log.
 //!
 //! The log behind the second newest checkpoint always stays, in case the newest is damaged.
+//!
+//! A node that was formatted with users gets its first checkpoint at once. Other nodes may log in as those
+//! users, and until a start has a checkpoint, only `bootstrap.properties` names them.
 
 use std::sync::atomic::Ordering;
 
@@ -43,7 +46,11 @@ pub(crate) fn run(
             tally.bytes += log.bytes(tally.end..end);
             tally.end = tally.end.max(end);
             let least = timing.bytes_per_checkpoint;
-            if !tally.has_asked && tally.bytes > least.max(sizes.bytes.load(Ordering::Relaxed)) {
+            let is_large = tally.bytes > least.max(sizes.bytes.load(Ordering::Relaxed));
+            let lacks_users = newest.is_none()
+                && !member.options.bootstrap.users.is_empty()
+                && member.images.borrow().cluster_id().is_some();
+            if !tally.has_asked && (is_large || lacks_users) {
                 tally.has_asked = true;
                 if raft.trigger().snapshot().await.is_err() {
                     return;

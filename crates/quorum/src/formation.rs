@@ -1,6 +1,7 @@
 //! How a node becomes part of the quorum.
 //!
 //! The first membership is made only when every configured voter says that its directory is empty.
+//! A node that has been in a cluster before also waits for the answers of all bootstrap servers.
 //! If any of them or a bootstrap server holds metadata, the quorum exists, and this node asks its leader
 //! to join. A voter whose disk was wiped joins as a learner, and replaces its old directory once it has
 //! caught up. A node that the quorum has forgotten joins again as a learner. After a recovery, a
@@ -9,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use millrace_host::disk::OpenMode;
 use millrace_host::log_limited;
 use millrace_rpc::ChannelPurpose;
 use millrace_rpc::proto::control::JoinRequest;
@@ -18,6 +20,7 @@ use millrace_rpc::tonic::Code;
 use crate::hello::{self, Hello};
 use crate::log::LogStore;
 use crate::member::Member;
+use crate::options::JOINED_FILE;
 use crate::quorum_status::QuorumStatus;
 use crate::types::RaftId;
 use crate::{discovery, wire};
@@ -82,7 +85,7 @@ impl Formation {
                 if self.join(&hellos).await {
                     return;
                 }
-            } else if self.is_voter() {
+            } else if self.is_voter() && !self.may_have_lost_quorum().await {
                 let voters = &self.member.options.voters;
                 hellos.retain(|hello| voters.iter().any(|voter| voter.id == hello.id.node));
                 self.initialize(&hellos).await;
@@ -90,6 +93,27 @@ impl Formation {
             let pause = Duration::from_millis(self.member.host.random.range(PAUSE_MS));
             let _ = tokio::time::timeout(pause, self.member.status.changed()).await;
         }
+    }
+
+    /// Whether this node has been in a cluster, which may go on at a configured controller.
+    async fn may_have_lost_quorum(&self) -> bool {
+        let host = &self.member.host;
+        let disk = host.disk.clone();
+        let path = self.member.options.metadata_dir.join(JOINED_FILE);
+        if !host.control.blocking(move || disk.exists(&path)).await {
+            return false;
+        }
+        let (hellos, silent) = discovery::ask_configured(&self.member).await;
+        if !silent.is_empty() {
+            let silent = Vec::from_iter(silent.iter().map(ToString::to_string)).join(", ");
+            log_limited!(
+                warn,
+                silent,
+                "this controller was in a cluster, and has lost its metadata; it forms no new \
+                 cluster before the controllers at [{silent}] answer, so start them"
+            );
+        }
+        !silent.is_empty() || hellos.iter().any(|hello| !hello.empty)
     }
 
     fn is_done(&self, status: &QuorumStatus) -> bool {
@@ -172,5 +196,26 @@ impl Formation {
             }
             Err(_) => false,
         }
+    }
+}
+
+/// Makes the file [`JOINED_FILE`] once this node has the metadata of a cluster.
+pub(crate) async fn note_joined(mut member: Member) {
+    if member.images.wait_for(|image| image.cluster_id().is_some()).await.is_err() {
+        return;
+    }
+    let disk = member.host.disk.clone();
+    let directory = member.options.metadata_dir.clone();
+    let create = move || {
+        let path = directory.join(JOINED_FILE);
+        if disk.exists(&path) {
+            return Ok(());
+        }
+        disk.open(&path, OpenMode::Create)?;
+        disk.open_directory(&directory)?.sync()
+    };
+    if let Err(error) = member.host.control.blocking(create).await {
+        let path = member.options.metadata_dir.display();
+        tracing::warn!(%error, "cannot make the file {JOINED_FILE}; check the disk of {path}");
     }
 }

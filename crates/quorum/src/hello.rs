@@ -80,9 +80,9 @@ fn decode(reply: &HelloReply) -> Result<Hello, Malformed> {
 
 /// Asks in search of the quorum. Tells this node's address, and how far it has applied the metadata.
 pub(crate) async fn announce(member: &Member, channel: PeerChannel) -> Option<Hello> {
-    // A node that starts as the only voter may have gone back to that time, and have decided by itself since.
-    let is_alone = matches!(member.peers.voter_count.get(), VoterCount::AloneSince(_));
-    let is_witness = !is_alone && !member.standing.has_lost_metadata();
+    // An only voter may have gone back to that time, and have decided by itself since.
+    let has_one_voter = member.status.borrow().membership.voter_ids().count() == 1;
+    let is_witness = !has_one_voter && !member.standing.has_lost_metadata();
     let applied = member.applied.borrow().last.filter(|_| is_witness);
     let request = HelloRequest {
         place: Some(wire::encode_place(&member.options.place)),

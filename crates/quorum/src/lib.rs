@@ -83,8 +83,8 @@ pub use self::describe::{QuorumDescription, ReplicaProgress};
 pub use self::error::{ControllerRequestError, DecideError, ForwardError, QuorumError};
 pub use self::metrics::{DecisionMetrics, QuorumMetrics};
 pub use self::options::{
-    Balance, Bootstrap, ForwardHandler, Forwarded, METADATA_FOLDER, ONLY_VOTER_FILE, QuorumOptions,
-    Timing,
+    Balance, Bootstrap, ForwardHandler, Forwarded, JOINED_FILE, METADATA_FOLDER, ONLY_VOTER_FILE,
+    QuorumOptions, Timing,
 };
 pub use self::recover::Survivor;
 pub use self::types::RaftId;

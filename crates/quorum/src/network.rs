@@ -155,6 +155,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let term = rpc.vote.leader_id().term;
         let (acknowledged_in, acknowledged) = *self.acknowledged.lock();
         let acknowledged = acknowledged.filter(|_| acknowledged_in == term);
+        let place = self.peers.address(self.peers.me.node).filter(|_| rpc.entries.is_empty());
         let request = raft::AppendRequest {
             to: Some(wire::encode_id(&self.target)),
             vote: Some(wire::encode_vote(&rpc.vote)),
@@ -162,6 +163,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             committed: rpc.leader_commit.as_ref().map(wire::encode_log_id),
             entries: rpc.entries.iter().map(wire::encode_entry).collect(),
             acknowledged: acknowledged.as_ref().map(wire::encode_log_id),
+            place: place.as_ref().map(wire::encode_place),
             voter_count: self.peers.voter_count.get().encode(),
         };
         let bytes = request.encoded_len();

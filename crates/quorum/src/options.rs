@@ -21,6 +21,9 @@ pub const METADATA_FOLDER: &str = "__millrace_metadata";
 /// when the metadata goes. So it is not hidden, and a start without metadata removes it.
 pub const ONLY_VOTER_FILE: &str = "only-voter";
 
+/// An empty file beside [`METADATA_FOLDER`], which says that this node has been in a cluster that had formed.
+pub const JOINED_FILE: &str = ".millrace-joined";
+
 /// Everything that [`crate::Quorum::start`] needs; this node's identity is that of `channels`.
 pub struct QuorumOptions {
     /// `controller.quorum.voters`, or the initial controllers of a formatted quorum.

@@ -1,6 +1,7 @@
 //! The quorum's own calls, as this node answers them.
 
 use bytes::Bytes;
+use millrace_model::NodeAddress;
 use millrace_model::limits::MAX_METADATA_SNAPSHOT_BYTES;
 use millrace_rpc::proto::raft;
 use millrace_rpc::proto::raft::append_reply::Outcome;
@@ -71,8 +72,13 @@ impl RaftService {
         }
         let is_voter = status.membership.voter_ids().any(|voter| voter == leader);
         if applied.is_some_and(|applied| sent.iter().any(|id| standing::contradict(*id, applied))) {
-            // A leader that this node does not know as a voter may be one from before a recovery.
-            if is_voter && self.member.standing.note_contradiction() {
+            // A leader that this node does not know as a voter may be one from before a recovery. But an only
+            // voter that has fallen silent may be one that had gone back to that time.
+            let live = self.member.peers.liveness.live_leader();
+            let voters = Vec::from_iter(status.membership.voter_ids());
+            let has_lost_only_voter =
+                matches!(voters[..], [only] if only != status.me && Some(only) != live);
+            if (is_voter || has_lost_only_voter) && self.member.standing.note_contradiction() {
                 tracing::error!(
                     "the log of controller {} contradicts metadata that this node has applied, since \
                      a voter with an old disk helped to elect it; restart this node, which then sets \
@@ -87,6 +93,17 @@ impl RaftService {
             return Err(Status::unavailable("this node waits for the other voters"));
         }
         Ok(())
+    }
+
+    /// Lets the next search ask a calling leader whose address this node does not know.
+    fn note_stranger(&self, leader: RaftId, place: &NodeAddress) {
+        let peers = &self.member.peers;
+        if peers.address(leader.node).is_none() {
+            peers.learn_address(leader.node, place);
+        }
+        if !self.member.standing.is_trusted() && !peers.other_voters().contains(&leader.node) {
+            peers.learn_leader(leader.node);
+        }
     }
 
     /// A voter that `millrace quorum recover` has removed may return with its disk. It must not depose the
@@ -148,6 +165,9 @@ impl Service for RaftService {
         let sent = Vec::from_iter(
             previous.into_iter().chain(rpc.entries.iter().map(|entry| entry.log_id)),
         );
+        if let Ok(place) = wire::decode_place(request.place.as_ref()) {
+            self.note_stranger(vote.leader_id().voted_for, &place);
+        }
         self.check_leader(vote, &sent).await?;
         // The leader knows all that is committed once it has committed an entry of its own.
         let committed = rpc.leader_commit.filter(|id| id.leader_id.term == vote.leader_id().term);

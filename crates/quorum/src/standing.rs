@@ -152,6 +152,10 @@ impl Standing {
         matches!(*self.stage.borrow(), Stage::Behind(_) | Stage::Contradicted | Stage::Outdated)
     }
 
+    pub(crate) fn is_trusted(&self) -> bool {
+        *self.stage.borrow() == Stage::Trusted
+    }
+
     pub(crate) fn is_outdated(&self) -> bool {
         *self.stage.borrow() == Stage::Outdated
     }
@@ -205,7 +209,7 @@ impl Standing {
             return Verdict::Follow;
         }
         // A pristine voter may have lost all its files. If a voter calls that has not answered, the survey is
-        // older than the call. A stranger may never be asked, so then all voters count as silent.
+        // older than the call. A stranger of an older release cannot be asked, so then all voters count as silent.
         let is_unanswered = survey.last.is_none();
         if is_pristine || (is_unanswered && !leader.is_stranger) {
             Verdict::Wait

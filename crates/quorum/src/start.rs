@@ -9,7 +9,7 @@ use openraft::{Config, SnapshotPolicy};
 use crate::controller::ControllerTask;
 use crate::elections::Elections;
 use crate::error::QuorumError;
-use crate::formation::Formation;
+use crate::formation::{self, Formation};
 use crate::member::Member;
 use crate::network::Network;
 use crate::open::{self, Opened};
@@ -118,6 +118,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     });
     member.spawn("quorum survey", survey::run(member.clone(), repair));
     member.spawn("quorum formation", Formation { member: member.clone(), log: log.clone() }.run());
+    member.host.control.spawn(formation::note_joined(member.clone()));
     member.spawn("controller watch", controller_loss::report(member.clone(), log.clone()));
     member.spawn("quorum elections", Elections::new(member.clone(), log).run());
     member.spawn("quorum addresses", discovery::follow_addresses(member.clone()));

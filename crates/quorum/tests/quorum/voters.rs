@@ -169,11 +169,11 @@ fn a_controller_that_knows_only_replaced_voters_asks_those_of_its_configuration(
 }
 
 #[test]
-fn a_controller_that_gets_no_answer_follows_the_leader_that_calls_it() {
+fn a_controller_that_gets_no_answer_asks_the_leader_that_calls_it() {
     let mut cluster = replace_all_voters_behind_a_controller();
+    cluster.timing.start_wait = Duration::MAX;
     cluster.start(7).unwrap();
     cluster.expect_progress("after");
-    assert_eq!(logged(&["the majority is gone for good"]), [""; 0]);
 }
 
 #[test]
@@ -385,6 +385,56 @@ fn what_a_voter_from_when_it_was_alone_has_applied_keeps_no_other_voter_waiting(
     cluster.kill(1);
     cluster.start(3).unwrap();
     cluster.expect_progress("after");
+}
+
+#[test]
+fn a_broker_that_followed_a_voter_from_when_it_was_alone_is_repaired() {
+    let mut cluster = dynamic(Knowing::BootstrapServers, 1, 3, 4);
+    let places = Vec::from_iter((1..=3).map(|id| cluster.place(id)));
+    cluster.adjust(move |options| options.bootstrap_servers = places.clone());
+    cluster.timing.start_wait = Duration::from_millis(100);
+    cluster.start_all();
+    cluster.expect_progress("early");
+    let old = files(&folder(&cluster, 1));
+    cluster.kill(4);
+    (2..=3).for_each(|id| cluster.change(&cluster.adding(id)));
+    cluster.expect_progress("late");
+    (1..=3).for_each(|id| cluster.kill(id));
+    put_back(&folder(&cluster, 1), &old);
+    [1, 4].into_iter().for_each(|id| cluster.start(id).unwrap());
+    cluster.expect_progress("fork");
+    cluster.kill(1);
+    (2..=3).for_each(|id| cluster.start(id).unwrap());
+    until("the broker to ask for a restart", || {
+        logged(&["contradicts metadata that this node has applied"]).pop()
+    });
+    until("the broker to note its repair", || {
+        files(&folder(&cluster, 4)).iter().any(|(path, _)| path.ends_with("repair")).then_some(())
+    });
+    cluster.restart(4..=4);
+    cluster.expect_progress("after");
+    assert_eq!((cluster.get(4, "late").is_some(), cluster.get(4, "fork")), (true, None));
+}
+
+#[test]
+fn the_first_voter_forms_no_second_quorum_when_its_metadata_is_gone() {
+    let mut cluster = dynamic(Knowing::BootstrapServers, 1, 3, 3);
+    let places = Vec::from_iter((1..=3).map(|id| cluster.place(id)));
+    cluster.adjust(move |options| options.bootstrap_servers = places.clone());
+    cluster.timing.start_wait = Duration::from_millis(100);
+    cluster.start_all();
+    (2..=3).for_each(|id| cluster.change(&cluster.adding(id)));
+    cluster.expect_progress("before");
+    (1..=3).for_each(|id| cluster.kill(id));
+    std::fs::remove_dir_all(folder(&cluster, 1)).unwrap();
+    cluster.start(1).unwrap();
+    until("the node to say whom it waits for", || {
+        assert!(!cluster.quorum(1).is_active(), "it has formed a quorum");
+        logged(&["was in a cluster, and has lost its metadata"]).pop()
+    });
+    (2..=3).for_each(|id| cluster.start(id).unwrap());
+    cluster.expect_progress("after");
+    cluster.wait_for_setting("before", "yes");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use millrace_host::disk::{read_file, replace_file};
 use millrace_host::{Disk, properties};
 use millrace_metadata::{ScramUser, feature_names};
 use millrace_model::{BrokerId, DirectoryId, NodeAddress};
-use millrace_quorum::METADATA_FOLDER;
+use millrace_quorum::JOINED_FILE;
 
 use super::{ConfigError, features, refuse, users};
 
@@ -76,7 +76,7 @@ impl Bootstrap {
     }
 
     /// Reads the file. A directory without one has the default features. So has one with a broken
-    /// file, if the node has run before: the metadata then holds what the cluster began with.
+    /// file, if the node has been in a cluster: the metadata then holds what the cluster began with.
     pub(super) fn read(disk: &dyn Disk, directory: &Path) -> Result<Bootstrap, ConfigError> {
         let path = directory.join(FILE);
         if !disk.exists(&path) {
@@ -87,10 +87,13 @@ impl Bootstrap {
             Err(why) => why,
         };
         let broken = format!("The file {} is broken ({why})", path.display());
-        if !disk.exists(&directory.join(METADATA_FOLDER)) {
-            return refuse(format!("{broken}; empty that directory, and format it again."));
+        let remedy = "replace it with a copy from another controller";
+        if !disk.exists(&directory.join(JOINED_FILE)) {
+            return refuse(format!(
+                "{broken}; {remedy}, or remove it if the cluster has run before."
+            ));
         }
-        tracing::warn!("{broken}; a cluster that has formed does not need it, so remove it.");
+        tracing::warn!("{broken}, so this node starts without it; {remedy}.");
         Ok(Bootstrap::unwritten())
     }
 

@@ -117,15 +117,15 @@ fn a_controller_that_joins_is_formatted_at_its_start_and_so_is_a_new_disk() {
 }
 
 #[test]
-fn broken_bootstrap_properties_stop_only_the_first_start() {
+fn broken_bootstrap_properties_stop_a_start_only_until_the_cluster_has_formed() {
     let place = Place::new();
     let config = place.config(VOTERS);
     place.format(&config, &options()).expect("formatted");
     let folder = &config.metadata_log_dir;
     std::fs::write(folder.join("bootstrap.properties"), "versiom=1\n").expect("written");
     let refusal = open(&config, &place.host).expect_err("refused").0;
-    assert!(refusal.ends_with("empty that directory, and format it again."), "{refusal}");
-    std::fs::create_dir(folder.join(millrace_quorum::METADATA_FOLDER)).expect("created");
+    assert!(refusal.contains("replace it with a copy from another controller"), "{refusal}");
+    std::fs::write(folder.join(millrace_quorum::JOINED_FILE), "").expect("created");
     assert_eq!(open(&config, &place.host).expect("opened").bootstrap, Bootstrap::unwritten());
 }
 
