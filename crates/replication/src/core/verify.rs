@@ -30,8 +30,8 @@ impl Core {
         (is_unverified && is_later && self.tier.is_none()).then_some(join.log_start)
     }
 
-    /// What a follower needs to judge a `Truncate`. An unverified leader counts its log only up to its first
-    /// damage, since the offsets and epochs from there on may be those of another log (rule 28).
+    /// What a follower needs to judge a `Truncate`. A leader counts its log only up to its first damage, since
+    /// the offsets and epochs from there on may be those of another log. That log counts as unverified (rule 28).
     pub(super) fn describe_log(&self, log: &dyn LogView, is_unverified: bool) -> LeaderLog {
         let bounds = log.bounds();
         let whole = LeaderLog {
@@ -41,7 +41,7 @@ impl Core {
             high_watermark: self.high_watermark,
             is_unverified,
         };
-        let Some(damaged) = log.damaged_from().filter(|_| is_unverified) else { return whole };
+        let Some(damaged) = log.damaged_from() else { return whole };
         let log_end = damaged.min(bounds.log_end);
         let has_records = log_end > bounds.log_start;
         LeaderLog {
@@ -53,7 +53,7 @@ impl Core {
             },
             matched: whole.matched.filter(|matched| matched.end <= log_end),
             high_watermark: self.high_watermark.min(log_end),
-            is_unverified,
+            is_unverified: true,
         }
     }
 

@@ -154,6 +154,14 @@ fn an_unverified_leader_wins_nothing_by_its_damaged_records() {
 }
 
 #[test]
+fn a_leader_that_was_verified_wins_nothing_by_its_damaged_records() {
+    let sound = records(&[0, 0, 0], 0);
+    let foreign = Records { damaged_from: Some(Offset(0)), ..records(&[0, 0, 1, 1], 3) };
+    let fx = meet(leader(&foreign, &[LEADER], false).0, &foreign, &sound);
+    assert!(fx.claim.is_some() && fx.job.is_none(), "{fx:?}");
+}
+
+#[test]
 fn a_match_counts_only_for_the_records_that_it_names() {
     let committed = records(&[5, 5, 7], 1);
     for newer_mark in [matched(8, 1, 5), matched(8, 2, 5), matched(8, 3, 7)] {
