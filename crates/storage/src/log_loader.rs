@@ -285,10 +285,10 @@ impl LogLoader<'_> {
         segment.txn_index = TxnIndex::unread(size);
         if is_last {
             segment.jitter_ms = self.jitter_ms();
-            let has_witness = base < self.recovery_point || self.end_mark.is_some();
+            let knows_end = base < self.recovery_point || self.adopted_gaps.is_none();
             match segment.load(size, |header| self.found.last_batch = Some(*header))? {
                 // A clean shutdown has put the recovery point at the end, so the last offset may be wrong.
-                Some(end) if has_witness && self.recovery_point < end => {
+                Some(end) if knows_end && self.recovery_point < end => {
                     return self.scan_durable(base, size);
                 }
                 Some(end) => self.found.end = self.found.end.max(end),
@@ -347,6 +347,7 @@ impl LogLoader<'_> {
             recovery_point: self.recovery_point,
             log_start: self.log_start,
             end_mark: self.end_mark,
+            is_own: self.adopted_gaps.is_none(),
         };
         let file = self.folder.reader(base, FileKind::Log)?;
         let mut uncounted = 0;

@@ -343,6 +343,8 @@ pub(crate) struct RebuildParams {
     /// The checkpointed log start.
     pub(crate) log_start: Offset,
     pub(crate) end_mark: Option<EndMark>,
+    /// Millrace has written the log, so it should have an end mark.
+    pub(crate) is_own: bool,
 }
 
 /// A batch behind a gap. The next batch decides whether its offsets are right.
@@ -372,6 +374,13 @@ impl RebuildParams {
     /// one and the checkpoints may be wrong too.
     fn is_unknown_gap(&self, header: &Header, end: Offset) -> bool {
         self.below.is_none() && self.end_mark.is_some_and(|mark| !mark.allows_offset(header, end))
+    }
+
+    /// Whether neither a checkpoint nor a mark speaks for the gap before the last batch of the log. Only a
+    /// follower writes a batch behind a gap, and its leader has that batch too.
+    fn lacks_witness(&self, last: &Header) -> bool {
+        let is_covered = last.next_offset() <= self.recovery_point.max(self.committed);
+        self.is_own && self.below.is_none() && self.end_mark.is_none() && !is_covered
     }
 
     /// Whether the gap from `end` to the last batch of the log has swallowed the high watermark, where
@@ -432,6 +441,7 @@ pub(crate) fn rebuild(
                 Step::End | Step::Torn(_) => {
                     params.skips_high_watermark(&batch.header, rebuilt.end)
                         || params.is_raised_from_checkpoint(&batch.header, rebuilt.end)
+                        || params.lacks_witness(&batch.header)
                 }
             };
             if is_shifted || params.is_unknown_gap(&batch.header, rebuilt.end) {

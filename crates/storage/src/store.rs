@@ -78,7 +78,7 @@ pub(crate) struct StoreInner {
     makers: Makers,
     pub(crate) closed: AtomicBool,
     /// The logs that are being deleted, and may still have their folders.
-    leaving: Mutex<BTreeSet<PartitionId>>,
+    leaving: Mutex<BTreeMap<PartitionId, usize>>,
     /// The start found rows, which may be older than their folders.
     has_old_rows: bool,
     /// See [`Store::enable_dormancy`].
@@ -299,17 +299,20 @@ impl Store {
         id: PartitionId,
         suffix: &'static str,
     ) -> Result<Option<PathBuf>, StorageError> {
-        let is_first = {
+        {
             // Under the lock, so that a seal either names the log or is not affected by it.
             let mut leaving = self.0.leaving.lock();
             if self.0.closed.load(Ordering::SeqCst) {
                 return Err(StorageError::closed());
             }
-            leaving.insert(id)
-        };
+            *leaving.entry(id).or_default() += 1;
+        }
         let renamed = self.close_and_rename(id, suffix).await?;
-        if is_first {
-            self.0.leaving.lock().remove(&id);
+        // Of two calls for one log, either may be the one that renames it.
+        let mut leaving = self.0.leaving.lock();
+        match leaving.get_mut(&id) {
+            Some(calls @ 2..) => *calls -= 1,
+            _ => drop(leaving.remove(&id)),
         }
         Ok(renamed)
     }
@@ -369,7 +372,7 @@ impl Store {
         if self.0.closed.swap(true, Ordering::SeqCst) {
             return Ok(());
         }
-        let leaving = Arc::new(self.0.leaving.lock().clone());
+        let leaving = Arc::new(BTreeSet::from_iter(self.0.leaving.lock().keys().copied()));
         // A truncation or a move that is under way ends first. A move decides which directory closes
         // the log.
         while !self.0.refuse_changes() {

@@ -290,7 +290,9 @@ fn what_an_older_release_leaves_in_a_crash_is_no_damage() {
             remove_all(machine, FOLDER, ".millrace-");
             let deleted = segment(0) + ".deleted";
             machine.host.disk.rename(Path::new(&segment(0)), Path::new(&deleted)).unwrap();
-            let longer = [machine.read(&segment(12)), stored(30, 2).to_vec()].concat();
+            // A last batch behind a gap would be fetched again, since no other batch confirms its offset.
+            let appended = [stored(27, 2), stored(30, 2)].concat();
+            let longer = [machine.read(&segment(12)), appended].concat();
             put_back(machine, &vec![(segment(12), longer)], ".log");
         };
         let mut machine = restart(machine, Stop::LateKill, run_older_release).await;
@@ -644,4 +646,24 @@ fn a_move_takes_the_end_mark_along() {
         }
         assert!(machine.names("/more/t-0").iter().any(|name| name.starts_with(".millrace-end")));
     });
+}
+
+#[test]
+fn a_raised_last_batch_is_not_believed_when_the_end_mark_is_gone_too() {
+    for stop in STOPS {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &[1; 3]).await;
+            let machine = restart(machine, stop, |machine| {
+                for part in ["checkpoint", ".millrace-replicas"] {
+                    remove_all(machine, "/data", part);
+                }
+                remove_all(machine, FOLDER, ".millrace-end");
+                overwrite(machine, 2, BASE_OFFSET, &14_i64.to_be_bytes());
+            })
+            .await;
+            let end = machine.wake(0).await.ok().map(|log| log.bounds().log_end);
+            assert!(end <= Some(Offset(9)), "{stop:?}: {end:?}");
+        });
+    }
 }

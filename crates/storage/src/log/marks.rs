@@ -24,6 +24,11 @@ impl EndMark {
 }
 
 impl LogState {
+    /// Makes the next compaction map the keys of the whole log.
+    pub(crate) fn forget_compaction(&mut self) {
+        self.compacted_end = self.compacted_end.map(|_| Offset::ZERO);
+    }
+
     /// Where compaction must begin to map keys, if the checkpoint of the cleaner says `cleaned`.
     pub(crate) fn first_dirty(&self, cleaned: Option<Offset>) -> Offset {
         let known = cleaned.min(self.compacted_end);

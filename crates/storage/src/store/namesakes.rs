@@ -34,7 +34,8 @@ impl StoreInner {
         let disk = self.context.host.disk.as_ref();
         let path = directory.path.join(names::partition(&name.0, name.1));
         // In the order in which a log passes these states: it is awake, sleeps, leaves, and is renamed.
-        let is_known = directory.kept.lock().contains_key(name)
+        let is_kept = directory.kept.lock().contains_key(name);
+        let is_known = is_kept
             || directory.log_named(name).is_some()
             || self.is_log_or_row(&path, name.1)
             || !self.leaving.lock().is_empty();

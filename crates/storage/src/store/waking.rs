@@ -84,7 +84,9 @@ fn load(
         named.folder.path.display(),
         "the files of a partition changed while it was dormant; checking them as after a crash"
     );
-    let loaded = open(false)?;
+    let mut loaded = open(false)?;
+    // Older segments may be back, beside a mark that a running compaction has made since.
+    loaded.iter_mut().for_each(|loaded| loaded.state.forget_compaction());
     if let Some(why) = loaded.as_ref().and_then(|loaded| contradiction(loaded, row)) {
         return Err(StorageError::corrupt(&named.folder.path, why).into());
     }
