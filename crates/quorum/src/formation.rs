@@ -110,7 +110,8 @@ impl Formation {
                 warn,
                 silent,
                 "this controller was in a cluster, and has lost its metadata; it forms no new \
-                 cluster before the controllers at [{silent}] answer, so start them"
+                 cluster before the controllers at [{silent}] answer. Start them, or if they are gone \
+                 for good, remove the file {JOINED_FILE} beside the metadata folder"
             );
         }
         !silent.is_empty() || hellos.iter().any(|hello| !hello.empty)

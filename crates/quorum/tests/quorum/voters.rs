@@ -404,6 +404,8 @@ fn a_broker_that_followed_a_voter_from_when_it_was_alone_is_repaired() {
     [1, 4].into_iter().for_each(|id| cluster.start(id).unwrap());
     cluster.expect_progress("fork");
     cluster.kill(1);
+    // Both sides take their terms from the clock's seconds.
+    cluster.timing.start_wait = Duration::from_secs(4);
     (2..=3).for_each(|id| cluster.start(id).unwrap());
     until("the broker to ask for a restart", || {
         logged(&["contradicts metadata that this node has applied"]).pop()
