@@ -7,8 +7,8 @@
 //! mark was either never acknowledged or is damaged.
 //!
 //! The name ends in `.deleted`, so Kafka and older releases remove it when they open the log. A mark
-//! that exists is therefore current. Without one, recovery checks less, and believes no gap before a last batch that no
-//! checkpoint covers.
+//! that exists is therefore current. Without one, recovery checks less. If other files show that the mark is lost, it
+//! believes no gap before a last batch that no checkpoint covers.
 
 use millrace_model::{LeaderEpoch, Offset};
 

@@ -212,6 +212,11 @@ impl LogLoader<'_> {
         self.params.clean && !self.accepts_loss
     }
 
+    /// Whether the folder has an end mark, or another file of a release that makes one.
+    fn had_end_mark(&self) -> bool {
+        self.end_mark.is_some() || self.epoch_file.has_tag || self.marks.prove_own_log()
+    }
+
     fn remove(&mut self, name: &str) -> Result<(), StorageError> {
         if self.names.remove(name) { self.folder.remove(name) } else { Ok(()) }
     }
@@ -285,7 +290,7 @@ impl LogLoader<'_> {
         segment.txn_index = TxnIndex::unread(size);
         if is_last {
             segment.jitter_ms = self.jitter_ms();
-            let knows_end = base < self.recovery_point || self.adopted_gaps.is_none();
+            let knows_end = base < self.recovery_point || self.had_end_mark();
             match segment.load(size, |header| self.found.last_batch = Some(*header))? {
                 // A clean shutdown has put the recovery point at the end, so the last offset may be wrong.
                 Some(end) if knows_end && self.recovery_point < end => {
@@ -347,7 +352,7 @@ impl LogLoader<'_> {
             recovery_point: self.recovery_point,
             log_start: self.log_start,
             end_mark: self.end_mark,
-            is_own: self.adopted_gaps.is_none(),
+            had_end_mark: self.had_end_mark(),
         };
         let file = self.folder.reader(base, FileKind::Log)?;
         let mut uncounted = 0;

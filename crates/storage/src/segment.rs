@@ -343,8 +343,8 @@ pub(crate) struct RebuildParams {
     /// The checkpointed log start.
     pub(crate) log_start: Offset,
     pub(crate) end_mark: Option<EndMark>,
-    /// Millrace has written the log, so it should have an end mark.
-    pub(crate) is_own: bool,
+    /// The log should have an end mark. Those of Kafka and of older releases have none.
+    pub(crate) had_end_mark: bool,
 }
 
 /// A batch behind a gap. The next batch decides whether its offsets are right.
@@ -377,10 +377,10 @@ impl RebuildParams {
     }
 
     /// Whether neither a checkpoint nor a mark speaks for the gap before the last batch of the log. Only a
-    /// follower writes a batch behind a gap, and its leader has that batch too.
+    /// follower writes a batch behind a gap, so another replica has had that batch too.
     fn lacks_witness(&self, last: &Header) -> bool {
         let is_covered = last.next_offset() <= self.recovery_point.max(self.committed);
-        self.is_own && self.below.is_none() && self.end_mark.is_none() && !is_covered
+        self.had_end_mark && self.below.is_none() && self.end_mark.is_none() && !is_covered
     }
 
     /// Whether the gap from `end` to the last batch of the log has swallowed the high watermark, where

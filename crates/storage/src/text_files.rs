@@ -293,17 +293,20 @@ pub(crate) fn encode_epochs(id: PartitionId, epochs: &[(LeaderEpoch, Offset)]) -
     encode_entries(lines.into_iter())
 }
 
+/// The tag behind the last entry of a file.
+pub(crate) fn last_tag(text: &str) -> Option<TopicTag> {
+    TopicTag::at_end_of(verify_text(text).ok().filter(|_| has_checksum(text))?)
+}
+
 /// The files of Kafka and of older releases name no partition, and pass for those of any.
 pub(crate) fn decode_epochs(
     id: PartitionId,
     text: &str,
 ) -> Result<Vec<(LeaderEpoch, Offset)>, String> {
-    let entries = decode_entries(text)?;
-    let tag = entries.last().and_then(|(_, line)| TopicTag::at_end_of(line));
-    if has_checksum(text) && tag.is_some_and(|tag| tag != TopicTag::of_partition(id)) {
+    if last_tag(text).is_some_and(|tag| tag != TopicTag::of_partition(id)) {
         return Err("it is that of another partition".to_owned());
     }
-    let entries = entries.into_iter().map(|([epoch, start], _)| {
+    let entries = decode_entries(text)?.into_iter().map(|([epoch, start], _)| {
         let entry = epoch.parse().ok().map(LeaderEpoch).zip(start.parse().ok().map(Offset));
         entry.ok_or_else(|| format!("'{epoch} {start}' is no entry"))
     });

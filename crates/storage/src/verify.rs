@@ -139,7 +139,9 @@ impl SegmentVerifier {
         let mut scanner = Scanner::whole(file, self.at, size);
         while self.at < until.min(size) {
             match scanner.next_verified()? {
-                Step::Batch(position, header) if self.fits(&header) => self.pass(position, &header),
+                Step::Batch(position, header) if self.fits(&header, self.open) => {
+                    self.pass(position, &header)
+                }
                 Step::Batch(position, header) => self.add_misplaced(position, &header),
                 Step::End => break,
                 // A truncation has cut the file. The caller drops all that was read.
@@ -187,10 +189,12 @@ impl SegmentVerifier {
         self.expected = to;
     }
 
-    /// Whether a batch belongs at its place.
-    fn fits(&self, header: &Header) -> bool {
-        let place = BatchPlace { limit: self.segment.end, ..BatchPlace::at(self.expected) };
-        place.check(header).is_ok() && self.log.state().knows_epoch(header)
+    /// Whether a batch belongs at its place. Behind damage, its offset is not known.
+    fn fits(&self, header: &Header, is_behind_damage: bool) -> bool {
+        let state = self.log.state();
+        let dense = !is_behind_damage && header.next_offset() > state.gaps_end;
+        let place = BatchPlace { expected: self.expected, limit: self.segment.end, dense };
+        place.check(header).is_ok() && state.knows_epoch(header)
     }
 
     fn pass(&mut self, position: u64, header: &Header) {
@@ -294,7 +298,9 @@ impl SegmentVerifier {
             return Ok(None);
         }
         match Scanner::whole(file, at, self.segment.size).next_verified()? {
-            Step::Batch(_, header) if self.fits(&header) => Ok(Some((at, header.base_offset))),
+            Step::Batch(_, header) if self.fits(&header, true) => {
+                Ok(Some((at, header.base_offset)))
+            }
             _ => Ok(None),
         }
     }

@@ -280,7 +280,7 @@ fn a_power_cut_while_segments_go_is_no_damage() {
     }
 }
 
-/// Such a release removes the end mark, writes no start mark, and writes the log start last.
+/// Such a release removes the end mark, writes no start mark and no tag, and writes the log start last.
 #[test]
 fn what_an_older_release_leaves_in_a_crash_is_no_damage() {
     simulate(async {
@@ -290,9 +290,8 @@ fn what_an_older_release_leaves_in_a_crash_is_no_damage() {
             remove_all(machine, FOLDER, ".millrace-");
             let deleted = segment(0) + ".deleted";
             machine.host.disk.rename(Path::new(&segment(0)), Path::new(&deleted)).unwrap();
-            // A last batch behind a gap would be fetched again, since no other batch confirms its offset.
-            let appended = [stored(27, 2), stored(30, 2)].concat();
-            let longer = [machine.read(&segment(12)), appended].concat();
+            put_back(machine, &vec![(format!("{FOLDER}/{EPOCHS}"), b"0\n1\n1 0\n".to_vec())], "");
+            let longer = [machine.read(&segment(12)), stored(30, 2).to_vec()].concat();
             put_back(machine, &vec![(segment(12), longer)], ".log");
         };
         let mut machine = restart(machine, Stop::LateKill, run_older_release).await;
@@ -666,4 +665,24 @@ fn a_raised_last_batch_is_not_believed_when_the_end_mark_is_gone_too() {
             assert!(end <= Some(Offset(9)), "{stop:?}: {end:?}");
         });
     }
+}
+
+#[test]
+fn a_log_whose_producers_cannot_be_read_from_its_batches_counts_as_damaged() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &[1; 10]).await;
+        let fault = |machine: &Machine| {
+            remove_all(machine, FOLDER, ".snapshot");
+            let cut = machine.read(&segment(12))[..60].to_vec();
+            put_back(machine, &vec![(segment(12), cut)], "");
+        };
+        let machine = machine.restart(fault).await;
+        match machine.wake(0).await {
+            Ok(log) => assert_eq!(log.damaged_from(), Some(Offset(12))),
+            Err(_) => {
+                assert_eq!(machine.store.unusable(&topic("t"), 0), Some(OpenFailure::Damaged))
+            }
+        }
+    });
 }

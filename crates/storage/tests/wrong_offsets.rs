@@ -203,3 +203,14 @@ async fn a_shifted_batch_before_the_log_start_does_not_pass_for_a_later_one() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_raised_batch_is_not_returned_when_the_file_ends_behind_it() {
+    let machine = Machine::with(&DENSE, 4096).await;
+    machine.shift(0, 2);
+    let path = Path::new("/data/t-0/00000000000000000000.log");
+    let file = machine.host.disk.open(path, OpenMode::ReadWrite).unwrap();
+    file.set_len(stored(0).len() as u64 + 20).unwrap();
+    machine.expect_truth(0, &[0], "raised and cut").await;
+    machine.stop().await;
+}

@@ -211,7 +211,7 @@ impl Log {
         folder.sync()
     }
 
-    /// Gives a copy of the log all marks but the end mark. The caller syncs it.
+    /// Gives a copy of the log all marks. The caller syncs it.
     pub(crate) fn copy_marks(&self, to: &Folder) -> Result<(), StorageError> {
         let state = self.state();
         let name = |segment: &Segment| Some(segment.mark?.name(segment.base, self.id));

@@ -24,6 +24,8 @@ pub(super) struct EpochFile {
     /// `None` if the file is missing or damaged.
     epochs: Option<Epochs>,
     pub(super) has_checksum: bool,
+    /// A release that makes end marks has written the file.
+    pub(super) has_tag: bool,
 }
 
 impl EpochFile {
@@ -41,7 +43,8 @@ impl EpochFile {
             tracing::warn!(path = %path.display(), why, "leader epoch file is damaged; reading the epochs from the batches");
         });
         let epochs = entries.ok().map(Epochs::from_file);
-        Ok(EpochFile { epochs, has_checksum: text_files::has_checksum(&text) })
+        let has_tag = text_files::last_tag(&text).is_some();
+        Ok(EpochFile { epochs, has_checksum: text_files::has_checksum(&text), has_tag })
     }
 
     /// The first offset that the file knows.

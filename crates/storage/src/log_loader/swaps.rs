@@ -8,6 +8,7 @@ use millrace_host::disk::OpenMode;
 use millrace_model::Offset;
 
 use super::LogLoader;
+use crate::end_mark::EndMark;
 use crate::error::{IoContext, StorageError};
 use crate::names::{self, CLEANED_SUFFIX, FileKind, SWAP};
 use crate::scan::Scanner;
@@ -45,6 +46,12 @@ impl LogLoader<'_> {
         }
         tracing::info!(directory = %self.folder.path.display(), %base, %end, "completing a compaction");
         self.marks.remove(self.folder, base..end)?;
+        // The crash may have cost the mark that allows the gaps of the new segment.
+        if let Some(mark) = self.end_mark.filter(|mark| mark.gaps_end < end) {
+            let allowing = EndMark { gaps_end: end, ..mark };
+            self.folder.rename(&mark.name(), &allowing.name())?;
+            self.end_mark = Some(allowing);
+        }
         // A power cut must not leave the new segment with the old mark.
         self.folder.sync()?;
         let is_replaced =

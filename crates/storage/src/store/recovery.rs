@@ -119,7 +119,11 @@ pub(super) struct Failure {
 impl From<StorageError> for Failure {
     fn from(error: StorageError) -> Failure {
         // Other errors may be gone at the next start.
-        let damaged = matches!(error, StorageError::Corrupt { .. }) || error.is_missing_file();
+        let damaged = match error {
+            StorageError::Corrupt { .. } => true,
+            StorageError::Io { .. } => error.is_missing_file() || !error.is_disk_failure(),
+            _ => false,
+        };
         Failure { id: None, flaw: damaged.then_some(OpenFailure::Damaged), error }
     }
 }
