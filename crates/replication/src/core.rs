@@ -112,6 +112,10 @@ pub trait LogView {
     fn damaged_from(&self) -> Option<Offset> {
         None
     }
+    /// Where a repair must cut the log: at its first damage, or before.
+    fn repair_from(&self) -> Option<Offset> {
+        self.damaged_from()
+    }
 }
 
 /// A broker as the image shows it.

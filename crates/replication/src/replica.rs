@@ -151,6 +151,10 @@ impl LogView for LogRef<'_> {
     fn damaged_from(&self) -> Option<Offset> {
         self.log.and_then(|log| log.damaged_from())
     }
+
+    fn repair_from(&self) -> Option<Offset> {
+        self.log.and_then(|log| log.first_damaged_segment())
+    }
 }
 
 impl Replica {

@@ -348,7 +348,15 @@ impl SegmentVerifier {
 }
 
 impl Log {
-    /// The first damaged offset. Replication must fetch the log anew from there.
+    /// The base of the first segment with damage. Replication must fetch the log anew from there: the file
+    /// may be that of another log, and its first batches may fit by chance.
+    pub fn first_damaged_segment(&self) -> Option<Offset> {
+        let state = self.state();
+        let damaged = state.damages.first()?;
+        Some(state.segments[state.floor(damaged)].base.min(damaged))
+    }
+
+    /// The first damaged offset.
     pub fn damaged_from(&self) -> Option<Offset> {
         self.state().damages.first()
     }

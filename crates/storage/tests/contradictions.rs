@@ -686,3 +686,17 @@ fn a_log_whose_producers_cannot_be_read_from_its_batches_counts_as_damaged() {
         }
     });
 }
+
+#[test]
+fn a_repair_keeps_no_batch_of_a_damaged_segment() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &[1; 10]).await;
+        let fault = |machine: &Machine| overwrite(machine, 6, EPOCH, &7_i32.to_be_bytes());
+        let machine = machine.restart(fault).await;
+        let log = machine.wake(0).await.unwrap();
+        assert!(read(&machine, &log, 6).await.is_err());
+        assert_eq!(log.damaged_from(), Some(Offset(18)));
+        assert_eq!(log.first_damaged_segment(), Some(Offset(12)));
+    });
+}

@@ -3,7 +3,7 @@
 //! The broker reports the damage to the controller. If another member of ISR or ELR can lead, the
 //! controller removes the damaged replica from both and begins a new leadership. The new leader
 //! does not know the replica's log yet, and requests of the former leader cannot bring the replica
-//! back into the ISR. So the replica truncates its log where the damage begins, before it joins,
+//! back into the ISR. So the replica truncates its log where the damaged segment begins, before it joins,
 //! and fetches the rest again. The last member of an ISR keeps its log and serves what is intact.
 
 use millrace_model::{BrokerId, Durability, LeaderEpoch, Planted};
@@ -22,7 +22,7 @@ impl Core {
         if !can_be_refetched || !unknown_to_leader || self.job.is_some() {
             return;
         }
-        if let Some(damaged) = log.damaged_from() {
+        if let Some(damaged) = log.repair_from() {
             self.start_job(Job::Cut(damaged.max(log.bounds().log_start)), fx);
         }
     }
