@@ -449,10 +449,22 @@ impl LogLoader<'_> {
         Ok(())
     }
 
+    /// Vouches for the last batches of an older release, which no checkpoint covers. The next start finds
+    /// segment marks, and would take the end mark for lost. `None` on a full disk.
+    fn make_end_mark(&self, mark: EndMark) -> Result<Option<EndMark>, StorageError> {
+        match self.folder.open(&mark.name(), OpenMode::Create) {
+            Ok(_) => Ok(Some(mark)),
+            Err(StorageError::NoSpace) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     fn finish(mut self) -> Result<LoadedLog, StorageError> {
         let mut log_start = self.log_start;
         let jitter_ms = self.jitter_ms();
         let mut epochs = self.finish_epochs()?;
+        let needs_end_mark =
+            !self.had_end_mark() && self.found.end > self.recovery_point.max(self.high_watermark);
         if self.ends_cleanly() && log_start > self.found.end {
             tracing::error!(
                 directory = %self.folder.path.display(), %log_start, end = %self.found.end,
@@ -501,6 +513,9 @@ impl LogLoader<'_> {
         state.compacted_mark = self.marks.compacted_end.map(|compacted| compacted.0);
         state.compacted_end = state.compacted_mark.map(|compacted| compacted.min(end));
         state.damages = damages;
+        if needs_end_mark {
+            state.end_mark = self.make_end_mark(EndMark::of(&state))?;
+        }
         if !self.ends_cleanly() && scanned.is_empty() {
             // Recovery syncs only the logs that it has scanned. This one had no segment, and its
             // directory may be as new as that of a log that was just made.
