@@ -118,9 +118,10 @@ impl Links {
     /// connections are never cut.
     fn node_behind(&self, stream: &TcpStream) -> NodeId {
         let processes = self.lock().processes.clone();
-        let port = stream.peer_addr().map_or(0, |address| address.port());
+        let from = stream.peer_addr().map_or(0, |address| address.port());
+        let to = stream.local_addr().map_or(0, |address| address.port());
         let pids: Vec<u32> = processes.keys().copied().collect();
-        let owner = owner::process_of_local_port(port, &pids);
+        let owner = owner::process_of_connection(from, to, &pids);
         owner.and_then(|pid| processes.get(&pid).copied()).unwrap_or(0)
     }
 

@@ -2,9 +2,13 @@
 
 use std::fs;
 
-/// The process among `pids` that holds the socket whose local port is `port`.
-pub fn process_of_local_port(port: u16, pids: &[u32]) -> Option<u32> {
-    let inode = inode_of_local_port(port)?;
+/// How often the table of sockets is read. A read may skip a socket while others come and go.
+const READS: usize = 5;
+
+/// The process among `pids` that has connected from port `from` to port `to`. Connections to
+/// different ports may share `from`.
+pub fn process_of_connection(from: u16, to: u16, pids: &[u32]) -> Option<u32> {
+    let inode = (0..READS).find_map(|_| inode_of_connection(from, to))?;
     let socket = format!("socket:[{inode}]");
     pids.iter().copied().find(|pid| holds(*pid, &socket))
 }
@@ -18,15 +22,16 @@ fn holds(pid: u32, socket: &str) -> bool {
     })
 }
 
-fn inode_of_local_port(port: u16) -> Option<u64> {
+fn inode_of_connection(from: u16, to: u16) -> Option<u64> {
     // IPv6 sockets too: Java connects to IPv4 addresses by them.
     ["/proc/net/tcp", "/proc/net/tcp6"].iter().find_map(|table| {
         let table = fs::read_to_string(table).ok()?;
         table.lines().skip(1).find_map(|line| {
             let fields: Vec<&str> = line.split_whitespace().collect();
-            let local = fields.get(1)?.rsplit_once(':')?.1;
+            let port =
+                |field: usize| u16::from_str_radix(fields.get(field)?.rsplit_once(':')?.1, 16).ok();
             let inode: u64 = fields.get(9)?.parse().ok()?;
-            let matches = u16::from_str_radix(local, 16) == Ok(port) && inode != 0;
+            let matches = port(1)? == from && port(2)? == to && inode != 0;
             matches.then_some(inode)
         })
     })
