@@ -188,7 +188,7 @@ const LEAN: usize = 20;
 const CHURN: usize = 60;
 
 /// The number of fixed seeds of each kind with encryption.
-const ENCRYPTED: [usize; 3] = [1, 1, 12];
+const ENCRYPTED: [usize; 3] = [1, 1, 30];
 
 /// The number of fixed seeds in which replicas become dormant within milliseconds.
 const DORMANT: usize = 6;
