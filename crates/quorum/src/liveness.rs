@@ -37,6 +37,8 @@ struct QuorumEvidence {
     leader: Option<(RaftId, Contact<Instant>)>,
     /// The contact with any controller that had a majority. It counts from the start of this node.
     majority: Contact<Instant>,
+    /// The last contact with a majority that this node had as the leader.
+    own_majority: Contact<Instant>,
     /// A leader that reported the loss of its majority, and until when that is remembered.
     isolated: Option<(RaftId, Instant)>,
     /// When this node last stepped aside as the leader.
@@ -75,6 +77,7 @@ impl Liveness {
         let quorum = QuorumEvidence {
             leader: None,
             majority,
+            own_majority: majority,
             isolated: None,
             stepped_aside_at: None,
             handover_at: None,
@@ -131,6 +134,16 @@ impl Liveness {
     /// A controller had a majority at `at`.
     pub(crate) fn confirm_majority(&self, at: Instant) {
         self.quorum.lock().majority.confirm(at);
+    }
+
+    /// This node's contact with a majority. `age` is that of the newest message that a majority has
+    /// answered; `None` if this node does not lead, which confirms nothing.
+    pub(crate) fn own_majority(&self, age: Option<Duration>) -> Contact<Instant> {
+        let mut quorum = self.quorum.lock();
+        if let Some(age) = age {
+            quorum.own_majority = Contact::new(self.clock.now() - age);
+        }
+        quorum.own_majority
     }
 
     /// How long ago a controller was last known to have a majority.
@@ -233,6 +246,17 @@ mod tests {
 
     fn liveness() -> Liveness {
         Liveness::new(Clock::real(), QuorumTimes::SHORTEST, Timeouts::of_session(ms(100), ms(1000)))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deposed_leader_keeps_its_last_contact_with_a_majority() {
+        let liveness = liveness();
+        advance(ms(1000)).await;
+        let last = liveness.own_majority(Some(ms(30)));
+        assert_eq!(last.confirmed_at, Instant::now() - ms(30));
+        advance(ms(5000)).await;
+        liveness.confirm_leader(LEADER);
+        assert_eq!(liveness.own_majority(None), last);
     }
 
     #[tokio::test(start_paused = true)]

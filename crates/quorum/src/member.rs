@@ -54,14 +54,17 @@ impl Member {
     }
 
     /// This leader's contact with a majority of the voters. It is confirmed as of the send time of the
-    /// newest message that a majority has answered.
+    /// newest message that a majority has answered. A deposed leader keeps its last confirmation, since
+    /// its controller may run a moment longer.
     pub(crate) fn majority(&self) -> Contact<Instant> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let alone = metrics.membership_config.voter_ids().count() <= 1;
-        let acked = metrics.last_quorum_acked.as_ref().filter(|_| !alone);
-        let age = acked.map_or(Duration::ZERO, |acked| acked.elapsed());
-        Contact::new(self.host.clock.now() - age)
+        let age = if metrics.membership_config.voter_ids().eq([self.peers.me]) {
+            Some(Duration::ZERO)
+        } else {
+            metrics.last_quorum_acked.as_ref().map(|acked| acked.elapsed())
+        };
+        self.peers.liveness.own_majority(age)
     }
 
     /// Starts a task without which the node cannot run.
