@@ -15,6 +15,7 @@ mod commits_follow_their_coordinator;
 mod controller_disks_wiped_one_after_the_other;
 mod controller_killed_while_acks_all;
 mod coordinator_killed;
+mod coordinator_paused;
 mod data_of_released_versions_opened;
 mod disk_full;
 mod disk_not_mounted;

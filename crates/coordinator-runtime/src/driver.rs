@@ -17,12 +17,12 @@ use crate::append_errors::code_of_append;
 use crate::batch::PendingBatch;
 use crate::connections::{NewestConnections, ProducerConnection};
 use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord};
-use crate::log::{CoordinatorLog, LeadershipLost};
+use crate::log::{CoordinatorLog, LeadershipLost, LogOffsets};
 
 /// An idle driver wakes up at least this often.
 const MAX_SLEEP: Duration = Duration::from_secs(60);
 
-/// How often a driver checks whether this broker is still cut off.
+/// How often a driver that is cut off checks whether its followers have answered.
 const CUT_OFF_RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The answer to a caller; errors are those of the log, and NOT_COORDINATOR.
@@ -77,8 +77,10 @@ pub(super) struct Driver<K: CoordinatorKind, L> {
     connections: NewestConnections,
     pending: PendingBatch<K::Record, DeliveryOf<K>>,
     uncommitted: VecDeque<Uncommitted<K>>,
-    /// The high watermark; `None` while this broker is cut off, since it may be out of date.
+    /// The high watermark, once it is known.
     high_watermark: Option<Offset>,
+    /// Set while another broker may lead, and have committed more: the time of the last check.
+    in_doubt_at: Option<Instant>,
     /// When the driver's task wakes up if nothing happens.
     wakes_at: Instant,
     /// Whether this broker no longer leads the partition.
@@ -89,6 +91,8 @@ pub(super) struct Driver<K: CoordinatorKind, L> {
 struct Uncommitted<K: CoordinatorKind> {
     /// The offset that the high watermark must reach.
     end: Offset,
+    /// If set, this broker must also prove that it still led at this moment.
+    in_doubt_at: Option<Instant>,
     deadline: Instant,
     deliveries: Vec<DeliveryOf<K>>,
 }
@@ -113,6 +117,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             pending: PendingBatch::default(),
             uncommitted: VecDeque::new(),
             high_watermark: None,
+            in_doubt_at: None,
             is_closed: false,
         }
     }
@@ -175,10 +180,10 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             let wait = deadline.get().saturating_sub(self.now().steady.get());
             now + Duration::from_millis(u64::try_from(wait).unwrap_or(0))
         });
-        let answers = match (self.uncommitted.front(), self.high_watermark) {
-            (Some(_), None) => now + CUT_OFF_RECHECK_INTERVAL,
-            (Some(first), Some(_)) => first.deadline,
-            (None, _) => longest,
+        let answers = match self.uncommitted.front() {
+            Some(first) if first.in_doubt_at.is_some() => now + CUT_OFF_RECHECK_INTERVAL,
+            Some(first) => first.deadline,
+            None => longest,
         };
         shard.min(longest).min(answers)
     }
@@ -245,7 +250,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
         let mut effects = self.shard.handle(input, self.now(), view);
         let deliveries = effects.take_deliveries();
         if effects.records.is_empty() {
-            return self.deliver_at(self.log_end, deliveries);
+            return self.deliver_at(self.log_end, self.in_doubt_at, deliveries);
         }
         if effects.producer.is_some() || !effects.atomic {
             self.flush();
@@ -319,7 +324,8 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
                     self.shard.replay(record, RecordOrigin { offset, producer });
                 }
                 self.log_end = end;
-                self.deliver_at(end, pending.deliveries);
+                // The commit of these records proves that no other broker leads.
+                self.deliver_at(end, None, pending.deliveries);
                 Ok(())
             }
             Err(failure) => {
@@ -341,9 +347,15 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
         }
     }
 
-    /// Delivers replies and work once the high watermark has reached `end`.
-    fn deliver_at(&mut self, end: Offset, mut deliveries: Vec<DeliveryOf<K>>) {
-        if self.high_watermark >= Some(end) {
+    /// Delivers replies and work once the high watermark has reached `end`, and this broker is known to
+    /// have led at `in_doubt_at`.
+    fn deliver_at(
+        &mut self,
+        end: Offset,
+        in_doubt_at: Option<Instant>,
+        mut deliveries: Vec<DeliveryOf<K>>,
+    ) {
+        if self.high_watermark >= Some(end) && in_doubt_at.is_none() {
             return deliveries.into_iter().for_each(|delivery| self.deliver(delivery));
         }
         for early in deliveries.extract_if(.., |delivery| K::skips_commit(delivery)) {
@@ -353,25 +365,29 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             return;
         }
         let deadline = self.clock.now() + self.options.commit_timeout;
-        self.uncommitted.push_back(Uncommitted { end, deadline, deliveries });
+        self.uncommitted.push_back(Uncommitted { end, in_doubt_at, deadline, deliveries });
     }
 
     /// Delivers what is committed. A caller that has waited too long gets REQUEST_TIMED_OUT; work
     /// waits on.
     pub(super) fn answer_committed(&mut self) -> Result<(), LeadershipLost> {
-        let offsets = self.log.offsets()?;
-        self.high_watermark = (!offsets.is_cut_off).then_some(offsets.high_watermark);
         let now = self.clock.now();
-        let high_watermark = self.high_watermark;
-        let is_due =
-            |first: &mut Uncommitted<K>| Some(first.end) <= high_watermark || first.deadline <= now;
+        let LogOffsets { high_watermark, led_alone_at, .. } = self.log.offsets()?;
+        self.high_watermark = Some(high_watermark);
+        self.in_doubt_at = (led_alone_at < Some(now)).then_some(now);
+        let is_committed = |first: &Uncommitted<K>| {
+            first.end <= high_watermark && first.in_doubt_at <= led_alone_at
+        };
+        let is_due = |first: &mut Uncommitted<K>| is_committed(first) || first.deadline <= now;
         while let Some(first) = self.uncommitted.pop_front_if(is_due) {
-            let committed = Some(first.end) <= high_watermark;
+            let committed = is_committed(&first);
             self.times.commits.observe(now + self.options.commit_timeout - first.deadline);
             for delivery in first.deliveries {
                 match delivery {
                     _ if committed => self.deliver(delivery),
-                    Delivery::Work(_) => self.deliver_at(self.log_end, vec![delivery]),
+                    Delivery::Work(_) => {
+                        self.deliver_at(self.log_end, self.in_doubt_at, vec![delivery])
+                    }
                     Delivery::Reply(to, _) => self.answer(to, Err(ErrorCode::RequestTimedOut)),
                 }
             }

@@ -10,6 +10,7 @@ use millrace_replication::{
     Acks, AppendFailure, FetchIsolation, ReadFailure, ReadRequest, Replica, Waiter,
 };
 use millrace_storage::{AppendError, Marker, ReadError};
+use tokio::time::Instant;
 
 /// The offsets of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,8 +21,8 @@ pub struct LogOffsets {
     pub log_end: Offset,
     /// All records below this offset are committed.
     pub high_watermark: Offset,
-    /// Whether this broker is cut off, so that another one may lead without its knowledge.
-    pub is_cut_off: bool,
+    /// The latest moment at which no other broker can have led. It is now, unless this broker is cut off.
+    pub led_alone_at: Option<Instant>,
 }
 
 /// This broker does not lead the partition in this epoch, or its disk has failed.
@@ -108,7 +109,7 @@ impl ReplicaLog {
             log_start: view.log_start,
             log_end: view.log_end,
             high_watermark: view.high_watermark,
-            is_cut_off: self.replica.is_cut_off(),
+            led_alone_at: self.replica.led_alone_at(),
         })
     }
 }

@@ -128,6 +128,7 @@ async fn a_request_can_be_decided_in_the_callers_task() {
     assert_eq!(read.try_recv().unwrap(), Ok(5));
     // The caller does not wait for the task to notice.
     log.cut_off(true);
+    tokio::time::advance(Duration::from_millis(1)).await;
     assert!(matches!(running.run_inline(SumRequest::Get(1)), InlineResult::Pending(_)));
     log.cut_off(false);
     log.fail_next(AppendFailure::Offline);
@@ -250,12 +251,28 @@ async fn a_broker_that_is_cut_off_answers_nothing() {
     let running = start(&log);
     assert_eq!(running.ask(add(1, 5)).await, Ok(5));
     log.cut_off(true);
+    tokio::time::advance(Duration::from_millis(1)).await;
     let late = running.ask(SumRequest::Get(1)).await;
     assert_eq!(late, Err(ErrorCode::RequestTimedOut));
     let mut read = running.send(SumRequest::Get(1));
     settle().await;
     assert!(read.try_recv().is_err());
     log.cut_off(false);
+    assert_eq!(read.await.unwrap(), Ok(5));
+}
+
+/// Followers confirm a leader while no controller does.
+#[tokio::test(start_paused = true)]
+async fn without_a_controller_a_read_waits_for_a_later_confirmation() {
+    let log = FakeLog::leading();
+    let running = start(&log);
+    log.cut_off(true);
+    tokio::time::advance(Duration::from_millis(1)).await;
+    assert_eq!(running.ask(add(1, 5)).await, Ok(5), "its commit is the proof");
+    let mut read = running.send(SumRequest::Get(1));
+    settle().await;
+    assert!(read.try_recv().is_err());
+    log.cut_off(true);
     assert_eq!(read.await.unwrap(), Ok(5));
 }
 

@@ -11,6 +11,7 @@ use millrace_protocol::batch::{
 use millrace_replication::AppendFailure;
 use millrace_storage::{AppendError, Marker};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::log::{CoordinatorLog, LeadershipLost, LogOffsets, LogReadError};
 
@@ -26,7 +27,7 @@ struct State {
     log_end: Offset,
     high_watermark: Offset,
     holds: bool,
-    cut_off: bool,
+    cut_off_at: Option<Instant>,
     role: Role,
     failure: Option<AppendFailure>,
     limit: usize,
@@ -47,7 +48,7 @@ impl FakeLog {
                 log_end: Offset(0),
                 high_watermark: Offset(0),
                 holds: false,
-                cut_off: false,
+                cut_off_at: None,
                 role: Role::Leading,
                 failure: None,
                 limit: 1_000_000,
@@ -76,9 +77,9 @@ impl FakeLog {
         self.change(|state| state.high_watermark = Offset(to));
     }
 
-    /// Cuts the broker off, or ends that, without a notification, as in reality.
+    /// Cuts the broker off from now on, or ends that, without a notification, as in reality.
     pub fn cut_off(&self, cut_off: bool) {
-        self.state().cut_off = cut_off;
+        self.state().cut_off_at = cut_off.then(Instant::now);
     }
 
     pub fn lose(&self) {
@@ -169,7 +170,7 @@ impl CoordinatorLog for Arc<FakeLog> {
                 log_start: Offset(0),
                 log_end: state.log_end,
                 high_watermark: state.high_watermark,
-                is_cut_off: state.cut_off,
+                led_alone_at: Some(state.cut_off_at.unwrap_or_else(Instant::now)),
             }),
             _ => Err(LeadershipLost),
         }

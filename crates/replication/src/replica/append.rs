@@ -157,14 +157,27 @@ impl Replica {
         self.may_have_successor(&self.lock())
     }
 
+    /// The latest moment at which no other broker can have led; `None` if none is known. While this broker's
+    /// metadata is fresh, that is now.
+    pub fn led_alone_at(&self) -> Option<Instant> {
+        let inner = self.lock();
+        let now = self.shared.host.clock.now();
+        if self.contact_lost(&inner, None) { self.followed_by_all_at(&inner) } else { Some(now) }
+    }
+
+    /// When the newest message was sent that all other ISR members have answered.
+    fn followed_by_all_at(&self, inner: &LockedReplica) -> Option<Instant> {
+        let others = inner.core.others_in_sync();
+        let followed = others.map(|id| inner.confirmed_at(id)).min().flatten();
+        // Answers on a stream rule out a fence, but not the election that a missing image may hold.
+        followed.filter(|_| !self.shared.link.lags_behind())
+    }
+
     fn may_have_successor(&self, inner: &LockedReplica) -> bool {
         if !self.contact_lost(inner, None) {
             return false;
         }
-        let others = inner.core.others_in_sync();
-        let followed = others.map(|id| inner.confirmed_at(id)).min().flatten();
-        // Answers on a stream rule out a fence, but not the election that a missing image may hold.
-        self.contact_lost(inner, followed) || self.shared.link.lags_behind()
+        self.contact_lost(inner, self.followed_by_all_at(inner))
     }
 
     /// Whether for a session this broker's metadata was stale, and no other ISR member answered.
