@@ -14,7 +14,7 @@ use millrace_model::{Offset, Timestamp, TopicId, TopicName};
 
 use crate::error::StorageError;
 use crate::files::{Folder, NamedFile};
-use crate::names::{self, PARTITION_METADATA, STRAY_DIRECTORY};
+use crate::names::{self, STRAY_DIRECTORY};
 use crate::{text_files, trash};
 
 /// The file that holds a [`StrayLabel`].
@@ -134,10 +134,9 @@ impl Stray {
     fn read(disk: &dyn Disk, path: PathBuf) -> Option<Stray> {
         let name = path.file_name()?.to_str()?.strip_suffix(STRAY_DIRECTORY)?;
         let (topic, index) = names::parse_partition(name.rsplit_once('.')?.0)?;
-        let text = |name| text_files::read_identity(disk, &path.join(name)).ok().flatten();
-        let identity = text(PARTITION_METADATA);
-        let topic_id = identity.and_then(|text| text_files::decode_partition_metadata(&text).ok());
-        let label = text(LABEL).and_then(|text| StrayLabel::decode(&text));
+        let topic_id = text_files::topic_of_folder(disk, &path).ok().flatten();
+        let label = text_files::read_identity(disk, &path.join(LABEL)).ok().flatten();
+        let label = label.and_then(|text| StrayLabel::decode(&text));
         Some(Stray { path, topic, index, topic_id, label })
     }
 }

@@ -23,7 +23,8 @@ use millrace_model::{BrokerEpoch, LeaderEpoch, Offset, PartitionId, TopicId, Top
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::files::{Folder, read_whole};
 use crate::names::{
-    CLEANED, HIGH_WATERMARKS, LOG_STARTS, LOG_STARTS_COPY, LogName, RECOVERY_POINTS,
+    CLEANED, HIGH_WATERMARKS, LOG_STARTS, LOG_STARTS_COPY, LogName, PARTITION_METADATA,
+    RECOVERY_POINTS,
 };
 
 /// Largest checkpoint that is read: some 250,000 partitions with names of ordinary length.
@@ -337,7 +338,7 @@ pub(crate) fn decode_identity_of(index: i32, text: &str) -> Result<TopicId, Stri
     Ok(topic)
 }
 
-pub(crate) fn decode_partition_metadata(text: &str) -> Result<TopicId, String> {
+fn decode_partition_metadata(text: &str) -> Result<TopicId, String> {
     let mut lines = verify_text(text)?.lines();
     match lines.next() {
         Some("version: 0") => {}
@@ -373,6 +374,19 @@ pub(crate) fn read_text(
 
 pub(crate) fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<String>, StorageError> {
     read_text(disk, path, MAX_IDENTITY_BYTES)
+}
+
+/// The topic that a partition's folder names; `None` if its identity is missing or damaged. Only a failure of
+/// the disk is an error.
+pub(crate) fn topic_of_folder(
+    disk: &dyn Disk,
+    folder: &Path,
+) -> Result<Option<TopicId>, StorageError> {
+    let text = match read_identity(disk, &folder.join(PARTITION_METADATA)) {
+        Err(error) if error.is_disk_failure() => return Err(error),
+        read => read.ok().flatten(),
+    };
+    Ok(text.and_then(|text| decode_partition_metadata(&text).ok()))
 }
 
 pub(crate) fn replace(disk: &dyn Disk, path: &Path, text: String) -> Result<(), StorageError> {

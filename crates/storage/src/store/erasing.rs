@@ -11,7 +11,7 @@ use crate::directory::Directory;
 use crate::erasures::{ErasureRule, ErasureStage, Task};
 use crate::error::{IoContext, StorageError};
 use crate::log::Log;
-use crate::names::{self, FUTURE_DIRECTORY, PARTITION_METADATA};
+use crate::names::{self, FUTURE_DIRECTORY};
 use crate::text_files;
 
 impl Store {
@@ -108,9 +108,7 @@ impl StoreInner {
                 }
                 return Err(StorageError::Busy);
             }
-            let identity = text_files::read_identity(disk, &path.join(PARTITION_METADATA));
-            let identity = identity.ok().flatten();
-            let id = identity.and_then(|text| text_files::decode_partition_metadata(&text).ok());
+            let id = text_files::topic_of_folder(disk, &path).ok().flatten();
             // The folder may be that of a former topic of the same name.
             if id.is_none_or(|id| topics.iter().any(|(erased, _)| *erased == id)) {
                 directory.strays.remove(disk, &path)?;

@@ -14,7 +14,7 @@ use super::open::PartitionDirectory;
 use crate::directory::Directory;
 use crate::error::StorageError;
 use crate::log::Log;
-use crate::names::{self, PARTITION_METADATA, STRAY_DIRECTORY};
+use crate::names::{self, STRAY_DIRECTORY};
 use crate::table::{Row, RowState};
 use crate::text_files::{self, LogCheckpoint};
 
@@ -113,13 +113,8 @@ pub(super) fn is_of_another_topic(
     row: &Row,
 ) -> Result<bool, StorageError> {
     let folder = directory.path.join(names::partition(&row.topic, id.index));
-    let disk = directory.context.host.disk.as_ref();
-    let text = match text_files::read_identity(disk, &folder.join(PARTITION_METADATA)) {
-        Err(error) if error.is_disk_failure() => return Err(error),
-        // Recovery reports an identity that cannot be read.
-        read => read.ok().flatten(),
-    };
-    let topic = text.and_then(|text| text_files::decode_partition_metadata(&text).ok());
+    // Recovery reports an identity that cannot be read.
+    let topic = text_files::topic_of_folder(directory.context.host.disk.as_ref(), &folder)?;
     Ok(topic.is_some_and(|topic| topic != id.topic))
 }
 

@@ -11,7 +11,7 @@ use super::open::PartitionDirectory;
 use super::{OpenDirectory, Store, StoreInner};
 use crate::directory::Closed;
 use crate::error::{FailedLog, OpenFailure, StorageError};
-use crate::names::{self, LogName, PARTITION_METADATA};
+use crate::names::{self, LogName};
 use crate::text_files;
 
 impl Store {
@@ -37,8 +37,7 @@ impl StoreInner {
         let is_kept = directory.kept.lock().contains_key(name);
         let is_known = is_kept
             || directory.log_named(name).is_some()
-            || self.is_log_or_row(&path, name.1)
-            || !self.leaving.lock().is_empty();
+            || self.is_held_or_leaving(&path, name.1);
         if is_known || !disk.exists(&path) {
             return Ok(());
         }
@@ -51,13 +50,15 @@ impl StoreInner {
         self.open_found_folder(open, name.clone())
     }
 
-    /// Whether the identity in `folder` names a partition that has a log or a row.
-    fn is_log_or_row(&self, folder: &Path, index: i32) -> bool {
-        let identity = folder.join(PARTITION_METADATA);
-        let text = text_files::read_identity(self.context.host.disk.as_ref(), &identity);
-        let topic =
-            text.ok().flatten().and_then(|text| text_files::decode_partition_metadata(&text).ok());
-        topic.is_some_and(|topic| !matches!(self.find(PartitionId { topic, index }), (None, None)))
+    /// Whether the partition in `folder` has a log or a row, or is leaving. A folder without an identity may
+    /// be that of any leaving log with this index.
+    fn is_held_or_leaving(&self, folder: &Path, index: i32) -> bool {
+        let disk = self.context.host.disk.as_ref();
+        let Ok(Some(topic)) = text_files::topic_of_folder(disk, folder) else {
+            return self.leaving.lock().keys().any(|id| id.index == index);
+        };
+        let id = PartitionId { topic, index };
+        !matches!(self.find(id), (None, None)) || self.leaving.lock().contains_key(&id)
     }
 
     /// Opens a folder that its directory keeps as damaged. If that fails, the folder counts as unusable.
