@@ -100,10 +100,6 @@ pub trait LogView {
     fn matched(&self) -> Option<Matched> {
         None
     }
-    /// Compaction may have dropped tombstones and transaction markers before this offset.
-    fn dropped_end(&self) -> Offset {
-        Offset::ZERO
-    }
     /// Whether it has got all its records within `delete.retention.ms`.
     fn is_fresh_copy(&self) -> bool {
         false

@@ -488,7 +488,6 @@ mod tests {
             log_start: Offset::ZERO,
             log_end: Offset::ZERO,
             last_epoch: LeaderEpoch::NONE,
-            may_be_outdated: false,
         })
     }
 

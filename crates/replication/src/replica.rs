@@ -144,10 +144,6 @@ impl LogView for LogRef<'_> {
         self.log.is_some_and(|log| log.is_fresh_copy())
     }
 
-    fn dropped_end(&self) -> Offset {
-        self.log.map_or(Offset::ZERO, |log| log.dropped_end())
-    }
-
     fn damaged_from(&self) -> Option<Offset> {
         self.log.and_then(|log| log.damaged_from())
     }

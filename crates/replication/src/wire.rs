@@ -43,7 +43,6 @@ pub(crate) fn from_join(id: PartitionId, join: &Join) -> proto::Join {
         log_start: join.log_start.0,
         log_end: join.log_end.0,
         last_epoch: join.last_epoch.0,
-        may_be_outdated: join.may_be_outdated,
     }
 }
 
@@ -54,7 +53,6 @@ pub(crate) fn to_join(join: &proto::Join, stream: StreamId, broker_epoch: Broker
         log_start: Offset(join.log_start),
         log_end: Offset(join.log_end),
         last_epoch: LeaderEpoch(join.last_epoch),
-        may_be_outdated: join.may_be_outdated,
     }
 }
 
@@ -143,7 +141,6 @@ pub(crate) fn from_truncate(
         end: truncate.end.0,
         log_start: truncate.log_start.0,
         is_tiered: truncate.is_tiered,
-        is_outdated: truncate.is_outdated,
         leader: truncate.leader.map(|leader| proto::LeaderLog {
             log_end: leader.log_end.0,
             last_epoch: leader.last_epoch.0,
@@ -164,7 +161,6 @@ pub(crate) fn to_truncate(truncate: &proto::Truncate) -> Truncate {
         end: Offset(truncate.end),
         log_start: Offset(truncate.log_start),
         is_tiered: truncate.is_tiered,
-        is_outdated: truncate.is_outdated,
         leader: truncate.leader.map(|leader| LeaderLog {
             log_end: Offset(leader.log_end),
             last_epoch: LeaderEpoch(leader.last_epoch),

@@ -64,9 +64,9 @@ pub struct LogSettings {
     pub max_compaction_lag_ms: i64,
     /// `delete.retention.ms`: how long tombstones and markers stay after compaction.
     pub delete_retention_ms: i64,
-    /// Compaction removes no transaction marker. Set while a replica is out of sync: it may hold
-    /// records of a transaction, and would never learn the outcome.
-    pub keeps_markers: bool,
+    /// Compaction keeps tombstones and transaction markers beyond `delete.retention.ms`. Set while a
+    /// replica is out of sync: it may hold records that they delete or decide.
+    pub keeps_expired: bool,
     /// Appends may use half of the directory's reserve of free space. Set for the topics of
     /// coordinators: consumers must be able to commit what they have read.
     pub uses_reserve: bool,
@@ -198,7 +198,7 @@ impl Default for LogSettings {
             min_cleanable_ppm: 500_000,
             min_compaction_lag_ms: 0,
             max_compaction_lag_ms: i64::MAX,
-            keeps_markers: false,
+            keeps_expired: false,
             uses_reserve: false,
             delete_retention_ms: 86_400_000,
             file_delete_delay_ms: 60_000,

@@ -576,6 +576,31 @@ fn compaction_waits_while_a_record_exceeds_the_limit_of_decompression() {
 }
 
 #[test]
+fn tombstones_stay_while_a_replica_is_out_of_sync() {
+    simulate(async {
+        let random = Random::from_seed(3);
+        let machine = Machine::start(&SimDisk::new(3), |_| {}).await.unwrap();
+        let mut model = Model::new();
+        machine.fill(&random, 60, &mut model).await;
+        let before = machine.read().await.unwrap();
+        let newest = before.iter().rfind(|entry| entry.value.is_none()).unwrap().offset;
+        for keeps_expired in [true, false] {
+            machine.log.reconfigure(LogSettings {
+                delete_retention_ms: 0,
+                keeps_expired,
+                ..compact()
+            });
+            for _ in 0..3 {
+                machine.fill(&random, 20, &mut model).await;
+                pass(3_000).await;
+            }
+            assert_eq!(machine.log.dropped_end() > Offset(newest), !keeps_expired);
+            assert_eq!(machine.log.dropped_end() == Offset::ZERO, keeps_expired);
+        }
+    });
+}
+
+#[test]
 fn a_log_remembers_how_far_it_has_dropped_tombstones() {
     simulate(async {
         let random = Random::from_seed(3);

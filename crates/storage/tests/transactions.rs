@@ -373,8 +373,8 @@ fn an_intact_index_is_used_and_none_is_made_from_damaged_batches() {
 fn markers_stay_while_a_replica_is_out_of_sync() {
     simulate(async {
         let machine = Machine::start(&SimDisk::new(1), settings(true)).await;
-        for keeps_markers in [true, false] {
-            machine.log.reconfigure(LogSettings { keeps_markers, ..settings(true) });
+        for keeps_expired in [true, false] {
+            machine.log.reconfigure(LogSettings { keeps_expired, ..settings(true) });
             for _ in 0..20 {
                 machine.write(1, 0);
                 machine.end(1, false);
@@ -382,7 +382,7 @@ fn markers_stay_while_a_replica_is_out_of_sync() {
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
             let (records, markers) = machine.consume(Offset(0)).await.unwrap();
-            assert_eq!((records.len(), markers.contains(&1)), (0, keeps_markers));
+            assert_eq!((records.len(), markers.contains(&1)), (0, keeps_expired));
         }
     });
 }

@@ -40,15 +40,17 @@ pub(crate) struct Follower {
     pub(crate) joined: bool,
     /// Whether the leader's high watermark was beyond this log in its last message.
     pub(crate) is_behind: bool,
-    /// Whether the follower has begun to copy the whole log in this leader epoch (rule 32).
-    pub(crate) has_copied_anew: bool,
+    /// The tombstones and markers that the leader has dropped before this offset concern no record of this
+    /// log (rule 32).
+    pub(crate) harmless_drops_end: Offset,
     pub(crate) stage: Stage,
 }
 
 impl Follower {
     /// A follower without a stream.
     pub(super) fn new(image: Following, joined: bool) -> Follower {
-        Follower { image, joined, is_behind: false, has_copied_anew: false, stage: Stage::Detached }
+        let harmless_drops_end = Offset::ZERO;
+        Follower { image, joined, is_behind: false, harmless_drops_end, stage: Stage::Detached }
     }
 }
 
@@ -185,11 +187,7 @@ impl Core {
         let LogBounds { log_start, log_end, .. } = self.bounds;
         self.set_stage(Stage::Joining { stream, acked });
         let header = MessageHeader { stream, broker_epoch, epoch, round: self.rounds };
-        let has_copied_anew =
-            matches!(&self.state, RoleState::Follower(own) if own.has_copied_anew);
-        let may_be_outdated = acked.is_none() && !has_copied_anew && !log.is_fresh_copy();
-        let last_epoch = log.last_epoch();
-        let join = Join { header, log_start, log_end, last_epoch, may_be_outdated };
+        let join = Join { header, log_start, log_end, last_epoch: log.last_epoch() };
         fx.to_leader = Some((leader, MessageToLeader::Join(join)));
     }
 
@@ -333,12 +331,6 @@ impl Core {
             // The leader counts on this log, so only a new leadership can settle the contradiction.
             fx.refused_cut = Some((keeps, acked));
             self.claim_leadership(fx);
-        } else if joining && truncate.is_outdated {
-            if let RoleState::Follower(follower) = &mut self.state {
-                follower.has_copied_anew = true;
-            }
-            self.start_job(Job::CopyAnew(keeps), fx);
-            self.set_stage(Stage::Truncating { stream });
         } else if joining && self.has_better_log(&truncate, common, log) {
             self.claim_leadership(fx);
         } else if joining {
@@ -455,7 +447,6 @@ mod tests {
             log_start: Offset::ZERO,
             log_end: Offset::ZERO,
             last_epoch: LeaderEpoch::NONE,
-            may_be_outdated: false,
         };
         core.join(BrokerId(2), join, &Empty, &mut fx);
         let Some((to, MessageToFollower::Refusal(stream, _))) = fx.to_follower else {

@@ -195,7 +195,6 @@ impl Core {
         let is_admitted = image.is_some_and(|image| image.admits(from));
         let is_unverified = image.is_some_and(|image| image.is_unverified);
         let later_start = self.later_start_of(&join);
-        let copy_anew = self.order_to_copy_anew(&join, log);
         let Some(follower) = self.state.progress(epoch, from).filter(|_| is_admitted) else {
             return self.refuse(from, stream, RefusalReason::WrongEpoch, fx);
         };
@@ -210,7 +209,7 @@ impl Core {
         }
         follower.queued = false;
         follower.advance_queued = false;
-        if let Some(truncate) = find_divergence(&join, log, self.tier.as_deref()).or(copy_anew) {
+        if let Some(truncate) = find_divergence(&join, log, self.tier.as_deref()) {
             follower.state = LogMatch::Diverged;
             let leader = Some(self.describe_log(log, is_unverified));
             let truncate = Truncate { leader, ..truncate };
@@ -483,7 +482,6 @@ mod tests {
             log_start: Offset::ZERO,
             log_end: Offset::ZERO,
             last_epoch: LeaderEpoch::NONE,
-            may_be_outdated: false,
         };
         core.join(FOLLOWER, join, &log, &mut fx);
         acknowledge(&mut core, 0);
@@ -518,13 +516,8 @@ mod tests {
         let stream = StreamId(7);
         let broker_epoch = BrokerEpoch(12);
         let header = MessageHeader { stream, broker_epoch, epoch: LeaderEpoch(3), round: 2 };
-        let join = Join {
-            header,
-            log_start: Offset::ZERO,
-            log_end: Offset(2),
-            last_epoch: header.epoch,
-            may_be_outdated: false,
-        };
+        let join =
+            Join { header, log_start: Offset::ZERO, log_end: Offset(2), last_epoch: header.epoch };
         core.join(FOLLOWER, join, &Records(3), &mut Effects::default());
         assert!(core.has_acknowledged_all_sent(FOLLOWER));
         core.sent(FOLLOWER, header, Offset(3));

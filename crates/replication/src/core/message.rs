@@ -48,8 +48,6 @@ pub struct Join {
     pub log_end: Offset,
     /// The epoch of its last record; `LeaderEpoch::NONE` if it has none.
     pub last_epoch: LeaderEpoch,
-    /// Whether its log may be older than the leader's compaction (rule 32).
-    pub may_be_outdated: bool,
 }
 
 /// Follower: "below this offset, my log equals yours and is durable."
@@ -88,8 +86,6 @@ pub struct Truncate {
     pub log_start: Offset,
     /// Whether the tier has records, and reaches `log_start`.
     pub is_tiered: bool,
-    /// Whether the logs agree, and the follower's is only older than the leader's compaction (rule 32).
-    pub is_outdated: bool,
     /// The leader's own log; `None` if its release does not tell.
     pub leader: Option<LeaderLog>,
 }
@@ -102,7 +98,6 @@ impl Truncate {
             end: log_start,
             log_start,
             is_tiered: false,
-            is_outdated: false,
             leader: None,
         }
     }

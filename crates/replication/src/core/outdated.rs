@@ -3,18 +3,40 @@
 //! Compaction drops a tombstone or a transaction marker some time after the records that it has deleted or
 //! aborted. A follower that still has those records, and ends before the tombstone, would keep them for ever.
 
-use super::message::{Join, Truncate};
-use super::{Core, LogView};
+use millrace_model::Offset;
+
+use super::{Core, Effects, Job, LogView, RoleState};
 
 impl Core {
-    /// The order to copy the whole log, if the follower can have missed a tombstone or a marker. Those
-    /// were committed, so no healthy member of ISR or ELR gets that order, whatever this leader's state is.
-    pub(super) fn order_to_copy_anew(&self, join: &Join, log: &dyn LogView) -> Option<Truncate> {
-        let log_start = log.bounds().log_start;
-        let has_records = join.log_end > log_start.max(join.log_start);
-        let may_have_missed =
-            join.may_be_outdated && has_records && join.log_end < log.dropped_end();
-        (may_have_missed && self.view.verifies_replicas && self.tier.is_none())
-            .then(|| Truncate { is_outdated: true, ..Truncate::restart_at(log_start) })
+    /// Whether the batches of an accepted message may lack a tombstone or a marker that this log needs. The
+    /// caller must drop them then, and the follower copies the whole log from `leader_start` on.
+    ///
+    /// The leader has dropped none behind `dropped_end`. All before it is committed, so no healthy member of
+    /// ISR or ELR ends before it.
+    pub fn starts_copy_if_outdated(
+        &mut self,
+        leader_start: Offset,
+        dropped_end: Offset,
+        log: &dyn LogView,
+        fx: &mut Effects,
+    ) -> bool {
+        let RoleState::Follower(follower) = &mut self.state else {
+            return false;
+        };
+        let log_start = self.bounds.log_start.max(leader_start);
+        let log_end = self.bounds.log_end;
+        if dropped_end <= log_end.max(follower.harmless_drops_end) {
+            return false;
+        }
+        if log_end <= log_start || log.is_fresh_copy() {
+            follower.harmless_drops_end = dropped_end;
+            return false;
+        }
+        if !self.view.verifies_replicas || self.tier.is_some() {
+            return false;
+        }
+        self.start_job(Job::CopyAnew(log_start), fx);
+        self.join_after_job();
+        true
     }
 }

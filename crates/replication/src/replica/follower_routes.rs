@@ -364,13 +364,7 @@ mod tests {
         let header =
             MessageHeader { stream: by.id, broker_epoch: BROKER_EPOCH, epoch: EPOCH, round };
         let last_epoch = LeaderEpoch::NONE;
-        let join = Join {
-            header,
-            log_start: Offset::ZERO,
-            log_end: Offset::ZERO,
-            last_epoch,
-            may_be_outdated: false,
-        };
+        let join = Join { header, log_start: Offset::ZERO, log_end: Offset::ZERO, last_epoch };
         replica.handle_join(by, join, &mut Actions::default());
     }
 

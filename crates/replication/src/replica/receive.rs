@@ -113,7 +113,9 @@ impl Replica {
                 return;
             }
             if let Some(Batches { base, parts: batches, dropped_end }) = batches {
-                if !inner.core.may_append(base, fx) {
+                if !inner.core.may_append(base, fx)
+                    || inner.core.starts_copy_if_outdated(offsets.log_start, dropped_end, log, fx)
+                {
                     return;
                 }
                 if dropped_end > base {

@@ -26,7 +26,7 @@ pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
     let limit = |limits: TierLimits| if is_tiered { limits.local } else { limits.total };
     LogSettings {
         tier: None,
-        keeps_markers: false,
+        keeps_expired: false,
         uses_reserve: false,
         segment_bytes: internal.unwrap_or_else(|| topic::get(settings, own, topic::SEGMENT_BYTES)),
         segment_ms: topic::get(settings, own, topic::SEGMENT_MS),

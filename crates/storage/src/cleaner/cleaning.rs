@@ -356,7 +356,7 @@ impl Cleaning {
         self.transactions =
             self.outcomes.as_ref().map(CleanedTransactions::new).unwrap_or_default();
         let rules = Rules {
-            keeps_markers: settings.keeps_markers,
+            keeps_expired: settings.keeps_expired,
             now: self.now,
             delete_retention_ms: settings.delete_retention_ms,
             upper: self.range.upper,
@@ -386,7 +386,7 @@ impl Cleaning {
         let walked = self.walk(source, (self.at, limit), |this, bytes, header| {
             let kept = filter::filter(bytes, header, &this.map, &mut this.transactions, rules);
             let kept = kept.map_err(|why| this.damaged(header, &why))?;
-            if kept != FilterResult::Whole && rules.has_expired(header) {
+            if kept != FilterResult::Whole && rules.may_drop_expired(header) {
                 output.dropped_end = header.next_offset();
             }
             match kept {

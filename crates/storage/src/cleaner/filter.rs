@@ -22,8 +22,8 @@ pub(crate) struct Rules {
     /// The end of the range. The batch before it is kept, at least empty.
     pub(crate) upper: Offset,
     pub(crate) last_records: LastProducerBatches,
-    /// See [`crate::LogSettings::keeps_markers`].
-    pub(crate) keeps_markers: bool,
+    /// See [`crate::LogSettings::keeps_expired`].
+    pub(crate) keeps_expired: bool,
 }
 
 /// What remains of a batch.
@@ -62,8 +62,7 @@ pub(crate) fn filter(
     if Planted::MarkerCleanedEarly.is_here() {
         is_deletable |= is_control;
     }
-    let expired = rules.has_expired(header);
-    let drop_records = is_deletable && (!is_control || (expired && !rules.keeps_markers));
+    let drop_records = is_deletable && (!is_control || rules.may_drop_expired(header));
     let keep_empty = rules.is_last_of_producer(header) || header.next_offset() == rules.upper;
     if drop_records && !keep_empty {
         return Ok(FilterResult::Nothing);
@@ -97,9 +96,9 @@ pub(crate) fn filter(
 }
 
 impl Rules {
-    /// Whether the tombstones or the marker of a batch have been kept for `delete.retention.ms`.
-    pub(crate) fn has_expired(&self, header: &Header) -> bool {
-        header.delete_horizon().is_some_and(|at| at <= self.now)
+    /// Whether the tombstones or the marker of a batch have been kept long enough.
+    pub(crate) fn may_drop_expired(&self, header: &Header) -> bool {
+        !self.keeps_expired && header.delete_horizon().is_some_and(|at| at <= self.now)
     }
 
     fn is_last_of_producer(&self, header: &Header) -> bool {
@@ -119,7 +118,6 @@ impl Rules {
         }
         let Some(key) = record.key else { return false };
         let is_newest = map.get(key).is_none_or(|newest| record.offset >= newest);
-        let in_time = header.delete_horizon().is_none_or(|at| self.now < at);
-        is_newest && (record.value.is_some() || in_time)
+        is_newest && (record.value.is_some() || !self.may_drop_expired(header))
     }
 }

@@ -90,13 +90,7 @@ fn answer(own: &Records, tier: Tier, follower: &Records) -> Option<Truncate> {
     let header =
         MessageHeader { stream: StreamId(1), broker_epoch: BrokerEpoch(7), epoch: EPOCH, round: 1 };
     let LogBounds { log_start, log_end, .. } = follower.bounds();
-    let join = Join {
-        header,
-        log_start,
-        log_end,
-        last_epoch: follower.last_epoch(),
-        may_be_outdated: false,
-    };
+    let join = Join { header, log_start, log_end, last_epoch: follower.last_epoch() };
     core.join(PEER, join, own, &mut fx);
     fx.to_follower.map(|(_, message)| match message {
         MessageToFollower::Truncate(_, truncate) => truncate,

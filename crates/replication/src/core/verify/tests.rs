@@ -22,7 +22,6 @@ struct Records {
     epochs: &'static [i32],
     high_watermark: i64,
     matched: Option<Matched>,
-    dropped_end: i64,
     is_fresh_copy: bool,
     damaged_from: Option<Offset>,
 }
@@ -48,10 +47,6 @@ impl LogView for Records {
 
     fn matched(&self) -> Option<Matched> {
         self.matched
-    }
-
-    fn dropped_end(&self) -> Offset {
-        Offset(self.dropped_end)
     }
 
     fn damaged_from(&self) -> Option<Offset> {
@@ -217,19 +212,39 @@ fn ack(durable_end: i64, log_start: i64) -> Ack {
     }
 }
 
+/// The job of a follower whose leader says `dropped_end` with its next batches.
+fn job_before_append(core: &mut Core, log: &Records, dropped_end: i64) -> Option<Job> {
+    let mut fx = Effects::default();
+    let copies = core.starts_copy_if_outdated(Offset::ZERO, Offset(dropped_end), log, &mut fx);
+    assert_eq!(copies, fx.job.is_some());
+    fx.job
+}
+
+const COPY_ANEW: Option<Job> = Some(Job::CopyAnew(Offset::ZERO));
+
 #[test]
 fn a_follower_that_ends_before_a_dropped_tombstone_copies_the_log_anew() {
-    let compacted = Records { dropped_end: 3, ..records(&[5, 5, 5, 5], 4) };
-    let job = |log: Records| meet(leader(&compacted, &[LEADER], false).0, &compacted, &log).job;
+    let job = |log: Records| job_before_append(&mut follower(&log).0, &log, 3);
     let old = records(&[5, 5], 2);
-    assert_eq!(job(old), Some(Job::CopyAnew(Offset::ZERO)));
+    assert_eq!(job(old), COPY_ANEW);
     assert_eq!(job(records(&[5, 5, 5], 3)), None);
     assert_eq!(job(records(&[], 0)), None);
     assert_eq!(job(Records { is_fresh_copy: true, ..old }), None);
-    // After a crash, the leader is unverified and has an old high watermark.
-    let crashed = Records { high_watermark: 0, ..compacted };
-    let fx = meet(leader(&crashed, &[LEADER], true).0, &crashed, &old);
-    assert_eq!(fx.job, Some(Job::CopyAnew(Offset::ZERO)));
+}
+
+#[test]
+fn a_slow_copy_begins_anew_only_if_the_leader_drops_more_meanwhile() {
+    let empty = records(&[], 0);
+    let (mut core, _) = follower(&empty);
+    assert_eq!(job_before_append(&mut core, &empty, 7), None);
+    let begun = records(&[5, 5], 2);
+    let offsets = LeaderOffsets { high_watermark: Offset(9), log_start: Offset::ZERO };
+    core.followed(offsets, &begun, &mut Effects::default());
+    assert_eq!(job_before_append(&mut core, &begun, 7), None);
+    assert_eq!(job_before_append(&mut core, &begun, 8), COPY_ANEW);
+    let mut fx = Effects::default();
+    core.job_done(Job::CopyAnew(Offset::ZERO), &empty, NOW, &mut fx);
+    assert!(matches!(fx.to_leader, Some((LEADER, MessageToLeader::Join(_)))), "{fx:?}");
 }
 
 #[test]

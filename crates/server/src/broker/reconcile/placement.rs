@@ -105,7 +105,7 @@ impl Placement for ImagePlacement {
         let own =
             millrace_config::topic::overrides(&self.settings.config.settings, topic.as_str(), own);
         let mut settings = self.settings.of(&own);
-        settings.keeps_markers = partition.isr.len() < partition.replicas.len();
+        settings.keeps_expired = partition.isr.len() < partition.replicas.len();
         settings.tier = self.image.tier(id).map(Arc::new);
         settings.uses_reserve = is_internal(topic.as_str());
         if self.image.configured_durability(topic) == Durability::Fsync {
