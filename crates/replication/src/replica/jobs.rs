@@ -225,7 +225,7 @@ impl Replica {
     /// From which offset on a job drops records that no recorded decision has deleted, and why.
     fn first_to_keep(&self, log: &Log, job: Job) -> Option<(Offset, StrayReason)> {
         let bounds = log.bounds();
-        let damaged = log.damaged_from().map(|damaged| damaged.max(bounds.log_start));
+        let damaged = log.first_damaged_segment().map(|damaged| damaged.max(bounds.log_start));
         let from = match job {
             Job::Cut(to) if damaged == Some(to) => return Some((to, StrayReason::Repaired)),
             Job::CopyAnew(_) => return Some((bounds.log_start, StrayReason::Repaired)),
