@@ -506,12 +506,7 @@ impl LogLoader<'_> {
         state.epochs = epochs;
         state.end_mark = self.end_mark;
         state.gaps_end = self.end_mark.map_or(end, |mark| mark.gaps_end.min(end));
-        state.matched_mark = self.marks.matched;
-        state.matched = state.matched_mark;
-        state.dropped_mark = self.marks.dropped_end.map(|dropped| dropped.0);
-        state.dropped_end = state.dropped_mark.or(self.cleaned).map(|dropped| dropped.min(end));
-        state.compacted_mark = self.marks.compacted_end.map(|compacted| compacted.0);
-        state.compacted_end = state.compacted_mark.map(|compacted| compacted.min(end));
+        self.marks.copy_numbers_to(&mut state);
         state.damages = damages;
         if needs_end_mark {
             state.end_mark = self.make_end_mark(EndMark::of(&state))?;

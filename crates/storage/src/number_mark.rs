@@ -1,8 +1,8 @@
 //! Marks that hold a few numbers in the name of an empty file.
 //!
 //! Their names end in `.deleted`, so Kafka and older releases remove them when they open the log. A mark that
-//! exists is therefore current. The names also have a checksum of the partition's id, so a mark of another
-//! partition is a leftover.
+//! exists is therefore current. The names also have a checksum of the partition's id and of the numbers, so a mark
+//! of another partition, or with a changed digit, is a leftover.
 
 use std::collections::BTreeSet;
 
@@ -22,12 +22,9 @@ pub(crate) trait NumberMark: Copy + Ord {
     fn decode(numbers: &str) -> Option<Self>;
 
     fn name(self, id: PartitionId) -> String {
-        format!(
-            "{MARK_PREFIX}{}.{}.{:08x}{MARK_SUFFIX}",
-            Self::KIND,
-            self.encode(),
-            checksum_of(id)
-        )
+        let text = format!("{}.{}", Self::KIND, self.encode());
+        let checksum = crc32c::crc32c_append(checksum_of(id), text.as_bytes());
+        format!("{MARK_PREFIX}{text}.{checksum:08x}{MARK_SUFFIX}")
     }
 
     /// Takes the mark out of the names of a folder. It is no leftover.
@@ -42,7 +39,8 @@ pub(crate) trait NumberMark: Copy + Ord {
     }
 }
 
-/// [`crate::Log::dropped_end`]. Without this mark, the offset up to which the log is compacted counts.
+/// [`crate::Log::dropped_end`]. Without this mark, that of [`CompactedEnd`] counts. The cleaner's checkpoint does
+/// not: it may be of another topic, and followers give up their logs for this offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct DroppedEnd(pub(crate) Offset);
 

@@ -600,6 +600,29 @@ fn tombstones_stay_while_a_replica_is_out_of_sync() {
     });
 }
 
+/// Followers give up their logs for this offset.
+#[test]
+fn no_foreign_checkpoint_and_no_changed_mark_claims_dropped_tombstones() {
+    simulate(async {
+        let sim = SimDisk::new(3);
+        let machine = Machine::start(&sim, |_| {}).await.unwrap();
+        machine.fill(&Random::from_seed(3), 60, &mut Model::new()).await;
+        machine.log.reconfigure(LogSettings { delete_retention_ms: 60_000, ..compact() });
+        pass(30_000).await;
+        let folder = Path::new("/data/t-0");
+        sim.crash();
+        let disk = sim.mount();
+        let names = Vec::from_iter(disk.list(folder).unwrap().into_iter().map(|entry| entry.name));
+        let mark = |kind| names.iter().find(|name| name.starts_with(kind)).unwrap();
+        let dropped = mark(".millrace-dropped.0.");
+        disk.rename(&folder.join(dropped), &folder.join(dropped.replacen(".0.", ".8.", 1)))
+            .unwrap();
+        disk.remove_file(&folder.join(mark(".millrace-compacted."))).unwrap();
+        let machine = Machine::start(&sim, |_| {}).await.unwrap();
+        assert_eq!(machine.log.dropped_end(), Offset::ZERO);
+    });
+}
+
 #[test]
 fn a_log_remembers_how_far_it_has_dropped_tombstones() {
     simulate(async {

@@ -8,6 +8,7 @@ use millrace_model::{Matched, Offset, PartitionId};
 
 use crate::error::StorageError;
 use crate::files::Folder;
+use crate::log::LogState;
 use crate::names::FileKind;
 use crate::number_mark::{CompactedEnd, DroppedEnd, NumberMark};
 use crate::segment::{self, Segment};
@@ -41,6 +42,18 @@ impl FoundMarks {
             compacted_end,
             matched: Matched::take(names, id),
         }
+    }
+
+    /// Gives a log what its marks with numbers say.
+    pub(super) fn copy_numbers_to(&self, state: &mut LogState) {
+        let end = state.log_end;
+        state.matched_mark = self.matched;
+        state.matched = self.matched;
+        state.compacted_mark = self.compacted_end.map(|compacted| compacted.0);
+        state.compacted_end = state.compacted_mark.map(|compacted| compacted.min(end));
+        state.dropped_mark = self.dropped_end.map(|dropped| dropped.0);
+        state.dropped_end =
+            state.dropped_mark.or(state.compacted_end).map(|dropped| dropped.min(end));
     }
 
     /// Whether neither Kafka nor an older release has opened the log since it got a mark.
