@@ -100,10 +100,6 @@ pub trait LogView {
     fn matched(&self) -> Option<Matched> {
         None
     }
-    /// Whether it has got all its records within `delete.retention.ms`.
-    fn is_fresh_copy(&self) -> bool {
-        false
-    }
     /// The first offset that is known to be damaged on the disk.
     fn damaged_from(&self) -> Option<Offset> {
         None

@@ -140,10 +140,6 @@ impl LogView for LogRef<'_> {
         self.log.and_then(|log| log.matched())
     }
 
-    fn is_fresh_copy(&self) -> bool {
-        self.log.is_some_and(|log| log.is_fresh_copy())
-    }
-
     fn damaged_from(&self) -> Option<Offset> {
         self.log.and_then(|log| log.damaged_from())
     }

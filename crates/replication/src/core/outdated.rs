@@ -5,7 +5,7 @@
 
 use millrace_model::Offset;
 
-use super::{Core, Effects, Job, LogView, RoleState};
+use super::{Core, Effects, Job, RoleState};
 
 impl Core {
     /// Whether the batches of an accepted message may lack a tombstone or a marker that this log needs. The
@@ -17,7 +17,6 @@ impl Core {
         &mut self,
         leader_start: Offset,
         dropped_end: Offset,
-        log: &dyn LogView,
         fx: &mut Effects,
     ) -> bool {
         let RoleState::Follower(follower) = &mut self.state else {
@@ -28,7 +27,8 @@ impl Core {
         if dropped_end <= log_end.max(follower.harmless_drops_end) {
             return false;
         }
-        if log_end <= log_start || log.is_fresh_copy() {
+        if log_end <= log_start {
+            // This leader has none of the records that its dropped tombstones concern. Another one may have.
             follower.harmless_drops_end = dropped_end;
             return false;
         }

@@ -114,7 +114,7 @@ impl Replica {
             }
             if let Some(Batches { base, parts: batches, dropped_end }) = batches {
                 if !inner.core.may_append(base, fx)
-                    || inner.core.starts_copy_if_outdated(offsets.log_start, dropped_end, log, fx)
+                    || inner.core.starts_copy_if_outdated(offsets.log_start, dropped_end, fx)
                 {
                     return;
                 }

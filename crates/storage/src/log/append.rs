@@ -198,9 +198,6 @@ impl Log {
         // Under the lock, so that an erasure either finds the batches in the log or is known here.
         let batches = if followed { self.without_erased(batches) } else { batches };
         let base = state.log_end;
-        if base <= state.log_start {
-            state.filled_since = Some(now);
-        }
         // A run of batches for one segment: its start in `batches`, its segment and position.
         let mut start = 0;
         let mut run: Option<(Arc<SegmentFiles>, u64)> = None;

@@ -56,15 +56,6 @@ impl Log {
         self.state().inherited_dropped_end = end;
     }
 
-    /// Whether the log has got all its records within `delete.retention.ms`. No replica can have dropped a
-    /// tombstone or a marker for one of them yet.
-    pub fn is_fresh_copy(&self) -> bool {
-        let now = self.context.host.clock.wall().get();
-        let state = self.state();
-        let age = state.filled_since.map(|since| now.saturating_sub(since.get()));
-        age.is_some_and(|age| age < state.settings.delete_retention_ms)
-    }
-
     /// The latest value that [`Log::note_match`] has stored. The log may have been cut since.
     pub fn matched(&self) -> Option<Matched> {
         self.state().matched

@@ -162,8 +162,6 @@ pub(crate) struct LogState {
     pub(crate) compacted_mark: Option<Offset>,
     /// See [`super::Log::inherit_dropped_end`].
     pub(crate) inherited_dropped_end: Offset,
-    /// When the log got its first batch, if it was empty in this run.
-    pub(crate) filled_since: Option<Timestamp>,
     /// See [`super::Log::matched`].
     pub(crate) matched: Option<Matched>,
     /// The matched mark that the folder has, synced or not.

@@ -22,7 +22,6 @@ struct Records {
     epochs: &'static [i32],
     high_watermark: i64,
     matched: Option<Matched>,
-    is_fresh_copy: bool,
     damaged_from: Option<Offset>,
 }
 
@@ -51,10 +50,6 @@ impl LogView for Records {
 
     fn damaged_from(&self) -> Option<Offset> {
         self.damaged_from
-    }
-
-    fn is_fresh_copy(&self) -> bool {
-        self.is_fresh_copy
     }
 }
 
@@ -213,9 +208,9 @@ fn ack(durable_end: i64, log_start: i64) -> Ack {
 }
 
 /// The job of a follower whose leader says `dropped_end` with its next batches.
-fn job_before_append(core: &mut Core, log: &Records, dropped_end: i64) -> Option<Job> {
+fn job_before_append(core: &mut Core, dropped_end: i64) -> Option<Job> {
     let mut fx = Effects::default();
-    let copies = core.starts_copy_if_outdated(Offset::ZERO, Offset(dropped_end), log, &mut fx);
+    let copies = core.starts_copy_if_outdated(Offset::ZERO, Offset(dropped_end), &mut fx);
     assert_eq!(copies, fx.job.is_some());
     fx.job
 }
@@ -224,27 +219,44 @@ const COPY_ANEW: Option<Job> = Some(Job::CopyAnew(Offset::ZERO));
 
 #[test]
 fn a_follower_that_ends_before_a_dropped_tombstone_copies_the_log_anew() {
-    let job = |log: Records| job_before_append(&mut follower(&log).0, &log, 3);
+    let job = |log: Records| job_before_append(&mut follower(&log).0, 3);
     let old = records(&[5, 5], 2);
     assert_eq!(job(old), COPY_ANEW);
     assert_eq!(job(records(&[5, 5, 5], 3)), None);
     assert_eq!(job(records(&[], 0)), None);
-    assert_eq!(job(Records { is_fresh_copy: true, ..old }), None);
 }
 
 #[test]
 fn a_slow_copy_begins_anew_only_if_the_leader_drops_more_meanwhile() {
     let empty = records(&[], 0);
     let (mut core, _) = follower(&empty);
-    assert_eq!(job_before_append(&mut core, &empty, 7), None);
+    assert_eq!(job_before_append(&mut core, 7), None);
     let begun = records(&[5, 5], 2);
     let offsets = LeaderOffsets { high_watermark: Offset(9), log_start: Offset::ZERO };
     core.followed(offsets, &begun, &mut Effects::default());
-    assert_eq!(job_before_append(&mut core, &begun, 7), None);
-    assert_eq!(job_before_append(&mut core, &begun, 8), COPY_ANEW);
+    assert_eq!(job_before_append(&mut core, 7), None);
+    assert_eq!(job_before_append(&mut core, 8), COPY_ANEW);
     let mut fx = Effects::default();
     core.job_done(Job::CopyAnew(Offset::ZERO), &empty, NOW, &mut fx);
     assert!(matches!(fx.to_leader, Some((LEADER, MessageToLeader::Join(_)))), "{fx:?}");
+}
+
+/// The former leader may have sent records that the new one has compacted, with their tombstones.
+#[test]
+fn a_copy_begins_anew_under_a_leader_that_has_dropped_what_it_lacks() {
+    let (mut core, _) = follower(&records(&[], 0));
+    assert_eq!(job_before_append(&mut core, 7), None);
+    let begun = records(&[5, 5], 2);
+    let mut fx = Effects::default();
+    core.log_moved(&begun, NOW, &mut fx);
+    let next = Following {
+        leader: Some(LEADER),
+        epoch: EPOCH.next(),
+        partition_epoch: PartitionEpoch::default().next(),
+        in_isr_or_elr: false,
+    };
+    core.assign(Assignment::Follow(next), &begun, NOW, &mut fx);
+    assert_eq!(job_before_append(&mut core, 7), COPY_ANEW);
 }
 
 #[test]
