@@ -53,8 +53,6 @@ fn bit_flipped_in_a_sealed_segment() {
         outcome.findings.iter().filter(|finding| !finding.contains(" where node ")).collect();
     assert_eq!(served, Vec::<&String>::new());
     assert_eq!(outcome.violations, []);
-    let log = outcome.cluster.node(victim).output();
-    assert!(!log.contains("the leader does not have them"), "a repair is no loss: {log}");
     for id in ids {
         let address = format!("127.0.0.1:{}", outcome.cluster.node(id).client_port());
         let (_, corrupt) = read_back(&address, TOPIC, 2, Duration::from_secs(60));

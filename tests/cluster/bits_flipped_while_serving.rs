@@ -79,6 +79,8 @@ fn bits_flipped_while_serving() {
     let was = flip(&file, at);
     wait_mended(&run.cluster, &file, at, &was);
     run.wait_progress(MINUTE);
+    let log = run.cluster.node(follower).output();
+    assert!(!log.contains("the leader does not have them"), "a repair is no loss: {log}");
 
     // The leader, in the head of a batch: the first one, and where its length stands.
     let leader = run.cluster.leader_of(TOPIC, 0);

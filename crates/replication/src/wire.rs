@@ -151,6 +151,7 @@ pub(crate) fn from_truncate(
             }),
             high_watermark: leader.high_watermark.0,
             is_unverified: leader.is_unverified,
+            is_damaged: leader.is_damaged,
         }),
     }
 }
@@ -171,6 +172,7 @@ pub(crate) fn to_truncate(truncate: &proto::Truncate) -> Truncate {
             }),
             high_watermark: Offset(leader.high_watermark),
             is_unverified: leader.is_unverified,
+            is_damaged: leader.is_damaged,
         }),
     }
 }

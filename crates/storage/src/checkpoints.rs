@@ -8,7 +8,7 @@
 
 pub(crate) mod epoch_files;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 
@@ -65,9 +65,11 @@ impl CheckpointKinds {
         if self.high_watermarks {
             // A start trusts the epoch file up to the high watermark.
             let has_epochs = epoch_files::is_current(log, state);
-            let wanted = Some(state.high_watermark_to_checkpoint());
-            entry.high_watermark =
-                if has_epochs { wanted } else { wanted.min(entry.high_watermark) };
+            let wanted = state.high_watermark_to_checkpoint();
+            // The next start must find a contradiction again.
+            if !state.is_doubtful && (has_epochs || Some(wanted) < entry.high_watermark) {
+                *entry = entry.with_high_watermark(wanted, log.id(), state.epoch_before(wanted));
+            }
             if !has_epochs || state.bounded_high_watermark() > state.durable_end {
                 log.list(&[Duty::HighWatermark]);
             }
@@ -163,7 +165,10 @@ pub(crate) fn lower_ends(
     change(directory, name, |entry| {
         entry.recovery_point = entry.recovery_point.map(|point| point.min(to));
         entry.cleaned = entry.cleaned.map(|cleaned| cleaned.min(to));
-        entry.high_watermark = entry.high_watermark.map(|committed| committed.min(to));
+        if entry.high_watermark > Some(to) {
+            entry.high_watermark = Some(to);
+            entry.high_watermark_tag = None;
+        }
     })
 }
 
@@ -181,6 +186,7 @@ pub(crate) fn restart_at(log: &Log, at: Offset, base: Offset) -> Result<(), Stor
         entry.cleaned = None;
         // A crash may leave a part of the old segments. The rest is not lost then.
         entry.high_watermark = None;
+        entry.high_watermark_tag = None;
     })
 }
 
@@ -196,10 +202,11 @@ pub(crate) fn adopt(log: &Log, to: &Directory) -> Result<(), StorageError> {
         let state = log.state();
         let ends = LogCheckpoint {
             recovery_point: Some(state.written_end),
-            high_watermark: Some(state.high_watermark_to_checkpoint()),
             cleaned,
             ..LogCheckpoint::default()
         };
+        let committed = state.high_watermark_to_checkpoint();
+        let ends = ends.with_high_watermark(committed, log.id(), state.epoch_before(committed));
         *entry = ends.with_start(Some(state.log_start), log.id().topic);
     })
 }
@@ -241,10 +248,6 @@ pub(crate) fn write_logs(
     if which == CheckpointKinds::default() || directory.is_offline() {
         return Ok(());
     }
-    let mut old_list: Option<BTreeSet<LogName>> = None;
-    if Planted::CheckpointOfOldList.is_here() {
-        old_list = Some(directory.logs.lock().keys().cloned().collect());
-    }
     if which.recovery_points {
         for log in logs {
             match sync_closed(log) {
@@ -267,12 +270,6 @@ pub(crate) fn write_logs(
             let mut entry = contents.get(&name);
             which.fill(&mut entry, log, &state);
             contents.set(&name, entry);
-        }
-    }
-    if let Some(old_list) = old_list {
-        let is_new = |log: &&Arc<Log>| !old_list.contains(&log.name());
-        for log in directory.open_logs().iter().filter(is_new) {
-            contents.set(&log.name(), LogCheckpoint::default());
         }
     }
     flush(directory, &mut contents)?;

@@ -318,10 +318,17 @@ impl Log {
     /// a lower bound.
     pub fn note_high_watermark(&self, offset: Offset) {
         let mut state = self.state();
+        state.is_doubtful &= offset <= state.high_watermark;
         state.high_watermark = offset;
         self.publish_unstable(&mut state);
         drop(state);
         self.list(&Duty::ALL);
+    }
+
+    /// Whether the log has other records than those that its checkpoint called committed. That ends when
+    /// it is truncated, or its high watermark rises.
+    pub fn is_doubtful(&self) -> bool {
+        self.state().is_doubtful
     }
 
     /// The high watermark noted last, within the log's bounds.

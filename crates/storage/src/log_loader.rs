@@ -22,13 +22,13 @@ use std::sync::atomic::Ordering;
 
 use millrace_host::disk::OpenMode;
 use millrace_host::{log_grouped, log_limited};
-use millrace_model::{Offset, PartitionId, Timestamp};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp};
 
 use crate::batch::Header;
 use crate::damaged_ranges::DamagedRanges;
 use crate::directory::Directory;
 use crate::end_mark::EndMark;
-use crate::epochs::{RecoveredEpochs, Witness};
+use crate::epochs::{Epochs, RecoveredEpochs, Witness};
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::index::{ALL_IN_FILE, MAX_UNWRITTEN_ENTRIES};
@@ -42,6 +42,7 @@ use crate::table::Row;
 use crate::text_files::LogCheckpoint;
 use crate::txn_index::TxnIndex;
 use epochs::EpochFile;
+use gaps::LastBatches;
 use marks::FoundMarks;
 pub(crate) use producers::load_producers;
 use progress::RecoveryProgress;
@@ -158,7 +159,8 @@ pub(crate) fn open(
     let marks = FoundMarks::take(&mut names, id);
     let deleted = names.iter().filter_map(|name| names::parse_file(name.strip_suffix(".deleted")?));
     let last_deleted = deleted.map(|(base, _)| base).max();
-    let deleted_by_others = last_deleted.filter(|_| !params.clean && end_mark.is_none());
+    let has_marks = end_mark.is_some() || marks.prove_own_log();
+    let deleted_by_others = last_deleted.filter(|_| !params.clean && !has_marks);
     let epoch_file = EpochFile::read(folder, id)?;
     // The identity may have lost its checksum, but Kafka writes none into the epoch file either.
     let was_here =
@@ -195,7 +197,7 @@ pub(crate) fn open(
     }
     // On a full disk the log waits for space: its epoch file must not get a checksum before this.
     loader.finish_adoption()?;
-    loader.finish()
+    loader.finish(id, checkpoint)
 }
 
 /// The end mark among the files of a folder, unless there are several. It is no leftover.
@@ -288,10 +290,13 @@ impl LogLoader<'_> {
         }
         let mut segment = Segment::new(self.files(base), self.now, 0);
         segment.txn_index = TxnIndex::unread(size);
+        let mut batches = LastBatches::default();
         if is_last {
             segment.jitter_ms = self.jitter_ms();
             let knows_end = base < self.recovery_point || self.had_end_mark();
-            match segment.load(size, |header| self.found.last_batch = Some(*header))? {
+            let end = segment.load(size, |header| batches.add(header))?;
+            self.found.last_batch = batches.last.or(self.found.last_batch);
+            match end {
                 // A clean shutdown has put the recovery point at the end, so the last offset may be wrong.
                 Some(end) if knows_end && self.recovery_point < end => {
                     return self.scan_durable(base, size);
@@ -305,11 +310,13 @@ impl LogLoader<'_> {
             segment.index.written_offsets = ALL_IN_FILE;
             segment.index.written_times = ALL_IN_FILE;
             segment.max_timestamp = None;
-            let last = gaps::last_batch(&segment.files, size)?;
+            batches = LastBatches::read(&segment.files, size)?;
+            let last = batches.last;
             self.found.last_batch = last.or(self.found.last_batch);
             self.found.segment_end =
                 if size == 0 { Some(base) } else { last.map(|last| last.next_offset()) };
         }
+        self.found.suspects.extend(batches.overlap.then_some(base));
         self.found.segments.push(segment);
         Ok(())
     }
@@ -459,19 +466,44 @@ impl LogLoader<'_> {
         }
     }
 
-    fn finish(mut self) -> Result<LoadedLog, StorageError> {
-        let mut log_start = self.log_start;
+    /// The checkpoint's log start, unless a log that was stopped cleanly ends before it.
+    fn possible_log_start(&self) -> Offset {
+        if !self.ends_cleanly() || self.log_start <= self.found.end {
+            return self.log_start;
+        }
+        tracing::error!(
+            directory = %self.folder.path.display(), log_start = %self.log_start, end = %self.found.end,
+            "ignoring {LOG_STARTS}, which says that this log begins behind its end"
+        );
+        Offset::ZERO
+    }
+
+    /// Whether the checkpoint's high watermark follows another record than this log has there.
+    fn contradicts(&self, checkpoint: LogCheckpoint, id: PartitionId, epochs: &Epochs) -> bool {
+        let last_epoch = epochs.epoch_at(self.high_watermark.plus(-1));
+        let has_record = self.high_watermark <= self.found.end && last_epoch != LeaderEpoch::NONE;
+        let contradicts = has_record && !checkpoint.commits(id, last_epoch);
+        if contradicts {
+            log_grouped!(
+                warn,
+                self.folder.path.display(),
+                "the stored high watermark is that of other records than this log has; the other replicas will decide what is committed"
+            );
+        }
+        contradicts
+    }
+
+    fn finish(
+        mut self,
+        id: PartitionId,
+        checkpoint: LogCheckpoint,
+    ) -> Result<LoadedLog, StorageError> {
         let jitter_ms = self.jitter_ms();
         let mut epochs = self.finish_epochs()?;
+        let log_start = self.possible_log_start();
+        let is_doubtful = self.contradicts(checkpoint, id, &epochs);
         let needs_end_mark =
             !self.had_end_mark() && self.found.end > self.recovery_point.max(self.high_watermark);
-        if self.ends_cleanly() && log_start > self.found.end {
-            tracing::error!(
-                directory = %self.folder.path.display(), %log_start, end = %self.found.end,
-                "ignoring {LOG_STARTS}, which says that this log begins behind its end"
-            );
-            log_start = Offset::ZERO;
-        }
         if self.found.end < log_start || self.found.segments.is_empty() {
             // All segments lie before the log start, or there are none.
             let bases: Vec<Offset> =
@@ -497,13 +529,15 @@ impl LogLoader<'_> {
         epochs.truncate_from_start(log_start);
         damages.forget_before(log_start);
         let mut state = LogState::new(self.params.settings.clone(), segments, log_start, end);
-        let committed = self.high_watermark.max(log_start).min(end);
+        state.epochs = epochs;
+        let committed =
+            if is_doubtful { log_start } else { self.high_watermark.max(log_start).min(end) };
+        state.is_doubtful = is_doubtful;
         (state.producers, state.snapshot_end) =
             load_producers(&extents, log_start..end, committed, self.now)?;
         state.high_watermark = committed;
         let lacks_records = self.high_watermark > end && !self.accepts_loss;
         state.missing_records_end = lacks_records.then_some(self.high_watermark);
-        state.epochs = epochs;
         state.end_mark = self.end_mark;
         state.gaps_end = self.end_mark.map_or(end, |mark| mark.gaps_end.min(end));
         self.marks.copy_numbers_to(&mut state);

@@ -49,6 +49,10 @@ pub(crate) struct Segment {
     pub(crate) max_timestamp: Option<(Timestamp, Offset)>,
     /// A header is damaged, so batches behind it may be newer than `max_timestamp`.
     pub(crate) hides_timestamps: bool,
+    /// `max_timestamp` comes from headers whose checksums were not verified.
+    pub(crate) has_unverified_time: bool,
+    /// The file goes on behind its last batch.
+    pub(crate) has_surplus: bool,
     /// When the segment became active in this run.
     pub(crate) created: Timestamp,
     /// Subtracted from `segment.ms`.
@@ -78,6 +82,8 @@ impl Segment {
             mark: None,
             first_timestamp: None,
             hides_timestamps: false,
+            has_unverified_time: false,
+            has_surplus: false,
             created: now,
             jitter_ms,
             sparse: false,
@@ -178,6 +184,7 @@ impl Segment {
         let files = self.files.clone();
         self.size = size;
         self.written = size;
+        self.has_unverified_time = true;
         (self.index.written_times, self.index.last_time) = last_entry(&files)?;
         let (entries, last_offset_entry) = last_entry::<OffsetEntry>(&files)?;
         let indexed = last_offset_entry.map_or(0, |entry| u64::from(entry.position));
@@ -281,7 +288,7 @@ pub(crate) fn end_of_batches(
 
 /// The last batch from position `from` to `to`; `None` if there is none, or if the bytes are no whole
 /// batches.
-pub(crate) fn last_header(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<Option<Header>> {
+fn last_header(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<Option<Header>> {
     let mut last = None;
     let torn = Scanner::headers(file, from, to).for_each(|header| last = Some(*header))?;
     Ok(last.filter(|_| torn.is_none()))
@@ -510,16 +517,21 @@ pub(crate) fn seek_from_index(
 pub(crate) struct LargestTime {
     /// The timestamp and the last offset of its batch; `None` if no record has a timestamp.
     pub(crate) found: Option<(Timestamp, Offset)>,
-    /// Whether all headers could be read.
+    /// Whether all batches were intact.
     pub(crate) is_certain: bool,
 }
 
-/// The largest timestamp of the batches from position `from` to `end`, by their headers.
+/// The largest timestamp of the batches from position `from` to `end`. Their checksums are verified,
+/// since all replicas delete the segment by this time.
 pub(crate) fn largest_time(file: &dyn DiskFile, from: u64, end: u64) -> io::Result<LargestTime> {
-    let mut found = None;
-    let scanner = Scanner::headers(file, from, end);
-    let torn = scanner.for_each(|header| note_timestamp(&mut found, header))?;
-    Ok(LargestTime { found, is_certain: torn.is_none() })
+    let mut largest = LargestTime { found: None, is_certain: true };
+    let mut scanner = Scanner::whole(file, from, end);
+    loop {
+        let (step, is_intact) = scanner.next_checked()?;
+        largest.is_certain &= is_intact && !matches!(step, Step::Torn(_));
+        let Step::Batch(_, header) = step else { return Ok(largest) };
+        note_timestamp(&mut largest.found, &header);
+    }
 }
 
 /// The first batch that ends after `target`. The search reads headers from `at` to `end`, and shows

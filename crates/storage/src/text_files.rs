@@ -38,7 +38,7 @@ const CHECKSUM_CHARS: usize = 1 + 32;
 /// Characters of a topic tag: a tab, and one for each bit.
 const TAG_CHARS: usize = 1 + 16;
 
-/// A hash of a topic id.
+/// A hash of a topic id, and perhaps of more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TopicTag(u16);
 
@@ -50,6 +50,12 @@ impl TopicTag {
     /// A tag that also differs between the partitions of a topic.
     fn of_partition(id: PartitionId) -> TopicTag {
         TopicTag(TopicTag::of(id.topic).0 ^ id.index as u16)
+    }
+
+    /// A tag that also differs between the leader epochs of a partition.
+    fn of_epoch(id: PartitionId, epoch: LeaderEpoch) -> TopicTag {
+        let of_partition = TopicTag::of_partition(id).0.into();
+        TopicTag(crc32c::crc32c_append(of_partition, &epoch.get().to_be_bytes()) as u16)
     }
 
     fn encode(self) -> String {
@@ -78,6 +84,8 @@ pub(crate) struct LogCheckpoint {
     /// The topic whose log start that is; `None` if Kafka or an older release wrote it.
     pub(crate) start_tag: Option<TopicTag>,
     pub(crate) high_watermark: Option<Offset>,
+    /// The partition and the leader epoch of the record before the high watermark, if they were known.
+    pub(crate) high_watermark_tag: Option<TopicTag>,
     /// Everything before it is compacted.
     pub(crate) cleaned: Option<Offset>,
 }
@@ -98,6 +106,34 @@ impl LogCheckpoint {
         self.log_start.filter(|_| self.start_tag.is_none_or(|tag| tag == TopicTag::of(topic)))
     }
 
+    /// These entries with another high watermark. The record before it has `last_epoch`, which is
+    /// `LeaderEpoch::NONE` if the log has forgotten that record.
+    pub(crate) fn with_high_watermark(
+        self,
+        offset: Offset,
+        id: PartitionId,
+        last_epoch: LeaderEpoch,
+    ) -> LogCheckpoint {
+        let tag = (last_epoch != LeaderEpoch::NONE).then(|| TopicTag::of_epoch(id, last_epoch));
+        let kept = self.high_watermark_tag.filter(|_| self.high_watermark == Some(offset));
+        LogCheckpoint { high_watermark: Some(offset), high_watermark_tag: tag.or(kept), ..self }
+    }
+
+    /// Whether the high watermark can be that of a log whose record before it has `last_epoch`. An older copy
+    /// of a folder may have other records at those offsets, which were never committed.
+    pub(crate) fn commits(self, id: PartitionId, last_epoch: LeaderEpoch) -> bool {
+        self.high_watermark_tag.is_none_or(|tag| tag == TopicTag::of_epoch(id, last_epoch))
+    }
+
+    /// The tag that the checkpoint file of this name holds.
+    fn tag_in(self, file: &str) -> Option<TopicTag> {
+        match file {
+            LOG_STARTS => self.start_tag,
+            HIGH_WATERMARKS => self.high_watermark_tag,
+            _ => None,
+        }
+    }
+
     /// Whether records of the log were synced, and with them its folder and its identity.
     pub(crate) fn has_synced_records(self) -> bool {
         self.recovery_point > Some(Offset::ZERO)
@@ -110,9 +146,8 @@ impl LogCheckpoint {
 
     /// For each checkpoint file, whether the two entries differ in it.
     pub(crate) fn differences(mut self, mut other: LogCheckpoint) -> [bool; CHECKPOINT_FILES] {
-        let has_other_tag = self.start_tag != other.start_tag;
         FILES.map(|(name, field)| {
-            field(&mut self) != field(&mut other) || (name == LOG_STARTS && has_other_tag)
+            field(&mut self) != field(&mut other) || self.tag_in(name) != other.tag_in(name)
         })
     }
 }
@@ -158,8 +193,10 @@ pub(crate) fn read_checkpoints(
         for (log, offset, tag) in offsets.unwrap_or_default() {
             let entry = checkpoints.entry(log).or_default();
             *field(entry) = Some(offset);
-            if name == LOG_STARTS {
-                entry.start_tag = tag;
+            match name {
+                LOG_STARTS => entry.start_tag = tag,
+                HIGH_WATERMARKS => entry.high_watermark_tag = tag,
+                _ => {}
             }
         }
     }
@@ -192,7 +229,7 @@ pub(crate) fn write_checkpoint(
 ) -> Result<(), StorageError> {
     let (name, field) = FILES[file];
     let lines = entries.iter().filter_map(|(log, entry)| {
-        let tag = entry.start_tag.filter(|_| name == LOG_STARTS);
+        let tag = entry.tag_in(name);
         Some((log, (*field(&mut { *entry }))?, tag))
     });
     let text = encode_offsets(lines.clone());

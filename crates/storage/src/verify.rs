@@ -48,11 +48,15 @@ pub(crate) struct SegmentVerifier {
     /// The second of two overlapping batches. It is right if the next batch follows it without a gap.
     doubtful: Option<BatchAt>,
     offsets: OffsetCheck,
-    /// The position behind the last batch that was in its place.
+    /// The last batch that was in its place.
+    last: BatchPosition,
+    /// The position behind it.
     passed: u64,
     found: Vec<DamagedRange>,
     /// The end of the last damaged range is not known yet. It is the next batch that fits.
     open: bool,
+    /// Bytes that are no batches follow the last one. They cost no record, so they need no repair.
+    has_surplus: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -73,9 +77,11 @@ impl SegmentVerifier {
             gap: None,
             doubtful: None,
             offsets: OffsetCheck::default(),
+            last: BatchPosition { offset: expected, position: 0 },
             passed: 0,
             found: Vec::new(),
             open: false,
+            has_surplus: false,
         }
     }
 
@@ -142,6 +148,10 @@ impl SegmentVerifier {
                 Step::Batch(position, header) if self.fits(&header, self.open) => {
                     self.pass(position, &header)
                 }
+                Step::Batch(..) if self.has_passed_last_batch() => {
+                    self.add_repeated();
+                    break;
+                }
                 Step::Batch(position, header) => self.add_misplaced(position, &header),
                 Step::End => break,
                 // A truncation has cut the file. The caller drops all that was read.
@@ -169,6 +179,16 @@ impl SegmentVerifier {
         self.add(BatchPosition { offset: base, position: 0 }, self.segment.end, self.segment.size);
         self.at = self.segment.size;
         self.expected = self.segment.end;
+    }
+
+    fn has_passed_last_batch(&self) -> bool {
+        self.expected >= self.segment.end && self.passed == self.at && self.gap.is_none()
+    }
+
+    /// Further batches follow the last one, as after a copy that was resumed. Readers of the last one meet them.
+    fn add_repeated(&mut self) {
+        self.add(self.last, self.segment.end, self.segment.size);
+        self.at = self.segment.size;
     }
 
     /// The file is missing, or it ends before the next segment begins.
@@ -208,6 +228,7 @@ impl SegmentVerifier {
         } else {
             self.offsets.resume((position, *header), begins);
         }
+        self.last = BatchPosition { offset: begins, position };
         self.passed = position + header.size as u64;
         self.expected = header.next_offset();
     }
@@ -307,6 +328,7 @@ impl SegmentVerifier {
 
     fn add(&mut self, from: BatchPosition, to: Offset, resume: u64) {
         if from.offset >= self.segment.end {
+            self.has_surplus = true;
             return;
         }
         if let Some(last) = self.found.last_mut()
@@ -331,6 +353,7 @@ impl SegmentVerifier {
         let Some(place) = state.place_of(&self.segment.files) else { return };
         let log_start = state.log_start;
         let is_new = state.damages.set(self.segment.base(), std::mem::take(&mut self.found));
+        state.segments[place].has_surplus = self.has_surplus;
         state.segments[place].behind_deleted_damage =
             state.damages.search_from(self.segment.base(), log_start);
         state.damages.forget_before(log_start);

@@ -623,6 +623,37 @@ fn no_foreign_checkpoint_and_no_changed_mark_claims_dropped_tombstones() {
     });
 }
 
+/// Kafka and older releases leave no marks, and an operator may remove them.
+#[test]
+fn a_log_without_marks_learns_from_its_gaps_how_far_tombstones_may_be_gone() {
+    simulate(async {
+        let random = Random::from_seed(3);
+        let sim = SimDisk::new(3);
+        let machine = Machine::start(&sim, |_| {}).await.unwrap();
+        let mut model = Model::new();
+        machine.log.reconfigure(LogSettings { delete_retention_ms: 0, ..compact() });
+        for _ in 0..3 {
+            machine.fill(&random, 20, &mut model).await;
+            pass(30_000).await;
+        }
+        let dropped_end = machine.log.dropped_end();
+        assert!(dropped_end > Offset::ZERO);
+        sim.crash();
+        let folder = Path::new("/data/t-0");
+        let disk = sim.mount();
+        for entry in
+            disk.list(folder).unwrap().iter().filter(|entry| entry.name.ends_with(".deleted"))
+        {
+            disk.remove_file(&folder.join(&entry.name)).unwrap();
+        }
+        let machine = Machine::start(&sim, |_| {}).await.unwrap();
+        machine.log.reconfigure(LogSettings { keeps_expired: true, ..compact() });
+        assert!(machine.log.dropped_end() >= dropped_end);
+        pass(30_000).await;
+        assert!(machine.log.dropped_end() >= dropped_end);
+    });
+}
+
 #[test]
 fn a_log_remembers_how_far_it_has_dropped_tombstones() {
     simulate(async {

@@ -196,6 +196,32 @@ fn an_outdated_copy_of_the_log_starts_deletes_nothing() {
     });
 }
 
+/// An older copy of a folder may have a tail that was never committed.
+#[test]
+fn the_high_watermark_of_other_records_commits_nothing() {
+    simulate(async {
+        let file = Path::new("/data/replication-offset-checkpoint");
+        let current = read_file(disk(false).await.mount().as_ref(), file, u64::MAX).unwrap();
+        for (epoch, committed) in [(3, 0), (epoch_of(BATCHES - 1), END), (5, 0)] {
+            let sim = SimDisk::new(1);
+            let store = open(&sim).await;
+            let log = store.create(partition(1, 0), &topic("t"), settings()).await.unwrap();
+            for n in 0..=BATCHES {
+                append_as_leader(&log, batch(n).bytes(), LeaderEpoch(epoch), Timestamp(2_000))
+                    .unwrap();
+            }
+            log.make_durable().await.unwrap();
+            let old = sim.synced_copy();
+            millrace_host::disk::replace_file(old.mount().as_ref(), file, current.clone().into())
+                .unwrap();
+            let store = open(&old).await;
+            let log = store.log(partition(1, 0)).unwrap();
+            assert_eq!(log.high_watermark_checkpoint(), Offset(committed), "epoch {epoch}");
+            assert_eq!(log.is_doubtful(), committed == 0);
+        }
+    });
+}
+
 /// No other file has the topic id, so the log stays closed and its files are kept.
 #[test]
 fn a_partition_identity_with_a_flipped_bit_is_named_by_the_start() {

@@ -24,7 +24,9 @@ fn a_checkpoint_of_one_changed_log_keeps_the_entries_of_the_others() {
         tokio::time::sleep(A_WHILE).await;
         for file in ["replication-offset-checkpoint", "recovery-point-offset-checkpoint"] {
             let text = String::from_utf8(machine.read(&format!("/data/{file}"))).unwrap();
-            assert_eq!(text.trim_end(), "0\n2\nt 0 3\nt 1 6", "{file}");
+            // Tags and the checksum are white space at the ends of lines.
+            let lines = Vec::from_iter(text.lines().map(str::trim_end));
+            assert_eq!(lines, ["0", "2", "t 0 3", "t 1 6"], "{file}");
         }
     });
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use millrace_host::disk::sim::SimDisk;
+use millrace_host::disk::{read_file, replace_file};
 use millrace_host::{Clock, Host};
 use millrace_model::{BrokerEpoch, LeaderEpoch, Offset, Timestamp};
 use millrace_storage::{DirectoryHealth, Log, LogSettings, ReadError, Store};
@@ -130,6 +131,45 @@ async fn segments_beyond_the_size_limit_are_deleted_unless_uncommitted() {
     assert!((600 / size..=600 / size + 1).contains(&left), "{left}");
     assert_eq!(machine.start_of_log(), 18 - 3 * left as i64);
     drop(machine.store);
+}
+
+/// The log start after a clean stop of a log with three segments, a change of one of them, and a check.
+async fn start_after_change(settings: LogSettings, base: i64, change: fn(&mut Vec<u8>)) -> i64 {
+    let machine = Machine::start(settings.clone()).await;
+    machine.fill(&[NOW.0; 3]).await;
+    let Machine { sim, store, host, jumped, log } = machine;
+    store.close(BrokerEpoch(1)).await.unwrap();
+    drop((store, log));
+    let disk = sim.mount();
+    let path = Path::new("/data/t-0").join(format!("{base:020}.log"));
+    let mut bytes = read_file(disk.as_ref(), &path, u64::MAX).unwrap().to_vec();
+    change(&mut bytes);
+    replace_file(disk.as_ref(), &path, bytes.into()).unwrap();
+    let machine = Machine::on(sim, host, jumped, settings).await;
+    pass(A_CHECK).await;
+    machine.start_of_log()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flipped_bit_in_a_timestamp_makes_no_segment_old() {
+    const MAX_TIMESTAMP_AT: usize = 35;
+    let clear_highest_bit = |bytes: &mut Vec<u8>| bytes[MAX_TIMESTAMP_AT + 2] = 0;
+    assert_eq!(start_after_change(settings(), 0, clear_highest_bit).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn bytes_behind_the_last_batch_of_a_segment_do_not_count_for_the_size_limit() {
+    let limited = LogSettings { retention_bytes: 2_000, ..settings() };
+    assert_eq!(start_after_change(limited, 3, |bytes| bytes.resize(5_000, 0)).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_that_a_segment_holds_twice_do_not_count_for_the_size_limit() {
+    for base in [3, 6] {
+        let limited = LogSettings { retention_bytes: 2_000, ..settings() };
+        let repeat = |bytes: &mut Vec<u8>| *bytes = bytes.repeat(20);
+        assert_eq!(start_after_change(limited, base, repeat).await, 0, "segment {base}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

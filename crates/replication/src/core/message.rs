@@ -116,6 +116,8 @@ pub struct LeaderLog {
     pub high_watermark: Offset,
     /// Whether the leader is unverified (rule 27).
     pub is_unverified: bool,
+    /// Whether the log has damage, or contradicts its checkpoint. The other fields describe what lies before the damage.
+    pub is_damaged: bool,
 }
 
 /// Why a message was refused.

@@ -58,6 +58,8 @@ struct Rewriting {
     /// Number of completely read segments of the first group.
     done: usize,
     output: Option<CleanedSegment>,
+    /// The offset behind the last batch that was read.
+    read_end: Offset,
     rules: Rules,
 }
 
@@ -362,7 +364,9 @@ impl Cleaning {
             upper: self.range.upper,
             last_records: self.log.state().producers.last_batches(),
         };
-        self.rewriting = Some(Box::new(Rewriting { groups, done: 0, output: None, rules }));
+        let read_end = self.log.bounds().log_start;
+        self.rewriting =
+            Some(Box::new(Rewriting { groups, done: 0, output: None, read_end, rules }));
         self.at = 0;
         Ok(Step::Moved(0))
     }
@@ -386,7 +390,12 @@ impl Cleaning {
         let walked = self.walk(source, (self.at, limit), |this, bytes, header| {
             let kept = filter::filter(bytes, header, &this.map, &mut this.transactions, rules);
             let kept = kept.map_err(|why| this.damaged(header, &why))?;
-            if kept != FilterResult::Whole && rules.may_drop_expired(header) {
+            let expected = std::mem::replace(&mut work.read_end, header.next_offset());
+            let lacks_records = expected.plus(header.record_count.into()) < header.next_offset();
+            // In the dirty part, that is the work of Kafka, an older release or another replica.
+            let has_unknown_drops = lacks_records && header.next_offset() > this.range.first_dirty;
+            if has_unknown_drops || (kept != FilterResult::Whole && rules.may_drop_expired(header))
+            {
                 output.dropped_end = header.next_offset();
             }
             match kept {

@@ -194,9 +194,21 @@ impl Log {
         segment.hides_timestamps = !is_certain;
         Ok(found)
     }
+
+    /// Verifies the batches whose headers gave the largest timestamp when the segment was loaded.
+    pub(super) fn verify_max_timestamp(&self, view: &SegmentView) -> Result<(), StorageError> {
+        if self.state().segment_of(&view.files)?.has_unverified_time {
+            let is_certain = read_largest_time(view)?.is_certain;
+            let mut state = self.state();
+            let segment = state.segment_of(&view.files)?;
+            segment.has_unverified_time = false;
+            segment.hides_timestamps |= !is_certain;
+        }
+        Ok(())
+    }
 }
 
-/// The largest timestamp of a closed segment. The time index only says where to begin: it may be
+/// The largest timestamp of a segment's file. The time index only says where to begin: it may be
 /// damaged or have lost its end, and retention deletes by this result.
 fn read_largest_time(segment: &SegmentView) -> Result<LargestTime, StorageError> {
     if segment.size == 0 {

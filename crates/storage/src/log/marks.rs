@@ -46,8 +46,16 @@ impl Log {
 
     /// Compaction may have dropped tombstones and transaction markers before this offset, and none behind it.
     /// All before it is committed. A replica that ends earlier may still have the records that they deleted or aborted.
+    ///
+    /// Kafka and older releases leave no marks. All committed, closed segments of such a log count, until its
+    /// next compaction has found its gaps.
     pub fn dropped_end(&self) -> Offset {
-        self.state().dropped_end.unwrap_or_default()
+        let state = self.state();
+        let is_unknown =
+            state.settings.compact && state.compacted_end < Some(state.unknown_drops_end);
+        let unknown =
+            is_unknown.then(|| state.unknown_drops_end.min(state.bounded_high_watermark()));
+        state.dropped_end.max(unknown).unwrap_or_default()
     }
 
     /// Takes the leader's [`Log::dropped_end`] over, as far as the next batches reach. A follower calls this

@@ -80,7 +80,8 @@ impl Log {
                 }
                 RetentionScan::Unknown(segment) => {
                     drop(state);
-                    let newest = self.newest_timestamp(&segment);
+                    let verified = self.verify_max_timestamp(&segment);
+                    let newest = verified.and_then(|()| self.newest_timestamp(&segment));
                     let newest = newest.map_err(|error| self.handle_read_error(error))?;
                     times.push((segment.files.number, newest));
                 }
@@ -152,13 +153,13 @@ impl LogState {
             return RetentionScan::Old(kept, NEVER);
         }
         let limit = self.settings.retention_bytes;
-        let total: u64 = self.live_segments().iter().map(|segment| segment.size).sum();
+        let total: u64 = self.live_segments().iter().map(|segment| self.proven_size(segment)).sum();
         let mut excess = u64::try_from(limit).ok().and_then(|limit| total.checked_sub(limit));
         while let Some(left) = &mut excess
             && self.is_deletable(kept)
-            && self.segments[kept].size <= *left
+            && self.proven_size(&self.segments[kept]) <= *left
         {
-            *left -= self.segments[kept].size;
+            *left -= self.proven_size(&self.segments[kept]);
             kept += 1;
         }
         let kept_by_size = kept;
@@ -176,6 +177,9 @@ impl LogState {
                 due = expiry;
                 break;
             }
+            if segment.has_unverified_time {
+                return RetentionScan::Unknown(self.view(kept));
+            }
             kept += 1;
         }
         // The age of damaged or missing records is not known. They go with the next intact segment.
@@ -183,6 +187,12 @@ impl LogState {
             kept -= 1;
         }
         RetentionScan::Old(kept, due)
+    }
+
+    /// The bytes that count for `retention.bytes`. A damaged file may be larger than its records, and all
+    /// replicas would delete older ones for it.
+    fn proven_size(&self, segment: &Segment) -> u64 {
+        if segment.has_surplus || self.damages.is_in(segment.base) { 0 } else { segment.size }
     }
 
     /// Whether the segment exists and is committed and uploaded completely. The active segment must not be

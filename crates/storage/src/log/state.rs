@@ -152,8 +152,12 @@ pub(crate) struct LogState {
     pub(crate) gaps_end: Offset,
     /// The mark that the folder has.
     pub(crate) end_mark: Option<EndMark>,
-    /// See [`super::Log::dropped_end`]; `None` in a log that was never compacted.
+    /// See [`super::Log::dropped_end`]; `None` if no mark has said it.
     pub(crate) dropped_end: Option<Offset>,
+    /// See [`super::Log::is_doubtful`].
+    pub(crate) is_doubtful: bool,
+    /// The end of the closed segments, if the log was opened without a dropped mark.
+    pub(crate) unknown_drops_end: Offset,
     /// The offset in the dropped mark that the folder has.
     pub(crate) dropped_mark: Option<Offset>,
     /// How far these segments are known to be compacted.
@@ -221,6 +225,15 @@ impl LogState {
     /// The high watermark that was noted last, within the log's bounds.
     pub(crate) fn bounded_high_watermark(&self) -> Offset {
         self.high_watermark.max(self.log_start).min(self.log_end)
+    }
+
+    /// The epoch of the record before `offset`; `LeaderEpoch::NONE` if it is not known.
+    pub(crate) fn epoch_before(&self, offset: Offset) -> LeaderEpoch {
+        if offset <= self.log_end {
+            self.epochs.epoch_at(offset.plus(-1))
+        } else {
+            LeaderEpoch::NONE
+        }
     }
 
     /// The high watermark for the next checkpoint. A follower's may be ahead of its files, and a
@@ -338,6 +351,10 @@ impl LogState {
     pub(super) fn note_missing_offsets(&mut self, batch: &Header) {
         if batch.base_offset > self.log_end {
             self.gaps_end = batch.next_offset();
+        }
+        if self.log_end == Offset::ZERO && self.settings.compact {
+            // The mark tells a new log from one that has lost its marks.
+            self.dropped_end.get_or_insert_default();
         }
         if self.inherited_dropped_end > self.log_end {
             let end = self.inherited_dropped_end.min(batch.next_offset());

@@ -4,6 +4,8 @@
 //! last batch of a segment, at least empty. Kafka's compaction does not. So the gaps that a log of
 //! Kafka has at its first start here are recorded as accepted, and only those.
 
+use std::io;
+
 use millrace_host::disk::OpenMode;
 use millrace_host::{DiskFile, log_grouped};
 use millrace_model::Offset;
@@ -13,21 +15,47 @@ use crate::batch::Header;
 use crate::error::StorageError;
 use crate::index::{self, OffsetEntry};
 use crate::names::{self, ADOPTED, FileKind};
+use crate::scan::Scanner;
 use crate::segment;
 use crate::segment_files::SegmentFiles;
 
+/// The last batches of a segment, as a start reads them.
+#[derive(Default)]
+pub(super) struct LastBatches {
+    pub(super) last: Option<Header>,
+    /// Whether their offsets go back somewhere, as in a file that holds batches twice.
+    pub(super) overlap: bool,
+}
+
+impl LastBatches {
+    pub(super) fn add(&mut self, header: &Header) {
+        let before = self.last.replace(*header);
+        self.overlap |= before.is_some_and(|before| header.base_offset < before.next_offset());
+    }
+
+    /// Those of a closed segment. There are none if a header is damaged.
+    pub(super) fn read(files: &SegmentFiles, size: u64) -> Result<LastBatches, StorageError> {
+        if size == 0 {
+            return Ok(LastBatches::default());
+        }
+        let (_, last) = segment::last_entry::<OffsetEntry>(files)?;
+        let indexed = last.map_or(0, |entry| u64::from(entry.position));
+        let scan = |file: &dyn DiskFile, from| {
+            let mut batches = LastBatches::default();
+            let torn = Scanner::headers(file, from, size).for_each(|header| batches.add(header))?;
+            io::Result::Ok(if torn.is_none() { batches } else { LastBatches::default() })
+        };
+        files.read_uncached(FileKind::Log, |file| match scan(file, indexed)? {
+            // The index is wrong, or the file has lost its end.
+            LastBatches { last: None, .. } if indexed > 0 => scan(file, 0),
+            batches => Ok(batches),
+        })
+    }
+}
+
 /// The last batch of a closed segment; `None` if it has none, or if a header is damaged.
 pub(super) fn last_batch(files: &SegmentFiles, size: u64) -> Result<Option<Header>, StorageError> {
-    if size == 0 {
-        return Ok(None);
-    }
-    let (_, last) = segment::last_entry::<OffsetEntry>(files)?;
-    let indexed = last.map_or(0, |entry| u64::from(entry.position));
-    files.read_uncached(FileKind::Log, |file| match segment::last_header(file, indexed, size)? {
-        // The index is wrong, or the file has lost its end.
-        None if indexed > 0 => segment::last_header(file, 0, size),
-        last => Ok(last),
-    })
+    Ok(LastBatches::read(files, size)?.last)
 }
 
 impl LogLoader<'_> {

@@ -51,6 +51,9 @@ impl FoundMarks {
         state.matched = self.matched;
         state.compacted_mark = self.compacted_end.map(|compacted| compacted.0);
         state.compacted_end = state.compacted_mark.map(|compacted| compacted.min(end));
+        if self.dropped_end.is_none() {
+            state.unknown_drops_end = state.active().base;
+        }
         state.dropped_mark = self.dropped_end.map(|dropped| dropped.0);
         state.dropped_end =
             state.dropped_mark.or(state.compacted_end).map(|dropped| dropped.min(end));

@@ -125,9 +125,11 @@ fn hand_over(directory: &Directory, id: PartitionId, row: &Row) {
     let name = row.name(id);
     let written = contents.get(&name);
     let slept = row.checkpoint(id);
+    let later = if written.high_watermark > slept.high_watermark { written } else { slept };
     let entry = LogCheckpoint {
         recovery_point: written.recovery_point.max(slept.recovery_point),
-        high_watermark: written.high_watermark.max(slept.high_watermark),
+        high_watermark: later.high_watermark,
+        high_watermark_tag: later.high_watermark_tag,
         cleaned: written.cleaned.max(slept.cleaned),
         ..LogCheckpoint::default()
     };
@@ -151,7 +153,9 @@ pub(super) fn find_missing(directories: &[OpenDirectory], logs: &BTreeMap<Partit
                 continue;
             };
             let mut state = log.state();
-            state.high_watermark = state.high_watermark.max(row.log_end.min(state.log_end));
+            if state.log_end < row.log_end || state.epoch_before(row.log_end) == row.last_epoch {
+                state.high_watermark = state.high_watermark.max(row.log_end.min(state.log_end));
+            }
             if state.log_end < row.log_end {
                 state.missing_records_end = state.missing_records_end.max(Some(row.log_end));
             }

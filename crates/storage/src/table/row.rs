@@ -68,10 +68,10 @@ impl Row {
     pub(crate) fn checkpoint(&self, id: PartitionId) -> LogCheckpoint {
         let ends = LogCheckpoint {
             recovery_point: Some(self.log_end),
-            high_watermark: Some(self.log_end),
             cleaned: Some(self.cleaned).filter(|cleaned| *cleaned >= Offset::ZERO),
             ..LogCheckpoint::default()
         };
+        let ends = ends.with_high_watermark(self.log_end, id, self.last_epoch);
         ends.with_start(Some(self.log_start).filter(|start| *start > Offset::ZERO), id.topic)
     }
 

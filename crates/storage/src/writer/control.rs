@@ -369,6 +369,8 @@ fn set_end(log: &Log, state: &mut LogState, end: Offset) {
     state.synced_end = end;
     state.gaps_end = state.gaps_end.min(end);
     state.dropped_end = state.dropped_end.map(|dropped| dropped.min(end));
+    state.is_doubtful = false;
+    state.unknown_drops_end = state.unknown_drops_end.min(end);
     state.compacted_end = state.compacted_end.map(|compacted| compacted.min(end));
     state.high_watermark = state.high_watermark.min(end);
     state.generation += 1;

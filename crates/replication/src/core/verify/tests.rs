@@ -23,6 +23,7 @@ struct Records {
     high_watermark: i64,
     matched: Option<Matched>,
     damaged_from: Option<Offset>,
+    is_doubtful: bool,
 }
 
 impl LogView for Records {
@@ -46,6 +47,10 @@ impl LogView for Records {
 
     fn matched(&self) -> Option<Matched> {
         self.matched
+    }
+
+    fn is_doubtful(&self) -> bool {
+        self.is_doubtful
     }
 
     fn damaged_from(&self) -> Option<Offset> {
@@ -136,11 +141,18 @@ fn records_that_a_later_leader_has_committed_win_against_a_newer_epoch() {
 #[test]
 fn an_unverified_leader_wins_nothing_by_its_damaged_records() {
     let sound = records(&[0, 0, 0], 0);
-    for from in [0, 1] {
+    for from in [0, 1, 2] {
         let foreign = Records { damaged_from: Some(Offset(from)), ..records(&[0, 2, 2], 3) };
         let fx = meet(leader(&foreign, &[LEADER], true).0, &foreign, &sound);
         assert!(fx.claim.is_some() && fx.job.is_none(), "{fx:?}");
     }
+}
+
+/// Its log start, and so its high watermark, may be newer than its records.
+#[test]
+fn a_log_that_contradicts_its_checkpoint_wins_nothing() {
+    let old_tail = Records { is_doubtful: true, ..records(&[5, 5, 5, 5], 2) };
+    expect_winner(&records(&[5, 6, 6], 1), &old_tail);
 }
 
 #[test]
