@@ -34,20 +34,18 @@ const CASES: &[Case] = &[
     ("regressions", regressions),
     ("fixed_seeds", fixed_seeds),
     ("fresh_seeds", fresh_seeds),
-    ("planted_bugs", planted_bugs),
+    ("planted_bugs", planted::check),
     ("streams_seeds", || sound(FIRST_STREAMS_SEED..FIRST_STREAMS_SEED + 2)),
     ("transaction_seeds", transaction_seeds),
-    ("transaction_scenarios", transaction_scenarios),
+    ("transaction_scenarios", || play(scenarios::ALL)),
     ("churn_seeds", churn_seeds),
     ("encrypted_seeds", encrypted_seeds),
     ("dormant_seeds", || sound(DORMANT_SEEDS.take(DORMANT))),
     ("queue_seeds", || sound((FIRST_QUEUE_SEED..).take(2).chain((FIRST_SHORT_SEED..).take(10)))),
-    ("group_scenarios", group_scenarios),
+    ("group_scenarios", || play(&OF_GROUPS.concat())),
     ("parallel_seeds", parallel_seeds),
     ("erasure_seeds", erasure_seeds),
-    ("erasure_bugs", erasure_bugs),
     ("tier_seeds", tier_seeds),
-    ("tier_bugs", tier_bugs),
     ("wrong_node_seeds", wrong_node_seeds),
 ];
 
@@ -133,34 +131,18 @@ const REGRESSIONS: &[(u64, &str)] = &[
     (2_002_612_280_000_288, "an in-sync replica began anew before offsets that it had deleted"),
     (2_001_798_570_682_159, "a wake took deleted segments that its row had counted for lost ones"),
     (2_002_612_281_030_033, "a broker stopped before it had deleted the log of a deleted topic"),
+    (5_000_000_000_121_168, "a leader dropped a tombstone that a follower was about to fetch"),
+    (5_000_000_000_140_972, "a damaged leader with a flipped epoch truncated a sound follower"),
+    (
+        5_000_000_000_150_542,
+        "a segment that was lost in a compaction passed for one that Kafka had deleted",
+    ),
 ];
 const OUT_OF_ORDER: &str =
     "a batch that was sent again to a broker that had come back was an error";
 const TWICE: &str = "batches in flight behind one that was given up were written twice";
 
-/// Planted bugs that every run of the tests looks for; `--planted` looks for all.
-const PLANTED: &[&str] = &[
-    "AckBeforeSync",
-    "NamesNotSynced",
-    "AckFromMemory",
-    "NoSequenceCheck",
-    "RowsNotCompared",
-    "WakeNotSent",
-    "StateKeepsLeaderEpoch",
-    "OldPositionInNewFile",
-    "NamedBeforeRename",
-    "ReadSkipsDeleted",
-    "WorkOnControlThread",
-    "FreshBeforeReconciled",
-];
-/// A planted bug must be found within so many ordinary seeds, or within the fixed lean seeds with
-/// churn.
-const PLANTED_SEEDS: u64 = 10;
-/// A bug in a scenario must be found within so many seeds. The scenario's steps are fixed, but the
-/// pauses of jobs are not.
-const SCENARIO_SEEDS: u64 = 8;
-
-/// Seeds that every run of the tests has; planted bugs are looked for among them.
+/// Seeds that every run of the tests has.
 const FIXED: std::ops::RangeInclusive<u64> = 1..=20;
 /// Whether this is what `tests/run sim` builds. Other builds are not optimized, and only show that a
 /// seed gives the same run twice, and one case.
@@ -173,7 +155,7 @@ const DEAF: std::ops::RangeInclusive<u64> = 1..=if OPTIMIZED { 8 } else { 2 };
 const SLOW: std::ops::RangeInclusive<u64> = 4..=if OPTIMIZED { 6 } else { 4 };
 /// Seeds in which no replica moves, so that leaders and ISRs change only for a fault.
 const STEADY: std::ops::RangeInclusive<u64> = 4..=5;
-/// Seeds of the small drills; planted bugs are looked for from the first on.
+/// Seeds of the small drills.
 const DRILLED: std::ops::RangeInclusive<u64> = 1..=4;
 /// The brokers and partitions of the large drill. Its full size is `--large 100 100000`.
 const LARGE: [&str; 3] = ["--large", "20", "2000"];
@@ -184,7 +166,9 @@ const FRESH: u64 = 5;
 /// The number of lean seeds that are the same every time, and of new ones.
 const LEAN: usize = 20;
 
-/// The number of lean seeds with churn that are the same every time, and of new ones.
+/// The number of lean seeds with churn that are the same every time.
+const FIXED_CHURN: usize = 70;
+/// The number of new ones.
 const CHURN: usize = 60;
 
 /// The number of fixed seeds of each kind with encryption.
@@ -198,13 +182,9 @@ const PARALLEL: [usize; 3] = [3, 2, 10];
 
 /// The number of seeds with erasure that are the same every time.
 const ERASURE: usize = 12;
-/// A bug in erasure must be found within so many seeds.
-const ERASURE_BUG_SEEDS: u64 = 60;
 
 /// The number of tier seeds that are the same every time.
 const TIERS: usize = 8;
-/// A bug in tiers must be found within so many seeds.
-const TIER_BUG_SEEDS: u64 = 200;
 
 /// The number of seeds with a wrong node that are the same every time, and of new ones.
 const WRONG_NODE: [usize; 2] = [40, 20];
@@ -308,15 +288,11 @@ fn parallel_seeds() -> Result<String, String> {
     sound(PARALLEL_SEEDS.into_iter().zip(PARALLEL).flat_map(|(seeds, count)| seeds.take(count)))
 }
 
-/// Seeds with encryption are sound and repeat, and find a keystream that is used twice.
+/// Seeds with encryption are sound, and repeat.
 fn encrypted_seeds() -> Result<String, String> {
     let [first, again] = [ENCRYPTED_SEEDS[2].start; 2].map(|seed| child::run(seed, &[]).report);
     if first.lines().next() != again.lines().next() {
         return Err(format!("one seed, two runs:\n{first}\n{again}"));
-    }
-    let how = planted::look_for("KeystreamReused", ENCRYPTED[2] as u64).how;
-    if !how.as_ref().is_some_and(|how| how.starts_with("no keystream is reused")) {
-        return Err(format!("KeystreamReused was not found by its invariant: {how:?}"));
     }
     sound(ENCRYPTED_SEEDS.into_iter().zip(ENCRYPTED).flat_map(|(seeds, count)| seeds.take(count)))
 }
@@ -335,18 +311,6 @@ fn fixed_seeds() -> Result<String, String> {
     sound(FIXED)
 }
 
-/// Planted bugs are found by the seeds that are sound without them.
-fn planted_bugs() -> Result<String, String> {
-    for name in PLANTED {
-        let seeds = if planted::is_in_churn(name) { CHURN as u64 } else { PLANTED_SEEDS };
-        let found = planted::look_for(name, seeds);
-        if found.how.is_none() {
-            return Err(format!("{name} was not found in {seeds} seeds"));
-        }
-    }
-    Ok(format!("{} of them found", PLANTED.len()))
-}
-
 /// Two ordinary seeds with transactions, and lean ones. A lean seed gives the same run twice.
 fn transaction_seeds() -> Result<String, String> {
     let [first, again] = [FIRST_LEAN_SEED; 2].map(|seed| child::run(seed, &[]).report);
@@ -363,7 +327,7 @@ fn churn_seeds() -> Result<String, String> {
     if first.lines().next() != again.lines().next() {
         return Err(format!("one seed, two runs:\n{first}\n{again}"));
     }
-    let lean = [(0, planted::SKIPPED_CHURN_SEEDS + CHURN), (first_drawn_seed(), CHURN)];
+    let lean = [(0, FIXED_CHURN), (first_drawn_seed(), CHURN)];
     let lean = lean.map(|(first, count)| (FIRST_CHURN_SEED + first..).take(count));
     let mixed = [FIRST_MIXED_CHURN_SEED, FIRST_MIXED_CHURN_SEED + 3];
     sound(mixed.into_iter().chain(lean.into_iter().flatten()))
@@ -384,21 +348,6 @@ fn erasure_seeds() -> Result<String, String> {
     sound(erasure::SEEDS.take(ERASURE))
 }
 
-/// Each planted bug of erasure is found, in a seed that is sound without it.
-fn erasure_bugs() -> Result<String, String> {
-    let mut lines = Vec::new();
-    for bug in planted::IN_ERASURE {
-        let found = planted::look_for(&format!("{bug:?}"), ERASURE_BUG_SEEDS);
-        let how = found
-            .how
-            .ok_or_else(|| format!("{bug:?} was not found in {ERASURE_BUG_SEEDS} seeds"))?;
-        let number = found.seeds - 1;
-        sound([erasure::SEEDS.start + number].into_iter())?;
-        lines.push(format!("\n    {bug:?} in erasure seed {number}: {how:.100}"));
-    }
-    Ok(format!("{} planted bugs found{}", lines.len(), lines.concat()))
-}
-
 /// Tier seeds. One gives the same run twice, in which records are uploaded, trimmed and read cold.
 fn tier_seeds() -> Result<String, String> {
     let [first, again] = [FIRST_TIER_SEED + 1; 2].map(|seed| child::run(seed, &[]).report);
@@ -411,20 +360,6 @@ fn tier_seeds() -> Result<String, String> {
         }
     }
     sound((FIRST_TIER_SEED..).take(TIERS))
-}
-
-/// Each planted bug of tiers is found, in a seed that is sound without it.
-fn tier_bugs() -> Result<String, String> {
-    let mut lines = Vec::new();
-    for (bug, skipped) in planted::IN_TIERS {
-        let found = planted::look_for(&format!("{bug:?}"), TIER_BUG_SEEDS);
-        let how =
-            found.how.ok_or_else(|| format!("{bug:?} was not found in {TIER_BUG_SEEDS} seeds"))?;
-        let number = skipped + found.seeds - 1;
-        sound([FIRST_TIER_SEED + number].into_iter())?;
-        lines.push(format!("\n    {bug:?} in tier seed {number}: {how:.100}"));
-    }
-    Ok(format!("{} planted bugs found{}", lines.len(), lines.concat()))
 }
 
 /// Seeds with a wrong node. One gives the same run twice, in which files are damaged and records read.
@@ -443,36 +378,11 @@ fn wrong_node_seeds() -> Result<String, String> {
     sound((start..).take(fixed).chain((start + first_drawn_seed()..).take(fresh)))
 }
 
-/// The scenarios of transactions.
-fn transaction_scenarios() -> Result<String, String> {
-    let found = play(scenarios::ALL)?.len();
-    Ok(format!("{} scenarios, {found} planted bugs found", scenarios::ALL.len()))
-}
-
-/// The scenarios of share groups and of streams groups, with how each planted bug shows.
-fn group_scenarios() -> Result<String, String> {
-    let all = OF_GROUPS.concat();
-    let found = play(&all)?;
-    let lines = found.join("\n    ");
-    Ok(format!("{} scenarios, {} planted bugs found\n    {lines}", all.len(), found.len()))
-}
-
-/// Checks that each scenario is sound, and fails with each of its planted bugs. Returns a line for
-/// each bug.
-fn play(scenarios: &[Scenario]) -> Result<Vec<String>, String> {
-    let mut found = Vec::new();
-    let mut failures = Vec::new();
-    for (name, bugs, _) in scenarios {
-        let run = child::run(FIRST_LEAN_SEED, &["--scenario", name]);
-        failures.extend((!run.sound).then_some(run.report));
-        for bug in *bugs {
-            match planted::look_for(&format!("{bug:?}"), SCENARIO_SEEDS).how {
-                Some(how) => found.push(format!("{bug:?} in {name}: {how}")),
-                None => failures.push(format!("{bug:?} was not found in {name}")),
-            }
-        }
-    }
-    if failures.is_empty() { Ok(found) } else { Err(failures.join("\n")) }
+/// Each scenario is sound.
+fn play(scenarios: &[Scenario]) -> Result<String, String> {
+    let run = |(name, ..): &Scenario| child::run(FIRST_LEAN_SEED, &["--scenario", name]);
+    all_sound(&child::on_all_cores(scenarios, run))?;
+    Ok(format!("{} scenarios", scenarios.len()))
 }
 
 /// New seeds.
@@ -489,32 +399,16 @@ fn first_drawn_seed() -> u64 {
 
 fn sound(seeds: impl Iterator<Item = u64>) -> Result<String, String> {
     let seeds: Vec<u64> = seeds.collect();
-    let next = std::sync::atomic::AtomicUsize::new(0);
-    let outcomes = std::sync::Mutex::new(Vec::new());
-    let jobs = std::thread::available_parallelism().map_or(1, |count| count.get());
-    std::thread::scope(|scope| {
-        for _ in 0..jobs {
-            scope.spawn(|| {
-                while let Some(seed) =
-                    seeds.get(next.fetch_add(1, std::sync::atomic::Ordering::Relaxed))
-                {
-                    let outcome = child::run(*seed, &[]);
-                    outcomes.lock().expect("no worker panics").push(outcome);
-                }
-            });
-        }
-    });
-    let outcomes = outcomes.into_inner().unwrap_or_default();
-    let failed: Vec<&str> = outcomes
-        .iter()
-        .filter(|outcome| !outcome.sound)
-        .map(|outcome| outcome.report.as_str())
-        .collect();
-    if failed.is_empty() {
-        let speeds = outcomes.iter().filter_map(|outcome| outcome.speed);
-        let speed = speeds.fold(Speed::default(), Speed::plus);
-        Ok(format!("{} seeds from {}; {speed}", seeds.len(), seeds[0]))
-    } else {
-        Err(failed.join("\n"))
-    }
+    let outcomes = child::on_all_cores(&seeds, |seed| child::run(*seed, &[]));
+    all_sound(&outcomes)?;
+    let speeds = outcomes.iter().filter_map(|outcome| outcome.speed);
+    let speed = speeds.fold(Speed::default(), Speed::plus);
+    Ok(format!("{} seeds from {}; {speed}", seeds.len(), seeds[0]))
+}
+
+/// The error has the reports of the runs that failed.
+fn all_sound(outcomes: &[child::Outcome]) -> Result<(), String> {
+    let failed = outcomes.iter().filter(|outcome| !outcome.sound);
+    let reports = Vec::from_iter(failed.map(|outcome| outcome.report.as_str()));
+    if reports.is_empty() { Ok(()) } else { Err(reports.join("\n")) }
 }

@@ -2,6 +2,7 @@
 //! it) begins anew, so a seed gives the same run whatever ran before it.
 
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -60,4 +61,21 @@ pub fn run(seed: u64, arguments: &[&str]) -> Outcome {
         report.push_str(&format!("seed {seed} did not end within {PATIENCE:?}\n"));
     }
     Outcome { sound: status.success() && !hung, speed: Speed::find(&report), report }
+}
+
+/// Does `work` for each item, as many at a time as there are cores. The results are in the items' order.
+pub fn on_all_cores<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    let next = AtomicUsize::new(0);
+    let take_one = || {
+        let place = next.fetch_add(1, Ordering::Relaxed);
+        Some((place, work(items.get(place)?)))
+    };
+    let cores = thread::available_parallelism().map_or(1, |count| count.get());
+    let mut results: Vec<(usize, R)> = thread::scope(|scope| {
+        let start = |_| scope.spawn(|| Vec::from_iter(std::iter::from_fn(take_one)));
+        let workers = Vec::from_iter((0..cores).map(start));
+        workers.into_iter().flat_map(|worker| worker.join().expect("no worker panics")).collect()
+    });
+    results.sort_by_key(|(place, _)| *place);
+    results.into_iter().map(|(_, result)| result).collect()
 }

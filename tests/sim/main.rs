@@ -59,7 +59,7 @@ fn main() -> ExitCode {
         }),
         Task::Shrink(seed) => shrink::run(*seed, options.planted.as_deref()),
         Task::Soak { limit, seeds, first, jobs } => soak::run(*limit, *seeds, *first, *jobs),
-        Task::Planted { seeds, filter } => planted::run(*seeds, filter.as_deref()),
+        Task::Planted(filter) => planted::run(filter.as_deref()),
     }
 }
 

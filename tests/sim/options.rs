@@ -31,13 +31,8 @@ pub enum Task {
         /// How many at once.
         jobs: usize,
     },
-    /// Every planted bug, each with seeds from 1 on until it is found.
-    Planted {
-        /// The most seeds for each.
-        seeds: u64,
-        /// Only bugs whose name contains this.
-        filter: Option<String>,
-    },
+    /// Every planted bug, or those whose names contain this, each until it is found.
+    Planted(Option<String>),
 }
 
 /// The whole command line.
@@ -72,7 +67,7 @@ sim --seed N --shrink           looks for the fewest faults with which it fails
 sim --soak MINUTES [--seeds N] [--from N] [--jobs N]
                                 [--lean | --churn | --erasure | --tiers | --wrong-node]
 sim --scenario NAME [--seed N]  one scenario of transactions or of groups
-sim --planted [NAME] [--seeds N] all planted bugs, or one; with --seed N: that seed with that bug";
+sim --planted [NAME]            all planted bugs, or one; with --seed N: that seed with that bug";
 
 impl Options {
     /// Reads the arguments; those of libtest that scripts pass are taken and ignored.
@@ -141,10 +136,9 @@ impl Options {
             (Some(seed), _, _) if shrink => Task::Shrink(seed),
             (Some(seed), _, _) => Task::Seed(seed),
             (None, Some(limit), _) => Task::Soak { limit, seeds, first: from, jobs },
-            (None, None, Some(name)) => Task::Planted {
-                seeds: seeds.unwrap_or(120),
-                filter: Some(name.clone()).filter(|name| !name.is_empty()),
-            },
+            (None, None, Some(name)) => {
+                Task::Planted(Some(name.clone()).filter(|name| !name.is_empty()))
+            }
             (None, None, None) => Task::Cases(filter),
         };
         Ok(Options { task, aloud, planted, most_faults, alone, drill, scenario })

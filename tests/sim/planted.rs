@@ -1,82 +1,34 @@
 //! Planted bugs: that the simulation finds what it is there to find.
 //!
-//! Each is looked for by the same workload, faults and invariants as everything else, seed after
-//! seed from 1 on. Seeds that a sound build does not survive would prove nothing, so the seeds used
-//! here are among those that `tests/run sim` runs without a bug. A bug in transactions, share groups
-//! or streams groups is looked for in the scenario that names it, and a bug in the files of logs in the
-//! lean seeds with churn.
+//! A bug counts as found only if the invariant that `finders` names speaks, in a seed that is sound without
+//! the bug. A run that crashes or hangs has found nothing.
 #![allow(clippy::print_stdout, reason = "this is the report")]
 
+mod finders;
+
+use std::path::Path;
 use std::process::ExitCode;
 
+use finders::{Finder, Place};
 use millrace_model::Planted;
 
-use crate::encryption::ENCRYPTED_SEEDS;
-use crate::workload::churn::FIRST_CHURN_SEED;
-use crate::workload::dormancy::DORMANT_SEEDS;
-use crate::workload::tiers::FIRST_TIER_SEED;
-use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED};
-use crate::workload::{erasure, scenarios};
-use crate::{child, invariants};
+use crate::child;
+use crate::workload::scenarios;
 
-/// The search in seeds with churn begins behind so many. `ReadSkipsDeleted` needs a rare order of jobs,
-/// and a change of the brokers can move it to other seeds.
-pub const SKIPPED_CHURN_SEEDS: usize = 10;
-
-/// The bugs that show only while the files of a log change.
-const IN_CHURN: [Planted; 9] = [
-    Planted::NamesNotSynced,
-    Planted::CleansUnwritten,
-    Planted::OldPositionInNewFile,
-    Planted::NamedBeforeRename,
-    Planted::ReadSkipsDeleted,
-    Planted::MoveForgetsEpoch,
-    Planted::CheckpointDuringChange,
-    Planted::CheckpointOfOldList,
-    Planted::FirstBatchRefused,
-];
-
-/// The bugs that a drill finds, each with the drill's flag.
-const IN_DRILLS: [(&str, &str); 2] =
-    [("WorkOnControlThread", "--slow-metadata"), ("FreshBeforeReconciled", "--slow-reconciler")];
-
-/// The bugs that show only where replicas become dormant.
-const IN_DORMANCY: [Planted; 3] =
-    [Planted::RowsNotCompared, Planted::WakeForgetsAddition, Planted::WakeNotSent];
-
-/// The bugs of a model check that the simulation finds too.
-const OF_MODEL_CHECKS: [Planted; 1] = [Planted::StateKeepsLeaderEpoch];
-
-/// The bugs of erasure.
-pub const IN_ERASURE: [Planted; 4] = [
-    Planted::ErasureSkipsActive,
-    Planted::ErasureKeepsLeftovers,
-    Planted::ErasureForgetsOffline,
-    Planted::ErasureIgnoresEnd,
-];
-
-/// The bugs of tiers, each with the number of the tier seed where the search for it begins.
-pub const IN_TIERS: [(Planted, u64); 9] = [
-    (Planted::UploadsOpenTransaction, 0),
-    (Planted::TimeFromIndex, 0),
-    (Planted::CommitInAnyEpoch, 0),
-    (Planted::WrongBucket, 0),
-    (Planted::TrimsBeforeCommit, 0),
-    (Planted::TierDoesNotWin, 0),
-    (Planted::RestartWithoutSnapshot, 0),
-    (Planted::CountedTwice, 0),
-    (Planted::SweepsNewer, 0),
-];
-
-/// Plants the bug of this name on this thread.
+/// The bug of this name.
 ///
 /// # Errors
-/// If there is none, or if it was not compiled in.
-pub fn plant(name: &str) -> Result<(), String> {
-    let mut known = Planted::ALL.iter().map(|(bug, ..)| *bug).chain(OF_MODEL_CHECKS);
-    let Some(bug) = known.find(|bug| format!("{bug:?}") == name) else {
-        return Err(format!("{name} is no bug that can be planted"));
-    };
+/// If there is none.
+pub fn named(name: &str) -> Result<Planted, String> {
+    let bug = Planted::ALL.iter().find(|bug| format!("{bug:?}") == name);
+    bug.copied().ok_or_else(|| format!("{name} is no bug that can be planted"))
+}
+
+/// Plants a bug on this thread.
+///
+/// # Errors
+/// If it was not compiled in.
+pub fn plant(bug: Planted) -> Result<(), String> {
     #[cfg(feature = "planted")]
     bug.plant();
     if bug.is_here() {
@@ -86,77 +38,92 @@ pub fn plant(name: &str) -> Result<(), String> {
     }
 }
 
-/// Whether the bug of this name is looked for in the lean seeds with churn.
-pub fn is_in_churn(name: &str) -> bool {
-    IN_CHURN.iter().any(|bug| format!("{bug:?}") == name)
+/// Looks for all bugs but those of the soak.
+///
+/// # Errors
+/// The bugs that were not found.
+pub fn check() -> Result<String, String> {
+    let wanted = Planted::ALL.iter().filter(|bug| !matches!(finders::of(**bug), Finder::Soak(..)));
+    find_all(&Vec::from_iter(wanted.copied()))
 }
 
-/// What looking for a bug came to.
-pub struct Found {
-    /// How many seeds were run.
-    pub seeds: u64,
-    /// The first line of the finding, unless there was none.
-    pub how: Option<String>,
+/// Looks for all bugs, or for those whose names contain `filter`, and prints how each showed.
+pub fn run(filter: Option<&str>) -> ExitCode {
+    let is_wanted = |bug: &Planted| filter.is_none_or(|part| format!("{bug:?}").contains(part));
+    let found = find_all(&Vec::from_iter(Planted::ALL.iter().copied().filter(is_wanted)));
+    let (Ok(report) | Err(report)) = &found;
+    println!("{report}");
+    if found.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Looks for a bug in the seeds from 1 on, in its scenario, or in the lean seeds with churn.
-pub fn look_for(name: &str, most_seeds: u64) -> Found {
-    let is_named = |bug: &Planted| format!("{bug:?}") == name;
-    let scenario = scenarios::all().find(|(_, bugs, _)| bugs.iter().any(is_named));
-    let mut arguments = vec!["--planted", name];
-    arguments.extend(scenario.into_iter().flat_map(|(scenario, ..)| ["--scenario", scenario]));
-    arguments.extend(IN_DRILLS.iter().filter(|(bug, _)| *bug == name).map(|(_, flag)| *flag));
-    let first = match scenario {
-        Some(_) => FIRST_LEAN_SEED,
-        None if is_named(&Planted::KeystreamReused) => ENCRYPTED_SEEDS[2].start,
-        None if is_in_churn(name) => FIRST_CHURN_SEED + SKIPPED_CHURN_SEEDS as u64,
-        None if IN_ERASURE.iter().any(is_named) => erasure::SEEDS.start,
-        None if IN_DORMANCY.iter().any(is_named) => DORMANT_SEEDS.start,
-        None => {
-            let in_tiers = IN_TIERS.iter().find(|(bug, _)| is_named(bug));
-            in_tiers.map_or(1, |(_, skipped)| FIRST_TIER_SEED + skipped)
-        }
-    };
-    for (seeds, seed) in (1..=most_seeds).zip(first..) {
-        let outcome = child::run(seed, &arguments);
-        if !outcome.sound {
-            let mark = format!("seed {seed} failed: ");
-            let line = outcome.report.lines().find_map(|line| line.strip_prefix(&mark));
-            let how = line.unwrap_or("it did not end").to_owned();
-            return Found { seeds, how: Some(how) };
+fn find_all(bugs: &[Planted]) -> Result<String, String> {
+    if bugs.is_empty() {
+        return Err("no planted bug has such a name".to_owned());
+    }
+    let mut found = String::new();
+    let mut missed = String::new();
+    for (bug, outcome) in bugs.iter().zip(child::on_all_cores(bugs, |bug| find(*bug))) {
+        match outcome {
+            Ok(how) => found.push_str(&format!("\n    {bug:?} {how}")),
+            Err(why) => missed.push_str(&format!("{bug:?} was not found: {why}\n")),
         }
     }
-    Found { seeds: most_seeds, how: None }
+    if missed.is_empty() { Ok(format!("{} planted bugs{found}", bugs.len())) } else { Err(missed) }
 }
 
-/// Looks for all bugs, or for those whose names contain `filter`, and prints the table.
-pub fn run(most_seeds: u64, filter: Option<&str>) -> ExitCode {
-    let wanted =
-        Planted::ALL.iter().filter(|(_, name, _)| filter.is_none_or(|part| name.contains(part)));
-    let mut missed = 0;
-    println!("| planted | what it does | seeds until found | by |\n|---|---|---|---|");
-    for (_, name, what) in wanted {
-        let found = look_for(name, most_seeds);
-        let how = found.how.unwrap_or_else(|| {
-            missed += 1;
-            format!("not found in {most_seeds} seeds")
-        });
-        println!("| `{name}` |{what} | {} | {} |", found.seeds, in_short(&how));
-    }
-    match missed {
-        0 => ExitCode::SUCCESS,
-        _ => ExitCode::FAILURE,
+/// Says where and how the bug showed.
+fn find(bug: Planted) -> Result<String, String> {
+    match finders::of(bug) {
+        Finder::Case(place, finding) | Finder::Soak(place, finding) => search(bug, place, finding),
+        Finder::UnitTest(file) => {
+            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates").join(file);
+            let text = std::fs::read_to_string(path).map_err(|error| format!("{file}: {error}"))?;
+            if text.contains(&format!("Planted::{bug:?}")) {
+                Ok(format!("is left to {file}"))
+            } else {
+                Err(format!("{file} does not plant it"))
+            }
+        }
     }
 }
 
-/// The invariant that spoke, or the beginning of whatever else was found.
-fn in_short(how: &str) -> String {
-    let invariants = invariants::all(FIRST_MIXED_SEED);
-    let spoke = invariants
-        .iter()
-        .find(|(name, _)| how.strip_prefix(name).is_some_and(|rest| rest.starts_with(':')));
-    match spoke {
-        Some((name, _)) => (*name).to_owned(),
-        None => how.chars().take(100).collect(),
+/// Runs one seed after the other with the bug, until a finding begins with `wanted`.
+fn search(bug: Planted, place: Place, wanted: &str) -> Result<String, String> {
+    let flags = flags(bug, place)?;
+    let name = format!("{bug:?}");
+    let with_bug = [&flags[..], &["--planted", &name]].concat();
+    let (first, count) = place.seeds();
+    let mut others = String::new();
+    for seed in first..first + count {
+        let outcome = child::run(seed, &with_bug);
+        if outcome.sound {
+            continue;
+        }
+        let mark = format!("seed {seed} failed: ");
+        let Some(finding) = outcome.report.lines().find_map(|line| line.strip_prefix(&mark)) else {
+            return Err(format!("seed {seed} crashed or hung\n{}", outcome.report));
+        };
+        if !finding.starts_with(wanted) {
+            others.push_str(&format!("\n    seed {seed}: {finding:.100}"));
+            continue;
+        }
+        let without_bug = child::run(seed, &flags);
+        if !without_bug.sound {
+            return Err(format!("seed {seed} fails without it too\n{}", without_bug.report));
+        }
+        return Ok(format!("in seed {seed}: {finding:.80}"));
+    }
+    Err(format!("none of {count} seeds says '{wanted}'{others}"))
+}
+
+fn flags(bug: Planted, place: Place) -> Result<Vec<&'static str>, String> {
+    match place {
+        Place::Drill(flag) => Ok(vec![flag]),
+        Place::Scenario => {
+            let scenario = scenarios::all().find(|(_, bugs, _)| bugs.contains(&bug));
+            let (name, ..) = scenario.ok_or("no scenario names it")?;
+            Ok(vec!["--scenario", name])
+        }
+        _ => Ok(Vec::new()),
     }
 }

@@ -167,7 +167,7 @@ pub fn run(plan: &Plan) -> Result<Figures, String> {
     seal::seal(plan.seed);
     trace::begin(plan.aloud);
     if let Some(name) = &plan.planted {
-        planted::plant(name)?;
+        planted::plant(planted::named(name)?)?;
     }
     if let Some(drill) = plan.drill {
         return drill::run(drill, plan.seed);

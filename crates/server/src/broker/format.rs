@@ -16,7 +16,7 @@ mod users;
 use std::path::{Path, PathBuf};
 
 use millrace_host::{Disk, Host};
-use millrace_model::{DirectoryId, NodeAddress, Planted, Secret, Uuid};
+use millrace_model::{DirectoryId, NodeAddress, Secret};
 use millrace_storage::{MetaProperties, StorageError};
 
 pub use bootstrap::{Bootstrap, InitialController};
@@ -82,7 +82,7 @@ pub fn format(
     let version = features::release_name(level);
     let own = bootstrap.controllers.iter().find(|controller| controller.id == config.node_id);
     for path in empty {
-        let new = new_directory(config, host);
+        let new = new_directory(host);
         let (kind, directory) = match own {
             _ if path != config.metadata_log_dir => ("data", new),
             Some(own) => ("dynamic metadata voter", own.directory),
@@ -139,7 +139,7 @@ fn controllers(
     if options.standalone
         || needs_initial_controllers(config, options) && is_its_own_bootstrap(config)
     {
-        return Ok(vec![bootstrap::this_controller(config, new_directory(config, host))?]);
+        return Ok(vec![bootstrap::this_controller(config, new_directory(host))?]);
     }
     Ok(Vec::new())
 }
@@ -158,11 +158,7 @@ fn is_its_own_bootstrap(config: &Config) -> bool {
     })
 }
 
-fn new_directory(config: &Config, host: &Host) -> DirectoryId {
-    if Planted::WipedDiskCounts.is_here() {
-        let id = u8::try_from(config.node_id.get()).unwrap_or(u8::MAX);
-        return DirectoryId(Uuid([id; 16]));
-    }
+fn new_directory(host: &Host) -> DirectoryId {
     DirectoryId(host.random.uuid())
 }
 

@@ -1,0 +1,186 @@
+//! What must find each planted bug. A new bug does not compile until it has a line here.
+
+use millrace_model::Planted;
+
+use crate::encryption::ENCRYPTED_SEEDS;
+use crate::workload::churn::FIRST_CHURN_SEED;
+use crate::workload::dormancy::DORMANT_SEEDS;
+use crate::workload::erasure;
+use crate::workload::tiers::FIRST_TIER_SEED;
+use crate::workload::transactions::FIRST_LEAN_SEED;
+
+/// What finds a bug. The text is the beginning of the finding, which names the invariant.
+#[derive(Clone, Copy)]
+pub enum Finder {
+    /// The case `planted_bugs`.
+    Case(Place, &'static str),
+    /// `tests/run sim --planted`, since the bug needs many seeds.
+    Soak(Place, &'static str),
+    /// A test in this file of a crate.
+    UnitTest(&'static str),
+}
+
+/// The runs in which a bug is looked for.
+#[derive(Clone, Copy)]
+pub enum Place {
+    /// The scenario that names the bug.
+    Scenario,
+    /// The drill with this flag.
+    Drill(&'static str),
+    /// Ordinary seeds.
+    Ordinary,
+    /// Seeds in which replicas become dormant within milliseconds.
+    Dormant,
+    /// Lean seeds with churn.
+    Churn,
+    /// Lean seeds with churn and encryption.
+    Encrypted,
+    /// Tier seeds.
+    Tiers,
+    /// Seeds with erasure.
+    Erasure,
+    /// Lean seeds with transactions.
+    Transactions,
+}
+
+impl Place {
+    /// The first seed, and within how many a bug must show. Any change of the brokers can move a bug to
+    /// other seeds, so the limits are generous. A scenario's steps are fixed, but the pauses of jobs are not.
+    pub fn seeds(self) -> (u64, u64) {
+        match self {
+            Place::Scenario => (FIRST_LEAN_SEED, 8),
+            Place::Drill(_) => (1, 4),
+            Place::Ordinary => (1, 120),
+            Place::Dormant => (DORMANT_SEEDS.start, 40),
+            Place::Churn => (FIRST_CHURN_SEED, 600),
+            Place::Encrypted => (ENCRYPTED_SEEDS[2].start, 120),
+            Place::Tiers => (FIRST_TIER_SEED, 200),
+            Place::Erasure => (erasure::SEEDS.start, 60),
+            Place::Transactions => (FIRST_LEAN_SEED, 1_500),
+        }
+    }
+}
+
+const ISR: &str = "the ISR has what is committed";
+const HISTORY: &str = "history is sound";
+const DAMAGE: &str = "a sound broker reports damage";
+const NOT_WHOLE: &str = "waited 40s for everything to be whole";
+const SKIPPED: &str = "a fetch skipped a live record";
+
+/// What must find `bug`.
+#[allow(clippy::too_many_lines, reason = "one table, which the compiler checks for gaps")]
+pub fn of(bug: Planted) -> Finder {
+    use Finder::{Case, Soak, UnitTest};
+    use Place::{
+        Churn, Dormant, Drill, Encrypted, Erasure, Ordinary, Scenario, Tiers, Transactions,
+    };
+    #[allow(clippy::enum_glob_use, reason = "the table names every variant")]
+    use Planted::*;
+    match bug {
+        // Replication, producers and the quorum.
+        AckFromMemory | JoinsBehind => Case(Ordinary, ISR),
+        AckFromLeaderAlone | NoSequenceCheck | ProducersForgotten => Case(Ordinary, HISTORY),
+        AckBeforeSync | VoteNotKept | MetadataNotSynced => Case(Ordinary, DAMAGE),
+        StateKeepsLeaderEpoch => Case(Ordinary, "one leader an epoch"),
+        UncleanElection => Case(Ordinary, "reading: OFFSET_OUT_OF_RANGE"),
+        TruncateToHighWatermark => Soak(Ordinary, ISR),
+        NoDivergenceCheck => Soak(Ordinary, "replicas are identical"),
+        ReadsUncommitted => Soak(Ordinary, HISTORY),
+        NoEpochCheck => Soak(Transactions, "whole or not at all"),
+        SnapshotOfTheNewest => Soak(Ordinary, "producing: OUT_OF_ORDER_SEQUENCE_NUMBER"),
+        ForgottenRefusal => Soak(Ordinary, "pipelining: OUT_OF_ORDER_SEQUENCE_NUMBER"),
+        FencedJoins => Soak(Ordinary, NOT_WHOLE),
+        RowsNotCompared => Case(Dormant, ISR),
+        WakeNotSent => Case(Dormant, NOT_WHOLE),
+        WorkOnControlThread => Case(Drill("--slow-metadata"), "waited 120s for brokers"),
+        FreshBeforeReconciled => Case(Drill("--slow-reconciler"), "the replaced leader"),
+
+        // The files of logs.
+        NamesNotSynced => Case(Churn, "an offset has two records"),
+        NamedBeforeRename => Case(Churn, DAMAGE),
+        OldPositionInNewFile | ReadSkipsDeleted => Case(Churn, SKIPPED),
+        FirstBatchRefused | TornTailKept => Case(Churn, NOT_WHOLE),
+        CleansUnwritten => Soak(Churn, "a sound broker"),
+        MoveForgetsEpoch => Soak(Churn, "the file of leader epochs is wrong"),
+        CheckpointDuringChange => Soak(Churn, "a recovery point lies behind its log"),
+        KeystreamReused => Case(Encrypted, "no keystream is reused"),
+
+        // Tiers and erasure.
+        UploadsOpenTransaction => Case(Tiers, "an aborted record is seen"),
+        TimeFromIndex | TrimsBeforeCommit => Case(Tiers, "no hole"),
+        CommitInAnyEpoch | SweepsNewer => Case(Tiers, "the pointer is whole"),
+        WrongBucket => Case(Tiers, DAMAGE),
+        TierDoesNotWin => Case(Tiers, "a later leader replaced"),
+        RestartWithoutSnapshot => Case(Tiers, "a replica has forgotten a producer"),
+        CountedTwice => Case(Tiers, "nothing expires early"),
+        ErasureSkipsActive | ErasureKeepsLeftovers | ErasureForgetsOffline => {
+            Case(Erasure, "a disk holds an erased record")
+        }
+        ErasureIgnoresEnd => Case(Erasure, "a record that came after its order is lost"),
+
+        // Transactions.
+        AnswersBeforeCommit | MarkerCleanedEarly => Case(Scenario, "whole or not at all"),
+        MarkersBeforeCommit | PrepareNotFinal | TimeoutKeepsEpoch => Case(Scenario, "one outcome"),
+        InitKeepsEpoch => Case(Scenario, "Produce of new"),
+        ProducerIdNotRenewed => Case(Scenario, "the step `write X` is refused"),
+        StableBeforeCommit => Case(Scenario, "stable stays stable"),
+        NoRoomToFence
+        | MarkersNotAwaited
+        | NoTransactionTimeout
+        | AppendsWithoutJoin
+        | JoinedInAnyEpoch
+        | JoinedAfterMarker
+        | JoinedByOldCoordinator
+        | NoMarkerWithoutRecords
+        | EndedBeforeCommit
+        | SoftStateKept => Case(Scenario, "nothing hangs"),
+        LateEndDecided
+        | LateOffsetsDecided
+        | OldConnectionsKept
+        | EndFromTwoImages
+        | UnstableOffsetsServed
+        | EndInAnyEpoch
+        | EndOfAnyTransaction
+        | AbortedNotNamed => Case(Scenario, "aborted is never seen"),
+
+        // Share groups and streams groups.
+        AddedPartitionStartsAtEnd
+        | WindowSurvivesReset
+        | AcquiredSavedAsFinished
+        | CloseKeepsLocks => Case(Scenario, "nothing is skipped"),
+        LateOrderCounts
+        | SaveInAnyEpoch
+        | OlderSaveCounts
+        | AckBeforeSave
+        | RepeatedAckAnsweredAtOnce => Case(Scenario, "finished stays finished"),
+        AcquiresAborted => Case(Scenario, "aborted is never delivered"),
+        GapStaysAvailable => Case(Scenario, "queues drain"),
+        AckByAnyMember => Case(Scenario, "one holder"),
+        ArchivedBeforeDeadLetter | ArchivingNotResumed => Case(Scenario, "dead letters arrive"),
+        TaskBeforeRelease | StandbyBesideActive | CommitOfLostTask => {
+            Case(Scenario, "tasks have one holder")
+        }
+
+        // These need orders of events that whole clusters seldom reach.
+        AckBeforeAnswer
+        | PendingNotCounted
+        | LeaderNotCounted
+        | RemovalNotConfirmed
+        | WakeForgetsAddition
+        | SleepsUncommitted
+        | CommitsBelowMinIsr
+        | RefusalClearsPending
+        | FollowsStaleLeader
+        | AppendsAtAnyOffset
+        | KeepsAcksAfterRestart
+        | JoinsBelowHighWatermark
+        | JoinsBelowEpochStart
+        | RepairsInSameEpoch
+        | RestartTrusted
+        | ObeysUnverifiedLeader => UnitTest("replication/src/core/model.rs"),
+        AckBeforeAwake | AsleepBeforeSync | RowOutlivesLog => {
+            UnitTest("storage/tests/dormant_crash.rs")
+        }
+        StateKeepsOldSettings => UnitTest("metadata/tests/metadata/states.rs"),
+    }
+}
