@@ -138,7 +138,8 @@ fn complain(member: &Member, stage: &Stage, survey: &Survey, silent: &[String]) 
     }
 }
 
-/// Makes the file say what the stage does. Returns false if the disk refuses.
+/// Makes the file say what the stage does. Returns false if the disk refuses. If the folder is gone,
+/// the quorum stops here, since only a start makes it anew.
 async fn record(member: &Member, stage: &Stage, repair: &mut Option<Repair>) -> bool {
     let membership = || StoredMembership::clone(&member.status.borrow().membership);
     let wanted = match (stage, &*repair) {
@@ -163,6 +164,13 @@ async fn record(member: &Member, stage: &Stage, repair: &mut Option<Repair>) -> 
     if let Err(error) = writing.await {
         let path = member.options.metadata_dir.display();
         log_limited!(warn, path, %error, "cannot record the repair of the metadata; check {path}");
+        if error.kind() == std::io::ErrorKind::NotFound {
+            tracing::error!(
+                "the folder of the metadata in {path} is gone; start this node again, and it copies the metadata from the other controllers"
+            );
+            // An error says that openraft has stopped already.
+            let _ = member.raft.shutdown().await;
+        }
         return false;
     }
     if wanted.is_none() {
