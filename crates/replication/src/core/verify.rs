@@ -81,8 +81,12 @@ impl Core {
             return true;
         }
         let differs_from = common.unwrap_or_else(|| self.bounds.log_start.max(truncate.log_start));
+        // A log start counts as committed, but it may be newer than the records behind it.
+        let is_only_start = leader.high_watermark <= truncate.log_start
+            && truncate.log_start < leader.log_end
+            && truncate.log_start <= self.bounds.log_end;
         // The leader knows records as committed that this log lacks. So this log is the wrong one.
-        if leader.high_watermark > differs_from.min(self.bounds.log_end) {
+        if !is_only_start && leader.high_watermark > differs_from.min(self.bounds.log_end) {
             return false;
         }
         let loses_committed = self.high_watermark > differs_from.min(leader.log_end);

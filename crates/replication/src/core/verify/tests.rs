@@ -15,10 +15,11 @@ const BROKER_EPOCH: BrokerEpoch = BrokerEpoch(7);
 const EPOCH: LeaderEpoch = LeaderEpoch(9);
 const NOW: Duration = Duration::ZERO;
 
-/// A log that begins at 0 and is durable.
+/// A durable log.
 #[derive(Clone, Copy, Default)]
 struct Records {
-    /// The epoch of each record.
+    log_start: i64,
+    /// The epoch of each record, from offset 0 on.
     epochs: &'static [i32],
     high_watermark: i64,
     matched: Option<Matched>,
@@ -29,7 +30,7 @@ struct Records {
 impl LogView for Records {
     fn bounds(&self) -> LogBounds {
         let log_end = Offset(self.epochs.len() as i64);
-        LogBounds { log_start: Offset::ZERO, log_end, durable_end: log_end }
+        LogBounds { log_start: Offset(self.log_start), log_end, durable_end: log_end }
     }
 
     fn last_epoch(&self) -> LeaderEpoch {
@@ -153,6 +154,13 @@ fn an_unverified_leader_wins_nothing_by_its_damaged_records() {
 fn a_log_that_contradicts_its_checkpoint_wins_nothing() {
     let old_tail = Records { is_doubtful: true, ..records(&[5, 5, 5, 5], 2) };
     expect_winner(&records(&[5, 6, 6], 1), &old_tail);
+}
+
+#[test]
+fn a_log_start_does_not_vouch_for_the_records_behind_it() {
+    let old_tail = Records { log_start: 2, ..records(&[5, 5, 5, 5], 2) };
+    let fx = meet(leader(&old_tail, &[LEADER], true).0, &old_tail, &records(&[5, 6, 6], 1));
+    assert!(fx.claim.is_some() && fx.job.is_none(), "{fx:?}");
 }
 
 #[test]
