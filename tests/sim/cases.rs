@@ -137,6 +137,7 @@ const REGRESSIONS: &[(u64, &str)] = &[
         5_000_000_000_150_542,
         "a segment that was lost in a compaction passed for one that Kafka had deleted",
     ),
+    (5_000_000_000_160_275, "a node whose metadata folder was removed under it waited for ever"),
 ];
 const OUT_OF_ORDER: &str =
     "a batch that was sent again to a broker that had come back was an error";

@@ -40,7 +40,7 @@ use crate::segment_files::SegmentFiles;
 use crate::settings::LogSettings;
 use crate::table::Row;
 use crate::text_files::LogCheckpoint;
-use crate::txn_index::TxnIndex;
+use crate::txn_index::{IndexOwner, TxnIndex};
 use epochs::EpochFile;
 use gaps::LastBatches;
 use marks::FoundMarks;
@@ -311,6 +311,7 @@ impl LogLoader<'_> {
             segment.index.written_times = ALL_IN_FILE;
             segment.max_timestamp = None;
             batches = LastBatches::read(&segment.files, size)?;
+            segment.has_unverified_size = batches.miss_entry;
             let last = batches.last;
             self.found.last_batch = last.or(self.found.last_batch);
             self.found.segment_end =
@@ -405,7 +406,8 @@ impl LogLoader<'_> {
         let segments: Vec<_> = segments.map(Segment::extent).collect();
         // A damaged segment gets its index when it is repaired.
         let index = TxnIndexBuilder::rebuild(&segments)?.ok();
-        let write = index.and_then(|index| index.unwritten(Some(segment.size)));
+        let owner = IndexOwner::of(self.marks.id, segment.base);
+        let write = index.and_then(|index| index.unwritten(Some(segment.size), owner));
         write.map_or(Ok(()), |write| write.write(self.folder, segment.base))
     }
 
@@ -540,7 +542,7 @@ impl LogLoader<'_> {
         state.missing_records_end = lacks_records.then_some(self.high_watermark);
         state.end_mark = self.end_mark;
         state.gaps_end = self.end_mark.map_or(end, |mark| mark.gaps_end.min(end));
-        self.marks.copy_numbers_to(&mut state);
+        self.marks.copy_numbers_to(&mut state, self.cleaned);
         state.damages = damages;
         if needs_end_mark {
             state.end_mark = self.make_end_mark(EndMark::of(&state))?;

@@ -51,6 +51,9 @@ pub(crate) struct Segment {
     pub(crate) hides_timestamps: bool,
     /// `max_timestamp` comes from headers whose checksums were not verified.
     pub(crate) has_unverified_time: bool,
+    /// The last entry of the index names another batch than the file has there. Some versions of Kafka write
+    /// such entries, but the file may also hold batches twice.
+    pub(crate) has_unverified_size: bool,
     /// The file goes on behind its last batch.
     pub(crate) has_surplus: bool,
     /// When the segment became active in this run.
@@ -83,6 +86,7 @@ impl Segment {
             first_timestamp: None,
             hides_timestamps: false,
             has_unverified_time: false,
+            has_unverified_size: false,
             has_surplus: false,
             created: now,
             jitter_ms,
@@ -215,7 +219,10 @@ impl Segment {
                 }
             }
             let mut end = self.base;
+            let mut entry = last_offset_entry;
             let torn = Scanner::headers(file, indexed, size).for_each(|header| {
+                self.has_unverified_size |=
+                    entry.take().is_some_and(|entry| !entry.names(self.base, header));
                 end = header.next_offset();
                 visit(header);
                 // Right for the last batch, which comes last.

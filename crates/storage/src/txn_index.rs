@@ -4,16 +4,17 @@
 //! of the marker and the last stable offset after it (i64 each). That format shows neither a flipped
 //! bit nor a lost file, and either would hand aborted records to consumers. So an index counts only
 //! with the `.txncrc` file beside it: the size of the segment that it covers (u64), the first offset
-//! of the oldest transaction that is open there (i64, -1 for none), and a CRC32C of the index and
-//! these two. Any other index is made anew from the batches, so neither file needs a sync.
+//! of the oldest transaction that is open there (i64, -1 for none), and a CRC32C of the partition's id, the
+//! segment's base, the index and these two. Older releases left out the first two. Any other index is made anew from the batches, so neither file needs a sync.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use millrace_model::{Offset, ProducerId};
+use millrace_model::{Offset, PartitionId, ProducerId};
 
 use crate::error::{IfExists, StorageError};
 use crate::files::{self, Folder};
 use crate::names::{self, FileKind};
 use crate::segment_files::SegmentFiles;
+use crate::segment_mark::checksum_of;
 
 const VERSION: i16 = 0;
 pub(crate) const ENTRY_BYTES: usize = 2 + 4 * 8;
@@ -34,6 +35,19 @@ pub struct AbortedTransaction {
     pub last: Offset,
     /// No transaction with a later marker begins before this offset.
     pub stable: Offset,
+}
+
+/// Binds a checksum to a partition and a segment, so that the index of another one does not pass.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct IndexOwner(u32);
+
+impl IndexOwner {
+    /// In the checksums of older releases.
+    const ANY: IndexOwner = IndexOwner(0);
+
+    pub(crate) fn of(id: PartitionId, base: Offset) -> IndexOwner {
+        IndexOwner(crc32c::crc32c_append(checksum_of(id), &base.get().to_be_bytes()))
+    }
 }
 
 /// The index of one segment, as far as it is in memory.
@@ -61,7 +75,11 @@ impl TxnIndex {
     }
 
     /// Reads the index for `size` bytes of a segment; `None` if it is missing, stale or damaged.
-    pub(crate) fn read(files: &SegmentFiles, size: u64) -> Result<Option<TxnIndex>, StorageError> {
+    pub(crate) fn read(
+        id: PartitionId,
+        files: &SegmentFiles,
+        size: u64,
+    ) -> Result<Option<TxnIndex>, StorageError> {
         // An entry is smaller than its marker, so a file that is larger than the segment is damaged.
         let read = |kind| {
             let content = files.read_uncached(kind, |file| files::read_whole(file, size));
@@ -73,7 +91,10 @@ impl TxnIndex {
             return Ok(None);
         }
         let first_open = Some(Offset((&found[8..]).get_i64())).filter(|at| *at >= Offset::ZERO);
-        Ok((checksum(&entries, size, first_open) == found).then(|| TxnIndex {
+        let owners = [IndexOwner::of(id, files.base), IndexOwner::ANY];
+        let is_valid =
+            owners.into_iter().any(|owner| checksum(owner, &entries, size, first_open) == found);
+        Ok(is_valid.then(|| TxnIndex {
             unread_bytes: 0,
             aborted: entries.chunks_exact(ENTRY_BYTES).map(decode).collect(),
             first_open,
@@ -84,13 +105,14 @@ impl TxnIndex {
     }
 
     /// What the files lack; with `size`, that of the segment, also the checksum.
-    pub(crate) fn unwritten(&self, size: Option<u64>) -> Option<TxnIndexWrite> {
+    pub(crate) fn unwritten(&self, size: Option<u64>, owner: IndexOwner) -> Option<TxnIndexWrite> {
         let size = size.filter(|size| *size != self.sealed_bytes);
         let has_news = size.is_some() || self.written < self.aborted.len();
         (self.is_used && self.unread_bytes == 0 && has_news).then(|| TxnIndexWrite {
             from: self.written,
             entries: encode(&self.aborted[self.written..]),
-            seal: size.map(|size| (size, checksum(&encode(&self.aborted), size, self.first_open))),
+            seal: size
+                .map(|size| (size, checksum(owner, &encode(&self.aborted), size, self.first_open))),
         })
     }
 
@@ -174,10 +196,10 @@ pub(crate) fn decode(mut entry: &[u8]) -> AbortedTransaction {
 }
 
 /// The content of a checksum file.
-fn checksum(entries: &[u8], size: u64, first_open: Option<Offset>) -> Bytes {
+fn checksum(owner: IndexOwner, entries: &[u8], size: u64, first_open: Option<Offset>) -> Bytes {
     let mut out = BytesMut::with_capacity(CHECKSUM_FILE_BYTES);
     out.put_u64(size);
     out.put_i64(first_open.map_or(-1, Offset::get));
-    out.put_u32(crc32c::crc32c_append(crc32c::crc32c(entries), &out));
+    out.put_u32(crc32c::crc32c_append(crc32c::crc32c_append(owner.0, entries), &out));
     out.freeze()
 }

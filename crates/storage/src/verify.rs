@@ -353,6 +353,7 @@ impl SegmentVerifier {
         let Some(place) = state.place_of(&self.segment.files) else { return };
         let log_start = state.log_start;
         let is_new = state.damages.set(self.segment.base(), std::mem::take(&mut self.found));
+        state.segments[place].has_unverified_size = false;
         state.segments[place].has_surplus = self.has_surplus;
         state.segments[place].behind_deleted_damage =
             state.damages.search_from(self.segment.base(), log_start);

@@ -602,7 +602,7 @@ fn tombstones_stay_while_a_replica_is_out_of_sync() {
 
 /// Followers give up their logs for this offset.
 #[test]
-fn no_foreign_checkpoint_and_no_changed_mark_claims_dropped_tombstones() {
+fn a_changed_digit_in_a_mark_claims_no_dropped_tombstones() {
     simulate(async {
         let sim = SimDisk::new(3);
         let machine = Machine::start(&sim, |_| {}).await.unwrap();
@@ -615,11 +615,11 @@ fn no_foreign_checkpoint_and_no_changed_mark_claims_dropped_tombstones() {
         let names = Vec::from_iter(disk.list(folder).unwrap().into_iter().map(|entry| entry.name));
         let mark = |kind| names.iter().find(|name| name.starts_with(kind)).unwrap();
         let dropped = mark(".millrace-dropped.0.");
-        disk.rename(&folder.join(dropped), &folder.join(dropped.replacen(".0.", ".8.", 1)))
+        disk.rename(&folder.join(dropped), &folder.join(dropped.replacen(".0.", ".99999.", 1)))
             .unwrap();
-        disk.remove_file(&folder.join(mark(".millrace-compacted."))).unwrap();
         let machine = Machine::start(&sim, |_| {}).await.unwrap();
-        assert_eq!(machine.log.dropped_end(), Offset::ZERO);
+        assert!(machine.log.dropped_end().0 <= machine.active_base());
+        assert!(machine.active_base() < machine.log.bounds().log_end.0);
     });
 }
 

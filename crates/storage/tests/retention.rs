@@ -137,6 +137,15 @@ async fn segments_beyond_the_size_limit_are_deleted_unless_uncommitted() {
 async fn start_after_change(settings: LogSettings, base: i64, change: fn(&mut Vec<u8>)) -> i64 {
     let machine = Machine::start(settings.clone()).await;
     machine.fill(&[NOW.0; 3]).await;
+    restart_with_change(machine, settings, base, change).await
+}
+
+async fn restart_with_change(
+    machine: Machine,
+    settings: LogSettings,
+    base: i64,
+    change: fn(&mut Vec<u8>),
+) -> i64 {
     let Machine { sim, store, host, jumped, log } = machine;
     store.close(BrokerEpoch(1)).await.unwrap();
     drop((store, log));
@@ -170,6 +179,22 @@ async fn batches_that_a_segment_holds_twice_do_not_count_for_the_size_limit() {
         let repeat = |bytes: &mut Vec<u8>| *bytes = bytes.repeat(20);
         assert_eq!(start_after_change(limited, base, repeat).await, 0, "segment {base}");
     }
+}
+
+/// The batches have one size, so the last entry of the index still names the start of one.
+#[tokio::test(start_paused = true)]
+async fn batches_that_are_repeated_before_the_last_index_entry_do_not_count_either() {
+    let size = Batch { value_bytes: 60, ..Batch::default() }.bytes().len();
+    let limited = LogSettings {
+        segment_bytes: 10 * size as u64,
+        index_interval_bytes: 1,
+        retention_bytes: 16 * size as i64,
+        ..settings()
+    };
+    let machine = Machine::start(limited.clone()).await;
+    machine.fill(&[NOW.0; 24]).await;
+    let repeat = |bytes: &mut Vec<u8>| *bytes = [&bytes[..3 * bytes.len() / 10], bytes].concat();
+    assert_eq!(restart_with_change(machine, limited, 30, repeat).await, 0);
 }
 
 #[tokio::test(start_paused = true)]

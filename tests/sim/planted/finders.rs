@@ -96,8 +96,7 @@ pub fn of(bug: Planted) -> Finder {
         FreshBeforeReconciled => Case(Drill("--slow-reconciler"), "the replaced leader"),
 
         // The files of logs.
-        NamesNotSynced => Case(Churn, "an offset has two records"),
-        NamedBeforeRename => Case(Churn, DAMAGE),
+        NamesNotSynced | NamedBeforeRename => Case(Churn, DAMAGE),
         OldPositionInNewFile | ReadSkipsDeleted => Case(Churn, SKIPPED),
         FirstBatchRefused | TornTailKept => Case(Churn, NOT_WHOLE),
         CleansUnwritten => Soak(Churn, "a sound broker"),

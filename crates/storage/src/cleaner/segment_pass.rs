@@ -193,7 +193,7 @@ fn transactions(log: &Log, source: &SegmentView, size: u64) -> Result<TxnIndex, 
     let known = log.state().segment_of(&source.files)?.txn_index.clone();
     let whole = match known.unread_bytes {
         0 => Some(known),
-        _ => TxnIndex::read(&source.files, source.size)?,
+        _ => TxnIndex::read(log.id(), &source.files, source.size)?,
     };
     let unwritten = |index| TxnIndex { written: 0, sealed_bytes: 0, ..index };
     Ok(whole.map_or_else(|| TxnIndex::unread(size), unwritten))

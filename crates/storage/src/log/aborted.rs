@@ -15,7 +15,7 @@ use crate::producers::{DamagedSegment, TxnIndexBuilder};
 use crate::read_plan::ReadPlan;
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
-use crate::txn_index::{AbortedTransaction, MAX_ABORTED, TxnIndex};
+use crate::txn_index::{AbortedTransaction, IndexOwner, MAX_ABORTED, TxnIndex};
 
 impl Log {
     /// Like [`ReadPlan::load_verified`], for a plan of this log that ends at the last stable offset
@@ -113,7 +113,7 @@ impl Log {
                 self.directory().fail(error);
             }
         };
-        if let Some(index) = TxnIndex::read(files, size).inspect_err(check_disk)? {
+        if let Some(index) = TxnIndex::read(self.id, files, size).inspect_err(check_disk)? {
             return Ok(index);
         }
         let state = self.state();
@@ -144,7 +144,9 @@ impl Log {
         }
         let Some(segment) = state.segment_mut(base) else { return Ok(()) };
         let size = (seal || !is_active).then_some(segment.size);
-        let Some(write) = segment.txn_index.unwritten(size) else { return Ok(()) };
+        let Some(write) = segment.txn_index.unwritten(size, IndexOwner::of(self.id, base)) else {
+            return Ok(());
+        };
         drop(state);
         write.write(&self.folder(), base)?;
         let mut state = self.state();

@@ -51,10 +51,11 @@ impl Log {
     /// next compaction has found its gaps.
     pub fn dropped_end(&self) -> Offset {
         let state = self.state();
-        let is_unknown =
-            state.settings.compact && state.compacted_end < Some(state.unknown_drops_end);
-        let unknown =
-            is_unknown.then(|| state.unknown_drops_end.min(state.bounded_high_watermark()));
+        let closed = state.unknown_drops_end;
+        let possible =
+            if state.settings.compact { closed } else { closed.min(state.cleaned_without_mark) };
+        let is_unknown = state.compacted_end < Some(possible);
+        let unknown = is_unknown.then(|| possible.min(state.bounded_high_watermark()));
         state.dropped_end.max(unknown).unwrap_or_default()
     }
 

@@ -25,6 +25,8 @@ enum RetentionScan {
     Old(usize, Timestamp),
     /// The largest timestamp of this segment must be read first.
     Unknown(SegmentView),
+    /// This segment must be verified before its size counts.
+    Unverified(SegmentView),
 }
 
 /// Timestamps of segments that were read from disk.
@@ -77,6 +79,10 @@ impl Log {
                     let segments = kept - first;
                     log_grouped!(info, partition, "deleted old segments", segments, %log_start);
                     return Ok(true);
+                }
+                RetentionScan::Unverified(segment) => {
+                    drop(state);
+                    self.verify_segment(&segment.files)?;
                 }
                 RetentionScan::Unknown(segment) => {
                     drop(state);
@@ -148,7 +154,8 @@ impl Log {
 impl LogState {
     /// Finds the first segment that must stay.
     fn find_expired(&self, times: &ReadTimes, now: Timestamp) -> RetentionScan {
-        let mut kept = self.floor(self.log_start);
+        let first = self.floor(self.log_start);
+        let mut kept = first;
         if !self.settings.delete {
             return RetentionScan::Old(kept, NEVER);
         }
@@ -161,6 +168,11 @@ impl LogState {
         {
             *left -= self.proven_size(&self.segments[kept]);
             kept += 1;
+        }
+        let unverified =
+            (first..self.segments.len()).find(|place| self.segments[*place].has_unverified_size);
+        if let Some(place) = unverified.filter(|_| kept > first) {
+            return RetentionScan::Unverified(self.view(place));
         }
         let kept_by_size = kept;
         let mut due = NEVER;
@@ -191,7 +203,7 @@ impl LogState {
 
     /// The bytes that count for `retention.bytes`. A damaged file may be larger than its records, and all
     /// replicas would delete older ones for it.
-    fn proven_size(&self, segment: &Segment) -> u64 {
+    pub(super) fn proven_size(&self, segment: &Segment) -> u64 {
         if segment.has_surplus || self.damages.is_in(segment.base) { 0 } else { segment.size }
     }
 

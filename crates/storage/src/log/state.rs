@@ -158,6 +158,8 @@ pub(crate) struct LogState {
     pub(crate) is_doubtful: bool,
     /// The end of the closed segments, if the log was opened without a dropped mark.
     pub(crate) unknown_drops_end: Offset,
+    /// How far the cleaner's checkpoint called such a log compacted. Its topic may no longer be.
+    pub(crate) cleaned_without_mark: Offset,
     /// The offset in the dropped mark that the folder has.
     pub(crate) dropped_mark: Option<Offset>,
     /// How far these segments are known to be compacted.

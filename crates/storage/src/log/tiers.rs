@@ -79,7 +79,7 @@ impl Log {
         self.state().active().base
     }
 
-    /// Bytes of the batches from the one that holds `from` on.
+    /// Bytes of the batches from the one that holds `from` on. Damaged segments do not count.
     ///
     /// # Errors
     /// If the disk fails, or the log changes meanwhile.
@@ -88,7 +88,7 @@ impl Log {
             let state = self.state();
             let from = from.max(state.log_start);
             let segments = &state.segments[state.floor(from)..];
-            let bytes: u64 = segments.iter().map(|segment| segment.size).sum();
+            let bytes: u64 = segments.iter().map(|segment| state.proven_size(segment)).sum();
             if from >= state.log_end {
                 return Ok(0);
             }
@@ -100,7 +100,7 @@ impl Log {
         let written = search.segment.size;
         let found = self.context.host.tasks.blocking(move || search.run()).await;
         let found = found.map_err(|error| self.handle_read_error(error))?;
-        Ok(bytes - found.batch.map_or(written, |(position, _)| position))
+        Ok(bytes.saturating_sub(found.batch.map_or(written, |(position, _)| position)))
     }
 
     /// The aborted transactions that overlap the offsets from `from` to before `to`, which must be

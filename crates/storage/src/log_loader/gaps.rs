@@ -25,6 +25,8 @@ pub(super) struct LastBatches {
     pub(super) last: Option<Header>,
     /// Whether their offsets go back somewhere, as in a file that holds batches twice.
     pub(super) overlap: bool,
+    /// Whether the first is another one than the last entry of the index names.
+    pub(super) miss_entry: bool,
 }
 
 impl LastBatches {
@@ -42,7 +44,12 @@ impl LastBatches {
         let indexed = last.map_or(0, |entry| u64::from(entry.position));
         let scan = |file: &dyn DiskFile, from| {
             let mut batches = LastBatches::default();
-            let torn = Scanner::headers(file, from, size).for_each(|header| batches.add(header))?;
+            let mut entry = last;
+            let torn = Scanner::headers(file, from, size).for_each(|header| {
+                batches.miss_entry |=
+                    entry.take().is_some_and(|entry| !entry.names(files.base, header));
+                batches.add(header);
+            })?;
             io::Result::Ok(if torn.is_none() { batches } else { LastBatches::default() })
         };
         files.read_uncached(FileKind::Log, |file| match scan(file, indexed)? {

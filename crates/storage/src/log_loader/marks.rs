@@ -16,7 +16,7 @@ use crate::segment_mark::SegmentMark;
 
 /// The marks that a folder has, other than its end mark.
 pub(super) struct FoundMarks {
-    id: PartitionId,
+    pub(super) id: PartitionId,
     /// A segment has several if an older copy of the folder was laid over it.
     of_segments: BTreeMap<Offset, Vec<SegmentMark>>,
     pub(super) dropped_end: Option<DroppedEnd>,
@@ -44,8 +44,8 @@ impl FoundMarks {
         }
     }
 
-    /// Gives a log what its marks with numbers say.
-    pub(super) fn copy_numbers_to(&self, state: &mut LogState) {
+    /// Gives a log what its marks with numbers say. `cleaned` is its entry in the cleaner's checkpoint.
+    pub(super) fn copy_numbers_to(&self, state: &mut LogState, cleaned: Option<Offset>) {
         let end = state.log_end;
         state.matched_mark = self.matched;
         state.matched = self.matched;
@@ -53,6 +53,7 @@ impl FoundMarks {
         state.compacted_end = state.compacted_mark.map(|compacted| compacted.min(end));
         if self.dropped_end.is_none() {
             state.unknown_drops_end = state.active().base;
+            state.cleaned_without_mark = cleaned.unwrap_or_default();
         }
         state.dropped_mark = self.dropped_end.map(|dropped| dropped.0);
         state.dropped_end =
