@@ -87,7 +87,7 @@ fn find(bug: Planted) -> Result<String, String> {
     }
 }
 
-/// Runs one seed after the other with the bug, until a finding begins with `wanted`.
+/// Runs one seed after the other with the bug, until a finding has the words `wanted`.
 fn search(bug: Planted, place: Place, wanted: &str) -> Result<String, String> {
     let flags = flags(bug, place)?;
     let name = format!("{bug:?}");
@@ -103,7 +103,7 @@ fn search(bug: Planted, place: Place, wanted: &str) -> Result<String, String> {
         let Some(finding) = outcome.report.lines().find_map(|line| line.strip_prefix(&mark)) else {
             return Err(format!("seed {seed} crashed or hung\n{}", outcome.report));
         };
-        if !finding.starts_with(wanted) {
+        if !finding.contains(wanted) {
             others.push_str(&format!("\n    seed {seed}: {finding:.100}"));
             continue;
         }

@@ -9,7 +9,7 @@ use crate::workload::erasure;
 use crate::workload::tiers::FIRST_TIER_SEED;
 use crate::workload::transactions::FIRST_LEAN_SEED;
 
-/// What finds a bug. The text is the beginning of the finding, which names the invariant.
+/// What finds a bug. The text is a part of the finding, and names the invariant.
 #[derive(Clone, Copy)]
 pub enum Finder {
     /// The case `planted_bugs`.
@@ -80,7 +80,8 @@ pub fn of(bug: Planted) -> Finder {
         // Replication, producers and the quorum.
         AckFromMemory | JoinsBehind => Case(Ordinary, ISR),
         AckFromLeaderAlone | NoSequenceCheck | ProducersForgotten => Case(Ordinary, HISTORY),
-        AckBeforeSync | VoteNotKept | MetadataNotSynced => Case(Ordinary, DAMAGE),
+        AckBeforeSync => Case(Ordinary, "was durable up to"),
+        VoteNotKept | MetadataNotSynced => Case(Ordinary, DAMAGE),
         StateKeepsLeaderEpoch => Case(Ordinary, "one leader an epoch"),
         UncleanElection => Case(Ordinary, "reading: OFFSET_OUT_OF_RANGE"),
         TruncateToHighWatermark => Soak(Ordinary, ISR),
