@@ -33,8 +33,8 @@ impl Invariant for Check {
 pub fn has_known_value(bytes: &[u8]) -> bool {
     bytes.windows(RUN).any(|run| match run {
         [b'0'..=b'9', b':', letters @ ..] => letters.iter().all(u8::is_ascii_lowercase),
-        // Numbers are padded with these two, and text files have spaces and tabs.
-        [0 | 0xff | b' ' | b'\t', ..] => false,
+        // Numbers are padded with the first three, as in the seal of an empty directory. Text files have spaces and tabs.
+        [0 | 0xff | b'0' | b' ' | b'\t', ..] => false,
         _ => {
             run.iter().all(|byte| *byte == run[0])
                 || [LISTENER, KNOWN_VALUE].iter().any(|known| run.starts_with(known))
