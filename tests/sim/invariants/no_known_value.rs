@@ -33,11 +33,18 @@ impl Invariant for Check {
 pub fn has_known_value(bytes: &[u8]) -> bool {
     bytes.windows(RUN).any(|run| match run {
         [b'0'..=b'9', b':', letters @ ..] => letters.iter().all(u8::is_ascii_lowercase),
-        // Numbers are padded with the first three, as in the seal of an empty directory. Text files have spaces and tabs.
-        [0 | 0xff | b'0' | b' ' | b'\t', ..] => false,
+        // Numbers are padded with these two, and text files have spaces and tabs.
+        [0 | 0xff | b' ' | b'\t', ..] => false,
+        [b'0', ..] if is_empty_seal(bytes) => false,
         _ => {
             run.iter().all(|byte| *byte == run[0])
                 || [LISTENER, KNOWN_VALUE].iter().any(|known| run.starts_with(known))
         }
     })
+}
+
+/// Whether this is the seal of a directory without logs. Its fourth word, the digest, is all zeros.
+fn is_empty_seal(bytes: &[u8]) -> bool {
+    let mut words = bytes.split(u8::is_ascii_whitespace);
+    words.next() == Some(b"0") && words.nth(2) == Some(b"0000000000000000")
 }
