@@ -192,7 +192,7 @@ pub(crate) fn restart_at(log: &Log, at: Offset, base: Offset) -> Result<(), Stor
 
 /// Writes the offsets of a log into the files of its new directory, before it moves there.
 pub(crate) fn adopt(log: &Log, to: &Directory) -> Result<(), StorageError> {
-    let cleaned = log.directory().checkpoint_of(&log.name()).cleaned;
+    let old = log.directory().checkpoint_of(&log.name());
     let from = log.directory();
     if from.table.lock().get(log.id()).is_some() {
         // A row that stays behind only makes the next start look for the log in all directories.
@@ -202,11 +202,17 @@ pub(crate) fn adopt(log: &Log, to: &Directory) -> Result<(), StorageError> {
         let state = log.state();
         let ends = LogCheckpoint {
             recovery_point: Some(state.written_end),
-            cleaned,
+            cleaned: old.cleaned,
             ..LogCheckpoint::default()
         };
         let committed = state.high_watermark_to_checkpoint();
-        let ends = ends.with_high_watermark(committed, log.id(), state.epoch_before(committed));
+        let ends = if state.is_doubtful {
+            // The next start must find the contradiction again.
+            let LogCheckpoint { high_watermark, high_watermark_tag, .. } = old;
+            LogCheckpoint { high_watermark, high_watermark_tag, ..ends }
+        } else {
+            ends.with_high_watermark(committed, log.id(), state.epoch_before(committed))
+        };
         *entry = ends.with_start(Some(state.log_start), log.id().topic);
     })
 }

@@ -129,7 +129,7 @@ pub async fn put_to_sleep(store: &Store, log: &Arc<Log>) -> Result<(), SleepRefu
     store.try_sleep(log)
 }
 
-async fn commit(log: &Log) {
+pub async fn commit(log: &Log) {
     log.make_durable().await.unwrap();
     log.note_high_watermark(log.bounds().log_end);
 }

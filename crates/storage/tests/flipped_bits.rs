@@ -12,6 +12,8 @@ use millrace_host::disk::{OpenMode, read_file};
 use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, Timestamp};
 use millrace_storage::{Log, LogSettings, MetaProperties, OpenFailure, Store};
 
+use crate::dormant::{Machine, commit, id};
+use crate::seal::{put_back, save};
 use crate::support::*;
 
 const RECORDS: i64 = 3;
@@ -219,6 +221,30 @@ fn the_high_watermark_of_other_records_commits_nothing() {
             assert_eq!(log.high_watermark_checkpoint(), Offset(committed), "epoch {epoch}");
             assert_eq!(log.is_doubtful(), committed == 0);
         }
+    });
+}
+
+#[test]
+fn a_log_stays_doubtful_after_a_move_to_another_directory() {
+    simulate(async {
+        let write_in_epoch = async |epoch| {
+            let machine = Machine::on(SimDisk::new(1), &["/data", "/more"]).await;
+            let log = machine.wake(0).await.unwrap();
+            log.append_as_follower(Offset::ZERO, batch(0).stored(0, epoch)).unwrap();
+            commit(&log).await;
+            machine.restart(|_| {}).await
+        };
+        let current = save(&write_in_epoch(2).await, "/data");
+        let fault = |old: &Machine| put_back(old, &current, "replication-offset-checkpoint");
+        let machine = write_in_epoch(1).await.restart(fault).await;
+        assert!(machine.wake(0).await.unwrap().is_doubtful());
+        machine.store.move_log(id(0), Path::new("/more")).unwrap();
+        while !machine.store.futures().is_empty() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        let machine = machine.restart(|_| {}).await;
+        assert!(!machine.names("/more/t-0").is_empty());
+        assert!(machine.wake(0).await.unwrap().is_doubtful());
     });
 }
 
