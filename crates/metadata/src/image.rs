@@ -118,6 +118,12 @@ impl Image {
         self.feature(RECORDS_FEATURE) >= EPOCH_JUMPS
     }
 
+    /// Whether producer snapshots may name their log. No broker can go back to a release that does not
+    /// know such snapshots. Once true, it stays true.
+    pub fn has_snapshot_tags(&self) -> bool {
+        self.feature(RECORDS_FEATURE) >= EPOCH_JUMPS
+    }
+
     /// Whether one record may change many partitions.
     pub(crate) fn shares_states(&self) -> bool {
         self.feature(RECORDS_FEATURE) >= SHARED_STATES

@@ -42,6 +42,8 @@ pub(crate) struct StoreContext {
     pub(crate) tail_bytes: AtomicUsize,
     /// `producer.id.expiration.ms`.
     pub(crate) producer_expiration: Mutex<Duration>,
+    /// See [`crate::Store::enable_snapshot_tags`].
+    pub(crate) tags_snapshots: AtomicBool,
     pub(crate) next_log: AtomicU64,
     /// Retention deletes records by this clock.
     pub(crate) trusted_clock: Mutex<TrustedClock>,

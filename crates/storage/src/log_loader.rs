@@ -405,7 +405,7 @@ impl LogLoader<'_> {
         let segments = self.found.segments.iter().chain([segment]);
         let segments: Vec<_> = segments.map(Segment::extent).collect();
         // A damaged segment gets its index when it is repaired.
-        let index = TxnIndexBuilder::rebuild(&segments)?.ok();
+        let index = TxnIndexBuilder::rebuild(self.marks.id, &segments)?.ok();
         let owner = IndexOwner::of(self.marks.id, segment.base);
         let write = index.and_then(|index| index.unwritten(Some(segment.size), owner));
         write.map_or(Ok(()), |write| write.write(self.folder, segment.base))
@@ -536,7 +536,7 @@ impl LogLoader<'_> {
             if is_doubtful { log_start } else { self.high_watermark.max(log_start).min(end) };
         state.is_doubtful = is_doubtful;
         (state.producers, state.snapshot_end) =
-            load_producers(&extents, log_start..end, committed, self.now)?;
+            load_producers(id, &state.epochs, &extents, log_start..end, committed, self.now)?;
         state.high_watermark = committed;
         let lacks_records = self.high_watermark > end && !self.accepts_loss;
         state.missing_records_end = lacks_records.then_some(self.high_watermark);

@@ -32,7 +32,7 @@ pub(crate) use admission::Admissions;
 pub use admission::{Joined, Marker, MarkerSource};
 pub use remembered::RememberedBatch;
 pub(crate) use replay::{DamagedSegment, TxnIndexBuilder};
-pub(crate) use snapshot::{MAX_SNAPSHOT_BYTES, decode, encode};
+pub(crate) use snapshot::{MAX_SNAPSHOT_BYTES, SnapshotTag, decode, decode_for, encode};
 
 /// A batch that was appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -177,6 +177,12 @@ impl Store {
         }
     }
 
+    /// Makes the producer snapshots of this run name their log, so that no other log believes them. Releases
+    /// up to 0.3.0 take such a snapshot for damaged. A tag that exists is checked in any case.
+    pub fn enable_snapshot_tags(&self) {
+        self.0.context.tags_snapshots.store(true, Ordering::Relaxed);
+    }
+
     /// What the scrub has read and found.
     pub fn scrubbed(&self) -> ScrubStats {
         self.metrics().scrubbed

@@ -65,6 +65,7 @@ impl Machine {
         options.reserve_bytes = Some(0);
         let (store, report) = Store::open(options).await.unwrap();
         store.enable_dormancy();
+        store.enable_snapshot_tags();
         Machine { sim, host, told, store, report, paths }
     }
 

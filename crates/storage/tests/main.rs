@@ -25,6 +25,7 @@ mod races;
 mod retention;
 mod seal;
 mod set_aside;
+mod snapshots;
 mod starts;
 mod store;
 mod support;

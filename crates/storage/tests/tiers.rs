@@ -58,7 +58,7 @@ async fn with_transactions(machine: &Machine) -> Arc<Log> {
 
 async fn history_at(log: &Log, end: i64) -> Arc<History> {
     let snapshot = log.producer_snapshot_at(Offset(end)).await.unwrap();
-    Arc::new(History::new(snapshot, LeaderEpoch(0)).unwrap())
+    Arc::new(History::new(&snapshot, LeaderEpoch(0)).unwrap())
 }
 
 #[test]

@@ -100,6 +100,6 @@ impl Replica {
         let fetching = self.shared.stopping.run_until_cancelled(source.snapshot(self.id, tier));
         let snapshot = fetching.await.ok_or("this broker stops")??;
         let last = snapshot.epochs.iter().rfind(|(_, first)| *first < tier.end);
-        History::new(snapshot.producers, last.map_or(tier.end_epoch, |(epoch, _)| *epoch))
+        History::new(&snapshot.producers, last.map_or(tier.end_epoch, |(epoch, _)| *epoch))
     }
 }

@@ -155,6 +155,9 @@ impl Reconciler {
         let placement = Arc::new(placement);
         let comparison = Comparison { broker, delta, placement: &placement };
         broker.replicas.update(view.clone(), Vec::new(), comparison.outdated());
+        if placement.image.has_snapshot_tags() {
+            broker.store.enable_snapshot_tags();
+        }
         let allows_dormant = placement.image.allows_dormant_replicas();
         if allows_dormant {
             broker.store.enable_dormancy();

@@ -126,7 +126,7 @@ impl Log {
         let path = files.folder.path.display();
         log_limited!(info, path, directory = %path, %base,
             "a segment has no valid index of aborted transactions; making it from the batches");
-        let rebuilt = TxnIndexBuilder::rebuild(&segments).inspect_err(check_disk)?;
+        let rebuilt = TxnIndexBuilder::rebuild(self.id, &segments).inspect_err(check_disk)?;
         rebuilt.or_else(|DamagedSegment(damaged)| {
             self.verify_segment_at(damaged)?;
             let run = self.state().damages.from(damaged).cloned().ok_or(ReadError::Changed)?;

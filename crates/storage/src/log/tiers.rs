@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_host::DiskFile;
-use millrace_model::{LeaderEpoch, Offset, Tier, Timestamp};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, Tier, Timestamp};
 
 use super::{Log, LogMode, LogState, SegmentSearch};
 use crate::agenda::NEVER;
 use crate::error::{ReadError, StorageError};
 use crate::names::{self, FileKind};
-use crate::producers::{self, ProducerStates, snapshot_files};
+use crate::producers::{self, ProducerStates, SnapshotTag, snapshot_files};
 use crate::scan::{Scanner, Step};
 use crate::segment::{Extent, Segment};
 use crate::segment_files::SegmentFiles;
@@ -37,7 +37,6 @@ pub struct LocalSegment {
 
 /// What a log must know of the records before its start.
 pub struct History {
-    pub(crate) snapshot: Bytes,
     pub(crate) producers: ProducerStates,
     pub(crate) last_epoch: LeaderEpoch,
 }
@@ -47,8 +46,9 @@ impl History {
     ///
     /// # Errors
     /// Why the snapshot cannot be read.
-    pub fn new(snapshot: Bytes, last_epoch: LeaderEpoch) -> Result<History, String> {
-        Ok(History { producers: producers::decode(&snapshot)?, snapshot, last_epoch })
+    pub fn new(snapshot: &[u8], last_epoch: LeaderEpoch) -> Result<History, String> {
+        let (producers, _) = producers::decode(snapshot)?;
+        Ok(History { producers, last_epoch })
     }
 }
 
@@ -140,7 +140,9 @@ impl Log {
             let extents = Vec::from_iter(state.segments[..=state.floor(end)].iter().map(written));
             (extents, state.generation)
         };
-        let replayed = self.context.host.tasks.blocking(move || snapshot_at(&extents, end)).await;
+        let id = self.id;
+        let replay = move || snapshot_at(id, &extents, end);
+        let replayed = self.context.host.tasks.blocking(replay).await;
         if self.state().generation != generation {
             return Err(ReadError::Changed);
         }
@@ -175,7 +177,7 @@ impl Log {
     /// False if the disk is too full for the snapshot.
     pub(super) fn keep_producers(&self, segments: &[Extent]) -> Result<bool, StorageError> {
         let Some((first, _)) = segments.last() else { return Ok(true) };
-        let kept = intact_snapshot(first, segments).and_then(|snapshot| {
+        let kept = intact_snapshot(self, first, segments).and_then(|snapshot| {
             first.folder.sync_files(first.base, &[FileKind::Snapshot])?;
             // A start drops the snapshots behind a torn segment.
             checkpoints::sync_closed(self)?;
@@ -220,23 +222,30 @@ impl LogState {
 }
 
 /// The snapshot of `last`, which ends `segments`. One that a crash or the disk has spoiled is made anew.
-fn intact_snapshot(last: &SegmentFiles, segments: &[Extent]) -> Result<Bytes, StorageError> {
+fn intact_snapshot(
+    log: &Log,
+    last: &SegmentFiles,
+    segments: &[Extent],
+) -> Result<Bytes, StorageError> {
     let content = snapshot_files::read_snapshot(last)?;
-    if let Some(content) = content.filter(|content| producers::decode(content).is_ok()) {
+    let last_epoch = log.state().epoch_before(last.base);
+    let tag = SnapshotTag::new(log.id, last.base, last_epoch);
+    if let Some(content) = content.filter(|content| producers::decode_for(content, tag).is_ok()) {
         return Ok(content.into());
     }
-    let snapshot = snapshot_at(segments, last.base)?;
+    let snapshot =
+        log.tag_snapshot(snapshot_at(log.id, segments, last.base)?, last.base, last_epoch);
     last.check()?;
     last.folder.write(&names::file(last.base, FileKind::Snapshot), snapshot.clone())?;
     Ok(snapshot)
 }
 
 /// Encodes the producers at `end`, which lies in the last of `segments` or at its end.
-fn snapshot_at(segments: &[Extent], end: Offset) -> Result<Bytes, StorageError> {
+fn snapshot_at(id: PartitionId, segments: &[Extent], end: Offset) -> Result<Bytes, StorageError> {
     let mut first = 0;
     let mut producers = ProducerStates::default();
     for (place, (segment, _)) in segments.iter().enumerate().rev() {
-        if let Some(known) = snapshot_files::before(segment)? {
+        if let Some(known) = snapshot_files::before(id, segment)? {
             (first, producers) = (place, known);
             break;
         }

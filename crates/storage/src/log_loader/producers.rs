@@ -4,25 +4,33 @@ use std::io;
 use std::ops::Range;
 
 use millrace_host::{DiskFile, disk};
-use millrace_model::{Offset, Timestamp};
+use millrace_model::{Offset, PartitionId, Timestamp};
 
 use crate::batch;
+use crate::epochs::Epochs;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::names::{self, FileKind};
-use crate::producers::{self, ProducerStates, snapshot_files};
+use crate::producers::{self, ProducerStates, SnapshotTag, snapshot_files};
 use crate::scan::{Scanner, Step};
 use crate::segment::{self, Extent};
 
 /// The producers at the end of a log with these offsets. Also returns the offset of the snapshot
 /// that they come from, -1 if there is none.
 pub(crate) fn load_producers(
+    id: PartitionId,
+    epochs: &Epochs,
     segments: &[Extent],
     offsets: Range<Offset>,
     high_watermark: Offset,
     now: Timestamp,
 ) -> Result<(ProducerStates, Offset), StorageError> {
-    let replay = |latest| replay_producers(segments, &offsets, high_watermark, latest);
+    let (first, _) = &segments[0];
+    let tag_at = |offset: Offset| SnapshotTag::new(id, offset, epochs.epoch_at(offset.plus(-1)));
+    let replay = |latest| {
+        let snapshot = newest_snapshot(&first.folder, first.base, latest, tag_at)?;
+        replay_producers(segments, &offsets, high_watermark, snapshot)
+    };
     let (mut producers, snapshot) = replay(offsets.end)?;
     if snapshot > high_watermark && producers.has_markers() {
         // A snapshot does not have the transactions whose markers are not committed yet.
@@ -32,15 +40,15 @@ pub(crate) fn load_producers(
     Ok((producers, snapshot))
 }
 
-/// The producers of the newest usable snapshot up to `latest`, updated by the batches behind it.
+/// The producers of a snapshot, updated by the batches behind it.
 fn replay_producers(
     segments: &[Extent],
     &Range { start: log_start, end }: &Range<Offset>,
     high_watermark: Offset,
-    latest: Offset,
+    snapshot: Option<(Offset, ProducerStates)>,
 ) -> Result<(ProducerStates, Offset), StorageError> {
-    let (first, _) = &segments[0];
-    let (mut producers, snapshot) = newest_snapshot(&first.folder, first.base, latest)?;
+    let (snapshot, producers) = snapshot.unzip();
+    let mut producers = producers.unwrap_or_default();
     producers.unstable.note_high_watermark(high_watermark);
     let from = snapshot.unwrap_or(log_start);
     for (place, (files, size)) in segments.iter().enumerate() {
@@ -54,32 +62,34 @@ fn replay_producers(
     Ok((producers, snapshot.unwrap_or(Offset(-1))))
 }
 
-/// The newest readable snapshot between `first` and `end`. Damaged ones are removed, and those
-/// before `first`: the batches that followed them are gone.
+/// The newest readable snapshot between `first` and `end`. Damaged ones are removed, also those of
+/// other records, and those before `first`: the batches that followed them are gone.
 fn newest_snapshot(
     folder: &Folder,
     first: Offset,
     end: Offset,
-) -> Result<(ProducerStates, Option<Offset>), StorageError> {
+    tag_at: impl Fn(Offset) -> SnapshotTag,
+) -> Result<Option<(Offset, ProducerStates)>, StorageError> {
     let snapshots = names::bases(&folder.list()?, FileKind::Snapshot);
     for offset in snapshots.into_iter().rev().filter(|offset| *offset <= end) {
         let name = names::file(offset, FileKind::Snapshot);
         if offset >= first {
             let path = folder.path.join(&name);
             let content = disk::read_file(&*folder.disk, &path, producers::MAX_SNAPSHOT_BYTES);
-            let why = match producers::decode(&content.doing("reading", &path)?) {
-                Ok(producers) => return Ok((producers, Some(offset))),
+            let tag = tag_at(offset);
+            let why = match producers::decode_for(&content.doing("reading", &path)?, tag) {
+                Ok(producers) => return Ok(Some((offset, producers))),
                 Err(why) => why,
             };
-            if let Some(producers) = snapshot_files::restore(folder, offset)? {
+            if let Some(producers) = snapshot_files::restore(folder, offset, tag)? {
                 tracing::warn!(path = %path.display(), why, "a producer snapshot is damaged; using its copy");
-                return Ok((producers, Some(offset)));
+                return Ok(Some((offset, producers)));
             }
             tracing::warn!(path = %path.display(), why, "removing a damaged producer snapshot; reading the producers from the batches");
         }
         folder.remove(&name)?;
     }
-    Ok((ProducerStates::default(), None))
+    Ok(None)
 }
 
 /// Records the producers of a segment's batches from the one that holds `from` on. A log may begin

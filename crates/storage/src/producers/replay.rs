@@ -1,6 +1,6 @@
 //! Makes the index of aborted transactions from batches.
 
-use millrace_model::Offset;
+use millrace_model::{Offset, PartitionId};
 
 use super::{ProducerStates, snapshot_files};
 use crate::batch::{self, BatchPlace, Header};
@@ -43,12 +43,13 @@ impl TxnIndexBuilder {
     /// Makes the index of the last of `segments`, which begin with the log's first segment. Reading
     /// begins at the newest segment with an intact producer snapshot.
     pub(crate) fn rebuild(
+        id: PartitionId,
         segments: &[Extent],
     ) -> Result<Result<TxnIndex, DamagedSegment>, StorageError> {
         let mut builder = TxnIndexBuilder::default();
         let mut first = 0;
         for (place, (segment, _)) in segments.iter().enumerate().rev() {
-            if let Some(producers) = snapshot_files::before(segment)? {
+            if let Some(producers) = snapshot_files::before(id, segment)? {
                 builder.producers = producers;
                 first = place;
                 break;

@@ -11,21 +11,65 @@
 //! Kafka does not read: for each producer in the same order their number (u8) and, oldest first,
 //! last sequence, last offset, offset delta and timestamp as above. If no producer has older
 //! batches, nothing follows.
+//!
+//! Nothing of that says which log the snapshot describes. So a [`SnapshotTag`] may follow the older
+//! batches: a checksum of the partition's id and the snapshot's offset (u32), and the leader epoch of
+//! the record before that offset (i32). A snapshot of Kafka, of an older release or in a tier has none.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use millrace_model::limits::REMEMBERED_BATCHES;
-use millrace_model::{Offset, Planted, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use millrace_model::{
+    LeaderEpoch, Offset, PartitionId, Planted, ProducerEpoch, ProducerId, Sequence, Timestamp,
+};
 
 use super::{BatchMetadata, NO_BATCH, ProducerState, ProducerStates};
+use crate::segment_mark::checksum_of;
 
 const VERSION: i16 = 1;
 const HEAD_BYTES: usize = 2 + 4;
 const ENTRY_BYTES: usize = 8 + 2 + 4 + 8 + 4 + 8 + 4 + 8;
 const BATCH_BYTES: usize = 4 + 8 + 4 + 8;
+const TAG_BYTES: usize = 4 + 4;
 /// Largest snapshot that is read; it has at least 1,800,000 producers.
 pub(crate) const MAX_SNAPSHOT_BYTES: u64 = 256 << 20;
 
-/// The content of a snapshot file.
+/// Names the records that a snapshot describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SnapshotTag {
+    /// A checksum of the partition's id and the snapshot's offset.
+    owner: u32,
+    /// It tells the records from others that a truncation has removed. `NONE` if it is not known.
+    last_epoch: LeaderEpoch,
+}
+
+impl SnapshotTag {
+    /// The tag for the records before `offset`, if the last of them is of `last_epoch`.
+    pub(crate) fn new(id: PartitionId, offset: Offset, last_epoch: LeaderEpoch) -> SnapshotTag {
+        let owner = crc32c::crc32c_append(checksum_of(id), &offset.get().to_be_bytes());
+        SnapshotTag { owner, last_epoch }
+    }
+
+    fn contradicts(self, other: SnapshotTag) -> bool {
+        let epochs = [self.last_epoch, other.last_epoch];
+        self.owner != other.owner
+            || (self.last_epoch != other.last_epoch && !epochs.contains(&LeaderEpoch::NONE))
+    }
+
+    /// Adds this tag to an intact snapshot that has none.
+    pub(crate) fn add_to(self, snapshot: &[u8]) -> Bytes {
+        let count = (&snapshot[HEAD_BYTES..]).get_u32() as usize;
+        let mut out = BytesMut::from(snapshot);
+        if snapshot.len() == HEAD_BYTES + 4 + count * ENTRY_BYTES {
+            // No producer has older batches.
+            out.put_bytes(0, count);
+        }
+        out.put_u32(self.owner);
+        out.put_i32(self.last_epoch.get());
+        with_checksum(out)
+    }
+}
+
+/// The content of a snapshot file, without a tag.
 pub(crate) fn encode(producers: &ProducerStates) -> Bytes {
     let counts = producers.by_id.values().map(|producer| older(producer).len());
     let more: usize = counts.sum();
@@ -52,6 +96,10 @@ pub(crate) fn encode(producers: &ProducerStates) -> Bytes {
             older(producer).iter().for_each(|batch| encode_batch(batch, &mut out));
         }
     }
+    with_checksum(out)
+}
+
+fn with_checksum(mut out: BytesMut) -> Bytes {
     let crc = crc32c::crc32c(&out[HEAD_BYTES..]);
     out[2..HEAD_BYTES].copy_from_slice(&crc.to_be_bytes());
     out.freeze()
@@ -70,8 +118,18 @@ fn encode_batch(batch: &BatchMetadata, out: &mut BytesMut) {
     out.put_i64(batch.timestamp.get());
 }
 
+/// Reads a snapshot that must describe the records of `wanted`. One without a tag is believed.
+pub(crate) fn decode_for(content: &[u8], wanted: SnapshotTag) -> Result<ProducerStates, String> {
+    match decode(content)? {
+        (_, Some(tag)) if tag.contradicts(wanted) => {
+            Err("it describes other records than this log has".to_owned())
+        }
+        (producers, _) => Ok(producers),
+    }
+}
+
 /// Reads the content of a snapshot file.
-pub(crate) fn decode(content: &[u8]) -> Result<ProducerStates, String> {
+pub(crate) fn decode(content: &[u8]) -> Result<(ProducerStates, Option<SnapshotTag>), String> {
     if content.len() < HEAD_BYTES + 4 {
         return Err(format!("{} bytes are too few for a snapshot", content.len()));
     }
@@ -111,7 +169,11 @@ pub(crate) fn decode(content: &[u8]) -> Result<ProducerStates, String> {
         producers.by_id.insert(id, Box::new(producer));
     }
     match behind.len() {
-        0 => Ok(producers),
+        0 => Ok((producers, None)),
+        TAG_BYTES => {
+            let owner = behind.get_u32();
+            Ok((producers, Some(SnapshotTag { owner, last_epoch: LeaderEpoch(behind.get_i32()) })))
+        }
         rest => Err(format!("{rest} bytes follow the last producer")),
     }
 }
@@ -172,7 +234,10 @@ mod tests {
         for batches in [&[][..], &[0], &[1], &[1, 1, 0], &[2], &[7, 1, 0, 5, 3]] {
             let producers = known(batches);
             let content = encode(&producers);
-            assert_eq!(decode(&content).unwrap(), producers, "{batches:?}");
+            assert_eq!(decode(&content).unwrap(), (producers.clone(), None), "{batches:?}");
+            let tag = SnapshotTag { owner: 7, last_epoch: LeaderEpoch(2) };
+            let tagged = tag.add_to(&content);
+            assert_eq!(decode(&tagged).unwrap(), (producers, Some(tag)), "{batches:?}");
         }
     }
 

@@ -4,16 +4,35 @@
 //! only in the tier, so damage to that one file would cost the producers' sequences and open transactions.
 //! The copy is the snapshot's offset (i64), followed by its content.
 
-use bytes::{BufMut, BytesMut};
+use std::sync::atomic::Ordering;
+
+use bytes::{BufMut, Bytes, BytesMut};
 use millrace_host::DiskFile;
 use millrace_host::disk::OpenMode;
-use millrace_model::Offset;
+use millrace_model::{LeaderEpoch, Offset, PartitionId};
 
-use super::{MAX_SNAPSHOT_BYTES, ProducerStates, decode};
+use super::{MAX_SNAPSHOT_BYTES, ProducerStates, SnapshotTag, decode_for};
 use crate::error::{IfExists, StorageError};
 use crate::files::{self, Folder};
+use crate::log::Log;
 use crate::names::{self, FileKind, PRODUCERS_COPY};
 use crate::segment_files::SegmentFiles;
+
+impl Log {
+    /// What this log's file for `snapshot` holds, if the record before `offset` is of `last_epoch`.
+    pub(crate) fn tag_snapshot(
+        &self,
+        snapshot: Bytes,
+        offset: Offset,
+        last_epoch: LeaderEpoch,
+    ) -> Bytes {
+        if self.context.tags_snapshots.load(Ordering::Relaxed) {
+            SnapshotTag::new(self.id(), offset, last_epoch).add_to(&snapshot)
+        } else {
+            snapshot
+        }
+    }
+}
 
 /// Replaces the copy by the snapshot at `offset`, which must be durable. The caller syncs the folder.
 pub(crate) fn write_copy(
@@ -27,27 +46,32 @@ pub(crate) fn write_copy(
     folder.write(PRODUCERS_COPY, content.freeze())?.sync()
 }
 
-/// The copy of the snapshot at `offset`; `None` if it is missing, damaged, or of another offset.
-fn read_copy(folder: &Folder, offset: Offset) -> Result<Option<Vec<u8>>, StorageError> {
+/// The copy of the snapshot at `offset`; `None` if it is missing, damaged, or of other records.
+fn read_copy(
+    folder: &Folder,
+    offset: Offset,
+    tag: SnapshotTag,
+) -> Result<Option<(Bytes, ProducerStates)>, StorageError> {
     let Some(file) = folder.open(PRODUCERS_COPY, OpenMode::Read).if_exists()? else {
         return Ok(None);
     };
     let content = file.read(read_whole)?.unwrap_or_default();
     let snapshot = content.strip_prefix(&offset.get().to_be_bytes());
-    Ok(snapshot.filter(|snapshot| decode(snapshot).is_ok()).map(<[u8]>::to_vec))
+    let producers = snapshot.and_then(|snapshot| decode_for(snapshot, tag).ok());
+    Ok(snapshot.map(Bytes::copy_from_slice).zip(producers))
 }
 
 /// Replaces the damaged snapshot at `offset` by its copy, and returns the producers; `None` without a copy.
 pub(crate) fn restore(
     folder: &Folder,
     offset: Offset,
+    tag: SnapshotTag,
 ) -> Result<Option<ProducerStates>, StorageError> {
-    let Some(copy) = read_copy(folder, offset)? else { return Ok(None) };
-    let producers = decode(&copy).ok();
+    let Some((copy, producers)) = read_copy(folder, offset, tag)? else { return Ok(None) };
     let name = names::file(offset, FileKind::Snapshot);
-    match folder.write(&name, copy.into()).and_then(|file| file.sync()) {
+    match folder.write(&name, copy).and_then(|file| file.sync()) {
         // The copy serves until there is space.
-        Ok(()) | Err(StorageError::NoSpace) => Ok(producers),
+        Ok(()) | Err(StorageError::NoSpace) => Ok(Some(producers)),
         Err(error) => Err(error),
     }
 }
@@ -58,11 +82,17 @@ pub(crate) fn read_snapshot(segment: &SegmentFiles) -> Result<Option<Vec<u8>>, S
 }
 
 /// The producers before a segment; `None` if neither its snapshot nor the copy tells them.
-pub(crate) fn before(segment: &SegmentFiles) -> Result<Option<ProducerStates>, StorageError> {
+pub(crate) fn before(
+    id: PartitionId,
+    segment: &SegmentFiles,
+) -> Result<Option<ProducerStates>, StorageError> {
     let Some(content) = read_snapshot(segment)? else { return Ok(None) };
-    match decode(&content) {
+    let tag = SnapshotTag::new(id, segment.base, LeaderEpoch::NONE);
+    match decode_for(&content, tag) {
         Ok(producers) => Ok(Some(producers)),
-        Err(_) => Ok(read_copy(&segment.folder, segment.base)?.and_then(|copy| decode(&copy).ok())),
+        Err(_) => {
+            Ok(read_copy(&segment.folder, segment.base, tag)?.map(|(_, producers)| producers))
+        }
     }
 }
 

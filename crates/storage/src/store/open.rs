@@ -128,6 +128,7 @@ fn context(options: &StoreOptions) -> Arc<StoreContext> {
         handles: Arc::new(OpenFiles::new(options.max_open_files)),
         tail_bytes: AtomicUsize::new(0),
         producer_expiration: Mutex::new(options.producer_expiration),
+        tags_snapshots: AtomicBool::new(false),
         next_log: AtomicU64::new(0),
         trusted_clock: Mutex::default(),
         writes: AtomicU64::new(0),

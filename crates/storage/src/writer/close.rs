@@ -50,6 +50,7 @@ impl Writer {
         let end = state.log_end;
         let needs_snapshot = state.snapshot_end < end && end > Offset::ZERO;
         let snapshot = needs_snapshot.then(|| producers::encode(&state.producers));
+        let last_epoch = state.epoch_before(end);
         let needs_index = needs_snapshot || !index.offsets.is_empty() || !index.times.is_empty();
         let unsynced = state.unsynced_closed_segments.clone();
         drop(state);
@@ -59,6 +60,7 @@ impl Writer {
         log.write_txn_index(base, true)?;
         let folder = log.folder();
         if let Some(content) = snapshot {
+            let content = log.tag_snapshot(content, end, last_epoch);
             let file = folder.write(&names::file(end, FileKind::Snapshot), content)?;
             if !self.directory.can_sync_all {
                 file.sync()?;

@@ -204,7 +204,9 @@ impl Writer {
             log.write_txn_index(*base, false)?;
         }
         for (offset, content) in &work.snapshots {
-            log.folder().write(&names::file(*offset, FileKind::Snapshot), content.clone())?;
+            let last_epoch = log.state().epoch_before(*offset);
+            let content = log.tag_snapshot(content.clone(), *offset, last_epoch);
+            log.folder().write(&names::file(*offset, FileKind::Snapshot), content)?;
         }
         Ok(())
     }

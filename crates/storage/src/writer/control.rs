@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use millrace_host::DiskFile;
 use millrace_host::disk::OpenMode;
-use millrace_model::Offset;
+use millrace_model::{LeaderEpoch, Offset};
 
 use super::{Writer, dirty_keys};
 use crate::batch;
@@ -18,7 +18,7 @@ use crate::index::{self, OffsetEntry, TimeEntry};
 use crate::log::{History, Log, LogState, SegmentSearch};
 use crate::log_loader;
 use crate::names::{self, FileKind};
-use crate::producers::{ProducerStates, snapshot_files};
+use crate::producers::{self, ProducerStates, snapshot_files};
 use crate::segment::{self, Extent, RebuildParams, Segment};
 use crate::segment_files::SegmentFiles;
 use crate::segment_mark::SegmentMark;
@@ -68,7 +68,9 @@ impl TruncationPoint {
         let extents = self.extents(&log.state());
         let offsets = log.bounds().log_start..self.end;
         let now = log.context.host.clock.wall();
-        let (producers, _) = log_loader::load_producers(&extents, offsets, self.end, now)?;
+        let epochs = log.state().epochs.clone();
+        let (producers, _) =
+            log_loader::load_producers(log.id(), &epochs, &extents, offsets, self.end, now)?;
         Ok(producers.unstable.first_open().is_some())
     }
 }
@@ -105,6 +107,7 @@ impl Writer {
         state.lower_durable_end(cut.end);
         let log_start = state.log_start;
         let committed = state.high_watermark.min(cut.end);
+        let epochs = state.epochs.clone();
         drop(state);
         retired.iter().for_each(|segment| self.close_files(log, segment));
         remove_files(log, |base, kind| match kind {
@@ -120,8 +123,14 @@ impl Writer {
         active.check_appends()?;
         extents[place] = active.extent();
         let now = self.context.host.clock.wall();
-        let (producers, snapshot_end) =
-            log_loader::load_producers(&extents, log_start..cut.end, committed, now)?;
+        let (producers, snapshot_end) = log_loader::load_producers(
+            log.id(),
+            &epochs,
+            &extents,
+            log_start..cut.end,
+            committed,
+            now,
+        )?;
 
         let mut state = log.state();
         active.txn_index = state.segments[place].txn_index.truncated(cut.position, cut.end);
@@ -227,10 +236,10 @@ impl Writer {
             // After a crash, records from `at` on would seem to follow the snapshot.
             self.restart(log, Restart::empty(bounds.log_start.min(at)))?;
         }
-        log.folder()
-            .write(&names::file(at, FileKind::Snapshot), history.snapshot.clone())?
-            .sync()?;
-        snapshot_files::write_copy(&log.folder(), at, &history.snapshot)?;
+        let snapshot =
+            log.tag_snapshot(producers::encode(&history.producers), at, LeaderEpoch::NONE);
+        log.folder().write(&names::file(at, FileKind::Snapshot), snapshot.clone())?.sync()?;
+        snapshot_files::write_copy(&log.folder(), at, &snapshot)?;
         checkpoints::sync_dir_entries(log)
     }
 
