@@ -29,6 +29,21 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("replication", &["model", "protocol", "storage", "rpc", "host"]),
     ("config", &["model", "metadata", "security", "host"]),
     (
+        "partition",
+        &[
+            "model",
+            "protocol",
+            "metadata",
+            "config",
+            "host",
+            "storage",
+            "objects",
+            "tier",
+            "quorum",
+            "replication",
+        ],
+    ),
+    (
         "coordinator-runtime",
         &[
             "model",
@@ -49,6 +64,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &[
             "config",
             "coordinator-runtime",
+            "partition",
             "model",
             "protocol",
             "metadata",

@@ -11,7 +11,7 @@ use crate::key::{FitsIn, Key};
 pub use crate::keys::topic::*;
 use crate::settings::{CLUSTER_WIDE, Settings, Source};
 use crate::table::{Scope, property};
-pub use tiers::TierLimits;
+pub use tiers::{TierLimits, tier_settings};
 
 /// A topic's own values by name, in canonical form.
 pub type TopicOverrides = BTreeMap<String, String>;

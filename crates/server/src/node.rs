@@ -2,7 +2,6 @@
 
 pub(crate) mod fetch_sessions;
 pub(crate) mod image_cache;
-pub mod tiers;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -13,6 +12,8 @@ use millrace_coordinator_runtime::producer_ids::ProducerIds;
 use millrace_host::{Host, Tasks};
 use millrace_metadata::{Broker, Image, Listener};
 use millrace_model::{BrokerId, ImageVersion, Incarnation};
+use millrace_partition::LocalBroker;
+use millrace_partition::tiers::Tiers;
 use millrace_quorum::{ControllerSession, Quorum};
 use millrace_replication::Replicas;
 use millrace_rpc::PeerChannels;
@@ -101,7 +102,11 @@ pub struct BrokerServices {
     /// The coordinators of groups and transactions.
     pub coordinators: Coordinators,
     /// The store of tiered topics, if the broker has one.
-    pub tiers: Option<Arc<tiers::Tiers>>,
+    pub tiers: Option<Arc<Tiers>>,
+    /// What tiers need of this broker.
+    pub(crate) local: Arc<LocalBroker>,
+    /// The share of cold records in the memory for answers (rule 16 of `crates/tier/TIERS.md`).
+    pub(crate) cold_memory: Arc<MemoryBudget>,
     /// The channels to other nodes.
     pub(crate) channels: PeerChannels,
     /// A permit for each look-up by key that may read at once.

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use millrace_model::{ErrorCode, PartitionId, Tier};
 use millrace_objects::sim::{Faults, SimBucket};
+use millrace_partition::tiers::tier_of;
 use millrace_protocol::batch::batches;
 use millrace_protocol::messages::fetch_request::FetchRequest;
 use millrace_protocol::messages::fetch_response::{FetchResponse, PartitionData};
@@ -20,7 +21,6 @@ use millrace_protocol::messages::list_offsets_request::{
 };
 use millrace_protocol::messages::list_offsets_response::ListOffsetsResponse;
 use millrace_protocol::report::{TierProblem, TierReport};
-use millrace_server::node::tiers::tier_of;
 use millrace_tier::{Manifest, ObjectKind, object_key};
 
 use crate::configs::alter;

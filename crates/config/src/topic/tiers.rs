@@ -1,5 +1,7 @@
 //! The settings of a tiered topic that depend on each other (Kafka class `LogConfig`).
 
+use millrace_model::TierSettings;
+
 use super::{TopicOverrides, get, text};
 use crate::keys::topic;
 use crate::settings::Settings;
@@ -19,6 +21,21 @@ pub struct TierLimits {
     pub local: i64,
     /// `remote.copy.lag.*`.
     pub copy_lag: i64,
+}
+
+/// The settings of the tier of a topic that has `own` values.
+pub fn tier_settings(broker: &Settings, own: &TopicOverrides) -> TierSettings {
+    let policies = text(broker, own, topic::CLEANUP_POLICY);
+    let deletes = policies.split(',').any(|policy| policy == "delete");
+    let ms = TierLimits::ms(broker, own);
+    let bytes = TierLimits::bytes(broker, own);
+    TierSettings {
+        copy_disabled: get(broker, own, topic::REMOTE_LOG_COPY_DISABLE),
+        retention_ms: if deletes { ms.total } else { -1 },
+        retention_bytes: if deletes { bytes.total } else { -1 },
+        copy_lag_ms: ms.copy_lag,
+        copy_lag_bytes: bytes.copy_lag,
+    }
 }
 
 impl TierLimits {

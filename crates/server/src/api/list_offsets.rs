@@ -37,7 +37,8 @@ use crate::access::authorize::{Granted, Grants};
 use crate::api::common::errors::{
     code_of_read, find_dormant, find_replica, find_tier, searches_at_a_time,
 };
-use crate::node::{Node, tiers};
+use crate::node::Node;
+use millrace_partition::tiers;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 11);
@@ -210,8 +211,12 @@ async fn search(
     let local = local.map_err(code_of_search)?;
     match (&node.broker().tiers, wanted) {
         (None, _) => Ok(local),
-        (Some(tiers), MAX_TIMESTAMP) => tiers.latest((node, log), local, deadline).await,
-        (Some(tiers), _) => tiers.first_at((node, log), Timestamp(wanted), local, deadline).await,
+        (Some(tiers), MAX_TIMESTAMP) => {
+            tiers.latest((&node.broker().local, log), local, deadline).await
+        }
+        (Some(tiers), _) => {
+            tiers.first_at((&node.broker().local, log), Timestamp(wanted), local, deadline).await
+        }
     }
 }
 

@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use super::Context;
 use crate::api::common::errors::{code_of_read, replica_of};
 use crate::node::Node;
-use crate::node::tiers::tier_of;
+use millrace_partition::tiers::tier_of;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);

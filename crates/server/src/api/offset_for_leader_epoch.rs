@@ -84,7 +84,7 @@ async fn find_end(
     let local = replica.log().epoch_end_for_clients(epoch);
     let node: &Node = &context.node;
     let Some(tiers) = &node.broker().tiers else { return Ok(local) };
-    tiers.epoch_end((node, &**replica.log()), epoch, local, deadline).await
+    tiers.epoch_end((&node.broker().local, &**replica.log()), epoch, local, deadline).await
 }
 
 async fn respond(

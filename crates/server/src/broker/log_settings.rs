@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use millrace_config::topic::{self, TierLimits, TopicOverrides};
 use millrace_config::{Config, Settings, broker, millis_or_zero, or_zero, unless_negative};
-use millrace_model::{Durability, TierSettings};
+use millrace_model::Durability;
 use millrace_protocol::compression::Compression;
 use millrace_storage::{
     CleanerOptions, LogSettings, Store, StoreOptions, TimestampType, TopicCompression,
@@ -63,21 +63,6 @@ pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
         max_compaction_lag_ms: topic::get(settings, own, topic::MAX_COMPACTION_LAG_MS),
         delete_retention_ms: topic::get(settings, own, topic::DELETE_RETENTION_MS),
         file_delete_delay_ms: topic::get(settings, own, topic::FILE_DELETE_DELAY_MS),
-    }
-}
-
-/// The settings of the tier of a topic that has `own` values.
-pub fn tier_settings(settings: &Settings, own: &TopicOverrides) -> TierSettings {
-    let policies = topic::text(settings, own, topic::CLEANUP_POLICY);
-    let deletes = policies.split(',').any(|policy| policy == "delete");
-    let ms = TierLimits::ms(settings, own);
-    let bytes = TierLimits::bytes(settings, own);
-    TierSettings {
-        copy_disabled: topic::get(settings, own, topic::REMOTE_LOG_COPY_DISABLE),
-        retention_ms: if deletes { ms.total } else { -1 },
-        retention_bytes: if deletes { bytes.total } else { -1 },
-        copy_lag_ms: ms.copy_lag,
-        copy_lag_bytes: bytes.copy_lag,
     }
 }
 

@@ -3,9 +3,12 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use millrace_config::{broker, millis_or_zero, unless_negative};
+use millrace_config::{Config, broker, millis_or_zero, unless_negative};
 use millrace_coordinator_runtime::Coordinators;
 use millrace_coordinator_runtime::producer_ids::ProducerIds;
+use millrace_host::Host;
+use millrace_model::limits::MAX_RECORDS_BYTES_IN_FLIGHT;
+use millrace_partition::LocalBroker;
 use millrace_replication::{Events, ReplicaOptions, ReplicaSettings, Replicas};
 use millrace_storage::{RecoveryReport, StorageError, Store, StoreOptions};
 
@@ -15,9 +18,10 @@ use super::controller_client::ControllerClient;
 use super::directory_failures::{fatal_failure, no_usable_directory};
 use super::start::NodeResources;
 use crate::broker::log_settings::store_options;
+use crate::net::connection::memory::MemoryBudget;
 use crate::node::fetch_sessions::FetchSessionCache;
-use crate::node::tiers::Tiers;
 use crate::node::{BrokerServices, Node};
+use millrace_partition::tiers::Tiers;
 
 /// Opens the logs, which may take a while after a crash. The report tells how the broker had stopped.
 ///
@@ -56,22 +60,23 @@ pub(super) async fn open(
         store: store.clone(),
         channels: resources.channels.clone(),
         link: Arc::new(controller),
-        settings: ReplicaSettings {
-            lag_max: millis_or_zero(config.settings.get(broker::REPLICA_LAG_TIME_MAX_MS)),
-            session_timeout: config.session_timeout,
-            lanes: config.replication_lanes(host.tasks.threads()),
-            idle: unless_negative(config.settings.get(broker::MILLRACE_REPLICA_IDLE_MS))
-                .map(Duration::from_millis),
-            max_awake: config.settings.get(broker::MILLRACE_REPLICAS_AWAKE_MAX),
-            ..ReplicaSettings::default()
-        }
-        .with_follower_reads(config.rack_aware_reads),
+        settings: replica_settings(config, host),
     };
     let replicas = Replicas::start(options, &events);
     // `ControllerClient` handles the directories that fail from now on.
     if let Some(why) = fatal_failure(&store.directories(), &config.metadata_log_dir) {
         return Err(StartError(why));
     }
+    let local = Arc::new(LocalBroker {
+        id: node.id,
+        cluster_id: node.cluster_id.clone(),
+        host: host.clone(),
+        quorum: node.quorum.clone(),
+        config: node.config.clone(),
+        store: store.clone(),
+        replicas: replicas.clone(),
+        session: session.clone(),
+    });
     let broker = BrokerServices {
         fetch_sessions: FetchSessionCache::new(
             config.limits.fetch_sessions,
@@ -89,6 +94,8 @@ pub(super) async fn open(
         channels: resources.channels.clone(),
         look_ups: tokio::sync::Semaphore::new(millrace_model::limits::MAX_CONCURRENT_LOOK_UPS),
         internal_topic_creation: tokio::sync::Mutex::default(),
+        cold_memory: MemoryBudget::new(MAX_RECORDS_BYTES_IN_FLIGHT / 4),
+        local,
         tiers,
         store,
         replicas,
@@ -97,6 +104,19 @@ pub(super) async fn open(
     // Only this line sets `node.broker`, so setting it cannot fail.
     let _ = node.broker.set(broker);
     Ok(report)
+}
+
+fn replica_settings(config: &Config, host: &Host) -> ReplicaSettings {
+    ReplicaSettings {
+        lag_max: millis_or_zero(config.settings.get(broker::REPLICA_LAG_TIME_MAX_MS)),
+        session_timeout: config.session_timeout,
+        lanes: config.replication_lanes(host.tasks.threads()),
+        idle: unless_negative(config.settings.get(broker::MILLRACE_REPLICA_IDLE_MS))
+            .map(Duration::from_millis),
+        max_awake: config.settings.get(broker::MILLRACE_REPLICAS_AWAKE_MAX),
+        ..ReplicaSettings::default()
+    }
+    .with_follower_reads(config.rack_aware_reads)
 }
 
 fn log_recovery_report(report: &RecoveryReport) {

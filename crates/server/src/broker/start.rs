@@ -169,7 +169,7 @@ fn broker_routes(node: &Arc<Node>) -> Routes {
 async fn load_security(config: &Config, host: &Host) -> Result<Security, ConfigError> {
     let mut reasons = Reasons::default();
     let security = reasons.keep(Security::load(config, host).await);
-    reasons.keep(tiers::check(config, host).await);
+    reasons.keep(millrace_partition::tier_tasks::check(config, host).await);
     if !reasons.is_empty() {
         reasons.keep(check_authorizer(config, host).await);
     }

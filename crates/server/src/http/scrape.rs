@@ -9,6 +9,7 @@ mod logs;
 mod partitions;
 mod process;
 mod queues;
+mod tiers;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -56,9 +57,7 @@ fn write(
     partitions::write(node, health, &store, with_names, &mut page);
     coordinators.write(node, &store, &mut page);
     queues.write(node, &mut page);
-    if let Some(tiers) = node.broker.get().and_then(|broker| broker.tiers.as_ref()) {
-        tiers.write_metrics(&health.image, node.id, &mut page);
-    }
+    tiers::write(node, &health.image, &mut page);
     node.metrics.gateways.write(&mut page);
     if with_names {
         node.quotas.write_metrics(&mut page);

@@ -9,7 +9,7 @@ use millrace_protocol::report::{SetAsideReport, StrayReport};
 use millrace_storage::{DirectoryHealth, Store, Stray};
 
 use crate::node::Node;
-use crate::node::tiers::master_keys_in_use;
+use millrace_partition::tiers::master_keys_in_use;
 
 /// The tagged fields with all that this node reports.
 pub fn fields(node: &Node) -> TaggedFields {

@@ -14,7 +14,7 @@ use millrace_tier::{BatchFilter, Remote, RemoteSegment, TierError, TierRef};
 
 use super::{Erasures, reconciled_image, rule};
 use crate::node::Node;
-use crate::node::tiers::{Tiers, led_epoch, name_of};
+use millrace_partition::tiers::{Tiers, led_epoch, name_of};
 
 /// The shortest delay before unfinished work is tried again.
 const RETRY: Duration = Duration::from_millis(100);
@@ -67,7 +67,7 @@ pub(super) async fn run(node: Arc<Node>, tiers: Arc<Tiers>, erasures: Erasures) 
 }
 
 /// Rewrites the tier of a partition that this broker leads, and reports that.
-async fn rewrite(node: &Arc<Node>, tiers: &Tiers, id: PartitionId, rule: ErasureRule) -> bool {
+async fn rewrite(node: &Arc<Node>, tiers: &Arc<Tiers>, id: PartitionId, rule: ErasureRule) -> bool {
     let order = rule.order;
     let newest = node.image();
     if newest.open_erasures().iter().all(|open| open.id != order || open.tiers.contains(&id)) {
@@ -75,7 +75,8 @@ async fn rewrite(node: &Arc<Node>, tiers: &Tiers, id: PartitionId, rule: Erasure
     }
     drop(newest);
     let below = rule.end.offset;
-    let records = match tiers.rewrite(node, id, below, Arc::new(Filter(rule))).await {
+    let records = match tiers.rewrite(&node.broker().local, id, below, Arc::new(Filter(rule))).await
+    {
         Ok(rewritten) => rewritten.records,
         Err(error) => return failed(node, id, &error),
     };
@@ -90,7 +91,7 @@ async fn leave(node: &Arc<Node>, tiers: &Arc<Tiers>, image: &Image, order: &Eras
         if is_replica
             && image.tier(id).is_some()
             && !order.brokers.contains(&node.id)
-            && let Err(error) = tiers.delete_late_uploads(node, id).await
+            && let Err(error) = tiers.delete_late_uploads(&node.broker().local, id).await
         {
             return failed(node, id, &error);
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use millrace_config::table::{Scope, properties};
-use millrace_config::topic::{TopicOverrides, check_topic};
+use millrace_config::topic::{TopicOverrides, check_topic, tier_settings};
 use millrace_metadata::{Batch, Image, Record, Resource};
 use millrace_model::{ImageVersion, TopicName};
 use millrace_storage::LogSettings;

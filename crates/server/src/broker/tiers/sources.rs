@@ -8,7 +8,7 @@ use millrace_quorum::Quorum;
 use millrace_replication::{TierSnapshot, TierSource};
 use millrace_tier::{Remote, TierError, TierRef};
 
-use crate::node::tiers::with_pointer;
+use millrace_partition::tiers::with_pointer;
 
 pub(super) struct Sources {
     pub remote: Remote,

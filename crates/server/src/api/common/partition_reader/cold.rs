@@ -18,7 +18,7 @@ use millrace_tier::{ColdRead, ColdRequest, Pending};
 use super::{Bounds, PartitionRead, PartitionReader, Selection};
 use crate::net::connection::memory::MemoryReservation;
 use crate::net::connection::records::ResponseRecords;
-use crate::node::tiers::{is_confirmed, with_pointer};
+use millrace_partition::tiers::{is_confirmed, with_pointer};
 
 /// Where the batches of a read come from.
 pub enum Origin {
@@ -81,7 +81,7 @@ impl PartitionReader<'_> {
         // The replica must not fall asleep under its reader.
         node.broker().replicas.used(replica.id());
         let after = |wait: Duration| Origin::Awaited(Pending::Until(node.host.clock.now() + wait));
-        let free = tiers.cold_memory.free_bytes().min(node.records_memory.free_bytes());
+        let free = node.broker().cold_memory.free_bytes().min(node.records_memory.free_bytes());
         if free == 0 {
             return PartitionRead { origin: after(MEMORY_RETRY), ..found };
         }
@@ -101,7 +101,7 @@ impl PartitionReader<'_> {
                 // While an erasure is open, the leader may not have rewritten the tier yet.
                 let parts = parts.into_iter().map(|part| replica.log().without_erased(part));
                 let parts = Vec::from_iter(parts);
-                let share = MemoryReservation::empty(&tiers.cold_memory);
+                let share = MemoryReservation::empty(&node.broker().cold_memory);
                 let bounds =
                     Bounds { end, max_bytes: wanted.max_bytes, at_least_one: wanted.at_least_one };
                 return self.hold_cold(found, parts, bounds, share);
@@ -112,7 +112,7 @@ impl PartitionReader<'_> {
             }
             ColdRead::Pending(pending) => Origin::Awaited(pending),
             ColdRead::Failed(failure) if failure.error.is_of_object() => {
-                if is_confirmed(node, &tier, &failure.error, failure.since) {
+                if is_confirmed(&node.broker().local, &tier, &failure.error, failure.since) {
                     return self.failed(ErrorCode::CorruptMessage);
                 }
                 after(MEMORY_RETRY)

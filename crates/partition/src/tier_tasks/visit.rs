@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use millrace_config::configs_of;
+use millrace_config::topic::tier_settings;
 use millrace_metadata::{Image, Resource};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, Tier, TierId, TierSettings, Timestamp};
 use millrace_replication::{OffsetsView, Replica};
@@ -13,10 +14,9 @@ use millrace_tier::core::retention::expiry;
 use millrace_tier::{TierError, key_tag};
 
 use super::expiry::{NEVER, OldRecords, expire};
-use crate::broker::log_settings::tier_settings;
-use crate::node::Node;
-use crate::node::tiers::attachment::attachment_for;
-use crate::node::tiers::{Change, Tiers, led_epoch, name_of, with_pointer};
+use crate::broker::LocalBroker;
+use crate::tiers::attachment::attachment_for;
+use crate::tiers::{Change, Tiers, led_epoch, name_of, with_pointer};
 
 /// The work on one partition.
 #[derive(Clone, Copy)]
@@ -76,7 +76,11 @@ impl Local {
 }
 
 /// The settings of a partition's tier; `None` if its topic is gone.
-pub(super) fn settings_of(node: &Node, image: &Image, id: PartitionId) -> Option<TierSettings> {
+pub(super) fn settings_of(
+    node: &LocalBroker,
+    image: &Image,
+    id: PartitionId,
+) -> Option<TierSettings> {
     let own = configs_of(image, &Resource::topic(&image.topic(id.topic)?.name));
     Some(tier_settings(&node.config().settings, own))
 }
@@ -87,7 +91,7 @@ pub(super) fn copies_at_once(settings: &TierSettings) -> bool {
 }
 
 /// Whether the manifest has deleted records, or is sealed under a former master key.
-pub(super) fn needs_manifest(node: &Node, pointer: Tier) -> bool {
+pub(super) fn needs_manifest(node: &LocalBroker, pointer: Tier) -> bool {
     let has_former_key = pointer.key != 0
         && node.host.keys.as_ref().is_some_and(|keys| key_tag(&keys.current_id()) != pointer.key);
     pointer.manifest.is_some() && (pointer.cleaned < pointer.start || has_former_key)
@@ -113,7 +117,7 @@ impl Visit {
     /// It ends early if this broker loses the leadership, or the topic loses this `tier`.
     pub async fn run(
         &self,
-        node: &Node,
+        node: &LocalBroker,
         tiers: &Tiers,
         tier: TierId,
     ) -> Result<Outcome, TierError> {
@@ -133,11 +137,11 @@ impl Visit {
         }
     }
 
-    async fn work(&self, node: &Node, tiers: &Tiers) -> Result<Outcome, TierError> {
+    async fn work(&self, node: &LocalBroker, tiers: &Tiers) -> Result<Outcome, TierError> {
         let _turn = tiers.turn(self.id).await;
         let mut local = None;
         if self.reads_log {
-            let replica = node.broker().replicas.awake(self.id).await.ok_or(TierError::Changed)?;
+            let replica = node.replicas.awake(self.id).await.ok_or(TierError::Changed)?;
             local = Some(Local::of(replica, self.epoch)?);
         }
         let local = local.as_ref();
@@ -190,7 +194,7 @@ impl Visit {
     /// The segments that are due for an upload, and when age may make a further one due.
     async fn due(
         &self,
-        node: &Node,
+        node: &LocalBroker,
         local: Option<&Local>,
         pointer: Tier,
     ) -> Result<(Vec<LocalSegment>, Timestamp), TierError> {
@@ -201,7 +205,7 @@ impl Visit {
         if copies_at_once(settings) {
             return Ok((local.due(pointer, settings, Offset(i64::MAX)), NEVER));
         }
-        let now = node.broker().store.trusted_time();
+        let now = node.store.trusted_time();
         let old = OldRecords::find(local.replica.log(), settings.copy_lag_ms, now).await?;
         // A timestamp in the future must not keep all later records on the disk.
         let is_ahead = old.next.is_some_and(|next| next > now);

@@ -9,13 +9,13 @@ use millrace_tier::home_for;
 use millrace_tier::limits::MAX_PROPOSED_HOMES;
 
 use super::is_first_broker;
-use crate::node::Node;
-use crate::node::tiers::Tiers;
+use crate::broker::LocalBroker;
+use crate::tiers::Tiers;
 
 /// Proposes a `HOME` once a topic has a tier. Then it deletes the `identity` of each proposal of this
 /// broker that has lost, also of those before a restart. It looks for them as often as leaders look
 /// for orphans, since a store may carry out the write of a killed broker at any later time.
-pub(super) async fn establish(node: Arc<Node>, tiers: Arc<Tiers>) {
+pub(super) async fn establish(node: Arc<LocalBroker>, tiers: Arc<Tiers>) {
     let mut images = node.quorum.images();
     let mut proposed = None;
     let mut attempts: u32 = 0;
@@ -59,7 +59,7 @@ pub(super) async fn establish(node: Arc<Node>, tiers: Arc<Tiers>) {
 }
 
 /// What this broker would propose, the first for choice.
-fn own_homes(node: &Node, image: &Image) -> Vec<String> {
+fn own_homes(node: &LocalBroker, image: &Image) -> Vec<String> {
     let tiered = image.tiered_topics().filter_map(|(topic, _)| image.tier_prefix(topic));
     let prefixes = tiered.chain(image.removed_tiers().map(str::to_owned)).take(MAX_PROPOSED_HOMES);
     prefixes.map(|prefix| home_for(&node.cluster_id, &prefix, node.id)).collect()
@@ -67,7 +67,7 @@ fn own_homes(node: &Node, image: &Image) -> Vec<String> {
 
 /// Tries the store each interval, so that the log and `doctor` name a fault before an upload is due.
 /// The store's health keeps the result.
-pub(super) async fn probe(node: Arc<Node>, tiers: Arc<Tiers>) {
+pub(super) async fn probe(node: Arc<LocalBroker>, tiers: Arc<Tiers>) {
     let store = tiers.remote.store();
     loop {
         let home = node.image().tier_home().map(str::to_owned);

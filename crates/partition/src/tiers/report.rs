@@ -8,14 +8,35 @@ use millrace_model::{BrokerId, PartitionId};
 use millrace_objects::ObjectError;
 use millrace_protocol::report::{TierProblem, TierProblemReport, TierReport};
 use millrace_storage::LocalSegment;
-use millrace_tier::{Problem, TierError, Unreadable};
+use millrace_tier::{Counters, Problem, TierError, Unreadable};
 use tokio::time::Instant;
 
 use super::{Tiers, led_epoch};
-use crate::telemetry::metrics::{Page, catalog};
 
 /// Work that fails is repeated within a task interval, and one attempt takes less than this.
 const LONGEST_ATTEMPT: Duration = Duration::from_secs(120);
+
+/// A broker's work on its store, at one moment.
+pub struct TierMetrics<'a> {
+    /// The requests to the store, and the use of the cache.
+    pub counters: &'a Counters,
+    /// The bytes in the tiers that the broker leads.
+    pub led_bytes: u64,
+    /// The bytes of the segments that are due for an upload.
+    pub lag_bytes: u64,
+    /// The number of those segments.
+    pub lag_segments: usize,
+    /// The longest time for which a partition has had such segments, and no upload has succeeded.
+    pub lag: Duration,
+    /// The objects that wait for their deletion.
+    pub garbage_objects: usize,
+    /// The bytes in the cache.
+    pub cached_bytes: usize,
+    /// Whether the store has no known problem.
+    pub is_store_usable: bool,
+    /// The objects that are missing or damaged.
+    pub unreadable_objects: usize,
+}
 
 /// The segments of a partition that are due for an upload.
 #[derive(Clone, Copy)]
@@ -94,31 +115,21 @@ impl Tiers {
         }
     }
 
-    pub(crate) fn write_metrics(&self, image: &Image, broker: BrokerId, page: &mut Page) {
-        let counters = &self.remote.store().counters;
-        for (metric, number) in [
-            (catalog::TIER_BYTES, &self.led_bytes),
-            (catalog::TIER_COPY_BYTES, &counters.copy_bytes),
-            (catalog::TIER_COPY_REQUESTS, &counters.copy_requests),
-            (catalog::TIER_COPY_ERRORS, &counters.copy_errors),
-            (catalog::TIER_FETCH_BYTES, &counters.fetch_bytes),
-            (catalog::TIER_FETCH_REQUESTS, &counters.fetch_requests),
-            (catalog::TIER_FETCH_ERRORS, &counters.fetch_errors),
-            (catalog::TIER_DELETE_REQUESTS, &counters.delete_requests),
-            (catalog::TIER_DELETE_ERRORS, &counters.delete_errors),
-            (catalog::TIER_CACHE_HITS, &counters.cache_hits),
-            (catalog::TIER_CACHE_MISSES, &counters.cache_misses),
-        ] {
-            page.set(metric, number.load(Ordering::Relaxed));
-        }
+    /// The metrics of the node `broker`.
+    pub fn metrics(&self, image: &Image, broker: BrokerId) -> TierMetrics<'_> {
         let (_, lag) = self.total_lag();
-        page.set(catalog::TIER_COPY_LAG_BYTES, lag.bytes);
-        page.set(catalog::TIER_COPY_LAG_SEGMENTS, lag.segments);
-        page.set(catalog::TIER_COPY_LAG_SECONDS, (self.clock.now() - lag.since).as_secs());
-        page.set(catalog::TIER_DELETE_LAG_OBJECTS, self.garbage.lock().len());
-        page.set(catalog::TIER_CACHE_BYTES, self.remote.cached_bytes());
-        page.set(catalog::TIER_STORE_USABLE, u8::from(self.problems().is_empty()));
-        page.set(catalog::TIER_UNREADABLE_OBJECTS, self.unreadable(image, broker).len());
+        let garbage_objects = self.garbage.lock().len();
+        TierMetrics {
+            counters: &self.remote.store().counters,
+            led_bytes: self.led_bytes.load(Ordering::Relaxed),
+            lag_bytes: lag.bytes,
+            lag_segments: lag.segments,
+            lag: self.clock.now() - lag.since,
+            garbage_objects,
+            cached_bytes: self.remote.cached_bytes(),
+            is_store_usable: self.problems().is_empty(),
+            unreadable_objects: self.unreadable(image, broker).len(),
+        }
     }
 }
 

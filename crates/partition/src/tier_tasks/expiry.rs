@@ -11,8 +11,8 @@ use millrace_tier::core::retention::{self, Retained, expiry};
 use millrace_tier::{Source, TierError};
 
 use super::visit::{Local, Visit};
-use crate::node::Node;
-use crate::node::tiers::{Tiers, name_of, with_pointer};
+use crate::broker::LocalBroker;
+use crate::tiers::{Tiers, name_of, with_pointer};
 
 /// A time that never comes.
 pub(super) const NEVER: Timestamp = Timestamp(i64::MAX);
@@ -41,14 +41,14 @@ impl OldRecords {
 
 /// Moves the log start past the expired segments. Returns when the next local one may expire.
 pub(super) async fn expire(
-    node: &Node,
+    node: &LocalBroker,
     tiers: &Tiers,
     visit: &Visit,
     local: Option<&Local>,
     pointer: Tier,
 ) -> Result<Timestamp, TierError> {
     let settings = &visit.settings;
-    let now = node.broker().store.trusted_time();
+    let now = node.store.trusted_time();
     let (pending, pending_bytes) = match local {
         Some(local) => never_uploaded(local, pointer).await?,
         None => (Vec::new(), 0),

@@ -13,7 +13,7 @@ use millrace_tier::limits::MAX_GARBAGE;
 use millrace_tier::{Object, TierError, TierRef, object_key, parse_key, parse_unfinished};
 
 use super::{Change, Tiers, led_epoch, name_of, tier_of};
-use crate::node::Node;
+use crate::broker::LocalBroker;
 
 /// A listing, compared with one image.
 struct Judged {
@@ -44,7 +44,7 @@ impl Tiers {
     /// running change has left some objects undecided. The caller has checked the store's identity.
     pub(crate) async fn sweep(
         &self,
-        node: &Node,
+        node: &LocalBroker,
         id: PartitionId,
         prefix: &Arc<str>,
     ) -> Result<bool, TierError> {
@@ -67,9 +67,9 @@ impl Tiers {
 
     /// Waits for this broker's running change of a tier, and deletes the tier's garbage at once. A
     /// former leader may have uploaded records after its successor has erased them.
-    pub(crate) async fn delete_late_uploads(
+    pub async fn delete_late_uploads(
         self: &Arc<Self>,
-        node: &Arc<Node>,
+        node: &Arc<LocalBroker>,
         id: PartitionId,
     ) -> Result<(), TierError> {
         let tiers = self.clone();
@@ -91,7 +91,7 @@ impl Tiers {
     /// It deletes the unfinished files that ended changes have left in a folder; they have no readers.
     pub(super) async fn list(
         &self,
-        node: &Node,
+        node: &LocalBroker,
         id: PartitionId,
         prefix: &str,
     ) -> Result<BTreeSet<Object>, TierError> {
@@ -113,7 +113,7 @@ impl Tiers {
     /// a manifest above them. The caller holds the partition's turn.
     pub(super) async fn all_orphans(
         &self,
-        node: &Node,
+        node: &LocalBroker,
         id: PartitionId,
         prefix: &str,
         listed: &BTreeSet<Object>,
@@ -128,7 +128,7 @@ impl Tiers {
 
     async fn judge(
         &self,
-        node: &Node,
+        node: &LocalBroker,
         id: PartitionId,
         prefix: &str,
         listed: &BTreeSet<Object>,
@@ -148,7 +148,7 @@ impl Tiers {
 
     fn report_missing(
         &self,
-        node: &Node,
+        node: &LocalBroker,
         tier: &TierRef,
         listed: &BTreeSet<Object>,
         missing: &[Object],
@@ -168,7 +168,11 @@ impl Tiers {
     }
 
     /// Deletes objects, several at a time. The caller has checked the store's identity.
-    pub(crate) async fn delete_all(&self, node: &Node, keys: Vec<String>) -> Result<(), TierError> {
+    pub(crate) async fn delete_all(
+        &self,
+        node: &LocalBroker,
+        keys: Vec<String>,
+    ) -> Result<(), TierError> {
         let limit: usize =
             node.config().settings.get(broker::REMOTE_LOG_MANAGER_EXPIRATION_THREAD_POOL_SIZE);
         let store = self.remote.store();

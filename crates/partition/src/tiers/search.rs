@@ -11,12 +11,12 @@ use millrace_tier::{TierError, TierRef};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Tiers, name_of, tier_of};
-use crate::node::Node;
+use crate::broker::LocalBroker;
 
 /// Whether `tier` was still current after a read of it had first failed at `since`. Else the leader
 /// may have replaced the object. If it was, this logs the `error`.
-pub(crate) fn is_confirmed(node: &Node, tier: &TierRef, error: &TierError, since: Instant) -> bool {
-    let is_fresh = node.session().is_some_and(|session| session.metadata_fresh_at() > since);
+pub fn is_confirmed(node: &LocalBroker, tier: &TierRef, error: &TierError, since: Instant) -> bool {
+    let is_fresh = node.session.get().is_some_and(|session| session.metadata_fresh_at() > since);
     let image = node.image();
     if !is_fresh || image.tier(tier.id) != Some(tier.pointer) {
         return false;
@@ -27,7 +27,7 @@ pub(crate) fn is_confirmed(node: &Node, tier: &TierRef, error: &TierError, since
 }
 
 /// The local start, if the tier has records before it.
-fn cold_end(node: &Node, log: &Log) -> Option<Offset> {
+fn cold_end(node: &LocalBroker, log: &Log) -> Option<Offset> {
     let local_start = log.bounds().log_start;
     let tier = node.image().tier(log.id())?;
     (tier.log_start(local_start) < local_start).then_some(local_start)
@@ -35,9 +35,9 @@ fn cold_end(node: &Node, log: &Log) -> Option<Offset> {
 
 impl Tiers {
     /// The partition's first record whose timestamp is `timestamp` or later.
-    pub(crate) async fn first_at(
+    pub async fn first_at(
         &self,
-        (node, log): (&Node, &Log),
+        (node, log): (&LocalBroker, &Log),
         timestamp: Timestamp,
         local: Option<TimestampLookup>,
         deadline: Instant,
@@ -51,9 +51,9 @@ impl Tiers {
     }
 
     /// The partition's first record with the largest timestamp.
-    pub(crate) async fn latest(
+    pub async fn latest(
         &self,
-        (node, log): (&Node, &Log),
+        (node, log): (&LocalBroker, &Log),
         local: Option<TimestampLookup>,
         deadline: Instant,
     ) -> Result<Option<TimestampLookup>, ErrorCode> {
@@ -68,9 +68,9 @@ impl Tiers {
     }
 
     /// The largest epoch that is not above `epoch`, and its end.
-    pub(crate) async fn epoch_end(
+    pub async fn epoch_end(
         &self,
-        (node, log): (&Node, &Log),
+        (node, log): (&LocalBroker, &Log),
         epoch: LeaderEpoch,
         local: Option<(LeaderEpoch, Offset)>,
         deadline: Instant,
@@ -95,7 +95,7 @@ impl Tiers {
     /// Repeats `attempt` with the newest pointer until it succeeds, or cannot.
     async fn persist<T, F: Future<Output = Result<T, TierError>>>(
         &self,
-        node: &Node,
+        node: &LocalBroker,
         id: PartitionId,
         deadline: Instant,
         attempt: impl Fn(TierRef) -> F,

@@ -22,9 +22,9 @@ use millrace_tier::{TierError, key_tag};
 use tokio::time::Instant;
 
 use super::visit::{Local, Outcome, Visit, copies_at_once, needs_manifest, settings_of};
-use crate::node::Node;
-use crate::node::tiers::agenda::Agenda;
-use crate::node::tiers::{Tiers, led_epoch, name_of, tier_of};
+use crate::broker::LocalBroker;
+use crate::tiers::agenda::Agenda;
+use crate::tiers::{Tiers, led_epoch, name_of, tier_of};
 
 /// An idle partition is looked at after this part of the time for which it has been idle.
 const IDLE_SHARE: u32 = 8;
@@ -60,7 +60,7 @@ struct State {
 type Visited = (PartitionId, LeaderEpoch, State, Result<Outcome, TierError>);
 
 struct Leaderships {
-    node: Arc<Node>,
+    node: Arc<LocalBroker>,
     tiers: Arc<Tiers>,
     /// The image, the settings and the master key that `led` follows.
     image: Arc<Image>,
@@ -73,7 +73,7 @@ struct Leaderships {
     running: FuturesUnordered<BoxFuture<'static, Visited>>,
 }
 
-pub(super) async fn run(node: Arc<Node>, tiers: Arc<Tiers>) {
+pub(super) async fn run(node: Arc<LocalBroker>, tiers: Arc<Tiers>) {
     let mut images = node.quorum.images();
     images.mark_changed();
     let clock = node.host.clock.clone();
@@ -83,7 +83,7 @@ pub(super) async fn run(node: Arc<Node>, tiers: Arc<Tiers>) {
         config: node.config(),
         key: 0,
         led: BTreeMap::new(),
-        watcher: node.broker().replicas.watchers().watcher(),
+        watcher: node.replicas.watchers().watcher(),
         looks: Agenda::default(),
         waiting: VecDeque::new(),
         running: FuturesUnordered::new(),
@@ -195,7 +195,7 @@ impl Leaderships {
     }
 
     fn look(&mut self, id: PartitionId, now: Instant) {
-        let broker = self.node.broker();
+        let broker = &self.node;
         let times = &self.tiers.times;
         let known = self.image.tier(id).zip(settings_of(&self.node, &self.image, id));
         let Some((led, (pointer, settings))) = self.led.get_mut(&id).zip(known) else { return };

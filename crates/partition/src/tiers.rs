@@ -1,5 +1,5 @@
 //! This broker's part in tiers, as handlers and tasks share it. "Rule 11" and the like refer to
-//! `crates/tier/TIERS.md`. The tasks are in `broker/tiers`.
+//! `crates/tier/TIERS.md`. The tasks are in `tier_tasks`.
 
 pub(crate) mod agenda;
 pub(crate) mod attachment;
@@ -17,16 +17,16 @@ use std::time::Duration;
 use millrace_config::{Settings, broker};
 use millrace_host::{Clock, Mutex, Tasks};
 use millrace_metadata::{Image, tier_prefix};
-use millrace_model::limits::MAX_RECORDS_BYTES_IN_FLIGHT;
-use millrace_model::{Offset, PartitionId, Tier};
+use millrace_model::{PartitionId, Tier};
 use millrace_tier::{Object, Remote, TierRef, key_tag};
 use tokio::sync::Notify;
 
-use crate::net::connection::memory::MemoryBudget;
 use agenda::Agenda;
-pub(crate) use change::{Change, led_epoch};
+pub(crate) use change::Change;
+pub use change::led_epoch;
 use report::Lag;
-pub(crate) use search::is_confirmed;
+pub use report::TierMetrics;
+pub use search::is_confirmed;
 
 /// A broker's store, and the work that waits for it.
 pub struct Tiers {
@@ -34,9 +34,8 @@ pub struct Tiers {
     pub remote: Remote,
     /// The thread `millrace-tier`.
     pub tasks: Tasks,
-    pub(crate) times: Times,
-    /// The share of cold records in the memory for answers (rule 16).
-    pub(crate) cold_memory: Arc<MemoryBudget>,
+    /// The times of its tasks.
+    pub times: Times,
     /// The bytes in the tiers that this broker leads.
     pub(crate) led_bytes: AtomicU64,
     /// The objects to delete, each with its prefix.
@@ -53,19 +52,21 @@ pub struct Tiers {
 
 /// The times that do not change while a broker runs.
 #[derive(Clone, Copy)]
-pub(crate) struct Times {
+pub struct Times {
     /// Between two rounds of each task.
     pub interval: Duration,
     /// How long garbage stays for its readers.
     pub delete_delay: Duration,
+    /// Between two listings of a prefix.
     pub listing_interval: Duration,
+    /// After this long, the prefix of a removed tier is emptied a second time.
     pub removal_repeat: Duration,
     first_pause: Duration,
     longest_pause: Duration,
 }
 
 impl Times {
-    pub fn of(settings: &Settings) -> Times {
+    pub(crate) fn of(settings: &Settings) -> Times {
         let interval = settings.get(broker::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS);
         let longest: Duration = settings.get(broker::REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS);
         Times {
@@ -90,7 +91,6 @@ impl Tiers {
             remote,
             tasks,
             times,
-            cold_memory: MemoryBudget::new(MAX_RECORDS_BYTES_IN_FLIGHT / 4),
             led_bytes: AtomicU64::new(0),
             garbage: Mutex::default(),
             sweeps: Mutex::default(),
@@ -108,15 +108,10 @@ pub fn tier_of(image: &Image, id: PartitionId) -> Option<TierRef> {
 }
 
 /// The tier that `pointer` describes, which may be older than `image`.
-pub(crate) fn with_pointer(image: &Image, id: PartitionId, pointer: Tier) -> Option<TierRef> {
+pub fn with_pointer(image: &Image, id: PartitionId, pointer: Tier) -> Option<TierRef> {
     let topic = tier_prefix(&image.topic(id.topic)?.name, pointer.id);
     let prefix = format!("{}/{topic}/{}/", image.tier_home()?, id.index);
     Some(TierRef { id, prefix: prefix.into(), pointer })
-}
-
-/// The log start that clients see on a replica whose own log begins at `local_start`.
-pub fn log_start(image: &Image, id: PartitionId, local_start: Offset) -> Offset {
-    image.tier(id).map_or(local_start, |tier| tier.log_start(local_start))
 }
 
 /// Those of the master keys `ids` that seal a manifest of the cluster. It visits all tiered partitions.
@@ -127,7 +122,7 @@ pub fn master_keys_in_use(image: &Image, ids: &[String]) -> Vec<String> {
 }
 
 /// How log lines name a partition.
-pub(crate) fn name_of(image: &Image, id: PartitionId) -> String {
+pub fn name_of(image: &Image, id: PartitionId) -> String {
     image
         .topic(id.topic)
         .map_or_else(|| id.to_string(), |topic| format!("{}-{}", topic.name, id.index))

@@ -7,7 +7,7 @@ use millrace_tier::{BatchFilter, Rewritten, TierError, object_key};
 
 use super::attachment::attachment_for;
 use super::{Change, Tiers, led_epoch, tier_of};
-use crate::node::Node;
+use crate::broker::LocalBroker;
 
 impl Tiers {
     /// Filters the remote segments that begin before `below`, once the partition's running change
@@ -17,13 +17,13 @@ impl Tiers {
     /// # Errors
     /// [`TierError::Changed`] if this broker does not lead. After any error, call it again.
     pub async fn rewrite(
-        &self,
-        node: &Arc<Node>,
+        self: &Arc<Self>,
+        node: &Arc<LocalBroker>,
         id: PartitionId,
         below: Offset,
         filter: Arc<dyn BatchFilter>,
     ) -> Result<Rewritten, TierError> {
-        let tiers = node.broker().tiers.clone().ok_or(TierError::Changed)?;
+        let tiers = self.clone();
         let node = node.clone();
         let rewriting = Box::pin(async move {
             let _turn = tiers.turn(id).await;
@@ -36,7 +36,7 @@ impl Tiers {
 
     async fn rewrite_in_turn(
         &self,
-        node: &Node,
+        node: &LocalBroker,
         id: PartitionId,
         below: Offset,
         filter: &Arc<dyn BatchFilter>,

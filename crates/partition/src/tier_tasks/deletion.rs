@@ -13,11 +13,11 @@ use millrace_tier::{TierError, object_key};
 use tokio::time::Instant;
 
 use super::is_first_broker;
-use crate::node::Node;
-use crate::node::tiers::{Tiers, led_epoch, tier_of};
+use crate::broker::LocalBroker;
+use crate::tiers::{Tiers, led_epoch, tier_of};
 
 /// Works in rounds of bounded size, so that neither many listings nor many deletions hold up the other.
-pub(super) async fn collect_garbage(node: Arc<Node>, tiers: Arc<Tiers>) {
+pub(super) async fn collect_garbage(node: Arc<LocalBroker>, tiers: Arc<Tiers>) {
     loop {
         let now = node.host.clock.now();
         let garbage = tiers.garbage.lock().next_due();
@@ -29,7 +29,7 @@ pub(super) async fn collect_garbage(node: Arc<Node>, tiers: Arc<Tiers>) {
     }
 }
 
-async fn round(node: &Node, tiers: &Tiers, now: Instant) -> Result<(), TierError> {
+async fn round(node: &LocalBroker, tiers: &Tiers, now: Instant) -> Result<(), TierError> {
     let home = node.image().tier_home().map(str::to_owned).ok_or(TierError::Changed)?;
     tiers.remote.store().check_identity(&home).await?;
     let limit: usize =
@@ -49,7 +49,7 @@ async fn round(node: &Node, tiers: &Tiers, now: Instant) -> Result<(), TierError
 }
 
 /// Sweeps a prefix, and lists it for its next sweep.
-async fn sweep(node: &Node, tiers: &Tiers, id: PartitionId, prefix: Arc<str>) {
+async fn sweep(node: &LocalBroker, tiers: &Tiers, id: PartitionId, prefix: Arc<str>) {
     let is_done = tiers.sweep(node, id, &prefix).await == Ok(true);
     let image = node.image();
     let leads = led_epoch(&image, id, node.id).is_some()
@@ -71,7 +71,7 @@ enum Removal {
 }
 
 /// The first broker empties a prefix twice. If it does not get done, the others step in.
-pub(super) async fn empty_removed_tiers(node: Arc<Node>, tiers: Arc<Tiers>) {
+pub(super) async fn empty_removed_tiers(node: Arc<LocalBroker>, tiers: Arc<Tiers>) {
     let times = tiers.times;
     let clock = &node.host.clock;
     let mut removals: BTreeMap<String, Removal> = BTreeMap::new();
@@ -106,7 +106,7 @@ pub(super) async fn empty_removed_tiers(node: Arc<Node>, tiers: Arc<Tiers>) {
     }
 }
 
-async fn empty(node: &Node, tiers: &Tiers, prefix: &str) -> Result<(), TierError> {
+async fn empty(node: &LocalBroker, tiers: &Tiers, prefix: &str) -> Result<(), TierError> {
     let store = tiers.remote.store();
     store.check_identity(prefix).await?;
     let keys = Vec::from_iter(store.list(prefix).await?.into_keys());

@@ -8,10 +8,10 @@ use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionId, Tier
 use millrace_tier::{Draft, Prepared, TierError, TierRef, TopicFacts};
 
 use super::Tiers;
-use crate::node::Node;
+use crate::broker::LocalBroker;
 
 /// The epoch in which `broker` leads a partition.
-pub(crate) fn led_epoch(image: &Image, id: PartitionId, broker: BrokerId) -> Option<LeaderEpoch> {
+pub fn led_epoch(image: &Image, id: PartitionId, broker: BrokerId) -> Option<LeaderEpoch> {
     let partition = image.partition(id)?;
     (partition.leader == Some(broker)).then_some(partition.leader_epoch)
 }
@@ -53,7 +53,7 @@ impl Drop for Orphans<'_> {
 
 impl<'a> Change<'a> {
     pub async fn begin(
-        node: &Node,
+        node: &LocalBroker,
         tiers: &'a Tiers,
         tier: &TierRef,
         epoch: LeaderEpoch,
@@ -70,7 +70,7 @@ impl<'a> Change<'a> {
     }
 
     /// Writes the manifest and moves the pointer. On success this node's image has the move.
-    pub async fn commit(self, node: &Node) -> Result<(), TierError> {
+    pub async fn commit(self, node: &LocalBroker) -> Result<(), TierError> {
         let Change { draft, epoch, mut orphans } = self;
         let Prepared { pointer: to, manifest, replaced } = draft.finish().await?;
         let tiers = orphans.tiers;
@@ -107,7 +107,7 @@ impl Tiers {
     /// before `start`, if the tier lacks that record.
     pub(crate) async fn move_start(
         &self,
-        node: &Node,
+        node: &LocalBroker,
         (id, leader_epoch): (PartitionId, LeaderEpoch),
         pointer: Tier,
         (start, epoch_before): (Offset, LeaderEpoch),
@@ -121,7 +121,7 @@ impl Tiers {
     /// Asks until the controller answers, or this broker has lost the leadership.
     async fn ask(
         &self,
-        node: &Node,
+        node: &LocalBroker,
         (id, epoch): (PartitionId, LeaderEpoch),
         change: TierChange,
     ) -> Result<(), TierError> {
@@ -148,7 +148,12 @@ impl Tiers {
 }
 
 /// Waits until this node's image shows a committed move of `tier`, or the tier's removal.
-async fn wait_for_pointer(node: &Node, id: PartitionId, tier: Tier, shows: impl Fn(&Tier) -> bool) {
+async fn wait_for_pointer(
+    node: &LocalBroker,
+    id: PartitionId,
+    tier: Tier,
+    shows: impl Fn(&Tier) -> bool,
+) {
     let mut images = node.quorum.images();
     let _ = images
         .wait_for(|image| image.tier(id).is_none_or(|now| now.id != tier.id || shows(&now)))
