@@ -52,6 +52,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "queue",
             "coordinator",
             "config",
+            "partition",
             "host",
             "storage",
             "rpc",

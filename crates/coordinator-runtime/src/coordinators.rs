@@ -7,8 +7,8 @@ use millrace_config::Config;
 use millrace_coordinator::{group, share_state, txn};
 use millrace_host::Host;
 use millrace_metadata::{Delta, Image};
+use millrace_partition::Partitions;
 use millrace_quorum::Quorum;
-use millrace_replication::Replicas;
 use millrace_rpc::{PeerChannels, Routes};
 use tokio::sync::mpsc;
 
@@ -36,9 +36,10 @@ impl Coordinators {
         config: Arc<Config>,
         host: Host,
         quorum: Quorum,
-        replicas: Replicas,
+        partitions: Arc<Partitions>,
         channels: PeerChannels,
     ) -> Coordinators {
+        let replicas = partitions.broker().replicas.clone();
         let (order_sender, orders) = mpsc::unbounded_channel();
         let groups = Groups::new(config.clone(), order_sender);
         let groups = Arc::new(Coordinator::new(groups, host.clone(), replicas.clone()));
@@ -46,7 +47,7 @@ impl Coordinators {
             config.clone(),
             host.clone(),
             quorum.clone(),
-            replicas.clone(),
+            partitions,
             groups.clone(),
             channels.clone(),
             orders,

@@ -6,7 +6,6 @@
 //! - `fetch`: what a ShareFetch does with a window, and whose turn it is;
 //! - `sync`: loads and saves windows;
 //! - `dead_letters`: writes the records that a group has given up to its dead-letter topic;
-//! - `cold`: reads the records that only a tier has;
 //! - `refresh`: compares windows with the state shard when no session would.
 //!
 //! As the coordinator of groups:
@@ -18,7 +17,6 @@
 //! Locks are taken in this order: all sessions, one session, all partitions, one partition, its
 //! replica.
 
-mod cold;
 mod dead_letters;
 mod fetch;
 mod offsets;
@@ -31,7 +29,7 @@ mod sync;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use millrace_config::{Config, broker};
@@ -40,6 +38,7 @@ use millrace_coordinator::share_state::Reminder;
 use millrace_host::{Host, Mutex, RwLock};
 use millrace_metadata::{Delta, Image, Resource, ResourceKind};
 use millrace_model::{BrokerId, PartitionId, Timestamp};
+use millrace_partition::Partitions;
 use millrace_queue::Verdict;
 use millrace_quorum::Quorum;
 use millrace_replication::Replicas;
@@ -52,7 +51,6 @@ use crate::service::Coordinator;
 use crate::share_settings::AllQueueSettings;
 pub use crate::share_settings::QueueSettings;
 use crate::{Groups, ShardId, ShareStates};
-pub use cold::ColdRecords;
 pub use dead_letters::check_topic_name;
 pub use fetch::{NextRead, SessionPartition, Turn};
 pub use offsets::Progress;
@@ -83,6 +81,7 @@ pub struct Queues {
     host: Host,
     quorum: Quorum,
     replicas: Replicas,
+    records: Arc<Partitions>,
     groups: Arc<Coordinator<Groups>>,
     peers: ExchangeClient<peers::Service>,
     config: RwLock<Arc<Config>>,
@@ -95,8 +94,6 @@ pub struct Queues {
     sessions: Mutex<BTreeMap<InGroup<Arc<str>>, Weak<ShareSession>>>,
     /// The task of a partition owns it.
     partitions: Mutex<BTreeMap<InGroup<PartitionId>, Weak<SharePartition>>>,
-    /// Set on a broker with a store.
-    cold: OnceLock<Arc<dyn ColdRecords>>,
     stopping: CancellationToken,
 }
 
@@ -122,11 +119,12 @@ impl Queues {
         config: Arc<Config>,
         host: Host,
         quorum: Quorum,
-        replicas: Replicas,
+        records: Arc<Partitions>,
         groups: Arc<Coordinator<Groups>>,
         channels: PeerChannels,
         mut orders: mpsc::UnboundedReceiver<(ShardId, Order)>,
     ) -> Arc<Queues> {
+        let replicas = records.broker().replicas.clone();
         let (reminder_sender, mut reminders) = mpsc::unbounded_channel();
         let queues = Arc::new_cyclic(|this| Queues {
             coordinator: Coordinator::new(
@@ -142,6 +140,7 @@ impl Queues {
             host,
             quorum,
             replicas,
+            records,
             groups,
             peers: ExchangeClient::new(channels),
             settings: RwLock::new(AllQueueSettings::new(&config.settings, &Image::default())),
@@ -149,7 +148,6 @@ impl Queues {
             config: RwLock::new(config),
             sessions: Mutex::default(),
             partitions: Mutex::default(),
-            cold: OnceLock::new(),
             stopping: CancellationToken::new(),
         });
         let this = queues.clone();

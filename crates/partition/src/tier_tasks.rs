@@ -6,6 +6,7 @@ mod deletion;
 mod expiry;
 mod home;
 mod leaderships;
+mod source;
 mod visit;
 
 use std::sync::Arc;
@@ -88,6 +89,12 @@ fn set_limits(remote: &Remote, settings: &Settings) {
         settings.get(broker::REMOTE_LOG_MANAGER_COPY_MAX_BYTES_PER_SECOND),
         settings.get(broker::REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND),
     );
+}
+
+/// Lets the broker's replicas read the store.
+pub fn connect_replicas(node: &LocalBroker, tiers: &Tiers) {
+    let source = source::Source { remote: tiers.remote.clone(), quorum: node.quorum.clone() };
+    node.replicas.set_tier_source(Arc::new(source));
 }
 
 /// The tasks with their names. They must not run while the broker replays old images.

@@ -1,4 +1,4 @@
-//! This broker's part in tiers, as handlers and tasks share it. "Rule 11" and the like refer to
+//! This broker's part in tiers, as readers and tasks share it. "Rule 11" and the like refer to
 //! `crates/tier/TIERS.md`. The tasks are in `tier_tasks`.
 
 pub(crate) mod agenda;
@@ -6,7 +6,6 @@ pub(crate) mod attachment;
 mod change;
 mod report;
 mod rewrite;
-mod search;
 mod sweep;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +25,6 @@ pub(crate) use change::Change;
 pub use change::led_epoch;
 use report::Lag;
 pub use report::TierMetrics;
-pub use search::is_confirmed;
 
 /// A broker's store, and the work that waits for it.
 pub struct Tiers {
@@ -108,7 +106,7 @@ pub fn tier_of(image: &Image, id: PartitionId) -> Option<TierRef> {
 }
 
 /// The tier that `pointer` describes, which may be older than `image`.
-pub fn with_pointer(image: &Image, id: PartitionId, pointer: Tier) -> Option<TierRef> {
+pub(crate) fn with_pointer(image: &Image, id: PartitionId, pointer: Tier) -> Option<TierRef> {
     let topic = tier_prefix(&image.topic(id.topic)?.name, pointer.id);
     let prefix = format!("{}/{topic}/{}/", image.tier_home()?, id.index);
     Some(TierRef { id, prefix: prefix.into(), pointer })

@@ -12,8 +12,7 @@ use millrace_coordinator_runtime::producer_ids::ProducerIds;
 use millrace_host::{Host, Tasks};
 use millrace_metadata::{Broker, Image, Listener};
 use millrace_model::{BrokerId, ImageVersion, Incarnation};
-use millrace_partition::LocalBroker;
-use millrace_partition::tiers::Tiers;
+use millrace_partition::Partitions;
 use millrace_quorum::{ControllerSession, Quorum};
 use millrace_replication::Replicas;
 use millrace_rpc::PeerChannels;
@@ -101,16 +100,12 @@ pub struct BrokerServices {
     pub producer_ids: ProducerIds,
     /// The coordinators of groups and transactions.
     pub coordinators: Coordinators,
-    /// The store of tiered topics, if the broker has one.
-    pub tiers: Option<Arc<Tiers>>,
-    /// What tiers need of this broker.
-    pub(crate) local: Arc<LocalBroker>,
+    /// The records of the partitions, wherever they lie.
+    pub partitions: Arc<Partitions>,
     /// The share of cold records in the memory for answers (rule 16 of `crates/tier/TIERS.md`).
     pub(crate) cold_memory: Arc<MemoryBudget>,
     /// The channels to other nodes.
     pub(crate) channels: PeerChannels,
-    /// A permit for each look-up by key that may read at once.
-    pub(crate) look_ups: tokio::sync::Semaphore,
     /// Held while an internal topic is being made.
     pub(crate) internal_topic_creation: tokio::sync::Mutex<()>,
     /// The session with the controller; set when the broker begins to register.

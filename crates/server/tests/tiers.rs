@@ -120,7 +120,7 @@ impl Tiered {
 
     fn report(&self) -> TierReport {
         let node = self.node.broker.node();
-        node.broker().tiers.as_ref().unwrap().report(&node.image(), node.id)
+        node.broker().partitions.tiers().unwrap().report(&node.image(), node.id)
     }
 
     fn has_problem(&self, kind: TierProblem, words: &str) -> bool {

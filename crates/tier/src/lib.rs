@@ -40,6 +40,6 @@ pub use manifest::{Manifest, RemoteSegment, SnapshotRef};
 pub use names::{
     Object, ObjectKind, TierRef, home_for, key_tag, object_key, parse_key, parse_unfinished,
 };
-pub use remote::{ColdRead, ColdRequest, Options, Pending, Remote};
+pub use remote::{ColdRead, ColdRequest, Options, Pending, ReadFilter, Remote};
 pub use segment::read_segment;
 pub use store::{Counters, Store};

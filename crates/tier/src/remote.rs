@@ -20,6 +20,7 @@ use crate::core::prefetch::Readers;
 use crate::manifest::Manifest;
 use crate::names::{ObjectKind, TierRef};
 use crate::store::Store;
+pub use by_key::ReadFilter;
 pub use download::Pending;
 use gate::Gate;
 pub use read::{ColdRead, ColdRequest};

@@ -14,7 +14,7 @@ use millrace_protocol::batch::{
 use millrace_protocol::compression::{Compression, output_limit};
 use millrace_queue::limits::{MAX_DEAD_LETTER_BATCH_BYTES, MAX_DEAD_LETTERS_AT_ONCE};
 use millrace_queue::{Cause, DeadLetter};
-use millrace_replication::{Acks, FetchIsolation, ReadFailure, ReadRequest, ReadResult, Replica};
+use millrace_replication::{Acks, Replica};
 use millrace_rpc::proto::queues::exchange_request::Kind;
 use millrace_rpc::proto::queues::{Append, Outcome};
 use millrace_storage::PreviousBatch;
@@ -182,32 +182,9 @@ impl SharePartition {
 
     /// The batch with this offset, or the next one; `None` if the log start has passed the offset.
     async fn read(&self, replica: &Replica, from: Offset) -> Result<Option<Bytes>, String> {
-        let request = ReadRequest {
-            from,
-            max_bytes: 1,
-            at_least_one: true,
-            // The record was committed, but a new leader's high watermark may not have reached it.
-            upper: FetchIsolation::LogEnd,
-            current_leader_epoch: Some(self.epoch),
-            last_fetched_epoch: None,
-            allow_follower: false,
-        };
-        let cannot_read =
-            |why: String| format!("cannot read offset {from} of {}: {why}", replica.topic());
-        let plan = match replica.read(&request) {
-            Ok(ReadResult { cold: Some(tier), .. }) => {
-                let cold = self.queues.cold()?.batch_at(self.id, tier, from);
-                return cold.await.map_err(cannot_read);
-            }
-            Ok(read) => read.plan,
-            Err(ReadFailure::OutOfRange { log_start, .. }) if from < log_start => return Ok(None),
-            Err(failure) => return Err(cannot_read(failure.to_string())),
-        };
-        let parts = plan.load_verified(&self.queues.host.tasks).await;
-        let first = parts.map_err(|error| cannot_read(error.to_string()))?.into_iter().next();
-        // A read that runs into damage elsewhere in the segment finds nothing, though the record is there.
-        let first = first.filter(|batch| !batch.is_empty());
-        first.map(Some).ok_or_else(|| cannot_read("the log gave no batch".to_owned()))
+        let partition = self.queues.records.get(self.id);
+        let batch = partition.batch_at(replica, self.epoch, from).await;
+        batch.map_err(|why| format!("cannot read offset {from} of {}: {why}", replica.topic()))
     }
 }
 

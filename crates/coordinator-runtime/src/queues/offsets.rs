@@ -7,6 +7,7 @@ use futures::future::join_all;
 use millrace_coordinator::share_state::Operation;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp};
+use millrace_partition::{Patience, Reader, TimeQuery};
 use millrace_queue::Window;
 use millrace_rpc::proto::queues::exchange_request::Kind;
 use millrace_rpc::proto::queues::{OffsetQuery, Offsets, Outcome};
@@ -123,23 +124,20 @@ impl Queues {
         timestamp: i64,
         read_committed: bool,
     ) -> Option<Outcome> {
-        // A dormant replica wakes only if its records must be searched.
-        let (view, replica) = match self.replicas.dormant(id).filter(|_| timestamp < 0) {
-            Some(dormant) => (dormant.offsets(None, false).ok()?, None),
-            None => {
-                let replica = self.replicas.awake(id).await?;
-                (replica.offsets(None, false).ok()?, Some(replica))
-            }
+        let partition = self.records.get(id);
+        let (view, found) = if timestamp < 0 {
+            (partition.offsets(Reader::OF_LEADER).await.ok()?, None)
+        } else {
+            let query = TimeQuery::FirstAt(Timestamp(timestamp));
+            partition.offset_for_time(Reader::OF_LEADER, query, Patience::OneAttempt).await.ok()?
         };
         let end = if read_committed { view.last_stable } else { view.high_watermark };
         let offset = match timestamp {
             EARLIEST => view.log_start,
             _ if !view.is_settled() => return None,
             LATEST => end,
-            _ => {
-                let found = self.first_at(&*replica?, Timestamp(timestamp)).await.ok()?;
-                found.map_or(end, |offset| offset.min(end))
-            }
+            0.. => found.map_or(end, |(offset, ..)| offset.min(end)),
+            _ => return None,
         };
         Some(Outcome {
             offset: offset.get(),

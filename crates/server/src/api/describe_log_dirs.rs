@@ -11,14 +11,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_metadata::{Image, Refusal, UNASSIGNED_DIRECTORY};
+use millrace_metadata::{Image, Refusal};
 use millrace_model::{BrokerId, DirectoryId, ErrorCode, PartitionId, TopicName};
+use millrace_partition::Partitions;
 use millrace_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use millrace_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use millrace_protocol::report::{self, TierSizeReport};
-use millrace_storage::{DirectoryState, FutureLog, Log, Presence, Store};
+use millrace_storage::{DirectoryState, FutureLog, Log, Store};
 
 use super::Context;
 
@@ -28,8 +29,12 @@ pub const VERSIONS: (i16, i16) = (1, 5);
 /// Lists the replicas in every log directory of this broker.
 pub async fn handle(context: &Context, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let store = &context.node.broker().store;
-    let listing =
-        Listing { store: store.clone(), image: context.node.image(), me: context.node.id };
+    let listing = Listing {
+        store: store.clone(),
+        partitions: context.node.broker().partitions.clone(),
+        image: context.node.image(),
+        me: context.node.id,
+    };
     let mut by_directory = context.node.host.tasks.blocking(move || listing.list(&request)).await;
     let mut results = Vec::new();
     for directory in store.directories() {
@@ -47,6 +52,7 @@ pub fn refuse(_request: &DescribeLogDirsRequest, why: Refusal) -> DescribeLogDir
 /// Lists the replicas of a broker, without waking any.
 struct Listing {
     store: Store,
+    partitions: Arc<Partitions>,
     image: Arc<Image>,
     me: BrokerId,
 }
@@ -83,20 +89,16 @@ impl Listing {
         });
         if report::is_asked(&request.unknown_tagged_fields) {
             for log in &mut logs {
-                log.tier = self.tier_of(log);
+                log.tier = self.remote_size(log);
             }
         }
         let directories = logs.chunk_by(|one, next| one.directory == next.directory);
         directories.map(|logs| (logs[0].directory, by_topic(logs))).collect()
     }
 
-    fn tier_of(&self, log: &ListedLog) -> Option<TierSizeReport> {
+    fn remote_size(&self, log: &ListedLog) -> Option<TierSizeReport> {
         let topic = self.image.topic_named(log.topic.as_str())?.id;
-        let tier = self.image.tier(PartitionId { topic, index: log.index })?;
-        Some(TierSizeReport {
-            bytes: tier.bytes.try_into().unwrap_or(i64::MAX),
-            end: tier.end.get(),
-        })
+        self.partitions.get(PartitionId { topic, index: log.index }).remote_size(&self.image)
     }
 
     /// The partitions of the request, in the order of their ids.
@@ -122,15 +124,8 @@ impl Listing {
         if let Some(log) = self.store.log(id) {
             return Some(ListedLog::of(&log));
         }
-        let recorded = self.image.partition(id)?.directory(self.me)?;
+        let (directory, size_bytes) = self.partitions.get(id).local_size(&self.image)?;
         let topic = self.image.topic(id.topic)?.name.clone();
-        let place = Some(recorded).filter(|place| *place != UNASSIGNED_DIRECTORY);
-        let (directory, size_bytes) = match self.store.presence(id, &topic, place) {
-            Presence::Awake(log) => return Some(ListedLog::of(&log)),
-            Presence::Dormant(row) => (row.directory, row.size_bytes),
-            Presence::Empty if self.image.allows_dormant_replicas() => (place?, 0),
-            Presence::Empty | Presence::Unavailable => return None,
-        };
         Some(ListedLog {
             directory,
             topic,

@@ -12,7 +12,7 @@ use millrace_storage::ProducerInfo;
 
 use super::Context;
 use crate::access::authorize::Granted;
-use crate::api::common::errors::{code_of_read, find_dormant, find_replica};
+use crate::api::common::errors::{code_of_records, find_partition};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
@@ -51,13 +51,8 @@ async fn producers(
     topic: Result<Granted<'_>, ErrorCode>,
     index: i32,
 ) -> Result<Vec<ProducerState>, ErrorCode> {
-    let topic = topic?;
-    if find_dormant(context, topic, index).is_some_and(|log| log.log_end() == Offset::ZERO) {
-        return Ok(Vec::new());
-    }
-    let replica = find_replica(context, topic, index).await?;
-    replica.offsets(None, true).map_err(|failure| code_of_read(&failure))?;
-    Ok(replica.log().producers().iter().map(state).collect())
+    let producers = find_partition(context, topic?, index)?.producers().await;
+    Ok(producers.map_err(code_of_records)?.iter().map(state).collect())
 }
 
 fn state(producer: &ProducerInfo) -> ProducerState {

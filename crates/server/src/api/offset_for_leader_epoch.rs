@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use millrace_config::broker;
 use millrace_model::{ErrorCode, LeaderEpoch, Offset, Operation};
+use millrace_partition::{Patience, Reader};
 use millrace_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition,
 };
@@ -23,10 +24,7 @@ use tokio::time::Instant;
 
 use super::{Context, known_epoch};
 use crate::access::authorize::Granted;
-use crate::api::common::errors::{
-    code_of_read, find_dormant, find_replica, find_tier, searches_at_a_time,
-};
-use crate::node::Node;
+use crate::api::common::errors::{code_of_records, find_partition, searches_at_a_time};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (2, 4);
@@ -64,27 +62,11 @@ async fn find_end(
     asked: &OffsetForLeaderPartition,
     deadline: Instant,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
-    let topic = topic?;
-    let current = known_epoch(asked.current_leader_epoch);
+    let partition = find_partition(context, topic?, asked.partition)?;
+    let leader_epoch = known_epoch(asked.current_leader_epoch);
+    let reader = Reader { leader_epoch, allow_follower: false };
     let epoch = LeaderEpoch(asked.leader_epoch);
-    let tier = find_tier(context, topic, asked.partition);
-    let ends_in_tier = tier.is_some_and(|(_, tier)| !tier.is_empty() && epoch < tier.end_epoch);
-    if !ends_in_tier && let Some(dormant) = find_dormant(context, topic, asked.partition) {
-        dormant.offsets(current, false).map_err(|failure| code_of_read(&failure))?;
-        // After a failover, consumers ask this of each idle partition.
-        let last = dormant.last_epoch();
-        let leading = dormant.leader_epoch();
-        if (last.max(LeaderEpoch(0))..=leading).contains(&epoch) {
-            let is_known = epoch == leading || last == LeaderEpoch::NONE;
-            return Ok(Some((if is_known { epoch } else { last }, dormant.log_end())));
-        }
-    }
-    let replica = find_replica(context, topic, asked.partition).await?;
-    replica.offsets(current, false).map_err(|failure| code_of_read(&failure))?;
-    let local = replica.log().epoch_end_for_clients(epoch);
-    let node: &Node = &context.node;
-    let Some(tiers) = &node.broker().tiers else { return Ok(local) };
-    tiers.epoch_end((&node.broker().local, &**replica.log()), epoch, local, deadline).await
+    partition.epoch_end(reader, epoch, Patience::Until(deadline)).await.map_err(code_of_records)
 }
 
 async fn respond(

@@ -35,7 +35,7 @@ impl Erasures {
     pub(super) fn start(node: &Arc<Node>) -> Erasures {
         let erasures = Erasures::default();
         node.spawn("erasures", work::run(node.clone(), erasures.clone()));
-        if let Some(tiers) = node.broker().tiers.clone() {
+        if let Some(tiers) = node.broker().partitions.tiers().cloned() {
             node.spawn("erasures of tiers", tiers::run(node.clone(), tiers, erasures.clone()));
         }
         erasures

@@ -8,7 +8,7 @@ use millrace_coordinator_runtime::Coordinators;
 use millrace_coordinator_runtime::producer_ids::ProducerIds;
 use millrace_host::Host;
 use millrace_model::limits::MAX_RECORDS_BYTES_IN_FLIGHT;
-use millrace_partition::LocalBroker;
+use millrace_partition::{LocalBroker, Partitions};
 use millrace_replication::{Events, ReplicaOptions, ReplicaSettings, Replicas};
 use millrace_storage::{RecoveryReport, StorageError, Store, StoreOptions};
 
@@ -67,7 +67,7 @@ pub(super) async fn open(
     if let Some(why) = fatal_failure(&store.directories(), &config.metadata_log_dir) {
         return Err(StartError(why));
     }
-    let local = Arc::new(LocalBroker {
+    let local = LocalBroker {
         id: node.id,
         cluster_id: node.cluster_id.clone(),
         host: host.clone(),
@@ -76,7 +76,8 @@ pub(super) async fn open(
         store: store.clone(),
         replicas: replicas.clone(),
         session: session.clone(),
-    });
+    };
+    let partitions = Arc::new(Partitions::new(local, tiers));
     let broker = BrokerServices {
         fetch_sessions: FetchSessionCache::new(
             config.limits.fetch_sessions,
@@ -88,15 +89,13 @@ pub(super) async fn open(
             node.config(),
             host.clone(),
             node.quorum.clone(),
-            replicas.clone(),
+            partitions.clone(),
             resources.channels.clone(),
         ),
         channels: resources.channels.clone(),
-        look_ups: tokio::sync::Semaphore::new(millrace_model::limits::MAX_CONCURRENT_LOOK_UPS),
         internal_topic_creation: tokio::sync::Mutex::default(),
         cold_memory: MemoryBudget::new(MAX_RECORDS_BYTES_IN_FLIGHT / 4),
-        local,
-        tiers,
+        partitions,
         store,
         replicas,
         session,

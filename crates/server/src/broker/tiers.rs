@@ -1,7 +1,5 @@
 //! Starts the thread `millrace-tier` and its tasks. A node without a store has neither.
 
-mod sources;
-
 use std::sync::Arc;
 
 use millrace_objects::Objects;
@@ -10,7 +8,6 @@ use millrace_partition::tiers::Tiers;
 
 use super::StartError;
 use crate::node::Node;
-use sources::Sources;
 
 /// Starts the thread and opens the store, unless `given` takes its place.
 pub(super) async fn open(
@@ -31,12 +28,10 @@ pub(super) async fn open(
 
 /// The tasks begin once clients are served. Before that, the node may still replay old images.
 pub(super) fn start(node: &Arc<Node>) {
-    let broker = node.broker();
-    let Some(tiers) = &broker.tiers else { return };
-    let sources = Arc::new(Sources { remote: tiers.remote.clone(), quorum: node.quorum.clone() });
-    broker.replicas.set_tier_source(sources.clone());
-    broker.coordinators.queues.set_cold_records(sources);
-    for (name, task) in tier_tasks::all(&broker.local, tiers) {
+    let partitions = &node.broker().partitions;
+    let Some(tiers) = partitions.tiers() else { return };
+    tier_tasks::connect_replicas(partitions.broker(), tiers);
+    for (name, task) in tier_tasks::all(partitions.broker(), tiers) {
         let mut serving = node.lifecycle.serving.subscribe();
         node.spawn_on(&tiers.tasks, name, async move {
             let is_serving = serving.wait_for(|serving| *serving).await.is_ok();

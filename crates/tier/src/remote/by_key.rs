@@ -2,6 +2,7 @@
 //! usable one is scanned.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
@@ -18,10 +19,14 @@ use crate::names::TierRef;
 /// A scan downloads so many blocks in one request, as far as they fit.
 const BLOCKS_AT_ONCE: usize = 16;
 
+/// Takes the records that a reader must not see out of whole batches. It may decompress.
+pub type ReadFilter = Arc<dyn Fn(Bytes) -> Bytes + Send + Sync>;
+
 /// A search at work in a tier.
 struct Walk<'a> {
     remote: &'a Remote,
     tier: &'a TierRef,
+    filter: ReadFilter,
     search: &'a mut KeySearch,
     budget: &'a mut LookUpBudget,
     deadline: Instant,
@@ -32,7 +37,9 @@ impl Remote {
     /// pauses soon after `deadline`.
     pub async fn look_up(
         &self,
-        (tier, below): (&TierRef, Offset),
+        tier: &TierRef,
+        below: Offset,
+        filter: ReadFilter,
         search: &mut KeySearch,
         budget: &mut LookUpBudget,
         deadline: Instant,
@@ -40,7 +47,7 @@ impl Remote {
         let manifest = self.manifest(tier).await?;
         let segments = &manifest.segments;
         search.offsets.start = search.offsets.start.max(tier.pointer.start);
-        let mut walk = Walk { remote: self, tier, search, budget, deadline };
+        let mut walk = Walk { remote: self, tier, filter, search, budget, deadline };
         while let Some(at) = walk.search.next_offset(walk.budget).filter(|at| *at < below) {
             if at >= tier.pointer.end {
                 return Err(TierError::Changed);
@@ -131,12 +138,14 @@ impl Walk<'_> {
                     remote.block_after(tier, segment, last, before.min(MAX_REQUEST_BYTES)).await;
             }
             let covered = index.blocks[number].base..index.blocks[number].end;
-            let parts = [remote.block(tier, segment, number).await?];
+            let block = remote.block(tier, segment, number).await?;
+            let filter = self.filter.clone();
             let aborted = index.aborted_in(covered.clone());
             let placeholder = KeySearch::new(Bytes::new(), false, covered.clone(), 0);
             let mut search = std::mem::replace(self.search, placeholder);
             let mut budget = *self.budget;
             let searching = remote.0.host.tasks.blocking(move || {
+                let parts = [filter(block)];
                 let outcome = search.search_batches(&parts, &covered, &aborted, &mut budget);
                 (search, budget, outcome)
             });

@@ -60,10 +60,15 @@ async fn keyed(is_indexed: bool) -> Bench {
 async fn offsets_of(bench: &Bench, key: Bytes, oldest_first: bool) -> (Vec<i64>, u64) {
     let mut search = KeySearch::new(key, oldest_first, bench.tier.pointer.start..Offset(200), 100);
     while !search.offsets.is_empty() {
-        let tier = (&bench.tier, Offset(200));
+        let all = std::sync::Arc::new(|batches| batches);
         let before = search.offsets.clone();
         let mut budget = LookUpBudget::default();
-        bench.remote.look_up(tier, &mut search, &mut budget, Instant::now()).await.unwrap();
+        let now = Instant::now();
+        bench
+            .remote
+            .look_up(&bench.tier, Offset(200), all, &mut search, &mut budget, now)
+            .await
+            .unwrap();
         assert_ne!(search.offsets, before);
     }
     (search.found.iter().map(|record| record.offset.get()).collect(), search.read_bytes)

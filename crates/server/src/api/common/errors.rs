@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use millrace_metadata::Image;
-use millrace_model::{ErrorCode, PartitionId, Tier};
+use millrace_model::{ErrorCode, PartitionId};
+use millrace_partition::{Partition, RecordsError};
 use millrace_protocol::batch::{RecordValidationError, Refusal};
-use millrace_replication::{AppendFailure, DormantReplica, ReadFailure, Replica};
+use millrace_replication::{AppendFailure, ReadFailure, Replica};
 use millrace_storage::AppendError;
-use millrace_tier::limits::MAX_CONCURRENT_SEARCHES;
 
 use crate::access::authorize::Granted;
 use crate::api::Context;
@@ -73,6 +73,20 @@ pub fn code_of_read(failure: &ReadFailure) -> ErrorCode {
     }
 }
 
+/// The code for a question that a partition has not answered.
+pub fn code_of_records(error: RecordsError) -> ErrorCode {
+    match error {
+        RecordsError::Unknown => ErrorCode::UnknownTopicOrPartition,
+        RecordsError::NotLeader => ErrorCode::NotLeaderOrFollower,
+        RecordsError::Refused(failure) => code_of_read(&failure),
+        RecordsError::Unsettled => ErrorCode::OffsetNotAvailable,
+        RecordsError::Oversized => ErrorCode::InvalidRecord,
+        RecordsError::Damaged(_) => ErrorCode::CorruptMessage,
+        RecordsError::Unreadable(_) => ErrorCode::KafkaStorageError,
+        RecordsError::TimedOut => ErrorCode::RequestTimedOut,
+    }
+}
+
 /// A local replica, or the error code for its absence.
 pub type ReplicaLookup = Result<Arc<Replica>, ErrorCode>;
 
@@ -85,25 +99,24 @@ fn find_id(image: &Image, topic: Granted<'_>, index: i32) -> Result<PartitionId,
     Ok(PartitionId { topic, index })
 }
 
-/// The replica of a partition that is named in a request, if it is dormant.
-pub fn find_dormant(context: &Context, topic: Granted<'_>, index: i32) -> Option<DormantReplica> {
-    let id = find_id(&context.node.image(), topic, index).ok()?;
-    context.node.broker().replicas.dormant(id)
+/// A partition that is named in a request, for reading.
+///
+/// # Errors
+/// UNKNOWN_TOPIC_OR_PARTITION where the cluster has no such topic.
+pub fn find_partition<'a>(
+    context: &'a Context,
+    topic: Granted<'_>,
+    index: i32,
+) -> Result<Partition<'a>, ErrorCode> {
+    let id = find_id(&context.node.image(), topic, index)?;
+    Ok(context.node.broker().partitions.get(id))
 }
 
-/// The id and the pointer of a partition that is named in a request, if it has a tier.
-pub fn find_tier(context: &Context, topic: Granted<'_>, index: i32) -> Option<(PartitionId, Tier)> {
-    context.node.broker().tiers.as_ref()?;
-    let image = context.node.image();
-    let id = find_id(&image, topic, index).ok()?;
-    Some((id, image.tier(id)?))
-}
-
-/// How many partitions of a topic a request searches at a time. Tiers wait for the store together.
+/// How many partitions of a topic a request searches at a time.
 pub fn searches_at_a_time(context: &Context, topic: &str) -> usize {
+    let partitions = &context.node.broker().partitions;
     let image = context.node.image();
-    let tier = image.topic_named(topic).and_then(|topic| image.tier_id(topic.id));
-    if tier.is_some() { MAX_CONCURRENT_SEARCHES } else { 1 }
+    image.topic_named(topic).map_or(1, |topic| partitions.searches_at_a_time(topic.id))
 }
 
 /// The replica of a partition that is named in a request, if it is on this broker. A dormant one wakes.

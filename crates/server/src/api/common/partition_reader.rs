@@ -11,11 +11,12 @@ use millrace_host::log_limited;
 use millrace_metadata::Image;
 use millrace_model::limits::{MAX_STEPPED_OFFSETS, MIN_SKIPPED_BYTES, RECORDS_PIECE_BYTES};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionId};
+use millrace_partition::{Reader, Records, WakeBudget};
 use millrace_protocol::batch::{BatchHeader, batches, stand_in};
 use millrace_replication::{FetchIsolation, ReadRequest, Replica};
 use millrace_storage::{AbortedTransaction, ReadError, ReadPlan};
 
-use super::errors::code_of_read;
+use super::errors::{code_of_read, code_of_records};
 use crate::net::connection::memory::MemoryReservation;
 use crate::node::Node;
 pub use cold::{Origin, or_download};
@@ -165,27 +166,25 @@ impl PartitionReader<'_> {
         }
     }
 
-    /// Reads a dormant replica without its log. `None` if the replica is not dormant, or has begun
-    /// to wake because the consumer needs its records. With no `wakes_left`, such a consumer gets only
-    /// the offsets, as from a response that is full. The epochs are those of [`PartitionRequest`].
-    pub fn read_dormant(
+    /// Answers with the offsets alone, where [`Partition::read_without_log`] does. The epochs are those
+    /// of [`PartitionRequest`].
+    ///
+    /// [`Partition::read_without_log`]: millrace_partition::Partition::read_without_log
+    pub fn read_without_log(
         &self,
-        (id, from): (PartitionId, Offset),
+        id: PartitionId,
+        from: Offset,
         current_leader_epoch: Option<LeaderEpoch>,
         last_fetched_epoch: Option<LeaderEpoch>,
-        wakes_left: &mut usize,
+        wakes: &mut WakeBudget,
     ) -> Option<PartitionRead> {
-        let replicas = &self.node.broker().replicas;
-        let dormant = replicas.dormant(id)?;
-        let offsets = match dormant.offsets(current_leader_epoch, self.allow_follower) {
+        let partition = self.node.broker().partitions.get(id);
+        let reader =
+            Reader { leader_epoch: current_leader_epoch, allow_follower: self.allow_follower };
+        let offsets = match partition.read_without_log(reader, from, last_fetched_epoch, wakes)? {
             Ok(offsets) => offsets,
-            Err(failure) => return Some(self.failed(code_of_read(&failure))),
+            Err(error) => return Some(self.failed(code_of_records(error))),
         };
-        if !dormant.ends_at(from, last_fetched_epoch) && *wakes_left > 0 {
-            *wakes_left -= 1;
-            replicas.wake(id);
-            return None;
-        }
         let status = PartitionStatus {
             high_watermark: offsets.high_watermark,
             last_stable: offsets.last_stable,
@@ -234,7 +233,7 @@ impl PartitionReader<'_> {
         let share = (memory.free_bytes() / 2).max(RECORDS_PIECE_BYTES);
         let max_bytes = request.max_bytes.min(share);
         let asked = self.read_request(request, from, max_bytes, is_redirected);
-        let read = match replica.read(&asked) {
+        let read = match self.node.broker().partitions.get(replica.id()).read(replica, &asked) {
             Ok(read) => read,
             Err(failure) => return Ok(self.failed(code_of_read(&failure))),
         };
@@ -247,12 +246,13 @@ impl PartitionReader<'_> {
             aborted: Vec::new(),
         };
         let mut found = self.without_records(Ok(status), is_redirected || read.diverging.is_some());
-        if let Some(pointer) = read.cold.filter(|_| !is_redirected) {
-            return Ok(self.read_cold((replica, pointer), &asked, found));
-        }
-        if read.plan.is_empty() {
-            return Ok(found);
-        }
+        let plan = match read.records {
+            Records::Local(plan) if !plan.is_empty() => plan,
+            Records::Cold(plan) if !is_redirected => {
+                return Ok(self.read_cold(&plan, &asked, found));
+            }
+            Records::Local(_) | Records::Cold(_) => return Ok(found),
+        };
         // If memory limits the read, waiting for more records would not help.
         found.must_answer |= share < request.max_bytes;
         if memory.free_bytes() == 0 {
@@ -262,12 +262,12 @@ impl PartitionReader<'_> {
             memory.wait_for_room().await;
         }
         // A piece, or a batch that must be sent whole, may overrun the budget. A larger plan may not.
-        let planned = read.plan.len().min(max_bytes);
+        let planned = plan.len().min(max_bytes);
         if planned > RECORDS_PIECE_BYTES && !found.reservation.try_grow_to(planned) {
             return Err(PartitionRead { must_answer: true, ..found });
         }
-        found.reservation.grow_to(read.plan.len());
-        let (parts, aborted) = match self.load(replica, read.plan).await {
+        found.reservation.grow_to(plan.len());
+        let (parts, aborted) = match self.load(replica, plan).await {
             Ok(loaded) => loaded,
             Err(ReadError::Changed | ReadError::OutOfRange { .. } | ReadError::Deleted) => {
                 found.reservation.shrink_to(0);

@@ -9,7 +9,7 @@ use millrace_protocol::report::{SetAsideReport, StrayReport};
 use millrace_storage::{DirectoryHealth, Store, Stray};
 
 use crate::node::Node;
-use millrace_partition::tiers::master_keys_in_use;
+use millrace_partition::master_keys_in_use;
 
 /// The tagged fields with all that this node reports.
 pub fn fields(node: &Node) -> TaggedFields {
@@ -17,8 +17,8 @@ pub fn fields(node: &Node) -> TaggedFields {
     let counts = node.metrics.fencings.lock().counts(node.host.clock.now());
     let fencings = counts.into_iter().map(|(id, count)| FencingReport { broker: id.get(), count });
     report::add_fencings(&mut fields, fencings.collect());
-    if let Some(tiers) = node.broker.get().and_then(|broker| broker.tiers.as_ref()) {
-        report::add_tier(&mut fields, &tiers.report(&node.image(), node.id));
+    if let Some(store) = node.broker.get().and_then(|broker| broker.partitions.store_report()) {
+        report::add_tier(&mut fields, &store);
     }
     if let Some(master) = &node.host.keys {
         report::add_keys(&mut fields, &keys(node, master.fingerprints()));

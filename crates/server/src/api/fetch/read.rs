@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use millrace_config::broker;
 use millrace_metadata::Image;
-use millrace_model::limits::{MAX_WAKES_OF_A_REQUEST, MIN_SEGMENT_BYTES};
+use millrace_model::limits::MIN_SEGMENT_BYTES;
 use millrace_model::{ErrorCode, Offset, PartitionId};
+use millrace_partition::{Pending, WakeBudget};
 use millrace_protocol::messages::fetch_response::PartitionData;
 use millrace_protocol::{Records, Segment};
 use millrace_replication::{PartitionWatcher, Replica};
-use millrace_tier::Pending;
 use tokio::time::{Instant, timeout_at};
 
 use super::request::FetchParams;
@@ -171,8 +171,8 @@ async fn read_all(
     let mut seen = seen_before;
     let mut budget = SkipBudget::default();
     // Dormant replicas come first, so that all whose records are needed wake together.
-    let mut wakes_left = MAX_WAKES_OF_A_REQUEST;
-    let dormant = targets.iter().map(|target| target.read_dormant(reader, &mut wakes_left));
+    let mut wakes = WakeBudget::default();
+    let dormant = targets.iter().map(|target| target.read_without_log(reader, &mut wakes));
     for (target, dormant) in targets.iter().zip(Vec::from_iter(dormant)) {
         let (read, replica) = match dormant {
             Some(read) => (read, None),
@@ -255,16 +255,16 @@ impl FetchTarget {
         FetchTarget { requested, id, next, seen_bytes: 0 }
     }
 
-    /// See [`PartitionReader::read_dormant`].
-    fn read_dormant(
+    /// See [`PartitionReader::read_without_log`].
+    fn read_without_log(
         &self,
         reader: &PartitionReader<'_>,
-        wakes_left: &mut usize,
+        wakes: &mut WakeBudget,
     ) -> Option<PartitionRead> {
         let current = known_epoch(self.requested.current_leader_epoch);
         let last_fetched =
             known_epoch(self.requested.last_fetched_epoch).filter(|_| self.is_rewound());
-        reader.read_dormant((self.id.ok()?, self.next), current, last_fetched, wakes_left)
+        reader.read_without_log(self.id.ok()?, self.next, current, last_fetched, wakes)
     }
 
     /// The partition's next read, when the response has `seen` of its `max_bytes`.

@@ -10,11 +10,11 @@ use millrace_coordinator_runtime::queues::{
 use millrace_metadata::Image;
 use millrace_model::limits::MIN_SEGMENT_BYTES;
 use millrace_model::{ErrorCode, PartitionId};
+use millrace_partition::Pending;
 use millrace_protocol::messages::share_fetch_request::ShareFetchRequest;
 use millrace_protocol::messages::share_fetch_response::AcquiredRecords;
 use millrace_protocol::{Records, Segment};
 use millrace_queue::{Demand, Selection};
-use millrace_tier::Pending;
 
 use super::batches::ReadBatches;
 use super::{Answer, RECORD_LIMIT};

@@ -75,7 +75,9 @@ async fn rewrite(node: &Arc<Node>, tiers: &Arc<Tiers>, id: PartitionId, rule: Er
     }
     drop(newest);
     let below = rule.end.offset;
-    let records = match tiers.rewrite(&node.broker().local, id, below, Arc::new(Filter(rule))).await
+    let records = match tiers
+        .rewrite(node.broker().partitions.broker(), id, below, Arc::new(Filter(rule)))
+        .await
     {
         Ok(rewritten) => rewritten.records,
         Err(error) => return failed(node, id, &error),
@@ -91,7 +93,8 @@ async fn leave(node: &Arc<Node>, tiers: &Arc<Tiers>, image: &Image, order: &Eras
         if is_replica
             && image.tier(id).is_some()
             && !order.brokers.contains(&node.id)
-            && let Err(error) = tiers.delete_late_uploads(&node.broker().local, id).await
+            && let Err(error) =
+                tiers.delete_late_uploads(node.broker().partitions.broker(), id).await
         {
             return failed(node, id, &error);
         }

@@ -8,7 +8,9 @@ use crate::node::Node;
 use crate::telemetry::metrics::{Page, catalog};
 
 pub(super) fn write(node: &Node, image: &Image, page: &mut Page) {
-    let Some(tiers) = node.broker.get().and_then(|broker| broker.tiers.as_ref()) else { return };
+    let Some(tiers) = node.broker.get().and_then(|broker| broker.partitions.tiers()) else {
+        return;
+    };
     let metrics = tiers.metrics(image, node.id);
     let counters = metrics.counters;
     page.set(catalog::TIER_BYTES, metrics.led_bytes);

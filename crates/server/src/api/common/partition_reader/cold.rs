@@ -1,32 +1,27 @@
-//! Reads records that only the partition's tier has (rules 13 to 16 of `crates/tier/TIERS.md`).
-//!
-//! It looks into the cache, and never waits. The request waits for the downloads as for new records.
+//! Reserves the memory for records that come from the store (rule 16 of `crates/tier/TIERS.md`).
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::select_all;
 use millrace_model::limits::RECORDS_PIECE_BYTES;
-use millrace_model::{ErrorCode, Tier};
-use millrace_replication::{ReadRequest, Replica};
+use millrace_partition::{ColdPlan, ColdRecords, Pending};
+use millrace_replication::ReadRequest;
 use millrace_storage::Log;
-use millrace_tier::limits::MEMORY_RETRY;
-use millrace_tier::{ColdRead, ColdRequest, Pending};
 
 use super::{Bounds, PartitionRead, PartitionReader, Selection};
+use crate::api::common::errors::code_of_records;
 use crate::net::connection::memory::MemoryReservation;
 use crate::net::connection::records::ResponseRecords;
-use millrace_partition::tiers::{is_confirmed, with_pointer};
 
 /// Where the batches of a read come from.
 pub enum Origin {
     /// The local log.
     Log,
-    /// The tier. They hold this share of the memory for cold records.
-    Tier(MemoryReservation),
-    /// The tier, and they are not there yet.
+    /// The store. They hold this share of the memory for cold records.
+    Store(MemoryReservation),
+    /// The store, and they are not there yet.
     Awaited(Pending),
 }
 
@@ -44,7 +39,7 @@ impl Origin {
         reservation: MemoryReservation,
     ) -> ResponseRecords {
         match self {
-            Origin::Tier(share) => ResponseRecords::cold(parts, reservation, share),
+            Origin::Store(share) => ResponseRecords::cold(parts, reservation, share),
             _ => ResponseRecords::new(log.clone(), parts, omitted, reservation),
         }
     }
@@ -64,82 +59,51 @@ pub async fn or_download(other: impl Future<Output = ()>, downloads: Vec<Pending
 }
 
 impl PartitionReader<'_> {
-    /// Adds to `found`, which has the partition's offsets, what the tier of `pointer` has for `request`.
+    /// Adds to `found`, which has the partition's offsets, what the store has for `request`.
     pub(super) fn read_cold(
         &self,
-        (replica, pointer): (&Replica, Tier),
+        plan: &ColdPlan<'_>,
         request: &ReadRequest,
         mut found: PartitionRead,
     ) -> PartitionRead {
+        let Ok(status) = &mut found.outcome else { return found };
         let node = self.node;
-        let tier = with_pointer(&node.image(), replica.id(), pointer);
-        let (Some(tiers), Some(tier), Ok(status)) =
-            (&node.broker().tiers, tier, &mut found.outcome)
-        else {
-            return self.failed(ErrorCode::KafkaStorageError);
-        };
-        // The replica must not fall asleep under its reader.
-        node.broker().replicas.used(replica.id());
-        let after = |wait: Duration| Origin::Awaited(Pending::Until(node.host.clock.now() + wait));
         let free = node.broker().cold_memory.free_bytes().min(node.records_memory.free_bytes());
-        if free == 0 {
-            return PartitionRead { origin: after(MEMORY_RETRY), ..found };
-        }
-        let end = if self.read_committed { status.last_stable } else { status.high_watermark };
-        let wanted = ColdRequest {
-            from: request.from,
-            upper: end,
-            local_start: replica.log().bounds().log_start,
-            max_bytes: request.max_bytes.min((free / 2).max(RECORDS_PIECE_BYTES)),
-            at_least_one: request.at_least_one,
-            read_committed: self.read_committed,
-            last_fetched_epoch: request.last_fetched_epoch,
-        };
-        let origin = match tiers.remote.read(&tier, &wanted) {
-            ColdRead::Batches(parts, aborted) => {
+        let max_bytes = request.max_bytes.min((free / 2).max(RECORDS_PIECE_BYTES));
+        match plan.load((free > 0).then_some(max_bytes)) {
+            Ok(ColdRecords::Batches(parts, aborted)) => {
                 status.aborted = aborted;
-                // While an erasure is open, the leader may not have rewritten the tier yet.
-                let parts = parts.into_iter().map(|part| replica.log().without_erased(part));
-                let parts = Vec::from_iter(parts);
-                let share = MemoryReservation::empty(&node.broker().cold_memory);
-                let bounds =
-                    Bounds { end, max_bytes: wanted.max_bytes, at_least_one: wanted.at_least_one };
-                return self.hold_cold(found, parts, bounds, share);
+                let end =
+                    if self.read_committed { status.last_stable } else { status.high_watermark };
+                let bounds = Bounds { end, max_bytes, at_least_one: request.at_least_one };
+                self.hold_cold(plan, found, parts, bounds)
             }
-            ColdRead::Diverging(epoch, end) => {
+            Ok(ColdRecords::Diverging(epoch, end)) => {
                 status.diverging = Some((epoch, end));
-                return PartitionRead { must_answer: true, ..found };
+                PartitionRead { must_answer: true, ..found }
             }
-            ColdRead::Pending(pending) => Origin::Awaited(pending),
-            ColdRead::Failed(failure) if failure.error.is_of_object() => {
-                if is_confirmed(&node.broker().local, &tier, &failure.error, failure.since) {
-                    return self.failed(ErrorCode::CorruptMessage);
-                }
-                after(MEMORY_RETRY)
+            Ok(ColdRecords::Pending(pending)) => {
+                PartitionRead { origin: Origin::Awaited(pending), ..found }
             }
-            // Never OFFSET_OUT_OF_RANGE, which would reset the consumer.
-            ColdRead::Failed(_) | ColdRead::Beyond => {
-                return self.failed(ErrorCode::KafkaStorageError);
-            }
-        };
-        PartitionRead { origin, ..found }
+            Err(error) => self.failed(code_of_records(error)),
+        }
     }
 
     fn hold_cold(
         &self,
+        plan: &ColdPlan<'_>,
         mut found: PartitionRead,
         parts: Vec<Bytes>,
         bounds: Bounds,
-        mut share: MemoryReservation,
     ) -> PartitionRead {
+        let mut share = MemoryReservation::empty(&self.node.broker().cold_memory);
         let loaded: usize = parts.iter().map(Bytes::len).sum();
         // A piece, or a batch that must be sent whole, may overrun the budgets.
         let planned = loaded.min(bounds.max_bytes);
         if planned > RECORDS_PIECE_BYTES
             && !(share.try_grow_to(planned) && found.reservation.try_grow_to(planned))
         {
-            let soon = Pending::Until(self.node.host.clock.now() + MEMORY_RETRY);
-            return PartitionRead { origin: Origin::Awaited(soon), ..found };
+            return PartitionRead { origin: Origin::Awaited(plan.later()), ..found };
         }
         share.grow_to(loaded);
         let batches = if self.as_stored {
@@ -150,6 +114,6 @@ impl PartitionReader<'_> {
         // As in Kafka, cold records do not wait for `min_bytes`.
         found.must_answer |= batches.has_records;
         found.hold(batches, loaded);
-        PartitionRead { origin: Origin::Tier(share), ..found }
+        PartitionRead { origin: Origin::Store(share), ..found }
     }
 }
