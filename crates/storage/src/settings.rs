@@ -67,6 +67,8 @@ pub struct LogSettings {
     /// Compaction keeps tombstones and transaction markers beyond `delete.retention.ms`. Set while a
     /// replica is out of sync: it may hold records that they delete or decide.
     pub keeps_expired: bool,
+    /// Whether other replicas exist. Retention by time then stops at damage, since they may have younger records there.
+    pub is_replicated: bool,
     /// Appends may use half of the directory's reserve of free space. Set for the topics of
     /// coordinators: consumers must be able to commit what they have read.
     pub uses_reserve: bool,
@@ -199,6 +201,7 @@ impl Default for LogSettings {
             min_compaction_lag_ms: 0,
             max_compaction_lag_ms: i64::MAX,
             keeps_expired: false,
+            is_replicated: false,
             uses_reserve: false,
             delete_retention_ms: 86_400_000,
             file_delete_delay_ms: 60_000,

@@ -295,3 +295,24 @@ async fn a_time_index_that_lost_its_end_makes_retention_delete_nothing() {
         assert_eq!(log.bounds().log_start, Offset(3 * batches), "{batches} batches");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn retention_waits_for_the_repair_of_records_whose_age_is_not_known() {
+    // Only the second batch is young, and its segment loses it.
+    let batch = |base: i64| {
+        let age = if base == 3 { 0 } else { 200_000 };
+        Batch { timestamp: NOW.0 - age, ..Batch::default() }.stored(base, 1)
+    };
+    for is_replicated in [true, false] {
+        let machine = Machine::start(&SimDisk::new(1)).await;
+        machine.log.reconfigure(LogSettings { segment_ms: i64::MAX, ..settings() });
+        machine.append((0..END).step_by(3).map(batch)).await;
+        let sim = machine.stop(true).await;
+        shorten(&sim, &file(0, "log"), batch(0).len() as u64);
+        let machine = Machine::start(&sim).await;
+        assert_eq!(machine.log.damaged_from(), Some(Offset(3)));
+        machine.log.reconfigure(LogSettings { retention_ms: 100_000, is_replicated, ..settings() });
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert_eq!(machine.log.bounds().log_start, Offset(if is_replicated { 0 } else { END }));
+    }
+}

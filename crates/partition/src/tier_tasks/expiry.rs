@@ -112,7 +112,8 @@ async fn never_uploaded(local: &Local, pointer: Tier) -> Result<(Vec<Retained>, 
 /// Reads the ages of the first local `segments` from their batches, as far as the time indexes call
 /// them expired. They begin at `from`. Returns when the next one may expire.
 ///
-/// The age of damaged records is not known. As in a local log, they go with the next intact segment.
+/// The age of damaged records is not known. As in a local log, they wait for their repair. Without other
+/// replicas, they go with the next intact segment.
 async fn learn_ages(
     local: &Local,
     from: Offset,
@@ -130,6 +131,9 @@ async fn learn_ages(
     for (place, end) in ends.into_iter().enumerate() {
         let (own, is_intact) = newest_timestamp(log, from..end, tasks).await?;
         (from, newest) = (end, newest.max(own));
+        if !is_intact && log.settings().is_replicated {
+            return Ok(NEVER);
+        }
         if !is_intact {
             continue;
         }

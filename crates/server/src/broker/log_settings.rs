@@ -27,6 +27,7 @@ pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
     LogSettings {
         tier: None,
         keeps_expired: false,
+        is_replicated: false,
         uses_reserve: false,
         segment_bytes: internal.unwrap_or_else(|| topic::get(settings, own, topic::SEGMENT_BYTES)),
         segment_ms: topic::get(settings, own, topic::SEGMENT_MS),

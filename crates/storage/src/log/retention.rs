@@ -178,6 +178,10 @@ impl LogState {
         let mut due = NEVER;
         while self.settings.retention_ms >= 0 && self.is_deletable(kept) {
             let segment = &self.segments[kept];
+            if self.settings.is_replicated && self.damages.is_in(segment.base) {
+                // All replicas would follow. After the repair, the age of these records is known.
+                break;
+            }
             let known = segment.max_timestamp.map(|(timestamp, _)| timestamp);
             let known = known.filter(|known| *known >= Timestamp(0) && !segment.hides_timestamps);
             let read = times.iter().find(|(number, _)| *number == segment.files.number);
@@ -194,7 +198,7 @@ impl LogState {
             }
             kept += 1;
         }
-        // The age of damaged or missing records is not known. They go with the next intact segment.
+        // The age of damaged or missing records is not known. Without other replicas, they go with the next intact segment.
         while kept > kept_by_size && self.damages.is_in(self.segments[kept - 1].base) {
             kept -= 1;
         }

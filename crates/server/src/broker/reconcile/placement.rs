@@ -106,6 +106,7 @@ impl Placement for ImagePlacement {
             millrace_config::topic::overrides(&self.settings.config.settings, topic.as_str(), own);
         let mut settings = self.settings.of(&own);
         settings.keeps_expired = partition.isr.len() < partition.replicas.len();
+        settings.is_replicated = partition.replicas.len() > 1;
         settings.tier = self.image.tier(id).map(Arc::new);
         settings.uses_reserve = is_internal(topic.as_str());
         if self.image.configured_durability(topic) == Durability::Fsync {
