@@ -99,6 +99,8 @@ impl SegmentVerifier {
             Ok(Some(())) => {}
             Ok(None) => self.add_missing_rest(),
             Err(StorageError::Replaced) => return Ok(VerifyProgress::Done(0)),
+            // The header of an encrypted file is damaged, or names a key of another directory.
+            Err(error @ StorageError::Corrupt { .. }) => self.add_unreadable_rest(&error),
             Err(error) => return Err(self.log.handle_read_error(error)),
         }
         let read = self.at.saturating_sub(from);
@@ -177,6 +179,18 @@ impl SegmentVerifier {
              accept this one by removing the named file in this directory, and restart the broker"
         );
         self.add(BatchPosition { offset: base, position: 0 }, self.segment.end, self.segment.size);
+        self.at = self.segment.size;
+        self.expected = self.segment.end;
+    }
+
+    fn add_unreadable_rest(&mut self, error: &StorageError) {
+        log_limited!(
+            error, self.log.id(), %error,
+            "a segment cannot be read; another replica will supply its records. If there is none, \
+             put the right file back, and restart the broker"
+        );
+        let from = BatchPosition { offset: self.expected, position: self.at };
+        self.add(from, self.segment.end, self.segment.size);
         self.at = self.segment.size;
         self.expected = self.segment.end;
     }

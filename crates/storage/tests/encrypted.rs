@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use millrace_host::disk::encrypted::{EncryptedDisk, HEADER_BYTES};
 use millrace_host::disk::sim::SimDisk;
@@ -96,6 +97,24 @@ fn a_damaged_header_is_never_taken_for_a_torn_end() {
         assert_eq!(failed.flaw, Some(OpenFailure::Damaged));
         assert!(failed.why.contains("both copies of its encryption header"), "{}", failed.why);
         assert_eq!(read_file(&*machine.sim.mount(), Path::new(FIRST), u64::MAX).unwrap(), before);
+    });
+}
+
+#[test]
+fn a_header_that_becomes_unreadable_in_a_run_is_damage() {
+    simulate(async {
+        let machine = switch_on(Machine::new().await).await;
+        let log = machine.write(0, 10).await;
+        for position in [3, HEADER_BYTES / 2 + 40] {
+            machine.sim.flip_bit(Path::new(FIRST), position).unwrap();
+        }
+        // The scrub comes to it.
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        assert_eq!(log.damaged_from(), Some(Offset::ZERO));
+        log.truncate_to(Offset::ZERO).await.unwrap();
+        let log = machine.write(0, 10).await;
+        assert!(!read_all(&log, &machine.host, Offset(0), Offset(30), 1000).await.is_empty());
+        assert_eq!(log.damaged_from(), None);
     });
 }
 
