@@ -48,7 +48,9 @@ pub enum KeysFileError {
     #[error("it has a file keys that Millrace has not written; move that file elsewhere")]
     Foreign,
     /// The master key with this id is not given.
-    #[error("it needs the master key '{0}'; add that key")]
+    #[error(
+        "it needs the master key '{0}'; add that key, or if the key is gone for good, replace the directory with an empty one"
+    )]
     UnknownKey(String),
     /// The master key with this id is another one than the one that sealed the files.
     #[error("the master key '{0}' is not the one that it was encrypted with; give the right key")]
@@ -64,7 +66,7 @@ impl DirectoryKeys {
         KEYS_FILES.iter().any(|name| disk.exists(&directory.join(name)))
     }
 
-    /// Reads the keys of a directory from the better of its files, and changes nothing.
+    /// Reads the keys of a directory from its files, and changes nothing.
     ///
     /// # Errors
     /// If neither file can be unsealed, or only the one with fewer keys.
@@ -74,7 +76,7 @@ impl DirectoryKeys {
         master: &MasterKeys,
     ) -> Result<DirectoryKeys, KeysFileError> {
         let ring = match KEYS_FILES.map(|name| Ring::read(disk, &directory.join(name), master)) {
-            [Ok(first), Ok(copy)] if copy.keys.len() > first.keys.len() => copy,
+            [Ok(first), Ok(copy)] => Ring::united(first, copy, master),
             // The older file would replace the newer one, and the keys that only that one has.
             [Ok(ring), Err(error)] | [Err(error), Ok(ring)]
                 if matches!(error, KeysFileError::UnknownKey(_) | KeysFileError::WrongKey(_))
@@ -149,6 +151,25 @@ impl Ring {
         if keys.len() < MAX_DIRECTORY_KEYS {
             keys.push(NumberedKey::new(master.random.u64(), Key::random(&master.random)));
         }
+        Ring::sealed(keys, master)
+    }
+
+    /// The keys of both files. One may be that of another directory, and must not replace the other.
+    fn united(first: Ring, copy: Ring, master: &MasterKeys) -> Ring {
+        let (larger, smaller) =
+            if copy.keys.len() > first.keys.len() { (copy, first) } else { (first, copy) };
+        let is_lacking = |key: &NumberedKey| larger.keys.iter().all(|own| own.number != key.number);
+        let mut keys = Vec::from_iter(smaller.keys.into_iter().filter(is_lacking));
+        if keys.is_empty() || keys.len() + larger.keys.len() > MAX_DIRECTORY_KEYS {
+            return larger;
+        }
+        keys.extend(larger.keys);
+        // A rotation that is due still adds its key.
+        Ring { master_id: larger.master_id, ..Ring::sealed(keys, master) }
+    }
+
+    /// These keys, sealed under the current master key.
+    fn sealed(keys: Vec<NumberedKey>, master: &MasterKeys) -> Ring {
         let mut plain = Zeroizing::new(Vec::with_capacity(keys.len() * ENTRY_BYTES));
         for NumberedKey { number, key, .. } in &keys {
             plain.extend_from_slice(&number.to_be_bytes());

@@ -126,6 +126,26 @@ fn either_file_of_a_directory_is_enough_and_the_other_is_repaired() {
 }
 
 #[test]
+fn the_file_of_another_directory_does_not_replace_the_copy() {
+    let root = Path::new("/");
+    let master = parse(&format!("one={ONE}")).unwrap();
+    let [own, other] = [1, 2].map(|seed| SimDisk::new(seed).mount());
+    let numbers =
+        |keys: &DirectoryKeys| Vec::from_iter(keys.ring().keys.iter().map(|key| key.number));
+    let [before, foreign] =
+        [&own, &other].map(|disk| numbers(&DirectoryKeys::create(&**disk, root, &master).unwrap()));
+    assert_ne!(before, foreign);
+    let file = root.join("keys");
+    let content = crate::disk::read_file(&*other, &file, u64::MAX).unwrap();
+    crate::disk::replace_file(&*own, &file, content.into()).unwrap();
+    DirectoryKeys::read(&*own, root, &master).unwrap().follow(&*own, &master).unwrap();
+    assert_eq!(
+        numbers(&DirectoryKeys::read(&*own, root, &master).unwrap()),
+        [before, foreign].concat()
+    );
+}
+
+#[test]
 fn a_wrong_key_is_told_from_a_missing_one() {
     let (sim, ..) = directory_with_keys(1);
     let disk: &dyn Disk = &*sim.mount();

@@ -39,8 +39,10 @@ fn describe(facts: &Facts, id: BrokerId, folder: &StrayReport) -> Finding {
         let left = counted(usize::try_from(hours).unwrap_or(0), "hour");
         format!("the broker removes {path} in {left}, or sooner if the disk needs the room")
     };
+    let encrypts = facts.brokers.get(&id).is_some_and(|broker| broker.keys.is_some());
+    let keys = if encrypts { " --config server.properties" } else { "" };
     let read = format!(
-        "for file in {}/*.log; do millrace dump-log --print-data-log --files \"$file\"; done",
+        "for file in {}/*.log; do millrace dump-log{keys} --print-data-log --files \"$file\"; done",
         quoted(path)
     );
     Check::SetAside.found(severity, problem).effect(&fate).step(advice, [read])
