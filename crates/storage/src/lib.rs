@@ -58,6 +58,7 @@ pub mod inspect;
 mod key_format;
 mod keys;
 mod log;
+mod log_identity;
 mod log_loader;
 mod meta;
 mod names;

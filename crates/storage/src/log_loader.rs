@@ -34,17 +34,17 @@ use crate::files::Folder;
 use crate::index::{ALL_IN_FILE, MAX_UNWRITTEN_ENTRIES};
 use crate::log::LogState;
 use crate::names::{self, ACCEPT_LOSS, FileKind, LOG_STARTS, RECOVERY_POINTS};
-use crate::producers::TxnIndexBuilder;
 use crate::segment::{self, RebuiltSegment, Segment};
 use crate::segment_files::SegmentFiles;
 use crate::settings::LogSettings;
 use crate::table::Row;
 use crate::text_files::LogCheckpoint;
-use crate::txn_index::{IndexOwner, TxnIndex};
+use crate::txn_index::TxnIndex;
 use epochs::EpochFile;
 use gaps::LastBatches;
 use marks::FoundMarks;
 pub(crate) use producers::load_producers;
+use producers::rewrite_txn_indexes;
 use progress::RecoveryProgress;
 
 /// Progress is counted each time this number of bytes was scanned.
@@ -140,8 +140,8 @@ struct LoadedSegments {
     has_unclaimed: bool,
     last_batch: Option<Header>,
     scanned: Vec<Offset>,
-    /// Whether the segment that was scanned last has transactional batches.
-    transactional: bool,
+    /// The bases of the scanned segments that have transactional batches.
+    transactional: BTreeSet<Offset>,
     cut_bytes: u64,
     damages: DamagedRanges,
 }
@@ -197,7 +197,7 @@ pub(crate) fn open(
     }
     // On a full disk the log waits for space: its epoch file must not get a checksum before this.
     loader.finish_adoption()?;
-    loader.finish(id, checkpoint)
+    loader.finish(checkpoint)
 }
 
 /// The end mark among the files of a folder, unless there are several. It is no leftover.
@@ -368,7 +368,7 @@ impl LogLoader<'_> {
             segment::rebuild(&self.files(base), file.handle.as_ref(), &params, |header| {
                 self.found.epochs.claim(header);
                 self.found.last_batch = Some(*header);
-                self.found.transactional |= header.is_transactional();
+                self.found.transactional.extend(header.is_transactional().then_some(base));
                 uncounted += header.size as u64;
                 if uncounted >= PROGRESS_BYTES {
                     self.params.progress.advance(0, std::mem::take(&mut uncounted));
@@ -386,29 +386,15 @@ impl LogLoader<'_> {
         }
         self.found.damages.set(segment.base, rebuilt.damaged);
         segment.txn_index = TxnIndex::unread(segment.size);
-        self.rewrite_txn_index(&segment)?;
+        // The segment may have lost batches.
+        self.remove(&names::file(segment.base, FileKind::TxnChecksum))?;
+        self.remove(&names::file(segment.base, FileKind::TxnIndex))?;
         segment.jitter_ms = self.jitter_ms();
         self.found.scanned.push(segment.base);
         self.found.end = self.found.end.max(rebuilt.end);
         self.found.segment_end = Some(rebuilt.end);
         self.found.segments.push(segment);
         Ok(())
-    }
-
-    /// Replaces the index of aborted transactions of a scanned segment, which may have lost batches.
-    fn rewrite_txn_index(&mut self, segment: &Segment) -> Result<(), StorageError> {
-        self.remove(&names::file(segment.base, FileKind::TxnChecksum))?;
-        self.remove(&names::file(segment.base, FileKind::TxnIndex))?;
-        if !std::mem::take(&mut self.found.transactional) {
-            return Ok(());
-        }
-        let segments = self.found.segments.iter().chain([segment]);
-        let segments: Vec<_> = segments.map(Segment::extent).collect();
-        // A damaged segment gets its index when it is repaired.
-        let index = TxnIndexBuilder::rebuild(self.marks.id, &segments)?.ok();
-        let owner = IndexOwner::of(self.marks.id, segment.base);
-        let write = index.and_then(|index| index.unwritten(Some(segment.size), owner));
-        write.map_or(Ok(()), |write| write.write(self.folder, segment.base))
     }
 
     /// Scans a segment that may have a torn end. Returns false if the log ends in it.
@@ -495,11 +481,18 @@ impl LogLoader<'_> {
         contradicts
     }
 
-    fn finish(
-        mut self,
-        id: PartitionId,
-        checkpoint: LogCheckpoint,
-    ) -> Result<LoadedLog, StorageError> {
+    /// Replaces the segments by an empty one. They all lie before `log_start`, or there are none.
+    fn begin_empty(&mut self, log_start: Offset, jitter_ms: i64) -> Result<(), StorageError> {
+        let bases = Vec::from_iter(self.found.segments.iter().map(|segment| segment.base));
+        self.drop_from(&bases)?;
+        self.found.segments = vec![Segment::new(self.files(log_start), self.now, jitter_ms)];
+        self.found.end = log_start;
+        self.found.transactional.clear();
+        Ok(())
+    }
+
+    fn finish(mut self, checkpoint: LogCheckpoint) -> Result<LoadedLog, StorageError> {
+        let id = self.marks.id;
         let jitter_ms = self.jitter_ms();
         let mut epochs = self.finish_epochs()?;
         let log_start = self.possible_log_start();
@@ -507,20 +500,20 @@ impl LogLoader<'_> {
         let needs_end_mark =
             !self.had_end_mark() && self.found.end > self.recovery_point.max(self.high_watermark);
         if self.found.end < log_start || self.found.segments.is_empty() {
-            // All segments lie before the log start, or there are none.
-            let bases: Vec<Offset> =
-                self.found.segments.iter().map(|segment| segment.base).collect();
-            self.drop_from(&bases)?;
-            self.found.segments = vec![Segment::new(self.files(log_start), self.now, jitter_ms)];
-            self.found.end = log_start;
+            self.begin_empty(log_start, jitter_ms)?;
             epochs.clear();
         }
         let LoadedSegments {
-            mut segments, end, scanned, cut_bytes, mut damages, mut suspects, ..
+            mut segments,
+            end,
+            scanned,
+            cut_bytes,
+            mut damages,
+            mut suspects,
+            transactional,
+            ..
         } = std::mem::take(&mut self.found);
         suspects.extend(self.marks.assign(self.folder, &mut segments)?);
-        suspects.sort_unstable();
-        suspects.dedup();
         segments.iter_mut().rev().skip(1).for_each(|closed| closed.is_complete = true);
         segments.last_mut().map_or(Ok(()), Segment::check_appends)?;
         let extents: Vec<_> = segments.iter().map(Segment::extent).collect();
@@ -535,8 +528,14 @@ impl LogLoader<'_> {
         let committed =
             if is_doubtful { log_start } else { self.high_watermark.max(log_start).min(end) };
         state.is_doubtful = is_doubtful;
-        (state.producers, state.snapshot_end) =
-            load_producers(id, &state.epochs, &extents, log_start..end, committed, self.now)?;
+        let identity = state.identity(id);
+        rewrite_txn_indexes(&identity, &extents, end, &transactional)?;
+        let loaded = load_producers(&identity, &extents, log_start..end, committed, self.now)?;
+        state.producers = loaded.producers;
+        state.snapshot_end = loaded.snapshot;
+        suspects.extend(loaded.suspects);
+        suspects.sort_unstable();
+        suspects.dedup();
         state.high_watermark = committed;
         let lacks_records = self.high_watermark > end && !self.accepts_loss;
         state.missing_records_end = lacks_records.then_some(self.high_watermark);

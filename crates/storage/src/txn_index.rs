@@ -3,15 +3,20 @@
 //! An entry of a `.txnindex` file has a version (i16), the producer id, the first offset, the offset
 //! of the marker and the last stable offset after it (i64 each). That format shows neither a flipped
 //! bit nor a lost file, and either would hand aborted records to consumers. So an index counts only
-//! with the `.txncrc` file beside it: the size of the segment that it covers (u64), the first offset
-//! of the oldest transaction that is open there (i64, -1 for none), and a CRC32C of the partition's id, the
-//! segment's base, the index and these two. Older releases left out the first two. Any other index is made anew from the batches, so neither file needs a sync.
+//! with the `.txncrc` file beside it. Any other index is made anew from the batches, so neither file
+//! needs a sync.
+//!
+//! A `.txncrc` file has the size of the segment that it covers (u64), the first offset of the oldest
+//! transaction that is open there (i64, -1 for none), the offset at that size (i64), the leader epoch of
+//! the record before it (i32), and a CRC32C. That covers the partition's id, the segment's base, the index
+//! and these fields. Older releases left out offset and epoch, and those up to 0.3.0 also id and base.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use millrace_model::{Offset, PartitionId, ProducerId};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, ProducerId};
 
 use crate::error::{IfExists, StorageError};
 use crate::files::{self, Folder};
+use crate::log_identity::LogIdentity;
 use crate::names::{self, FileKind};
 use crate::segment_files::SegmentFiles;
 use crate::segment_mark::checksum_of;
@@ -19,6 +24,7 @@ use crate::segment_mark::checksum_of;
 const VERSION: i16 = 0;
 pub(crate) const ENTRY_BYTES: usize = 2 + 4 * 8;
 const CHECKSUM_FILE_BYTES: usize = 8 + 8 + 4;
+const LAST_RECORD_BYTES: usize = 8 + 4;
 
 /// A segment is closed at this number of entries, 2 MiB of memory. A log keeps as many again of its
 /// closed segments in memory, beside the index that it has read last.
@@ -37,16 +43,27 @@ pub struct AbortedTransaction {
     pub stable: Offset,
 }
 
-/// Binds a checksum to a partition and a segment, so that the index of another one does not pass.
+/// Binds a checksum to the records of a segment, so that the index of other records does not pass.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct IndexOwner(u32);
+pub(crate) struct IndexOwner {
+    /// A checksum of the partition's id and the segment's base.
+    segment: u32,
+    /// The offset behind the records, and the leader epoch of the last one. Older releases wrote neither.
+    last: Option<(Offset, LeaderEpoch)>,
+}
 
 impl IndexOwner {
-    /// In the checksums of older releases.
-    const ANY: IndexOwner = IndexOwner(0);
+    /// In the checksums of releases up to 0.3.0.
+    const ANY: IndexOwner = IndexOwner { segment: 0, last: None };
 
     pub(crate) fn of(id: PartitionId, base: Offset) -> IndexOwner {
-        IndexOwner(crc32c::crc32c_append(checksum_of(id), &base.get().to_be_bytes()))
+        let segment = crc32c::crc32c_append(checksum_of(id), &base.get().to_be_bytes());
+        IndexOwner { segment, last: None }
+    }
+
+    /// The same owner, whose records end at `end` with one of `last_epoch`.
+    pub(crate) fn ending(self, end: Offset, last_epoch: LeaderEpoch) -> IndexOwner {
+        IndexOwner { last: Some((end, last_epoch)), ..self }
     }
 }
 
@@ -76,7 +93,7 @@ impl TxnIndex {
 
     /// Reads the index for `size` bytes of a segment; `None` if it is missing, stale or damaged.
     pub(crate) fn read(
-        id: PartitionId,
+        log: &LogIdentity,
         files: &SegmentFiles,
         size: u64,
     ) -> Result<Option<TxnIndex>, StorageError> {
@@ -87,11 +104,20 @@ impl TxnIndex {
         };
         let entries = read(FileKind::TxnIndex)?;
         let found = read(FileKind::TxnChecksum)?;
-        if found.len() != CHECKSUM_FILE_BYTES {
+        let mut owner = IndexOwner::of(log.id, files.base);
+        if found.len() == CHECKSUM_FILE_BYTES + LAST_RECORD_BYTES {
+            let mut last = &found[16..];
+            let end = Offset(last.get_i64());
+            let last_epoch = LeaderEpoch(last.get_i32());
+            if end <= files.base || !log.epochs.agree(end.plus(-1), last_epoch) {
+                return Ok(None);
+            }
+            owner = owner.ending(end, last_epoch);
+        } else if found.len() != CHECKSUM_FILE_BYTES {
             return Ok(None);
         }
         let first_open = Some(Offset((&found[8..]).get_i64())).filter(|at| *at >= Offset::ZERO);
-        let owners = [IndexOwner::of(id, files.base), IndexOwner::ANY];
+        let owners = [owner, IndexOwner::ANY];
         let is_valid =
             owners.into_iter().any(|owner| checksum(owner, &entries, size, first_open) == found);
         Ok(is_valid.then(|| TxnIndex {
@@ -197,9 +223,13 @@ pub(crate) fn decode(mut entry: &[u8]) -> AbortedTransaction {
 
 /// The content of a checksum file.
 fn checksum(owner: IndexOwner, entries: &[u8], size: u64, first_open: Option<Offset>) -> Bytes {
-    let mut out = BytesMut::with_capacity(CHECKSUM_FILE_BYTES);
+    let mut out = BytesMut::with_capacity(CHECKSUM_FILE_BYTES + LAST_RECORD_BYTES);
     out.put_u64(size);
     out.put_i64(first_open.map_or(-1, Offset::get));
-    out.put_u32(crc32c::crc32c_append(crc32c::crc32c_append(owner.0, entries), &out));
+    if let Some((end, last_epoch)) = owner.last {
+        out.put_i64(end.get());
+        out.put_i32(last_epoch.get());
+    }
+    out.put_u32(crc32c::crc32c_append(crc32c::crc32c_append(owner.segment, entries), &out));
     out.freeze()
 }

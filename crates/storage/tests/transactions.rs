@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use millrace_host::Random;
 use millrace_host::disk::sim::SimDisk;
+use millrace_host::disk::{read_file, replace_file};
 use millrace_model::{
     BrokerEpoch, DirectoryId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp,
     Uuid,
@@ -464,4 +465,63 @@ fn compaction_takes_no_outcome_from_behind_a_damaged_marker() {
             );
         });
     }
+}
+
+/// The contents of the files with these suffixes.
+fn save(machine: &Machine, suffixes: &[&str]) -> Vec<(PathBuf, Vec<u8>)> {
+    let paths = suffixes.iter().flat_map(|suffix| machine.files(suffix));
+    let read =
+        |path: PathBuf| (path.clone(), read_file(&*machine.sim.mount(), &path, u64::MAX).unwrap());
+    paths.map(read).collect()
+}
+
+#[test]
+fn files_of_a_truncated_tail_change_no_outcome() {
+    // The transaction spans two segments. In the old tail it is one of another producer, and committed.
+    let write = async |machine: &Machine, producer, commit| {
+        (0..12).for_each(|key| machine.write(producer, key));
+        machine.end(producer, commit);
+        machine.commit_up_to(Offset(13)).await;
+    };
+    for (suffixes, clean) in [(&[".snapshot"][..], false), (&[".txnindex", ".txncrc"], true)] {
+        simulate(async {
+            let machine = Machine::start(&SimDisk::new(1), settings(false)).await;
+            write(&machine, 0, true).await;
+            let machine = machine.restart(true, |_| {}).await;
+            let old = save(&machine, suffixes);
+            assert!(old.len() > 1);
+            machine.log.truncate_to(Offset::ZERO).await.unwrap();
+            machine.log.start_epoch(LeaderEpoch(1));
+            write(&machine, 2, false).await;
+            let put_back = |machine: &Machine| {
+                for (path, content) in old {
+                    replace_file(&*machine.sim.mount(), &path, content.into()).unwrap();
+                }
+            };
+            let machine = machine.restart(clean, put_back).await;
+            machine.log.note_high_watermark(Offset(13));
+            let read = machine.consume(Offset::ZERO).await.unwrap();
+            assert_eq!(read, (vec![], vec![12]), "{suffixes:?}");
+        });
+    }
+}
+
+#[test]
+fn a_flipped_producer_id_opens_no_transaction() {
+    const PRODUCER_ID: u64 = 50;
+    simulate(async {
+        let machine = Machine::start(&SimDisk::new(1), settings(false)).await;
+        (0..12).for_each(|key| machine.write(0, key));
+        machine.end(0, true);
+        machine.commit_up_to(Offset(13)).await;
+        let fault = |machine: &Machine| {
+            machine.sim.flip_bit(&machine.files(".log")[0], PRODUCER_ID).unwrap();
+            for path in machine.files(".snapshot") {
+                machine.sim.mount().remove_file(&path).unwrap();
+            }
+        };
+        let machine = machine.restart(true, fault).await;
+        assert_eq!(machine.log.first_unstable(), None);
+        assert_eq!(machine.log.damaged_from(), Some(Offset::ZERO));
+    });
 }

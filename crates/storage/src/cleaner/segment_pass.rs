@@ -193,7 +193,10 @@ fn transactions(log: &Log, source: &SegmentView, size: u64) -> Result<TxnIndex, 
     let known = log.state().segment_of(&source.files)?.txn_index.clone();
     let whole = match known.unread_bytes {
         0 => Some(known),
-        _ => TxnIndex::read(log.id(), &source.files, source.size)?,
+        _ => {
+            let identity = log.state().identity(log.id());
+            TxnIndex::read(&identity, &source.files, source.size)?
+        }
     };
     let unwritten = |index| TxnIndex { written: 0, sealed_bytes: 0, ..index };
     Ok(whole.map_or_else(|| TxnIndex::unread(size), unwritten))

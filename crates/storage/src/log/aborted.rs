@@ -113,7 +113,8 @@ impl Log {
                 self.directory().fail(error);
             }
         };
-        if let Some(index) = TxnIndex::read(self.id, files, size).inspect_err(check_disk)? {
+        let log = self.state().identity(self.id);
+        if let Some(index) = TxnIndex::read(&log, files, size).inspect_err(check_disk)? {
             return Ok(index);
         }
         let state = self.state();
@@ -126,7 +127,7 @@ impl Log {
         let path = files.folder.path.display();
         log_limited!(info, path, directory = %path, %base,
             "a segment has no valid index of aborted transactions; making it from the batches");
-        let rebuilt = TxnIndexBuilder::rebuild(self.id, &segments).inspect_err(check_disk)?;
+        let rebuilt = TxnIndexBuilder::rebuild(&log, &segments).inspect_err(check_disk)?;
         rebuilt.or_else(|DamagedSegment(damaged)| {
             self.verify_segment_at(damaged)?;
             let run = self.state().damages.from(damaged).cloned().ok_or(ReadError::Changed)?;
@@ -142,9 +143,12 @@ impl Log {
         if is_active {
             state.active_mut().txn_index.first_open = state.producers.unstable.first_open();
         }
+        let next = state.segments.get(state.floor(base) + 1);
+        let end = next.map_or(state.log_end, |next| next.base);
+        let owner = IndexOwner::of(self.id, base).ending(end, state.epoch_before(end));
         let Some(segment) = state.segment_mut(base) else { return Ok(()) };
         let size = (seal || !is_active).then_some(segment.size);
-        let Some(write) = segment.txn_index.unwritten(size, IndexOwner::of(self.id, base)) else {
+        let Some(write) = segment.txn_index.unwritten(size, owner) else {
             return Ok(());
         };
         drop(state);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::Host;
-use millrace_model::{LeaderEpoch, Matched, Offset, Planted, Timestamp};
+use millrace_model::{LeaderEpoch, Matched, Offset, PartitionId, Planted, Timestamp};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -18,6 +18,7 @@ use crate::end_mark::EndMark;
 use crate::epochs::Epochs;
 use crate::error::StorageError;
 use crate::index;
+use crate::log_identity::LogIdentity;
 use crate::open_files::SegmentNumber;
 use crate::producers::{self, Admissions, ProducerStates};
 use crate::segment::Segment;
@@ -227,6 +228,11 @@ impl LogState {
     /// The high watermark that was noted last, within the log's bounds.
     pub(crate) fn bounded_high_watermark(&self) -> Offset {
         self.high_watermark.max(self.log_start).min(self.log_end)
+    }
+
+    /// Which records the log of the partition `id` has now.
+    pub(crate) fn identity(&self, id: PartitionId) -> LogIdentity {
+        LogIdentity { id, epochs: self.epochs.clone() }
     }
 
     /// The epoch of the record before `offset`; `LeaderEpoch::NONE` if it is not known.

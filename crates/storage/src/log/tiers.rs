@@ -3,24 +3,23 @@
 //!
 //! In a tiered log, `log_start` is the local start. Clients see [`Tier::log_start`].
 
-use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_host::DiskFile;
-use millrace_model::{LeaderEpoch, Offset, PartitionId, Tier, Timestamp};
+use millrace_model::{LeaderEpoch, Offset, Tier, Timestamp};
 
 use super::{Log, LogMode, LogState, SegmentSearch};
 use crate::agenda::NEVER;
+use crate::checkpoints;
 use crate::error::{ReadError, StorageError};
+use crate::log_identity::LogIdentity;
 use crate::names::{self, FileKind};
 use crate::producers::{self, ProducerStates, SnapshotTag, snapshot_files};
-use crate::scan::{Scanner, Step};
 use crate::segment::{Extent, Segment};
 use crate::segment_files::SegmentFiles;
 use crate::txn_index::AbortedTransaction;
 use crate::writer::{Job, Restart};
-use crate::{batch, checkpoints};
 
 /// A segment of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,17 +130,16 @@ impl Log {
     /// # Errors
     /// [`ReadError::Changed`] if the log is truncated meanwhile, or does not have `end`.
     pub async fn producer_snapshot_at(&self, end: Offset) -> Result<Bytes, ReadError> {
-        let (extents, generation) = {
+        let (extents, generation, log) = {
             let state = self.state();
             if end < state.segments[0].base || end > state.written_end {
                 return Err(ReadError::Changed);
             }
             let written = |segment: &Segment| (segment.files.clone(), segment.written);
             let extents = Vec::from_iter(state.segments[..=state.floor(end)].iter().map(written));
-            (extents, state.generation)
+            (extents, state.generation, state.identity(self.id))
         };
-        let id = self.id;
-        let replay = move || snapshot_at(id, &extents, end);
+        let replay = move || snapshot_at(&log, &extents, end);
         let replayed = self.context.host.tasks.blocking(replay).await;
         if self.state().generation != generation {
             return Err(ReadError::Changed);
@@ -228,54 +226,36 @@ fn intact_snapshot(
     segments: &[Extent],
 ) -> Result<Bytes, StorageError> {
     let content = snapshot_files::read_snapshot(last)?;
-    let last_epoch = log.state().epoch_before(last.base);
-    let tag = SnapshotTag::new(log.id, last.base, last_epoch);
+    let identity = log.state().identity(log.id);
+    let last_epoch = identity.epoch_before(last.base);
+    let tag = SnapshotTag::of(&identity, last.base);
     if let Some(content) = content.filter(|content| producers::decode_for(content, tag).is_ok()) {
         return Ok(content.into());
     }
     let snapshot =
-        log.tag_snapshot(snapshot_at(log.id, segments, last.base)?, last.base, last_epoch);
+        log.tag_snapshot(snapshot_at(&identity, segments, last.base)?, last.base, last_epoch);
     last.check()?;
     last.folder.write(&names::file(last.base, FileKind::Snapshot), snapshot.clone())?;
     Ok(snapshot)
 }
 
 /// Encodes the producers at `end`, which lies in the last of `segments` or at its end.
-fn snapshot_at(id: PartitionId, segments: &[Extent], end: Offset) -> Result<Bytes, StorageError> {
+fn snapshot_at(log: &LogIdentity, segments: &[Extent], end: Offset) -> Result<Bytes, StorageError> {
     let mut first = 0;
     let mut producers = ProducerStates::default();
     for (place, (segment, _)) in segments.iter().enumerate().rev() {
-        if let Some(known) = snapshot_files::before(id, segment)? {
+        if let Some(known) = snapshot_files::before(log, segment)? {
             (first, producers) = (place, known);
             break;
         }
     }
     producers.unstable.note_high_watermark(end);
     for (segment, size) in &segments[first..] {
-        let note = |file: &dyn DiskFile| note_before(file, *size, end, &mut producers);
+        let note = |file: &dyn DiskFile| producers.replay(file, 0..*size, segment.base..end);
         if segment.base < end && *size > 0 && !segment.read_uncached(FileKind::Log, note)? {
-            let why = "a header of a batch is damaged".to_owned();
+            let why = "a batch is damaged".to_owned();
             return Err(StorageError::corrupt(&segment.path(FileKind::Log), why));
         }
     }
     Ok(producers::encode(&producers))
-}
-
-/// Records the producers of a segment's batches before `end`. False if a header is damaged.
-fn note_before(
-    file: &dyn DiskFile,
-    size: u64,
-    end: Offset,
-    producers: &mut ProducerStates,
-) -> io::Result<bool> {
-    let mut scanner = Scanner::headers(file, 0, size);
-    loop {
-        match scanner.next_header()? {
-            Step::Batch(position, header) if header.base_offset < end => {
-                let control = header.is_control().then(|| scanner.batch(position, &header));
-                producers.note(&header, control.transpose()?.and_then(batch::control_marker), None);
-            }
-            step => return Ok(!matches!(step, Step::Torn(_))),
-        }
-    }
 }

@@ -1,74 +1,102 @@
-//! Finds the producers of a log, from a snapshot and the batches behind it.
+//! Finds the producers of a log, from a snapshot and the batches behind it, and its aborted transactions.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 
 use millrace_host::{DiskFile, disk};
-use millrace_model::{Offset, PartitionId, Timestamp};
+use millrace_model::{Offset, Timestamp};
 
-use crate::batch;
-use crate::epochs::Epochs;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
+use crate::log_identity::LogIdentity;
 use crate::names::{self, FileKind};
-use crate::producers::{self, ProducerStates, SnapshotTag, snapshot_files};
-use crate::scan::{Scanner, Step};
+use crate::producers::{self, ProducerStates, SnapshotTag, TxnIndexBuilder, snapshot_files};
 use crate::segment::{self, Extent};
+use crate::txn_index::IndexOwner;
 
-/// The producers at the end of a log with these offsets. Also returns the offset of the snapshot
-/// that they come from, -1 if there is none.
+/// The producers at the end of a log.
+pub(crate) struct LoadedProducers {
+    pub(crate) producers: ProducerStates,
+    /// The offset of the snapshot that they come from, -1 if there is none.
+    pub(crate) snapshot: Offset,
+    /// The bases of the segments in which a damaged batch was left out. They must be verified.
+    pub(crate) suspects: Vec<Offset>,
+}
+
+/// The producers at the end of a log with these offsets.
 pub(crate) fn load_producers(
-    id: PartitionId,
-    epochs: &Epochs,
+    log: &LogIdentity,
     segments: &[Extent],
     offsets: Range<Offset>,
     high_watermark: Offset,
     now: Timestamp,
-) -> Result<(ProducerStates, Offset), StorageError> {
-    let (first, _) = &segments[0];
-    let tag_at = |offset: Offset| SnapshotTag::new(id, offset, epochs.epoch_at(offset.plus(-1)));
-    let replay = |latest| {
-        let snapshot = newest_snapshot(&first.folder, first.base, latest, tag_at)?;
-        replay_producers(segments, &offsets, high_watermark, snapshot)
-    };
-    let (mut producers, snapshot) = replay(offsets.end)?;
-    if snapshot > high_watermark && producers.has_markers() {
+) -> Result<LoadedProducers, StorageError> {
+    let replay = |latest| replay_producers(log, segments, &offsets, high_watermark, latest);
+    let mut loaded = replay(offsets.end)?;
+    if loaded.snapshot > high_watermark && loaded.producers.has_markers() {
         // A snapshot does not have the transactions whose markers are not committed yet.
-        producers.unstable.adopt_ended(replay(high_watermark)?.0.unstable);
+        let earlier = replay(high_watermark)?;
+        loaded.producers.unstable.adopt_ended(earlier.producers.unstable);
+        loaded.suspects.extend(earlier.suspects);
     }
-    producers.loaded_at = now;
-    Ok((producers, snapshot))
+    loaded.producers.loaded_at = now;
+    Ok(loaded)
 }
 
-/// The producers of a snapshot, updated by the batches behind it.
+/// Writes the indexes of aborted transactions of the segments with these `bases`, in a log that ends at `end`.
+pub(super) fn rewrite_txn_indexes(
+    log: &LogIdentity,
+    segments: &[Extent],
+    end: Offset,
+    bases: &BTreeSet<Offset>,
+) -> Result<(), StorageError> {
+    let places = segments.iter().enumerate().filter(|(_, (files, _))| bases.contains(&files.base));
+    for (place, (files, size)) in places {
+        // A damaged segment gets its index when it is repaired.
+        let Ok(index) = TxnIndexBuilder::rebuild(log, &segments[..=place])? else { continue };
+        let end = segments.get(place + 1).map_or(end, |(next, _)| next.base);
+        let owner = IndexOwner::of(log.id, files.base).ending(end, log.epoch_before(end));
+        if let Some(write) = index.unwritten(Some(*size), owner) {
+            write.write(&files.folder, files.base)?;
+        }
+    }
+    Ok(())
+}
+
+/// The producers of the newest usable snapshot up to `latest`, updated by the batches behind it.
 fn replay_producers(
+    log: &LogIdentity,
     segments: &[Extent],
     &Range { start: log_start, end }: &Range<Offset>,
     high_watermark: Offset,
-    snapshot: Option<(Offset, ProducerStates)>,
-) -> Result<(ProducerStates, Offset), StorageError> {
-    let (snapshot, producers) = snapshot.unzip();
+    latest: Offset,
+) -> Result<LoadedProducers, StorageError> {
+    let (first, _) = &segments[0];
+    let (snapshot, producers) = newest_snapshot(log, &first.folder, first.base, latest)?.unzip();
     let mut producers = producers.unwrap_or_default();
     producers.unstable.note_high_watermark(high_watermark);
     let from = snapshot.unwrap_or(log_start);
+    let mut suspects = Vec::new();
     for (place, (files, size)) in segments.iter().enumerate() {
         if segments.get(place + 1).map_or(end, |(next, _)| next.base) > from && *size > 0 {
             let start = segment::index_floor(files, from)?;
             let note =
                 |file: &dyn DiskFile| note_producers(file, start, *size, from, &mut producers);
-            files.read_uncached(FileKind::Log, note)?;
+            let is_intact = files.read_uncached(FileKind::Log, note)?;
+            suspects.extend((!is_intact).then_some(files.base));
         }
     }
-    Ok((producers, snapshot.unwrap_or(Offset(-1))))
+    Ok(LoadedProducers { producers, snapshot: snapshot.unwrap_or(Offset(-1)), suspects })
 }
 
 /// The newest readable snapshot between `first` and `end`. Damaged ones are removed, also those of
 /// other records, and those before `first`: the batches that followed them are gone.
 fn newest_snapshot(
+    log: &LogIdentity,
     folder: &Folder,
     first: Offset,
     end: Offset,
-    tag_at: impl Fn(Offset) -> SnapshotTag,
 ) -> Result<Option<(Offset, ProducerStates)>, StorageError> {
     let snapshots = names::bases(&folder.list()?, FileKind::Snapshot);
     for offset in snapshots.into_iter().rev().filter(|offset| *offset <= end) {
@@ -76,7 +104,7 @@ fn newest_snapshot(
         if offset >= first {
             let path = folder.path.join(&name);
             let content = disk::read_file(&*folder.disk, &path, producers::MAX_SNAPSHOT_BYTES);
-            let tag = tag_at(offset);
+            let tag = SnapshotTag::of(log, offset);
             let why = match producers::decode_for(&content.doing("reading", &path)?, tag) {
                 Ok(producers) => return Ok(Some((offset, producers))),
                 Err(why) => why,
@@ -93,24 +121,17 @@ fn newest_snapshot(
 }
 
 /// Records the producers of a segment's batches from the one that holds `from` on. A log may begin
-/// within a batch.
+/// within a batch. False if a batch is damaged.
 fn note_producers(
     file: &dyn DiskFile,
     start: u64,
     size: u64,
     from: Offset,
     producers: &mut ProducerStates,
-) -> io::Result<()> {
+) -> io::Result<bool> {
     // A damaged index must not hide a batch.
     let Some((start, _)) = segment::seek_from_index(file, start, size, from)? else {
-        return Ok(());
+        return Ok(true);
     };
-    let mut scanner = Scanner::headers(file, start, size);
-    while let Step::Batch(position, header) = scanner.next_header()? {
-        if header.next_offset() > from && header.has_producer_id() {
-            let control = header.is_control().then(|| scanner.batch(position, &header));
-            producers.note(&header, control.transpose()?.and_then(batch::control_marker), None);
-        }
-    }
-    Ok(())
+    producers.replay(file, start..size, from..Offset(i64::MAX))
 }

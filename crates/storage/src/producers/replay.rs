@@ -1,10 +1,15 @@
-//! Makes the index of aborted transactions from batches.
+//! Reads producers, and the index of aborted transactions, from batches.
 
-use millrace_model::{Offset, PartitionId};
+use std::io;
+use std::ops::Range;
+
+use millrace_host::DiskFile;
+use millrace_model::{Offset, ProducerId};
 
 use super::{ProducerStates, snapshot_files};
 use crate::batch::{self, BatchPlace, Header};
 use crate::error::StorageError;
+use crate::log_identity::LogIdentity;
 use crate::names::FileKind;
 use crate::scan::{Scanner, Step};
 use crate::segment::Extent;
@@ -20,6 +25,55 @@ pub(crate) struct TxnIndexBuilder {
 
 /// The base of a segment whose batches are damaged.
 pub(crate) struct DamagedSegment(pub(crate) Offset);
+
+impl ProducerStates {
+    /// Records the batches between these `positions` of a segment's file that overlap `offsets`. False if
+    /// one of them is damaged; it is left out, and so are all behind a damaged header.
+    ///
+    /// It reads only the header of a batch that continues what its producer did. Every other batch must
+    /// match its checksum: a flipped producer id would open a transaction that no marker ends.
+    pub(crate) fn replay(
+        &mut self,
+        file: &dyn DiskFile,
+        positions: Range<u64>,
+        offsets: Range<Offset>,
+    ) -> io::Result<bool> {
+        let mut scanner = Scanner::headers(file, positions.start, positions.end);
+        let mut is_intact = true;
+        loop {
+            let (position, header) = match scanner.next_header()? {
+                Step::Batch(position, header) if header.base_offset < offsets.end => {
+                    (position, header)
+                }
+                step => return Ok(is_intact && !matches!(step, Step::Torn(_))),
+            };
+            let is_anonymous = header.producer_id == ProducerId::NONE && !header.is_transactional();
+            if header.next_offset() <= offsets.start || is_anonymous {
+                continue;
+            }
+            let mut marker = None;
+            if !self.is_continued_by(&header) {
+                let bytes = scanner.batch(position, &header)?;
+                if !batch::crc_matches(bytes) {
+                    is_intact = false;
+                    continue;
+                }
+                marker = header.is_control().then_some(bytes).and_then(batch::control_marker);
+            }
+            self.note(&header, marker, None);
+        }
+    }
+
+    /// Whether a batch has the next sequence of a known producer, and neither begins nor ends a transaction.
+    fn is_continued_by(&self, header: &Header) -> bool {
+        self.get(header.producer_id).is_some_and(|producer| {
+            producer.epoch == header.producer_epoch
+                && producer.last_sequence().get().checked_add(1) == Some(header.base_sequence.get())
+                && producer.transaction_start.is_some() == header.is_transactional()
+                && !header.is_control()
+        })
+    }
+}
 
 impl TxnIndexBuilder {
     /// Adds the next batch.
@@ -43,13 +97,13 @@ impl TxnIndexBuilder {
     /// Makes the index of the last of `segments`, which begin with the log's first segment. Reading
     /// begins at the newest segment with an intact producer snapshot.
     pub(crate) fn rebuild(
-        id: PartitionId,
+        log: &LogIdentity,
         segments: &[Extent],
     ) -> Result<Result<TxnIndex, DamagedSegment>, StorageError> {
         let mut builder = TxnIndexBuilder::default();
         let mut first = 0;
         for (place, (segment, _)) in segments.iter().enumerate().rev() {
-            if let Some(producers) = snapshot_files::before(id, segment)? {
+            if let Some(producers) = snapshot_files::before(log, segment)? {
                 builder.producers = producers;
                 first = place;
                 break;

@@ -23,6 +23,7 @@ use millrace_model::{
 };
 
 use super::{BatchMetadata, NO_BATCH, ProducerState, ProducerStates};
+use crate::log_identity::LogIdentity;
 use crate::segment_mark::checksum_of;
 
 const VERSION: i16 = 1;
@@ -47,6 +48,11 @@ impl SnapshotTag {
     pub(crate) fn new(id: PartitionId, offset: Offset, last_epoch: LeaderEpoch) -> SnapshotTag {
         let owner = crc32c::crc32c_append(checksum_of(id), &offset.get().to_be_bytes());
         SnapshotTag { owner, last_epoch }
+    }
+
+    /// The tag for the records that `log` has before `offset`.
+    pub(crate) fn of(log: &LogIdentity, offset: Offset) -> SnapshotTag {
+        SnapshotTag::new(log.id, offset, log.epoch_before(offset))
     }
 
     fn contradicts(self, other: SnapshotTag) -> bool {

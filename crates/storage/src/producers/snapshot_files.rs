@@ -9,12 +9,13 @@ use std::sync::atomic::Ordering;
 use bytes::{BufMut, Bytes, BytesMut};
 use millrace_host::DiskFile;
 use millrace_host::disk::OpenMode;
-use millrace_model::{LeaderEpoch, Offset, PartitionId};
+use millrace_model::{LeaderEpoch, Offset};
 
 use super::{MAX_SNAPSHOT_BYTES, ProducerStates, SnapshotTag, decode_for};
 use crate::error::{IfExists, StorageError};
 use crate::files::{self, Folder};
 use crate::log::Log;
+use crate::log_identity::LogIdentity;
 use crate::names::{self, FileKind, PRODUCERS_COPY};
 use crate::segment_files::SegmentFiles;
 
@@ -83,11 +84,11 @@ pub(crate) fn read_snapshot(segment: &SegmentFiles) -> Result<Option<Vec<u8>>, S
 
 /// The producers before a segment; `None` if neither its snapshot nor the copy tells them.
 pub(crate) fn before(
-    id: PartitionId,
+    log: &LogIdentity,
     segment: &SegmentFiles,
 ) -> Result<Option<ProducerStates>, StorageError> {
     let Some(content) = read_snapshot(segment)? else { return Ok(None) };
-    let tag = SnapshotTag::new(id, segment.base, LeaderEpoch::NONE);
+    let tag = SnapshotTag::of(log, segment.base);
     match decode_for(&content, tag) {
         Ok(producers) => Ok(Some(producers)),
         Err(_) => {

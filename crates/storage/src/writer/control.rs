@@ -68,10 +68,9 @@ impl TruncationPoint {
         let extents = self.extents(&log.state());
         let offsets = log.bounds().log_start..self.end;
         let now = log.context.host.clock.wall();
-        let epochs = log.state().epochs.clone();
-        let (producers, _) =
-            log_loader::load_producers(log.id(), &epochs, &extents, offsets, self.end, now)?;
-        Ok(producers.unstable.first_open().is_some())
+        let identity = log.state().identity(log.id());
+        let loaded = log_loader::load_producers(&identity, &extents, offsets, self.end, now)?;
+        Ok(loaded.producers.unstable.first_open().is_some())
     }
 }
 
@@ -107,7 +106,7 @@ impl Writer {
         state.lower_durable_end(cut.end);
         let log_start = state.log_start;
         let committed = state.high_watermark.min(cut.end);
-        let epochs = state.epochs.clone();
+        let identity = state.identity(log.id());
         drop(state);
         retired.iter().for_each(|segment| self.close_files(log, segment));
         remove_files(log, |base, kind| match kind {
@@ -123,21 +122,15 @@ impl Writer {
         active.check_appends()?;
         extents[place] = active.extent();
         let now = self.context.host.clock.wall();
-        let (producers, snapshot_end) = log_loader::load_producers(
-            log.id(),
-            &epochs,
-            &extents,
-            log_start..cut.end,
-            committed,
-            now,
-        )?;
+        let loaded =
+            log_loader::load_producers(&identity, &extents, log_start..cut.end, committed, now)?;
 
         let mut state = log.state();
         active.txn_index = state.segments[place].txn_index.truncated(cut.position, cut.end);
         state.segments.truncate(place);
         state.segments.push(active);
-        state.producers = producers;
-        state.snapshot_end = snapshot_end;
+        state.producers = loaded.producers;
+        state.snapshot_end = loaded.snapshot;
         state.epochs.truncate_from_end(cut.end);
         state.unsynced_closed_segments.retain(|base| *base < cut.segment);
         state.damages.forget_from(cut.end);
@@ -146,6 +139,8 @@ impl Writer {
         state.pending.snapshots.retain(|(offset, _)| *offset <= cut.end);
         state.pending.txn_indexes.insert(cut.segment);
         set_end(log, &mut state, cut.end);
+        drop(state);
+        log.verify_suspects(&loaded.suspects);
         Ok(())
     }
 
