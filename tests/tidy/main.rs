@@ -63,6 +63,11 @@ fn only_host_touches_clock_network_disk_threads_and_chance() {
 }
 
 #[test]
+fn handlers_and_queues_do_not_know_where_records_lie() {
+    expect_none(seams::places_of_records(&Tree::of_this_workspace()));
+}
+
+#[test]
 fn every_select_is_biased() {
     expect_none(seams::unbiased_selects(&Tree::of_this_workspace()));
 }
@@ -190,6 +195,14 @@ mod the_rules_themselves {
                      #[cfg(test)]\nmod tests { fn f() { std::fs::read(\"x\"); } }\n";
         assert!(seams::impure_sources(&tree("crates/model/src/a.rs", words)).is_empty());
         assert!(seams::unseamed_sources(&tree("crates/storage/src/a.rs", words)).is_empty());
+    }
+
+    #[test]
+    fn a_handler_that_asks_a_row_or_a_pointer_is_found() {
+        let code = "fn f() { replicas.dormant(id);\n image.tier(id);\n report.add_tier(x); }";
+        let found = |path| seams::places_of_records(&tree(path, code)).len();
+        assert_eq!(found("crates/server/src/api/fetch.rs"), 2);
+        assert_eq!(found("crates/partition/src/partition.rs"), 0);
     }
 
     #[test]

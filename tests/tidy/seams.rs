@@ -38,6 +38,31 @@ const OUTSIDE_HOST: &[Ban] = &[
 /// Where the seams end: the host itself, the binary around the broker, and what only tests use.
 const BEYOND_THE_SEAMS: &[&str] = &["host", "tools", "offline", "backup", "cli", "testkit"];
 
+/// What tells a reader where records lie.
+const PLACES_OF_RECORDS: [&str; 9] = [
+    "Tier",
+    "TierRef",
+    "Tiers",
+    "millrace_tier",
+    "tier(",
+    "tiers(",
+    "Presence",
+    "DormantReplica",
+    "dormant(",
+];
+
+/// The code that reads records for clients.
+const READERS: [&str; 2] = ["crates/server/src/api", "crates/coordinator-runtime/src/queues"];
+
+/// Rows, pointers and tiers in handlers and queues.
+pub fn places_of_records(tree: &Tree) -> Vec<String> {
+    let why = "ask millrace_partition::Partition, which alone knows where records lie and which are erased";
+    let bans = PLACES_OF_RECORDS.map(|name| (name, why));
+    let sources = tree.production_sources();
+    let is_reader = |source: &&Source| READERS.iter().any(|path| source.path.starts_with(path));
+    sources.iter().filter(is_reader).flat_map(|source| banned(source, &bans)).collect()
+}
+
 /// Clocks, I/O and chance in pure crates.
 pub fn impure_sources(tree: &Tree) -> Vec<String> {
     let sources = tree.production_sources();
@@ -96,5 +121,5 @@ fn is_whole_word(code: &str, at: usize, name: &str) -> bool {
     let word = |char: char| char.is_alphanumeric() || char == '_';
     let before = code[..at].chars().next_back();
     let after = code[at + name.len()..].chars().next();
-    !before.is_some_and(word) && (name.ends_with(':') || !after.is_some_and(word))
+    !before.is_some_and(word) && (name.ends_with([':', '(']) || !after.is_some_and(word))
 }

@@ -10,10 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use millrace_model::{ErrorCode, PartitionId, Tier};
+use millrace_model::{
+    ErasedKeys, ErasureEnd, ErrorCode, LeaderEpoch, Offset, PartitionId, Tier, Uuid,
+};
 use millrace_objects::sim::{Faults, SimBucket};
 use millrace_partition::tiers::tier_of;
 use millrace_protocol::batch::batches;
+use millrace_protocol::hash::erasure_digest;
 use millrace_protocol::messages::fetch_request::FetchRequest;
 use millrace_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use millrace_protocol::messages::list_offsets_request::{
@@ -21,6 +24,7 @@ use millrace_protocol::messages::list_offsets_request::{
 };
 use millrace_protocol::messages::list_offsets_response::ListOffsetsResponse;
 use millrace_protocol::report::{TierProblem, TierReport};
+use millrace_storage::{ErasureRule, ErasureStage};
 use millrace_tier::{Manifest, ObjectKind, object_key};
 
 use crate::configs::alter;
@@ -65,6 +69,16 @@ async fn set(node: &TestNode, settings: &[(&str, &str)]) {
 async fn wait_for_local_start(node: &TestNode, offset: i64) {
     let replica = node.broker.node().broker().replicas.awake(id_of(node)).await.unwrap();
     until(|| replica.log().bounds().log_start.get() == offset).await;
+}
+
+/// Opens an order that erases `key` from `t`. Only the node's logs know it, so no tier is rewritten.
+fn open_erasure(node: &TestNode, key: &str) {
+    let order = Uuid([1; 16]);
+    let digests = [erasure_digest(order, key.as_bytes())].into();
+    let keys = ErasedKeys { digests, fingerprints: [].into() };
+    let end = ErasureEnd { epoch: LeaderEpoch(i32::MAX), offset: Offset(i64::MAX) };
+    let rules = [(id_of(node), ErasureRule { order, keys, end })];
+    node.broker.node().broker().store.begin_erasure(rules, ErasureStage::Pending);
 }
 
 /// A node with the tiered topic `t`.

@@ -9,6 +9,7 @@ use millrace_coordinator_runtime::producer_ids::ProducerIds;
 use millrace_host::Host;
 use millrace_model::limits::MAX_RECORDS_BYTES_IN_FLIGHT;
 use millrace_partition::{LocalBroker, Partitions};
+use millrace_quorum::ControllerSession;
 use millrace_replication::{Events, ReplicaOptions, ReplicaSettings, Replicas};
 use millrace_storage::{RecoveryReport, StorageError, Store, StoreOptions};
 
@@ -67,16 +68,7 @@ pub(super) async fn open(
     if let Some(why) = fatal_failure(&store.directories(), &config.metadata_log_dir) {
         return Err(StartError(why));
     }
-    let local = LocalBroker {
-        id: node.id,
-        cluster_id: node.cluster_id.clone(),
-        host: host.clone(),
-        quorum: node.quorum.clone(),
-        config: node.config.clone(),
-        store: store.clone(),
-        replicas: replicas.clone(),
-        session: session.clone(),
-    };
+    let local = local_broker(node, &store, &replicas, &session);
     let partitions = Arc::new(Partitions::new(local, tiers));
     let broker = BrokerServices {
         fetch_sessions: FetchSessionCache::new(
@@ -134,5 +126,23 @@ fn log_recovery_report(report: &RecoveryReport) {
     for (path, why) in &report.offline {
         tracing::error!(path = %path.display(), why,
             "cannot use a log directory; repair or replace its disk, then restart the broker");
+    }
+}
+
+fn local_broker(
+    node: &Node,
+    store: &Store,
+    replicas: &Replicas,
+    session: &Arc<OnceLock<Arc<ControllerSession>>>,
+) -> LocalBroker {
+    LocalBroker {
+        id: node.id,
+        cluster_id: node.cluster_id.clone(),
+        host: node.host.clone(),
+        quorum: node.quorum.clone(),
+        config: node.config.clone(),
+        store: store.clone(),
+        replicas: replicas.clone(),
+        session: session.clone(),
     }
 }

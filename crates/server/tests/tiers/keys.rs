@@ -1,5 +1,6 @@
 //! A look-up by key goes on from the local log into the tier.
 
+use millrace_protocol::batch::batches;
 use millrace_protocol::messages::look_up_key_request::{LookUpKeyRequest, LookUpPartition};
 
 use super::*;
@@ -61,4 +62,28 @@ async fn a_dead_store_fails_only_the_look_ups_that_need_it() {
     assert_eq!(offsets(&ask(&mut tiered.wire, &newest("t", "a")).await), [18]);
     let failed = ask(&mut tiered.wire, &newest("t", "old")).await;
     assert_eq!(code(failed.error_code), ErrorCode::KafkaStorageError);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_erasure_hides_a_key_in_the_tier_too() {
+    let mut tiered = keyed("true").await;
+    open_erasure(&tiered.node, "a");
+    assert_eq!(history(&mut tiered.wire, "a", true).await, [0; 0]);
+    assert_eq!(history(&mut tiered.wire, "old", true).await, [1]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_erasure_keeps_a_key_of_the_tier_out_of_dead_letters() {
+    let tiered = keyed("true").await;
+    open_erasure(&tiered.node, "a");
+    let id = id_of(&tiered.node);
+    let broker = tiered.node.broker.node().broker();
+    let replica = broker.replicas.awake(id).await.unwrap();
+    let epoch = replica.offsets(None, false).unwrap().leader_epoch;
+    let batch = broker.partitions.get(id).batch_at(&replica, epoch, Offset::ZERO).await;
+    let batch = batch.unwrap().unwrap();
+    let records = batches(&batch).next().unwrap().unwrap();
+    let records = records.records(1 << 20).unwrap();
+    let keys = Vec::from_iter(records.iter().map(|record| record.unwrap().key));
+    assert_eq!(keys, [Some(&b"old"[..])]);
 }
