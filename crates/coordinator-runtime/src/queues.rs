@@ -35,7 +35,7 @@ use std::time::Duration;
 use millrace_config::{Config, broker};
 use millrace_coordinator::group::share::Order;
 use millrace_coordinator::share_state::Reminder;
-use millrace_host::{Host, Mutex, RwLock};
+use millrace_host::{Backoff, Host, Mutex, RwLock};
 use millrace_metadata::{Delta, Image, Resource, ResourceKind};
 use millrace_model::{BrokerId, PartitionId, Timestamp};
 use millrace_partition::Partitions;
@@ -58,9 +58,8 @@ use partition::SharePartition;
 use refresh::Occasion;
 pub use sessions::{Confirmation, ConnectionSessions, ShareSession};
 
-/// Bounds of the pause before a request to another broker is repeated.
-const MIN_PAUSE: Duration = Duration::from_millis(5);
-const MAX_PAUSE: Duration = Duration::from_millis(250);
+/// The pauses before a request to another broker is repeated.
+const RETRIES: Backoff = Backoff::gentle(Duration::from_millis(5), Duration::from_millis(250));
 
 /// A request that has failed for this long is logged.
 const WARN_AFTER: Duration = Duration::from_secs(10);
@@ -219,22 +218,7 @@ impl Queues {
     }
 }
 
-/// The pauses between the attempts of one request.
-#[derive(Default)]
-struct Backoff {
-    waited: Duration,
-}
-
-impl Backoff {
-    /// Waits a quarter of the time that has been waited so far.
-    async fn pause(&mut self) {
-        let pause = (self.waited / 4).clamp(MIN_PAUSE, MAX_PAUSE);
-        self.waited += pause;
-        tokio::time::sleep(pause).await;
-    }
-
-    /// Whether the request has failed for so long that an operator should know.
-    fn is_overdue(&self) -> bool {
-        self.waited >= WARN_AFTER
-    }
+/// Whether a request has failed for so long that an operator should know.
+fn is_overdue(backoff: &Backoff) -> bool {
+    backoff.waited() >= WARN_AFTER
 }

@@ -7,6 +7,7 @@
 //! Kerberos. [`encryption`] has the keys of encryption at rest.
 
 mod active_clock;
+mod backoff;
 mod connection_handle;
 pub mod disk;
 pub mod encryption;
@@ -31,6 +32,7 @@ mod worker_thread;
 use std::sync::Arc;
 
 pub use active_clock::ActiveClock;
+pub use backoff::Backoff;
 pub use connection_handle::ConnectionHandle;
 pub use disk::{Disk, DiskDirectory, DiskFile};
 pub use histogram::Histogram;

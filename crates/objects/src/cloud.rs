@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use millrace_host::Host;
+use millrace_host::{Backoff, Host};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode};
@@ -79,7 +79,7 @@ impl Cloud {
         request: impl Fn() -> F,
     ) -> Result<T, Fault> {
         let deadline = self.host.clock.now() + self.patience;
-        let mut backoff = MIN_BACKOFF;
+        let mut backoff = Backoff::doubling(MIN_BACKOFF, MAX_BACKOFF);
         loop {
             let fault = match request().await {
                 Ok(answer) => return Ok(answer),
@@ -89,9 +89,8 @@ impl Cloud {
             if !fault.is_retriable() || now >= deadline {
                 return Err(fault);
             }
-            let pause = backoff * self.host.random.range(50..101) as u32 / 100;
+            let pause = backoff.advance() * self.host.random.range(50..101) as u32 / 100;
             tokio::time::sleep_until(deadline.min(now + pause)).await;
-            backoff = MAX_BACKOFF.min(backoff * 2);
         }
     }
 

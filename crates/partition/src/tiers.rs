@@ -14,7 +14,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use millrace_config::{Settings, broker};
-use millrace_host::{Clock, Mutex, Tasks};
+use millrace_host::{Backoff, Clock, Mutex, Tasks};
 use millrace_metadata::{Image, tier_prefix};
 use millrace_model::{PartitionId, Tier};
 use millrace_tier::{Object, Remote, TierRef, key_tag};
@@ -59,27 +59,26 @@ pub struct Times {
     pub listing_interval: Duration,
     /// After this long, the prefix of a removed tier is emptied a second time.
     pub removal_repeat: Duration,
-    first_pause: Duration,
-    longest_pause: Duration,
+    backoff: Backoff,
 }
 
 impl Times {
     pub(crate) fn of(settings: &Settings) -> Times {
         let interval = settings.get(broker::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS);
+        let first = settings.get(broker::REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MS);
         let longest: Duration = settings.get(broker::REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS);
         Times {
             interval,
             delete_delay: settings.get(broker::MILLRACE_REMOTE_DELETE_DELAY_MS),
             listing_interval: settings.get(broker::MILLRACE_REMOTE_LISTING_INTERVAL_MS),
             removal_repeat: settings.get(broker::MILLRACE_REMOTE_REMOVAL_REPEAT_MS),
-            first_pause: settings.get(broker::REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MS),
-            longest_pause: longest.min(interval),
+            backoff: Backoff::doubling(first, longest.min(interval)),
         }
     }
 
     /// The pause after a failure that so many others have preceded.
     pub fn pause(&self, earlier_failures: u32) -> Duration {
-        self.first_pause.saturating_mul(1 << earlier_failures.min(20)).min(self.longest_pause)
+        self.backoff.after(earlier_failures)
     }
 }
 

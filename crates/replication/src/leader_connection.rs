@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::try_join_all;
-use millrace_host::{Mutex, log_limited};
+use millrace_host::{Backoff, Mutex, log_limited};
 use millrace_model::{BrokerEpoch, BrokerId, PartitionId, limits};
 use millrace_rpc::proto::replication as proto;
 use millrace_rpc::proto::replication::replication_server::SERVICE_NAME;
@@ -23,9 +23,8 @@ use crate::shards::{MAX_LANES, lane_of};
 use crate::shared::ReplicationContext;
 use crate::wire;
 
-/// The delay before a broken stream is opened again. It doubles with each failure.
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(200);
+/// The pauses before a broken stream is opened again.
+const REOPENING: Backoff = Backoff::doubling(Duration::from_millis(5), Duration::from_millis(200));
 
 /// How long opening a call may take.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -218,22 +217,24 @@ struct OpenCall {
 
 impl ConnectionTask {
     async fn run(self) {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = REOPENING;
         loop {
             let Some(need) = self.need() else {
                 self.connection.needs_check.notified().await;
                 continue;
             };
             match self.serve(need).await {
-                Ok(()) => pause = FIRST_PAUSE,
+                Ok(()) => backoff.reset(),
                 Err(status) => {
                     tracing::debug!(leader = %self.connection.leader, %status, "cannot open a stream");
                 }
             }
             tokio::select! {
                 biased;
-                () = self.connection.needs_check.notified() => pause = FIRST_PAUSE,
-                () = tokio::time::sleep(pause) => pause = (pause * 2).min(LONGEST_PAUSE),
+                () = self.connection.needs_check.notified() => backoff.reset(),
+                () = tokio::time::sleep(backoff.peek()) => {
+                    backoff.advance();
+                }
             }
         }
     }
@@ -340,18 +341,17 @@ impl ConnectionTask {
     /// Tries until the call is open. The replicas that are in sync go on by their lanes meanwhile.
     async fn open_catch_up(&self, stream: &OpenStream) -> OpenCall {
         let leader = self.connection.leader;
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = REOPENING;
         loop {
             match self.open(ChannelPurpose::CatchUp, stream).await {
                 Ok(call) => return call,
-                Err(status) if pause == LONGEST_PAUSE => {
+                Err(status) if backoff.is_at_longest() => {
                     log_limited!(warn, leader.to_string(), %leader, %status,
                         "cannot open a further connection to a leader; replicas that lag wait for it");
                 }
                 Err(_) => {}
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            backoff.pause().await;
         }
     }
 

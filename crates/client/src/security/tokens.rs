@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_host::http::{HttpClient, HttpError};
 use millrace_host::tls::{Lookup, Tls};
-use millrace_host::{Clock, Host, disk};
+use millrace_host::{Backoff, Clock, Host, disk};
 use millrace_model::{Secret, Timestamp};
 use millrace_security::{
     ClientCredential, ClientGrant, JaasEntry, SettingError, bearer_extensions, unverified_identity,
@@ -150,14 +150,13 @@ impl Provider {
             ("content-type", "application/x-www-form-urlencoded"),
         ];
         let deadline = clock.now() + self.retry_limit;
-        let mut pause = self.first_backoff;
+        let mut backoff = Backoff::doubling(self.first_backoff, Duration::MAX);
         loop {
             match self.client.post(&headers, self.grant.form().into()).await {
-                Err(error) if error.is_retriable() && clock.now() + pause < deadline => {}
+                Err(error) if error.is_retriable() && clock.now() + backoff.peek() < deadline => {}
                 answer => return answer,
             }
-            tokio::time::sleep(pause).await;
-            pause *= 2;
+            backoff.pause().await;
         }
     }
 }

@@ -21,7 +21,7 @@ use millrace_storage::PreviousBatch;
 
 use super::partition::{Live, SharePartition};
 use super::peers::{decode_partition, encode_partition, error_of, failed};
-use super::{Backoff, Queues};
+use super::{Queues, RETRIES, is_overdue};
 use crate::append_errors::code_of_append;
 
 /// Dead letters are validated like the records of a producer that sends this version of Produce.
@@ -54,7 +54,7 @@ struct LetterBatch<'a> {
 impl SharePartition {
     /// Writes dead letters until the window has none left.
     pub(super) async fn write_dead_letters(self: Arc<Self>) {
-        let mut backoff = Backoff::default();
+        let mut backoff = RETRIES;
         while let Some(Some((replica, letters, version))) = self.if_live(next_letters) {
             if Planted::ArchivedBeforeDeadLetter.is_here() {
                 self.archive(&letters);
@@ -71,10 +71,10 @@ impl SharePartition {
                 Ok(sent) => {
                     self.queues.counters.dead_letters.fetch_add(sent as u64, Ordering::Relaxed);
                     self.archive(&letters[..sent]);
-                    backoff = Backoff::default();
+                    backoff.reset();
                 }
                 Err(why) => {
-                    if backoff.is_overdue() {
+                    if is_overdue(&backoff) {
                         log_limited!(warn, &*self.group, group = &*self.group, topic, %why,
                             "cannot write dead letters; their records stay locked until that works, \
                              or until the group has no errors.deadletterqueue.topic.name");

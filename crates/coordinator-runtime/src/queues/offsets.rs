@@ -13,7 +13,7 @@ use millrace_rpc::proto::queues::exchange_request::Kind;
 use millrace_rpc::proto::queues::{OffsetQuery, Offsets, Outcome};
 
 use super::peers::{decode_partition, encode_partition, error_of, failed};
-use super::{Backoff, Queues};
+use super::{Queues, RETRIES};
 
 /// How far a group has come in a partition.
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +45,7 @@ impl Queues {
         let group = Arc::from(group);
         let reads = Vec::from_iter(ids.iter().map(|id| (*id, Operation::Read)));
         let deadline = self.host.clock.now() + self.write_timeout;
-        let mut backoff = Backoff::default();
+        let mut backoff = RETRIES;
         let states = loop {
             let states = self.ask_state_shard(&group, &reads).await;
             let is_answered = !states.contains(&Err(ErrorCode::CoordinatorNotAvailable));

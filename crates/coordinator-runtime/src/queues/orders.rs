@@ -10,14 +10,14 @@ use millrace_model::special_timestamps::EARLIEST;
 use millrace_model::{ErrorCode, LeaderEpoch, PartitionId};
 
 use super::refresh::Occasion;
-use super::{Backoff, Queues};
+use super::{Queues, RETRIES, is_overdue};
 use crate::{Conditions, ShardId};
 
 impl Queues {
     /// Tries an order until a part of it is complete, it is replaced, or the shard is deposed. The
     /// shard orders the rest anew, so a partition without a leader holds up no other.
     pub(super) async fn carry_out(self: Arc<Self>, (shard, epoch): ShardId, order: Order) {
-        let mut backoff = Backoff::default();
+        let mut backoff = RETRIES;
         loop {
             let done = self.attempt(&order).await;
             let has_progress = !done.is_empty();
@@ -34,7 +34,7 @@ impl Queues {
                 }
                 Err(_) => {}
             }
-            if backoff.is_overdue() {
+            if is_overdue(&backoff) {
                 log_limited!(
                     warn,
                     shard,

@@ -14,7 +14,7 @@ use millrace_model::{ErrorCode, LeaderEpoch, Planted};
 use millrace_queue::Window;
 
 use super::partition::{Live, Loaded, SharePartition};
-use super::{Backoff, Queues};
+use super::{Queues, RETRIES, is_overdue};
 
 /// After a save, its windows wait a millisecond for each so many bytes. A large window is saved less
 /// often then.
@@ -41,7 +41,7 @@ impl Queues {
 
     async fn run_sync(self: Arc<Self>, group: Arc<str>, mut partitions: Vec<Arc<SharePartition>>) {
         let mut steps = Vec::new();
-        let mut backoff = Backoff::default();
+        let mut backoff = RETRIES;
         loop {
             steps.extend(partitions.drain(..).filter_map(Step::next));
             if steps.is_empty() {
@@ -58,9 +58,9 @@ impl Queues {
                 }
             }
             if steps.is_empty() {
-                backoff = Backoff::default();
+                backoff.reset();
             } else {
-                if backoff.is_overdue() {
+                if is_overdue(&backoff) {
                     log_limited!(
                         warn,
                         &*group,

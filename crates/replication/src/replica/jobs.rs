@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_host::log_grouped;
+use millrace_host::{Backoff, log_grouped};
 use millrace_model::limits::{LEAST_EPOCH_JUMP, SET_ASIDE_SPACE_WAIT};
 use millrace_model::{Durability, LeaderEpoch, Offset};
 use millrace_storage::{Log, StorageError, Stray, StrayReason};
@@ -17,6 +17,9 @@ pub(super) const RETRY: Duration = Duration::from_millis(500);
 
 /// The delay before looking again whether another directory of the same name is gone.
 const OCCUPIED_RETRY: Duration = Duration::from_millis(50);
+
+/// The pauses before a follower joins its leader again.
+const JOINS: Backoff = Backoff::doubling(Duration::from_millis(10), Duration::from_millis(320));
 
 impl Replica {
     /// Opens or creates the log. A log that the store found at its start is open already.
@@ -51,7 +54,7 @@ impl Replica {
     async fn make_log(self: &Arc<Self>) -> Result<Option<Arc<Log>>, StorageError> {
         let settings = self.lock().settings.clone();
         let mut is_logged = false;
-        let mut pause = super::repair::FIRST_PAUSE;
+        let mut backoff = super::repair::REPORTS;
         while self.is_current() {
             let store = &self.shared.store;
             let made = store.create_in(self.id, &self.topic, settings.clone(), self.directory);
@@ -63,7 +66,7 @@ impl Replica {
                         log_grouped!(info, self.id, "waiting to create the log of a new replica", %error);
                     }
                     match store.unusable(&self.topic, self.id.index) {
-                        Some(why) => self.recover_unusable_directory(why, &mut pause).await?,
+                        Some(why) => self.recover_unusable_directory(why, &mut backoff).await?,
                         None => {
                             tokio::time::sleep(OCCUPIED_RETRY).await;
                             self.set_namesake_aside().await?;
@@ -280,7 +283,7 @@ impl Replica {
 
     /// Joins again after a delay that grows with every failure.
     pub(super) fn retry_join_later(self: &Arc<Self>, failures: u32) {
-        let pause = Duration::from_millis(10) * (1 << failures.saturating_sub(1).min(5));
+        let pause = JOINS.after(failures.saturating_sub(1));
         let replica = Arc::downgrade(self);
         self.shared.host.tasks.spawn(async move {
             tokio::time::sleep(pause).await;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_host::log_limited;
+use millrace_host::{Backoff, log_limited};
 use millrace_model::{Durability, LeaderEpoch};
 use millrace_storage::{Log, OpenFailure, StorageError};
 
@@ -12,13 +12,14 @@ use super::{LogRef, Replica};
 use crate::core::{Assignment, Role};
 use crate::options::DamageReport;
 
-/// The delay before the damage is reported again. It grows while no other replica can take over.
-pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// The first delay before the damage is reported again.
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
 
-/// The longest delay between two reports of damage, for a replica that neither leads nor follows
-/// meanwhile.
-const LONGEST_IDLE_PAUSE: Duration = Duration::from_secs(2);
+/// The pauses between two reports of damage. They grow while no other replica can take over.
+pub(super) const REPORTS: Backoff = Backoff::doubling(FIRST_PAUSE, Duration::from_secs(30));
+
+/// The same for a replica that neither leads nor follows meanwhile.
+const IDLE_REPORTS: Backoff = Backoff::doubling(FIRST_PAUSE, Duration::from_secs(2));
 
 impl Replica {
     /// If the log is damaged, starts a task that repairs it, unless one is running.
@@ -32,13 +33,12 @@ impl Replica {
     }
 
     async fn repair(self: Arc<Self>) {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = REPORTS;
         while self.is_current() && self.is_damaged() {
             if let Some(epoch) = self.needs_replacement() {
                 self.report_damage(epoch, false).await;
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            backoff.pause().await;
         }
         self.lock().repairing = false;
         // There may be new damage since the check.
@@ -98,7 +98,7 @@ impl Replica {
     pub(super) async fn recover_unusable_directory(
         self: &Arc<Self>,
         failure: OpenFailure,
-        pause: &mut Duration,
+        backoff: &mut Backoff,
     ) -> Result<(), StorageError> {
         let assigned = self.lock().core.assignment_before_open().cloned();
         let Some(assignment) = assigned else {
@@ -121,8 +121,7 @@ impl Replica {
             return store.rename_failed_to_stray(&self.topic, self.id.index).await;
         }
         self.report_unusable(&assignment).await;
-        tokio::time::sleep(*pause).await;
-        *pause = (*pause * 2).min(LONGEST_PAUSE);
+        backoff.pause().await;
         Ok(())
     }
 
@@ -137,7 +136,7 @@ impl Replica {
         };
         let partition = self.id;
         let topic = &self.topic;
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = IDLE_REPORTS;
         tracing::error!(
             %partition, %topic, %end, %committed,
             "records that were committed are missing at the end of this log; it stays out of \
@@ -160,8 +159,7 @@ impl Replica {
                 return;
             }
             self.report_unusable(&assignment).await;
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_IDLE_PAUSE);
+            backoff.pause().await;
         }
     }
 }

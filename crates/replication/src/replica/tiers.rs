@@ -3,16 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_host::{log_grouped, log_limited};
+use millrace_host::{Backoff, log_grouped, log_limited};
 use millrace_model::{LeaderEpoch, Offset, Planted, Tier};
 use millrace_storage::{History, Log, StorageError};
 
 use super::Replica;
 use super::jobs::RETRY;
 
-/// The delay before a snapshot is fetched again. It doubles up to the longest.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// The pauses before a snapshot is fetched again.
+const FETCHES: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(5));
 
 /// What a leader has that may be due for an upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +58,7 @@ impl Replica {
     /// Begins the log anew at the end of the newest pointer, as soon as the store gives the snapshot
     /// (rule 24). Does nothing if the tier is removed meanwhile.
     pub(super) async fn restart_at_tier(self: &Arc<Self>, log: &Log) -> Result<(), StorageError> {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = FETCHES;
         while let Some(tier) = self.tier() {
             if !self.is_current() {
                 return Err(StorageError::Deleted);
@@ -76,8 +75,7 @@ impl Replica {
                     Err(why) => {
                         log_limited!(warn, self.id, partition = %self.id, why,
                             "this replica cannot begin at the end of its tier without a snapshot from the store; trying again");
-                        tokio::time::sleep(pause).await;
-                        pause = (pause * 2).min(LONGEST_PAUSE);
+                        backoff.pause().await;
                         continue;
                     }
                 }

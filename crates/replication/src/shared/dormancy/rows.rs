@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use millrace_host::Backoff;
 use millrace_model::limits::{MAX_PEER_MESSAGE_BYTES, MAX_ROWS_COMPARED};
 use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionId};
 use millrace_rpc::proto::replication as proto;
@@ -61,27 +62,28 @@ async fn keep_sending(
     leader: BrokerId,
     mut outside: watch::Receiver<usize>,
 ) {
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = Backoff::doubling(FIRST_PAUSE, LONGEST_PAUSE);
     let mut ids = Vec::new();
     while let Ok(count) = outside.wait_for(|count| *count > 0).await.map(|count| *count) {
         let began = shared.host.clock.now();
         let placement = shared.dormancy.placement();
         ids = placement.map(|placement| placement.outside_isr(leader, ids)).unwrap_or_default();
-        pause = match send_all(&shared, leader, &ids).await {
-            Ok(1..) => FIRST_PAUSE,
+        let mut least_pause = Duration::ZERO;
+        match send_all(&shared, leader, &ids).await {
+            Ok(1..) => backoff.reset(),
             Ok(0) => {
-                let took = shared.host.clock.now() - began;
-                (pause * 2).min(LONGEST_PAUSE).max(took * PAUSE_FOR_EACH_PASS)
+                least_pause = (shared.host.clock.now() - began) * PAUSE_FOR_EACH_PASS;
+                backoff.advance();
             }
             Err(error) => {
                 tracing::debug!(%leader, %error, "a leader did not compare the rows of this broker");
-                (pause * 2).min(LONGEST_PAUSE)
+                backoff.advance();
             }
-        };
+        }
         tokio::time::sleep(FIRST_PAUSE).await;
         let has_news = outside.wait_for(|now| *now == 0 || *now > count);
-        if timeout(pause, has_news).await.is_ok() {
-            pause = FIRST_PAUSE;
+        if timeout(backoff.peek().max(least_pause), has_news).await.is_ok() {
+            backoff.reset();
         }
         if *outside.borrow() == 0 {
             ids = Vec::new();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use millrace_host::log_limited;
+use millrace_host::{Backoff, log_limited};
 use millrace_metadata::{Erasure, ErasureReport, Image, UNASSIGNED_DIRECTORY};
 use millrace_model::{PartitionId, TopicId, TopicName, Uuid};
 use millrace_storage::Presence;
@@ -17,8 +17,8 @@ use crate::node::Node;
 /// The delay before unfinished work is looked at again.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// A log that cannot be erased is tried again after twice the former delay, up to this one.
-const LONGEST_RETRY: Duration = Duration::from_secs(30);
+/// The pauses before a log that cannot be erased is tried again.
+const FAILED_LOGS: Backoff = Backoff::doubling(RETRY, Duration::from_secs(30));
 
 /// How long a round waits for a replica to get its log.
 const LOG_WAIT: Duration = Duration::from_secs(1);
@@ -29,8 +29,8 @@ const LOG_RETRY: Duration = Duration::from_millis(2);
 struct Work {
     node: Arc<Node>,
     erasures: Erasures,
-    /// When each log that has failed is tried again, and after which delay.
-    retries: BTreeMap<PartitionId, (Instant, Duration)>,
+    /// When each log that has failed is tried again, and its further pauses.
+    retries: BTreeMap<PartitionId, (Instant, Backoff)>,
     /// The open orders for which the disks are done.
     erased: BTreeSet<Uuid>,
     /// The newest complete order when the copies of all erased topics were last removed.
@@ -120,8 +120,9 @@ impl Work {
             self.retries.remove(&id);
             return true;
         };
-        let delay = retry.map_or(RETRY, |(_, delay)| (delay * 2).min(LONGEST_RETRY));
-        self.retries.insert(id, (node.host.clock.now() + delay, delay));
+        let mut backoff = retry.map_or(FAILED_LOGS, |(_, backoff)| backoff);
+        let due = node.host.clock.now() + backoff.advance();
+        self.retries.insert(id, (due, backoff));
         log_limited!(warn, id, erasure = %order, %topic, partition = id.index, why,
             "cannot erase keys from a replica yet; if this goes on, check its disk or move it to another broker");
         false

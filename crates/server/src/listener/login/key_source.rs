@@ -10,7 +10,7 @@ use std::time::Duration;
 use millrace_config::{ConfigError, Settings, broker, millis_or_zero};
 use millrace_host::http::HttpClient;
 use millrace_host::tls::Tls;
-use millrace_host::{Host, RwLock, disk, log_limited};
+use millrace_host::{Backoff, Host, RwLock, disk, log_limited};
 use millrace_model::limits::{JWKS_ANSWER_TIMEOUT, MAX_JWKS_ANSWER_BYTES};
 use millrace_security::{KeySet, Mechanism, lacks_key};
 use tokio::time::{Instant, sleep};
@@ -32,7 +32,7 @@ pub(super) struct KeySource {
     min_backoff: Duration,
     max_backoff: Duration,
     /// Held during a fetch, so that all connections share one.
-    backoff: tokio::sync::Mutex<Backoff>,
+    schedule: tokio::sync::Mutex<FetchSchedule>,
 }
 
 enum Place {
@@ -40,9 +40,10 @@ enum Place {
     Server(Box<HttpClient>),
 }
 
-struct Backoff {
-    ends_at: Instant,
-    next: Duration,
+/// When an unknown key may cause the next fetch.
+struct FetchSchedule {
+    not_before: Instant,
+    backoff: Backoff,
 }
 
 impl KeySource {
@@ -72,6 +73,8 @@ impl KeySource {
         };
         let time = |key| millis_or_zero(own.get(key)).max(MIN_PAUSE);
         let min_backoff = time(broker::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MS);
+        let max_backoff = time(broker::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MAX_MS);
+        let backoff = Backoff::doubling(min_backoff, max_backoff.max(min_backoff));
         Ok(KeySource {
             host: host.clone(),
             property: own.spelling(KEY_SET_URL),
@@ -79,8 +82,8 @@ impl KeySource {
             keys: RwLock::new(Arc::default()),
             refresh_interval: time(broker::SASL_OAUTHBEARER_JWKS_ENDPOINT_REFRESH_MS),
             min_backoff,
-            max_backoff: time(broker::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MAX_MS),
-            backoff: Backoff { ends_at: host.clock.now(), next: min_backoff }.into(),
+            max_backoff,
+            schedule: FetchSchedule { not_before: host.clock.now(), backoff }.into(),
         })
     }
 
@@ -92,17 +95,16 @@ impl KeySource {
     /// in all.
     pub(super) async fn fetch_first(&self) -> Result<(), ConfigError> {
         let began = self.host.clock.now();
-        let mut pause = self.min_backoff;
+        let mut backoff = Backoff::doubling(self.min_backoff, Duration::MAX);
         while let Err(why) = self.fetch().await {
-            let is_late = self.host.clock.now() - began + pause > self.max_backoff;
+            let is_late = self.host.clock.now() - began + backoff.peek() > self.max_backoff;
             if is_late || matches!(self.place, Place::File(_)) {
                 return Err(ConfigError(format!(
                     "Cannot get the keys of {}: {why}",
                     self.property
                 )));
             }
-            sleep(pause).await;
-            pause *= 2;
+            backoff.pause().await;
         }
         Ok(())
     }
@@ -112,7 +114,7 @@ impl KeySource {
         let mut pause = self.refresh_interval;
         loop {
             sleep(pause).await;
-            let _fetching = self.backoff.lock().await;
+            let _fetching = self.schedule.lock().await;
             let is_fresh = self.refresh().await;
             pause = if is_fresh { self.refresh_interval } else { pause.min(self.max_backoff) };
         }
@@ -124,14 +126,15 @@ impl KeySource {
         if !is_unknown() {
             return;
         }
-        let mut backoff = self.backoff.lock().await;
-        if self.host.clock.now() < backoff.ends_at || !is_unknown() {
+        let mut schedule = self.schedule.lock().await;
+        if self.host.clock.now() < schedule.not_before || !is_unknown() {
             return;
         }
         self.refresh().await;
-        let pause = if is_unknown() { backoff.next } else { self.min_backoff };
-        let next = pause.saturating_mul(2).min(self.max_backoff);
-        *backoff = Backoff { ends_at: self.host.clock.now() + pause, next };
+        if !is_unknown() {
+            schedule.backoff.reset();
+        }
+        schedule.not_before = self.host.clock.now() + schedule.backoff.advance();
     }
 
     async fn refresh(&self) -> bool {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use millrace_client::ClusterClient;
 use millrace_client::admin::erasures::{Awaited, Erasure, WaitReason};
+use millrace_host::Backoff;
 use millrace_model::Uuid;
 use serde_json::{Value, json};
 
@@ -11,9 +12,8 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::table::Table;
 
-/// The first and the longest pause between two looks at an open erasure.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+/// The pauses between two looks at an open erasure.
+const LOOKS: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_millis(500));
 
 /// Prints an erasure once it is complete or `wait` has passed. Fails unless it is complete.
 pub async fn show(
@@ -24,7 +24,7 @@ pub async fn show(
 ) -> Result<(), Failure> {
     let clock = &cluster.host().clock;
     let deadline = clock.now() + wait;
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = LOOKS;
     loop {
         let erasure = cluster.describe_erasure(id).await?.ok_or_else(|| {
             Failure::new(format!("The cluster knows no erasure {id}; --status alone lists them."))
@@ -34,8 +34,7 @@ pub async fn show(
             output.print(text(&erasure), &document(&erasure));
             return if is_complete { Ok(()) } else { Err(Failure::silent(1)) };
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        backoff.pause().await;
     }
 }
 

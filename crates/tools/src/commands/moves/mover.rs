@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use millrace_client::admin::partitions::ElectionType;
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
+use millrace_host::Backoff;
 use millrace_model::ErrorCode;
 
 use self::meter::Meter;
@@ -19,8 +20,8 @@ use crate::admin::{join, partition_name};
 use crate::failure::Failure;
 use crate::stop::Stop;
 
-/// The first and the longest pause between two looks at a batch. The pause doubles each time.
-const PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(500)];
+/// The pauses between two looks at the running moves.
+const LOOKS: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_millis(500));
 
 /// For so long, a broker that shows no trace of a move may just be behind the controller.
 const LAG_LIMIT: Duration = Duration::from_secs(10);
@@ -140,7 +141,7 @@ async fn wait_for_sample(cluster: &ClusterClient, batch: &[Move]) {
     let mut sample = Vec::from_iter(batch.iter().step_by(batch.len().div_ceil(SAMPLE)));
     let began = Instant::now();
     while !sample.is_empty() && began.elapsed() < SAMPLE_LIMIT {
-        tokio::time::sleep(PAUSES[0]).await;
+        tokio::time::sleep(LOOKS.peek()).await;
         let topics = sample.iter().map(|planned| planned.partition.0.as_str()).collect();
         let Ok(layout) = survey::places(cluster, Some(topics)).await else { return };
         sample.retain(|planned| {
@@ -157,11 +158,10 @@ async fn wait(
 ) -> Result<Vec<TopicPartition>, Failure> {
     let mut misled = Vec::new();
     let mut running = Vec::from_iter(batch);
-    let mut pause = PAUSES[0];
+    let mut backoff = LOOKS;
     let mut seen_at = Instant::now();
     while !running.is_empty() {
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSES[1]);
+        backoff.pause().await;
         let topics = || Some(running.iter().map(|planned| planned.partition.0.as_str()).collect());
         let layout = cluster.retry("the moves", || survey::places(cluster, topics())).await?;
         let replicas =
