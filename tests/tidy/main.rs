@@ -134,6 +134,11 @@ fn each_value_has_its_own_let() {
 }
 
 #[test]
+fn each_value_has_its_own_argument() {
+    expect_none(reader::packed_arguments(&Tree::of_this_workspace()));
+}
+
+#[test]
 fn a_planted_bug_is_no_term_of_a_real_condition() {
     expect_none(reader::planted_terms(&Tree::of_this_workspace()));
 }
@@ -310,6 +315,13 @@ mod the_rules_themselves {
         assert_eq!(found("let (a, b) = (f(x, y), z);"), 1);
         assert_eq!(found("let (Some(a), Some(b)) = (x, y) else { return };"), 0);
         assert_eq!(found("if let (1, b) = (x, y) { (a, b) = (b, a); } let (c, d) = f(x, y);"), 0);
+    }
+
+    #[test]
+    fn an_argument_of_several_values_is_found() {
+        let found = |code: &str| reader::packed_arguments(&tree("tests/a.rs", code)).len();
+        assert_eq!(found("fn f(a: A, (node, log): (&Node, &Log)) {}"), 1);
+        assert_eq!(found("fn f((topic, index): &TopicPartition) { g(|(a, b): (A, B)| a) }"), 0);
     }
 
     #[test]

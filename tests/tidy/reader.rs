@@ -1,5 +1,5 @@
 //! Habits that make a line hard to read: an argument whose name says nothing, several values packed
-//! into one `let`, and a planted bug that hides in a real condition.
+//! into one `let` or argument, and a planted bug that hides in a real condition.
 
 use crate::source::{Tree, blank_words};
 
@@ -11,6 +11,11 @@ pub fn unnamed_arguments(tree: &Tree) -> Vec<String> {
 /// Statements of the form `let (a, b) = (x, y);`.
 pub fn packed_lets(tree: &Tree) -> Vec<String> {
     findings(tree, "let (", is_packed, "write one `let` for each value, so that it is by its name")
+}
+
+/// Arguments of the form `(a, b): (A, B)`. A tuple with a name of its own is one value, and passes.
+pub fn packed_arguments(tree: &Tree) -> Vec<String> {
+    findings(tree, "): (", is_packed_argument, "give the function one argument for each value")
 }
 
 /// Planted bugs that `&&` or `||` joins to a real condition. `if bug && when { .. }` is allowed,
@@ -49,6 +54,13 @@ fn is_packed(before: &str, after: &str) -> bool {
     let statement = after.split(';').next().unwrap_or_default();
     let Some((_, value)) = statement.split_once('=') else { return false };
     !is_condition && is_tuple(value.trim())
+}
+
+fn is_packed_argument(before: &str, _: &str) -> bool {
+    let Some((before, _)) = before.rsplit_once('(') else { return false };
+    // A closure's argument follows a bar, and that of a function follows `fn` with no body between them.
+    let signature = before.rsplit(['{', '}', ';', '|']).next().unwrap_or_default();
+    signature.split_whitespace().any(|word| word == "fn")
 }
 
 /// Whether an expression is one pair of parentheses with a comma directly inside.

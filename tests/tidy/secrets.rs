@@ -19,7 +19,7 @@ pub fn compared_openly(tree: &Tree) -> Vec<String> {
     for source in tree.production_sources() {
         for (at, _) in source.code.match_indices(EXPOSE) {
             let (before, after) = around(&source.code, at, EXPOSE);
-            if is_compared((before, after)) || is_compared_later(before, after) {
+            if is_compared(before, after) || is_compared_later(before, after) {
                 findings.push(format!(
                     "{}: an exposed secret is compared; compare two `Secret`s, which takes the \
                      same time wherever they differ",
@@ -41,7 +41,7 @@ fn around<'a>(code: &'a str, at: usize, part: &str) -> (&'a str, &'a str) {
     (before.trim_end(), after)
 }
 
-fn is_compared((before, after): (&str, &str)) -> bool {
+fn is_compared(before: &str, after: &str) -> bool {
     let is_whole = !after.starts_with('.');
     COMPARISONS.iter().any(|sign| after.starts_with(sign) || (is_whole && before.ends_with(sign)))
 }
@@ -55,7 +55,8 @@ fn is_compared_later(before: &str, after: &str) -> bool {
     let rest = after.split("fn ").next().unwrap_or_default();
     rest.match_indices(name).any(|(at, _)| {
         let is_part = rest[..at].ends_with(is_word) || rest[at + name.len()..].starts_with(is_word);
-        !is_part && is_compared(around(rest, at, name))
+        let (before, after) = around(rest, at, name);
+        !is_part && is_compared(before, after)
     })
 }
 

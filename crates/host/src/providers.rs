@@ -174,14 +174,13 @@ impl<'a> Provider<'a> {
             return refuse(format!("{PROVIDERS} has {name}, but {class_name} is not set."));
         };
         let objects = |kind| Objects::new(kind, parameter("separator").1, variables);
+        let allowed = || {
+            let (name, paths) = parameter("allowed.paths");
+            AllowedPaths::parse(&name, paths)
+        };
         Ok(match class.trim().rsplit('.').next().unwrap_or_default() {
-            "FileConfigProvider" => Provider::File {
-                allowed: AllowedPaths::parse(parameter("allowed.paths"))?,
-                read: BTreeMap::new(),
-            },
-            "DirectoryConfigProvider" => {
-                Provider::Directory { allowed: AllowedPaths::parse(parameter("allowed.paths"))? }
-            }
+            "FileConfigProvider" => Provider::File { allowed: allowed()?, read: BTreeMap::new() },
+            "DirectoryConfigProvider" => Provider::Directory { allowed: allowed()? },
             "EnvVarConfigProvider" => {
                 let (name, pattern) = parameter("allowlist.pattern");
                 let allowed = pattern.map(|pattern| Regex::new(&format!(r"\A(?:{pattern})\z")));
@@ -244,7 +243,7 @@ impl<'a> Provider<'a> {
 struct AllowedPaths(Vec<PathBuf>);
 
 impl AllowedPaths {
-    fn parse((name, paths): (String, Option<&str>)) -> Result<AllowedPaths, ProviderError> {
+    fn parse(name: &str, paths: Option<&str>) -> Result<AllowedPaths, ProviderError> {
         let paths: Vec<PathBuf> = split_list(paths.unwrap_or_default()).map(normalize).collect();
         match paths.iter().find(|path| !path.is_absolute()) {
             None => Ok(AllowedPaths(paths)),

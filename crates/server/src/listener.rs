@@ -127,7 +127,8 @@ impl BoundListener {
         host: &Host,
         tasks: &Tasks,
         name: &str,
-        (address, port): (&str, u16),
+        address: &str,
+        port: u16,
     ) -> Result<BoundListener, String> {
         let cannot = |why| format!("cannot listen at {address}:{port} for listener {name}: {why}");
         let network = host.network.clone();

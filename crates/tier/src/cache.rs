@@ -168,7 +168,8 @@ impl Cache {
     pub(crate) fn fill(
         &mut self,
         running: &watch::Sender<()>,
-        (item, result): (Item, Result<Value, TierError>),
+        item: Item,
+        result: Result<Value, TierError>,
         pause: Duration,
         now: Instant,
     ) {

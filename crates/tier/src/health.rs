@@ -80,14 +80,15 @@ impl Health {
 
     /// Notes what became of reading an object that the manifest of `tier` names.
     pub fn note_object(&self, tier: &TierRef, object: Object, error: Option<&TierError>) {
-        self.note_piece(tier, (object, None), error);
+        self.note_piece(tier, object, None, error);
     }
 
     /// The same for one block or piece. Only the piece that was damaged shows that it is mended.
     pub(crate) fn note_piece(
         &self,
         tier: &TierRef,
-        (object, piece): (Object, Option<usize>),
+        object: Object,
+        piece: Option<usize>,
         error: Option<&TierError>,
     ) {
         let key = (tier.id, object);

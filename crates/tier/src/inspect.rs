@@ -44,6 +44,6 @@ impl SnapshotRef {
     /// # Errors
     /// As for [`RemoteSegment::index_in`].
     pub fn producers_in(&self, stored: &[u8]) -> Result<Bytes, TierError> {
-        self.seal.open("", ((self.name, ObjectKind::Snapshot), 0), stored)
+        self.seal.open("", (self.name, ObjectKind::Snapshot), 0, stored)
     }
 }

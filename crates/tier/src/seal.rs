@@ -30,7 +30,8 @@ impl Seal {
     pub(crate) fn write(
         &self,
         random: &Random,
-        (object, number): (Object, usize),
+        object: Object,
+        number: usize,
         plain: &[u8],
         out: &mut Vec<u8>,
     ) {
@@ -45,7 +46,8 @@ impl Seal {
     pub(crate) fn open(
         &self,
         prefix: &str,
-        (object, number): (Object, usize),
+        object: Object,
+        number: usize,
         stored: &[u8],
     ) -> Result<Bytes, TierError> {
         let name = || object_key(prefix, object.0, object.1);

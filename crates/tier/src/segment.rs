@@ -56,7 +56,7 @@ impl RemoteSegment {
     ) -> Result<SegmentIndex, TierError> {
         let kind = ObjectKind::Index;
         let damaged = |why: &str| TierError::damaged(&object_key(prefix, self.index, kind), why);
-        let content = self.seal.open(prefix, ((self.index, kind), 0), stored)?;
+        let content = self.seal.open(prefix, (self.index, kind), 0, stored)?;
         let index = SegmentIndex::read(&content).map_err(damaged)?;
         let bytes: u64 = index.blocks.iter().map(|block| u64::from(block.bytes)).sum();
         let last = index.blocks.last().filter(|last| (last.part as usize) < self.parts.len());
@@ -86,7 +86,7 @@ impl RemoteSegment {
     ) -> Result<Bytes, TierError> {
         let block = &index.blocks[number];
         let part = self.part_of(block);
-        let batches = self.seal.open(prefix, (part, number), stored)?;
+        let batches = self.seal.open(prefix, part, number, stored)?;
         if batches.len() != block.bytes as usize || crc32c::crc32c(&batches) != block.checksum {
             let why =
                 format!("offsets {} to {} fail their checksum", block.base, block.end.plus(-1));
@@ -111,7 +111,7 @@ impl RemoteSegment {
         stored: &[u8],
     ) -> Result<Bytes, TierError> {
         let object = (self.index, ObjectKind::Attached);
-        let mut content = self.seal.open(prefix, (object, number), stored)?;
+        let mut content = self.seal.open(prefix, object, number, stored)?;
         let checksum = content.split_off(content.len().saturating_sub(CHECKSUM_BYTES));
         if checksum[..] != piece_checksum(object, number, &content) {
             let key = object_key(prefix, object.0, object.1);

@@ -29,7 +29,9 @@ impl Check {
     fn check_tier(
         &mut self,
         ledger: &mut Ledger,
-        (topic, id, tier): (Topic, PartitionId, Tier),
+        topic: Topic,
+        id: PartitionId,
+        tier: Tier,
     ) -> Result<(), String> {
         if self.pointers.insert(tier.id, tier) == Some(tier) || tier.is_empty() {
             return Ok(());
@@ -57,9 +59,9 @@ impl Invariant for Check {
         let mut findings = Vec::new();
         let tiers = self.tiers.clone();
         let mut ledger = tiers.ledger();
-        for pointer in ledger.pointers(&tiers.plan) {
-            let checked = self.check_tier(&mut ledger, pointer);
-            findings.extend(checked.err().map(|what| format!("{what}; {}", pointer.0.name)));
+        for (topic, id, tier) in ledger.pointers(&tiers.plan) {
+            let checked = self.check_tier(&mut ledger, topic, id, tier);
+            findings.extend(checked.err().map(|what| format!("{what}; {}", topic.name)));
         }
         for broker in &view.brokers {
             for (id, state) in &broker.replicas {

@@ -50,8 +50,13 @@ pub async fn describe(Call { state, client, params, .. }: Call) -> Result<Value>
             (groups, commits.into_keys().map(|(topic, _)| topic).collect())
         }
     };
-    let now = (state.host.clock.now(), state.host.clock.wall());
-    Ok(state.history.lock().show(subject, &Visible { groups, topics, has_cluster }, now))
+    let clock = &state.host.clock;
+    Ok(state.history.lock().show(
+        subject,
+        &Visible { groups, topics, has_cluster },
+        clock.now(),
+        clock.wall(),
+    ))
 }
 
 /// Those of `groups` that the person may describe. Any broker can tell, also if a coordinator is down.

@@ -81,7 +81,8 @@ impl History {
         &self,
         subject: Subject<'_>,
         visible: &Visible,
-        (now, wall): (Instant, Timestamp),
+        now: Instant,
+        wall: Timestamp,
     ) -> Value {
         let now_ms = self.millis(now);
         let age = |round: &Round| Duration::from_millis(now_ms.saturating_sub(round.ended_ms));

@@ -52,7 +52,7 @@ impl Run {
     fn show(&self, subject: Subject<'_>) -> Value {
         let (groups, topics) = self.history.names(subject);
         let visible = Visible { groups, topics, has_cluster: true };
-        self.history.show(subject, &visible, (self.now, Timestamp(1 << 40)))
+        self.history.show(subject, &visible, self.now, Timestamp(1 << 40))
     }
 }
 
@@ -127,7 +127,7 @@ fn lag_has_records_and_seconds_and_counts_only_what_a_person_may_see() {
     assert_eq!((&lag["seconds"][3], &lag["at_least"][3]), (&json!(30.0), &json!(true)));
     let (groups, _) = run.history.names(Subject::Cluster);
     let visible = Visible { groups, topics: ["a".to_owned()].into(), has_cluster: false };
-    let shown = run.history.show(Subject::Cluster, &visible, (run.now, Timestamp(1 << 40)));
+    let shown = run.history.show(Subject::Cluster, &visible, run.now, Timestamp(1 << 40));
     assert_eq!(shown["lag"]["records"], json!([0.0, 1.0, 1.0, 0.0, null]));
     assert_eq!(shown["flow"]["produce_mean_ms"], Value::Null);
 }

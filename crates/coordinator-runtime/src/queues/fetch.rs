@@ -112,7 +112,8 @@ impl SessionPartition {
     pub fn acquire(
         &self,
         session: &ShareSession,
-        (read, spans): (&Range<Offset>, &[Span]),
+        read: &Range<Offset>,
+        spans: &[Span],
         demand: Demand,
         settings: &QueueSettings,
         admit: &mut dyn FnMut(&Selection) -> bool,

@@ -61,7 +61,8 @@ impl Queues {
                 share_state::Request { group: group.clone(), operations: operations.to_vec() };
             return self.coordinator.call(shard, request).await.unwrap_or_default();
         }
-        let operations = operations.iter().map(encode_operation).collect();
+        let operations =
+            operations.iter().map(|(id, operation)| encode_operation(id, operation)).collect();
         let states = proto::States { group: group.to_string(), operations };
         let outcomes = self.ask(leader, Kind::States(states)).await;
         let read = |outcome: &Outcome| {
@@ -152,7 +153,7 @@ pub(super) fn decode_partition(partition: Option<&proto::Partition>) -> Option<P
     Some(PartitionId { topic, index: partition?.index })
 }
 
-fn encode_operation((id, operation): &(PartitionId, Operation)) -> proto::Operation {
+fn encode_operation(id: &PartitionId, operation: &Operation) -> proto::Operation {
     let kind = match operation {
         Operation::Initialize(state) => Some(operation::Kind::Initialize(state.encode())),
         Operation::Delete(order) => Some(operation::Kind::Delete(order.get())),

@@ -91,7 +91,8 @@ impl Shard for SumShard {
         }
     }
 
-    fn replay(&mut self, (subject, number): (i32, i64), origin: RecordOrigin) {
+    fn replay(&mut self, record: (i32, i64), origin: RecordOrigin) {
+        let (subject, number) = record;
         match origin.producer {
             Some(producer) => self.open.entry(producer).or_default().push((subject, number)),
             None => *self.sums.entry(subject).or_default() += number,
@@ -167,7 +168,8 @@ impl CoordinatorKind for Sums {
         match work {}
     }
 
-    fn encode(&self, (subject, number): &(i32, i64)) -> Result<EncodedRecord, String> {
+    fn encode(&self, record: &(i32, i64)) -> Result<EncodedRecord, String> {
+        let (subject, number) = record;
         Ok(EncodedRecord {
             key: Bytes::copy_from_slice(&subject.to_be_bytes()),
             value: Some(Bytes::copy_from_slice(&number.to_be_bytes())),

@@ -26,7 +26,8 @@ impl GroupRequest for ListGroupsRequest {
         let passes = |filter: &[String], value: &str| {
             filter.is_empty() || filter.contains(&value.to_lowercase())
         };
-        let mut groups: Vec<_> = all_groups(shard.replicated, shard.soft).map(listed).collect();
+        let mut groups: Vec<_> =
+            all_groups(shard.replicated, shard.soft).map(|(id, group)| listed(id, group)).collect();
         groups
             .retain(|each| passes(&states, &each.group_state) && passes(&types, &each.group_type));
         if report::is_asked(&self.unknown_tagged_fields) {
@@ -53,7 +54,7 @@ fn all_groups<'a>(
     ids.filter_map(|id| Some((id, GroupView::find(replicated, soft, id)?)))
 }
 
-fn listed((id, group): (&GroupId, GroupView<'_>)) -> ListedGroup {
+fn listed(id: &GroupId, group: GroupView<'_>) -> ListedGroup {
     ListedGroup {
         group_id: id.to_string(),
         protocol_type: group.protocol_type().to_owned(),

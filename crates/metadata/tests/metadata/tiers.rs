@@ -58,7 +58,7 @@ fn offsets(image: &Image) -> (i64, i64, i32) {
 }
 
 /// A move from the pointer of `image` to the manifest `epoch`-`number`.
-fn moving(image: &Image, (epoch, number): (i32, u64), start: i64, end: i64) -> TierChange {
+fn moving(image: &Image, epoch: i32, number: u64, start: i64, end: i64) -> TierChange {
     let known = pointer(image);
     let epoch = LeaderEpoch(epoch);
     let manifest = Some(ObjectName { epoch, number });
@@ -67,7 +67,7 @@ fn moving(image: &Image, (epoch, number): (i32, u64), start: i64, end: i64) -> T
 }
 
 fn move_to(image: &mut Image, number: u64, start: i64, end: i64) -> Result<(), ErrorCode> {
-    let change = moving(image, (0, number), start, end);
+    let change = moving(image, 0, number, start, end);
     ask(image, 1, &change)
 }
 
@@ -122,9 +122,9 @@ fn a_tier_keeps_older_brokers_out_and_those_without_a_store() {
 #[test]
 fn the_pointer_moves_only_for_the_leader_and_from_the_current_manifest() {
     let image = &mut tiered();
-    let first = moving(image, (0, 4), 10, 20);
-    let rival = moving(image, (0, 9), 10, 30);
-    let of_other_epoch = moving(image, (1, 4), 10, 20);
+    let first = moving(image, 0, 4, 10, 20);
+    let rival = moving(image, 0, 9, 10, 30);
+    let of_other_epoch = moving(image, 1, 4, 10, 20);
     assert_eq!(ask(image, 2, &first), Err(ErrorCode::FencedLeaderEpoch));
     assert_eq!(ask(image, 1, &of_other_epoch), Err(ErrorCode::FencedLeaderEpoch));
     let lenient = || ask(&mut image.clone(), 2, &first);
@@ -153,7 +153,7 @@ fn the_start_may_move_during_an_upload_and_takes_the_end_along() {
     ] {
         let image = &mut tiered();
         move_to(image, 1, 10, 20).unwrap();
-        let upload = moving(image, (0, 2), 10, 40);
+        let upload = moving(image, 0, 2, 10, 40);
         assert_eq!(start_at(image, 2, start), Err(ErrorCode::FencedLeaderEpoch));
         start_at(image, 1, start).unwrap();
         start_at(image, 1, 12).unwrap();
@@ -167,7 +167,7 @@ fn the_start_may_move_during_an_upload_and_takes_the_end_along() {
 fn disabling_and_deleting_leave_a_prefix_to_empty_and_fence_late_uploads() {
     let image = &mut tiered();
     move_to(image, 1, 0, 20).unwrap();
-    let late = moving(image, (0, 2), 0, 40);
+    let late = moving(image, 0, 2, 0, 40);
     let first = image.tier_prefix(topic_id(1)).unwrap();
     let refusal = alter(image, "t", &[DISABLE]).unwrap_err();
     assert!(refusal.to_string().contains("It is invalid to disable remote storage"), "{refusal}");

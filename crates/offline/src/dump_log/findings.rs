@@ -49,7 +49,9 @@ impl Findings {
                     );
                 } else {
                     eprintln!("{}", finding.title(&path));
-                    pairs.into_iter().for_each(|pair| eprintln!("{}", finding.line(pair)));
+                    pairs
+                        .into_iter()
+                        .for_each(|(first, second)| eprintln!("{}", finding.line(first, second)));
                 }
             }
         }
@@ -69,7 +71,7 @@ impl Finding {
         }
     }
 
-    fn line(self, (first, second): (i64, i64)) -> String {
+    fn line(self, first: i64, second: i64) -> String {
         match self {
             Self::OffsetMismatch => format!("  Index offset: {first}, log offset: {second}"),
             Self::TimestampMismatch => {

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use millrace_host::{Tasks, log_grouped};
-use millrace_model::{LeaderEpoch, Offset, Planted, Tier, Timestamp};
+use millrace_model::{LeaderEpoch, Offset, Planted, Tier, TierSettings, Timestamp};
 use millrace_protocol::batch::batches;
 use millrace_storage::{Log, ReadError};
 use millrace_tier::core::retention::{self, Retained, expiry};
@@ -72,20 +72,20 @@ pub(super) async fn expire(
     let uploaded = segments.len();
     let total = segments.iter().map(|segment| segment.bytes).sum::<u64>() + pending_bytes;
     segments.extend(pending);
-    let limits = (settings.retention_bytes, settings.retention_ms);
-    let mut count = retention::expired(&segments, total, limits, now);
+    let TierSettings { retention_bytes, retention_ms, .. } = *settings;
+    let mut count = retention::expired(&segments, total, retention_bytes, retention_ms, now);
     let mut next_expiry = NEVER;
     if let Some(local) = local.filter(|_| (uploaded..segments.len()).contains(&count)) {
         let from = segments[..count].last().map_or(pointer.end, |expired| expired.end);
         let later = &mut segments[count..];
         next_expiry =
-            learn_ages(local, from, later, (settings.retention_ms, now), &tiers.tasks).await?;
-        count = retention::expired(&segments, total, limits, now);
+            learn_ages(local, from, later, settings.retention_ms, now, &tiers.tasks).await?;
+        count = retention::expired(&segments, total, retention_bytes, retention_ms, now);
     }
     if let Some(start) = segments[..count].last().map(|expired| expired.end) {
         let log = local.map(|local| local.replica.log());
         let epoch_before = log.map_or(LeaderEpoch::NONE, |log| log.epoch_at(start.plus(-1)));
-        tiers.move_start(node, (visit.id, visit.epoch), pointer, (start, epoch_before)).await?;
+        tiers.move_start(node, visit.id, visit.epoch, pointer, start, epoch_before).await?;
         let partition = name_of(&node.image(), visit.id);
         let segments = count;
         log_grouped!(info, partition, "deleted old segments of a tier", segments, %start);
@@ -118,7 +118,8 @@ async fn learn_ages(
     local: &Local,
     from: Offset,
     segments: &mut [Retained],
-    (retention_ms, now): (i64, Timestamp),
+    retention_ms: i64,
+    now: Timestamp,
     tasks: &Tasks,
 ) -> Result<Timestamp, TierError> {
     let log = local.replica.log();

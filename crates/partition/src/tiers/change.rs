@@ -77,7 +77,7 @@ impl<'a> Change<'a> {
         let id = orphans.tier.id;
         let replaces = orphans.tier.pointer.manifest;
         tiers
-            .ask(node, (id, epoch), TierChange::Move { id, leader_epoch: epoch, replaces, to })
+            .ask(node, id, epoch, TierChange::Move { id, leader_epoch: epoch, replaces, to })
             .await?;
         orphans.may_exist = false;
         tiers.remote.committed(&orphans.tier, manifest);
@@ -108,12 +108,14 @@ impl Tiers {
     pub(crate) async fn move_start(
         &self,
         node: &LocalBroker,
-        (id, leader_epoch): (PartitionId, LeaderEpoch),
+        id: PartitionId,
+        leader_epoch: LeaderEpoch,
         pointer: Tier,
-        (start, epoch_before): (Offset, LeaderEpoch),
+        start: Offset,
+        epoch_before: LeaderEpoch,
     ) -> Result<(), TierError> {
         let change = TierChange::Start { id, leader_epoch, tier: pointer.id, start, epoch_before };
-        self.ask(node, (id, leader_epoch), change).await?;
+        self.ask(node, id, leader_epoch, change).await?;
         wait_for_pointer(node, id, pointer, |now| now.start >= start).await;
         Ok(())
     }
@@ -122,7 +124,8 @@ impl Tiers {
     async fn ask(
         &self,
         node: &LocalBroker,
-        (id, epoch): (PartitionId, LeaderEpoch),
+        id: PartitionId,
+        epoch: LeaderEpoch,
         change: TierChange,
     ) -> Result<(), TierError> {
         let mut failures = 0;

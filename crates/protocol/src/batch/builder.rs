@@ -103,8 +103,7 @@ impl BatchBuilder {
             self.base_timestamp = timestamp;
         }
         let timestamp_delta = timestamp.get().wrapping_sub(self.base_timestamp.get());
-        let deltas = (timestamp_delta, offset_delta);
-        put_record(&mut self.records, deltas, key, value, headers);
+        put_record(&mut self.records, timestamp_delta, offset_delta, key, value, headers);
         self.count += 1;
         self.last_offset_delta = offset_delta;
         self.max_timestamp = self.max_timestamp.max(timestamp);
@@ -198,7 +197,8 @@ pub(super) fn batch_body(records: Writer, codec: Compression) -> Result<Bytes, C
 /// Writes one record, its time and offset counted from those of its batch.
 pub(super) fn put_record(
     records: &mut Writer,
-    (timestamp_delta, offset_delta): (i64, i32),
+    timestamp_delta: i64,
+    offset_delta: i32,
     key: Option<&[u8]>,
     value: Option<&[u8]>,
     headers: &[RecordHeader<'_>],

@@ -27,13 +27,11 @@ pub fn retained(
     let mut headers = Vec::new();
     for record in records {
         let offset_delta = record.offset.get() - header.base_offset.get();
-        let deltas = (
-            record.timestamp.get().wrapping_sub(base_timestamp.get()),
-            i32::try_from(offset_delta).expect("a record lies within its batch"),
-        );
+        let timestamp_delta = record.timestamp.get().wrapping_sub(base_timestamp.get());
+        let offset_delta = i32::try_from(offset_delta).expect("a record lies within its batch");
         headers.clear();
         headers.extend(record.headers());
-        put_record(&mut body, deltas, record.key, record.value, &headers);
+        put_record(&mut body, timestamp_delta, offset_delta, record.key, record.value, &headers);
     }
     let body = batch_body(body, header.compression()?)?;
     let largest = records.iter().map(|record| record.timestamp).max();
@@ -68,7 +66,7 @@ pub fn stand_in(header: &BatchHeader, from: Offset) -> Option<BytesMut> {
     let base_offset = Offset(from.get() - 1);
     let last_offset_delta = i32::try_from(header.last_offset().get() - base_offset.get()).ok()?;
     let mut body = Writer::new();
-    put_record(&mut body, (0, 0), None, None, &[]);
+    put_record(&mut body, 0, 0, None, None, &[]);
     let header = BatchHeader {
         base_offset,
         attributes: 0,

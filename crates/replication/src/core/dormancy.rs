@@ -89,7 +89,8 @@ impl Leadership {
     /// Compares the log of this dormant leader, `me`, with that of a follower (rule 20).
     pub fn compare(
         &self,
-        (id, me): (PartitionId, BrokerId),
+        id: PartitionId,
+        me: BrokerId,
         view: &View,
         own: DormantLog,
         row: &FollowerRow,
@@ -137,7 +138,8 @@ impl Leadership {
 impl Core {
     /// A replica that was dormant, and whose log is not open yet (rule 18).
     pub fn woken(
-        (id, me): (PartitionId, BrokerId),
+        id: PartitionId,
+        me: BrokerId,
         rules: Rules,
         view: Arc<View>,
         assignment: Assignment,

@@ -177,7 +177,7 @@ mod tests {
             in_isr_or_elr: false,
         };
         let assignment = Assignment::Follow(follow);
-        let mut core = Core::woken((id, me), rules, view, assignment, Memory::default());
+        let mut core = Core::woken(id, me, rules, view, assignment, Memory::default());
         let mut fx = Effects::default();
         core.opened(&DAMAGED, Offset(10), Duration::ZERO, &mut fx);
         assert_eq!(fx.job, None);

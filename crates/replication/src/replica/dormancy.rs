@@ -109,8 +109,8 @@ impl Replica {
             };
         let view = shared.view.read().clone();
         let mut inner = replica.lock();
-        let name = (assigned.id, shared.node);
-        inner.core = Core::woken(name, shared.rules, view, assigned.assignment, memory);
+        inner.core =
+            Core::woken(assigned.id, shared.node, shared.rules, view, assigned.assignment, memory);
         inner.core.set_tier(assigned.settings.tier, &mut Effects::default());
         inner.throttled = assigned.throttled;
         inner.adding = assigned.adding;

@@ -192,13 +192,14 @@ impl LockedReplica {
         known: Option<LeaderEpoch>,
         allow_follower: bool,
     ) -> Result<(), ReadFailure> {
-        check_reader((self.core.role(), self.core.epoch()), known, allow_follower)
+        check_reader(self.core.role(), self.core.epoch(), known, allow_follower)
     }
 }
 
 /// Checks that a replica with this role and leader epoch serves a reader that knows the epoch `known`.
 pub(crate) fn check_reader(
-    (role, current): (Role, LeaderEpoch),
+    role: Role,
+    current: LeaderEpoch,
     known: Option<LeaderEpoch>,
     allow_follower: bool,
 ) -> Result<(), ReadFailure> {

@@ -79,7 +79,8 @@ fn refusal(error: ErrorCode, api_keys: Vec<ApiVersion>) -> ApiVersionsResponse {
     ApiVersionsResponse { error_code: error.code(), api_keys, ..Default::default() }
 }
 
-fn advertised(key: ApiKey, (lowest_served, max_version): (i16, i16)) -> ApiVersion {
+fn advertised(key: ApiKey, versions: (i16, i16)) -> ApiVersion {
+    let (lowest_served, max_version) = versions;
     let min_version = key.advertised_versions().map_or(lowest_served, |versions| versions.0);
     ApiVersion { api_key: key.code(), min_version, max_version, ..Default::default() }
 }

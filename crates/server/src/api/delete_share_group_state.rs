@@ -29,7 +29,7 @@ pub async fn handle(
             ask_state_shard(context, &request.group_id, topic.topic_id, operations.collect());
         results.push(DeleteStateResult::new(
             topic.topic_id,
-            answers.await.into_iter().map(result).collect(),
+            answers.await.into_iter().map(|(index, answer)| result(index, answer)).collect(),
         ));
     }
     DeleteShareGroupStateResponse { results, ..Default::default() }
@@ -39,7 +39,7 @@ fn operation(_: &PartitionData) -> Operation {
     Operation::Delete(Offset(i64::MAX))
 }
 
-fn result((partition, answer): (i32, StateResult)) -> PartitionResult {
+fn result(partition: i32, answer: StateResult) -> PartitionResult {
     let error_code = answer.as_ref().err().unwrap_or(&ErrorCode::None).code();
     PartitionResult { partition, error_code, ..Default::default() }
 }

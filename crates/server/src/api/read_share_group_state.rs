@@ -29,7 +29,7 @@ pub async fn handle(
             ask_state_shard(context, &request.group_id, topic.topic_id, operations.collect());
         results.push(ReadStateResult::new(
             topic.topic_id,
-            answers.await.into_iter().map(result).collect(),
+            answers.await.into_iter().map(|(index, answer)| result(index, answer)).collect(),
         ));
     }
     ReadShareGroupStateResponse { results, ..Default::default() }
@@ -43,7 +43,7 @@ fn operation(data: &PartitionData) -> Operation {
     }
 }
 
-fn result((partition, answer): (i32, StateResult)) -> PartitionResult {
+fn result(partition: i32, answer: StateResult) -> PartitionResult {
     let error_code = answer.as_ref().err().unwrap_or(&ErrorCode::None).code();
     let Ok(Some(state)) = answer else {
         let error_code =

@@ -31,7 +31,7 @@ pub async fn handle(
             ask_state_shard(context, &request.group_id, topic.topic_id, operations.collect());
         results.push(ReadStateSummaryResult::new(
             topic.topic_id,
-            answers.await.into_iter().map(result).collect(),
+            answers.await.into_iter().map(|(index, answer)| result(index, answer)).collect(),
         ));
     }
     ReadShareGroupStateSummaryResponse { results, ..Default::default() }
@@ -41,7 +41,7 @@ fn operation(_: &PartitionData) -> Operation {
     Operation::Read
 }
 
-fn result((partition, answer): (i32, StateResult)) -> PartitionResult {
+fn result(partition: i32, answer: StateResult) -> PartitionResult {
     let error_code = answer.as_ref().err().unwrap_or(&ErrorCode::None).code();
     let Ok(Some(state)) = answer else {
         return PartitionResult { partition, error_code, start_offset: -1, ..Default::default() };

@@ -32,7 +32,7 @@ pub async fn handle(
             ask_state_shard(context, &request.group_id, topic.topic_id, operations.collect());
         results.push(WriteStateResult::new(
             topic.topic_id,
-            answers.await.into_iter().map(result).collect(),
+            answers.await.into_iter().map(|(index, answer)| result(index, answer)).collect(),
         ));
     }
     WriteShareGroupStateResponse { results, ..Default::default() }
@@ -50,7 +50,7 @@ fn operation(data: &PartitionData) -> Operation {
     }
 }
 
-fn result((partition, answer): (i32, StateResult)) -> PartitionResult {
+fn result(partition: i32, answer: StateResult) -> PartitionResult {
     let error_code = answer.as_ref().err().unwrap_or(&ErrorCode::None).code();
     PartitionResult { partition, error_code, ..Default::default() }
 }

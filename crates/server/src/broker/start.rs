@@ -190,10 +190,10 @@ async fn bind(
     for endpoint in &config.listeners {
         let name = &endpoint.name;
         let tasks = if config.is_controller_listener(name) { &host.control } else { &host.tasks };
-        bound.push(BoundListener::bind(host, tasks, name, (&endpoint.host, endpoint.port)).await?);
+        bound.push(BoundListener::bind(host, tasks, name, &endpoint.host, endpoint.port).await?);
     }
     let Some((address, port)) = &config.http_listener else { return Ok((bound, None)) };
-    let http = BoundListener::bind(host, &host.service, "millrace.http.listener", (address, *port));
+    let http = BoundListener::bind(host, &host.service, "millrace.http.listener", address, *port);
     match http.await {
         Err(why) if config.is_http_optional => {
             tracing::warn!(

@@ -45,8 +45,7 @@ impl Agent {
             };
             let (address, port) = split_address(text)
                 .ok_or_else(|| invalid(key.name, text, "it must be of the form host:port"))?;
-            let bound =
-                BoundListener::bind(host, &host.service, key.name, (&address, port)).await?;
+            let bound = BoundListener::bind(host, &host.service, key.name, &address, port).await?;
             let listener = HttpListener::new(bound.socket, LIMITS);
             listeners.push(match tls {
                 Some(tls) => listener.with_tls(PortTls::new(tls, &host.service)),

@@ -153,7 +153,8 @@ impl Cleaning {
     fn walk(
         &mut self,
         source: &CompleteSegment,
-        (at, limit): (u64, u64),
+        at: u64,
+        limit: u64,
         mut visit: impl FnMut(&mut Cleaning, &[u8], &Header) -> Result<bool, StorageError>,
     ) -> Result<Option<u64>, StorageError> {
         let log = self.log.clone();
@@ -225,7 +226,7 @@ impl Cleaning {
             start = source.seek(first_dirty).ok().flatten().map_or(0, |(position, _)| position);
         }
         let mut full = false;
-        let walked = self.walk(&source, (start, limit), |cleaning, bytes, header| {
+        let walked = self.walk(&source, start, limit, |cleaning, bytes, header| {
             full = !cleaning.map_batch(bytes, header)?;
             Ok(!full)
         })?;
@@ -387,7 +388,7 @@ impl Cleaning {
         let output = work.output.insert(output);
         let rules = &work.rules;
         let mut written = 0;
-        let walked = self.walk(source, (self.at, limit), |this, bytes, header| {
+        let walked = self.walk(source, self.at, limit, |this, bytes, header| {
             let kept = filter::filter(bytes, header, &this.map, &mut this.transactions, rules);
             let kept = kept.map_err(|why| this.damaged(header, &why))?;
             let expected = std::mem::replace(&mut work.read_end, header.next_offset());

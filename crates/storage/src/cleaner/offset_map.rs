@@ -53,7 +53,8 @@ impl OffsetMap {
     }
 
     /// The entry of a hash, or the free entry for it.
-    fn place(&self, (high, low): (u64, u64)) -> usize {
+    fn place(&self, hash: (u64, u64)) -> usize {
+        let (high, low) = hash;
         let slots = self.entries.len();
         let mut place = usize::try_from(high % slots as u64).unwrap_or(0);
         loop {

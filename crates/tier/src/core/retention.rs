@@ -25,7 +25,8 @@ pub fn expiry(from: Timestamp, retention_ms: i64) -> Option<Timestamp> {
 pub fn expired(
     segments: &[Retained],
     total_bytes: u64,
-    (retention_bytes, retention_ms): (i64, i64),
+    retention_bytes: i64,
+    retention_ms: i64,
     now: Timestamp,
 ) -> usize {
     let limit = u64::try_from(retention_bytes).ok();
@@ -66,7 +67,7 @@ mod tests {
             ((25, 50), 251, 3),
         ] {
             assert_eq!(
-                expired(&segments, 45, limits, Timestamp(now)),
+                expired(&segments, 45, limits.0, limits.1, Timestamp(now)),
                 expected,
                 "{limits:?} {now}"
             );

@@ -74,7 +74,7 @@ impl Draft {
         let object = (name, ObjectKind::Snapshot);
         let seal = self.new_seal();
         let mut content = Vec::new();
-        seal.write(&self.remote.0.host.random, (object, 0), &plain, &mut content);
+        seal.write(&self.remote.0.host.random, object, 0, &plain, &mut content);
         let bytes = self.put_description(object, content).await?;
         let checksum = crc32c::crc32c(&plain);
         self.manifest.snapshot = Some(SnapshotRef { name, bytes, checksum, seal });

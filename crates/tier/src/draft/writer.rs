@@ -104,7 +104,7 @@ impl<'a> SegmentWriter<'a> {
         let name = draft.next_name();
         let (plain, index_checksum) = index.encode();
         let mut content = Vec::new();
-        seal.write(&host.random, ((name, ObjectKind::Index), 0), &plain, &mut content);
+        seal.write(&host.random, (name, ObjectKind::Index), 0, &plain, &mut content);
         let index_bytes = draft.put_description((name, ObjectKind::Index), content).await?;
         let attached = match attachment {
             Some(attachment) => host.tasks.blocking(move || attachment.finish()).await,
@@ -147,7 +147,7 @@ impl<'a> SegmentWriter<'a> {
             ..block
         });
         let object = (self.parts[part], ObjectKind::Part);
-        self.seal.write(&host.random, (object, number), &self.batches, &mut self.part);
+        self.seal.write(&host.random, object, number, &self.batches, &mut self.part);
         if let Some(mut attachment) = self.attachment.take() {
             // It may decompress, which must not hold up the downloads.
             let batches = take(&mut self.batches);
@@ -182,7 +182,7 @@ async fn write_attached(
     let mut content = Vec::new();
     for (number, piece) in attached.chunks(ATTACHED_PIECE_BYTES).enumerate() {
         let checked = [piece, &piece_checksum(object, number, piece)].concat();
-        seal.write(&draft.remote.0.host.random, (object, number), &checked, &mut content);
+        seal.write(&draft.remote.0.host.random, object, number, &checked, &mut content);
     }
     if content.is_empty() { Ok(()) } else { draft.put(object, content).await }
 }

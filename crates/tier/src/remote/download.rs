@@ -106,7 +106,8 @@ impl Remote {
     /// The item, which then counts as read if `is_read`. If it is absent, the `download` begins.
     pub(super) fn look(
         &self,
-        (tier, item): (&TierRef, Item),
+        tier: &TierRef,
+        item: Item,
         is_read: bool,
         download: &dyn Fn(&Cache, Instant) -> Download,
     ) -> Result<Value, Miss> {
@@ -170,13 +171,17 @@ impl Remote {
             let values = remote.download(&tier, &download).await;
             let values = values.unwrap_or_else(|error| vec![Err(error); items.len()]);
             for ((item, _), value) in items.iter().zip(&values) {
-                let piece = (download.object(), Some(item.number));
-                remote.0.store.health.note_piece(&tier, piece, value.as_ref().err());
+                remote.0.store.health.note_piece(
+                    &tier,
+                    download.object(),
+                    Some(item.number),
+                    value.as_ref().err(),
+                );
             }
             let now = remote.0.host.clock.now();
             let mut cache = remote.0.cache.lock();
             for ((item, _), value) in items.into_iter().zip(values) {
-                cache.fill(&running, (item, value), remote.0.options.retry_pause, now);
+                cache.fill(&running, item, value, remote.0.options.retry_pause, now);
             }
         });
     }
@@ -258,7 +263,7 @@ impl Remote {
     pub(super) fn look_at_manifest(&self, tier: &TierRef) -> Result<Arc<Manifest>, Miss> {
         let Some(name) = tier.pointer.manifest else { return Ok(Arc::new(Manifest::none())) };
         let item = Item::of(tier, name, ObjectKind::Manifest, 0);
-        match self.look((tier, item), true, &|_, _| Download::Manifest(name))? {
+        match self.look(tier, item, true, &|_, _| Download::Manifest(name))? {
             Value::Manifest(manifest) => Ok(manifest),
             _ => unreachable!("an item's kind decides its value"),
         }
@@ -270,7 +275,7 @@ impl Remote {
         segment: &RemoteSegment,
     ) -> Result<Arc<SegmentIndex>, Miss> {
         let item = Item::of(tier, segment.index, ObjectKind::Index, 0);
-        match self.look((tier, item), true, &|_, _| Download::Index(segment.clone()))? {
+        match self.look(tier, item, true, &|_, _| Download::Index(segment.clone()))? {
             Value::Index(index) => Ok(index),
             _ => unreachable!("an item's kind decides its value"),
         }

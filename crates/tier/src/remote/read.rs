@@ -97,7 +97,8 @@ fn block_item(tier: &TierRef, segment: &RemoteSegment, number: usize) -> Item {
 
 /// The download of block `first` and the absent blocks behind it, until there are `wanted` bytes.
 fn blocks_from(
-    (cache, now): (&Cache, Instant),
+    cache: &Cache,
+    now: Instant,
     tier: &TierRef,
     (segment, index): Indexed<'_>,
     first: usize,
@@ -163,7 +164,7 @@ impl Remote {
         count(&self.0.store.counters.cache_hits, 1);
         let offsets = request.from..taken.next;
         let window = self.0.readers.lock().note(tier.id, offsets.clone(), taken.bytes);
-        self.read_ahead(tier, &manifest, (taken.next, request.local_start), window);
+        self.read_ahead(tier, &manifest, taken.next, request.local_start, window);
         let aborted = if request.read_committed { index.aborted_in(offsets) } else { Vec::new() };
         Ok(ColdRead::Batches(taken.parts, aborted))
     }
@@ -177,9 +178,8 @@ impl Remote {
         wanted: usize,
     ) -> Result<Bytes, Miss> {
         let item = block_item(tier, indexed.0, number);
-        let download =
-            |cache: &Cache, now| blocks_from((cache, now), tier, indexed, number, wanted);
-        match self.look((tier, item), false, &download)? {
+        let download = |cache: &Cache, now| blocks_from(cache, now, tier, indexed, number, wanted);
+        match self.look(tier, item, false, &download)? {
             Value::Bytes(block) => Ok(block),
             _ => unreachable!("an item's kind decides its value"),
         }
@@ -190,7 +190,8 @@ impl Remote {
         &self,
         tier: &TierRef,
         manifest: &Manifest,
-        (from, local_start): (Offset, Offset),
+        from: Offset,
+        local_start: Offset,
         window: usize,
     ) {
         let now = self.0.host.clock.now();
@@ -219,8 +220,7 @@ impl Remote {
                 }
                 left = left.saturating_sub(index.blocks[number].bytes as usize);
                 if cache.state(&block_item(tier, segment, number), now).is_none() {
-                    let blocks =
-                        blocks_from((&cache, now), tier, (segment, &index), number, window);
+                    let blocks = blocks_from(&cache, now, tier, (segment, &index), number, window);
                     if !begin(&mut cache, blocks) {
                         break 'segments;
                     }

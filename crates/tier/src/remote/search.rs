@@ -35,7 +35,7 @@ impl Remote {
             let index = self.index(tier, segment).await?;
             for (number, block) in index.blocks.iter().enumerate() {
                 if block.end > tier.pointer.start && block.max_timestamp >= timestamp {
-                    let found = self.find_in(tier, segment, number, (timestamp, Wanted::First));
+                    let found = self.find_in(tier, segment, number, timestamp, Wanted::First);
                     if let Some(found) = found.await? {
                         return Ok(Some(found));
                     }
@@ -68,7 +68,7 @@ impl Remote {
                 if block.base >= start {
                     largest = largest.max(block.max_timestamp);
                 } else if block.end > start {
-                    let found = self.find_in(tier, segment, number, (largest, Wanted::Latest));
+                    let found = self.find_in(tier, segment, number, largest, Wanted::Latest);
                     largest = found.await?.map_or(largest, |(_, timestamp, _)| timestamp);
                 }
             }
@@ -99,7 +99,8 @@ impl Remote {
         tier: &TierRef,
         segment: &RemoteSegment,
         number: usize,
-        (timestamp, wanted): (Timestamp, Wanted),
+        timestamp: Timestamp,
+        wanted: Wanted,
     ) -> Result<Option<TimestampLookup>, TierError> {
         let block = self.block(tier, segment, number).await?;
         let start = tier.pointer.start;

@@ -74,7 +74,7 @@ impl Remote {
             let first = (0..block).rev().take_while(belongs).last().unwrap_or(block);
             Download::Blocks(segment.clone(), index.clone(), first..block + 1)
         };
-        wait_for(|| self.look((tier, item(block)), true, &download).map(into_bytes)).await
+        wait_for(|| self.look(tier, item(block), true, &download).map(into_bytes)).await
     }
 
     /// Some bytes of a segment's attached object. They are fewer if it ends before `range` does.
@@ -97,7 +97,7 @@ impl Remote {
                 let absent = later.take_while(|number| cache.state(&item(*number), now).is_none());
                 Download::Pieces(segment.clone(), first..first + 1 + absent.count())
             };
-            let look = || self.look((tier, item(first)), true, &download).map(into_bytes);
+            let look = || self.look(tier, item(first), true, &download).map(into_bytes);
             let piece = wait_for(look).await?;
             let start = first as u64 * whole;
             let until = (end - start).min(whole);
@@ -120,7 +120,7 @@ impl Remote {
         let stored = self.0.store.read(&key, 0..MAX_DESCRIPTION_BYTES as u64).await;
         drop(turn);
         let content = stored.and_then(|stored| {
-            let content = snapshot.seal.open(&tier.prefix, (object, 0), &stored)?;
+            let content = snapshot.seal.open(&tier.prefix, object, 0, &stored)?;
             if crc32c::crc32c(&content) != snapshot.checksum {
                 return Err(TierError::damaged(&key, "its checksum does not match"));
             }

@@ -196,7 +196,8 @@ impl Ledger {
         &mut self,
         asked: Asked,
         place: Place,
-        (offset, number): (i64, usize),
+        offset: i64,
+        number: usize,
     ) -> Result<(), String> {
         self.place(place, offset, number)?;
         let sent = &self.sent[number];

@@ -133,7 +133,7 @@ async fn history(
             let number = headers.find_map(|(_, value)| records::number_in(value.as_ref()?));
             let number = number.expect("each record has a mark");
             let place = (topic, record.partition);
-            let checked = ledger.check_served(asked, place, (record.offset.get(), number));
+            let checked = ledger.check_served(asked, place, record.offset.get(), number);
             let checked =
                 checked.and_then(|()| check_visible(&ledger, record.offset.get(), number, true));
             let finding = checked.err().map(|what| format!("{what}; in a look-up in {place:?}"));
@@ -224,7 +224,7 @@ impl Source<'_> {
             let records =
                 if header.is_control() { Vec::new() } else { records::decode(batch.bytes)? };
             for (offset, number) in records {
-                ledger.check_served(asked, self.place, (offset, number))?;
+                ledger.check_served(asked, self.place, offset, number)?;
                 if offset >= from {
                     ledger.check_skipped(self.place, next..offset)?;
                     next = offset + 1;

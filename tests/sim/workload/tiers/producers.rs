@@ -75,7 +75,7 @@ pub async fn fill_tier(client: &TierClient, topic: &Topic) -> i64 {
 /// Writes the batch of [`FIRST_PRODUCER`]. Never gives up.
 pub async fn write_first_batch(client: &TierClient) {
     let serial = client.tiers.ledger().next_serial(None);
-    let batch = batch(client, &value(serial, 0), 1, (FIRST_PRODUCER, 0));
+    let batch = batch(client, &value(serial, 0), 1, FIRST_PRODUCER, 0);
     client.tiers.ledger().first_batch = Some((serial, batch));
     while send_first_batch(client).await.is_err() {
         client.cluster.refresh_after_error(super::KEPT).await;
@@ -167,7 +167,7 @@ impl<'a> Writer<'a> {
             self.identity.take().filter(|(id, ..)| *id == route.id).unwrap_or(fresh);
         let count = self.rng.random_range(1..4);
         let value = value(serial, self.rng.random_range(0..MAX_PADDING));
-        let batch = batch(self.client, &value, count, (producer, sequence));
+        let batch = batch(self.client, &value, count, producer, sequence);
         let base = send(self.client, &route, serial, &batch).await?;
         self.identity = Some((id, producer, sequence + count));
         Ok((id, base))
@@ -178,7 +178,7 @@ fn value(serial: u32, padding: usize) -> Vec<u8> {
     [KNOWN_VALUE, &serial.to_be_bytes(), &vec![0; padding]].concat()
 }
 
-fn batch(client: &TierClient, value: &[u8], count: i32, (id, sequence): (i64, i32)) -> Vec<u8> {
+fn batch(client: &TierClient, value: &[u8], count: i32, id: i64, sequence: i32) -> Vec<u8> {
     let mut batch = BatchBuilder::new(BatchOptions::default());
     batch.number(ProducerId(id), ProducerEpoch(0), Sequence(sequence));
     let now = client.client.host.clock.wall();

@@ -175,7 +175,7 @@ async fn fetch(
             Err(error) => {
                 let is_faulty = client.client.book.open().ledger.lock().faulty_disks.clone();
                 let is_faulty = is_faulty.contains(&manner.broker.get());
-                let judged = judge_error(&mut ledger, manner, position, &error, (held, is_faulty));
+                let judged = judge_error(&mut ledger, manner, position, &error, held, is_faulty);
                 outcome = Err(error);
                 judged
             }
@@ -195,7 +195,8 @@ fn judge_error(
     manner: Manner,
     position: &Position,
     error: &ClientError,
-    (held, is_faulty): (i64, bool),
+    held: i64,
+    is_faulty: bool,
 ) -> Result<(), String> {
     let is_lagging = ledger.lagging.contains(&manner.broker.get());
     let log = ledger.log(position.route.id, &position.route.topic);

@@ -53,8 +53,9 @@ async fn search(client: &TierClient, topic: &Topic, rng: &mut StdRng) -> Result<
         }];
         let topics = vec![OffsetForLeaderTopic { topic: name, partitions, ..Default::default() }];
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics, ..Default::default() };
-        let leader = ((topic.name, 0), partition.leader.map_or(0, BrokerId::get));
-        let answer = Wire::new(&client.client, "tiers").ask_once(leader, 4, &request).await;
+        let leader = partition.leader.map_or(0, BrokerId::get);
+        let answer =
+            Wire::new(&client.client, "tiers").ask_once((topic.name, 0), leader, 4, &request).await;
         let Some(answer): Option<OffsetForLeaderEpochResponse> = answer else { return Ok(()) };
         let found = &answer.topics[0].partitions[0];
         ClientError::check(found.error_code, None)?;

@@ -68,13 +68,17 @@ impl Producer {
 
     /// Gets an epoch as a new instance, and so fences all others.
     pub async fn init(&mut self) -> TxnResponse {
-        self.raise_epoch((-1, -1)).await
+        self.raise_epoch(-1, -1).await
     }
 
     /// Gives up the open transaction after an error, under a new epoch (KIP-360).
     pub async fn recover(&mut self) -> TxnResponse {
         let may_abort = self.is_new && self.note(|open| open.commit == Commit::NotAsked).1;
-        if may_abort { self.abort().await } else { self.raise_epoch(self.identity).await }
+        if may_abort {
+            self.abort().await
+        } else {
+            self.raise_epoch(self.identity.0, self.identity.1).await
+        }
     }
 
     /// Writes one record.
@@ -228,7 +232,7 @@ impl Producer {
         Ok(())
     }
 
-    async fn raise_epoch(&mut self, (producer_id, producer_epoch): (i64, i16)) -> TxnResponse {
+    async fn raise_epoch(&mut self, producer_id: i64, producer_epoch: i16) -> TxnResponse {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.id.to_owned()),
             transaction_timeout_ms: self.timeout.as_millis() as i32,

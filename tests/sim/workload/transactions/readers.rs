@@ -128,7 +128,7 @@ impl Consumer {
             topics,
             ..Default::default()
         };
-        let answer = self.wire.ask_once::<FetchResponse>((self.place, broker), 12, &request).await;
+        let answer = self.wire.ask_once::<FetchResponse>(self.place, broker, 12, &request).await;
         if let Some(mut answer) = answer {
             let data = answer.responses.remove(0).partitions.remove(0);
             let mut book = self.client.book.open();
@@ -192,7 +192,7 @@ async fn fetch_offset(client: &Client, id: &'static str) -> Option<()> {
         require_stable: true,
         ..Default::default()
     };
-    let answer = Wire::new(client, "observer").ask_once((place, leader.broker), 7, &request).await;
+    let answer = Wire::new(client, "observer").ask_once(place, leader.broker, 7, &request).await;
     sleep(BACKOFF).await;
     let answer = answer.filter(|answer: &OffsetFetchResponse| answer.error_code == 0)?;
     let fetched = &answer.topics[0].partitions[0];

@@ -49,6 +49,9 @@ pub struct Wire {
     late: Vec<(BoxStream, Bytes)>,
 }
 
+/// To which partition's leader a request goes, in which version, and how.
+pub type Route = (Place, i16, Delivery);
+
 impl Wire {
     /// `name` is the client id.
     pub fn new(client: &Client, name: &'static str) -> Wire {
@@ -59,7 +62,7 @@ impl Wire {
     /// request on a connection that has been used can be held up.
     pub async fn ask<R: for<'a> Decode<'a>>(
         &mut self,
-        (place, version, delivery): (Place, i16, Delivery),
+        (place, version, delivery): Route,
         request: &impl Message,
         code: fn(&R) -> i16,
     ) -> TxnResponse<R> {
@@ -74,7 +77,7 @@ impl Wire {
         let deadline = Instant::now() + PATIENCE;
         while Instant::now() < deadline {
             let leader = self.client.book.open().transactions.leaders[&place].broker;
-            if let Some(response) = self.ask_once((place, leader), version, request).await {
+            if let Some(response) = self.ask_once(place, leader, version, request).await {
                 match ErrorCode::from_code(code(&response)).expect("brokers send known codes") {
                     ErrorCode::None => return Ok(response),
                     error if is_retriable(error) => self.close(place),
@@ -89,7 +92,8 @@ impl Wire {
     /// Asks on the partition's connection; a new one goes to `broker`. `None` if it fails.
     pub async fn ask_once<R: for<'a> Decode<'a>>(
         &mut self,
-        (place, broker): (Place, i32),
+        place: Place,
+        broker: i32,
         version: i16,
         request: &impl Message,
     ) -> Option<R> {

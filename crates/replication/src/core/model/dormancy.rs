@@ -48,9 +48,9 @@ impl World {
     fn wake(&mut self, id: usize) {
         let Some((view, assignment)) = self.placement(id) else { return };
         let node = &mut self.nodes[id];
-        let replica = (partition(), BrokerId(id as i32));
+        let me = BrokerId(id as i32);
         let memory = std::mem::take(&mut node.memory);
-        node.core = Some(Core::woken(replica, rules(), Arc::new(view), assignment, memory));
+        node.core = Some(Core::woken(partition(), me, rules(), Arc::new(view), assignment, memory));
         node.is_dormant = false;
         self.note(|_| format!("node {id} wakes"));
         let tier = self.tier_seen_by(id);
@@ -99,7 +99,7 @@ impl World {
         let Some((view, Assignment::Lead(lead))) = self.placement(id) else { return };
         let me = BrokerId(id as i32);
         let node = &mut self.nodes[id];
-        match lead.compare((partition(), me), &view, row_of(&node.disk), row) {
+        match lead.compare(partition(), me, &view, row_of(&node.disk), row) {
             Comparison::Wait => {}
             Comparison::Wake => self.wake(id),
             Comparison::Add(request) => {

@@ -95,7 +95,7 @@ impl DormantReplica {
         current_leader_epoch: Option<LeaderEpoch>,
         allow_follower: bool,
     ) -> Result<OffsetsView, ReadFailure> {
-        check_reader((self.role, self.epoch), current_leader_epoch, allow_follower)?;
+        check_reader(self.role, self.epoch, current_leader_epoch, allow_follower)?;
         let DormantLog { log_start: local_start, log_end, .. } = self.row.log;
         let log_start = self.log_start();
         let first_epoch =

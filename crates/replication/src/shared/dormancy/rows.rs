@@ -203,8 +203,7 @@ fn compare(shared: &ReplicationContext, id: PartitionId, row: &FollowerRow) -> O
         let log_start = placed.tier.map_or(local_start, |tier| tier.log_start(local_start));
         DormantLog { log_start, ..own.log }
     });
-    let replica = (id, shared.node);
-    match own.map_or(Comparison::Wake, |own| lead.compare(replica, &view, own, row)) {
+    match own.map_or(Comparison::Wake, |own| lead.compare(id, shared.node, &view, own, row)) {
         Comparison::Wait => None,
         Comparison::Wake => {
             shared.dormancy.wake_later([id]);

@@ -40,7 +40,7 @@ pub fn refuse<T>(why: impl Into<String>) -> Result<T, Refusal> {
 }
 
 /// The resource whose rights protect the settings of a resource with this type and name.
-fn protected_by((kind, name): (i8, &str)) -> (AclKind, &str) {
+fn protected_by(kind: i8, name: &str) -> (AclKind, &str) {
     match ResourceKind::from_code(kind) {
         Some(ResourceKind::Topic) => (AclKind::Topic, name),
         Some(ResourceKind::Group) => (AclKind::Group, name),
@@ -54,7 +54,7 @@ pub async fn authorize(
     operation: Operation,
     keys: Vec<(i8, &str)>,
 ) -> Vec<Result<(), Refusal>> {
-    let resources: Vec<_> = keys.into_iter().map(protected_by).collect();
+    let resources: Vec<_> = keys.into_iter().map(|(kind, name)| protected_by(kind, name)).collect();
     let mut results = vec![Ok(()); resources.len()];
     for kind in [AclKind::Cluster, AclKind::Topic, AclKind::Group] {
         let names =
@@ -92,7 +92,7 @@ pub fn audit<'a>(
         None => format!("{operation} {name}"),
     });
     let changes = changes.collect::<Vec<_>>().join(", ");
-    let (kind, name) = protected_by(key);
+    let (kind, name) = protected_by(key.0, key.1);
     let change = format_args!("{verb} the settings of {what}{}: {changes}", key.1);
     context.audit_change(Operation::AlterConfigs, kind, name, change);
 }

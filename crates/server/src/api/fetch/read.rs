@@ -232,7 +232,7 @@ fn answer(
         }
         data.records = Some(match replica {
             Some(replica) if bytes >= MIN_SEGMENT_BYTES => {
-                records.push(origin.records(replica.log(), (parts, omitted), reservation));
+                records.push(origin.records(replica.log(), parts, omitted, reservation));
                 Records::of_parts(vec![Segment::Hole(bytes)])
             }
             _ => Records::from(parts),

@@ -42,7 +42,10 @@ pub fn respond(
     }
     FetchResponse {
         session_id,
-        responses: topics.into_iter().map(topic_response).collect(),
+        responses: topics
+            .into_iter()
+            .map(|(topic, partitions)| topic_response(topic, partitions))
+            .collect(),
         node_endpoints: endpoints(&image, &leaders, context.listener()),
         ..Default::default()
     }
@@ -87,7 +90,7 @@ pub fn partition_data(
     data
 }
 
-fn topic_response((topic, partitions): (TopicRef, Vec<PartitionData>)) -> FetchableTopicResponse {
+fn topic_response(topic: TopicRef, partitions: Vec<PartitionData>) -> FetchableTopicResponse {
     let mut response = FetchableTopicResponse { partitions, ..Default::default() };
     match topic {
         TopicRef::Name(name) => response.topic = name.as_ref().to_owned(),

@@ -204,8 +204,14 @@ impl<'a> Acquisition<'a> {
         let Acquisition { session, settings, demand, .. } = *self;
         let mut admit =
             |selection: &Selection| self.admit(selection, batches.bytes_of(&selection.batches));
-        let offers = (&batches.offsets, &batches.spans[..]);
-        match window.acquire(session, offers, demand, settings, &mut admit)? {
+        match window.acquire(
+            session,
+            &batches.offsets,
+            &batches.spans,
+            demand,
+            settings,
+            &mut admit,
+        )? {
             Some(selection) if selection.records > 0 => {
                 self.add(id, &next, &selection, &batches, read)
             }
@@ -280,7 +286,7 @@ impl<'a> Acquisition<'a> {
             return;
         }
         data.records = Some(Records::of_parts(vec![Segment::Hole(bytes)]));
-        let records = read.origin.records(next.replica.log(), (parts, omitted), read.reservation);
+        let records = read.origin.records(next.replica.log(), parts, omitted, read.reservation);
         self.answer.partitions.entry(id).and_modify(|(_, hole)| *hole = Some(records));
     }
 }

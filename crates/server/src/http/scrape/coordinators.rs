@@ -100,7 +100,9 @@ impl Coordinators {
 
     fn write_groups(&self, node: &Node, page: &mut Page) {
         let mut totals = node.metrics.groups.lock();
-        self.groups.iter().for_each(|(shard, metrics)| totals.add(*shard, &metrics.counters));
+        self.groups.iter().for_each(|((partition, epoch), metrics)| {
+            totals.add(*partition, *epoch, &metrics.counters)
+        });
         totals.write(page);
         let states = || self.groups.iter().map(|(_, metrics)| &metrics.states);
         for (kind, state, count) in GROUP_STATES.iter().copied() {

@@ -29,7 +29,7 @@ pub(crate) struct GroupTotals {
 
 impl GroupTotals {
     /// Adds what a shard has counted since it was seen last. Scrapes may overtake each other.
-    pub fn add(&mut self, (partition, epoch): (i32, LeaderEpoch), counters: &GroupCounters) {
+    pub fn add(&mut self, partition: i32, epoch: LeaderEpoch, counters: &GroupCounters) {
         let fresh = (epoch, [0; COUNTERS.len()]);
         let known = self.counted.entry(partition).or_insert(fresh);
         *known = fresh.max(*known);
@@ -61,7 +61,7 @@ mod tests {
         let seen = [(1, 5, 5), (1, 7, 7), (1, 6, 7), (1, 7, 7), (2, 1, 8), (1, 7, 8), (2, 1, 8)];
         for (epoch, offset_commits, total) in seen {
             let counters = GroupCounters { offset_commits, ..GroupCounters::default() };
-            groups.add((3, LeaderEpoch(epoch)), &counters);
+            groups.add(3, LeaderEpoch(epoch), &counters);
             assert_eq!(groups.totals[0], total, "{epoch} {offset_commits}");
         }
     }

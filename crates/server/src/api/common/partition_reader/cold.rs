@@ -35,7 +35,8 @@ impl Origin {
     pub fn records(
         self,
         log: &Arc<Log>,
-        (parts, omitted): (Vec<Bytes>, Vec<Range<usize>>),
+        parts: Vec<Bytes>,
+        omitted: Vec<Range<usize>>,
         reservation: MemoryReservation,
     ) -> ResponseRecords {
         match self {
