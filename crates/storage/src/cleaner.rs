@@ -3,20 +3,23 @@
 //! Each cleaner task takes the log with the largest share of dirty bytes, and compacts it in small
 //! steps with the pauses that the throttle demands. Only complete segments with committed records
 //! are compacted.
+//!
+//! An erasure is the cleaner's other job. It has the same claim on its log and the same pace. It runs in the
+//! task of its caller, since it must also run where `log.cleaner.enable` is false.
 
-mod backoff;
+mod claims;
 mod cleanable_range;
 mod cleaned_segment;
 mod cleaning;
 mod erasing;
 mod filter;
 mod offset_map;
+mod pace;
 mod segment_pass;
 mod throttle;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -32,11 +35,12 @@ use crate::log::Log;
 use crate::settings::CleanerOptions;
 use crate::store::StoreInner;
 use crate::writer::Job;
-use backoff::CleanerBackoff;
+use claims::{Claim, Claims};
 use cleanable_range::Range;
 use cleaning::{Cleaning, Step};
 pub(crate) use erasing::Erasing;
 use offset_map::OffsetMap;
+use pace::Pace;
 use throttle::Throttle;
 
 /// State that all cleaner tasks share.
@@ -45,8 +49,7 @@ pub(crate) struct LogCleaner {
     options: Mutex<Arc<CleanerOptions>>,
     changed: Notify,
     throttle: Throttle,
-    /// Numbers of the logs that are being compacted.
-    pub(crate) in_progress: Mutex<BTreeSet<u64>>,
+    pub(crate) claims: Arc<Claims>,
     /// Numbers of the logs that could not be compacted, until the store is opened again.
     uncleanable: Mutex<BTreeSet<u64>>,
     /// Logs that wait for a higher `max.decompressed.message.bytes`, with the size that they need.
@@ -176,15 +179,16 @@ async fn run(store: Weak<StoreInner>, place: usize) {
 /// Compacts the log that needs it most. Returns false if no log does.
 async fn clean_dirtiest(inner: &Arc<StoreInner>, options: &Arc<CleanerOptions>) -> bool {
     let now = inner.context.trusted_now();
-    let Some((log, range)) = inner.blocking(move |store| store.claim_dirtiest(now)).await else {
+    let Some((mut claim, range)) = inner.blocking(move |store| store.claim_dirtiest(now)).await
+    else {
         return false;
     };
+    let log = claim.log.clone();
     inner.cleaners.forget(&log);
     let began = inner.context.host.clock.now();
-    let cleaned = clean(inner, options, &log, range, now).await;
+    let cleaned = clean(inner, options, &mut claim, range, now).await;
     inner.cleaners.metrics.lock().last_duration = inner.context.host.clock.now() - began;
-    inner.cleaners.in_progress.lock().remove(&log.number);
-    log.list(&[Duty::Compaction]);
+    drop(claim);
     match cleaned {
         Ok(end) if end > range.first_dirty => return true,
         Ok(_) => inner.give_up(&log, "the keys of one batch exceed log.cleaner.dedupe.buffer.size"),
@@ -215,11 +219,12 @@ async fn clean_dirtiest(inner: &Arc<StoreInner>, options: &Arc<CleanerOptions>) 
 async fn clean(
     inner: &Arc<StoreInner>,
     options: &Arc<CleanerOptions>,
-    log: &Arc<Log>,
+    claim: &mut Claim,
     range: Range,
     now: Timestamp,
 ) -> Result<Offset, StorageError> {
     let context = &inner.context;
+    let log = claim.log.clone();
     let threads = options.threads.max(1) as u64;
     let memory = options.dedupe_buffer_bytes / threads;
     let keys = range.upper.get().saturating_sub(range.first_dirty.get());
@@ -227,22 +232,21 @@ async fn clean(
     let map = OffsetMap::new(memory, options.load_factor, keys.unsigned_abs(), secret);
     let step_bytes = (options.io_buffer_bytes as u64 / threads).max(1);
     let mut cleaning = Cleaning::begin(log.clone(), range, map, now);
-    let mut backoff = CleanerBackoff::default();
+    let mut pace = Pace::default();
     let end = loop {
-        let began = context.host.clock.now();
-        let bytes = backoff.step_bytes(step_bytes, began);
-        let step;
-        let work = move || (cleaning.step(bytes).inspect_err(|_| cleaning.abandon()), cleaning);
-        (step, cleaning) = context.host.tasks.blocking(work).await;
-        // Time in which the task yielded needs no further pause.
-        let ended = context.host.clock.now();
-        let took = (ended - began).saturating_sub(std::mem::take(&mut cleaning.yielded_time));
-        if let Some(pause) = backoff.pause(took, context.writes.load(Ordering::Relaxed), ended) {
-            tokio::time::sleep(pause).await;
+        if claim.is_wanted() {
+            context.host.tasks.blocking(move || cleaning.abandon()).await;
+            return Err(StorageError::Busy);
         }
+        let work = |cleaning: &mut Cleaning, bytes| {
+            cleaning.step(bytes).inspect_err(|_| cleaning.abandon())
+        };
+        let step;
+        (step, cleaning) = pace.step(context, cleaning, step_bytes, work).await;
         match step? {
             Step::Moved(bytes) => {
-                inner.cleaners.throttle.pause(bytes, options, context.host.clock.now()).await;
+                let pause = inner.cleaners.throttle.pause(bytes, options, context.host.clock.now());
+                claim.unless_wanted(pause).await;
             }
             Step::Replace(new) => {
                 cleaning.generation = log.ask(|reply| Job::Replace(new, reply)).await?
@@ -257,15 +261,14 @@ async fn clean(
         info, log.id(), "compacted a log", topic = %log.topic(), from = %range.first_dirty,
         to = %end, keys = stats.keys, read_bytes = stats.read_bytes, left_bytes = stats.left_bytes
     );
-    let log = log.clone();
     let generation = cleaning.generation;
     context.host.tasks.blocking(move || checkpoints::note_cleaned(&log, end, generation)).await?;
     Ok(end)
 }
 
 impl StoreInner {
-    /// The log that needs compaction most. It is marked as in progress.
-    fn claim_dirtiest(&self, now: Timestamp) -> Option<(Arc<Log>, Range)> {
+    /// The log that needs compaction most. It is claimed.
+    fn claim_dirtiest(&self, now: Timestamp) -> Option<(Claim, Range)> {
         let mut dirtiest: Option<(Arc<Log>, Range)> = None;
         let _searching = self.cleaners.searching.lock();
         let directories = self.working_directories();
@@ -274,7 +277,7 @@ impl StoreInner {
         due.sort_by_key(|log| log.id());
         for log in due {
             self.cleaners.dirty_ratios.lock().remove(&log.number);
-            if self.cleaners.skips(&log) || self.cleaners.in_progress.lock().contains(&log.number) {
+            if self.cleaners.skips(&log) || self.cleaners.claims.lock().has(&log) {
                 continue;
             }
             let range = cleanable_range::of(&log, now);
@@ -307,7 +310,7 @@ impl StoreInner {
         metrics.searched_at = Some(self.context.host.clock.now());
         metrics.max_dirty_ratio = max_dirty_ratio;
         let (log, range) = dirtiest?;
-        self.cleaners.in_progress.lock().insert(log.number).then_some((log, range))
+        Some((self.cleaners.claims.try_claim(&log)?, range))
     }
 
     fn give_up(&self, log: &Log, why: &str) {

@@ -16,6 +16,7 @@ use super::cleanable_range::Range;
 use super::cleaned_segment::CleanedSegment;
 use super::filter::{self, FilterResult, Rules};
 use super::offset_map::OffsetMap;
+use super::pace::Stepwise;
 use super::transactions::{CleanedTransactions, TransactionOutcomes};
 use crate::batch::{self, BatchPlace, Header};
 use crate::error::{IfExists, StorageError};
@@ -93,8 +94,14 @@ pub(crate) struct Cleaning {
     /// The position in the segment that is being read.
     at: u64,
     /// Time in which other tasks ran.
-    pub(crate) yielded_time: Duration,
+    yielded_time: Duration,
     pub(crate) stats: Stats,
+}
+
+impl Stepwise for Cleaning {
+    fn take_yielded_time(&mut self) -> Duration {
+        std::mem::take(&mut self.yielded_time)
+    }
 }
 
 impl Cleaning {

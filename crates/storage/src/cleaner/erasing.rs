@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use millrace_host::Backoff;
 use millrace_model::{Offset, Planted};
+use tokio::time::timeout;
 
-use super::backoff::CleanerBackoff;
+use super::claims::Claim;
+use super::pace::Pace;
 use super::segment_pass::SegmentPass;
-use crate::agenda::Duty;
 use crate::erasures::Task;
 use crate::error::StorageError;
 use crate::log::{Log, LogMode};
@@ -21,18 +23,19 @@ use crate::writer::Job;
 /// Most bytes that one step reads.
 const STEP_BYTES: u64 = 512 << 10;
 
-/// The pause while the writer or the cleaner is at work on the log.
-const PAUSE: Duration = Duration::from_millis(10);
+/// The pauses while the log is being truncated, replaced or moved.
+const WHILE_BUSY: Backoff = Backoff::doubling(Duration::from_millis(1), Duration::from_millis(10));
 
-/// After so many pauses in a row the attempt ends, so that other logs get their turn.
-const MAX_PAUSES: u32 = 500;
+/// After waiting so long in a row the attempt ends, so that other logs get their turn.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// One attempt to erase. No compaction of the log runs meanwhile.
 pub(crate) struct Erasing<'a> {
     store: &'a Arc<StoreInner>,
     log: &'a Arc<Log>,
+    _claim: Claim,
     tasks: Arc<[Task]>,
-    backoff: CleanerBackoff,
+    pace: Pace,
     /// The segments before this offset are done.
     from: Offset,
     /// Why a segment was left out.
@@ -46,36 +49,23 @@ impl<'a> Erasing<'a> {
         log: &'a Arc<Log>,
         tasks: Arc<[Task]>,
     ) -> Result<Erasing<'a>, StorageError> {
-        for _ in 0..MAX_PAUSES {
-            if store.cleaners.in_progress.lock().insert(log.number) {
-                let backoff = CleanerBackoff::default();
-                return Ok(Erasing {
-                    store,
-                    log,
-                    tasks,
-                    backoff,
-                    from: Offset::ZERO,
-                    damage: None,
-                });
-            }
-            log.state().generation += 1;
-            tokio::time::sleep(PAUSE).await;
-        }
-        Err(StorageError::Busy)
+        let claim = timeout(PATIENCE, store.cleaners.claims.take_over(log)).await;
+        let _claim = claim.map_err(|_| StorageError::Busy)?;
+        let pace = Pace::default();
+        Ok(Erasing { store, log, _claim, tasks, pace, from: Offset::ZERO, damage: None })
     }
 
     /// Returns when no file in the log's folder holds an erased record, also after a power cut.
     pub(crate) async fn run(mut self) -> Result<(), StorageError> {
         // Later batches come from a producer after the order, or have passed the filter.
         let end = self.log.bounds().log_end;
-        let mut pauses = 0;
+        let mut backoff = WHILE_BUSY;
         loop {
             match self.erase_next(end).await {
-                Ok(true) => pauses = 0,
+                Ok(true) => backoff.reset(),
                 Ok(false) => break,
-                Err(StorageError::Busy | StorageError::Replaced) if pauses < MAX_PAUSES => {
-                    pauses += 1;
-                    tokio::time::sleep(PAUSE).await;
+                Err(StorageError::Busy | StorageError::Replaced) if backoff.waited() < PATIENCE => {
+                    backoff.pause().await;
                 }
                 Err(error) => return Err(error),
             }
@@ -138,29 +128,19 @@ impl<'a> Erasing<'a> {
     /// Rolls the log if this segment is active, and waits until the writer has completed it. Returns
     /// it with the generation of the log.
     async fn close(&self, view: &SegmentView) -> Result<(CompleteSegment, u64), StorageError> {
-        for _ in 0..MAX_PAUSES {
-            if let Some(closed) = self.log.close_segment(&view.files)? {
-                return Ok(closed);
-            }
-            tokio::time::sleep(PAUSE).await;
+        if let Some(closed) = self.log.close_segment(&view.files)? {
+            return Ok(closed);
         }
-        Err(if self.log.lacks_space() { StorageError::NoSpace } else { StorageError::Busy })
+        self.log.make_durable().await?;
+        self.log.close_segment(&view.files)?.ok_or(StorageError::Busy)
     }
 
     /// Runs a pass to its end, with the pauses that compaction makes for producers.
     async fn complete(&mut self, mut pass: SegmentPass) -> Result<SegmentPass, StorageError> {
         let context = &self.store.context;
         loop {
-            let began = context.host.clock.now();
-            let bytes = self.backoff.step_bytes(STEP_BYTES, began);
             let has_more;
-            (has_more, pass) = context.host.tasks.blocking(move || (pass.step(bytes), pass)).await;
-            let ended = context.host.clock.now();
-            let took = (ended - began).saturating_sub(std::mem::take(&mut pass.yielded_time));
-            let writes = context.writes.load(Ordering::Relaxed);
-            if let Some(pause) = self.backoff.pause(took, writes, ended) {
-                tokio::time::sleep(pause).await;
-            }
+            (has_more, pass) = self.pace.step(context, pass, STEP_BYTES, SegmentPass::step).await;
             if !has_more? {
                 return Ok(pass);
             }
@@ -180,12 +160,5 @@ impl<'a> Erasing<'a> {
             folder.sync()
         });
         removing.await.map_err(|error| self.log.handle_read_error(error))
-    }
-}
-
-impl Drop for Erasing<'_> {
-    fn drop(&mut self) {
-        self.store.cleaners.in_progress.lock().remove(&self.log.number);
-        self.log.list(&[Duty::Compaction]);
     }
 }

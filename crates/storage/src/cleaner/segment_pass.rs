@@ -9,6 +9,7 @@ use millrace_model::Offset;
 
 use super::cleaned_segment::CleanedSegment;
 use super::cleaning::YIELD_INTERVAL_BYTES;
+use super::pace::Stepwise;
 use crate::batch::BatchPlace;
 use crate::erasures::Task;
 use crate::error::StorageError;
@@ -35,7 +36,13 @@ pub(super) struct SegmentPass {
     copies: bool,
     output: Option<CleanedSegment>,
     /// Time in which other tasks ran.
-    pub(super) yielded_time: Duration,
+    yielded_time: Duration,
+}
+
+impl Stepwise for SegmentPass {
+    fn take_yielded_time(&mut self) -> Duration {
+        std::mem::take(&mut self.yielded_time)
+    }
 }
 
 impl SegmentPass {

@@ -88,7 +88,7 @@ impl Store {
         let inner = &self.0;
         let id = log.id();
         let moves = inner.moves.known.lock();
-        let cleanings = inner.cleaners.in_progress.lock();
+        let cleanings = inner.cleaners.claims.lock();
         let mut logs = inner.logs.write();
         if inner.closed.load(Ordering::SeqCst) {
             return Err(StorageError::closed().into());
@@ -102,7 +102,7 @@ impl Store {
             && epoch_files::is_current(log, &state)
             && logs.get(&id).is_some_and(|known| Arc::ptr_eq(known, log))
             && !moves.contains_key(&id)
-            && !cleanings.contains(&log.number);
+            && !cleanings.has(log);
         if !is_idle {
             return Err(SleepRefusal::NotIdle);
         }
