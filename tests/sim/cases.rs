@@ -28,6 +28,7 @@ const CASES: &[Case] = &[
     ("brokers_are_far_apart", || alone(STEADY, "--distant")),
     ("one_broker_is_paused", || alone(STEADY, "--one-paused")),
     ("all_brokers_are_paused", || alone(STEADY, "--all-paused")),
+    ("takeovers_are_quick", || alone(STEADY, "--takeovers")),
     ("metadata_is_slow", || alone(DRILLED, "--slow-metadata")),
     ("reconciler_stands_still", || alone(DRILLED, "--slow-reconciler")),
     ("large_cluster", large_cluster),

@@ -60,7 +60,7 @@ sim [NAME]                      the cases of which the names contain NAME
 sim --seed N [--aloud]          one seed; --faults K leaves out all faults after the first K,
                                 --deaf-controller all but that the controller receives nothing,
                                 --slow-disk all but that a disk is slow; likewise
-                                --all-disks-slow, --distant, --one-paused and --all-paused
+                                --all-disks-slow, --distant, --one-paused, --all-paused and --takeovers
 sim --seed N --large B P        B brokers with P partitions lose a rack and restart in turn;
                                 other drills are --slow-metadata and --slow-reconciler
 sim --seed N --shrink           looks for the fewest faults with which it fails
@@ -165,6 +165,7 @@ fn only_fault(option: &str) -> Option<Alone> {
         "--distant" => Some(Alone::Distant),
         "--one-paused" => Some(Alone::OnePaused),
         "--all-paused" => Some(Alone::AllPaused),
+        "--takeovers" => Some(Alone::Takeovers),
         _ => None,
     }
 }

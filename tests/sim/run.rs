@@ -7,6 +7,7 @@
 mod alone;
 mod erasure;
 mod files;
+mod takeovers;
 mod tiers;
 mod transactions;
 

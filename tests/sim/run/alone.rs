@@ -44,12 +44,15 @@ pub enum Alone {
     OnePaused,
     /// All brokers are paused together.
     AllPaused,
+    /// Controllers and brokers are killed, paused and started again, with the shortest times.
+    Takeovers,
 }
 
 impl Alone {
     /// Chooses the times and the distance, before the brokers start.
     pub(super) fn prepare(self, cluster: &mut Cluster) {
-        cluster.has_default_times = !matches!(self, Alone::DeafController | Alone::SlowDisk);
+        cluster.has_default_times =
+            !matches!(self, Alone::DeafController | Alone::SlowDisk | Alone::Takeovers);
         if self == Alone::Distant {
             cluster.set_round_trip(ROUND_TRIP);
         }
@@ -108,6 +111,7 @@ impl Run {
             Alone::Distant => self.work_apart(),
             Alone::OnePaused => self.pause_each(),
             Alone::AllPaused => self.pause_all(),
+            Alone::Takeovers => self.time_takeovers(),
         }
     }
 
@@ -217,7 +221,7 @@ impl Run {
         self.progress(HEALING)
     }
 
-    fn controller(&self) -> Result<BrokerId, String> {
+    pub(super) fn controller(&self) -> Result<BrokerId, String> {
         let leader = self.cluster.nodes().first().and_then(|(_, node)| node.quorum.leader());
         leader.ok_or_else(|| "a sound cluster has no controller".to_owned())
     }

@@ -145,6 +145,15 @@ impl Cluster {
         cluster
     }
 
+    /// Like [`Cluster::started`], but no session ends by its timeout within [`PATIENCE`]. So a state that
+    /// the cluster reaches has not waited for one. The simulation asserts the times.
+    pub fn with_endless_sessions(voters: usize, all: usize) -> Cluster {
+        let mut cluster = Cluster::new(voters, all);
+        cluster.adjust = Box::new(|options| options.session_timeout = 10 * PATIENCE);
+        cluster.start_all();
+        cluster
+    }
+
     pub fn start_all(&mut self) {
         for id in 1..=self.nodes.len() as i32 {
             self.start(id).unwrap();
@@ -523,40 +532,6 @@ pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
         }
         assert!(Instant::now() < end, "waited too long for {what}");
         std::thread::sleep(Duration::from_millis(2));
-    }
-}
-
-/// Measures a takeover, and how much the machine kept this very process from running meanwhile.
-pub struct Stopwatch {
-    begun: Instant,
-    lost: Arc<std::sync::Mutex<Duration>>,
-}
-
-impl Stopwatch {
-    pub fn start() -> Stopwatch {
-        const STEP: Duration = Duration::from_millis(2);
-        let lost = Arc::new(std::sync::Mutex::new(Duration::ZERO));
-        let counted = Arc::downgrade(&lost);
-        std::thread::spawn(move || {
-            let mut last = Instant::now();
-            while let Some(lost) = counted.upgrade() {
-                std::thread::sleep(STEP);
-                *lost.lock().unwrap() += last.elapsed().saturating_sub(2 * STEP);
-                last = Instant::now();
-            }
-        });
-        Stopwatch { begun: Instant::now(), lost }
-    }
-
-    pub fn elapsed(&self) -> Duration {
-        self.begun.elapsed()
-    }
-
-    /// Prints what took how long; fails if that was too long for the time this process could run.
-    pub fn check(&self, what: &str, took: Duration, limit: Duration) {
-        let lost = *self.lost.lock().unwrap();
-        println!("{what}: {took:?} (the machine was busy for {lost:?})");
-        assert!(took < limit + 20 * lost, "{what} took {took:?}");
     }
 }
 
