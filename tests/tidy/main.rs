@@ -293,13 +293,16 @@ mod the_rules_themselves {
     #[test]
     fn a_cited_rule_without_a_definition_is_found() {
         let found = |text: &str| {
-            let protocol = "# Rules\n\n2. Leaders append.\n10. Followers obey.\n";
-            let tree = Tree::of_texts(&[("crates/a/src/a.rs", text), (rules::PROTOCOL, protocol)]);
+            let lists = [
+                (rules::LISTS[0].1, "2. Leaders append.\n10. Followers obey.\n"),
+                (rules::LISTS[3].1, "3. Upload.\n"),
+            ];
+            let tree = Tree::of_texts(&[("crates/a/src/a.rs", text), lists[0], lists[1]]);
             rules::undefined(&tree).len()
         };
-        assert_eq!(found("//! As rule 2 says, 7 times (rules 2 and 10).\n"), 0);
-        assert_eq!(found("//! Rule 3.\n"), 1);
-        assert_eq!(found("//! (rules 2, 4 to 10)\n"), 1);
+        assert_eq!(found("//! As REPL-2 says, 7 times (REPL-10, TIER-3 and KIP-4).\n"), 0);
+        assert_eq!(found("//! REPL-3 to REPL-10, and TIER-2.\n"), 2);
+        assert_eq!(found("//! It has no list (rule\n//! 2).\n"), 1);
     }
 
     #[test]

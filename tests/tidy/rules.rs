@@ -1,40 +1,50 @@
-//! Comments cite the rules of replication, transactions and queues by number. Each number must stand in its
-//! list, so that a reader can look it up.
+//! Comments cite numbered rules, as in `TIER-15`. The prefix names the list, and the number must stand in it,
+//! so that a reader can look it up.
 
 use std::collections::BTreeSet;
 
 use crate::source::Tree;
 
-/// Where the rules are defined, as a numbered list.
-pub const PROTOCOL: &str = "crates/replication/PROTOCOL.md";
+/// Each prefix, and the document that defines its rules as a numbered list.
+pub const LISTS: [(&str, &str); 9] = [
+    ("REPL", "crates/replication/PROTOCOL.md"),
+    ("TXN", "crates/coordinator/TRANSACTIONS.md"),
+    ("QUEUE", "crates/queue/QUEUES.md"),
+    ("TIER", "crates/tier/TIERS.md"),
+    ("ERASE", "crates/ERASURE.md"),
+    ("FILE", "crates/storage/OWNERSHIP.md"),
+    ("KEY", "crates/storage/KEYS.md"),
+    ("CRYPT", "crates/host/ENCRYPTION.md"),
+    ("GATE", "crates/gateway/HTTP.md"),
+];
 
-/// The list for the transaction coordinator, and for sources that name this file.
-const TRANSACTIONS: &str = "crates/coordinator/TRANSACTIONS.md";
-
-/// The list for sources whose path has one of [`QUEUE_PATHS`].
-const QUEUES: &str = "crates/queue/QUEUES.md";
-const QUEUE_PATHS: [&str; 4] = ["crates/queue/", "/queues", "/share/", "/share_"];
-
-/// Rules that are cited and not defined.
+/// Rules that comments cite without their list, or that their list does not define.
 pub fn undefined(tree: &Tree) -> Vec<String> {
-    let [replication, transactions, queues] = [PROTOCOL, TRANSACTIONS, QUEUES].map(|list| {
-        let text = tree.text(list).unwrap_or_default();
-        (list, text.lines().filter_map(defined_number).collect::<BTreeSet<u32>>())
+    let lists = LISTS.map(|(prefix, list)| {
+        let lines = tree.text(list).unwrap_or_default().lines();
+        (prefix, list, lines.filter_map(defined_number).collect::<BTreeSet<u32>>())
     });
     let mut findings = Vec::new();
     for source in tree.sources() {
-        let of_transactions = source.path.starts_with("crates/coordinator")
-            || source.text.contains("TRANSACTIONS.md");
-        let path = source.path.to_string_lossy();
-        let of_queues = QUEUE_PATHS.iter().any(|part| path.contains(part));
-        let (list, defined) = match (of_queues, of_transactions) {
-            (true, _) => &queues,
-            (_, true) => &transactions,
-            _ => &replication,
-        };
-        let numbers = cited_numbers(&source.text).into_iter();
-        for number in numbers.filter(|number| !defined.contains(number)) {
-            findings.push(format!("{path} cites rule {number}, which {list} does not define"));
+        let path = source.path.display();
+        let words = words_of_comments(&source.text);
+        for pair in words.windows(2) {
+            let is_rule = ["rule", "rules"].contains(&pair[0].to_lowercase().as_str());
+            if is_rule && pair[1].parse::<u32>().is_ok() {
+                let number = pair[1];
+                findings.push(format!(
+                    "{path} cites rule {number}: name its list, as in TIER-{number}"
+                ));
+            }
+        }
+        for (cited, number) in words.iter().filter_map(|word| word.split_once('-')) {
+            let list = lists.iter().find(|(prefix, ..)| *prefix == cited);
+            if let Some(((_, list, defined), number)) = list.zip(number.parse().ok())
+                && !defined.contains(&number)
+            {
+                findings
+                    .push(format!("{path} cites {cited}-{number}, which {list} does not define"));
+            }
         }
     }
     findings
@@ -45,18 +55,10 @@ fn defined_number(line: &str) -> Option<u32> {
     line.split_once(". ")?.0.parse().ok()
 }
 
-/// `3`, `5` and `10` of "rule 3" and "rules 5 and 10"; a range counts with both its ends.
-fn cited_numbers(text: &str) -> Vec<u32> {
-    let words = text.split(|char: char| !char.is_alphanumeric()).filter(|word| !word.is_empty());
-    let mut numbers = Vec::new();
-    let mut in_list = false;
-    for word in words {
-        let number: Option<u32> = word.parse().ok();
-        if in_list {
-            numbers.extend(number);
-        }
-        let continues = number.is_some() || ["and", "to", "or"].contains(&word);
-        in_list = ["rule", "rules", "Rule", "Rules"].contains(&word) || (in_list && continues);
-    }
-    numbers
+/// The words of the lines that are comments, in their order.
+fn words_of_comments(text: &str) -> Vec<&str> {
+    let comments = text.lines().filter(|line| line.trim_start().starts_with("//"));
+    let words =
+        comments.flat_map(|line| line.split(|char: char| !char.is_alphanumeric() && char != '-'));
+    words.filter(|word| !word.is_empty()).collect()
 }

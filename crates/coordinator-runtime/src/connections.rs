@@ -1,5 +1,5 @@
 //! Keeps the requests of an old transactional client in order across its connections
-//! (`TRANSACTIONS.md` rule 8).
+//! (TXN-8).
 //!
 //! Such a client has one epoch for many transactions. If a request is late, the client sends it
 //! again on a new connection and goes on. The first copy must not count in the next transaction.

@@ -1,4 +1,4 @@
-//! This broker's part in share groups. "Rule 9" and the like refer to `crates/queue/QUEUES.md`.
+//! This broker's part in share groups. "QUEUE-9" and the like refer to `crates/queue/QUEUES.md`.
 //!
 //! As the leader of partitions:
 //! - `sessions`: members open sessions, and acknowledge records in them;

@@ -1,4 +1,4 @@
-//! Connects transaction coordinators with the leaders of partitions. "Rule 9" and the like refer to
+//! Connects transaction coordinators with the leaders of partitions. "TXN-9" and the like refer to
 //! `crates/coordinator/TRANSACTIONS.md`.
 //!
 //! - `join`: before a transaction's first batch, the leader asks the coordinator;

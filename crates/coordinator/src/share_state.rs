@@ -1,6 +1,6 @@
 //! The state shard: the snapshots of share partitions in one partition of `__share_group_state`. It
-//! fences late orders and deposed leaders (rules 5 to 7 of `crates/queue/QUEUES.md`), and reminds
-//! leaders of dead letters (rule 21).
+//! fences late orders and deposed leaders (QUEUE-5 to QUEUE-7), and reminds
+//! leaders of dead letters (QUEUE-21).
 
 mod operation;
 mod record;

@@ -1,5 +1,5 @@
 //! The transaction coordinator (KIP-98, KIP-360, KIP-890): the transactional ids of one partition
-//! of `__transaction_state`. "Rule 3" and the like refer to `TRANSACTIONS.md`.
+//! of `__transaction_state`. "TXN-3" and the like refer to `TRANSACTIONS.md`.
 //!
 //! Each verb has its file. It reads the [`Transaction`] of one id and writes the next one as a
 //! [`Record`]. When a verb ends a transaction, [`Markers`] go to the broker, which has them written

@@ -1,4 +1,4 @@
-//! What the controller holds against the replicas of a partition (rules 26 to 30).
+//! What the controller holds against the replicas of a partition (REPL-26 to REPL-30).
 
 use millrace_model::BrokerId;
 

@@ -167,12 +167,12 @@ impl SharedState {
         self.isr.contains(&broker) || self.elr.contains(&broker)
     }
 
-    /// Whether the leader serves no client yet, since it waits for a member of the ELR (rule 27).
+    /// Whether the leader serves no client yet, since it waits for a member of the ELR (REPL-27).
     pub fn has_unverified_leader(&self) -> bool {
         self.leader.is_some_and(|leader| self.doubts.unverified.contains(&leader))
     }
 
-    /// Whether the ISR has a member that may commit records. Its only member may be unverified (rule 26).
+    /// Whether the ISR has a member that may commit records. Its only member may be unverified (REPL-26).
     pub(crate) fn has_verified_isr(&self) -> bool {
         match self.isr[..] {
             [] => false,

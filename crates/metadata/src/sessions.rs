@@ -163,7 +163,7 @@ impl Sessions {
     }
 
     /// The brokers to fence. While no broker has been heard, these are all unfenced ones or none. Brokers
-    /// that are fenced together all stay eligible, so any two of them can verify each other (rule 26).
+    /// that are fenced together all stay eligible, so any two of them can verify each other (REPL-26).
     pub fn expired(&self, image: &Image, now: Duration) -> Vec<BrokerId> {
         let unfenced = || image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id);
         if self.has_heard_no_broker && !unfenced().all(|id| self.has_expired(id, now)) {

@@ -2,7 +2,7 @@
 
 use crate::{LeaderEpoch, Offset};
 
-/// A log has matched that of a leader up to some record (rule 31 of `replication/PROTOCOL.md`). A later
+/// A log has matched that of a leader up to some record (REPL-31). A later
 /// value is larger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Matched {

@@ -1,5 +1,5 @@
 //! Opens the store of tiered topics, and makes the tasks that use it, which all run on the thread
-//! `millrace-tier`. A node without a store has none of this. "Rule 5" and the like refer to
+//! `millrace-tier`. A node without a store has none of this. "TIER-5" and the like refer to
 //! `crates/tier/TIERS.md`.
 
 mod deletion;

@@ -1,4 +1,4 @@
-//! This broker's part in tiers, as readers and tasks share it. "Rule 11" and the like refer to
+//! This broker's part in tiers, as readers and tasks share it. "TIER-11" and the like refer to
 //! `crates/tier/TIERS.md`. The tasks are in `tier_tasks`.
 
 pub(crate) mod agenda;
@@ -41,7 +41,7 @@ pub struct Tiers {
     /// The partitions whose prefix is to be listed.
     pub(crate) sweeps: Mutex<Agenda<(PartitionId, Arc<str>)>>,
     clock: Clock,
-    /// The partitions that have a change under way (rule 3).
+    /// The partitions that have a change under way (TIER-3).
     changing: Mutex<BTreeSet<PartitionId>>,
     change_ended: Notify,
     /// The led partitions that have segments which are due for an upload.

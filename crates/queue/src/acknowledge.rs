@@ -1,4 +1,4 @@
-//! Applies a member's verdicts on its records, all of them or none (rule 17).
+//! Applies a member's verdicts on its records, all of them or none (QUEUE-17).
 
 use std::ops::Range;
 

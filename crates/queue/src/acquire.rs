@@ -1,4 +1,4 @@
-//! Chooses the records of a fetch, and locks them (rules 12 to 16).
+//! Chooses the records of a fetch, and locks them (QUEUE-12 to QUEUE-16).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -146,7 +146,7 @@ impl Window {
 }
 
 /// The most records of a fetch if they were delivered `count` times before; `None` if that is too
-/// seldom to suspect them. Else one poison record would take its neighbours with it (rule 15).
+/// seldom to suspect them. Else one poison record would take its neighbours with it (QUEUE-15).
 fn allowance(count: i16, demand: Demand, rules: &Rules) -> Option<i64> {
     let suspect_from = ((rules.delivery_limit + 1) / 2).max(2);
     if rules.delivery_limit > 2 && count == rules.delivery_limit - 1 {

@@ -1,5 +1,5 @@
 //! What changes a window without a verdict: locks end, the log loses records, and dead letters are
-//! committed (rules 18, 19 and 21).
+//! committed (QUEUE-18, QUEUE-19 and QUEUE-21).
 
 use millrace_model::{Offset, Timestamp};
 

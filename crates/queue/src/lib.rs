@@ -1,6 +1,6 @@
 //! What the leader of a partition knows of a share group (KIP-932): which records are locked by
 //! which member, how often they were delivered, and which are finished. This crate knows no log, no
-//! network and no clock. "Rule 12" and the like refer to `QUEUES.md`.
+//! network and no clock. "QUEUE-12" and the like refer to `QUEUES.md`.
 //!
 //! - [`Window`] is the state of one group on one partition. `acquire` hands records out,
 //!   `acknowledge` takes the members' verdicts, and `expire` ends locks and follows the log.

@@ -1,5 +1,5 @@
 //! A share session: the order of one member's requests to one broker, and the partitions that they
-//! fetch (rule 18).
+//! fetch (QUEUE-18).
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ impl<T: Default> Session<T> {
         Ok(())
     }
 
-    /// All partitions. Each call begins with another, so that a busy one starves none (rule 13).
+    /// All partitions. Each call begins with another, so that a busy one starves none (QUEUE-13).
     pub fn rotated(&mut self) -> Vec<PartitionId> {
         let mut ids = Vec::from_iter(self.partitions.keys().copied());
         let first = self.rotations.checked_rem(ids.len()).unwrap_or(0);

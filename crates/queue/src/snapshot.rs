@@ -1,4 +1,4 @@
-//! What is saved of a window. Locks are not: a leader's death costs a record no attempt (rule 11).
+//! What is saved of a window. Locks are not: a leader's death costs a record no attempt (QUEUE-11).
 
 use std::ops::Range;
 

@@ -96,7 +96,7 @@ impl Walk {
         ending.len() as u64
     }
 
-    /// Rule 15.
+    /// QUEUE-15.
     fn allowance(&self, count: i16, max_records: i64) -> Option<i64> {
         let limit = self.rules.delivery_limit;
         let halvings = count - ((limit + 1) / 2).max(2) + 1;

@@ -134,7 +134,7 @@ pub struct View {
     pub own_epoch: Option<BrokerEpoch>,
     /// All brokers of the image.
     pub brokers: BTreeMap<BrokerId, PeerView>,
-    /// Whether the controller grants claims (rule 28).
+    /// Whether the controller grants claims (REPL-28).
     pub verifies_replicas: bool,
 }
 
@@ -186,12 +186,12 @@ pub struct Leadership {
     pub confirm_fsync: bool,
     /// Whether an unclean election has taken place, and no leader has recovered from it yet (KIP-704).
     pub is_recovering: bool,
-    /// Whether the leader must be compared with a member of the ELR before it serves (rule 27).
+    /// Whether the leader must be compared with a member of the ELR before it serves (REPL-27).
     pub is_unverified: bool,
 }
 
 impl Leadership {
-    /// Whether a replica other than `me` could be elected (rule 1).
+    /// Whether a replica other than `me` could be elected (REPL-1).
     fn has_possible_successor(&self, me: BrokerId) -> bool {
         self.isr.iter().chain(&self.elr).any(|id| *id != me)
     }
@@ -266,7 +266,7 @@ pub struct Core {
     /// The round of the newest join. It grows for as long as the process runs.
     rounds: u32,
     /// The leader epoch in which the replica woke; `NONE` if it was not dormant. The leader of that
-    /// epoch may know its log (rule 18).
+    /// epoch may know its log (REPL-18).
     woke_in: LeaderEpoch,
     /// The additions that were requested while the replica was dormant, until it leads.
     additions: Option<PendingAdditions>,
@@ -314,7 +314,7 @@ impl Core {
         self.validate();
     }
 
-    /// Applies the assignment of an image, unless a newer one is known (rule 16).
+    /// Applies the assignment of an image, unless a newer one is known (REPL-16).
     pub fn assign(
         &mut self,
         assignment: Assignment,
@@ -418,7 +418,7 @@ impl Core {
         if self.job.is_some() || matches!(self.state, RoleState::Offline) {
             return;
         }
-        // After a restart, the image on the disk may show a leadership that has ended (rule 1).
+        // After a restart, the image on the disk may show a leadership that has ended (REPL-1).
         if matches!(self.waiting, Some(Assignment::Lead(_))) && !self.view.shows(self.me) {
             return;
         }

@@ -460,7 +460,7 @@ impl CallSender {
 }
 
 /// Waits until a keep-alive is due. Keep-alives are sent only while the controller does not answer
-/// this broker: a leader then serves on as long as its followers answer (rule 1).
+/// this broker: a leader then serves on as long as its followers answer (REPL-1).
 pub(crate) async fn keep_alive_due(
     controller_reachable: &mut watch::Receiver<bool>,
     heartbeat: Duration,

@@ -405,7 +405,7 @@ impl Replicas {
         self.0.wait_for_deletions().await;
     }
 
-    /// Makes sure that a hand-over of all leaderships loses no acknowledged record (rule 4). From now
+    /// Makes sure that a hand-over of all leaderships loses no acknowledged record (REPL-4). From now
     /// on acks=1 waits for the ISR too. A leader without a possible successor takes no further batch.
     /// Returns when the ISRs have what was acknowledged before and such leaders have committed their last
     /// batches, or at `deadline`.

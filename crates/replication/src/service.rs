@@ -161,7 +161,7 @@ async fn receive(stream: Arc<FollowerStream>, lane: usize, mut inbound: Incoming
     stream.shared.close_follower_stream(&stream);
 }
 
-/// The replicas that fell asleep on a follower broker do not join by its new stream (rule 19).
+/// The replicas that fell asleep on a follower broker do not join by its new stream (REPL-19).
 fn wake_followers(shared: &Arc<ReplicationContext>) {
     let mut actions = Actions::default();
     for replica in shared.replicas() {

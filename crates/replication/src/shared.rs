@@ -51,7 +51,7 @@ pub(crate) struct ReplicationContext {
     pub(crate) settings: ReplicaSettings,
     pub(crate) rules: Rules,
     pub(crate) clock: ActiveClock,
-    /// Set when this broker is about to give up all its leaderships (rule 4).
+    /// Set when this broker is about to give up all its leaderships (REPL-4).
     pub(crate) handing_over: AtomicBool,
     pub(crate) stopping: CancellationToken,
     pub(crate) metrics: ReplicationMetrics,

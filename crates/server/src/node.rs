@@ -74,7 +74,7 @@ pub(crate) struct Lifecycle {
     /// How many replicas have not been in sync since the start; `None` until clients are served.
     pub replicas_behind: watch::Sender<Option<usize>>,
     /// The replicas follow the image of this version; `None` before they get their first one.
-    /// The metadata counts as fresh only up to this version (rule 1).
+    /// The metadata counts as fresh only up to this version (REPL-1).
     pub reconciled: watch::Sender<Option<ImageVersion>>,
     /// Why the node must stop, once it has failed.
     pub failed: watch::Sender<Option<String>>,
@@ -102,7 +102,7 @@ pub struct BrokerServices {
     pub coordinators: Coordinators,
     /// The records of the partitions, wherever they lie.
     pub partitions: Arc<Partitions>,
-    /// The share of cold records in the memory for answers (rule 16 of `crates/tier/TIERS.md`).
+    /// The share of cold records in the memory for answers (TIER-16).
     pub(crate) cold_memory: Arc<MemoryBudget>,
     /// The channels to other nodes.
     pub(crate) channels: PeerChannels,

@@ -1,5 +1,5 @@
 //! A broker loses a leadership while one of its threads stands still. Its heartbeats go on, so it is
-//! not fenced. It must not acknowledge acks=1, since its successor will not have the records (rule 1).
+//! not fenced. It must not acknowledge acks=1, since its successor will not have the records (REPL-1).
 
 use std::time::Duration;
 

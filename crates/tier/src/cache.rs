@@ -1,4 +1,4 @@
-//! The memory for all that is downloaded, and which downloads run or have failed (rule 15).
+//! The memory for all that is downloaded, and which downloads run or have failed (TIER-15).
 //!
 //! A download reserves its bytes first. To make room, the entry that was used longest ago goes, but
 //! neither a block that waits for its first reader nor an index or manifest in use: evicting those

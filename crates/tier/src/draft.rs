@@ -1,7 +1,7 @@
-//! One change of a tier, up to the request that moves its pointer (rule 3).
+//! One change of a tier, up to the request that moves its pointer (TIER-3).
 //!
 //! A draft begins with the committed manifest, less the segments before the log start. It only adds
-//! objects. If it is dropped, or the controller refuses it, they are orphans for rule 11.
+//! objects. If it is dropped, or the controller refuses it, they are orphans for TIER-11.
 
 mod rewrite;
 mod upload;

@@ -1,5 +1,5 @@
 //! A partition's older records in a store of objects: its *tier*. `TIERS.md` has the rules and the
-//! formats; "rule 11" and the like refer to it.
+//! formats; "TIER-11" and the like refer to it.
 //!
 //! - [`core`] decides what to upload, expire, delete and read ahead. It is pure.
 //! - [`Manifest`] and [`SegmentIndex`] are the formats.

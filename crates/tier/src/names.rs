@@ -73,7 +73,7 @@ pub fn parse_unfinished(key: &str) -> Option<Object> {
     parse_key(key.strip_suffix(".tmp")?.rsplit_once('.')?.0)
 }
 
-/// The `HOME` that `broker` proposes (rule 5). `topic_prefix` makes it random. Two brokers never
+/// The `HOME` that `broker` proposes (TIER-5). `topic_prefix` makes it random. Two brokers never
 /// propose the same, and a broker can tell after a restart what it may have proposed.
 pub fn home_for(cluster_id: &str, topic_prefix: &str, broker: BrokerId) -> String {
     let is_plain = |char: &char| char.is_ascii_alphanumeric() || "-_".contains(*char);

@@ -120,7 +120,7 @@ impl Store {
         self.objects.name("")
     }
 
-    /// Writes the `identity` of a `HOME` that this broker is about to propose (rule 5).
+    /// Writes the `identity` of a `HOME` that this broker is about to propose (TIER-5).
     pub async fn write_identity(&self, home: &str) -> Result<(), TierError> {
         let (key, content) = identity_of(home);
         self.noted(Sort::Write, self.objects.put(&key, content).await)
@@ -135,7 +135,7 @@ impl Store {
         self.noted(Sort::Delete, self.objects.delete(&key).await)
     }
 
-    /// Checks that this is the cluster's store (rule 5). `within` is `HOME`, or any key below it.
+    /// Checks that this is the cluster's store (TIER-5). `within` is `HOME`, or any key below it.
     ///
     /// # Errors
     /// [`ObjectError::WrongBucket`] if the store lacks the `identity`.

@@ -65,7 +65,7 @@ fn quorum_epoch(site: &Site) -> Option<i32> {
 }
 
 /// A broker is paused and replaced. Afterwards it hears the controller and applies the new image, but its
-/// reconciler stands still. Its replicas must not trust their leadership (rule 1).
+/// reconciler stands still. Its replicas must not trust their leadership (REPL-1).
 pub(super) fn reconciler(seed: u64) -> Result<Figures, String> {
     let mut site = form(seed)?;
     let id = 4;

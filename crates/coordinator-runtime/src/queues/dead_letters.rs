@@ -1,4 +1,4 @@
-//! Writes the records that a group has given up to its dead-letter topic (KIP-1191; rules 21 to 24).
+//! Writes the records that a group has given up to its dead-letter topic (KIP-1191; QUEUE-21 to QUEUE-24).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

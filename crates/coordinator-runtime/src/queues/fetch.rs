@@ -1,4 +1,4 @@
-//! What a ShareFetch does with a window (rules 12 to 16). It asks where to read, reads without a
+//! What a ShareFetch does with a window (QUEUE-12 to QUEUE-16). It asks where to read, reads without a
 //! lock, and then acquires what is still available.
 
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Asks the leaders of partitions where a group begins (rule 3), and how far it lags (rule 20).
+//! Asks the leaders of partitions where a group begins (QUEUE-3), and how far it lags (QUEUE-20).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Carries out the orders of share groups, as their coordinator (rules 3 and 5).
+//! Carries out the orders of share groups, as their coordinator (QUEUE-3 and QUEUE-5).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! One group's window on a partition that this broker leads, in one leader epoch (rule 8).
+//! One group's window on a partition that this broker leads, in one leader epoch (QUEUE-8).
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -214,7 +214,7 @@ impl SharePartition {
         window.version() > self.saved_version.load(Ordering::Acquire)
     }
 
-    /// Wakes the oldest waiting fetch if there are records for it (rule 13). It passes the turn on
+    /// Wakes the oldest waiting fetch if there are records for it (QUEUE-13). It passes the turn on
     /// when it leaves.
     pub fn offer(&self, live: &Live, settings: &QueueSettings) {
         if let (Some(oldest), Some(loaded)) = (live.waiting.front(), &live.loaded)

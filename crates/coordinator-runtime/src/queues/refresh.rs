@@ -1,4 +1,4 @@
-//! Has leaders compare windows with the state shard when no new session would (rules 8 and 21).
+//! Has leaders compare windows with the state shard when no new session would (QUEUE-8 and QUEUE-21).
 //!
 //! Safety does not depend on it, so a request is sent once. The state shard repeats its reminders.
 

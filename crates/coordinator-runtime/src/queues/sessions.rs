@@ -1,4 +1,4 @@
-//! Share sessions, and the acknowledgements in them (rules 10, 17 and 18).
+//! Share sessions, and the acknowledgements in them (QUEUE-10, QUEUE-17 and QUEUE-18).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};

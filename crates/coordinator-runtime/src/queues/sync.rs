@@ -1,4 +1,4 @@
-//! Loads and saves windows (rules 8, 9 and 19).
+//! Loads and saves windows (QUEUE-8, QUEUE-9 and QUEUE-19).
 //!
 //! A window has one request under way at a time, which is repeated until it is answered. Changes and
 //! sessions that come meanwhile join the next. The windows of one client's request share a message

@@ -1,4 +1,4 @@
-//! What the driver does for the transaction coordinator: rules 1 and 8 of `TRANSACTIONS.md`.
+//! What the driver does for the transaction coordinator: TXN-1 and TXN-8.
 
 use std::sync::Arc;
 

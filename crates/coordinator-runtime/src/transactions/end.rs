@@ -1,5 +1,5 @@
 //! End: the coordinator sends a transaction's marker to the leaders of its partitions until all have
-//! committed it (`TRANSACTIONS.md` rules 9 and 16). Each transaction that is being ended has a task.
+//! committed it (TXN-9 and TXN-16). Each transaction that is being ended has a task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ impl Transactions {
         let replica = self.replicas.awake(id).await.ok_or(ErrorCode::NotLeaderOrFollower)?;
         let deadline = self.host.clock.now() + COMMIT_WAIT;
         let last = if replica.topic().as_str() == Groups::TOPIC {
-            // Rule 19: the group's shard must see the marker in the order of the log.
+            // TXN-19: the group's shard must see the marker in the order of the log.
             let appended = self.groups.append_marker((id.index, epoch), marker);
             timeout_at(deadline, appended).await.map_err(|_| ErrorCode::RequestTimedOut)?
         } else {
@@ -100,7 +100,7 @@ impl Transactions {
         let ending = Ending { since, leaders_since, transactions: self, shard, markers };
         let mut attempts = FuturesUnordered::new();
         while let Some(partitions) = unsent {
-            // Rule 9: one image gives both the right to coordinate and the leader epochs.
+            // TXN-9: one image gives both the right to coordinate and the leader epochs.
             let image = ending.transactions.quorum.image();
             let mut coordinates = ending.coordinates(&image);
             if Planted::EndFromTwoImages.is_here() {

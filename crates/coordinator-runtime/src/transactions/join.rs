@@ -1,5 +1,5 @@
 //! Join: a partition takes the first batch of a transaction only after the coordinator has said that
-//! it will send a marker there (`TRANSACTIONS.md` rules 11 and 12).
+//! it will send a marker there (TXN-11 and TXN-12).
 
 use std::sync::atomic::Ordering;
 
@@ -124,7 +124,7 @@ impl Transactions {
         let epoch = image.partition(shard).ok_or(RETRY)?.leader_epoch;
         let mut names = Vec::new();
         for (id, _) in partitions {
-            // A partition that this broker has not heard of would count as deleted (rule 9).
+            // A partition that this broker has not heard of would count as deleted (TXN-9).
             let topic = image.partition(*id).and_then(|_| image.topic(id.topic)).ok_or(RETRY)?;
             names.push((topic.name.as_str().into(), id.index));
         }

@@ -1,4 +1,4 @@
-//! Share groups (KIP-932): members that read the same partitions, and never revoke one. "Rule 3" and
+//! Share groups (KIP-932): members that read the same partitions, and never revoke one. "QUEUE-3" and
 //! the like refer to `crates/queue/QUEUES.md`.
 //!
 //! - `share_group`: the replicated state, and its records;

@@ -1,4 +1,4 @@
-//! AddPartitionsToTxn, AddOffsetsToTxn, and the question of a partition's leader (rule 11).
+//! AddPartitionsToTxn, AddOffsetsToTxn, and the question of a partition's leader (TXN-11).
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ impl AddPartitions {
         }
         let mut next = current.with_state(State::Ongoing);
         if current.state != State::Ongoing {
-            // Rule 5: a transaction's number is above the last one, also if the clock went back.
+            // TXN-5: a transaction's number is above the last one, also if the clock went back.
             added.started = decision.now.wall.max(Timestamp(current.started.get() + 1));
             next.started = added.started;
             next.previous = None;

@@ -53,7 +53,7 @@ impl Decision<'_> {
         self.answer_or_keep(Waiter { reply_to, until, change });
     }
 
-    /// Answers a request, or lets it wait (rule 6).
+    /// Answers a request, or lets it wait (TXN-6).
     pub fn answer_or_keep(&mut self, waiter: Waiter) {
         let verdict = match &waiter.change {
             Change::InitProducerId(request) => request.decide(self),
@@ -71,7 +71,7 @@ impl Decision<'_> {
         self.effects.replies.push((waiter.reply_to, response));
     }
 
-    /// Makes the answers wait for a commit, which a deposed coordinator never gets (rule 1). The
+    /// Makes the answers wait for a commit, which a deposed coordinator never gets (TXN-1). The
     /// record is a tombstone of the empty id, which no producer may have.
     pub fn confirm_leadership(&mut self) {
         // The tombstone goes first, since `write` may replace the last record.

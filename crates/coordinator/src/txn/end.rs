@@ -1,4 +1,4 @@
-//! EndTxn: decides the outcome of a transaction, for good (rule 2).
+//! EndTxn: decides the outcome of a transaction, for good (TXN-2).
 
 use millrace_model::{ErrorCode, ProducerId};
 
@@ -44,7 +44,7 @@ impl End {
                 Err(ErrorCode::InvalidTxnState)
             }
             _ if current.client().is_usable() => Ok(Some(Response::Producer(current.client()))),
-            // The timeout took the last epoch, so the client needs a new producer id (rule 4).
+            // The timeout took the last epoch, so the client needs a new producer id (TXN-4).
             _ => self.end_under_next_epoch(decision, current),
         }
     }

@@ -1,4 +1,4 @@
-//! What happens when time passes: transactions time out (rule 7), idle ids expire (rule 10), and
+//! What happens when time passes: transactions time out (TXN-7), idle ids expire (TXN-10), and
 //! requests stop waiting.
 
 use millrace_model::{ErrorCode, Planted, Timestamp};

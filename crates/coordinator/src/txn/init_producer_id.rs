@@ -1,4 +1,4 @@
-//! InitProducerId with a transactional id: fences older instances of the producer (rule 3).
+//! InitProducerId with a transactional id: fences older instances of the producer (TXN-3).
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ impl InitProducerId {
             return Err(ErrorCode::InvalidTransactionTimeout);
         }
         let Some(current) = decision.current.clone() else {
-            // Rule 10. As in Kafka, a running instance recovers from the expiry of its id this way.
+            // TXN-10. As in Kafka, a running instance recovers from the expiry of its id this way.
             let first = self.fresh_id.map(|id| Producer::new(id.get(), 0));
             return Ok(Some(self.begin(decision, first, Timestamp::NONE)));
         };

@@ -1,4 +1,4 @@
-//! From PrepareCommit or PrepareAbort to the end: markers go out, confirmations come back (rule 6).
+//! From PrepareCommit or PrepareAbort to the end: markers go out, confirmations come back (TXN-6).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use millrace_model::{Planted, Timestamp};
 use super::decision::Decision;
 use super::{Outcome, State, TopicPartition, Transaction, Work};
 
-/// A transaction whose markers the broker must send until every partition has confirmed (rule 9).
+/// A transaction whose markers the broker must send until every partition has confirmed (TXN-9).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Markers {
     /// The transactional id.
@@ -30,7 +30,7 @@ pub struct Confirmed {
 
 impl Decision<'_> {
     /// If the transaction is being ended, has the broker send its markers. Like any answer, they
-    /// wait until the record is committed (rule 1).
+    /// wait until the record is committed (TXN-1).
     pub fn send_markers(&mut self) {
         if let Some(current) = &self.current
             && let State::Prepare(_) = current.state

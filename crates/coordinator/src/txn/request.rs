@@ -47,7 +47,7 @@ pub enum Response {
     Listed(Vec<list_transactions_response::TransactionState>),
 }
 
-/// What the broker does for a shard once the decision's records are committed (rule 1).
+/// What the broker does for a shard once the decision's records are committed (TXN-1).
 #[derive(Clone, Debug, PartialEq)]
 pub enum Work {
     /// Send a transaction's markers.

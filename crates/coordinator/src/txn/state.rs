@@ -46,7 +46,7 @@ pub struct Transaction {
     pub producer: Producer,
     /// What the newest instance of the producer had before, and may name in a repeated call.
     pub previous: Option<Producer>,
-    /// The id that replaces the producer's when the transaction is complete (rule 4).
+    /// The id that replaces the producer's when the transaction is complete (TXN-4).
     pub next_id: Option<ProducerId>,
     /// How long a transaction may stay open.
     pub timeout_ms: i32,
@@ -54,7 +54,7 @@ pub struct Transaction {
     pub state: State,
     /// The transaction's partitions, until it is complete.
     pub partitions: BTreeSet<TopicPartition>,
-    /// When the transaction began. This is also its number (rule 5).
+    /// When the transaction began. This is also its number (TXN-5).
     pub started: Timestamp,
     /// When this state was written.
     pub updated: Timestamp,
@@ -68,7 +68,7 @@ impl Producer {
         Producer { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
     }
 
-    /// Whether a client may have this epoch. The last epoch is kept for fencing (rule 4).
+    /// Whether a client may have this epoch. The last epoch is kept for fencing (TXN-4).
     pub(super) fn is_usable(self) -> bool {
         if Planted::NoRoomToFence.is_here() {
             return true;
@@ -81,7 +81,7 @@ impl Producer {
         Producer::new(self.id.get(), self.epoch.get().saturating_add(1))
     }
 
-    /// What the client gets next: the next epoch, or `fresh_id` if the epochs are used up (rule 4).
+    /// What the client gets next: the next epoch, or `fresh_id` if the epochs are used up (TXN-4).
     pub(super) fn successor(self, fresh_id: Option<ProducerId>) -> Option<Producer> {
         if self.epoch.get() < i16::MAX && self.raised().is_usable() {
             return Some(self.raised());

@@ -1,4 +1,4 @@
-//! Changes of ISRs, asked for by leaders (rules 10 and 12; Kafka's AlterPartition).
+//! Changes of ISRs, asked for by leaders (REPL-10 and REPL-12; Kafka's AlterPartition).
 
 use millrace_model::limits::MIN_HEALTHY_ISR;
 use millrace_model::{
@@ -97,7 +97,7 @@ impl Draft {
     fn alter_isr(&mut self, by: BrokerId, asked: &IsrChange) -> Result<PartitionState, ErrorCode> {
         check(&self.image, by, asked)?;
         let mut change = Change::of(&self.image, asked.id);
-        // A granted request always raises the partition epoch (rule 3). So a leader can ask for the
+        // A granted request always raises the partition epoch (REPL-3). So a leader can ask for the
         // unchanged ISR to withdraw an earlier addition that might still be granted.
         let epoch_only = PartitionChange::of(asked.id, change.before);
         change.next.isr = asked.isr.iter().map(|member| member.broker).collect();
@@ -158,7 +158,7 @@ fn is_eligible(image: &Image, partition: &Partition, member: &IsrMember) -> bool
     let is_slow = image.degradation(member.broker, partition).slow_sync;
     let is_wanted = !is_slow || partition.isr.len() < min.max(MIN_HEALTHY_ISR);
     let may_join = broker.is_active() && image.serves(member.broker, partition) && is_wanted;
-    // Only a replica that must have all committed records can verify the leader (rule 27).
+    // Only a replica that must have all committed records can verify the leader (REPL-27).
     let is_witness =
         !partition.has_unverified_leader() || partition.is_in_isr_or_elr(member.broker);
     broker.epoch == member.epoch && (stays || (may_join && is_witness))

@@ -1,4 +1,4 @@
-//! One change of one partition: ISR, ELR and leader are settled together (rules 11, 12, 15, 26 and 30).
+//! One change of one partition: ISR, ELR and leader are settled together (REPL-11, REPL-12, REPL-15, REPL-26 and REPL-30).
 //!
 //! A decision edits only what it is about. [`Change::settle`] derives the consequences for the ELR,
 //! the leader, the epochs and a running reassignment.
@@ -19,7 +19,7 @@ pub(super) enum Election {
     Preferred,
     /// Any live replica: the operator accepts the loss of records.
     Unclean,
-    /// This member of ISR or ELR, whose log has what the leader lacks (rule 28).
+    /// This member of ISR or ELR, whose log has what the leader lacks (REPL-28).
     Claimed(BrokerId),
 }
 
@@ -36,7 +36,7 @@ pub(super) struct Change<'a> {
     /// A replica that restarts empty, and its new directory.
     moved: Option<(BrokerId, DirectoryId)>,
     pub election: Election,
-    /// `min.insync.replicas` changed, which invalidates the ELR (rule 12). If the ISR is empty or
+    /// `min.insync.replicas` changed, which invalidates the ELR (REPL-12). If the ISR is empty or
     /// unverified, the ELR stays, because the high watermark cannot move under either value.
     pub forget_elr: bool,
     /// Raises the leader epoch even if the leader stays.
@@ -67,7 +67,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Takes a broker out of the ISR, unless it is the last member (rule 12).
+    /// Takes a broker out of the ISR, unless it is the last member (REPL-12).
     pub fn without(&mut self, broker: BrokerId) {
         if self.next.isr != [broker] {
             self.next.isr.retain(|member| *member != broker);
@@ -83,7 +83,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Takes a broker out of ISR and ELR, the last member too: its data may be gone (rules 13, 14).
+    /// Takes a broker out of ISR and ELR, the last member too: its data may be gone (REPL-13, REPL-14).
     pub fn distrust(&mut self, broker: BrokerId) {
         self.next.isr.retain(|member| *member != broker);
         self.distrusted = Some(broker);
@@ -97,7 +97,7 @@ impl<'a> Change<'a> {
     }
 
     /// The broker has restarted. It leaves the ISR, and is unverified unless it has proved that its files
-    /// are as a clean stop left them (rule 26).
+    /// are as a clean stop left them (REPL-26).
     pub fn restarted(&mut self, broker: BrokerId, is_proved: bool) {
         self.without(broker);
         if Planted::RestartTrusted.is_here() {
@@ -135,7 +135,7 @@ impl<'a> Change<'a> {
         self.difference()
     }
 
-    /// Rule 15: once all replicas that stay are in sync, those to be removed are removed.
+    /// REPL-15: once all replicas that stay are in sync, those to be removed are removed.
     fn complete_reassignment(&mut self) {
         let next = &mut self.next;
         if !next.is_reassigning() {
@@ -167,7 +167,7 @@ impl<'a> Change<'a> {
         self.settings.min_insync(state.replicas.len())
     }
 
-    /// Rule 12: a replica that leaves the ISR stays eligible while the ISR is below the minimum.
+    /// REPL-12: a replica that leaves the ISR stays eligible while the ISR is below the minimum.
     fn settle_elr(&mut self) {
         let min_insync = self.min_insync(&self.next);
         let forget = self.forget_elr || min_insync != self.min_insync(self.before);
@@ -183,7 +183,7 @@ impl<'a> Change<'a> {
         self.next.elr = if needed { elr } else { Vec::new() };
     }
 
-    /// Rule 26: a replica is verified once it is in sync with another one, or no other member of ISR or
+    /// REPL-26: a replica is verified once it is in sync with another one, or no other member of ISR or
     /// ELR is left to compare it with. A verified ISR of `min.insync.replicas` needs no ELR.
     fn settle_doubts(&mut self) {
         let next = &mut self.next;
@@ -198,7 +198,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Rule 11: picks the leader from the ISR, else from the ELR, else uncleanly. A leader from
+    /// REPL-11: picks the leader from the ISR, else from the ELR, else uncleanly. A leader from
     /// outside the ISR becomes its only member.
     fn elect(&mut self) -> Option<BrokerId> {
         if let Election::Claimed(claimant) = self.election {
@@ -212,7 +212,7 @@ impl<'a> Change<'a> {
     }
 
     /// Whether an unclean election is ordered for a leader that may not serve all records: one that is
-    /// unverified (rule 27), or one that is damaged and has a sound replica beside it (rule 30).
+    /// unverified (REPL-27), or one that is damaged and has a sound replica beside it (REPL-30).
     pub fn overrules_doubted_leader(&self) -> bool {
         let is_damaged = |broker: &BrokerId| self.next.doubts.damaged.contains(broker);
         let is_successor = |broker: &BrokerId| self.can_lead(*broker) && !is_damaged(broker);
@@ -224,7 +224,7 @@ impl<'a> Change<'a> {
             && (self.before.has_unverified_leader() || is_replaceable())
     }
 
-    /// Rule 26: an unverified replica leads only while another member can be compared with it, and no
+    /// REPL-26: an unverified replica leads only while another member can be compared with it, and no
     /// verified member can lead.
     fn is_electable(&self, broker: BrokerId) -> bool {
         let doubts = &self.next.doubts;
@@ -293,7 +293,7 @@ impl<'a> Change<'a> {
 
     /// If no replica is in sync or eligible, the last leader may lead again (KIP-966, balanced
     /// recovery); any other replica only where that is allowed or ordered. An unverified member of ISR or
-    /// ELR comes before the others. A damaged replica comes last, and only by an order (rule 30).
+    /// ELR comes before the others. A damaged replica comes last, and only by an order (REPL-30).
     fn choose_unclean(&self) -> Option<BrokerId> {
         let next = &self.next;
         let can = |broker: &BrokerId| self.can_lead(*broker);

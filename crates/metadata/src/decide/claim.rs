@@ -1,4 +1,4 @@
-//! Followers that claim the leadership, since their leader lacks records (rule 28).
+//! Followers that claim the leadership, since their leader lacks records (REPL-28).
 
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, PartitionEpoch, PartitionId};
 

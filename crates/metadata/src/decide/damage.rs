@@ -18,7 +18,7 @@ pub struct DamagedReplica {
 
 /// Takes damaged replicas out of ISR and ELR and raises the leader epoch. Their earlier
 /// acknowledgements then no longer count, so they can fetch the log again. A cluster that verifies
-/// replicas also records the damage, whatever the code (rule 30).
+/// replicas also records the damage, whatever the code (REPL-30).
 ///
 /// Codes, one for each replica:
 /// - UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER: no such replica.

@@ -1,4 +1,4 @@
-//! Fencing and unfencing. A fenced broker leaves the ISRs and leads nothing (rule 12).
+//! Fencing and unfencing. A fenced broker leaves the ISRs and leads nothing (REPL-12).
 
 use millrace_model::BrokerId;
 
@@ -48,7 +48,7 @@ impl Draft {
 
     /// Fences those of `brokers` that are registered and not fenced, and returns them. Each partition
     /// changes once. Nothing can be committed between their departures, so if an ISR falls below its
-    /// minimum, all of them stay eligible (rule 12).
+    /// minimum, all of them stay eligible (REPL-12).
     pub(super) fn fence_together(&mut self, brokers: &[BrokerId]) -> Vec<BrokerId> {
         let mut fenced = Vec::new();
         for id in brokers.iter().copied() {

@@ -1,4 +1,4 @@
-//! Reassignment of replicas (rule 15, KIP-455): start, replace, cancel. An ISR change completes a
+//! Reassignment of replicas (REPL-15, KIP-455): start, replace, cancel. An ISR change completes a
 //! reassignment: once all target replicas are in sync, the others are removed.
 
 use millrace_model::{BrokerId, ErrorCode, PartitionId};
@@ -97,7 +97,7 @@ impl Draft {
             let why = "Invalid replica assignment: addingReplicas contains all replicas.";
             return refuse(ErrorCode::InvalidReplicaAssignment, why);
         }
-        // Rule 15. Only members of the ISR and the ELR are known to have all committed records.
+        // REPL-15. Only members of the ISR and the ELR are known to have all committed records.
         let keeps_records = !change.next.isr.is_empty()
             || change.next.elr.iter().any(|member| replicas.contains(member));
         let may_lose_records = change.settings.allows_unclean_election();

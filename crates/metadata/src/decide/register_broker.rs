@@ -1,4 +1,4 @@
-//! Registration of brokers: a new incarnation ends the old one (rules 13, 14 and 26, KIP-631, KIP-966).
+//! Registration of brokers: a new incarnation ends the old one (REPL-13, REPL-14 and REPL-26, KIP-631, KIP-966).
 
 use std::time::Duration;
 
@@ -109,7 +109,7 @@ impl Draft {
         let default_directory = broker.default_directory();
         self.push(Record::RegisterBroker(updated(broker, registration)));
 
-        // Rule 14: a replica whose recorded directory is gone for good is empty.
+        // REPL-14: a replica whose recorded directory is gone for good is empty.
         let is_online = |directory: &DirectoryId| registration.directories.contains(directory);
         let all_online = known.is_some_and(|k| k.directories.iter().all(is_online));
         let is_wiped = |partition: &Partition| match partition.directory(id) {
@@ -117,7 +117,7 @@ impl Draft {
             Some(directory) => !is_online(&directory) && !registration.has_offline_directories,
             None => false,
         };
-        // Rule 13: records in the page cache may not have survived an unclean stop.
+        // REPL-13: records in the page cache may not have survived an unclean stop.
         let clean = known.is_some_and(|k| registration.clean_shutdown_epoch == Some(k.epoch));
         let is_lost = |p: &Partition| !clean && p.durability == Durability::PageCache;
 

@@ -1,6 +1,6 @@
 //! The replication settings of a topic, which every node resolves from the image alike.
 //!
-//! A topic's value counts, or else the cluster's. A single broker's value never counts (rule 12).
+//! A topic's value counts, or else the cluster's. A single broker's value never counts (REPL-12).
 
 use millrace_model::{Durability, TopicName};
 

@@ -1,4 +1,4 @@
-//! What a leader's request must be for the controller to grant it (rule 10).
+//! What a leader's request must be for the controller to grant it (REPL-10).
 
 use crate::common::*;
 use millrace_metadata::decide::*;

@@ -330,18 +330,18 @@ impl World {
         }
     }
 
-    /// Rule 1: its image gives it the leadership and shows its own current epoch.
+    /// REPL-1: its image gives it the leadership and shows its own current epoch.
     fn believes_to_lead(&self, node: i32) -> bool {
         self.view(node).leader == Some(b(node)) && self.knows(node, node)
     }
 
-    /// Whether `node`'s image shows the run of `other` that there is (rule 2).
+    /// Whether `node`'s image shows the run of `other` that there is (REPL-2).
     fn knows(&self, node: i32, other: i32) -> bool {
         let known = self.nodes[&node].view.broker(b(other));
         known.is_some_and(|k| k.epoch == self.nodes[&other].epoch)
     }
 
-    /// Whether `follower` acknowledges to `leader` (rules 2 and 6).
+    /// Whether `follower` acknowledges to `leader` (REPL-2 and REPL-6).
     fn follows(&self, leader: i32, follower: i32) -> bool {
         leader == follower
             || (self.knows(leader, follower)
@@ -349,7 +349,7 @@ impl World {
                 && self.view(follower).leader_epoch == self.view(leader).leader_epoch)
     }
 
-    /// Rule 3.
+    /// REPL-3.
     fn commit(&mut self, leader: i32) {
         let state = self.view(leader).clone();
         let view = &self.nodes[&leader].view;
@@ -370,7 +370,7 @@ impl World {
         self.wire.truncate(2);
     }
 
-    /// Rule 8: a replica acknowledges what is durable by the setting that it knows.
+    /// REPL-8: a replica acknowledges what is durable by the setting that it knows.
     fn acknowledge(&mut self, member: i32) {
         let name = TopicName::new(T).unwrap();
         let node = self.nodes.get_mut(&member).unwrap();
@@ -401,7 +401,7 @@ impl World {
         }
     }
 
-    /// Rule 5: a follower that has caught up, while no other request is in flight.
+    /// REPL-5: a follower that has caught up, while no other request is in flight.
     fn ask_in(&mut self, leader: i32, follower: i32) {
         let state = self.view(leader).clone();
         let there = state.isr.contains(&b(follower)) || !state.replicas.contains(&b(follower));
@@ -491,7 +491,7 @@ impl World {
         let may_empty = matches!(step, Step::Restart(..));
         assert!(may_empty || !state.isr.is_empty() || was.isr.is_empty(), "{step:?}");
         if matches!(step, Step::Restart(node, _) if was.leader == Some(b(node))) {
-            assert!(state.leader_epoch > was.leader_epoch, "rule 13");
+            assert!(state.leader_epoch > was.leader_epoch, "REPL-13");
         }
     }
 
@@ -620,14 +620,14 @@ fn known_dangers_are_met() {
         world
     };
     let apart = [AskOut(1, 2), Deliver(0), Learn(1), Commit(1), Learn(2)];
-    // A request arrives again after the state it was made for has passed (rule 10, PE).
+    // A request arrives again after the state it was made for has passed (REPL-10, PE).
     let again = [AskIn(1, 2), Deliver(0), Learn(1), AskOut(1, 2), Deliver(0), Learn(1)];
     let stale = [&apart[..], &again, &[Commit(1), Deliver(1)]].concat();
     walk(World::new(2, 2, 1), &stale);
-    // A follower loses what it had caught up with before it is in the ISR (rule 10, B).
+    // A follower loses what it had caught up with before it is in the ISR (REPL-10, B).
     let restarted = [AskIn(1, 2), Restart(2, Stop::PowerCut), Learn(2), Beat(2), Deliver(0)];
     walk(trusting(1), &[&apart[..], &restarted].concat());
-    // The minimum falls, so that the high watermark moves without the ELR (rule 12).
+    // The minimum falls, so that the high watermark moves without the ELR (REPL-12).
     walk(World::new(2, 2, 2), &[Fence(2), MinInsync(1), Learn(1), Commit(1)]);
     // A follower acknowledges by the setting of yesterday (a new epoch when it changes to fsync).
     let confirmed = [Durability(Fsync), Learn(1), Confirm(1)];

@@ -1,4 +1,4 @@
-//! Unverified and damaged replicas, and claims: rules 26 to 30. `leadership.rs` explains the words.
+//! Unverified and damaged replicas, and claims: REPL-26 to REPL-30. `leadership.rs` explains the words.
 
 use std::time::Duration;
 

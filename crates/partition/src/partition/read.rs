@@ -1,4 +1,4 @@
-//! Reads batches (rules 13 to 16 of `crates/tier/TIERS.md`).
+//! Reads batches (TIER-13 to TIER-16).
 //!
 //! A read is planned first, so that its caller can reserve memory. A consumer's read of a tier looks
 //! into the cache, and never waits. Its request waits for the downloads as for new records.

@@ -1,4 +1,4 @@
-//! Deletes garbage, lists prefixes for orphans (rule 11), and empties removed tiers (rule 12). The
+//! Deletes garbage, lists prefixes for orphans (TIER-11), and empties removed tiers (TIER-12). The
 //! store's health keeps the failures, and the next round repeats what has failed.
 
 use std::collections::{BTreeMap, BTreeSet};

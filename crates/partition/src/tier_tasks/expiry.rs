@@ -1,4 +1,4 @@
-//! Applies `retention.ms` and `retention.bytes` to tier and log together (rules 9 and 10).
+//! Applies `retention.ms` and `retention.bytes` to tier and log together (TIER-9 and TIER-10).
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The cluster's `HOME` in the store, and whether this broker finds it (rule 5).
+//! The cluster's `HOME` in the store, and whether this broker finds it (TIER-5).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

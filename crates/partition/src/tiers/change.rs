@@ -1,5 +1,5 @@
 //! Moves the pointer of a partition: one change at a time, each repeated until the controller
-//! answers (rule 3).
+//! answers (TIER-3).
 
 use millrace_config::configs_of;
 use millrace_metadata::decide::TierChange;
@@ -103,7 +103,7 @@ impl Tiers {
         is_free.then(|| Turn { tiers: self, id })
     }
 
-    /// Moves the log start, which needs no store (rule 9). `epoch_before` is that of the record
+    /// Moves the log start, which needs no store (TIER-9). `epoch_before` is that of the record
     /// before `start`, if the tier lacks that record.
     pub(crate) async fn move_start(
         &self,

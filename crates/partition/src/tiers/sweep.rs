@@ -1,4 +1,4 @@
-//! Finds and deletes the objects that no manifest names (rule 11).
+//! Finds and deletes the objects that no manifest names (TIER-11).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

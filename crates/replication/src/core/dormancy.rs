@@ -1,4 +1,4 @@
-//! Dormant replicas: rules 17 to 21.
+//! Dormant replicas: REPL-17 to REPL-21.
 //!
 //! A dormant replica has no core. To its peers it is a replica that answers late, so the other rules
 //! hold as they are. This file decides when a core may be dropped, and what the next one must know.
@@ -40,7 +40,7 @@ pub struct FollowerRow {
     pub log: Option<DormantLog>,
 }
 
-/// The brokers whose addition to the ISR a dormant leader has requested (rule 20).
+/// The brokers whose addition to the ISR a dormant leader has requested (REPL-20).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PendingAdditions {
     partition_epoch: PartitionEpoch,
@@ -79,14 +79,14 @@ impl PendingAdditions {
         }
     }
 
-    /// The brokers that may still be added, by an image with this partition epoch (rule 3).
+    /// The brokers that may still be added, by an image with this partition epoch (REPL-3).
     pub fn at(&self, partition_epoch: PartitionEpoch) -> &[BrokerId] {
         if partition_epoch > self.partition_epoch { &[] } else { &self.brokers }
     }
 }
 
 impl Leadership {
-    /// Compares the log of this dormant leader, `me`, with that of a follower (rule 20).
+    /// Compares the log of this dormant leader, `me`, with that of a follower (REPL-20).
     pub fn compare(
         &self,
         id: PartitionId,
@@ -111,7 +111,7 @@ impl Leadership {
         }
         let is_equal = |log: DormantLog| {
             let has_records = log.log_end == own.log_end && log.last_epoch == own.last_epoch;
-            // An unverified leader wakes to take a later start over (rule 29).
+            // An unverified leader wakes to take a later start over (REPL-29).
             let has_missed_deletion = self.is_unverified && log.log_start > own.log_start;
             has_records && log.log_start >= own.log_start && !has_missed_deletion
         };
@@ -136,7 +136,7 @@ impl Leadership {
 }
 
 impl Core {
-    /// A replica that was dormant, and whose log is not open yet (rule 18).
+    /// A replica that was dormant, and whose log is not open yet (REPL-18).
     pub fn woken(
         id: PartitionId,
         me: BrokerId,
@@ -175,7 +175,7 @@ impl Core {
         Arc::ptr_eq(&self.view, view)
     }
 
-    /// Whether the replica may become dormant (rule 17). `has_stream` tells whether the stream by
+    /// Whether the replica may become dormant (REPL-17). `has_stream` tells whether the stream by
     /// which a follower joined is still open.
     pub fn may_sleep(&self, log: &dyn LogView, has_stream: impl Fn(BrokerId) -> bool) -> bool {
         let bounds = log.bounds();
@@ -214,7 +214,7 @@ impl Core {
             && all_served
     }
 
-    /// On a leader: the followers that may be dormant and would miss new batches (rule 19).
+    /// On a leader: the followers that may be dormant and would miss new batches (REPL-19).
     /// `has_stream` is as for [`Core::may_sleep`].
     pub fn followers_to_wake(
         &self,

@@ -6,7 +6,7 @@ use millrace_model::{
 
 use super::message::{MessageToFollower, MessageToLeader};
 
-/// A request to the controller to change the ISR (rules 5 and 10).
+/// A request to the controller to change the ISR (REPL-5 and REPL-10).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrChange {
     /// The partition.
@@ -24,7 +24,7 @@ pub struct IsrChange {
     pub confirms_fsync: bool,
 }
 
-/// A follower's request to the controller to make it the leader (rule 28).
+/// A follower's request to the controller to make it the leader (REPL-28).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The partition.
@@ -40,13 +40,13 @@ pub enum Job {
     Open,
     /// Makes the whole log of a new leader durable.
     MakeDurable(LeaderEpoch),
-    /// Stores durably how far the log matches the leader's (rule 31). The log stays in use.
+    /// Stores durably how far the log matches the leader's (REPL-31). The log stays in use.
     NoteMatch(Matched),
     /// Truncates a follower's log to this offset, durably.
     Cut(Offset),
     /// Deletes a follower's records and begins its log at this offset, durably.
     Restart(Offset),
-    /// Like [`Job::Restart`], for a log that is older than the leader's compaction (rule 32).
+    /// Like [`Job::Restart`], for a log that is older than the leader's compaction (REPL-32).
     CopyAnew(Offset),
     /// Deletes all records and begins the log at the end of the tier, with the producers there.
     RestartAtTier,

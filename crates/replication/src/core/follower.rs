@@ -1,4 +1,4 @@
-//! The follower side: rules 6 to 9.
+//! The follower side: REPL-6 to REPL-9.
 
 use millrace_model::{BrokerId, LeaderEpoch, Offset, Planted};
 
@@ -16,8 +16,8 @@ pub(crate) type Acknowledged = (Offset, bool, Offset);
 pub(crate) enum Stage {
     /// There is no stream to the leader.
     Detached,
-    /// The follower has joined and waits for the answer. Until then it acknowledges nothing (rule
-    /// 8).
+    /// The follower has joined and waits for the answer. Until then it acknowledges nothing
+    /// (REPL-8).
     Joining {
         stream: StreamId,
         /// What the follower has acknowledged on this stream before it joined again.
@@ -41,7 +41,7 @@ pub(crate) struct Follower {
     /// Whether the leader's high watermark was beyond this log in its last message.
     pub(crate) is_behind: bool,
     /// The tombstones and markers that the leader has dropped before this offset concern no record of this
-    /// log (rule 32).
+    /// log (REPL-32).
     pub(crate) harmless_drops_end: Offset,
     pub(crate) stage: Stage,
 }
@@ -117,7 +117,7 @@ impl Core {
     }
 
     /// Applies a `Wake`: the leader does not know this log, so the follower joins again, unless it is
-    /// joining already (rule 19).
+    /// joining already (REPL-19).
     pub fn leader_woke(
         &mut self,
         leader: (BrokerId, LeaderEpoch),
@@ -191,7 +191,7 @@ impl Core {
         fx.to_leader = Some((leader, MessageToLeader::Join(join)));
     }
 
-    /// Whether a message of a leader answers this follower's newest join (rules 6 and 16). The
+    /// Whether a message of a leader answers this follower's newest join (REPL-6 and REPL-16). The
     /// caller must drop any other message.
     pub(crate) fn accepts(&self, from: BrokerId, header: &MessageHeader) -> bool {
         let RoleState::Follower(follower) = &self.state else {
@@ -219,7 +219,7 @@ impl Core {
     }
 
     /// The log is empty and begins within the first batch of an accepted message. It begins anew with
-    /// that batch, and the follower joins again (rule 9).
+    /// that batch, and the follower joins again (REPL-9).
     pub fn restart_with_batch(&mut self, fx: &mut Effects) {
         if let Some(stream) = self.stage().stream() {
             self.start_job(Job::Restart(self.bounds.log_start), fx);
@@ -245,7 +245,7 @@ impl Core {
     }
 
     /// Applies the offsets of an accepted message, whose batches are appended by now. So the logs
-    /// match: the follower acknowledges, and takes the high watermark over (rules 8 and 9).
+    /// match: the follower acknowledges, and takes the high watermark over (REPL-8 and REPL-9).
     pub fn followed(&mut self, offsets: LeaderOffsets, log: &dyn LogView, fx: &mut Effects) {
         let is_answer = matches!(self.stage(), Stage::Joining { .. });
         self.finish_joining();
@@ -276,7 +276,7 @@ impl Core {
         self.join_later(fx);
     }
 
-    /// Acknowledges what is durable, once the logs are known to match (rule 8).
+    /// Acknowledges what is durable, once the logs are known to match (REPL-8).
     pub(super) fn acknowledge(&mut self, log: &dyn LogView, fx: &mut Effects) {
         self.send_ack(false, log, fx);
     }
@@ -315,8 +315,8 @@ impl Core {
         }
     }
 
-    /// Applies an accepted `Truncate`: cuts to the largest common point by leader epoch (rule 7),
-    /// unless this log is the better one (rule 28).
+    /// Applies an accepted `Truncate`: cuts to the largest common point by leader epoch (REPL-7),
+    /// unless this log is the better one (REPL-28).
     pub fn truncate(&mut self, truncate: Truncate, log: &dyn LogView, fx: &mut Effects) {
         // A join has one answer. Should a second one come, what was acknowledged must not be cut.
         let (stream, acked, joining) = match self.stage() {

@@ -1,4 +1,4 @@
-//! The evidence that records of an older epoch were committed: rule 31.
+//! The evidence that records of an older epoch were committed: REPL-31.
 //!
 //! A leader commits the records that it inherits, and may write none of its own. A leadership in between
 //! may have left other records at those offsets, in a newer epoch, on a replica that has cut them since. If

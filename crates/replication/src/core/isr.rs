@@ -1,4 +1,4 @@
-//! How a leader moves the high watermark and requests changes of the ISR (rules 3 and 5).
+//! How a leader moves the high watermark and requests changes of the ISR (REPL-3 and REPL-5).
 
 use millrace_model::limits::MIN_HEALTHY_ISR;
 use millrace_model::{BrokerEpoch, BrokerId, Offset, Planted};
@@ -6,7 +6,7 @@ use millrace_model::{BrokerEpoch, BrokerId, Offset, Planted};
 use super::leader::Leader;
 use super::{ActiveTime, Core, Effects, IsrChange, Progress, RoleState};
 
-/// The request to the controller. There is one at a time (rule 5).
+/// The request to the controller. There is one at a time (REPL-5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
     /// No request is in flight. The next one may be sent from this time on.
@@ -25,7 +25,7 @@ impl Request {
 }
 
 impl Core {
-    /// Moves the high watermark, if more is committed by now (rule 3).
+    /// Moves the high watermark, if more is committed by now (REPL-3).
     pub(super) fn move_high_watermark(&mut self, fx: &mut Effects) {
         if self.serving().is_none() || self.waits_for_evidence(fx) {
             return;
@@ -63,7 +63,7 @@ impl Core {
         }
     }
 
-    /// Asks the controller for another ISR, if that should change (rule 5).
+    /// Asks the controller for another ISR, if that should change (REPL-5).
     pub fn ask_for_isr(&mut self, now: ActiveTime, fx: &mut Effects) {
         let RoleState::Leader(leader) = &self.state else {
             return;

@@ -1,4 +1,4 @@
-//! The leader side: rules 1 to 5.
+//! The leader side: REPL-1 to REPL-5.
 
 use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, Planted, Tier};
 
@@ -29,8 +29,8 @@ pub(crate) struct Leader {
     /// The log end when the leadership began.
     pub(crate) epoch_start: Offset,
     pub(crate) phase: Phase,
-    /// Brokers whose addition was requested at this partition epoch and may still be granted (rule
-    /// 3).
+    /// Brokers whose addition was requested at this partition epoch and may still be granted
+    /// (REPL-3).
     pub(crate) pending: Vec<BrokerId>,
     pub(crate) request: Request,
     /// The log end when the partition was changed to fsync, until the controller knows that the ISR
@@ -71,7 +71,7 @@ impl Leader {
         self.followers.iter_mut().find(|follower| follower.id == id)
     }
 
-    /// The committed ISR and every broker whose addition may still be granted (rule 3).
+    /// The committed ISR and every broker whose addition may still be granted (REPL-3).
     pub(crate) fn maximal_isr(&self) -> impl Iterator<Item = BrokerId> {
         self.image.isr.iter().chain(&self.pending).copied()
     }
@@ -91,7 +91,7 @@ impl Leader {
 }
 
 impl Core {
-    /// Begins a leadership (rule 1).
+    /// Begins a leadership (REPL-1).
     pub(super) fn lead(
         &mut self,
         lead: Leadership,
@@ -140,8 +140,8 @@ impl Core {
         }
     }
 
-    /// A newer image of the same leadership. The committed ISR follows the partition epoch (rule
-    /// 3).
+    /// A newer image of the same leadership. The committed ISR follows the partition epoch
+    /// (REPL-3).
     pub(super) fn update_leadership(
         &mut self,
         lead: Leadership,
@@ -188,7 +188,7 @@ impl Core {
         }
     }
 
-    /// A follower joins with its log (rule 2).
+    /// A follower joins with its log (REPL-2).
     pub fn join(&mut self, from: BrokerId, join: Join, log: &dyn LogView, fx: &mut Effects) {
         let MessageHeader { stream, broker_epoch, epoch, round } = join.header;
         let image = self.state.leader().map(|leader| &leader.image);
@@ -228,7 +228,7 @@ impl Core {
         fx.to_follower = Some((to, MessageToFollower::Refusal(stream, refusal)));
     }
 
-    /// A follower acknowledges records (rules 2, 3 and 5).
+    /// A follower acknowledges records (REPL-2, REPL-3 and REPL-5).
     pub fn ack(&mut self, from: BrokerId, ack: Ack, now: ActiveTime, fx: &mut Effects) {
         let log_end = self.bounds.log_end;
         let log_start = self.log_start();
@@ -268,7 +268,7 @@ impl Core {
     }
 
     /// The log does not hold what the follower needs next. The follower joins again, and begins its
-    /// log anew (rule 9).
+    /// log anew (REPL-9).
     pub fn out_of_range(&mut self, to: BrokerId, stream: StreamId, fx: &mut Effects) {
         self.follower_refused(to, self.epoch());
         self.refuse(to, stream, RefusalReason::WrongEpoch, fx);
@@ -341,7 +341,7 @@ impl Core {
             return true;
         };
         leader.follower(id).is_none_or(|follower| match follower.state {
-            // A follower acknowledges nothing before its join is answered (rule 8).
+            // A follower acknowledges nothing before its join is answered (REPL-8).
             LogMatch::Known { answered: false, .. } => true,
             LogMatch::Known { sent_end, .. } => follower.durable_end >= Some(sent_end),
             _ => true,
@@ -351,7 +351,7 @@ impl Core {
     /// The offset before which no live replica has records (Kafka method
     /// `Partition.lowWatermarkIfLeader`). `None` on a broker that does not lead, and until every
     /// live replica has reported its log start. Also while the leader is alone in an ISR that needs two members,
-    /// since one disk may forget a deletion (rule 29).
+    /// since one disk may forget a deletion (REPL-29).
     pub fn low_watermark(&self, log: &dyn LogView) -> Option<Offset> {
         let leader = self.state.leader()?;
         if self.view.verifies_replicas && leader.image.isr.len() == 1 && leader.image.min_isr > 1 {
@@ -373,13 +373,13 @@ impl Core {
         Some(self.state.leader()?.epoch_start).filter(|start| *start <= self.high_watermark)
     }
 
-    /// The leader epoch in which the replica takes requests (rules 1 and 27).
+    /// The leader epoch in which the replica takes requests (REPL-1 and REPL-27).
     pub fn serving(&self) -> Option<LeaderEpoch> {
         let leader = self.state.leader()?;
         (self.is_prepared() && !leader.image.is_unverified).then_some(leader.image.epoch)
     }
 
-    /// Whether the replica leads with a durable log, by an image of its own registration (rule 1).
+    /// Whether the replica leads with a durable log, by an image of its own registration (REPL-1).
     pub(super) fn is_prepared(&self) -> bool {
         let is_durable = self.state.leader().is_some_and(|leader| leader.phase == Phase::Prepared);
         is_durable && self.view.shows(self.me)

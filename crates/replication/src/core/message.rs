@@ -24,7 +24,7 @@ pub enum MessageToLeader {
     Refusal(StreamId, Refusal),
 }
 
-/// Identifies a join. A follower drops messages that do not answer its newest one (rules 6 and 16).
+/// Identifies a join. A follower drops messages that do not answer its newest one (REPL-6 and REPL-16).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MessageHeader {
     /// The follower's stream.
@@ -103,18 +103,18 @@ impl Truncate {
     }
 }
 
-/// What a follower needs to tell whether its own log is the better one (rule 28).
+/// What a follower needs to tell whether its own log is the better one (REPL-28).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderLog {
     /// The offset its next record gets.
     pub log_end: Offset,
     /// The epoch of its last record; `LeaderEpoch::NONE` if it has none.
     pub last_epoch: LeaderEpoch,
-    /// How far it has matched the log of an earlier leader (rule 31).
+    /// How far it has matched the log of an earlier leader (REPL-31).
     pub matched: Option<Matched>,
     /// The leader's high watermark.
     pub high_watermark: Offset,
-    /// Whether the leader is unverified (rule 27).
+    /// Whether the leader is unverified (REPL-27).
     pub is_unverified: bool,
     /// Whether the log has damage, or contradicts its checkpoint. The other fields describe what lies before the damage.
     pub is_damaged: bool,

@@ -2,7 +2,7 @@
 //! the metadata, and everything that can go wrong between them, in the order a seed decides.
 //! After every step the invariants of the replication design are checked.
 //!
-//! - `controller`: rules 10 to 13, over one partition;
+//! - `controller`: REPL-10 to REPL-13, over one partition;
 //! - `disk`: what a node keeps, and what of it is damaged;
 //! - `dormancy`: nodes that sleep, wake and compare their rows;
 //! - `tiers`: uploads, local retention, and restarts at the end of the tier;

@@ -1,4 +1,4 @@
-//! Followers that are older than the leader's compaction: rule 32.
+//! Followers that are older than the leader's compaction: REPL-32.
 //!
 //! Compaction drops a tombstone or a transaction marker some time after the records that it has deleted or
 //! aborted. A follower that still has those records, and ends before the tombstone, would keep them for ever.

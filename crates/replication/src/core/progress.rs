@@ -53,7 +53,7 @@ pub(crate) struct Progress {
     pub(crate) queued: bool,
     /// Whether an advance waits in the follower's send queue already.
     pub(crate) advance_queued: bool,
-    /// The last time at which it had the whole log, as it was then (rule 5).
+    /// The last time at which it had the whole log, as it was then (REPL-5).
     pub(crate) caught_up: ActiveTime,
     /// The leader's log end at an earlier time. When the follower reaches it, it had caught up
     /// then.
@@ -67,7 +67,7 @@ impl Progress {
         Progress { id, caught_up: now, mark: (log_end, now), moved: now, ..Progress::default() }
     }
 
-    /// Applies the follower's registration. Under a new broker epoch its log is unknown (rule 2).
+    /// Applies the follower's registration. Under a new broker epoch its log is unknown (REPL-2).
     pub(crate) fn apply_view(&mut self, view: &View) {
         let peer = view.brokers.get(&self.id);
         let broker_epoch = peer.map(|peer| peer.epoch);
@@ -107,7 +107,7 @@ impl Progress {
         matches!(self.state, LogMatch::Known { .. })
     }
 
-    /// Whether the deletions that the follower has missed are durable on its disk (rule 5). Later ones
+    /// Whether the deletions that the follower has missed are durable on its disk (REPL-5). Later ones
     /// do not count, or a log start that keeps moving would keep the follower out of the ISR.
     pub(crate) fn has_missed_deletions_on_disk(&self, leader_start: Offset) -> bool {
         let needed = self.start_at_return.map_or(leader_start, |start| start.min(leader_start));
@@ -137,7 +137,7 @@ impl Progress {
         }
     }
 
-    /// Whether the follower should leave the ISR (rule 5).
+    /// Whether the follower should leave the ISR (REPL-5).
     pub(crate) fn lags(&self, log_end: Offset, hw: Offset, now: ActiveTime, rules: &Rules) -> bool {
         if self.durable_end == Some(log_end) {
             return false;

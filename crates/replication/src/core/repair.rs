@@ -34,7 +34,7 @@ impl Core {
     }
 
     /// Whether a leader may count on the log that this replica had while it was dormant. The replica
-    /// must then report damage, and wait for a new leadership before it drops records (rule 18).
+    /// must then report damage, and wait for a new leadership before it drops records (REPL-18).
     pub fn is_known_to_leader_of(&self, assignment: &Assignment) -> bool {
         assignment.epoch() <= self.woke_in
     }
@@ -54,7 +54,7 @@ impl Assignment {
 
     /// Whether other replicas may hold committed records that this one lacks but is expected to
     /// have. A replica outside ISR and ELR may have them too. It counts only under fsync: without
-    /// it every power cut loses records, and the last leader leads again (rule 11).
+    /// it every power cut loses records, and the last leader leads again (REPL-11).
     pub fn others_may_have_more(&self, me: BrokerId, durability: Durability) -> bool {
         match self {
             Assignment::Lead(lead) => {
@@ -166,7 +166,7 @@ mod tests {
         assert!(fx.to_leader.is_none(), "it joins when the log is truncated");
     }
 
-    /// The leader may have compared its row, and be about to bring it back into the ISR (rule 18).
+    /// The leader may have compared its row, and be about to bring it back into the ISR (REPL-18).
     #[test]
     fn a_damaged_log_is_kept_in_the_epoch_in_which_it_wakes() {
         let Core { id, me, rules, view, .. } = Follower::in_sync().0;

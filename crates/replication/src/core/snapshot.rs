@@ -147,7 +147,7 @@ impl Core {
         isr.iter().copied().filter(|id| *id != self.me)
     }
 
-    /// On a leader: whether another replica could be elected (rule 1).
+    /// On a leader: whether another replica could be elected (REPL-1).
     pub fn has_possible_successor(&self) -> bool {
         self.state.leader().is_some_and(|leader| leader.image.has_possible_successor(self.me))
     }

@@ -1,4 +1,4 @@
-//! A replica of a partition with a tier: rules 22 to 25.
+//! A replica of a partition with a tier: REPL-22 to REPL-25.
 //!
 //! The tier holds committed records, and outlives every unclean election. So where a log and the tier
 //! disagree, the log gives way.
@@ -32,12 +32,12 @@ impl Core {
         self.tier.as_deref()
     }
 
-    /// The log start that clients and followers see (rule 22).
+    /// The log start that clients and followers see (REPL-22).
     pub fn log_start(&self) -> Offset {
         self.tier().map_or(self.bounds.log_start, |tier| tier.log_start(self.bounds.log_start))
     }
 
-    /// The start of the tier, if the log has records before it and may drop them now (rule 22).
+    /// The start of the tier, if the log has records before it and may drop them now (REPL-22).
     pub fn start_to_follow(&self) -> Option<Offset> {
         let LogBounds { log_start, log_end, .. } = self.bounds;
         let has_role = matches!(self.state, RoleState::Leader(_) | RoleState::Follower(_));
@@ -46,7 +46,7 @@ impl Core {
     }
 
     /// Before a leadership begins: restarts a log that lacks the end of the tier, and returns whether
-    /// the leadership must wait for that (rule 23).
+    /// the leadership must wait for that (REPL-23).
     pub(super) fn restart_before_leading(&mut self, log: &dyn LogView, fx: &mut Effects) -> bool {
         let (Some(tier), Some(Assignment::Lead(lead))) = (self.tier(), &self.waiting) else {
             return false;
@@ -65,7 +65,7 @@ impl Core {
         true
     }
 
-    /// Restarts a follower's log that contradicts the tier (rule 23).
+    /// Restarts a follower's log that contradicts the tier (REPL-23).
     pub(super) fn restart_if_contradicted(&mut self, log: &dyn LogView, fx: &mut Effects) {
         let RoleState::Follower(follower) = &self.state else { return };
         let is_in_sync = follower.image.in_isr_or_elr;
@@ -79,7 +79,7 @@ impl Core {
         }
     }
 
-    /// Whether a follower has no record, and would copy what the tier has (rule 23). A log that was
+    /// Whether a follower has no record, and would copy what the tier has (REPL-23). A log that was
     /// restarted at an earlier end joins, or it might never catch up with the pointer.
     pub(super) fn may_skip_tier(&self) -> bool {
         let LogBounds { log_start, log_end, .. } = self.bounds;
@@ -88,7 +88,7 @@ impl Core {
     }
 
     /// The job of a follower that has no record in common with its leader, and would begin anew at
-    /// `at`. `None` if it must wait for a newer image (rule 24).
+    /// `at`. `None` if it must wait for a newer image (REPL-24).
     pub(super) fn restart_job(&self, truncate: &Truncate, at: Offset) -> Option<Job> {
         if !truncate.is_tiered {
             return Some(Job::Restart(at));
@@ -134,7 +134,7 @@ fn had_whole(tier: &Tier, epoch: LeaderEpoch) -> bool {
 }
 
 /// Like [`LogView::end_offset_for`]. A log that begins at the end of the tier also knows the epoch
-/// before it. Otherwise followers that are in sync would drop their logs, and need the store (rule 24).
+/// before it. Otherwise followers that are in sync would drop their logs, and need the store (REPL-24).
 pub(super) fn end_offset_for(
     epoch: LeaderEpoch,
     log: &dyn LogView,
@@ -150,7 +150,7 @@ pub(super) fn end_offset_for(
 }
 
 impl DormantLog {
-    /// Whether the row shows that the log agrees with the tier, and reaches its end (rule 25).
+    /// Whether the row shows that the log agrees with the tier, and reaches its end (REPL-25).
     pub fn agrees_with(&self, tier: &Tier) -> bool {
         let is_later = had_whole(tier, self.last_epoch);
         let matches = self.log_start >= tier.end || self.last_epoch == tier.end_epoch || is_later;

@@ -1,4 +1,4 @@
-//! How replicas keep one wrong log from costing records: rules 27 to 29.
+//! How replicas keep one wrong log from costing records: REPL-27 to REPL-29.
 //!
 //! Every committed record is on all members of ISR and ELR. If one of them comes back with old or
 //! missing files, a second one still has the record. So an unverified leader serves nothing until it has
@@ -15,7 +15,7 @@ use super::{Claim, Core, Effects, Following, Leadership, LogView, RoleState};
 
 impl Leadership {
     /// Whether the leader replicates to this follower. An unverified leader replicates only to the
-    /// ELR: any other replica may lack committed records too, and would vouch for nothing (rule 27).
+    /// ELR: any other replica may lack committed records too, and would vouch for nothing (REPL-27).
     pub(super) fn admits(&self, follower: BrokerId) -> bool {
         !self.is_unverified || self.elr.contains(&follower)
     }
@@ -23,7 +23,7 @@ impl Leadership {
 
 impl Core {
     /// The log start that an unverified leader takes over from a follower whose log matches. The
-    /// leader's own may be from before a deletion (rule 29). A tier has its start in the metadata.
+    /// leader's own may be from before a deletion (REPL-29). A tier has its start in the metadata.
     pub(super) fn later_start_of(&self, join: &Join) -> Option<Offset> {
         let is_unverified = self.state.leader()?.image.is_unverified;
         let is_later = join.log_start > self.bounds.log_start;
@@ -31,7 +31,7 @@ impl Core {
     }
 
     /// What a follower needs to judge a `Truncate`. A leader counts its log only up to its first damage, since
-    /// the offsets and epochs from there on may be those of another log. That log counts as unverified (rule 28).
+    /// the offsets and epochs from there on may be those of another log. That log counts as unverified (REPL-28).
     pub(super) fn describe_log(&self, log: &dyn LogView, is_unverified: bool) -> LeaderLog {
         let bounds = log.bounds();
         let whole = LeaderLog {
@@ -59,7 +59,7 @@ impl Core {
         }
     }
 
-    /// Whether this follower must lead, and not cut its log for `truncate` (rule 28). `common` is the
+    /// Whether this follower must lead, and not cut its log for `truncate` (REPL-28). `common` is the
     /// end of what both logs may share, if they share anything.
     pub(super) fn has_better_log(
         &self,
@@ -109,7 +109,7 @@ impl Core {
 }
 
 /// Whether `log` continues the leader's, or differs from it and is newer: by the last epoch that it has
-/// written or matched, and then by end (KIP-966, rule 31). A log whose records are all deleted has no epoch,
+/// written or matched, and then by end (KIP-966, REPL-31). A log whose records are all deleted has no epoch,
 /// so only its end counts.
 fn is_ahead_of(leader: &LeaderLog, log: &dyn LogView, differs_from: Offset) -> bool {
     let last_epoch = log.last_epoch();

@@ -116,7 +116,7 @@ impl Replica {
         })
     }
 
-    /// Checks that this broker leads (rule 1), and that the ISR is large enough for acks=all.
+    /// Checks that this broker leads (REPL-1), and that the ISR is large enough for acks=all.
     pub(super) fn may_append(
         &self,
         inner: &LockedReplica,
@@ -152,7 +152,7 @@ impl Replica {
 
     /// Whether another broker may have been elected: for a session this broker's metadata was
     /// stale, and it lagged behind the controller or at least one other ISR member did not answer.
-    /// It acknowledges nothing on its own then (rule 1).
+    /// It acknowledges nothing on its own then (REPL-1).
     pub fn is_cut_off(&self) -> bool {
         self.may_have_successor(&self.lock())
     }
@@ -202,7 +202,7 @@ impl Replica {
     /// Waits until everything up to `last`, appended in the leader epoch `epoch`, is acknowledged
     /// as `acks` demands. A leader that is cut off meanwhile returns an error, so that its callers
     /// look for another one. If another broker has taken over, the batches are acknowledged if it
-    /// has committed them (rule 4).
+    /// has committed them (REPL-4).
     ///
     /// # Errors
     /// The batches may still be committed.
@@ -233,7 +233,7 @@ impl Replica {
     }
 
     /// Whether this leadership is about to end, and no successor can say which batches are committed.
-    /// A producer would write a batch again that waits for the disk at that moment (rule 4).
+    /// A producer would write a batch again that waits for the disk at that moment (REPL-4).
     fn ends_without_successor(&self, inner: &LockedReplica) -> bool {
         self.shared.handing_over.load(Ordering::Relaxed) && !inner.core.has_possible_successor()
     }

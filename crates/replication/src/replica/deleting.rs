@@ -83,7 +83,7 @@ impl Replica {
     }
 
     /// Moves the log start of this replica, and returns the requested offset. If the start of a tier
-    /// must move first, it returns the request for that too (rule 22).
+    /// must move first, it returns the request for that too (REPL-22).
     fn advance_log_start(
         self: &Arc<Self>,
         to: Option<Offset>,

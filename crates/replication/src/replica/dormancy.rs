@@ -1,4 +1,4 @@
-//! One replica between waking and falling asleep (rules 17 to 19).
+//! One replica between waking and falling asleep (REPL-17 to REPL-19).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -151,7 +151,7 @@ impl Replica {
         (!is_offline && self.shared.host.clock.now() < until).then_some(until)
     }
 
-    /// On a leader: sends `Wake` to the followers that have not joined by an open stream (rule 19).
+    /// On a leader: sends `Wake` to the followers that have not joined by an open stream (REPL-19).
     pub(crate) fn wake_followers(&self, inner: &LockedReplica, actions: &mut Actions) {
         if Planted::WakeNotSent.is_here() {
             return;

@@ -99,7 +99,7 @@ pub(crate) async fn handle_leader_message(
 }
 
 impl Replica {
-    /// Appends the leader's batches, if any, and takes its offsets over (rules 8 and 9).
+    /// Appends the leader's batches, if any, and takes its offsets over (REPL-8 and REPL-9).
     fn follow(
         self: &Arc<Self>,
         leader: BrokerId,

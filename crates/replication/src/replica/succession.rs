@@ -1,4 +1,4 @@
-//! A former leader asks its successor which of its last batches are committed (rule 4).
+//! A former leader asks its successor which of its last batches are committed (REPL-4).
 //!
 //! Some batches are under way whenever a leadership ends, and the successor usually has them. An
 //! error would make a producer without idempotence write them a second time.

@@ -1,4 +1,4 @@
-//! What a replica remembers of its leaderships, for the callers that still wait (rule 4).
+//! What a replica remembers of its leaderships, for the callers that still wait (REPL-4).
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,4 @@
-//! A replica and its tier: following the pointer, and beginning anew at its end (rules 22 to 24).
+//! A replica and its tier: following the pointer, and beginning anew at its end (REPL-22 to REPL-24).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +45,7 @@ impl Replica {
         Some(TierBacklog { leader_epoch, local_start, closed_end, log_end: bounds.log_end, bytes })
     }
 
-    /// Drops the records before the start of the tier (rule 22).
+    /// Drops the records before the start of the tier (REPL-22).
     pub(crate) fn follow_tier_start(self: &Arc<Self>) {
         self.act(|inner, log, now, fx| {
             if let Some(start) = inner.core.start_to_follow() {
@@ -56,7 +56,7 @@ impl Replica {
     }
 
     /// Begins the log anew at the end of the newest pointer, as soon as the store gives the snapshot
-    /// (rule 24). Does nothing if the tier is removed meanwhile.
+    /// (REPL-24). Does nothing if the tier is removed meanwhile.
     pub(super) async fn restart_at_tier(self: &Arc<Self>, log: &Log) -> Result<(), StorageError> {
         let mut backoff = FETCHES;
         while let Some(tier) = self.tier() {

@@ -15,14 +15,14 @@ use crate::failure::AppendFailure;
 
 impl Replica {
     /// The current leader epoch, if a batch of this producer would open a transaction. The caller
-    /// then asks the coordinator and calls [`Replica::join`] (rule 11). `None` if the transaction is
+    /// then asks the coordinator and calls [`Replica::join`] (TXN-11). `None` if the transaction is
     /// open, or the batch will be refused in any case.
     pub fn must_join(&self, producer: ProducerId, epoch: ProducerEpoch) -> Option<LeaderEpoch> {
         self.lock().core.serving().filter(|_| self.log().must_join(producer, epoch))
     }
 
     /// Accepts the batches of a transaction, for which the coordinator was asked in the leader epoch
-    /// `asked_in` (rule 12).
+    /// `asked_in` (TXN-12).
     ///
     /// # Errors
     /// If that epoch or the transaction has ended, or the coordinator was deposed.
@@ -37,7 +37,7 @@ impl Replica {
         }
     }
 
-    /// Appends a marker in the leader epoch `epoch` only (rules 14 and 15). The result is a duplicate
+    /// Appends a marker in the leader epoch `epoch` only (TXN-14 and TXN-15). The result is a duplicate
     /// if the transaction has ended already. Call [`Replica::wait_marker_committed`] in both cases.
     ///
     /// # Errors
@@ -64,7 +64,7 @@ impl Replica {
         })
     }
 
-    /// Waits until no leader change can truncate the marker at `last` (rule 16).
+    /// Waits until no leader change can truncate the marker at `last` (TXN-16).
     ///
     /// # Errors
     /// The marker stays appended, and may still be committed.

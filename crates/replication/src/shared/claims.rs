@@ -1,4 +1,4 @@
-//! Sends the claims of followers to the controller (rule 28).
+//! Sends the claims of followers to the controller (REPL-28).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Dormant replicas (rules 17 to 21): replicas that have no [`Replica`], only a row in the store.
+//! Dormant replicas (REPL-17 to REPL-21): replicas that have no [`Replica`], only a row in the store.
 //!
 //! - `reading`: answers from the row
 //! - `sleeping`: the task that puts idle replicas to sleep
@@ -70,7 +70,7 @@ pub struct PlacedReplica<'a> {
     pub directory: Option<DirectoryId>,
     /// The leader, if there is one.
     pub leader: Option<BrokerId>,
-    /// Whether the leader serves no client yet (rule 27).
+    /// Whether the leader serves no client yet (REPL-27).
     pub has_unverified_leader: bool,
     /// The leader epoch.
     pub epoch: LeaderEpoch,
@@ -86,7 +86,7 @@ pub struct PlacedReplica<'a> {
 #[derive(Default)]
 pub(crate) struct Shard {
     pub(crate) awake: BTreeMap<PartitionId, Arc<Replica>>,
-    /// What dormant leaders have requested (rule 20).
+    /// What dormant leaders have requested (REPL-20).
     additions: BTreeMap<PartitionId, PendingAdditions>,
 }
 
@@ -152,7 +152,7 @@ impl ReplicationContext {
         }
     }
 
-    /// The replica of a partition, which begins to wake if it is dormant (rule 18). `None` if this
+    /// The replica of a partition, which begins to wake if it is dormant (REPL-18). `None` if this
     /// broker has none.
     pub(crate) fn wake(self: &Arc<Self>, id: PartitionId, why: WakeReason) -> Option<Arc<Replica>> {
         if let Some(replica) = self.replica(id) {
@@ -204,7 +204,7 @@ impl ReplicationContext {
         if why == WakeReason::Use { idle } else { idle.min(SHORT_STAY) }
     }
 
-    /// Wakes a replica for its leader, also if the image that has it comes a moment later (rule 19).
+    /// Wakes a replica for its leader, also if the image that has it comes a moment later (REPL-19).
     pub(crate) fn wake_for_leader(self: &Arc<Self>, id: PartitionId) -> Option<Arc<Replica>> {
         self.wake(id, WakeReason::Upkeep).or_else(|| {
             let mut early = self.dormancy.early_wakes.lock();

@@ -39,7 +39,7 @@ fn acks_all_is_durable_on_every_follower() {
     });
 }
 
-/// Rule 8. That the leader did not merely miss the acknowledgement is shown by a later word of the
+/// REPL-8. That the leader did not merely miss the acknowledgement is shown by a later word of the
 /// same follower on the same stream.
 #[test]
 fn what_a_follower_has_only_written_is_not_acknowledged() {

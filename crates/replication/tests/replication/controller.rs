@@ -118,7 +118,7 @@ impl Image {
         }
     }
 
-    /// Rule 10.
+    /// REPL-10.
     fn alter(&mut self, from: BrokerId, change: IsrChange) -> bool {
         let eligible = change.isr.iter().all(|(id, epoch)| {
             let broker = self.brokers.get(id);

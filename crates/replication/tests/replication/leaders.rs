@@ -62,7 +62,7 @@ fn what_only_an_old_leader_holds_is_cut_off_by_epoch() {
     });
 }
 
-/// Rule 6. The push arrives by a stream that still lives, for the follower has other business with
+/// REPL-6. The push arrives by a stream that still lives, for the follower has other business with
 /// the old leader, and it would continue the follower's log; a later batch of that other partition
 /// shows that it has arrived.
 #[test]

@@ -4,7 +4,7 @@
 //! - 4: TRANSACTION_ABORTABLE; 5: the broker adds the group to the transaction (both KIP-890);
 //! - 6: topic ids, GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
 //!
-//! The offsets count from the transaction's commit marker on (`TRANSACTIONS.md` rule 19).
+//! The offsets count from the transaction's commit marker on (TXN-19).
 
 use millrace_coordinator::group::{CallVariant, ClientInfo, GroupRequest, Request};
 use millrace_coordinator::txn::Producer;

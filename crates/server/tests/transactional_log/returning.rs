@@ -1,4 +1,4 @@
-//! A replica that is moved away and back while its broker is down (`TRANSACTIONS.md` rule 23).
+//! A replica that is moved away and back while its broker is down (TXN-23).
 
 use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Wake, Waker};

@@ -1,4 +1,4 @@
-//! Which of the objects below a partition's prefix can be deleted (rule 11).
+//! Which of the objects below a partition's prefix can be deleted (TIER-11).
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Which local segments a leader uploads (rule 1).
+//! Which local segments a leader uploads (TIER-1).
 
 use millrace_model::{Offset, Planted};
 use millrace_storage::LocalSegment;

@@ -1,4 +1,4 @@
-//! Which blocks are downloaded together, and how far a reader is read ahead (rule 15).
+//! Which blocks are downloaded together, and how far a reader is read ahead (TIER-15).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! How far retention moves the log start (rule 10). As in a local log, whole segments go, the oldest
+//! How far retention moves the log start (TIER-10). As in a local log, whole segments go, the oldest
 //! first.
 
 use millrace_model::{Offset, Timestamp};

@@ -1,4 +1,4 @@
-//! Copies records of the leader's log into a draft (rules 1 and 2).
+//! Copies records of the leader's log into a draft (TIER-1 and TIER-2).
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Downloads into the cache. Each is a task of its own, and outlives the reader that began it
-//! (rule 14).
+//! (TIER-14).
 
 use std::ops::Range;
 use std::sync::Arc;

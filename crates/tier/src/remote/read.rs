@@ -1,4 +1,4 @@
-//! Reads cold records for a fetch, from the cache alone (rules 13 to 15).
+//! Reads cold records for a fetch, from the cache alone (TIER-13 to TIER-15).
 
 use std::sync::Arc;
 

@@ -107,7 +107,7 @@ impl Remote {
         Ok(content.freeze())
     }
 
-    /// The state of the producers at the end of `manifest`, as in a `.snapshot` file (rule 8).
+    /// The state of the producers at the end of `manifest`, as in a `.snapshot` file (TIER-8).
     pub async fn snapshot(
         &self,
         tier: &TierRef,

@@ -247,7 +247,7 @@ impl Producer {
             .await;
         let given = self.checked("InitProducerId", given)?;
         self.go_on_as((given.producer_id, given.producer_epoch));
-        // Rule 8 cannot order a late request on a connection that was never used under this epoch.
+        // TXN-8 cannot order a late request on a connection that was never used under this epoch.
         self.wire.close(group_of(self.id));
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Which members fetch which partitions (rule 2).
+//! Which members fetch which partitions (QUEUE-2).
 //!
 //! Topics with the same subscribers are assigned together. Each partition gets at least two of them,
 //! so that it is read on while a dead member's session runs out. Each subscriber gets at least one

@@ -1,4 +1,4 @@
-//! ShareGroupHeartbeat: a member joins, gets its assignment, or leaves (rules 1 to 4).
+//! ShareGroupHeartbeat: a member joins, gets its assignment, or leaves (QUEUE-1 to QUEUE-4).
 
 use std::borrow::Cow;
 use std::time::Duration;

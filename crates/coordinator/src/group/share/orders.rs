@@ -1,4 +1,4 @@
-//! The requests that give orders to the state shard, and that complete them (rules 5 and 6).
+//! The requests that give orders to the state shard, and that complete them (QUEUE-5 and QUEUE-6).
 //!
 //! A request is answered when its order is committed. The broker then waits until
 //! [`ListSharePartitions`] shows that the order is complete.

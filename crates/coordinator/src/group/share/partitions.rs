@@ -1,5 +1,5 @@
-//! The partitions for which a share group has a state, and its order to the state shard (rules 3
-//! and 5). Both are one record, of type 15.
+//! The partitions for which a share group has a state, and its order to the state shard (QUEUE-3
+//! and QUEUE-5). Both are one record, of type 15.
 
 use std::collections::{BTreeMap, BTreeSet};
 

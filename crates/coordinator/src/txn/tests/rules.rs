@@ -1,10 +1,10 @@
-//! Rules 2 to 7 and 10. The driver keeps rules 1 and 8, and the sender of markers rule 9.
+//! TXN-2 to TXN-7 and TXN-10. The driver keeps TXN-1 and TXN-8, and the sender of markers TXN-9.
 
 use millrace_model::Planted;
 
 use super::script::{check, open};
 
-/// Rule 2. Also: the brokers die before the markers are written.
+/// TXN-2. Also: the brokers die before the markers are written.
 #[test]
 fn a_decided_commit_survives_failover_timeout_and_a_new_instance() {
     let script = "
@@ -17,7 +17,7 @@ fn a_decided_commit_survives_failover_timeout_and_a_new_instance() {
     check(&[Planted::PrepareNotFinal], &open(script));
 }
 
-/// Rule 3.
+/// TXN-3.
 #[test]
 fn a_new_instance_aborts_and_fences_the_old_one() {
     let script = "
@@ -30,7 +30,7 @@ fn a_new_instance_aborts_and_fences_the_old_one() {
     check(&[Planted::InitKeepsEpoch], &open(script));
 }
 
-/// Rule 3.
+/// TXN-3.
 #[test]
 fn a_running_instance_may_repeat_its_init_across_a_failover() {
     let script = "
@@ -46,7 +46,7 @@ fn a_running_instance_may_repeat_its_init_across_a_failover() {
     check(&[], &open(script));
 }
 
-/// Rule 4, KAFKA-18660.
+/// TXN-4, KAFKA-18660.
 #[test]
 fn a_commit_at_the_last_epoch_brings_a_new_producer_id() {
     let script = "
@@ -62,7 +62,7 @@ fn a_commit_at_the_last_epoch_brings_a_new_producer_id() {
     check(&[Planted::NoRoomToFence, Planted::ProducerIdNotRenewed], &open(script));
 }
 
-/// Rule 4, KAFKA-20090.
+/// TXN-4, KAFKA-20090.
 #[test]
 fn a_transaction_at_the_last_epoch_can_time_out() {
     let script = "
@@ -75,7 +75,7 @@ fn a_transaction_at_the_last_epoch_can_time_out() {
     check(&[], &open(script));
 }
 
-/// Rule 4.
+/// TXN-4.
 #[test]
 fn init_at_the_last_epoch_brings_a_new_producer_id() {
     let script = "
@@ -92,7 +92,7 @@ fn init_at_the_last_epoch_brings_a_new_producer_id() {
     check(&[Planted::NoRoomToFence, Planted::ProducerIdNotRenewed], script);
 }
 
-/// Rule 5.
+/// TXN-5.
 #[test]
 fn transactions_are_told_apart_although_the_clock_goes_back() {
     let script = "
@@ -106,7 +106,7 @@ fn transactions_are_told_apart_although_the_clock_goes_back() {
     check(&[], &open(script));
 }
 
-/// Rule 6. The waiting requests share one batch with the completion.
+/// TXN-6. The waiting requests share one batch with the completion.
 #[test]
 fn the_next_transaction_waits_for_all_markers() {
     let script = "
@@ -122,7 +122,7 @@ fn the_next_transaction_waits_for_all_markers() {
     check(&[Planted::MarkersNotAwaited], &open(script));
 }
 
-/// Rule 7.
+/// TXN-7.
 #[test]
 fn the_timeout_counts_from_the_start_across_failovers() {
     let script = "
@@ -139,7 +139,7 @@ fn the_timeout_counts_from_the_start_across_failovers() {
     check(&[Planted::NoTransactionTimeout, Planted::TimeoutKeepsEpoch], &open(script));
 }
 
-/// Rule 7.
+/// TXN-7.
 #[test]
 fn a_wrong_clock_does_not_prolong_a_transaction() {
     let script = "
@@ -163,7 +163,7 @@ fn records_that_the_log_refused_are_written_again() {
     check(&[], &open(script));
 }
 
-/// Rule 10.
+/// TXN-10.
 #[test]
 fn only_idle_ids_expire_and_they_come_back_with_a_new_producer_id() {
     let script = "

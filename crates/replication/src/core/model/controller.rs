@@ -100,7 +100,7 @@ impl Image {
         !self.brokers[index(id)].fenced
     }
 
-    /// Rule 12 for members that leave.
+    /// REPL-12 for members that leave.
     fn leave(&mut self, leaving: &[BrokerId]) {
         self.isr.retain(|id| !leaving.contains(id));
         if self.isr.len() < self.min_isr {
@@ -119,13 +119,13 @@ impl Image {
         self.unverified.retain(|id| can_compare && (self.elr.contains(id) || isr == [*id]));
     }
 
-    /// Rule 26. Unlike the real controller, it does not prefer a verified member, so claims are tested more.
+    /// REPL-26. Unlike the real controller, it does not prefer a verified member, so claims are tested more.
     fn may_lead(&self, id: BrokerId) -> bool {
         let mut others = self.isr.iter().chain(&self.elr).filter(|other| **other != id);
         self.lives(id) && (!self.unverified.contains(&id) || others.any(|other| self.lives(*other)))
     }
 
-    /// Rule 28.
+    /// REPL-28.
     pub(super) fn grant_claim(&mut self, from: BrokerId, epoch: BrokerEpoch, claim: Claim) {
         let is_current = claim.partition_epoch == self.partition_epoch
             && self.brokers[index(from)].epoch == epoch;
@@ -146,7 +146,7 @@ impl Image {
         self.partition_epoch = self.partition_epoch.next();
     }
 
-    /// Rule 11; every change has a new partition epoch, every new leader a new epoch.
+    /// REPL-11; every change has a new partition epoch, every new leader a new epoch.
     fn elect(&mut self) {
         self.settle_elr();
         if self.leader.is_some_and(|id| self.may_lead(id) && self.isr.contains(&id)) {
@@ -188,7 +188,7 @@ impl Image {
         }
     }
 
-    /// Rule 13 under fsync: the places are kept, the leadership gets a new epoch. Rule 14: an
+    /// REPL-13 under fsync: the places are kept, the leadership gets a new epoch. REPL-14: an
     /// empty disk keeps no place.
     pub(super) fn register(
         &mut self,
@@ -241,7 +241,7 @@ impl Image {
         }
     }
 
-    /// Rule 10.
+    /// REPL-10.
     pub(super) fn change_isr(
         &mut self,
         from: BrokerId,

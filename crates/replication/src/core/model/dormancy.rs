@@ -1,4 +1,4 @@
-//! Nodes whose replicas sleep, wake and compare their rows (rules 17 to 20).
+//! Nodes whose replicas sleep, wake and compare their rows (REPL-17 to REPL-20).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! One node whose disk comes back older, shorter or empty, and is not known to (rules 26 to 28).
+//! One node whose disk comes back older, shorter or empty, and is not known to (REPL-26 to REPL-28).
 
 use millrace_model::Offset;
 

@@ -1,4 +1,4 @@
-//! Two replicas that meet after a restart: rules 28, 29, 31 and 32.
+//! Two replicas that meet after a restart: REPL-28, REPL-29, REPL-31 and REPL-32.
 
 use std::sync::Arc;
 use std::time::Duration;

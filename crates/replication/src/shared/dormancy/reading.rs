@@ -1,4 +1,4 @@
-//! What a dormant replica answers without waking (rule 21).
+//! What a dormant replica answers without waking (REPL-21).
 
 use millrace_model::{BrokerId, LeaderEpoch, Offset, PartitionId, Tier};
 use millrace_storage::Presence;
@@ -128,7 +128,7 @@ impl ReplicationContext {
         }
         let placement = self.dormancy.placement()?;
         let placed = placement.placed(id)?;
-        // An unverified leader wakes for its client, and is then compared ahead of the others (rule 27).
+        // An unverified leader wakes for its client, and is then compared ahead of the others (REPL-27).
         if placed.has_unverified_leader && placed.leader == Some(self.node) {
             return None;
         }

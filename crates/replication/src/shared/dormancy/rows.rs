@@ -1,4 +1,4 @@
-//! How a dormant follower returns to the ISR: it sends its row, and the leader compares (rule 20).
+//! How a dormant follower returns to the ISR: it sends its row, and the leader compares (REPL-20).
 //!
 //! The follower repeats that for as long as its image shows it outside an ISR. So no lost message,
 //! restart or change of the leader leaves it forgotten.
@@ -186,7 +186,7 @@ pub(crate) async fn answer(
 }
 
 /// Compares one row. If the follower is to be added, notes that and returns the request. An awake
-/// leader needs no rows, since it wakes its followers (rule 19).
+/// leader needs no rows, since it wakes its followers (REPL-19).
 fn compare(shared: &ReplicationContext, id: PartitionId, row: &FollowerRow) -> Option<IsrChange> {
     let mut shard = shared.shard(id).write();
     if shard.awake.contains_key(&id) {

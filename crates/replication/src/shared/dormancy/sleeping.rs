@@ -1,4 +1,4 @@
-//! Puts replicas to sleep that were not used for the idle time, or that exceed the limit (rule 17).
+//! Puts replicas to sleep that were not used for the idle time, or that exceed the limit (REPL-17).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -16,7 +16,7 @@ pub async fn authorize_writer(context: &Context, id: &str) -> Result<(), ErrorCo
     context.authorize(Operation::Write, ResourceKind::TransactionalId, id).await.map(drop)
 }
 
-/// The caller's connection, for a request of an old client (`TRANSACTIONS.md` rule 8).
+/// The caller's connection, for a request of an old client (TXN-8).
 pub fn connection_of(context: &Context, id: &str, producer: Producer) -> ProducerConnection {
     let library = context.caller.software.get().map(|software| &*software.name);
     ProducerConnection::new(id, producer, context.caller.connection.clone(), library)

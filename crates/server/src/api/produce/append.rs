@@ -195,7 +195,7 @@ impl PartitionTarget<'_> {
             return Err(PartitionError::with(ErrorCode::InvalidTopicException, message));
         }
         let id = PartitionId { topic: topic.id, index };
-        // The replica may not have seen this image yet, and no follower checks such a batch (rule 1).
+        // The replica may not have seen this image yet, and no follower checks such a batch (REPL-1).
         let leader = || self.image.partition(id).and_then(|partition| partition.leader);
         if acks != Acks::All && leader() != Some(context.node.id) {
             return Err(ErrorCode::NotLeaderOrFollower.into());

@@ -56,7 +56,7 @@ impl Comparison<'_> {
     }
 
     /// The logs of erased topics that a start finds in another directory than the recorded one. Their
-    /// disk may have been away during an erasure (`ERASURE.md` rule 15).
+    /// disk may have been away during an erasure (ERASE-15).
     fn found_elsewhere(&self) -> Vec<PartitionId> {
         let ImagePlacement { me, image, .. } = self.placement;
         if !self.delta.brokers.iter().any(|change| change.id == *me && change.before.is_none()) {
@@ -227,7 +227,7 @@ impl Comparison<'_> {
     }
 
     /// Whether compaction may have removed the marker for which a log waits, because the partition left
-    /// this broker and came back unseen (`TRANSACTIONS.md` rule 23). A dormant log waits for none.
+    /// this broker and came back unseen (TXN-23). A dormant log waits for none.
     /// Such a log may also have missed an erasure (`ERASURE.md`).
     fn must_copy_anew(&self, replica: &AssignedReplica) -> bool {
         let own = &self.placement.me;

@@ -1,4 +1,4 @@
-//! Reserves the memory for records that come from the store (rule 16 of `crates/tier/TIERS.md`).
+//! Reserves the memory for records that come from the store (TIER-16).
 
 use std::ops::Range;
 use std::sync::Arc;
