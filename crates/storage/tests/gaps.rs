@@ -316,3 +316,21 @@ async fn retention_waits_for_the_repair_of_records_whose_age_is_not_known() {
         assert_eq!(machine.log.bounds().log_start, Offset(if is_replicated { 0 } else { END }));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_whose_age_cannot_be_read_is_damage() {
+    for is_searched in [true, false] {
+        let machine = Machine::start(&Machine::whole().await.stop(true).await).await;
+        // An older copy takes its place in the run.
+        shorten(&machine.sim, &file(0, "log"), stored(0).len() as u64);
+        let retention_ms = if is_searched { -1 } else { HOUR_MS };
+        machine.log.reconfigure(LogSettings { retention_ms, is_replicated: true, ..settings() });
+        if is_searched {
+            assert!(
+                machine.log.offset_for_timestamp(NOW.after(Duration::from_secs(1))).await.is_err()
+            );
+        }
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert_eq!(machine.log.damaged_from(), Some(Offset(3)));
+    }
+}

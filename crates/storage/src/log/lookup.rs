@@ -81,7 +81,7 @@ impl Log {
             let bounds = self.bounds();
             let from = from.max(bounds.log_start);
             let found = match self.read(from, SEARCH_BYTES, bounds.log_end, true) {
-                Ok(plan) => plan.load(&self.context.host.tasks).await,
+                Ok(plan) => plan.load_verified(&self.context.host.tasks).await,
                 Err(error) => Err(error),
             };
             match found {
@@ -146,7 +146,7 @@ impl Log {
     /// The offset where the search for `timestamp` begins; `None` if no segment has such a record.
     fn time_floor(&self, timestamp: Timestamp) -> Result<Option<Offset>, StorageError> {
         self.find_in_segments(|segment| {
-            if self.segment_max_timestamp(segment)?.is_none_or(|(largest, _)| largest < timestamp) {
+            if self.proven_max_timestamp(segment)?.is_none_or(|(largest, _)| largest < timestamp) {
                 return Ok(None);
             }
             let mut state = self.state();
@@ -169,7 +169,7 @@ impl Log {
     fn largest_timestamp(&self) -> Result<Option<(Timestamp, Offset)>, StorageError> {
         let mut largest: Option<(Timestamp, Offset)> = None;
         self.find_in_segments::<()>(|segment| {
-            if let Some(found) = self.segment_max_timestamp(segment)?
+            if let Some(found) = self.proven_max_timestamp(segment)?
                 && largest.is_none_or(|(timestamp, _)| found.0 > timestamp)
             {
                 largest = Some(found);
@@ -179,7 +179,7 @@ impl Log {
         Ok(largest)
     }
 
-    /// The largest timestamp of a segment, and the last offset of its batch.
+    /// The largest timestamp of a segment, and the last offset of its batch. Damage that it meets is recorded.
     pub(super) fn segment_max_timestamp(
         &self,
         view: &SegmentView,
@@ -192,7 +192,28 @@ impl Log {
         let segment = state.segment_of(&view.files)?;
         segment.max_timestamp = Some(found.unwrap_or((Timestamp::NONE, segment.base)));
         segment.hides_timestamps = !is_certain;
+        drop(state);
+        if !is_certain {
+            self.verify_segment(&view.files)?;
+        }
         Ok(found)
+    }
+
+    /// Like [`Log::segment_max_timestamp`], for a search that skips the segment by the result. Fails if
+    /// damage may hide a larger one, and another replica can answer.
+    fn proven_max_timestamp(
+        &self,
+        view: &SegmentView,
+    ) -> Result<Option<(Timestamp, Offset)>, StorageError> {
+        self.verify_max_timestamp(view)?;
+        let largest = self.segment_max_timestamp(view)?;
+        let mut state = self.state();
+        let hides_timestamps = state.segment_of(&view.files)?.hides_timestamps;
+        if hides_timestamps && state.settings.is_replicated && state.damages.is_in(view.base()) {
+            let why = "damage hides the timestamps of its records";
+            return Err(StorageError::corrupt(&view.files.path(FileKind::Log), why));
+        }
+        Ok(largest)
     }
 
     /// Verifies the batches whose headers gave the largest timestamp when the segment was loaded.
@@ -203,6 +224,10 @@ impl Log {
             let segment = state.segment_of(&view.files)?;
             segment.has_unverified_time = false;
             segment.hides_timestamps |= !is_certain;
+            drop(state);
+            if !is_certain {
+                self.verify_segment(&view.files)?;
+            }
         }
         Ok(())
     }

@@ -141,6 +141,11 @@ impl Log {
             return Ok(newest);
         }
         let created = segment.created;
+        let may_be_another_file = segment.hides_timestamps && !segment.has_surplus;
+        if may_be_another_file && state.settings.is_replicated {
+            // An older copy has an older time, and all replicas would delete by it.
+            return Ok(created.max(newest.unwrap_or(Timestamp::NONE)));
+        }
         drop(state);
         let modified = match view.size {
             0 => None,
