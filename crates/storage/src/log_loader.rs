@@ -44,7 +44,6 @@ use epochs::EpochFile;
 use gaps::LastBatches;
 use marks::FoundMarks;
 pub(crate) use producers::load_producers;
-use producers::rewrite_txn_indexes;
 use progress::RecoveryProgress;
 
 /// Progress is counted each time this number of bytes was scanned.
@@ -516,7 +515,6 @@ impl LogLoader<'_> {
         suspects.extend(self.marks.assign(self.folder, &mut segments)?);
         segments.iter_mut().rev().skip(1).for_each(|closed| closed.is_complete = true);
         segments.last_mut().map_or(Ok(()), Segment::check_appends)?;
-        let extents: Vec<_> = segments.iter().map(Segment::extent).collect();
         let is_beyond = |(offset, kind)| kind == FileKind::Snapshot && offset > end;
         self.remove_where(|name| names::parse_file(name).is_some_and(is_beyond))?;
         let log_start = segments[0].base.max(log_start);
@@ -528,15 +526,10 @@ impl LogLoader<'_> {
         let committed =
             if is_doubtful { log_start } else { self.high_watermark.max(log_start).min(end) };
         state.is_doubtful = is_doubtful;
-        let identity = state.identity(id);
-        rewrite_txn_indexes(&identity, &extents, end, &transactional)?;
-        let loaded = load_producers(&identity, &extents, log_start..end, committed, self.now)?;
-        state.producers = loaded.producers;
-        state.snapshot_end = loaded.snapshot;
-        suspects.extend(loaded.suspects);
+        state.high_watermark = committed;
+        suspects.extend(self.read_producers(&mut state, &scanned, &transactional)?);
         suspects.sort_unstable();
         suspects.dedup();
-        state.high_watermark = committed;
         let lacks_records = self.high_watermark > end && !self.accepts_loss;
         state.missing_records_end = lacks_records.then_some(self.high_watermark);
         state.end_mark = self.end_mark;
@@ -552,8 +545,9 @@ impl LogLoader<'_> {
             state.directory_unsynced.store(true, Ordering::Relaxed);
             state.unsynced_dir_entries = true;
         }
-        let closed =
-            scanned.iter().filter(|base| (extents[0].0.base..state.active().base).contains(base));
+        let closed = scanned
+            .iter()
+            .filter(|base| (state.segments[0].base..state.active().base).contains(base));
         state.unsynced_closed_segments = closed.copied().collect();
         suspects.retain(|base| *base >= state.live_segments()[0].base);
         let accepts_loss = self.accepts_loss;

@@ -31,7 +31,7 @@ use unstable::UnstableTransactions;
 pub(crate) use admission::Admissions;
 pub use admission::{Joined, Marker, MarkerSource};
 pub use remembered::RememberedBatch;
-pub(crate) use replay::{DamagedSegment, TxnIndexBuilder};
+pub(crate) use replay::{Checks, DamagedSegment, TxnIndexBuilder};
 pub(crate) use snapshot::{MAX_SNAPSHOT_BYTES, SnapshotTag, decode, decode_for, encode};
 
 /// A batch that was appended.

@@ -390,13 +390,13 @@ impl Log {
     /// may be that of another log, and its first batches may fit by chance.
     pub fn first_damaged_segment(&self) -> Option<Offset> {
         let state = self.state();
-        let damaged = state.damages.first()?;
+        let damaged = state.damaged_from()?;
         Some(state.segments[state.floor(damaged)].base.min(damaged))
     }
 
     /// The first damaged offset.
     pub fn damaged_from(&self) -> Option<Offset> {
-        self.state().damages.first()
+        self.state().damaged_from()
     }
 
     /// Verifies a whole segment and records damage; may wait for the disk for long.
@@ -422,6 +422,24 @@ impl Log {
         for base in bases {
             // A disk that fails takes the directory offline. Reads meet all other errors again.
             let _ = self.verify_segment_at(*base);
+        }
+        if !bases.is_empty() {
+            self.report_doubtful_producers();
+        }
+    }
+
+    /// Tells replication of doubtful producers, unless the damage behind them is reported.
+    pub(crate) fn report_doubtful_producers(&self) {
+        let state = self.state();
+        if state.has_doubtful_producers && state.damages.first().is_none() {
+            drop(state);
+            log_limited!(
+                error, self.id(), partition = %self.id(), topic = %self.topic(),
+                "a deleted batch is damaged, so this log's producers and transactions are not certain; \
+                 it is fetched again if another replica exists; check the disk"
+            );
+            self.note_change();
+            self.context.options.events.damaged(self.id());
         }
     }
 

@@ -525,3 +525,38 @@ fn a_flipped_producer_id_opens_no_transaction() {
         assert_eq!(machine.log.damaged_from(), Some(Offset::ZERO));
     });
 }
+
+#[test]
+fn damage_before_the_log_start_that_spoils_the_transactions_is_repaired() {
+    const VALUE: u64 = 69;
+    for clean in [true, false] {
+        simulate(async {
+            let settings =
+                LogSettings { segment_bytes: 1 << 20, is_replicated: true, ..settings(false) };
+            let machine = Machine::start(&SimDisk::new(1), settings).await;
+            for commit in [true, false] {
+                machine.write(0, 1);
+                machine.end(0, commit);
+            }
+            machine.commit_up_to(Offset(4)).await;
+            machine.log.advance_log_start(Offset(2));
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let fault = |machine: &Machine| {
+                machine.sim.flip_bit(&machine.files(".log")[0], VALUE).unwrap();
+                for path in [".snapshot", ".txncrc"].iter().flat_map(|suffix| machine.files(suffix))
+                {
+                    machine.sim.mount().remove_file(&path).unwrap();
+                }
+            };
+            let machine = machine.restart(clean, fault).await;
+            machine.log.note_high_watermark(Offset(4));
+            assert!(machine.consume(Offset(2)).await.is_err(), "{clean}");
+            assert_eq!(machine.log.damaged_from(), Some(Offset(2)), "{clean}");
+            let machine = machine.restart(true, |_| {}).await;
+            assert!(machine.consume(Offset(2)).await.is_err(), "{clean}");
+            assert_eq!(machine.log.damaged_from(), Some(Offset(2)), "{clean}");
+            machine.log.truncate_to(Offset(2)).await.unwrap();
+            assert_eq!(machine.log.damaged_from(), None);
+        });
+    }
+}

@@ -130,8 +130,17 @@ impl Log {
         let rebuilt = TxnIndexBuilder::rebuild(&log, &segments).inspect_err(check_disk)?;
         rebuilt.or_else(|DamagedSegment(damaged)| {
             self.verify_segment_at(damaged)?;
-            let run = self.state().damages.from(damaged).cloned().ok_or(ReadError::Changed)?;
-            Err(ReadError::Damaged { from: run.from, to: run.to })
+            let mut state = self.state();
+            state.segment_of(files)?;
+            if let Some(run) = state.damages.from(damaged) {
+                return Err(ReadError::Damaged { from: run.from, to: run.to });
+            }
+            // The damage lies before the log start.
+            state.has_doubtful_producers = true;
+            let from = base.max(state.log_start);
+            drop(state);
+            self.report_doubtful_producers();
+            Err(ReadError::Damaged { from, to: from.next() })
         })
     }
 

@@ -157,6 +157,9 @@ pub(crate) struct LogState {
     pub(crate) dropped_end: Option<Offset>,
     /// See [`super::Log::is_doubtful`].
     pub(crate) is_doubtful: bool,
+    /// A damaged batch was left out when producers or aborted transactions were read from the batches. That
+    /// outlasts the deletion of the batch, so such a log is copied anew if another replica exists.
+    pub(crate) has_doubtful_producers: bool,
     /// The end of the closed segments, if the log was opened without a dropped mark.
     pub(crate) unknown_drops_end: Offset,
     /// How far the cleaner's checkpoint called such a log compacted. Its topic may no longer be.
@@ -230,6 +233,21 @@ impl LogState {
         self.high_watermark.max(self.log_start).min(self.log_end)
     }
 
+    /// Whether the whole log must be fetched again; see `has_doubtful_producers`.
+    pub(crate) fn needs_copy(&self) -> bool {
+        self.has_doubtful_producers && self.settings.is_replicated
+    }
+
+    /// Whether a truncation to this offset is the repair for [`LogState::needs_copy`].
+    pub(crate) fn is_copied_anew_by(&self, to: Offset) -> bool {
+        self.needs_copy() && to <= self.log_start
+    }
+
+    /// The first offset that must be fetched again.
+    pub(crate) fn damaged_from(&self) -> Option<Offset> {
+        self.damages.first().or_else(|| self.needs_copy().then_some(self.log_start))
+    }
+
     /// Which records the log of the partition `id` has now.
     pub(crate) fn identity(&self, id: PartitionId) -> LogIdentity {
         LogIdentity { id, epochs: self.epochs.clone() }
@@ -260,7 +278,7 @@ impl LogState {
             && self.durable_log_start == self.log_start
             && self.floor(self.log_start) == 0
             && self.missing_records_end.is_none()
-            && self.damages.first().is_none()
+            && self.damaged_from().is_none()
             && self.producers.unstable.first().is_none()
             && !self.admissions.awaits_batches(now);
         is_idle.then_some(IdleMark {
@@ -382,7 +400,9 @@ impl LogState {
         let files = closed.files.sibling(base);
         let closed = closed.base;
         self.pending.closing.push(closed);
-        self.pending.snapshots.push((base, producers::encode(&self.producers)));
+        if !self.needs_copy() {
+            self.pending.snapshots.push((base, producers::encode(&self.producers)));
+        }
         self.segments.push(Segment::new(files, now, jitter_ms));
     }
 

@@ -15,7 +15,7 @@ use crate::checkpoints;
 use crate::error::{ReadError, StorageError};
 use crate::log_identity::LogIdentity;
 use crate::names::{self, FileKind};
-use crate::producers::{self, ProducerStates, SnapshotTag, snapshot_files};
+use crate::producers::{self, Checks, ProducerStates, SnapshotTag, snapshot_files};
 use crate::segment::{Extent, Segment};
 use crate::segment_files::SegmentFiles;
 use crate::txn_index::AbortedTransaction;
@@ -251,7 +251,8 @@ fn snapshot_at(log: &LogIdentity, segments: &[Extent], end: Offset) -> Result<By
     }
     producers.unstable.note_high_watermark(end);
     for (segment, size) in &segments[first..] {
-        let note = |file: &dyn DiskFile| producers.replay(file, 0..*size, segment.base..end);
+        let note =
+            |file: &dyn DiskFile| producers.replay(file, 0..*size, segment.base..end, Checks::All);
         if segment.base < end && *size > 0 && !segment.read_uncached(FileKind::Log, note)? {
             let why = "a batch is damaged".to_owned();
             return Err(StorageError::corrupt(&segment.path(FileKind::Log), why));

@@ -7,12 +7,16 @@ use std::ops::Range;
 use millrace_host::{DiskFile, disk};
 use millrace_model::{Offset, Timestamp};
 
+use super::LogLoader;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
+use crate::log::LogState;
 use crate::log_identity::LogIdentity;
 use crate::names::{self, FileKind};
-use crate::producers::{self, ProducerStates, SnapshotTag, TxnIndexBuilder, snapshot_files};
-use crate::segment::{self, Extent};
+use crate::producers::{
+    self, Checks, DamagedSegment, ProducerStates, SnapshotTag, TxnIndexBuilder, snapshot_files,
+};
+use crate::segment::{self, Extent, Segment};
 use crate::txn_index::IndexOwner;
 
 /// The producers at the end of a log.
@@ -24,19 +28,23 @@ pub(crate) struct LoadedProducers {
     pub(crate) suspects: Vec<Offset>,
 }
 
-/// The producers at the end of a log with these offsets.
+/// The producers at the end of a log with these offsets. In a segment whose base `is_unverified`, each batch
+/// of a producer must match its checksum.
 pub(crate) fn load_producers(
     log: &LogIdentity,
     segments: &[Extent],
     offsets: Range<Offset>,
     high_watermark: Offset,
     now: Timestamp,
+    is_unverified: &dyn Fn(Offset) -> bool,
 ) -> Result<LoadedProducers, StorageError> {
-    let replay = |latest| replay_producers(log, segments, &offsets, high_watermark, latest);
-    let mut loaded = replay(offsets.end)?;
+    let replay = |latest, is_unverified| {
+        replay_producers(log, segments, &offsets, high_watermark, latest, is_unverified)
+    };
+    let mut loaded = replay(offsets.end, is_unverified)?;
     if loaded.snapshot > high_watermark && loaded.producers.has_markers() {
         // A snapshot does not have the transactions whose markers are not committed yet.
-        let earlier = replay(high_watermark)?;
+        let earlier = replay(high_watermark, &|_| false)?;
         loaded.producers.unstable.adopt_ended(earlier.producers.unstable);
         loaded.suspects.extend(earlier.suspects);
     }
@@ -44,24 +52,62 @@ pub(crate) fn load_producers(
     Ok(loaded)
 }
 
+impl LogLoader<'_> {
+    /// Gives a log its producers, and the `transactional` ones of its `scanned` segments their indexes of
+    /// aborted transactions. Returns the bases of the segments in which that has met damage.
+    pub(super) fn read_producers(
+        &self,
+        state: &mut LogState,
+        scanned: &[Offset],
+        transactional: &BTreeSet<Offset>,
+    ) -> Result<Vec<Offset>, StorageError> {
+        let log = state.identity(self.marks.id);
+        let segments = Vec::from_iter(state.segments.iter().map(Segment::extent));
+        let mut suspects = rewrite_txn_indexes(&log, &segments, state.log_end, transactional)?;
+        let offsets = state.log_start..state.log_end;
+        // A scan has recorded its damage, except before the log start.
+        let is_unverified = |base| !scanned.contains(&base) || base < state.log_start;
+        let loaded = load_producers(
+            &log,
+            &segments,
+            offsets,
+            state.high_watermark,
+            self.now,
+            &is_unverified,
+        )?;
+        state.producers = loaded.producers;
+        state.snapshot_end = loaded.snapshot;
+        suspects.extend(loaded.suspects);
+        state.has_doubtful_producers = !suspects.is_empty();
+        Ok(suspects)
+    }
+}
+
 /// Writes the indexes of aborted transactions of the segments with these `bases`, in a log that ends at `end`.
-pub(super) fn rewrite_txn_indexes(
+/// Returns the bases of the damaged segments that prevent one.
+fn rewrite_txn_indexes(
     log: &LogIdentity,
     segments: &[Extent],
     end: Offset,
     bases: &BTreeSet<Offset>,
-) -> Result<(), StorageError> {
+) -> Result<Vec<Offset>, StorageError> {
+    let mut suspects = Vec::new();
     let places = segments.iter().enumerate().filter(|(_, (files, _))| bases.contains(&files.base));
     for (place, (files, size)) in places {
-        // A damaged segment gets its index when it is repaired.
-        let Ok(index) = TxnIndexBuilder::rebuild(log, &segments[..=place])? else { continue };
+        let index = match TxnIndexBuilder::rebuild(log, &segments[..=place])? {
+            Ok(index) => index,
+            Err(DamagedSegment(base)) => {
+                suspects.push(base);
+                continue;
+            }
+        };
         let end = segments.get(place + 1).map_or(end, |(next, _)| next.base);
         let owner = IndexOwner::of(log.id, files.base).ending(end, log.epoch_before(end));
         if let Some(write) = index.unwritten(Some(*size), owner) {
             write.write(&files.folder, files.base)?;
         }
     }
-    Ok(())
+    Ok(suspects)
 }
 
 /// The producers of the newest usable snapshot up to `latest`, updated by the batches behind it.
@@ -71,6 +117,7 @@ fn replay_producers(
     &Range { start: log_start, end }: &Range<Offset>,
     high_watermark: Offset,
     latest: Offset,
+    is_unverified: &dyn Fn(Offset) -> bool,
 ) -> Result<LoadedProducers, StorageError> {
     let (first, _) = &segments[0];
     let (snapshot, producers) = newest_snapshot(log, &first.folder, first.base, latest)?.unzip();
@@ -80,9 +127,11 @@ fn replay_producers(
     let mut suspects = Vec::new();
     for (place, (files, size)) in segments.iter().enumerate() {
         if segments.get(place + 1).map_or(end, |(next, _)| next.base) > from && *size > 0 {
+            let checks = if is_unverified(files.base) { Checks::All } else { Checks::Surprises };
             let start = segment::index_floor(files, from)?;
-            let note =
-                |file: &dyn DiskFile| note_producers(file, start, *size, from, &mut producers);
+            let note = |file: &dyn DiskFile| {
+                note_producers(file, start, *size, from, checks, &mut producers)
+            };
             let is_intact = files.read_uncached(FileKind::Log, note)?;
             suspects.extend((!is_intact).then_some(files.base));
         }
@@ -127,11 +176,12 @@ fn note_producers(
     start: u64,
     size: u64,
     from: Offset,
+    checks: Checks,
     producers: &mut ProducerStates,
 ) -> io::Result<bool> {
     // A damaged index must not hide a batch.
     let Some((start, _)) = segment::seek_from_index(file, start, size, from)? else {
         return Ok(true);
     };
-    producers.replay(file, start..size, from..Offset(i64::MAX))
+    producers.replay(file, start..size, from..Offset(i64::MAX), checks)
 }

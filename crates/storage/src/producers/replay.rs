@@ -26,17 +26,25 @@ pub(crate) struct TxnIndexBuilder {
 /// The base of a segment whose batches are damaged.
 pub(crate) struct DamagedSegment(pub(crate) Offset);
 
+/// Which batches of producers a replay compares with their checksums. A flipped producer id would open a
+/// transaction that no marker ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Checks {
+    All,
+    /// Those that do not just continue what their producer did. Of the others it reads only the header,
+    /// since a failover may wait for it.
+    Surprises,
+}
+
 impl ProducerStates {
     /// Records the batches between these `positions` of a segment's file that overlap `offsets`. False if
     /// one of them is damaged; it is left out, and so are all behind a damaged header.
-    ///
-    /// It reads only the header of a batch that continues what its producer did. Every other batch must
-    /// match its checksum: a flipped producer id would open a transaction that no marker ends.
     pub(crate) fn replay(
         &mut self,
         file: &dyn DiskFile,
         positions: Range<u64>,
         offsets: Range<Offset>,
+        checks: Checks,
     ) -> io::Result<bool> {
         let mut scanner = Scanner::headers(file, positions.start, positions.end);
         let mut is_intact = true;
@@ -52,7 +60,7 @@ impl ProducerStates {
                 continue;
             }
             let mut marker = None;
-            if !self.is_continued_by(&header) {
+            if checks == Checks::All || !self.is_continued_by(&header) {
                 let bytes = scanner.batch(position, &header)?;
                 if !batch::crc_matches(bytes) {
                     is_intact = false;

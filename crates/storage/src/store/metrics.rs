@@ -182,7 +182,7 @@ impl Log {
             bytes: state.segments.iter().map(|segment| segment.size).sum(),
             segments: state.segments.len() as u64,
             producers: state.producers.count() as u64,
-            damaged_logs: state.damages.first().is_some().into(),
+            damaged_logs: state.damaged_from().is_some().into(),
         }
     }
 }

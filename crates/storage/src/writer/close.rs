@@ -49,7 +49,9 @@ impl Writer {
         let index = &state.active().index;
         let end = state.log_end;
         let needs_snapshot = state.snapshot_end < end && end > Offset::ZERO;
-        let snapshot = needs_snapshot.then(|| producers::encode(&state.producers));
+        // The next start must meet the damage again.
+        let snapshot = (needs_snapshot && !state.has_doubtful_producers)
+            .then(|| producers::encode(&state.producers));
         let last_epoch = state.epoch_before(end);
         let needs_index = needs_snapshot || !index.offsets.is_empty() || !index.times.is_empty();
         let unsynced = state.unsynced_closed_segments.clone();

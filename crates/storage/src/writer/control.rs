@@ -69,7 +69,8 @@ impl TruncationPoint {
         let offsets = log.bounds().log_start..self.end;
         let now = log.context.host.clock.wall();
         let identity = log.state().identity(log.id());
-        let loaded = log_loader::load_producers(&identity, &extents, offsets, self.end, now)?;
+        let loaded =
+            log_loader::load_producers(&identity, &extents, offsets, self.end, now, &|_| false)?;
         Ok(loaded.producers.unstable.first_open().is_some())
     }
 }
@@ -81,7 +82,7 @@ impl Writer {
         }
         // The log start does not move while the log is being changed.
         let log_start = log.state().log_start;
-        if to < log_start {
+        if to < log_start || log.state().is_copied_anew_by(to) {
             return self.restart(log, Restart::empty(to));
         }
         let cut = find_truncation_point(log, to)?;
@@ -122,8 +123,14 @@ impl Writer {
         active.check_appends()?;
         extents[place] = active.extent();
         let now = self.context.host.clock.wall();
-        let loaded =
-            log_loader::load_producers(&identity, &extents, log_start..cut.end, committed, now)?;
+        let loaded = log_loader::load_producers(
+            &identity,
+            &extents,
+            log_start..cut.end,
+            committed,
+            now,
+            &|_| false,
+        )?;
 
         let mut state = log.state();
         active.txn_index = state.segments[place].txn_index.truncated(cut.position, cut.end);
@@ -131,6 +138,7 @@ impl Writer {
         state.segments.push(active);
         state.producers = loaded.producers;
         state.snapshot_end = loaded.snapshot;
+        state.has_doubtful_producers = !loaded.suspects.is_empty();
         state.epochs.truncate_from_end(cut.end);
         state.unsynced_closed_segments.retain(|base| *base < cut.segment);
         state.damages.forget_from(cut.end);
@@ -264,6 +272,7 @@ impl Writer {
         let mut state = log.state();
         state.segments = vec![Segment::active(files, &state.settings, &self.context.host)];
         state.producers = ProducerStates::default();
+        state.has_doubtful_producers = false;
         state.snapshot_end = Offset(-1);
         state.epochs.clear();
         if let Some(history) = &wanted.history {
