@@ -19,7 +19,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         writeln!(
             code,
             "#[doc = {meaning:?}]
-            pub const {}: {wrapper}<{}> = {wrapper}(&Row {{
+            pub const {}: {wrapper}<{}> = {wrapper}(&CatalogRow {{
                 place: {place}, name: {name:?}, kind: {kind:?}, labels: &{labels:?}, meaning: {meaning:?}
             }});",
             name.to_uppercase(),

@@ -44,12 +44,12 @@ pub struct Search<'a> {
     pub turn: Arc<OwnedSemaphorePermit>,
     /// The key that brokers look up. `None` if the search must compare every record.
     pub exact_key: Option<Bytes>,
-    pub found: Found,
+    pub found: SearchResult,
 }
 
 /// What a call has found, and what that has cost.
 #[derive(Default)]
-pub struct Found {
+pub struct SearchResult {
     pub items: Vec<Value>,
     /// Records that were compared with the filter.
     pub scanned: usize,
@@ -60,7 +60,7 @@ pub struct Found {
     schema_lookups: usize,
 }
 
-impl Found {
+impl SearchResult {
     fn warn(&mut self, warning: String) {
         if self.warnings.len() < MAX_WARNINGS && !self.warnings.contains(&warning) {
             self.warnings.push(warning);
@@ -70,7 +70,7 @@ impl Found {
 
 impl Search<'_> {
     /// Finds up to `limit` records, and moves `position` behind them.
-    pub async fn run(mut self, position: &mut Position, limit: usize) -> Result<Found> {
+    pub async fn run(mut self, position: &mut Position, limit: usize) -> Result<SearchResult> {
         let clock = &self.client.host().clock;
         let deadline = clock.now() + SEARCH_TIME;
         while !position.logs.is_empty() {

@@ -8,7 +8,7 @@ mod schema;
 
 pub use self::schema::Schema;
 use self::schema::{BytesMeaning, IntegerMeaning, Type, TypeId};
-use crate::error::{DecodeError, Step, Stop, deeper};
+use crate::error::{DecodeError, DecodeResult, Stop, deeper};
 use crate::input::Input;
 use crate::notation::{self, NANOS_PER_SECOND};
 use crate::output::{Decoded, Format, Output};
@@ -27,7 +27,7 @@ struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
-    fn whole(&mut self) -> Step {
+    fn whole(&mut self) -> DecodeResult {
         // The registry's serializers write a value that is only bytes without its length, whatever
         // its logical type.
         if let Type::Bytes(None, meaning) = self.schema.types[self.schema.root] {
@@ -37,7 +37,7 @@ impl Decoder<'_> {
         if self.input.0.is_empty() { Ok(()) } else { Err(Stop::Invalid("more follows the value")) }
     }
 
-    fn value(&mut self, id: TypeId, depth: usize) -> Step {
+    fn value(&mut self, id: TypeId, depth: usize) -> DecodeResult {
         let Decoder { schema, input, output } = self;
         match &schema.types[id] {
             Type::Null => output.push("null"),
@@ -81,7 +81,11 @@ impl Decoder<'_> {
         }
     }
 
-    fn blocks(&mut self, [open, close]: [&str; 2], item: &dyn Fn(&mut Self) -> Step) -> Step {
+    fn blocks(
+        &mut self,
+        [open, close]: [&str; 2],
+        item: &dyn Fn(&mut Self) -> DecodeResult,
+    ) -> DecodeResult {
         self.output.push(open)?;
         loop {
             let count = self.input.signed()?;
@@ -97,7 +101,7 @@ impl Decoder<'_> {
 }
 
 /// Bytes after their length. A negative length is longer than any input.
-fn sized<'a>(input: &mut Input<'a>) -> Step<&'a [u8]> {
+fn sized<'a>(input: &mut Input<'a>) -> DecodeResult<&'a [u8]> {
     let length = input.signed()?;
     input.take(length.cast_unsigned())
 }
@@ -118,7 +122,7 @@ fn integer_notation(number: i64, meaning: IntegerMeaning) -> Option<String> {
     }
 }
 
-fn write_bytes(output: &mut Output, bytes: &[u8], meaning: BytesMeaning) -> Step {
+fn write_bytes(output: &mut Output, bytes: &[u8], meaning: BytesMeaning) -> DecodeResult {
     match bytes_notation(bytes, meaning) {
         Some(text) => output.quoted(&text),
         None => output.base64(bytes),

@@ -32,9 +32,9 @@ pub enum Stop {
 }
 
 /// The result of one step of a decoder.
-pub type Step<T = ()> = Result<T, Stop>;
+pub type DecodeResult<T = ()> = Result<T, Stop>;
 
 /// The depth of the values inside a value at `depth`.
-pub fn deeper(depth: usize) -> Step<usize> {
+pub fn deeper(depth: usize) -> DecodeResult<usize> {
     if depth < MAX_DEPTH { Ok(depth + 1) } else { Err(Stop::Invalid("values nest too deeply")) }
 }

@@ -1,6 +1,6 @@
 //! Reads the numbers and lengths that Avro and Protobuf have in common.
 
-use crate::error::{Step, Stop};
+use crate::error::{DecodeResult, Stop};
 
 const ENDED: Stop = Stop::Invalid("they end inside a value");
 
@@ -8,26 +8,26 @@ const ENDED: Stop = Stop::Invalid("they end inside a value");
 pub struct Input<'a>(pub &'a [u8]);
 
 impl<'a> Input<'a> {
-    pub fn take(&mut self, length: u64) -> Step<&'a [u8]> {
+    pub fn take(&mut self, length: u64) -> DecodeResult<&'a [u8]> {
         let length = usize::try_from(length).map_err(|_| ENDED)?;
         self.0.split_off(..length).ok_or(ENDED)
     }
 
-    pub fn array<const N: usize>(&mut self) -> Step<[u8; N]> {
+    pub fn array<const N: usize>(&mut self) -> DecodeResult<[u8; N]> {
         self.take(N as u64)?.try_into().map_err(|_| ENDED)
     }
 
-    pub fn varint(&mut self) -> Step<u64> {
+    pub fn varint(&mut self) -> DecodeResult<u64> {
         let number = prost::encoding::decode_varint(&mut self.0);
         number.map_err(|_| Stop::Invalid("a number is incomplete or too long"))
     }
 
-    pub fn signed(&mut self) -> Step<i64> {
+    pub fn signed(&mut self) -> DecodeResult<i64> {
         self.varint().map(zigzag)
     }
 
     /// The one of `choices` whose index follows as a signed number.
-    pub fn choice<'c, T>(&mut self, choices: &'c [T]) -> Step<&'c T> {
+    pub fn choice<'c, T>(&mut self, choices: &'c [T]) -> DecodeResult<&'c T> {
         let chosen = usize::try_from(self.signed()?).ok().and_then(|index| choices.get(index));
         chosen.ok_or(Stop::Invalid("an index is not in the schema"))
     }

@@ -5,7 +5,7 @@ use std::fmt::{self, Display, Write};
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::error::{DecodeError, Step, Stop};
+use crate::error::{DecodeError, DecodeResult, Stop};
 use crate::limits::MAX_OUTPUT_BYTES;
 
 /// The format in which bytes are read.
@@ -77,42 +77,42 @@ impl Output {
     }
 
     /// The result of a decoder that ended with `outcome`.
-    pub fn finish(self, format: Format, outcome: Step) -> Result<Decoded, DecodeError> {
+    pub fn finish(self, format: Format, outcome: DecodeResult) -> Result<Decoded, DecodeError> {
         match outcome {
             Err(Stop::Invalid(why)) => Err(DecodeError::Bytes(why)),
             _ => Ok(self.into_decoded(format, outcome.is_err())),
         }
     }
 
-    pub fn push(&mut self, text: &str) -> Step {
+    pub fn push(&mut self, text: &str) -> DecodeResult {
         let room = self.max_bytes - self.text.len();
         self.text.push_str(&text[..text.floor_char_boundary(room)]);
         if text.len() <= room { Ok(()) } else { Err(Stop::Full) }
     }
 
-    pub fn display(&mut self, value: &dyn Display) -> Step {
+    pub fn display(&mut self, value: &dyn Display) -> DecodeResult {
         write!(self, "{value}").map_err(|_| Stop::Full)
     }
 
     /// A string that needs no escapes.
-    pub fn quoted(&mut self, value: &dyn Display) -> Step {
+    pub fn quoted(&mut self, value: &dyn Display) -> DecodeResult {
         self.display(&format_args!("\"{value}\""))
     }
 
     /// Begins an element of an array or object.
-    pub fn element(&mut self) -> Step {
+    pub fn element(&mut self) -> DecodeResult {
         if self.text.ends_with(['[', '{']) { Ok(()) } else { self.push(",") }
     }
 
     /// Begins a member of an object.
-    pub fn key(&mut self, name: &[u8]) -> Step {
+    pub fn key(&mut self, name: &[u8]) -> DecodeResult {
         self.element()?;
         self.string(name)?;
         self.push(":")
     }
 
     /// A string. U+FFFD stands for invalid UTF-8.
-    pub fn string(&mut self, bytes: &[u8]) -> Step {
+    pub fn string(&mut self, bytes: &[u8]) -> DecodeResult {
         let text = String::from_utf8_lossy(self.visible(bytes));
         self.display(&serde_json::Value::from(text))
     }
@@ -122,12 +122,12 @@ impl Output {
         &bytes[..bytes.len().min(self.max_bytes - self.text.len() + size_of::<char>())]
     }
 
-    pub fn base64(&mut self, bytes: &[u8]) -> Step {
+    pub fn base64(&mut self, bytes: &[u8]) -> DecodeResult {
         self.quoted(&Base64Display::new(bytes, &STANDARD))
     }
 
     /// A number, or a string for the three values that JSON lacks.
-    pub fn float(&mut self, value: impl Into<f64> + fmt::Debug + Copy) -> Step {
+    pub fn float(&mut self, value: impl Into<f64> + fmt::Debug + Copy) -> DecodeResult {
         match value.into() {
             f64::INFINITY => self.quoted(&"Infinity"),
             f64::NEG_INFINITY => self.quoted(&"-Infinity"),

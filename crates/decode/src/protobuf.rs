@@ -10,7 +10,7 @@ use self::message::Decoder;
 pub use self::message::may_be_message;
 use self::schema::Message;
 pub use self::schema::Schema;
-use crate::error::{DecodeError, Step, Stop};
+use crate::error::{DecodeError, DecodeResult, Stop};
 use crate::input::Input;
 use crate::output::{Decoded, Format};
 
@@ -54,7 +54,7 @@ pub fn skip_indexes(body: &[u8]) -> Option<&[u8]> {
 }
 
 /// Follows the indexes from the top of the file to a nested message. No index means the first.
-fn select<'a>(schema: &'a Schema, input: &mut Input) -> Step<&'a Message> {
+fn select<'a>(schema: &'a Schema, input: &mut Input) -> DecodeResult<&'a Message> {
     let mut choices = &schema.top_level;
     let mut chosen = choices.first().ok_or(Stop::Invalid("the schema has no message"))?;
     for _ in 0..input.signed()?.cast_unsigned() {

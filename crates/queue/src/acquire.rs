@@ -46,13 +46,13 @@ pub struct Selection {
     pub records: i64,
     /// Whether a limit ended the selection, so that waiting would not enlarge it.
     pub is_full: bool,
-    steps: Vec<(Range<Offset>, Step)>,
+    steps: Vec<(Range<Offset>, SelectionStep)>,
     /// The most records in this selection, if they have failed before.
     allowance: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum SelectionStep {
     Lock,
     /// The offsets have no record for a member.
     Skip,
@@ -101,12 +101,12 @@ impl Window {
                 spans = &spans[spans.partition_point(|span| span.offsets.end <= at)..];
                 let Some(span) = spans.first().filter(|span| span.offsets.start <= at) else {
                     let next = spans.first().map_or(end, |span| span.offsets.start.min(end));
-                    at = selection.step(at..next, Step::Skip);
+                    at = selection.step(at..next, SelectionStep::Skip);
                     continue;
                 };
                 let stretch = at..span.offsets.end.min(end);
                 if count >= rules.delivery_limit {
-                    at = selection.step(stretch, Step::GiveUp);
+                    at = selection.step(stretch, SelectionStep::GiveUp);
                     continue;
                 }
                 let allowance = allowance(count, demand, rules);
@@ -134,13 +134,13 @@ impl Window {
     ) {
         let deadline = rules.deadline(now);
         self.rewrite(selection.steps.iter().cloned(), |run, step| match step {
-            Step::Lock => {
+            SelectionStep::Lock => {
                 run.count += 1;
                 run.state = State::Acquired { member: member.clone(), deadline };
             }
-            Step::Skip if Planted::GapStaysAvailable.is_here() => {}
-            Step::Skip => run.state = State::Finished,
-            Step::GiveUp => run.state = rules.given_up(Cause::Exhausted),
+            SelectionStep::Skip if Planted::GapStaysAvailable.is_here() => {}
+            SelectionStep::Skip => run.state = State::Finished,
+            SelectionStep::GiveUp => run.state = rules.given_up(Cause::Exhausted),
         });
     }
 }
@@ -192,11 +192,11 @@ impl Selection {
             }
             _ => self.acquired.push(Acquired { offsets: offsets.clone(), count }),
         }
-        self.step(offsets, Step::Lock)
+        self.step(offsets, SelectionStep::Lock)
     }
 
     /// Notes a step, and returns the offset behind it.
-    fn step(&mut self, offsets: Range<Offset>, step: Step) -> Offset {
+    fn step(&mut self, offsets: Range<Offset>, step: SelectionStep) -> Offset {
         let end = offsets.end;
         match self.steps.last_mut() {
             Some((last, known)) if last.end == offsets.start && *known == step => last.end = end,

@@ -19,7 +19,7 @@ use crate::{QuorumInner, elections, hello};
 /// The pause between two attempts to finish a change of the voters.
 const FINISH_PAUSE: Duration = Duration::from_millis(100);
 
-pub(crate) type Step = ChangeMembers<RaftId, NodeAddress>;
+pub(crate) type RaftChange = ChangeMembers<RaftId, NodeAddress>;
 
 /// Permission to change the membership. Other changes wait until it is dropped.
 pub(crate) struct MembershipChange {
@@ -49,7 +49,7 @@ impl MembershipChange {
     }
 
     /// Commits the steps in order. After an error they may still take effect.
-    pub(crate) async fn commit(self, steps: Vec<Step>) -> Result<(), String> {
+    pub(crate) async fn commit(self, steps: Vec<RaftChange>) -> Result<(), String> {
         // In a task of its own, so that the change goes on if the caller's connection breaks.
         let changing = self.member.host.control.clone().spawn(async move {
             let MembershipChange { member, _lock, .. } = self;
@@ -100,12 +100,12 @@ impl MembershipChange {
             // Returns when the new directory has caught up with the log.
             let learning = self.member.raft.add_learner(id, place, true).await;
             learning.map_err(|error| error.to_string())?;
-            vec![Step::AddVoterIds([id].into()), Step::RemoveVoters(voters)]
+            vec![RaftChange::AddVoterIds([id].into()), RaftChange::RemoveVoters(voters)]
         } else {
-            vec![Step::SetNodes([(id, place)].into())]
+            vec![RaftChange::SetNodes([(id, place)].into())]
         };
-        changes.push(Step::RemoveNodes(learners));
-        self.commit(vec![Step::Batch(changes)]).await?;
+        changes.push(RaftChange::RemoveNodes(learners));
+        self.commit(vec![RaftChange::Batch(changes)]).await?;
         if takes_over {
             tracing::info!(%id, "a voter with a new directory took its old one's place");
         } else if is_controller {
@@ -115,10 +115,10 @@ impl MembershipChange {
     }
 }
 
-fn changes_voters(step: &Step) -> bool {
+fn changes_voters(step: &RaftChange) -> bool {
     match step {
-        Step::AddNodes(_) | Step::SetNodes(_) | Step::RemoveNodes(_) => false,
-        Step::Batch(steps) => steps.iter().any(changes_voters),
+        RaftChange::AddNodes(_) | RaftChange::SetNodes(_) | RaftChange::RemoveNodes(_) => false,
+        RaftChange::Batch(steps) => steps.iter().any(changes_voters),
         _ => true,
     }
 }
@@ -133,7 +133,7 @@ pub(crate) async fn finish_change(mut member: Member) {
         let [_, after] = &now.membership.membership().get_joint_config()[..] else { return };
         if after.contains(&now.me) {
             // An empty change moves a joint membership to its final voters.
-            match member.raft.change_membership(Step::AddVoterIds([].into()), false).await {
+            match member.raft.change_membership(RaftChange::AddVoterIds([].into()), false).await {
                 Ok(_) => {
                     return tracing::info!("finished a change of voters that had stopped halfway");
                 }
@@ -161,7 +161,8 @@ pub(crate) async fn forget_silent_observers(inner: Weak<QuorumInner>, timeout: D
             let is_registered = |node| inner.member.images.borrow().controller(node).is_some();
             gone.retain(|id| *id != RaftId::vacancy(id.node) || !is_registered(id.node));
             let nodes = Vec::from_iter(gone.iter().map(|id| id.node.get()));
-            if !gone.is_empty() && change.commit(vec![Step::RemoveNodes(gone)]).await.is_ok() {
+            if !gone.is_empty() && change.commit(vec![RaftChange::RemoveNodes(gone)]).await.is_ok()
+            {
                 tracing::info!(?nodes, "removed silent observers from the quorum");
             }
         }

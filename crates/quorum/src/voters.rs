@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::controller::Priority;
 use crate::error::DecideError;
 use crate::member::Member;
-use crate::membership::{MembershipChange, Step};
+use crate::membership::{MembershipChange, RaftChange};
 use crate::types::RaftId;
 use crate::{Quorum, QuorumInner, elections, hello};
 
@@ -87,7 +87,7 @@ async fn add(
     let change = begin(inner).await?;
     check_is_new(&change, id)?;
     prepare(inner, &(&change.voters() | &[id].into()), deadline).await?;
-    change.commit(vec![Step::AddVoterIds([id].into())]).await.map_err(unconfirmed)?;
+    change.commit(vec![RaftChange::AddVoterIds([id].into())]).await.map_err(unconfirmed)?;
     tracing::info!(%id, "added a voter");
     Ok(())
 }
@@ -105,7 +105,8 @@ async fn remove(inner: &QuorumInner, id: RaftId, deadline: Instant) -> Result<()
         elections::hand_over(&inner.member, &live).await;
         return Err(ErrorCode::NotController.into());
     }
-    let steps = vec![Step::RemoveVoters([id].into()), Step::AddNodes([(id, place)].into())];
+    let steps =
+        vec![RaftChange::RemoveVoters([id].into()), RaftChange::AddNodes([(id, place)].into())];
     change.commit(steps).await.map_err(unconfirmed)?;
     tracing::info!(%id, "removed a voter");
     Ok(())
@@ -115,7 +116,7 @@ async fn relocate(inner: &QuorumInner, id: RaftId, place: NodeAddress) -> Result
     let change = begin(inner).await?;
     if recorded_address(&change, id)? != place {
         hello::ask_at(&inner.member.peers, id, &place).await.ok_or_else(|| silent(id, &place))?;
-        let step = Step::SetNodes([(id, place.clone())].into());
+        let step = RaftChange::SetNodes([(id, place.clone())].into());
         change.commit(vec![step]).await.map_err(unconfirmed)?;
         tracing::info!(%id, address = %place, "recorded the new address of a voter");
     }

@@ -39,7 +39,7 @@ use millrace_model::{
     BrokerEpoch, BrokerId, LeaderEpoch, Matched, Offset, PartitionEpoch, PartitionId, Tier,
 };
 
-pub use dormancy::{Comparison, DormantLog, FollowerRow, Memory, PendingAdditions};
+pub use dormancy::{CarriedOver, Comparison, DormantLog, FollowerRow, PendingAdditions};
 pub use effect::{Claim, Effects, IsrChange, Job};
 use follower::{Follower, Stage};
 use inherited::Evidence;

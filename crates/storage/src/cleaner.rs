@@ -37,7 +37,7 @@ use crate::store::StoreInner;
 use crate::writer::Job;
 use claims::{Claim, Claims};
 use cleanable_range::Range;
-use cleaning::{Cleaning, Step};
+use cleaning::{Cleaning, CleaningProgress};
 pub(crate) use erasing::Erasing;
 use offset_map::OffsetMap;
 use pace::Pace;
@@ -244,14 +244,14 @@ async fn clean(
         let step;
         (step, cleaning) = pace.step(context, cleaning, step_bytes, work).await;
         match step? {
-            Step::Moved(bytes) => {
+            CleaningProgress::Moved(bytes) => {
                 let pause = inner.cleaners.throttle.pause(bytes, options, context.host.clock.now());
                 claim.unless_wanted(pause).await;
             }
-            Step::Replace(new) => {
+            CleaningProgress::Replace(new) => {
                 cleaning.generation = log.ask(|reply| Job::Replace(new, reply)).await?
             }
-            Step::Done(end) => break end,
+            CleaningProgress::Done(end) => break end,
         }
     };
     let stats = cleaning.stats;

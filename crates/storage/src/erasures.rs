@@ -39,7 +39,7 @@ pub enum ErasureStage {
 
 /// A rule with the progress of its log.
 #[derive(Clone)]
-pub(crate) struct Task {
+pub(crate) struct LogErasure {
     pub(crate) rule: ErasureRule,
     pub(crate) stage: ErasureStage,
     /// The records that this store has removed for the order.
@@ -49,7 +49,7 @@ pub(crate) struct Task {
 #[derive(Default)]
 pub(crate) struct Erasures {
     has_tasks: AtomicBool,
-    tasks: RwLock<BTreeMap<PartitionId, Vec<Task>>>,
+    tasks: RwLock<BTreeMap<PartitionId, Vec<LogErasure>>>,
 }
 
 impl ErasureRule {
@@ -98,7 +98,7 @@ impl ErasureRule {
 }
 
 impl Erasures {
-    pub(crate) fn add(&self, id: PartitionId, task: Task) {
+    pub(crate) fn add(&self, id: PartitionId, task: LogErasure) {
         self.tasks.write().entry(id).or_default().push(task);
         self.has_tasks.store(true, Ordering::SeqCst);
     }
@@ -113,7 +113,7 @@ impl Erasures {
     }
 
     /// The tasks of a log that have not come further than `stage`.
-    pub(crate) fn up_to(&self, id: PartitionId, stage: ErasureStage) -> Vec<Task> {
+    pub(crate) fn up_to(&self, id: PartitionId, stage: ErasureStage) -> Vec<LogErasure> {
         if !self.has_tasks.load(Ordering::SeqCst) {
             return Vec::new();
         }
@@ -131,7 +131,7 @@ impl Erasures {
 
 /// Whole batches without the records that `tasks` erase. A damaged batch stays as it is, for its
 /// reader to find.
-pub(crate) fn filtered(tasks: &[Task], mut batches: Bytes) -> Bytes {
+pub(crate) fn filtered(tasks: &[LogErasure], mut batches: Bytes) -> Bytes {
     for task in tasks {
         let mut changed = BytesMut::new();
         let mut copied = 0;

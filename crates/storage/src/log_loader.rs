@@ -37,7 +37,7 @@ use crate::names::{self, ACCEPT_LOSS, FileKind, LOG_STARTS, RECOVERY_POINTS};
 use crate::segment::{self, RebuiltSegment, Segment};
 use crate::segment_files::SegmentFiles;
 use crate::settings::LogSettings;
-use crate::table::Row;
+use crate::table::TableRow;
 use crate::text_files::LogCheckpoint;
 use crate::txn_index::TxnIndex;
 use epochs::EpochFile;
@@ -82,7 +82,7 @@ impl LoadParams {
     }
 
     /// The parameters for one dormant log. Its files were synced before it got its row.
-    pub(crate) fn of_dormant(directory: Arc<Directory>, row: &Row, clean: bool) -> LoadParams {
+    pub(crate) fn of_dormant(directory: Arc<Directory>, row: &TableRow, clean: bool) -> LoadParams {
         let params = LoadParams::new(directory, clean, 1);
         let offsets = row.log_end.plus(-1)..row.log_end;
         let row_witness = Some(Witness { epoch: row.last_epoch, offsets });

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use millrace_host::{DiskFile, Tasks};
 
-use crate::erasures::{Task, filtered};
+use crate::erasures::{LogErasure, filtered};
 use crate::error::ReadError;
 use crate::log::DiskRead;
 
@@ -145,7 +145,7 @@ impl ReadPlan {
 /// Loads batches of a log that is not rewritten yet, and leaves the erased records out.
 async fn without_erased(
     tasks: &Tasks,
-    erasing: Vec<Task>,
+    erasing: Vec<LogErasure>,
     load: impl FnOnce() -> Result<Option<Bytes>, ReadError> + Send + 'static,
 ) -> Result<Vec<Bytes>, ReadError> {
     let loading = move || Ok(Vec::from_iter(load()?.map(|read| filtered(&erasing, read))));

@@ -16,7 +16,7 @@ const WINDOW_BYTES: usize = 256 << 10;
 
 /// The next item of a segment file.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum Scanned {
     /// A batch that begins at this position.
     Batch(u64, Header),
     /// The end of the file, behind a whole batch.
@@ -61,9 +61,9 @@ impl<'a> Scanner<'a> {
     pub(crate) fn for_each(mut self, mut visit: impl FnMut(&Header)) -> io::Result<Option<String>> {
         loop {
             match self.next_header()? {
-                Step::Batch(_, header) => visit(&header),
-                Step::End => return Ok(None),
-                Step::Torn(why) => return Ok(Some(why)),
+                Scanned::Batch(_, header) => visit(&header),
+                Scanned::End => return Ok(None),
+                Scanned::Torn(why) => return Ok(Some(why)),
             }
         }
     }
@@ -88,42 +88,42 @@ impl<'a> Scanner<'a> {
     }
 
     /// The next batch by its header. Its checksum is not verified.
-    pub(crate) fn next_header(&mut self) -> io::Result<Step> {
+    pub(crate) fn next_header(&mut self) -> io::Result<Scanned> {
         let rest = self.end.saturating_sub(self.position);
         if rest == 0 {
-            return Ok(Step::End);
+            return Ok(Scanned::End);
         }
         if rest < HEADER_BYTES as u64 {
-            return Ok(Step::Torn(format!("{rest} bytes are too few for a batch")));
+            return Ok(Scanned::Torn(format!("{rest} bytes are too few for a batch")));
         }
         let position = self.position;
         let header = match batch::parse(self.bytes(position, HEADER_BYTES)?) {
             Ok(header) => header,
-            Err(why) => return Ok(Step::Torn(why)),
+            Err(why) => return Ok(Scanned::Torn(why)),
         };
         if header.size as u64 > rest {
             let why = format!("a batch of {} bytes has only {rest}", header.size);
-            return Ok(Step::Torn(why));
+            return Ok(Scanned::Torn(why));
         }
         self.position += header.size as u64;
-        Ok(Step::Batch(position, header))
+        Ok(Scanned::Batch(position, header))
     }
 
     /// The next batch. A wrong checksum counts as torn.
-    pub(crate) fn next_verified(&mut self) -> io::Result<Step> {
+    pub(crate) fn next_verified(&mut self) -> io::Result<Scanned> {
         let position = self.position;
         let (step, intact) = self.next_checked()?;
         if intact {
             return Ok(step);
         }
         self.position = position;
-        Ok(Step::Torn("a checksum does not match".to_owned()))
+        Ok(Scanned::Torn("a checksum does not match".to_owned()))
     }
 
     /// The next batch, and whether its checksum is right.
-    pub(crate) fn next_checked(&mut self) -> io::Result<(Step, bool)> {
+    pub(crate) fn next_checked(&mut self) -> io::Result<(Scanned, bool)> {
         let step = self.next_header()?;
-        let Step::Batch(position, header) = &step else { return Ok((step, true)) };
+        let Scanned::Batch(position, header) = &step else { return Ok((step, true)) };
         let bytes = self.bytes(*position, header.size)?;
         let is_whole = bytes.len() == header.size;
         if Planted::TornTailKept.is_here() {

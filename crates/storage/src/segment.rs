@@ -12,7 +12,7 @@ use crate::end_mark::EndMark;
 use crate::error::{IfExists, StorageError};
 use crate::index::{self, IndexEntry, OffsetEntry, SegmentIndex, TimeEntry};
 use crate::names::FileKind;
-use crate::scan::{Scanner, Step};
+use crate::scan::{Scanned, Scanner};
 use crate::segment_files::SegmentFiles;
 use crate::segment_mark::SegmentMark;
 use crate::settings::LogSettings;
@@ -278,8 +278,8 @@ pub(crate) fn first_timestamp(file: &dyn DiskFile, size: u64) -> io::Result<Opti
 /// The header of the first batch in a segment's file of `size` bytes.
 pub(crate) fn first_header(file: &dyn DiskFile, size: u64) -> io::Result<Option<Header>> {
     match Scanner::headers(file, 0, size).next_header()? {
-        Step::Batch(_, header) => Ok(Some(header)),
-        Step::End | Step::Torn(_) => Ok(None),
+        Scanned::Batch(_, header) => Ok(Some(header)),
+        Scanned::End | Scanned::Torn(_) => Ok(None),
     }
 }
 
@@ -451,8 +451,8 @@ pub(crate) fn rebuild(
         let (next, intact) = scanner.next_checked()?;
         if let Some(batch) = behind_gap.take() {
             let is_shifted = match &next {
-                Step::Batch(_, next) => next.base_offset < batch.header.next_offset(),
-                Step::End | Step::Torn(_) => {
+                Scanned::Batch(_, next) => next.base_offset < batch.header.next_offset(),
+                Scanned::End | Scanned::Torn(_) => {
                     params.skips_high_watermark(&batch.header, rebuilt.end)
                         || params.is_raised_from_checkpoint(&batch.header, rebuilt.end)
                         || params.lacks_witness(&batch.header)
@@ -464,9 +464,9 @@ pub(crate) fn rebuild(
             rebuilt.add(batch, params.interval_bytes, &mut visit);
         }
         let (position, header) = match next {
-            Step::End => break None,
-            Step::Torn(why) => break Some(why),
-            Step::Batch(position, header) => (position, header),
+            Scanned::End => break None,
+            Scanned::Torn(why) => break Some(why),
+            Scanned::Batch(position, header) => (position, header),
         };
         if params.is_misplaced(&header, rebuilt.end) {
             break Some(misplaced(&header));
@@ -535,8 +535,8 @@ pub(crate) fn largest_time(file: &dyn DiskFile, from: u64, end: u64) -> io::Resu
     let mut scanner = Scanner::whole(file, from, end);
     loop {
         let (step, is_intact) = scanner.next_checked()?;
-        largest.is_certain &= is_intact && !matches!(step, Step::Torn(_));
-        let Step::Batch(_, header) = step else { return Ok(largest) };
+        largest.is_certain &= is_intact && !matches!(step, Scanned::Torn(_));
+        let Scanned::Batch(_, header) = step else { return Ok(largest) };
         note_timestamp(&mut largest.found, &header);
     }
 }
@@ -553,14 +553,14 @@ pub(crate) fn seek(
     let mut scanner = Scanner::headers(file, at, end);
     loop {
         match scanner.next_header()? {
-            Step::Batch(at, header) => {
+            Scanned::Batch(at, header) => {
                 visit(&header);
                 if header.last_offset() >= target {
                     return Ok(Some((at, header)));
                 }
             }
-            Step::End => return Ok(None),
-            Step::Torn(why) => {
+            Scanned::End => return Ok(None),
+            Scanned::Torn(why) => {
                 let what = format!("at position {}: {why}", scanner.position());
                 return Err(io::Error::new(io::ErrorKind::InvalidData, what));
             }

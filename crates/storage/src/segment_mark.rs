@@ -15,7 +15,7 @@ use millrace_model::{Offset, PartitionId};
 
 use crate::batch::{self, HEADER_BYTES, Header};
 use crate::names::{MARK_PREFIX, MARK_SUFFIX};
-use crate::scan::{Scanner, Step};
+use crate::scan::{Scanned, Scanner};
 
 const KIND: &str = "segment.";
 
@@ -85,7 +85,7 @@ impl SegmentMark {
         if file.read_at(&mut bytes, 0)? < HEADER_BYTES || self.begins(&bytes) {
             return Ok(false);
         }
-        Ok(matches!(Scanner::whole(file, 0, file.len()?).next_verified()?, Step::Batch(..)))
+        Ok(matches!(Scanner::whole(file, 0, file.len()?).next_verified()?, Scanned::Batch(..)))
     }
 
     fn begins(self, bytes: &[u8]) -> bool {

@@ -18,14 +18,14 @@ use crate::digest::Digest;
 use crate::names::LogName;
 use crate::settings::LogSettings;
 use crate::text_files::LogCheckpoint;
-pub(crate) use row::{Row, RowState, settings_mark};
+pub(crate) use row::{RowState, TableRow, settings_mark};
 
 /// Rows that a walk over the table visits in one hold of its lock.
 pub(crate) const PAGE_ROWS: usize = 4096;
 
 /// The rows of one directory. No thread calls the disk while it holds them.
 pub(crate) struct Table {
-    rows: BTreeMap<PartitionId, Row>,
+    rows: BTreeMap<PartitionId, TableRow>,
     /// Encoded changes that are not in the file yet.
     queue: Vec<u8>,
     /// The rows that became [`RowState::Woken`] since the checkpoints last asked.
@@ -51,7 +51,7 @@ pub(crate) struct DormantSums {
 }
 
 impl Table {
-    pub(crate) fn of(rows: BTreeMap<PartitionId, Row>) -> Table {
+    pub(crate) fn of(rows: BTreeMap<PartitionId, TableRow>) -> Table {
         let mut table = Table {
             rows: BTreeMap::new(),
             queue: Vec::new(),
@@ -70,7 +70,7 @@ impl Table {
         self.sums
     }
 
-    pub(crate) fn get(&self, id: PartitionId) -> Option<&Row> {
+    pub(crate) fn get(&self, id: PartitionId) -> Option<&TableRow> {
         self.rows.get(&id)
     }
 
@@ -93,13 +93,13 @@ impl Table {
     pub(crate) fn behind(
         &self,
         after: Option<PartitionId>,
-    ) -> impl Iterator<Item = (PartitionId, &Row)> {
+    ) -> impl Iterator<Item = (PartitionId, &TableRow)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.rows.range((from, Bound::Unbounded)).map(|(id, row)| (*id, row))
     }
 
     /// Adds the row of a log whose files are complete and synced.
-    pub(crate) fn sleep(&mut self, id: PartitionId, row: Row) {
+    pub(crate) fn sleep(&mut self, id: PartitionId, row: TableRow) {
         self.take(id);
         codec::put_row(&mut self.queue, id, &row);
         self.put(id, row);
@@ -115,7 +115,7 @@ impl Table {
             self.woken.push(id);
         }
         self.suspects.remove(&id);
-        self.put(id, Row { state, ..row });
+        self.put(id, TableRow { state, ..row });
     }
 
     pub(crate) fn remove(&mut self, id: PartitionId) {
@@ -217,7 +217,7 @@ impl Table {
         last
     }
 
-    fn change(&mut self, id: PartitionId, change: impl FnOnce(&mut Row)) {
+    fn change(&mut self, id: PartitionId, change: impl FnOnce(&mut TableRow)) {
         if let Some(row) = self.rows.get_mut(&id) {
             change(row);
             let earliest = &mut self.earliest_due[usize::from(row.compacts)];
@@ -225,12 +225,12 @@ impl Table {
         }
     }
 
-    fn put(&mut self, id: PartitionId, row: Row) {
+    fn put(&mut self, id: PartitionId, row: TableRow) {
         self.count(id, &row);
         self.rows.insert(id, row);
     }
 
-    fn count(&mut self, id: PartitionId, row: &Row) {
+    fn count(&mut self, id: PartitionId, row: &TableRow) {
         self.encoded_bytes += codec::row_bytes(row);
         if row.is_asleep() {
             self.sums.logs += 1;
@@ -244,7 +244,7 @@ impl Table {
         }
     }
 
-    fn take(&mut self, id: PartitionId) -> Option<Row> {
+    fn take(&mut self, id: PartitionId) -> Option<TableRow> {
         let row = self.rows.remove(&id)?;
         self.encoded_bytes -= codec::row_bytes(&row);
         if row.is_asleep() {

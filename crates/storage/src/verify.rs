@@ -19,7 +19,7 @@ use crate::index::{self, IndexEntry, OffsetEntry};
 use crate::log::Log;
 use crate::log::offset_check::{OffsetCheck, Shifted};
 use crate::names::{self, FileKind};
-use crate::scan::{Scanner, Step};
+use crate::scan::{Scanned, Scanner};
 use crate::segment::BatchAt;
 use crate::segment_files::SegmentFiles;
 use crate::segment_view::SegmentView;
@@ -147,18 +147,18 @@ impl SegmentVerifier {
         let mut scanner = Scanner::whole(file, self.at, size);
         while self.at < until.min(size) {
             match scanner.next_verified()? {
-                Step::Batch(position, header) if self.fits(&header, self.open) => {
+                Scanned::Batch(position, header) if self.fits(&header, self.open) => {
                     self.pass(position, &header)
                 }
-                Step::Batch(..) if self.has_passed_last_batch() => {
+                Scanned::Batch(..) if self.has_passed_last_batch() => {
                     self.add_repeated();
                     break;
                 }
-                Step::Batch(position, header) => self.add_misplaced(position, &header),
-                Step::End => break,
+                Scanned::Batch(position, header) => self.add_misplaced(position, &header),
+                Scanned::End => break,
                 // A truncation has cut the file. The caller drops all that was read.
-                Step::Torn(_) if self.segment.files.check().is_err() => break,
-                Step::Torn(why) => {
+                Scanned::Torn(_) if self.segment.files.check().is_err() => break,
+                Scanned::Torn(why) => {
                     self.skip(file, &why)?;
                     scanner = Scanner::whole(file, self.at, size);
                 }
@@ -303,7 +303,7 @@ impl SegmentVerifier {
     /// The position and offset of the next intact batch behind the damaged one. Tries the length of
     /// the damaged batch first, then the entries of the index.
     fn next_intact(&self, file: &dyn DiskFile) -> io::Result<Option<(u64, Offset)>> {
-        if let Step::Batch(at, header) =
+        if let Scanned::Batch(at, header) =
             Scanner::headers(file, self.at, self.segment.size).next_header()?
             && let Some(found) = self.intact_at(file, at + header.size as u64)?
         {
@@ -333,7 +333,7 @@ impl SegmentVerifier {
             return Ok(None);
         }
         match Scanner::whole(file, at, self.segment.size).next_verified()? {
-            Step::Batch(_, header) if self.fits(&header, true) => {
+            Scanned::Batch(_, header) if self.fits(&header, true) => {
                 Ok(Some((at, header.base_offset)))
             }
             _ => Ok(None),

@@ -27,12 +27,12 @@ struct Page {
     began_ms: i64,
     /// Whether the run used no file of an earlier snapshot.
     is_full: bool,
-    steps: Vec<Step>,
+    steps: Vec<JournalEntry>,
 }
 
 /// The copy of a partition after it has got a file.
 #[derive(Serialize, Deserialize)]
-struct Step {
+struct JournalEntry {
     topic_id: String,
     index: i32,
     /// The topic's `delete.retention.ms`, if it was compacted.
@@ -62,7 +62,7 @@ pub struct Interrupted {
     snapshot: u32,
     /// When the first of these runs began, in milliseconds since 1970.
     began_ms: i64,
-    steps: BTreeMap<(String, i32), Step>,
+    steps: BTreeMap<(String, i32), JournalEntry>,
 }
 
 impl Journal {
@@ -86,7 +86,7 @@ impl Journal {
         let bytes = new.last().map_or(0, |file| u64::from(file.bytes));
         self.bytes.set(self.bytes.get() + bytes);
         self.unnoted.update(|(count, size)| (count + 1, size + bytes));
-        self.next.borrow_mut().steps.push(Step {
+        self.next.borrow_mut().steps.push(JournalEntry {
             topic_id: topic.id.clone(),
             index,
             tombstones_ms: tombstones_ms(topic),
@@ -151,8 +151,9 @@ impl Interrupted {
         let mut found = Interrupted { snapshot, began_ms, steps: BTreeMap::new() };
         pages.into_iter().flat_map(|page| page.steps).for_each(|step| found.replay(step));
         let inventory = Inventory::of(archive).await?;
-        let is_listed =
-            |step: &Step| step.saved.files.iter().all(|file| inventory.fault(file).is_none());
+        let is_listed = |step: &JournalEntry| {
+            step.saved.files.iter().all(|file| inventory.fault(file).is_none())
+        };
         found.steps.retain(|_, step| is_listed(step));
         let files = found.steps.values_mut().flat_map(|step| &mut step.saved.files);
         let own = files.filter(|file| snapshot_of(&file.key) == Some(snapshot));
@@ -168,7 +169,7 @@ impl Interrupted {
         Ok(found)
     }
 
-    fn replay(&mut self, mut step: Step) {
+    fn replay(&mut self, mut step: JournalEntry) {
         let partition = (step.topic_id.clone(), step.index);
         if let Some(after) = &step.after {
             let Some(earlier) = self.steps.get_mut(&partition) else { return };

@@ -56,7 +56,7 @@ pub struct ScaleArgs {
         value_delimiter = ',',
         default_value = "create,write,read,in-sync,delete"
     )]
-    steps: Vec<Step>,
+    steps: Vec<ScaleStep>,
     /// How many topics are written at a time; after a record to each, the window moves by a tenth
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     window: u32,
@@ -77,7 +77,7 @@ pub struct ScaleArgs {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Step {
+enum ScaleStep {
     /// Create the missing topics, a thousand at a time
     Create,
     /// Write to a moving window of topics, with acks=all
@@ -140,29 +140,29 @@ async fn run_steps(args: &ScaleArgs) -> Result<(), Failure> {
     for step in &args.steps {
         let began = Instant::now();
         match step {
-            Step::Create => {
+            ScaleStep::Create => {
                 let created = topics.create(args.replication_factor, &configs).await?;
                 args.print_rate("create", created, "topics", began);
             }
-            Step::Write => {
+            ScaleStep::Write => {
                 records.write_window(topics, args.window, args.records, rate).await?;
                 args.print_rate("write", args.records as usize, "records", began);
             }
-            Step::Read => {
+            ScaleStep::Read => {
                 let found = records.read_back(topics).await?;
                 args.print_rate("read", found, "records", began);
             }
-            Step::InSync => {
+            ScaleStep::InSync => {
                 topics.wait_in_sync().await?;
                 args.print_rate("in-sync", args.topics as usize, "topics", began);
             }
-            Step::Failover => Box::pin(failover::measure(args, topics, records)).await?,
-            Step::Pause => {
+            ScaleStep::Failover => Box::pin(failover::measure(args, topics, records)).await?,
+            ScaleStep::Pause => {
                 args.print("pause", "press Enter to go on".to_owned(), &[]);
                 let reading = tokio::task::spawn_blocking(|| std::io::stdin().lines().next());
                 reading.await.ok().flatten().transpose()?;
             }
-            Step::Delete => {
+            ScaleStep::Delete => {
                 let deleted = topics.delete().await?;
                 records.forget();
                 args.print_rate("delete", deleted, "topics", began);

@@ -183,10 +183,10 @@ impl Subject {
 }
 
 /// A principal, and where it comes from.
-type Found = Result<(Principal, String), Failure>;
+type PrincipalWithOrigin = Result<(Principal, String), Failure>;
 
 impl Listener<'_> {
-    async fn of_client(&self, client: &ClusterClient, is_connected: bool) -> Found {
+    async fn of_client(&self, client: &ClusterClient, is_connected: bool) -> PrincipalWithOrigin {
         let security = client.security();
         let protocol = self.broker.config.protocol(self.name).name();
         if !is_connected && security.protocol() != protocol {
@@ -206,7 +206,7 @@ impl Listener<'_> {
         }
     }
 
-    async fn of_credential(&self, credential: &ClientCredential) -> Found {
+    async fn of_credential(&self, credential: &ClientCredential) -> PrincipalWithOrigin {
         let cluster = &self.broker.cluster;
         match credential {
             ClientCredential::Scram { user: id, delegation_token: true, .. } => {
@@ -229,7 +229,7 @@ impl Listener<'_> {
         }
     }
 
-    fn of_certificate(&self, chain: &[Certificate]) -> Found {
+    fn of_certificate(&self, chain: &[Certificate]) -> PrincipalWithOrigin {
         const RULES: Key<key::Text> = broker::SSL_PRINCIPAL_MAPPING_RULES;
         let Broker { config, cluster, is_from_file, .. } = self.broker;
         let settings = config.settings.of_listener(self.name);
@@ -259,7 +259,7 @@ impl Listener<'_> {
         Ok((Principal::user(&name), format!("by {rule} of {property}")))
     }
 
-    async fn of_token(&self, token: &Secret) -> Found {
+    async fn of_token(&self, token: &Secret) -> PrincipalWithOrigin {
         let Broker { config, cluster, is_from_file, .. } = self.broker;
         let settings =
             config.settings.of_listener(self.name).of_mechanism(Mechanism::OAuthBearer.name());
@@ -281,7 +281,7 @@ impl Listener<'_> {
         ))
     }
 
-    fn of_kerberos(&self, principal: &str) -> Found {
+    fn of_kerberos(&self, principal: &str) -> PrincipalWithOrigin {
         const RULES: Key<key::List> = broker::SASL_KERBEROS_PRINCIPAL_TO_LOCAL_RULES;
         let settings = self
             .broker

@@ -12,7 +12,7 @@ use super::{Call, chosen_partitions, long};
 use crate::error::{Error, Kind, Result};
 use crate::limits::{BROKER_TIMEOUT, FULL_BYTES, PREVIEW_BYTES};
 use crate::params::{Params, invalid};
-use crate::search::{Filter, Found, Mistake, Order, Path, Query, Search, Start, View};
+use crate::search::{Filter, Mistake, Order, Path, Query, Search, SearchResult, Start, View};
 
 /// The fields of a search.
 pub const SEARCH_FIELDS: &str = "topic partition order offset time key text query columns \
@@ -54,7 +54,7 @@ pub async fn search(Call { state, client, params, .. }: Call) -> Result<Value> {
         filter: filter.clone(),
         turn,
         exact_key: filter.exact_key(),
-        found: Found::default(),
+        found: SearchResult::default(),
     };
     let mut position = match params.optional_text("cursor")? {
         None => search.begin(topic.id, &chosen_partitions(&topic, &params)?, order, start).await,

@@ -20,7 +20,7 @@ mod tests;
 
 use std::cmp::Ordering;
 
-use json::Step;
+use json::PathStep;
 use message::Field;
 pub use message::{Content, Message};
 use number::Number;
@@ -47,7 +47,7 @@ pub enum Query {
 pub struct Path {
     /// The path as it was typed.
     pub title: String,
-    steps: Vec<Step>,
+    steps: Vec<PathStep>,
 }
 
 /// Compares a field with a literal. In an array, one element that fits is enough.

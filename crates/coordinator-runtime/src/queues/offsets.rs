@@ -28,7 +28,7 @@ pub struct Progress {
 
 /// A leader's answer to a query.
 #[derive(Clone, Copy)]
-pub(super) struct Found {
+pub(super) struct LeaderOffsets {
     pub offset: Offset,
     pub log_start: Offset,
     pub leader_epoch: LeaderEpoch,
@@ -81,7 +81,7 @@ impl Queues {
         &self,
         queries: Vec<(PartitionId, i64)>,
         read_committed: bool,
-    ) -> BTreeMap<PartitionId, Found> {
+    ) -> BTreeMap<PartitionId, LeaderOffsets> {
         let image = self.quorum.image();
         let mut by_leader: BTreeMap<BrokerId, Vec<(PartitionId, i64)>> = BTreeMap::new();
         for (id, timestamp) in queries {
@@ -102,7 +102,14 @@ impl Queues {
             answers.filter(|(_, outcome)| error_of(outcome).is_ok()).map(|((id, _), outcome)| {
                 let offset = Offset(outcome.offset);
                 let log_start = Offset(outcome.log_start);
-                (id, Found { offset, log_start, leader_epoch: LeaderEpoch(outcome.leader_epoch) })
+                (
+                    id,
+                    LeaderOffsets {
+                        offset,
+                        log_start,
+                        leader_epoch: LeaderEpoch(outcome.leader_epoch),
+                    },
+                )
             });
         found.collect()
     }

@@ -21,7 +21,7 @@ use super::{Queues, RETRIES, is_overdue};
 const BYTES_PER_MILLISECOND: usize = 4 << 10;
 
 /// A request for one window, and what its success will mean.
-struct Step {
+struct WindowRequest {
     partition: Arc<SharePartition>,
     operation: Operation,
     /// The version of the window that is saved.
@@ -43,13 +43,13 @@ impl Queues {
         let mut steps = Vec::new();
         let mut backoff = RETRIES;
         loop {
-            steps.extend(partitions.drain(..).filter_map(Step::next));
+            steps.extend(partitions.drain(..).filter_map(WindowRequest::next));
             if steps.is_empty() {
                 return;
             }
             let operations = steps.iter().map(|step| (step.partition.id, step.operation.clone()));
             let results = self.ask_state_shard(&group, &Vec::from_iter(operations)).await;
-            let largest = steps.iter().map(Step::size).max().unwrap_or(0);
+            let largest = steps.iter().map(WindowRequest::size).max().unwrap_or(0);
             for (step, result) in std::mem::take(&mut steps).into_iter().zip(results) {
                 if result != Err(ErrorCode::CoordinatorNotAvailable) {
                     partitions.push(step.finish(result));
@@ -78,9 +78,9 @@ impl Queues {
     }
 }
 
-impl Step {
+impl WindowRequest {
     /// The next request of a window. If it needs none, its sync ends.
-    fn next(partition: Arc<SharePartition>) -> Option<Step> {
+    fn next(partition: Arc<SharePartition>) -> Option<WindowRequest> {
         let next = partition.if_live(|live| {
             let (operation, version) = match &live.loaded {
                 Some(Loaded { window, stored }) if partition.has_changed(window) => {
@@ -103,7 +103,7 @@ impl Step {
             Some((operation, version, live.arrivals))
         });
         let (operation, version, arrivals) = next??;
-        Some(Step { partition, operation, version, arrivals })
+        Some(WindowRequest { partition, operation, version, arrivals })
     }
 
     fn size(&self) -> usize {
@@ -115,7 +115,7 @@ impl Step {
 
     /// Takes the state shard's answer. A refusal ends the partition.
     fn finish(self, result: Result<Option<ShareState>, ErrorCode>) -> Arc<SharePartition> {
-        let Step { partition, operation, version, arrivals } = self;
+        let WindowRequest { partition, operation, version, arrivals } = self;
         // Clients get the error from the partition, which has ended with it.
         let _ = partition.with(|live| {
             match (operation, result, &mut live.loaded) {

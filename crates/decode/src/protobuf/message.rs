@@ -10,7 +10,7 @@ use prost::encoding::WireType;
 
 use super::schema::{Field, Kind, Message, Scalar, Schema};
 use super::wire::{Item, Splitter};
-use crate::error::{Step, Stop, deeper};
+use crate::error::{DecodeResult, Stop, deeper};
 use crate::input::{Input, zigzag};
 use crate::output::Output;
 use crate::plain::is_text;
@@ -33,24 +33,24 @@ impl<'a> Decoder<'a> {
         Decoder { schema, splitter: Splitter::default(), output: Output::new(max_bytes) }
     }
 
-    pub fn whole(&mut self, message: &Message, bytes: &[u8]) -> Step {
+    pub fn whole(&mut self, message: &Message, bytes: &[u8]) -> DecodeResult {
         self.message(message, &[Item { bytes, ..Item::DEFAULT }], 0)
     }
 
-    fn message(&mut self, message: &Message, parts: &[Item], depth: usize) -> Step {
+    fn message(&mut self, message: &Message, parts: &[Item], depth: usize) -> DecodeResult {
         let items = self.splitter.split(parts)?;
         let depth = deeper(depth)?;
         self.well_known(message, &items, depth)
             .unwrap_or_else(|| self.object(message, items, depth))
     }
 
-    fn object(&mut self, message: &Message, items: Vec<Item>, depth: usize) -> Step {
+    fn object(&mut self, message: &Message, items: Vec<Item>, depth: usize) -> DecodeResult {
         self.output.push("{")?;
         self.members(message, items, depth)?;
         self.output.push("}")
     }
 
-    fn members(&mut self, message: &Message, mut items: Vec<Item>, depth: usize) -> Step {
+    fn members(&mut self, message: &Message, mut items: Vec<Item>, depth: usize) -> DecodeResult {
         drop_replaced(message, &mut items);
         let member = |item: &Item| (item.number, field_of(message, item).is_some());
         items.sort_by_key(member);
@@ -73,14 +73,20 @@ impl<'a> Decoder<'a> {
         number: u32,
         items: &[Item],
         depth: usize,
-    ) -> Step {
+    ) -> DecodeResult {
         let field = message.field(number).ok_or(Stop::Invalid("the schema lacks a field"))?;
         let is_meant = |item: &Item| item.number == number && field.accepts(item.wire_type);
         let items = Vec::from_iter(items.iter().copied().filter(is_meant));
         self.field(field.kind, field.is_repeated, &items, depth)
     }
 
-    fn field(&mut self, kind: Kind, is_repeated: bool, items: &[Item], depth: usize) -> Step {
+    fn field(
+        &mut self,
+        kind: Kind,
+        is_repeated: bool,
+        items: &[Item],
+        depth: usize,
+    ) -> DecodeResult {
         let messages = &self.schema.messages;
         match kind {
             _ if !is_repeated => self.value(kind, items, depth),
@@ -89,7 +95,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn list(&mut self, kind: Kind, items: &[Item], depth: usize) -> Step {
+    fn list(&mut self, kind: Kind, items: &[Item], depth: usize) -> DecodeResult {
         self.output.push("[")?;
         let mut element =
             |item| self.output.element().and_then(|()| self.value(kind, &[item], depth));
@@ -106,7 +112,7 @@ impl<'a> Decoder<'a> {
         self.output.push("]")
     }
 
-    fn map(&mut self, entry: &Message, items: &[Item], depth: usize) -> Step {
+    fn map(&mut self, entry: &Message, items: &[Item], depth: usize) -> DecodeResult {
         let Some(Kind::Scalar(key_type)) = entry.field(1).map(|key| key.kind) else {
             return Err(Stop::Invalid("the schema has a map without a valid key"));
         };
@@ -127,7 +133,7 @@ impl<'a> Decoder<'a> {
         self.output.push("}")
     }
 
-    fn value(&mut self, kind: Kind, items: &[Item], depth: usize) -> Step {
+    fn value(&mut self, kind: Kind, items: &[Item], depth: usize) -> DecodeResult {
         let last = items.last().copied().unwrap_or(Item::DEFAULT);
         match kind {
             Kind::Message(id) => self.message(&self.schema.messages[id], items, depth),
@@ -141,7 +147,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Fixed numbers are shown in hexadecimal, because they may be integers or floats.
-    fn undefined(&mut self, item: Item, depth: usize) -> Step {
+    fn undefined(&mut self, item: Item, depth: usize) -> DecodeResult {
         let Item { wire_type, bits, bytes, .. } = item;
         let is_nested = match wire_type {
             WireType::Varint => return self.output.display(&bits.cast_signed()),
@@ -180,7 +186,11 @@ fn drop_replaced(message: &Message, items: &mut Vec<Item>) {
     items.reverse();
 }
 
-fn write_scalar(output: &mut Output, scalar: Scalar, Item { bits, bytes, .. }: Item) -> Step {
+fn write_scalar(
+    output: &mut Output,
+    scalar: Scalar,
+    Item { bits, bytes, .. }: Item,
+) -> DecodeResult {
     match scalar {
         Scalar::String => output.string(bytes),
         Scalar::Bytes => output.base64(bytes),

@@ -2,7 +2,7 @@
 
 use prost::encoding::{WireType, decode_key};
 
-use crate::error::{Step, Stop, deeper};
+use crate::error::{DecodeResult, Stop, deeper};
 use crate::input::Input;
 use crate::limits::MAX_FIELDS;
 
@@ -23,7 +23,7 @@ impl<'a> Item<'a> {
         Item { number: 0, wire_type: WireType::Varint, bits: 0, bytes: &[] };
 
     /// Reads a value. The marks of a group have none.
-    pub fn read(number: u32, wire_type: WireType, input: &mut Input<'a>) -> Step<Item<'a>> {
+    pub fn read(number: u32, wire_type: WireType, input: &mut Input<'a>) -> DecodeResult<Item<'a>> {
         let mut item = Item { number, wire_type, ..Item::DEFAULT };
         match wire_type {
             WireType::Varint => item.bits = input.varint()?,
@@ -50,7 +50,7 @@ pub struct Splitter {
 impl Splitter {
     /// The fields of a message, in their order. A message that occurs several times has the fields
     /// of all `parts`.
-    pub fn split<'a>(&mut self, parts: &[Item<'a>]) -> Step<Vec<Item<'a>>> {
+    pub fn split<'a>(&mut self, parts: &[Item<'a>]) -> DecodeResult<Vec<Item<'a>>> {
         let mut items = Vec::new();
         for part in parts {
             let mut input = Input(part.bytes);
@@ -67,7 +67,7 @@ impl Splitter {
         input: &mut Input<'a>,
         group: Option<u32>,
         depth: usize,
-    ) -> Step<Item<'a>> {
+    ) -> DecodeResult<Item<'a>> {
         self.fields_read += 1;
         if self.fields_read > MAX_FIELDS {
             return Err(Stop::Invalid("they have too many fields"));

@@ -39,7 +39,7 @@ const OWN_DECISION_TIMEOUT: Duration = Duration::from_secs(60);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How a step of a round has ended.
-enum Step {
+enum RoundOutcome {
     Decided(Box<Round>, Option<DecidedBatch>),
     Written(Result<Applied, DecideError>),
 }
@@ -63,7 +63,7 @@ pub(super) struct ActiveController<'a> {
     sessions: Sessions,
     queue: Queue,
     /// The step that the running round is in.
-    step: Option<BoxFuture<'static, Step>>,
+    step: Option<BoxFuture<'static, RoundOutcome>>,
     /// The requests whose batch is proposed.
     proposed: Vec<Queued>,
     /// The brokers whose session the running round may end.
@@ -419,26 +419,26 @@ impl<'a> ActiveController<'a> {
         let member = self.member.clone();
         let deciding = self.member.host.metadata.run(async move {
             let batch = round.decide(&member).await;
-            Step::Decided(round, batch)
+            RoundOutcome::Decided(round, batch)
         });
         self.step = Some(deciding.boxed());
     }
 
-    fn finish_step(&mut self, step: Step) {
+    fn finish_step(&mut self, step: RoundOutcome) {
         self.step = None;
         match step {
-            Step::Decided(round, batch) => {
+            RoundOutcome::Decided(round, batch) => {
                 self.sessions.adopt(&round.sessions);
                 self.queue.prepend(round.queue);
                 if let Some(DecidedBatch { records, decisions }) = batch {
                     let limit = WRITE_TIMEOUT + transfer_time(records.len());
                     let writing = write(self.member.clone(), Proposal(records), limit);
-                    self.step = Some(writing.map(Step::Written).boxed());
+                    self.step = Some(writing.map(RoundOutcome::Written).boxed());
                     self.proposed = decisions;
                     return;
                 }
             }
-            Step::Written(outcome) => self.finish_batch(outcome),
+            RoundOutcome::Written(outcome) => self.finish_batch(outcome),
         }
         if !self.queue.has_urgent() {
             self.registering.clear();

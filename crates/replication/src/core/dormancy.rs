@@ -60,7 +60,7 @@ pub enum Comparison {
 
 /// What the core of a waking replica takes over from the time before.
 #[derive(Clone, Debug, Default)]
-pub struct Memory {
+pub struct CarriedOver {
     /// No earlier join of this process had a larger round.
     pub rounds: u32,
     /// The additions that were requested while the replica was dormant.
@@ -143,7 +143,7 @@ impl Core {
         rules: Rules,
         view: Arc<View>,
         assignment: Assignment,
-        memory: Memory,
+        memory: CarriedOver,
     ) -> Core {
         let mut core = Core::new(id, me, rules, view);
         core.rounds = memory.rounds;

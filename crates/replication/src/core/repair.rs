@@ -86,7 +86,7 @@ mod tests {
 
     use super::*;
     use crate::core::message::{MessageToLeader, StreamId};
-    use crate::core::{Leadership, LogBounds, Memory, PeerView, Rules, View};
+    use crate::core::{CarriedOver, Leadership, LogBounds, PeerView, Rules, View};
 
     /// A log of ten records, damaged from this offset on, if any.
     struct Damaged(Option<i64>);
@@ -177,7 +177,7 @@ mod tests {
             in_isr_or_elr: false,
         };
         let assignment = Assignment::Follow(follow);
-        let mut core = Core::woken(id, me, rules, view, assignment, Memory::default());
+        let mut core = Core::woken(id, me, rules, view, assignment, CarriedOver::default());
         let mut fx = Effects::default();
         core.opened(&DAMAGED, Offset(10), Duration::ZERO, &mut fx);
         assert_eq!(fx.job, None);

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Actions, LockedReplica, LogRef, Replica};
 use crate::core::message::{Join, MessageToFollower};
-use crate::core::{ActiveTime, Assignment, Core, Effects, Memory, Role};
+use crate::core::{ActiveTime, Assignment, CarriedOver, Core, Effects, Role};
 use crate::follower_stream::FollowerStream;
 use crate::options::AssignedReplica;
 use crate::shared::ReplicationContext;
@@ -90,7 +90,7 @@ impl Replica {
     pub(crate) fn woken(
         assigned: AssignedReplica,
         shared: Arc<ReplicationContext>,
-        memory: Memory,
+        memory: CarriedOver,
         stay: Duration,
     ) -> Arc<Replica> {
         let replica = Replica::new(&assigned, shared.clone(), stay);

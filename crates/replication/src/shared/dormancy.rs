@@ -30,7 +30,7 @@ use millrace_model::{
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::core::{Memory, PendingAdditions};
+use crate::core::{CarriedOver, PendingAdditions};
 use crate::options::AssignedReplica;
 use crate::replica::Replica;
 use crate::shared::ReplicationContext;
@@ -179,7 +179,7 @@ impl ReplicationContext {
             Some(placement) => {
                 let assigned = placement.assigned(id)?;
                 let rounds = self.dormancy.rounds.load(Ordering::Relaxed);
-                let memory = Memory { rounds, additions: shard.additions.remove(&id) };
+                let memory = CarriedOver { rounds, additions: shard.additions.remove(&id) };
                 self.metrics.wakes.fetch_add(1, Ordering::Relaxed);
                 Replica::woken(assigned, self.clone(), memory, self.stay(why))
             }

@@ -40,10 +40,10 @@ pub const VERSIONS: (i16, i16) = (1, 11);
 const EPOCHS_FROM: i16 = 4;
 
 /// An offset with its timestamp and leader epoch.
-type Found = (Offset, Timestamp, LeaderEpoch);
+type ListedOffset = (Offset, Timestamp, LeaderEpoch);
 
 /// Stands for "no such offset" in the answer.
-const NOTHING: Found = (Offset(-1), Timestamp::NONE, LeaderEpoch::NONE);
+const NOTHING: ListedOffset = (Offset(-1), Timestamp::NONE, LeaderEpoch::NONE);
 
 /// Looks up every partition that is asked for.
 pub async fn handle(context: &Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
@@ -158,7 +158,7 @@ async fn find(
     deadline: Instant,
     topic: Granted<'_>,
     partition: &ListOffsetsPartition,
-) -> Result<Found, ErrorCode> {
+) -> Result<ListedOffset, ErrorCode> {
     if first_version_for(partition.timestamp).is_none_or(|from| context.api_version < from) {
         return Err(ErrorCode::UnsupportedVersion);
     }

@@ -26,7 +26,7 @@ use crate::log::{Log, LogMode};
 use crate::names::{CLEANED_SUFFIX, FileKind};
 use crate::open_files::SegmentNumber;
 use crate::producers::TxnIndexBuilder;
-use crate::scan::{ReadBuffer, Scanner, Step as Scanned};
+use crate::scan::{ReadBuffer, Scanned, Scanner};
 use crate::segment_files::SegmentFiles;
 use crate::segment_mark::FOREIGN;
 use crate::segment_view::CompleteSegment;
@@ -43,7 +43,7 @@ const RELEASE_BYTES: u64 = 2 << 20;
 const MAX_MARKER_BYTES: usize = 96;
 
 /// The result of a step.
-pub(crate) enum Step {
+pub(crate) enum CleaningProgress {
     /// This many bytes were read and written. There is more to do.
     Moved(u64),
     /// The writer must replace segments by a compacted one.
@@ -133,7 +133,7 @@ impl Cleaning {
     }
 
     /// Reads and writes about `limit` bytes; may wait for the disk.
-    pub(crate) fn step(&mut self, limit: u64) -> Result<Step, StorageError> {
+    pub(crate) fn step(&mut self, limit: u64) -> Result<CleaningProgress, StorageError> {
         self.check()?;
         let Some(mut work) = self.rewriting.take() else { return self.map_keys(limit) };
         let step = self.rewrite_segments(&mut work, limit);
@@ -224,7 +224,7 @@ impl Cleaning {
         Ok(())
     }
 
-    fn map_keys(&mut self, limit: u64) -> Result<Step, StorageError> {
+    fn map_keys(&mut self, limit: u64) -> Result<CleaningProgress, StorageError> {
         let Some(source) = self.unmapped.front().cloned() else { return self.begin_rewriting() };
         let mut start = self.at;
         let first_dirty = self.range.first_dirty;
@@ -249,7 +249,7 @@ impl Cleaning {
             self.map.latest = source.end.min(self.range.upper).plus(-1);
             self.unmapped.pop_front();
         }
-        Ok(Step::Moved(moved))
+        Ok(CleaningProgress::Moved(moved))
     }
 
     /// Maps the keys of a batch. Returns false if the map is full or the range ends.
@@ -346,7 +346,7 @@ impl Cleaning {
         Ok(())
     }
 
-    fn begin_rewriting(&mut self) -> Result<Step, StorageError> {
+    fn begin_rewriting(&mut self) -> Result<CleaningProgress, StorageError> {
         self.stats.keys = self.map.len();
         let end = self.map.latest.next();
         if end <= self.range.first_dirty {
@@ -354,7 +354,7 @@ impl Cleaning {
                 // The dirty segments were deleted since the range was chosen.
                 return Err(StorageError::Replaced);
             }
-            return Ok(Step::Done(self.range.first_dirty));
+            return Ok(CleaningProgress::Done(self.range.first_dirty));
         }
         // A start takes a `.swap` for unfinished if it finds an earlier `.cleaned`.
         let folder = self.log.folder();
@@ -376,12 +376,16 @@ impl Cleaning {
         self.rewriting =
             Some(Box::new(Rewriting { groups, done: 0, output: None, read_end, rules }));
         self.at = 0;
-        Ok(Step::Moved(0))
+        Ok(CleaningProgress::Moved(0))
     }
 
-    fn rewrite_segments(&mut self, work: &mut Rewriting, limit: u64) -> Result<Step, StorageError> {
+    fn rewrite_segments(
+        &mut self,
+        work: &mut Rewriting,
+        limit: u64,
+    ) -> Result<CleaningProgress, StorageError> {
         let Some(group) = work.groups.front() else {
-            return Ok(Step::Done(self.map.latest.next()));
+            return Ok(CleaningProgress::Done(self.map.latest.next()));
         };
         let output = match work.output.take() {
             Some(output) => output,
@@ -418,7 +422,7 @@ impl Cleaning {
         self.release(source, self.at, walked);
         self.at = walked.unwrap_or(0);
         work.done += usize::from(walked.is_none());
-        Ok(Step::Moved(read + written))
+        Ok(CleaningProgress::Moved(read + written))
     }
 
     /// Completes the segment that replaces one group.
@@ -426,7 +430,7 @@ impl Cleaning {
         &mut self,
         new: CleanedSegment,
         replaced: Vec<CompleteSegment>,
-    ) -> Result<Step, StorageError> {
+    ) -> Result<CleaningProgress, StorageError> {
         let log = self.log.clone();
         let generation = self.generation;
         let CleanedSegment { dropped_marker, dropped_end, .. } = new;
@@ -435,7 +439,7 @@ impl Cleaning {
         self.stats.left_bytes += segment.size;
         let replacement =
             Replacement { log, segment, replaced, generation, dropped_marker, dropped_end };
-        Ok(Step::Replace(Box::new(replacement)))
+        Ok(CleaningProgress::Replace(Box::new(replacement)))
     }
 
     /// Releases rewritten pages from the page cache in small ranges. Removing the file would

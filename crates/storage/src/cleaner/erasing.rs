@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::claims::Claim;
 use super::pace::Pace;
 use super::segment_pass::SegmentPass;
-use crate::erasures::Task;
+use crate::erasures::LogErasure;
 use crate::error::StorageError;
 use crate::log::{Log, LogMode};
 use crate::names::{CLEANED_SUFFIX, is_deleted_segment};
@@ -34,7 +34,7 @@ pub(crate) struct Erasing<'a> {
     store: &'a Arc<StoreInner>,
     log: &'a Arc<Log>,
     _claim: Claim,
-    tasks: Arc<[Task]>,
+    tasks: Arc<[LogErasure]>,
     pace: Pace,
     /// The segments before this offset are done.
     from: Offset,
@@ -47,7 +47,7 @@ impl<'a> Erasing<'a> {
     pub(crate) async fn claim(
         store: &'a Arc<StoreInner>,
         log: &'a Arc<Log>,
-        tasks: Arc<[Task]>,
+        tasks: Arc<[LogErasure]>,
     ) -> Result<Erasing<'a>, StorageError> {
         let claim = timeout(PATIENCE, store.cleaners.claims.take_over(log)).await;
         let _claim = claim.map_err(|_| StorageError::Busy)?;

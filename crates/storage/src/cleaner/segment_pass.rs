@@ -11,13 +11,13 @@ use super::cleaned_segment::CleanedSegment;
 use super::cleaning::YIELD_INTERVAL_BYTES;
 use super::pace::Stepwise;
 use crate::batch::BatchPlace;
-use crate::erasures::Task;
+use crate::erasures::LogErasure;
 use crate::error::StorageError;
 use crate::log::Log;
 use crate::log::offset_check::{OffsetCheck, SHIFTED};
 use crate::names::FileKind;
 use crate::producers::TxnIndexBuilder;
-use crate::scan::{ReadBuffer, Scanner, Step};
+use crate::scan::{ReadBuffer, Scanned, Scanner};
 use crate::segment_mark::FOREIGN;
 use crate::segment_view::{CompleteSegment, SegmentView};
 use crate::txn_index::TxnIndex;
@@ -25,7 +25,7 @@ use crate::writer::{Replacement, remove_cleaned};
 
 pub(super) struct SegmentPass {
     log: Arc<Log>,
-    tasks: Arc<[Task]>,
+    tasks: Arc<[LogErasure]>,
     source: SegmentView,
     at: u64,
     window: ReadBuffer,
@@ -46,7 +46,11 @@ impl Stepwise for SegmentPass {
 }
 
 impl SegmentPass {
-    pub(super) fn search(log: Arc<Log>, tasks: Arc<[Task]>, source: SegmentView) -> SegmentPass {
+    pub(super) fn search(
+        log: Arc<Log>,
+        tasks: Arc<[LogErasure]>,
+        source: SegmentView,
+    ) -> SegmentPass {
         SegmentPass {
             log,
             found: vec![0; tasks.len()],
@@ -62,7 +66,11 @@ impl SegmentPass {
         }
     }
 
-    pub(super) fn rewrite(log: Arc<Log>, tasks: Arc<[Task]>, source: &CompleteSegment) -> Self {
+    pub(super) fn rewrite(
+        log: Arc<Log>,
+        tasks: Arc<[LogErasure]>,
+        source: &CompleteSegment,
+    ) -> Self {
         SegmentPass { copies: true, ..SegmentPass::search(log, tasks, SegmentView::clone(source)) }
     }
 
@@ -110,17 +118,17 @@ impl SegmentPass {
                 self.yield_thread();
             }
             let (position, header) = match files.checked(FileKind::Log, scanner.next_verified())? {
-                Step::Batch(position, header) => (position, header),
-                Step::End
+                Scanned::Batch(position, header) => (position, header),
+                Scanned::End
                     if self.source.must_reach_end && self.place.expected < self.source.end =>
                 {
                     return Err(corrupt("it ends before the next segment".to_owned()));
                 }
-                Step::End => {
+                Scanned::End => {
                     let shifted = self.offsets.finish(&self.log, &self.source, self.source.end);
                     return shifted.map_or(Ok(false), |_| Err(corrupt(SHIFTED.to_owned())));
                 }
-                Step::Torn(why) => return Err(corrupt(why)),
+                Scanned::Torn(why) => return Err(corrupt(why)),
             };
             let knows_epoch = self.log.state().knows_epoch(&header);
             self.place.advance(&header, knows_epoch).map_err(corrupt)?;

@@ -16,7 +16,7 @@ use crate::key_format::entries::{Entries, Mark};
 use crate::key_format::run::{HEADER_BYTES, Run};
 use crate::key_format::short_hash;
 use crate::names::FileKind;
-use crate::scan::{ReadBuffer, Scanner, Step};
+use crate::scan::{ReadBuffer, Scanned, Scanner};
 use crate::segment_files::{IndexFile, KeyIndex};
 use crate::segment_view::SegmentView;
 
@@ -39,9 +39,9 @@ impl Entries {
             let mut scanner = Scanner::resume(file, self.end.position, segment.size, buffer);
             loop {
                 let (position, header) = match scanner.next_verified()? {
-                    Step::Batch(position, header) => (position, header),
-                    Step::End => return Ok(None),
-                    Step::Torn(why) => return Ok(Some(why)),
+                    Scanned::Batch(position, header) => (position, header),
+                    Scanned::End => return Ok(None),
+                    Scanned::Torn(why) => return Ok(Some(why)),
                 };
                 // No checksum covers a batch's offset, so the batch behind the last one is checked too.
                 let place = BatchPlace { limit: segment.end, ..BatchPlace::at(self.end.offset) };

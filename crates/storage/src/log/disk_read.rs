@@ -13,7 +13,7 @@ use crate::error::{ReadError, StorageError};
 use crate::log::offset_check::OffsetCheck;
 use crate::names::FileKind;
 use crate::read_plan::FileRange;
-use crate::scan::{Scanner, Step};
+use crate::scan::{Scanned, Scanner};
 use crate::segment_mark::FOREIGN;
 use crate::tail;
 
@@ -388,7 +388,7 @@ fn locate_run(
     let mut len = 0;
     let mut end = search.from;
     while len < max_bytes
-        && let Step::Batch(_, header) = files.checked(FileKind::Log, scanner.next_header())?
+        && let Scanned::Batch(_, header) = files.checked(FileKind::Log, scanner.next_header())?
         && len + header.size <= max_bytes
     {
         len += header.size;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::{Log, LogMode};
-use crate::erasures::{self, ErasureStage, Task};
+use crate::erasures::{self, ErasureStage, LogErasure};
 use crate::error::StorageError;
 use crate::segment_files::SegmentFiles;
 use crate::segment_view::CompleteSegment;
@@ -22,7 +22,7 @@ impl Log {
     }
 
     /// The orders whose records the log may still hold. A read leaves those records out.
-    pub(crate) fn pending_erasures(&self) -> Vec<Task> {
+    pub(crate) fn pending_erasures(&self) -> Vec<LogErasure> {
         self.context.erasures.up_to(self.id, ErasureStage::Pending)
     }
 

@@ -13,7 +13,7 @@ use crate::batch::Header;
 use crate::error::StorageError;
 use crate::index;
 use crate::names::FileKind;
-use crate::scan::{Scanner, Step};
+use crate::scan::{Scanned, Scanner};
 use crate::segment::{self, BatchAt, Segment};
 use crate::segment_view::SegmentView;
 
@@ -108,7 +108,7 @@ impl SegmentSearch {
     /// The batch where an earlier read ended, if it begins with `from`.
     fn at_hint(&self, file: &dyn DiskFile, hint: u64) -> io::Result<Option<BatchAt>> {
         Ok(match Scanner::headers(file, hint, self.segment.size).next_header()? {
-            Step::Batch(position, header) if header.base_offset == self.from => {
+            Scanned::Batch(position, header) if header.base_offset == self.from => {
                 Some((position, header))
             }
             _ => None,

@@ -25,7 +25,7 @@ use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
 use crate::segment_view::{CompleteSegment, SegmentView};
 use crate::settings::LogSettings;
-use crate::table::Row;
+use crate::table::TableRow;
 use crate::tail::Tail;
 
 /// Number of remembered ends of disk reads, so that the next read of the same reader finds its
@@ -191,7 +191,7 @@ pub(crate) struct LogState {
     /// Incremented when batches are compacted, truncated or moved.
     pub(crate) generation: u64,
     /// The files were complete and synced at this mark, and the log would sleep with this row.
-    pub(crate) prepared: Option<Box<(IdleMark, Row)>>,
+    pub(crate) prepared: Option<Box<(IdleMark, TableRow)>>,
     hints: [Option<ReadHint>; READ_HINTS],
     next_hint: usize,
 }

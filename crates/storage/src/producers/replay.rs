@@ -11,7 +11,7 @@ use crate::batch::{self, BatchPlace, Header};
 use crate::error::StorageError;
 use crate::log_identity::LogIdentity;
 use crate::names::FileKind;
-use crate::scan::{Scanner, Step};
+use crate::scan::{Scanned, Scanner};
 use crate::segment::Extent;
 use crate::segment_files::SegmentFiles;
 use crate::txn_index::TxnIndex;
@@ -50,10 +50,10 @@ impl ProducerStates {
         let mut is_intact = true;
         loop {
             let (position, header) = match scanner.next_header()? {
-                Step::Batch(position, header) if header.base_offset < offsets.end => {
+                Scanned::Batch(position, header) if header.base_offset < offsets.end => {
                     (position, header)
                 }
-                step => return Ok(is_intact && !matches!(step, Step::Torn(_))),
+                step => return Ok(is_intact && !matches!(step, Scanned::Torn(_))),
             };
             let is_anonymous = header.producer_id == ProducerId::NONE && !header.is_transactional();
             if header.next_offset() <= offsets.start || is_anonymous {
@@ -134,10 +134,10 @@ impl TxnIndexBuilder {
             let mut place = BatchPlace::at(segment.base);
             loop {
                 match scanner.next_verified()? {
-                    Step::Batch(at, header) if place.advance(&header, true).is_ok() => {
+                    Scanned::Batch(at, header) if place.advance(&header, true).is_ok() => {
                         self.add(&header, scanner.batch(at, &header)?);
                     }
-                    step => return Ok(matches!(step, Step::End)),
+                    step => return Ok(matches!(step, Scanned::End)),
                 }
             }
         })

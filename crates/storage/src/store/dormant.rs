@@ -8,7 +8,7 @@ use super::{OpenDirectory, Store, StoreInner};
 use crate::directory::Directory;
 use crate::log::Log;
 use crate::settings::LogSettings;
-use crate::table::{self, Row, RowState};
+use crate::table::{self, RowState, TableRow};
 
 /// A dormant log: it has files and a row in its directory's replica table, and no [`Log`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub enum Presence {
 }
 
 impl DormantLog {
-    fn of(id: PartitionId, row: &Row, directory: &Directory) -> DormantLog {
+    fn of(id: PartitionId, row: &TableRow, directory: &Directory) -> DormantLog {
         DormantLog {
             id,
             topic: row.topic.clone(),
@@ -137,7 +137,7 @@ impl Store {
 
 impl StoreInner {
     /// The row of a log that is asleep or missing. A missing one comes first.
-    pub(super) fn row_of(&self, id: PartitionId) -> Option<(&OpenDirectory, Row)> {
+    pub(super) fn row_of(&self, id: PartitionId) -> Option<(&OpenDirectory, TableRow)> {
         let rows = self.directories.iter().filter_map(|open| {
             let table = open.directory.table.lock();
             let row = table.get(id).filter(|row| row.is_asleep() || row.state == RowState::Missing);

@@ -8,7 +8,7 @@ use millrace_model::{PartitionId, Planted, TopicId, TopicName, Uuid};
 use super::{Store, StoreInner};
 use crate::cleaner::Erasing;
 use crate::directory::Directory;
-use crate::erasures::{ErasureRule, ErasureStage, Task};
+use crate::erasures::{ErasureRule, ErasureStage, LogErasure};
 use crate::error::{IoContext, StorageError};
 use crate::log::Log;
 use crate::names::{self, FUTURE_DIRECTORY};
@@ -24,7 +24,7 @@ impl Store {
     ) -> Arc<AtomicU64> {
         let removed = Arc::new(AtomicU64::new(0));
         for (id, rule) in rules {
-            self.0.context.erasures.add(id, Task { rule, stage, removed: removed.clone() });
+            self.0.context.erasures.add(id, LogErasure { rule, stage, removed: removed.clone() });
         }
         removed
     }
@@ -51,7 +51,7 @@ impl Store {
     /// If the log is damaged, lacks space, or keeps changing. The caller tries again. The replica may
     /// open meanwhile, since repair and retention need it, and reads leave the records out.
     pub async fn erase(&self, log: &Arc<Log>) -> Result<(), StorageError> {
-        let tasks: Arc<[Task]> = log.pending_erasures().into();
+        let tasks: Arc<[LogErasure]> = log.pending_erasures().into();
         if tasks.is_empty() {
             return Ok(());
         }

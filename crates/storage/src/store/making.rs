@@ -22,7 +22,7 @@ use crate::names::{self, FileKind, LogName, PARTITION_METADATA};
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
 use crate::settings::LogSettings;
-use crate::table::Row;
+use crate::table::TableRow;
 use crate::text_files;
 use crate::writer::Reply;
 
@@ -186,7 +186,7 @@ impl StoreInner {
     pub(super) fn find(
         &self,
         id: PartitionId,
-    ) -> (Option<Arc<Log>>, Option<(&OpenDirectory, Row)>) {
+    ) -> (Option<Arc<Log>>, Option<(&OpenDirectory, TableRow)>) {
         let logs = self.logs.read();
         (logs.get(&id).cloned(), self.row_of(id))
     }

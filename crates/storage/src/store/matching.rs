@@ -15,7 +15,7 @@ use crate::directory::Directory;
 use crate::error::StorageError;
 use crate::log::Log;
 use crate::names::{self, STRAY_DIRECTORY};
-use crate::table::{Row, RowState};
+use crate::table::{RowState, TableRow};
 use crate::text_files::{self, LogCheckpoint};
 
 /// The names of the folders in one log directory.
@@ -110,7 +110,7 @@ fn lost_folders(directory: &Directory, listings: &[Listing]) -> Vec<PartitionDir
 pub(super) fn is_of_another_topic(
     directory: &Directory,
     id: PartitionId,
-    row: &Row,
+    row: &TableRow,
 ) -> Result<bool, StorageError> {
     let folder = directory.path.join(names::partition(&row.topic, id.index));
     // Recovery reports an identity that cannot be read.
@@ -120,7 +120,7 @@ pub(super) fn is_of_another_topic(
 
 /// Gives the checkpoints the offsets of a row. They may be older or newer than the row, and no
 /// offset is lowered while a row exists, so the larger one is right.
-fn hand_over(directory: &Directory, id: PartitionId, row: &Row) {
+fn hand_over(directory: &Directory, id: PartitionId, row: &TableRow) {
     let mut contents = directory.checkpoints.lock();
     let name = row.name(id);
     let written = contents.get(&name);

@@ -15,7 +15,7 @@ use crate::directory::Directory;
 use crate::error::StorageError;
 use crate::files::Folder;
 use crate::names::SEAL;
-use crate::table::Row;
+use crate::table::TableRow;
 use crate::text_files;
 
 /// Largest seal that is read: some 2,000,000 logs that were being deleted.
@@ -79,6 +79,6 @@ fn digest_without(directory: &Directory, leaving: &BTreeSet<PartitionId>) -> Dig
     }
     let table = directory.table.lock();
     let asleep = |id: &PartitionId| table.get(*id).filter(|row| row.is_asleep());
-    let digest_of = |id: &PartitionId| asleep(id).map(|row: &Row| row.digest(*id));
+    let digest_of = |id: &PartitionId| asleep(id).map(|row: &TableRow| row.digest(*id));
     sum + table.sums().digest - leaving.iter().filter_map(digest_of).sum::<Digest>()
 }

@@ -13,7 +13,7 @@ use crate::agenda::NEVER;
 use crate::checkpoints::epoch_files;
 use crate::error::StorageError;
 use crate::log::{IdleMark, Log, LogMode};
-use crate::table::{self, Row, RowState};
+use crate::table::{self, RowState, TableRow};
 use crate::writer::Job;
 
 /// Why a log stays awake. It is unchanged and usable then.
@@ -122,7 +122,7 @@ impl Store {
 
 impl StoreInner {
     /// The row of a log that is as `mark` says; may wait for the disk.
-    fn describe(&self, log: &Log, mark: &IdleMark) -> Result<Row, StorageError> {
+    fn describe(&self, log: &Log, mark: &IdleMark) -> Result<TableRow, StorageError> {
         let cleaned = log.directory().checkpoint_of(&log.name()).cleaned;
         let state = log.state();
         if state.idle_mark(self.context.host.clock.wall()) != Some(*mark) {
@@ -151,7 +151,7 @@ impl StoreInner {
         let retention = if is_too_large { Timestamp::NONE } else { settings.expiry_of(oldest) };
         let retention = if settings.may_delete_before(first_end) { retention } else { NEVER };
         let compaction = self.cleaners.next_due(log, self.context.trusted_now())?;
-        Ok(Row {
+        Ok(TableRow {
             topic: log.topic().clone(),
             log_start: mark.log_start,
             log_end: mark.log_end,

@@ -20,7 +20,7 @@ use crate::error::{FailedLog, IfExists, OpenFailure, StorageError};
 use crate::log::{Log, LogMode, LogState};
 use crate::log_loader::{LoadParams, LoadedLog};
 use crate::names::{self, LogName};
-use crate::table::{Row, RowState};
+use crate::table::{RowState, TableRow};
 use crate::writer::Reply;
 
 /// A log that is open, and waits until its wake is durable.
@@ -52,7 +52,7 @@ impl Retiring {
     }
 }
 
-fn path_of(directory: &Directory, id: PartitionId, row: &Row) -> PathBuf {
+fn path_of(directory: &Directory, id: PartitionId, row: &TableRow) -> PathBuf {
     directory.path.join(names::partition(&row.topic, id.index))
 }
 
@@ -60,7 +60,7 @@ fn path_of(directory: &Directory, id: PartitionId, row: &Row) -> PathBuf {
 fn load(
     directory: &Arc<Directory>,
     id: PartitionId,
-    row: &Row,
+    row: &TableRow,
 ) -> Result<Option<LoadedLog>, Failure> {
     let folder = Arc::new(directory.context.folder(path_of(directory, id, row)));
     if !folder.disk.exists(&folder.path) {
@@ -103,18 +103,18 @@ fn size_of(loaded: &LoadedLog) -> u64 {
 }
 
 /// Whether the files have the row's epoch for the row's last record, unless that is deleted.
-fn has_last_epoch(state: &LogState, row: &Row) -> bool {
+fn has_last_epoch(state: &LogState, row: &TableRow) -> bool {
     state.log_start >= row.log_end || state.epochs.epoch_at(row.log_end.plus(-1)) == row.last_epoch
 }
 
-fn is_as_row_says(loaded: &LoadedLog, row: &Row) -> bool {
+fn is_as_row_says(loaded: &LoadedLog, row: &TableRow) -> bool {
     let state = &loaded.state;
     size_of(loaded) == row.size_bytes && state.log_end == row.log_end && has_last_epoch(state, row)
 }
 
 /// Why the files of a log cannot be those of its row, nor newer ones. Damage whose offsets are known
 /// does not count here, so that the rest of the log can be read.
-fn contradiction(loaded: &LoadedLog, row: &Row) -> Option<String> {
+fn contradiction(loaded: &LoadedLog, row: &TableRow) -> Option<String> {
     let state = &loaded.state;
     let end = state.log_end;
     let size = size_of(loaded);
@@ -149,7 +149,7 @@ impl StoreInner {
     pub(super) fn begin_wake(
         &self,
         open: &OpenDirectory,
-        row: &Row,
+        row: &TableRow,
         job: &CreateLog,
     ) -> Result<Option<Arc<Log>>, StorageError> {
         let directory = &open.directory;
@@ -182,7 +182,7 @@ impl StoreInner {
         &self,
         directory: &Directory,
         id: PartitionId,
-        row: &Row,
+        row: &TableRow,
         failure: Failure,
     ) -> StorageError {
         let has_lock = self.context.host.disk.exists(&directory.path.join(names::LOCK));
@@ -292,7 +292,7 @@ impl StoreInner {
         &self,
         open: &OpenDirectory,
         id: PartitionId,
-        row: &Row,
+        row: &TableRow,
     ) -> Result<(), StorageError> {
         let directory = &open.directory;
         log_grouped!(
@@ -349,7 +349,7 @@ impl StoreInner {
 
 impl Directory {
     /// The folder of a row is gone. Returns false, and drops the row, if the log never had a record.
-    pub(super) fn note_missing(&self, id: PartitionId, row: &Row) -> bool {
+    pub(super) fn note_missing(&self, id: PartitionId, row: &TableRow) -> bool {
         if row.log_end == Offset::ZERO {
             self.drop_row(id);
             return false;
@@ -362,7 +362,7 @@ impl Directory {
         true
     }
 
-    pub(super) fn report_missing(&self, id: PartitionId, row: &Row) {
+    pub(super) fn report_missing(&self, id: PartitionId, row: &TableRow) {
         recovery::report_missing_folder(&path_of(self, id, row));
     }
 

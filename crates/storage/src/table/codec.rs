@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut, Bytes};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName, Uuid};
 
-use super::{Row, RowState};
+use super::{RowState, TableRow};
 
 const MAGIC: &[u8; 4] = b"MRRT";
 const VERSION: u16 = 1;
@@ -41,7 +41,7 @@ pub(super) enum Unreadable {
 }
 
 enum Change {
-    Row(Row),
+    Row(TableRow),
     Wake,
     Removal,
 }
@@ -65,7 +65,7 @@ pub(super) fn head(sealed_bytes: u64) -> Bytes {
     frame(&[VERSION.to_be_bytes().as_slice(), &sealed_bytes.to_be_bytes()].concat())
 }
 
-pub(super) fn row_bytes(row: &Row) -> u64 {
+pub(super) fn row_bytes(row: &TableRow) -> u64 {
     (KEY_BYTES + FIELD_BYTES + row.topic.as_str().len()) as u64
 }
 
@@ -75,7 +75,7 @@ fn put_key(out: &mut Vec<u8>, kind: u8, id: PartitionId) {
     out.put_i32(id.index);
 }
 
-pub(super) fn put_row(out: &mut Vec<u8>, id: PartitionId, row: &Row) {
+pub(super) fn put_row(out: &mut Vec<u8>, id: PartitionId, row: &TableRow) {
     put_key(out, ROW, id);
     out.put_i64(row.log_start.get());
     out.put_i64(row.log_end.get());
@@ -114,7 +114,7 @@ fn content_of(bytes: &[u8]) -> Option<&[u8]> {
 }
 
 /// The rows of a file, and its length without a torn end.
-pub(super) fn decode(file: &[u8]) -> Result<(BTreeMap<PartitionId, Row>, u64), Unreadable> {
+pub(super) fn decode(file: &[u8]) -> Result<(BTreeMap<PartitionId, TableRow>, u64), Unreadable> {
     let damaged = |at: usize| Unreadable::Damaged(format!("the frame at byte {at} is not intact"));
     let mut head = content_of(file).ok_or_else(|| damaged(0))?;
     let mut at = FRAME_HEAD_BYTES + head.len();
@@ -138,14 +138,14 @@ pub(super) fn decode(file: &[u8]) -> Result<(BTreeMap<PartitionId, Row>, u64), U
 }
 
 /// Applies changes in their order. A map that is built from sorted rows takes half the memory.
-fn replay(mut changes: Vec<(PartitionId, Change)>) -> BTreeMap<PartitionId, Row> {
+fn replay(mut changes: Vec<(PartitionId, Change)>) -> BTreeMap<PartitionId, TableRow> {
     changes.sort_by_key(|(id, _)| *id);
-    let mut rows: Vec<(PartitionId, Row)> = Vec::with_capacity(changes.len());
+    let mut rows: Vec<(PartitionId, TableRow)> = Vec::with_capacity(changes.len());
     for (id, change) in changes {
         let before = rows.pop_if(|(last, _)| *last == id).map(|(_, row)| row);
         let after = match change {
             Change::Row(row) => Some(row),
-            Change::Wake => before.map(|row| Row { state: RowState::Woken, ..row }),
+            Change::Wake => before.map(|row| TableRow { state: RowState::Woken, ..row }),
             Change::Removal => None,
         };
         rows.extend(after.map(|row| (id, row)));
@@ -166,11 +166,11 @@ fn get_change(input: &mut &[u8]) -> Option<(PartitionId, Change)> {
     }
 }
 
-fn get_row(input: &mut &[u8]) -> Option<Row> {
+fn get_row(input: &mut &[u8]) -> Option<TableRow> {
     let mut fields = input.split_off(..FIELD_BYTES)?;
     let flags = fields[FIELD_BYTES - 2];
     let name = input.split_off(..usize::from(fields[FIELD_BYTES - 1]))?;
-    Some(Row {
+    Some(TableRow {
         topic: TopicName::new(std::str::from_utf8(name).ok()?).ok()?,
         log_start: Offset(fields.get_i64()),
         log_end: Offset(fields.get_i64()),
@@ -197,8 +197,8 @@ mod tests {
         PartitionId { topic: TopicId(Uuid([7; 16])), index }
     }
 
-    fn row() -> Row {
-        Row {
+    fn row() -> TableRow {
+        TableRow {
             topic: TopicName::new("t").unwrap(),
             log_start: Offset(1),
             log_end: Offset(2),
@@ -240,13 +240,13 @@ mod tests {
         expected.extend([2, 1, b't']);
         assert_eq!(out, expected);
         assert_eq!(row_bytes(&row()), out.len() as u64);
-        assert_eq!(size_of::<Row>(), 88);
+        assert_eq!(size_of::<TableRow>(), 88);
     }
 
     #[test]
     fn changes_apply_in_their_order() {
         let (file, _) = file();
-        let rows = [(id(1), Row { state: RowState::Woken, ..row() }), (id(2), row())];
+        let rows = [(id(1), TableRow { state: RowState::Woken, ..row() }), (id(2), row())];
         assert_eq!(decode(&file), Ok((rows.into(), file.len() as u64)));
     }
 

@@ -25,7 +25,7 @@ pub(crate) enum RowState {
 
 /// A log as it was when it fell asleep.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Row {
+pub(crate) struct TableRow {
     pub(crate) topic: TopicName,
     pub(crate) log_start: Offset,
     /// Also the high watermark and the recovery point.
@@ -51,7 +51,7 @@ pub(crate) struct Row {
     pub(crate) is_wanted: bool,
 }
 
-impl Row {
+impl TableRow {
     pub(crate) fn name(&self, id: PartitionId) -> LogName {
         (self.topic.clone(), id.index)
     }

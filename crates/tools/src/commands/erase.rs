@@ -58,14 +58,14 @@ pub struct EraseArgs {
 }
 
 /// The records of one key in one partition.
-struct Found {
+struct KeyRecords {
     records: u64,
     first: Offset,
     last: Offset,
 }
 
 /// By topic, place of the key, and partition.
-type Findings<'a> = BTreeMap<(&'a str, usize, i32), Found>;
+type Findings<'a> = BTreeMap<(&'a str, usize, i32), KeyRecords>;
 
 /// Runs `millrace erase`.
 pub async fn run(args: EraseArgs) -> Result<(), Failure> {
@@ -187,7 +187,8 @@ async fn search<'a>(
                 let mut history = cluster.key_history(&KeyQuery::new(topic, key.clone())).await?;
                 while let Some(page) = history.next_page().await? {
                     for record in page {
-                        let new = Found { records: 0, first: record.offset, last: record.offset };
+                        let new =
+                            KeyRecords { records: 0, first: record.offset, last: record.offset };
                         let found = findings.entry((topic, place, record.partition)).or_insert(new);
                         found.records += 1;
                         found.last = record.offset;
@@ -214,7 +215,7 @@ async fn search<'a>(
 
 fn print_findings(topics: &[String], findings: &Findings<'_>, output: Output) {
     let mut table = Table::new(&["TOPIC", "KEY", "PARTITION", "RECORDS", "OFFSETS"]);
-    for ((topic, place, partition), Found { records, first, last }) in findings {
+    for ((topic, place, partition), KeyRecords { records, first, last }) in findings {
         let key = place + 1;
         table.row([
             (*topic).to_owned(),

@@ -9,7 +9,7 @@ pub const PUNCTUATION: [char; 6] = ['{', '}', '[', ']', ',', ':'];
 
 /// One step of a path.
 #[derive(Debug)]
-pub enum Step {
+pub enum PathStep {
     /// A member of an object, or of each object in an array.
     Name(String),
     /// An element of an array, from 0.
@@ -72,7 +72,7 @@ impl<'a> Tokens<'a> {
     }
 
     /// Takes the next value, and visits what `steps` lead to within it.
-    fn walk(&mut self, steps: &[Step], depth: usize, visit: &mut dyn FnMut(&'a str)) {
+    fn walk(&mut self, steps: &[PathStep], depth: usize, visit: &mut dyn FnMut(&'a str)) {
         let [step, later @ ..] = steps else { return visit(self.value()) };
         if depth < MAX_FIELD_DEPTH && self.take_if(&['{']) {
             while self.has_entry() {
@@ -87,9 +87,11 @@ impl<'a> Tokens<'a> {
             let mut index = 0;
             while self.has_entry() {
                 match step {
-                    Step::Name(_) => self.walk(steps, depth + 1, visit),
-                    Step::Index(wanted) if *wanted == index => self.walk(later, depth + 1, visit),
-                    Step::Index(_) => _ = self.value(),
+                    PathStep::Name(_) => self.walk(steps, depth + 1, visit),
+                    PathStep::Index(wanted) if *wanted == index => {
+                        self.walk(later, depth + 1, visit)
+                    }
+                    PathStep::Index(_) => _ = self.value(),
                 }
                 index += 1;
             }
@@ -100,14 +102,14 @@ impl<'a> Tokens<'a> {
 }
 
 /// Visits the text of each value that `steps` lead to.
-pub fn select<'a>(json: &'a str, steps: &[Step], visit: &mut dyn FnMut(&'a str)) {
+pub fn select<'a>(json: &'a str, steps: &[PathStep], visit: &mut dyn FnMut(&'a str)) {
     Tokens { rest: json }.walk(steps, 0, visit);
 }
 
 /// The steps that remain within a member, if the path leads into it. A name with dots, such as
 /// `http.status`, takes several steps.
-pub fn steps_within<'s>(name: &str, steps: &'s [Step]) -> Option<&'s [Step]> {
-    let [Step::Name(first), later @ ..] = steps else { return None };
+pub fn steps_within<'s>(name: &str, steps: &'s [PathStep]) -> Option<&'s [PathStep]> {
+    let [PathStep::Name(first), later @ ..] = steps else { return None };
     match name.strip_prefix(first.as_str())? {
         "" => Some(later),
         more => steps_within(more.strip_prefix('.')?, later),

@@ -5,7 +5,7 @@ use std::cell::OnceCell;
 
 use millrace_decode::Decoded;
 
-use super::json::{self, Step, Tokens};
+use super::json::{self, PathStep, Tokens};
 use super::number::Number;
 
 /// The key, the value and the headers of a record. `None` is null.
@@ -53,11 +53,11 @@ impl<'a> Message<'a> {
 
     /// Visits the fields that `steps` lead to, and returns whether there are any. A path begins in
     /// the value. If it finds nothing there, `key`, `value` and `header` name the record's parts.
-    pub(super) fn select(&self, steps: &[Step], visit: &mut dyn FnMut(Field<'_>)) -> bool {
+    pub(super) fn select(&self, steps: &[PathStep], visit: &mut dyn FnMut(Field<'_>)) -> bool {
         if select_in(self.value.as_ref(), steps, visit) {
             return true;
         }
-        let [Step::Name(part), within @ ..] = steps else { return false };
+        let [PathStep::Name(part), within @ ..] = steps else { return false };
         match part.as_str() {
             "key" => select_in(self.key.as_ref(), within, visit),
             "value" => select_in(self.value.as_ref(), within, visit),
@@ -162,7 +162,7 @@ impl<'a> Field<'a> {
 /// Visits the fields that `steps` lead to within one part, and returns whether there are any.
 fn select_in(
     content: Option<&Content<'_>>,
-    steps: &[Step],
+    steps: &[PathStep],
     visit: &mut dyn FnMut(Field<'_>),
 ) -> bool {
     let mut exists = false;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::json::{self, PUNCTUATION, Step, Tokens};
+use super::json::{self, PUNCTUATION, PathStep, Tokens};
 use super::number::Number;
 use super::{Condition, Literal, Operator, Path, Query};
 use crate::limits::{MAX_COLUMNS, MAX_QUERY_CHARS, MAX_QUERY_DEPTH, MAX_QUERY_TERMS};
@@ -197,12 +197,14 @@ impl<'a> Parser<'a> {
         loop {
             if self.adjacent("[") {
                 steps.push(match self.quoted().ok()? {
-                    Some(name) => Step::Name(name),
-                    None => Step::Index(self.until(|next| !next.is_ascii_digit()).parse().ok()?),
+                    Some(name) => PathStep::Name(name),
+                    None => {
+                        PathStep::Index(self.until(|next| !next.is_ascii_digit()).parse().ok()?)
+                    }
                 });
                 self.adjacent("]").then_some(())?;
             } else if steps.is_empty() || self.adjacent(".") {
-                steps.push(Step::Name(self.name()?));
+                steps.push(PathStep::Name(self.name()?));
             } else {
                 return Some(Path { title: self.since(start).to_owned(), steps });
             }

@@ -17,7 +17,7 @@ use super::draft::Draft;
 use super::member::{Member, MemberState, Profile, Progress};
 use super::plan::Plan;
 use super::reconcile::reconcile;
-use super::response::{Step, StreamsHeartbeatAnswer};
+use super::response::{MemberChange, StreamsHeartbeatAnswer};
 use super::settings::StreamsGroupSettings;
 use super::soft::{Planned, StreamsSoftState};
 use super::tasks::{Task, Tasks};
@@ -149,7 +149,8 @@ fn advance(
     if request.shutdown_application {
         draft.soft().shutdown_by.get_or_insert_with(|| id.clone());
     }
-    let step = Step { id: &id, before: &before, after: &after, plan: &planned.plan, delay, owned };
+    let step =
+        MemberChange { id: &id, before: &before, after: &after, plan: &planned.plan, delay, owned };
     let answer = step.answer(&mut draft, request, client.version);
     draft.finish();
     Ok(answer)

@@ -68,7 +68,7 @@ impl StreamsHeartbeatAnswer {
 }
 
 /// What a heartbeat did to its member.
-pub(super) struct Step<'a> {
+pub(super) struct MemberChange<'a> {
     pub id: &'a MemberId,
     /// The member as the draft has it.
     pub before: &'a Member,
@@ -80,7 +80,7 @@ pub(super) struct Step<'a> {
     pub owned: Option<&'a Tasks>,
 }
 
-impl Step<'_> {
+impl MemberChange<'_> {
     pub fn answer(
         &self,
         draft: &mut Draft<'_>,

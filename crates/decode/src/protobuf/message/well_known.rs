@@ -1,7 +1,7 @@
 //! The messages that have a JSON form of their own.
 
 use super::{Decoder, field_of};
-use crate::error::Step;
+use crate::error::DecodeResult;
 use crate::notation;
 use crate::protobuf::schema::{Kind, Message};
 use crate::protobuf::wire::Item;
@@ -45,7 +45,7 @@ impl Decoder<'_> {
         message: &Message,
         items: &[Item],
         depth: usize,
-    ) -> Option<Step> {
+    ) -> Option<DecodeResult> {
         let form = Form::of(message)?;
         if items.iter().any(|item| field_of(message, item).is_none()) {
             return None;
@@ -71,7 +71,7 @@ impl Decoder<'_> {
         Some(self.output.quoted(&text))
     }
 
-    fn any(&mut self, items: &[Item], depth: usize) -> Step {
+    fn any(&mut self, items: &[Item], depth: usize) -> DecodeResult {
         let url = Item::last(items, 1).bytes;
         let value = Item::last(items, 2);
         let name = str::from_utf8(url).ok().and_then(|url| url.rsplit('/').next());

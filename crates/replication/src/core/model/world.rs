@@ -16,7 +16,7 @@ use crate::core::message::{
     Ack, Join, LeaderOffsets, MessageHeader, MessageToFollower, MessageToLeader, StreamId, Truncate,
 };
 use crate::core::{
-    ActiveTime, Claim, Core, Effects, FollowerRow, IsrChange, Job, LogMatch, Memory, Outgoing,
+    ActiveTime, CarriedOver, Claim, Core, Effects, FollowerRow, IsrChange, Job, LogMatch, Outgoing,
     Rules,
 };
 
@@ -25,7 +25,7 @@ pub(super) struct Node {
     /// `None` while the node is down, or its replica is dormant.
     pub(super) core: Option<Core>,
     pub(super) is_dormant: bool,
-    pub(super) memory: Memory,
+    pub(super) memory: CarriedOver,
     pub(super) disk: Disk,
     pub(super) epoch: BrokerEpoch,
     pub(super) seen: usize,
@@ -84,7 +84,7 @@ impl World {
         let node = |id: usize| Node {
             core: None,
             is_dormant: false,
-            memory: Memory::default(),
+            memory: CarriedOver::default(),
             disk: Disk::default(),
             epoch: image.brokers[id].epoch,
             seen: 0,
@@ -404,7 +404,7 @@ impl World {
         node.disk.cut(kept);
         node.disk.high_watermark = Offset(hint as i64);
         node.is_dormant = false;
-        node.memory = Memory::default();
+        node.memory = CarriedOver::default();
         node.jobs.clear();
         node.streams.clear();
         let seen = node.seen;

@@ -11,7 +11,7 @@ use crate::shared::ReplicationContext;
 
 /// The log of a dormant replica, as clients and peers ask for it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Row {
+pub(super) struct DormantRow {
     pub(super) log: DormantLog,
     /// The epoch of the first record; `NONE` if there is none.
     first_epoch: LeaderEpoch,
@@ -20,9 +20,9 @@ pub(super) struct Row {
     has_backlog: bool,
 }
 
-impl Row {
+impl DormantRow {
     /// The row of a replica that never had a record.
-    const EMPTY: Row = Row {
+    const EMPTY: DormantRow = DormantRow {
         log: DormantLog {
             log_start: Offset::ZERO,
             log_end: Offset::ZERO,
@@ -37,7 +37,7 @@ impl Row {
 /// A dormant replica at one moment.
 #[derive(Clone, Copy, Debug)]
 pub struct DormantReplica {
-    row: Row,
+    row: DormantRow,
     role: Role,
     epoch: LeaderEpoch,
     tier: Option<Tier>,
@@ -143,7 +143,7 @@ impl ReplicationContext {
 
     /// The row of a replica that is not awake. `None` if only a wake can tell what the log holds. The
     /// caller holds the lock of the shard.
-    pub(super) fn row(&self, id: PartitionId, placed: &PlacedReplica<'_>) -> Option<Row> {
+    pub(super) fn row(&self, id: PartitionId, placed: &PlacedReplica<'_>) -> Option<DormantRow> {
         if self.is_deleting(id) {
             return None;
         }
@@ -156,14 +156,14 @@ impl ReplicationContext {
                     log_end: row.log_end,
                     last_epoch: row.last_epoch,
                 };
-                Some(Row {
+                Some(DormantRow {
                     log,
                     first_epoch: row.first_epoch,
                     size_bytes: row.size_bytes,
                     has_backlog: row.has_backlog,
                 })
             }
-            Presence::Empty => Some(Row::EMPTY),
+            Presence::Empty => Some(DormantRow::EMPTY),
             Presence::Awake(_) | Presence::Unavailable => None,
         };
         row.filter(|row| placed.tier.is_none_or(|tier| row.log.agrees_with(&tier)))

@@ -32,7 +32,7 @@ pub struct Formatted {
 
 /// The directories of a node as a start finds them.
 #[derive(Default)]
-struct Found {
+struct FoundDirectories {
     cluster_id: Option<String>,
     formatted: Vec<(PathBuf, Option<DirectoryId>)>,
     empty: Vec<PathBuf>,
@@ -48,7 +48,7 @@ struct Found {
 pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
     let disk = &*host.disk;
     refuse_data_of_kafka(disk, &config.metadata_log_dir)?;
-    let mut found = Found::read(config, host)?;
+    let mut found = FoundDirectories::read(config, host)?;
     let is_new_node = found.empty.contains(&config.metadata_log_dir);
     if !config.first_start.scram_users.is_empty() && !is_new_node {
         tracing::warn!(
@@ -90,9 +90,12 @@ pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
     Ok(Formatted { cluster_id, metadata_directory, log_directories, unusable, bootstrap })
 }
 
-impl Found {
-    fn read(config: &Config, host: &Host) -> Result<Found, ConfigError> {
-        let mut found = Found { cluster_id: config.cluster_id.clone(), ..Found::default() };
+impl FoundDirectories {
+    fn read(config: &Config, host: &Host) -> Result<FoundDirectories, ConfigError> {
+        let mut found = FoundDirectories {
+            cluster_id: config.cluster_id.clone(),
+            ..FoundDirectories::default()
+        };
         for path in directories(config) {
             match MetaProperties::read(&*host.disk, &path) {
                 Ok(Some(identity)) => {

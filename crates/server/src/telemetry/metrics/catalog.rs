@@ -5,15 +5,15 @@
 
 /// A gauge or a counter with so many labels.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Metric<const LABELS: usize>(pub(super) &'static Row);
+pub struct Metric<const LABELS: usize>(pub(super) &'static CatalogRow);
 
 /// A histogram with so many labels.
 #[derive(Clone, Copy)]
-pub struct HistogramMetric<const LABELS: usize>(pub(super) &'static Row);
+pub struct HistogramMetric<const LABELS: usize>(pub(super) &'static CatalogRow);
 
 /// A row of the catalog. Rows are ordered by their places.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Row {
+pub(super) struct CatalogRow {
     pub place: usize,
     /// The name without `millrace_` and `_total`.
     pub name: &'static str,

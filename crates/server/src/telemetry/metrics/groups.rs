@@ -8,9 +8,9 @@ use millrace_model::LeaderEpoch;
 use super::Page;
 use super::catalog::{self, Metric};
 
-type Row = (Metric<0>, fn(&GroupCounters) -> u64);
+type GroupMetric = (Metric<0>, fn(&GroupCounters) -> u64);
 
-const COUNTERS: [Row; 6] = [
+const COUNTERS: [GroupMetric; 6] = [
     (catalog::GROUP_OFFSET_COMMITS, |counters| counters.offset_commits),
     (catalog::GROUP_OFFSET_EXPIRATIONS, |counters| counters.offset_expirations),
     (catalog::GROUP_OFFSET_DELETIONS, |counters| counters.offset_deletions),

@@ -5,7 +5,7 @@ use std::fmt::{Display, Write};
 
 use millrace_host::Histogram;
 
-use super::catalog::{HistogramMetric, Metric, Row};
+use super::catalog::{CatalogRow, HistogramMetric, Metric};
 
 /// The values of a sample's labels, in the order of the catalog.
 pub(crate) type Labels<'a, const COUNT: usize> = &'a [&'a dyn Display; COUNT];
@@ -55,13 +55,13 @@ impl Page {
 
     fn write(
         &mut self,
-        row: &Row,
+        row: &CatalogRow,
         suffix: &str,
         values: &[&dyn Display],
         bound: Option<&str>,
         value: &dyn Display,
     ) {
-        let Row { place, name, kind, labels, meaning } = row;
+        let CatalogRow { place, name, kind, labels, meaning } = row;
         let text = self.0.entry(*place).or_insert_with(|| {
             format!("# HELP millrace_{name} {meaning}.\n# TYPE millrace_{name} {kind}\n")
         });

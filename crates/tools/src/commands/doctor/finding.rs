@@ -67,12 +67,12 @@ pub struct Finding {
     /// The consequences of the problem.
     pub effects: Vec<String>,
     /// What helps, the best first.
-    pub steps: Vec<Step>,
+    pub steps: Vec<Advice>,
 }
 
 /// A piece of advice.
 #[derive(Debug)]
-pub struct Step {
+pub struct Advice {
     pub advice: String,
     /// Lines for a POSIX shell.
     pub commands: Vec<String>,
@@ -111,7 +111,7 @@ impl Finding {
 
     /// Adds a piece of advice to the finding, with its commands.
     pub fn step(mut self, advice: &str, commands: impl IntoIterator<Item = String>) -> Finding {
-        self.steps.push(Step { advice: advice.to_owned(), commands: Vec::from_iter(commands) });
+        self.steps.push(Advice { advice: advice.to_owned(), commands: Vec::from_iter(commands) });
         self
     }
 }

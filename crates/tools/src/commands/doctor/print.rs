@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::facts::Facts;
-use super::finding::{Finding, Severity, Step};
+use super::finding::{Advice, Finding, Severity};
 use super::wording::counted;
 use crate::admin::join;
 use crate::explanation::{paragraph, say};
@@ -38,7 +38,7 @@ pub fn text(facts: &Facts, findings: &[Finding]) {
 
 /// The findings and what was not checked, as one JSON document.
 pub fn document(facts: &Facts, findings: &[Finding], status: &str) -> Value {
-    let step = |step: &Step| json!({"advice": step.advice, "commands": step.commands});
+    let step = |step: &Advice| json!({"advice": step.advice, "commands": step.commands});
     let findings = findings.iter().map(|finding| {
         json!({
             "severity": label(finding.severity).to_lowercase(),
@@ -60,7 +60,7 @@ pub fn document(facts: &Facts, findings: &[Finding], status: &str) -> Value {
 fn print_finding(finding: &Finding) {
     say(label(finding.severity), format!("{} [{}]", finding.problem, finding.check.name()));
     finding.effects.iter().for_each(|effect| say("  Effect", effect));
-    for Step { advice, commands } in &finding.steps {
+    for Advice { advice, commands } in &finding.steps {
         say("  To do", format!("{advice}{}", if commands.is_empty() { "" } else { ":" }));
         commands.iter().take(MAX_SHOWN).for_each(|command| say("", format!("  {command}")));
         if let more @ 1.. = commands.len().saturating_sub(MAX_SHOWN) {

@@ -36,7 +36,7 @@ pub(super) async fn describe(cluster: &ClusterClient, args: &GroupsArgs) -> Resu
 }
 
 /// The state, the members and the offsets in one.
-fn document(group: &GroupDescription, rows: &[Row]) -> Value {
+fn document(group: &GroupDescription, rows: &[PartitionLag]) -> Value {
     let members = group.members.iter().map(|member| {
         json!({
             "id": member.id,
@@ -86,7 +86,7 @@ fn tell_state(group: &GroupDescription, rows: usize) -> bool {
 }
 
 /// One partition of a group.
-struct Row {
+struct PartitionLag {
     partition: Option<TopicPartition>,
     committed: Option<CommittedOffset>,
     end: Option<i64>,
@@ -97,7 +97,7 @@ async fn rows(
     cluster: &ClusterClient,
     group: &GroupDescription,
     committed: &BTreeMap<TopicPartition, CommittedOffset>,
-) -> Vec<Row> {
+) -> Vec<PartitionLag> {
     let mut members: Vec<&GroupMember> = group.members.iter().collect();
     let owned = |member: &GroupMember| member.assignment.values().map(Vec::len).sum::<usize>();
     members.sort_by_key(|member| std::cmp::Reverse(owned(member)));
@@ -109,7 +109,7 @@ async fn rows(
             indexes.sort_unstable();
             for index in indexes {
                 let partition = (topic.clone(), index);
-                rows.push(Row {
+                rows.push(PartitionLag {
                     committed: left.remove(&partition),
                     end: end_of(cluster, &partition).await,
                     partition: Some(partition),
@@ -123,7 +123,7 @@ async fn rows(
         }
     }
     for (partition, committed) in left {
-        rows.push(Row {
+        rows.push(PartitionLag {
             committed: Some(committed),
             end: end_of(cluster, &partition).await,
             partition: Some(partition),
@@ -139,13 +139,14 @@ async fn end_of(cluster: &ClusterClient, (topic, index): &TopicPartition) -> Opt
     end.ok().map(|end| end.get())
 }
 
-fn print_offsets(group: &GroupDescription, rows: &[Row], verbose: bool) {
+fn print_offsets(group: &GroupDescription, rows: &[PartitionLag], verbose: bool) {
     if !tell_state(group, rows.len()) {
         return;
     }
     let id = &group.id;
     let missing = MISSING.to_owned();
-    let widest = |text: &dyn Fn(&Row) -> usize| rows.iter().map(text).max().unwrap_or(0).max(15);
+    let widest =
+        |text: &dyn Fn(&PartitionLag) -> usize| rows.iter().map(text).max().unwrap_or(0).max(15);
     let group_width = id.len().max(15);
     let topic_width = widest(&|row| row.partition.as_ref().map_or(1, |(topic, _)| topic.len()));
     let member_width = widest(&|row| row.member.as_ref().map_or(1, |(id, ..)| id.len()));

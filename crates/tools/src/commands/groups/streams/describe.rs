@@ -16,7 +16,7 @@ use crate::table::Table;
 use crate::{dialect, java};
 
 /// How far a group has come in one partition. Ends are `None` where no leader has answered.
-struct Row {
+struct StreamsLag {
     partition: TopicPartition,
     committed: Option<CommittedOffset>,
     end: Option<i64>,
@@ -56,7 +56,7 @@ pub(super) async fn describe(
 
 /// The partitions of the active tasks. Outside Kafka's dialect also the others that have offsets, so
 /// that a stopped application shows its lag.
-async fn rows(cluster: &ClusterClient, group: &StreamsGroup) -> Result<Vec<Row>, Failure> {
+async fn rows(cluster: &ClusterClient, group: &StreamsGroup) -> Result<Vec<StreamsLag>, Failure> {
     let committed = cluster.committed_offsets(&group.described.group_id).await;
     let committed = committed.map_err(|error| java_failure(&error))?;
     let members = group.described.members.iter();
@@ -90,12 +90,12 @@ async fn rows(cluster: &ClusterClient, group: &StreamsGroup) -> Result<Vec<Row>,
         }
         let next = committed.map(|committed| committed.offset).or(start);
         let lag = end.zip(next).map(|(end, next)| end - next.get());
-        Row { partition, committed, end, lag }
+        StreamsLag { partition, committed, end, lag }
     });
     Ok(rows.collect())
 }
 
-fn print_offsets(id: &str, rows: &[Row], is_verbose: bool) {
+fn print_offsets(id: &str, rows: &[StreamsLag], is_verbose: bool) {
     if rows.is_empty() {
         return;
     }
@@ -103,7 +103,7 @@ fn print_offsets(id: &str, rows: &[Row], is_verbose: bool) {
     let more: &[&str] =
         if is_verbose { &["CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET"] } else { &[] };
     let mut table = Table::new(&[&["GROUP", "TOPIC", "PARTITION"], more, &["OFFSET-LAG"]].concat());
-    for Row { partition: (topic, index), committed, end, lag } in rows {
+    for StreamsLag { partition: (topic, index), committed, end, lag } in rows {
         let offset = committed.map(|committed| committed.offset.get());
         let epoch = committed.map(|committed| i64::from(committed.leader_epoch.get()));
         let mut cells = vec![id.to_owned(), topic.clone(), index.to_string()];
@@ -189,7 +189,7 @@ fn print_state(group: &StreamsGroup, is_verbose: bool) {
 }
 
 /// The state, the members and the offsets in one. Tasks have the names that Kafka Streams logs.
-fn document(group: &StreamsGroup, rows: &[Row], topology: Option<String>) -> Value {
+fn document(group: &StreamsGroup, rows: &[StreamsLag], topology: Option<String>) -> Value {
     let tasks = |assignment: &Assignment| {
         Value::from_iter(roles(assignment).map(|(role, tasks)| {
             let names = tasks.iter().flat_map(|ids| {

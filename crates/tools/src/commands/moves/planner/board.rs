@@ -14,7 +14,7 @@ const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
 /// The planned places of all replicas.
 pub struct Board<'a> {
     /// The partitions, scattered so that any stretch is a fair sample of the topics.
-    pub rows: Vec<Row<'a>>,
+    pub rows: Vec<BoardPartition<'a>>,
     /// All brokers.
     pub nodes: Vec<Node>,
     /// The brokers that take new replicas.
@@ -22,7 +22,7 @@ pub struct Board<'a> {
 }
 
 /// A partition.
-pub struct Row<'a> {
+pub struct BoardPartition<'a> {
     /// The partition's topic and index.
     pub name: &'a TopicPartition,
     /// The partition's state before the plan.
@@ -73,7 +73,7 @@ impl<'a> Board<'a> {
         scattered.sort_unstable_by_key(|(rank, _)| *rank);
         for (_, ((name, found), topic)) in scattered {
             let replicas = Vec::from_iter(found.replicas.iter().map(|id| ids[id]));
-            let row = Row { name, found, topic, replicas };
+            let row = BoardPartition { name, found, topic, replicas };
             for (place, node) in row.replicas.iter().enumerate() {
                 board.nodes[*node].add(board.rows.len(), &row, place);
             }
@@ -148,7 +148,7 @@ impl<'a> Board<'a> {
     }
 
     /// The partitions that have a new replica or preferred leader, or that need an election, by name.
-    pub fn moves(&self, needs_election: &dyn Fn(&Row<'_>) -> bool) -> Vec<Move> {
+    pub fn moves(&self, needs_election: &dyn Fn(&BoardPartition<'_>) -> bool) -> Vec<Move> {
         let mut moves = Vec::from_iter(self.rows.iter().filter_map(|row| {
             let to = row.replicas.iter().map(|node| self.nodes[*node].id).collect();
             let planned = Move::of(row.name, row.found, to);
@@ -160,14 +160,14 @@ impl<'a> Board<'a> {
     }
 }
 
-impl Row<'_> {
+impl BoardPartition<'_> {
     fn place_of(&self, node: usize) -> usize {
         self.replicas.iter().position(|replica| *replica == node).expect("the broker has a replica")
     }
 }
 
 impl Node {
-    fn add(&mut self, index: usize, row: &Row<'_>, place: usize) {
+    fn add(&mut self, index: usize, row: &BoardPartition<'_>, place: usize) {
         self.rows.insert(index);
         self.of_topic[row.topic] += 1;
         self.load.replicas += 1;
@@ -175,7 +175,7 @@ impl Node {
         self.load.bytes += row.found.bytes;
     }
 
-    fn remove(&mut self, index: usize, row: &Row<'_>, place: usize) {
+    fn remove(&mut self, index: usize, row: &BoardPartition<'_>, place: usize) {
         self.rows.remove(&index);
         self.of_topic[row.topic] -= 1;
         self.load.replicas -= 1;

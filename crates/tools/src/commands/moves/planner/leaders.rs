@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::board::{Board, Row};
+use super::board::{Board, BoardPartition};
 
 /// For each leader and each of its followers, the partitions that it could hand over.
 struct Handovers(Vec<BTreeMap<usize, BTreeSet<usize>>>);
 
 /// Changes the leaders of the partitions that `may_change` accepts. If two brokers share no such
 /// partition, a leadership is passed along a chain of brokers.
-pub fn even(board: &mut Board<'_>, may_change: &dyn Fn(&Row<'_>) -> bool) {
+pub fn even(board: &mut Board<'_>, may_change: &dyn Fn(&BoardPartition<'_>) -> bool) {
     let mut handovers = Handovers(vec![BTreeMap::new(); board.nodes.len()]);
     for row in (0..board.rows.len()).filter(|row| may_change(&board.rows[*row])) {
         handovers.offer(board, row);
