@@ -8,6 +8,7 @@ use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 
 use crate::{Host, Tasks, Worker};
 
@@ -18,6 +19,15 @@ impl Host {
         tasks: &Tasks,
         name: &'static str,
         task: impl Future<Output = T> + Send + 'static,
+    ) {
+        self.spawn_essential_boxed(tasks, name, Box::pin(task.map(drop)));
+    }
+
+    fn spawn_essential_boxed(
+        &self,
+        tasks: &Tasks,
+        name: &'static str,
+        task: BoxFuture<'static, ()>,
     ) {
         let fatal = self.fatal.clone();
         tasks.spawn(async move {

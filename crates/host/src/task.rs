@@ -108,9 +108,14 @@ impl Tasks {
         &self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
+        self.spawn_boxed(Box::pin(task))
+    }
+
+    /// Boxed, so that the runtime's code is compiled once for each type of result, not for each caller.
+    fn spawn_boxed<T: Send + 'static>(&self, task: BoxFuture<'static, T>) -> JoinHandle<T> {
         match (&self.0.executor, &self.0.thread) {
             (Executor::Runtime(runtime), _) => runtime.spawn(task),
-            (_, Thread::Simulated(thread)) => tokio::spawn(thread.clone().run(Box::pin(task))),
+            (_, Thread::Simulated(thread)) => tokio::spawn(thread.clone().run(task)),
             (Executor::Simulated { .. }, _) => tokio::spawn(task),
         }
     }
@@ -120,7 +125,7 @@ impl Tasks {
     pub fn spawn_portable(&self, task: BoxFuture<'static, ()>) {
         match &self.0.executor {
             Executor::Runtime(runtime) => portable::spawn(runtime, task),
-            Executor::Simulated { .. } => drop(self.spawn(task)),
+            Executor::Simulated { .. } => drop(self.spawn_boxed(task)),
         }
     }
 
@@ -144,6 +149,11 @@ impl Tasks {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
+        self.blocking_boxed(Box::new(work)).await
+    }
+
+    /// Boxed, as [`Tasks::spawn_boxed`] is.
+    async fn blocking_boxed<T: Send + 'static>(&self, work: Box<dyn FnOnce() -> T + Send>) -> T {
         match &self.0.executor {
             Executor::Runtime(runtime) => joined(runtime.spawn_blocking(work)).await,
             Executor::Simulated { disk_latency, runner: None } => {
