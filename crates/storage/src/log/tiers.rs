@@ -78,6 +78,24 @@ impl Log {
         self.state().active().base
     }
 
+    /// Verifies the segments whose sizes are in doubt. Call it before records are deleted for their size.
+    ///
+    /// # Errors
+    /// If the disk fails, or the log changes meanwhile.
+    pub async fn verify_sizes(&self) -> Result<(), ReadError> {
+        let doubtful = {
+            let state = self.state();
+            let doubtful =
+                state.live_segments().iter().filter(|segment| segment.has_unverified_size);
+            Vec::from_iter(doubtful.map(|segment| segment.files.clone()))
+        };
+        for files in doubtful {
+            let log = self.arc();
+            self.context.host.tasks.blocking(move || log.verify_segment(&files)).await?;
+        }
+        Ok(())
+    }
+
     /// Bytes of the batches from the one that holds `from` on. Damaged segments do not count.
     ///
     /// # Errors
