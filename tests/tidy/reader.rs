@@ -57,7 +57,8 @@ fn is_packed(before: &str, after: &str) -> bool {
 }
 
 fn is_packed_argument(before: &str, _: &str) -> bool {
-    let Some((before, _)) = before.rsplit_once('(') else { return false };
+    let pattern = before.rsplit_once('(').filter(|(_, names)| names.contains(','));
+    let Some((before, _)) = pattern else { return false };
     // A closure's argument follows a bar, and that of a function follows `fn` with no body between them.
     let signature = before.rsplit(['{', '}', ';', '|']).next().unwrap_or_default();
     signature.split_whitespace().any(|word| word == "fn")

@@ -1,4 +1,4 @@
-//! The controller's rules (10 to 13, 26 and 28) over one partition.
+//! The controller's rules (REPL-10 to REPL-13, REPL-26 and REPL-28) over one partition.
 
 use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, Planted};
 
