@@ -458,7 +458,7 @@ impl Log {
     /// Truncates the log to `to`, or to the start of the batch that holds `to`. The truncation is
     /// durable when this returns. Appends are refused meanwhile. Does nothing if `to` is at or behind
     /// the log end. A compacted log becomes empty if it is cut at damage within a transaction. So does a
-    /// log with doubtful producers that is cut at its start.
+    /// log that must be copied anew, if it is cut at its start.
     pub async fn truncate_to(&self, to: Offset) -> Result<(), StorageError> {
         if to >= self.bounds().log_end && !self.state().is_copied_anew_by(to) {
             return self.check_changeable(&self.state());

@@ -2,8 +2,10 @@
 //!
 //! Nothing in a batch says which topic it belongs to. So a segment of another partition, of a deleted topic
 //! with the same name, or from before a compaction would pass for the right one. The mark has the checksum
-//! of the segment's first batch, mixed with the partition's id. It also has the size of a segment that
-//! compaction or an erasure has written, since such a segment may keep its first batch.
+//! of the segment's first batch, mixed with the partition's id.
+//!
+//! A segment that compaction or an erasure has written may keep its first batch. So its mark also has its size
+//! and a [`Rewrite`]. That shows an older version of the segment, also if it comes with its own mark.
 //!
 //! A mark is synced with the first batch, and outlasts a truncation of the batches. Its name ends in `.deleted`,
 //! so Kafka and older releases remove it when they open the log. A segment without a mark gets one.
@@ -29,22 +31,59 @@ pub(crate) struct SegmentMark {
     first_checksum: u32,
     /// The bytes of a segment that takes no more batches; 0 if they are not known.
     size: u32,
+    rewrite: Option<Rewrite>,
+}
+
+/// What compaction or an erasure has written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Rewrite {
+    pub(crate) batches: BatchDigest,
+    /// The segment has no record that one before this offset replaces. Compaction works from the log start
+    /// on, so this never rises from one segment to the next.
+    pub(crate) mapped_end: Offset,
+}
+
+/// A checksum of the checksums of a segment's batches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct BatchDigest(u32);
+
+impl BatchDigest {
+    /// Adds the next batch.
+    pub(crate) fn add(&mut self, header: &Header) {
+        self.0 = crc32c::crc32c_append(self.0, &header.crc.to_be_bytes());
+    }
 }
 
 impl SegmentMark {
     /// The mark of a segment that begins with this batch.
     pub(crate) fn of(first: &Header) -> SegmentMark {
-        SegmentMark { first_checksum: first.crc, size: 0 }
+        SegmentMark { first_checksum: first.crc, size: 0, rewrite: None }
     }
 
-    /// The same mark for a segment that keeps this size.
-    pub(crate) fn with_size(self, size: u64) -> SegmentMark {
-        SegmentMark { size: size.try_into().unwrap_or(0), ..self }
+    /// The same mark for a segment that compaction or an erasure has written, and that keeps this size.
+    pub(crate) fn rewritten(self, size: u64, rewrite: Rewrite) -> SegmentMark {
+        SegmentMark { size: size.try_into().unwrap_or(0), rewrite: Some(rewrite), ..self }
     }
 
     /// The same mark for a segment that may grow.
     pub(crate) fn without_size(self) -> SegmentMark {
-        SegmentMark { size: 0, ..self }
+        SegmentMark { size: 0, rewrite: None, ..self }
+    }
+
+    /// See [`Rewrite::mapped_end`]. It is 0 for a segment as it was appended, and `None` in a sized mark of format 7.
+    pub(crate) fn mapped_end(self) -> Option<Offset> {
+        let as_appended = (self.size == 0).then_some(Offset::ZERO);
+        self.rewrite.map(|rewrite| rewrite.mapped_end).or(as_appended)
+    }
+
+    /// Whether the segment was rewritten to another size than this.
+    pub(crate) fn has_other_size(self, size: u64) -> bool {
+        self.size > 0 && size != u64::from(self.size)
+    }
+
+    /// Whether the segment was rewritten to other batches than these.
+    pub(crate) fn has_other_batches(self, batches: BatchDigest) -> bool {
+        self.rewrite.is_some_and(|rewrite| rewrite.batches != batches)
     }
 
     /// The base of the segment and its mark, as a name in the folder of `id` gives them.
@@ -53,13 +92,21 @@ impl SegmentMark {
         let mut numbers = numbers.strip_suffix(MARK_SUFFIX)?.split('.');
         let base = Offset(numbers.next()?.parse().ok()?);
         let first_checksum = u32::from_str_radix(numbers.next()?, 16).ok()? ^ checksum_of(id);
-        let mark = SegmentMark { first_checksum, size: numbers.next()?.parse().ok()? };
+        let size = numbers.next()?.parse().ok()?;
+        let rewrite = numbers.next().zip(numbers.next()).and_then(|(batches, mapped_end)| {
+            let batches = BatchDigest(u32::from_str_radix(batches, 16).ok()?);
+            Some(Rewrite { batches, mapped_end: Offset(mapped_end.parse().ok()?) })
+        });
+        let mark = SegmentMark { first_checksum, size, rewrite };
         (mark.name(base, id) == name).then_some((base, mark))
     }
 
     pub(crate) fn name(self, base: Offset, id: PartitionId) -> String {
         let checksum = self.first_checksum ^ checksum_of(id);
-        format!("{MARK_PREFIX}{KIND}{base}.{checksum:08x}.{}{MARK_SUFFIX}", self.size)
+        let describe =
+            |rewrite: Rewrite| format!(".{:08x}.{}", rewrite.batches.0, rewrite.mapped_end);
+        let rewrite = self.rewrite.map(describe).unwrap_or_default();
+        format!("{MARK_PREFIX}{KIND}{base}.{checksum:08x}.{}{rewrite}{MARK_SUFFIX}", self.size)
     }
 
     /// Whether a file of `size` bytes with the first batch of `found` can be this segment.

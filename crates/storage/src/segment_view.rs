@@ -12,7 +12,7 @@ use crate::index;
 use crate::names::FileKind;
 use crate::segment::{self, BatchAt, Segment};
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::SegmentMark;
+use crate::segment_mark::{BatchDigest, SegmentMark};
 
 /// The written part of a segment at one moment. These bytes do not change until the segment is
 /// retired.
@@ -55,6 +55,19 @@ impl SegmentView {
     /// Whether the `.log` file holds another segment than this one; may wait for the disk.
     pub(crate) fn is_foreign(&self, file: &dyn DiskFile) -> io::Result<bool> {
         self.mark.map_or(Ok(false), |mark| mark.is_contradicted_by(file))
+    }
+
+    /// See [`crate::segment_mark::Rewrite::mapped_end`]; 0 if it is not known.
+    pub(crate) fn mapped_end(&self) -> Offset {
+        self.mark.and_then(SegmentMark::mapped_end).unwrap_or_default()
+    }
+
+    /// Whether the file, which has these intact `batches`, is another version of a rewritten segment.
+    pub(crate) fn is_other_version(&self, batches: BatchDigest) -> bool {
+        let differs =
+            |mark: SegmentMark| mark.has_other_size(self.size) || mark.has_other_batches(batches);
+        // An operator may have accepted that its end is lost.
+        self.must_reach_end && self.mark.is_some_and(differs)
     }
 
     /// The first batch that ends after `from`; may wait for the disk.

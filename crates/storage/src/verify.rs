@@ -22,6 +22,7 @@ use crate::names::{self, FileKind};
 use crate::scan::{Scanned, Scanner};
 use crate::segment::BatchAt;
 use crate::segment_files::SegmentFiles;
+use crate::segment_mark::BatchDigest;
 use crate::segment_view::SegmentView;
 
 /// Bytes of one step when a whole segment is verified at once.
@@ -52,6 +53,7 @@ pub(crate) struct SegmentVerifier {
     last: BatchPosition,
     /// The position behind it.
     passed: u64,
+    batches: BatchDigest,
     found: Vec<DamagedRange>,
     /// The end of the last damaged range is not known yet. It is the next batch that fits.
     open: bool,
@@ -79,6 +81,7 @@ impl SegmentVerifier {
             offsets: OffsetCheck::default(),
             last: BatchPosition { offset: expected, position: 0 },
             passed: 0,
+            batches: BatchDigest::default(),
             found: Vec::new(),
             open: false,
             has_surplus: false,
@@ -115,6 +118,9 @@ impl SegmentVerifier {
         let covered = self.found.last().map_or(self.expected, |last| last.to.max(self.expected));
         if self.segment.must_reach_end && covered < self.segment.end {
             self.add_missing_rest();
+        }
+        if self.found.is_empty() && self.segment.is_other_version(self.batches) {
+            self.add_foreign();
         }
         self.record_damage();
         Ok(VerifyProgress::Done(read))
@@ -243,6 +249,7 @@ impl SegmentVerifier {
             self.offsets.resume((position, *header), begins);
         }
         self.last = BatchPosition { offset: begins, position };
+        self.batches.add(header);
         self.passed = position + header.size as u64;
         self.expected = header.next_offset();
     }

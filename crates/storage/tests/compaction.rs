@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use millrace_host::disk::sim::{DiskFault, DiskOperation, SimDisk};
+use millrace_host::disk::{read_file, replace_file};
 use millrace_host::{Host, Random};
 use millrace_model::{
     BrokerEpoch, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp,
@@ -71,6 +72,8 @@ fn settings() -> LogSettings {
         retention_ms: -1,
         timestamp_after_max_ms: i64::MAX,
         file_delete_delay_ms: 1_000,
+        // So a segment that passes for an older version stops the compaction.
+        is_replicated: true,
         ..LogSettings::default()
     }
 }
@@ -723,5 +726,101 @@ fn an_epoch_whose_batches_are_compacted_away_survives_a_crash() {
         sim.crash();
         let machine = Machine::start(&sim, |_| {}).await.unwrap();
         assert_eq!(machine.log.end_offset_for(LeaderEpoch(1)), (LeaderEpoch(1), Offset(4)));
+    });
+}
+
+/// The closed segments of the log and all their marks, by name.
+fn closed_files(machine: &Machine) -> BTreeMap<String, Vec<u8>> {
+    let disk = machine.sim.mount();
+    let folder = Path::new("/data/t-0");
+    let active = format!("{:020}.log", machine.active_base());
+    let names = disk.list(folder).unwrap().into_iter().map(|entry| entry.name);
+    let wanted = names.filter(|name| {
+        name.starts_with(".millrace-segment.") || name.ends_with(".log") && *name < active
+    });
+    wanted
+        .map(|name| (name.clone(), read_file(&*disk, &folder.join(name), u64::MAX).unwrap()))
+        .collect()
+}
+
+#[test]
+fn an_older_version_of_a_compacted_segment_is_damage() {
+    /// Which marks the segment has afterwards.
+    #[derive(Clone, Copy, Debug, PartialEq)]
+    enum Marks {
+        Newer,
+        Older,
+        None,
+    }
+    for seed in 0..4 {
+        simulate(async {
+            let random = Random::from_seed(seed);
+            let machine = Machine::start(&SimDisk::new(seed), |_| {}).await.unwrap();
+            let mut versions = Vec::new();
+            for _ in 0..3 {
+                machine.fill(&random, 20, &mut Model::new()).await;
+                versions.push(closed_files(&machine));
+                machine.log.reconfigure(compact());
+                pass(3_000).await;
+                machine.log.reconfigure(settings());
+                versions.push(closed_files(&machine));
+            }
+            machine.store.close(BrokerEpoch(1)).await.unwrap();
+            let newest = versions.pop().unwrap();
+            let folder = Path::new("/data/t-0");
+            let mut cases = 0;
+            for (old, marks) in versions
+                .iter()
+                .flat_map(|old| [Marks::Newer, Marks::Older, Marks::None].map(|marks| (old, marks)))
+            {
+                let sim = machine.sim.synced_copy();
+                let disk = sim.mount();
+                // All closed segments of that time come back, so no gap gives them away.
+                let is_mark = |name: &str| name.ends_with(".deleted");
+                for name in newest.keys().filter(|name| is_mark(name) && marks != Marks::Newer) {
+                    disk.remove_file(&folder.join(name)).unwrap();
+                }
+                for (name, content) in
+                    old.iter().filter(|(name, _)| !is_mark(name) || marks == Marks::Older)
+                {
+                    replace_file(&*disk, &folder.join(name), content.clone().into()).unwrap();
+                }
+                let restarted = Machine::start(&sim, |_| {}).await.unwrap();
+                assert!(
+                    restarted.log.damaged_from().is_some(),
+                    "seed {seed}, case {cases}, {marks:?}"
+                );
+                cases += 1;
+            }
+            let sound = Machine::start(&machine.sim.synced_copy(), |_| {}).await.unwrap();
+            assert_eq!((sound.log.damaged_from(), cases), (None, 15));
+        });
+    }
+}
+
+#[test]
+fn a_segment_that_compaction_has_made_larger_is_told_from_its_older_version() {
+    simulate(async {
+        let machine = Machine::start(&SimDisk::new(1), |_| {}).await.unwrap();
+        // The second batch gets a delete horizon, which lengthens each of its records.
+        for (first, count) in [(0, 1), (1, 100), (101, 100)] {
+            let mut builder = BatchBuilder::compressed(Compression::None);
+            (first..first + count).for_each(|key: u8| {
+                builder.push(NOW, Some(&[key]), (key != 1).then_some(b"v"), &[])
+            });
+            append_as_leader(&machine.log, builder.build().unwrap(), LeaderEpoch(0), NOW).unwrap();
+        }
+        machine.log.make_durable().await.unwrap();
+        machine.log.note_high_watermark(Offset(201));
+        let path = Path::new("/data/t-0/00000000000000000000.log");
+        let read = || read_file(&*machine.sim.mount(), path, u64::MAX).unwrap();
+        let old = read();
+        machine.log.reconfigure(compact());
+        pass(3_000).await;
+        assert!(read().len() > old.len());
+        machine.store.close(BrokerEpoch(1)).await.unwrap();
+        replace_file(&*machine.sim.mount(), path, old.into()).unwrap();
+        let restarted = Machine::start(&machine.sim.synced_copy(), |_| {}).await.unwrap();
+        assert_eq!(restarted.log.damaged_from(), Some(Offset::ZERO));
     });
 }

@@ -12,6 +12,7 @@ use crate::names::{self, CLEANED_SUFFIX, FileKind};
 use crate::producers::TxnIndexBuilder;
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
+use crate::segment_mark::{BatchDigest, Rewrite};
 
 /// Bytes of one write. Small, since the task does not yield during a write.
 const WRITE_BYTES: usize = 128 << 10;
@@ -26,6 +27,7 @@ pub(crate) struct CleanedSegment {
     pub(crate) segment: Segment,
     buffer: BytesMut,
     unsynced: u64,
+    batches: BatchDigest,
     /// The last batch that was removed completely.
     dropped: Option<Header>,
     /// Whether a transaction marker was removed.
@@ -48,6 +50,7 @@ impl CleanedSegment {
             segment: Segment::new(first.sibling(first.base), now, 0),
             buffer: BytesMut::new(),
             unsynced: 0,
+            batches: BatchDigest::default(),
             dropped: None,
             dropped_marker: false,
             dropped_end: Offset::ZERO,
@@ -66,6 +69,7 @@ impl CleanedSegment {
             return Err(corrupt("a compacted segment grows beyond two gigabytes"));
         }
         self.segment.add(&header, self.interval_bytes);
+        self.batches.add(&header);
         aborted.add(&header, bytes);
         self.buffer.extend_from_slice(bytes);
         self.dropped = None;
@@ -91,8 +95,12 @@ impl CleanedSegment {
     }
 
     /// Completes and syncs the files. The last batch is kept, at least empty: it shows where the
-    /// segment ends, so a gap behind it is a loss.
-    pub(crate) fn finish(mut self, aborted: &mut TxnIndexBuilder) -> Result<Segment, StorageError> {
+    /// segment ends, so a gap behind it is a loss. For `mapped_end` see [`Rewrite`].
+    pub(crate) fn finish(
+        mut self,
+        aborted: &mut TxnIndexBuilder,
+        mapped_end: Offset,
+    ) -> Result<Segment, StorageError> {
         if let Some(header) = self.dropped.take() {
             self.add(&millrace_protocol::batch::emptied(&header), aborted)?;
         }
@@ -100,7 +108,9 @@ impl CleanedSegment {
         self.segment.txn_index = aborted.end_segment();
         self.segment.add_time();
         self.segment.written = self.segment.size;
-        self.segment.mark = self.segment.mark.map(|mark| mark.with_size(self.segment.size));
+        let rewrite = Rewrite { batches: self.batches, mapped_end };
+        self.segment.mark =
+            self.segment.mark.map(|mark| mark.rewritten(self.segment.size, rewrite));
         let Segment { files, index, .. } = &mut self.segment;
         let mut handles = Vec::new();
         let contents = [

@@ -28,7 +28,7 @@ use crate::open_files::SegmentNumber;
 use crate::producers::TxnIndexBuilder;
 use crate::scan::{ReadBuffer, Scanned, Scanner};
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::FOREIGN;
+use crate::segment_mark::{BatchDigest, FOREIGN};
 use crate::segment_view::CompleteSegment;
 use crate::settings::LogSettings;
 use crate::writer::{Replacement, remove_cleaned};
@@ -61,6 +61,8 @@ struct Rewriting {
     output: Option<CleanedSegment>,
     /// The offset behind the last batch that was read.
     read_end: Offset,
+    /// The batches that were read of the current segment.
+    read_batches: BatchDigest,
     rules: Rules,
 }
 
@@ -373,8 +375,14 @@ impl Cleaning {
             last_records: self.log.state().producers.last_batches(),
         };
         let read_end = self.log.bounds().log_start;
-        self.rewriting =
-            Some(Box::new(Rewriting { groups, done: 0, output: None, read_end, rules }));
+        self.rewriting = Some(Box::new(Rewriting {
+            groups,
+            done: 0,
+            output: None,
+            read_end,
+            read_batches: BatchDigest::default(),
+            rules,
+        }));
         self.at = 0;
         Ok(CleaningProgress::Moved(0))
     }
@@ -402,6 +410,7 @@ impl Cleaning {
         let walked = self.walk(source, self.at, limit, |this, bytes, header| {
             let kept = filter::filter(bytes, header, &this.map, &mut this.transactions, rules);
             let kept = kept.map_err(|why| this.damaged(header, &why))?;
+            work.read_batches.add(header);
             let expected = std::mem::replace(&mut work.read_end, header.next_offset());
             let lacks_records = expected.plus(header.record_count.into()) < header.next_offset();
             // In the dirty part, that is the work of Kafka, an older release or another replica.
@@ -417,6 +426,9 @@ impl Cleaning {
             }
             Ok(true)
         })?;
+        if walked.is_none() && source.is_other_version(std::mem::take(&mut work.read_batches)) {
+            return Err(self.found_damage(&source.files, FOREIGN));
+        }
         let read = walked.unwrap_or(source.size).saturating_sub(self.at);
         self.stats.read_bytes += read;
         self.release(source, self.at, walked);
@@ -435,7 +447,11 @@ impl Cleaning {
         let generation = self.generation;
         let CleanedSegment { dropped_marker, dropped_end, .. } = new;
         let files = new.segment.files.clone();
-        let segment = new.finish(&mut self.aborted).inspect_err(|_| _ = remove_cleaned(&files))?;
+        let before = replaced.iter().map(|old| old.mapped_end());
+        let mapped_end = before.fold(self.map.latest.next(), Offset::max);
+        let segment = new
+            .finish(&mut self.aborted, mapped_end)
+            .inspect_err(|_| _ = remove_cleaned(&files))?;
         self.stats.left_bytes += segment.size;
         let replacement =
             Replacement { log, segment, replaced, generation, dropped_marker, dropped_end };

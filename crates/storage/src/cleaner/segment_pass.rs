@@ -182,10 +182,12 @@ impl SegmentPass {
         let SegmentPass { log, output, found, .. } = self;
         let output = output.ok_or(StorageError::Replaced)?;
         let files = output.segment.files.clone();
-        let finished = output.finish(&mut TxnIndexBuilder::default()).and_then(|mut segment| {
-            segment.txn_index = transactions(&log, &source, segment.size)?;
-            Ok(segment)
-        });
+        let finished = output
+            .finish(&mut TxnIndexBuilder::default(), source.mapped_end())
+            .and_then(|mut segment| {
+                segment.txn_index = transactions(&log, &source, segment.size)?;
+                Ok(segment)
+            });
         let segment = finished.map_err(|error| {
             let _ = remove_cleaned(&files);
             log.handle_read_error(error)

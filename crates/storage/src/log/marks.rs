@@ -1,5 +1,8 @@
-//! Keeps the marks of a log current: its [`EndMark`], its [`NumberMark`]s, and those of its segments.
+//! Keeps the marks of a log current: its [`EndMark`], its [`NumberMark`]s, those of its segments, and the tags of its snapshots.
 
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
 use millrace_host::disk::OpenMode;
 use millrace_model::{LeaderEpoch, Matched, Offset};
 use tokio::sync::oneshot;
@@ -9,6 +12,7 @@ use crate::end_mark::EndMark;
 use crate::error::{IfExists, StorageError};
 use crate::files::Folder;
 use crate::number_mark::{CompactedEnd, DroppedEnd, NumberMark};
+use crate::producers::SnapshotTag;
 use crate::segment::Segment;
 use crate::segment_mark::SegmentMark;
 
@@ -27,6 +31,12 @@ impl LogState {
     /// Makes the next compaction map the keys of the whole log.
     pub(crate) fn forget_compaction(&mut self) {
         self.compacted_end = self.compacted_end.map(|_| Offset::ZERO);
+    }
+
+    /// Notes that the active segment is not compacted, whatever its file has held before.
+    pub(crate) fn limit_compacted_end(&mut self) {
+        let base = self.active().base;
+        self.compacted_end = self.compacted_end.map(|compacted| compacted.min(base));
     }
 
     /// Where compaction must begin to map keys, if the checkpoint of the cleaner says `cleaned`.
@@ -63,6 +73,20 @@ impl Log {
     /// before it appends them.
     pub fn inherit_dropped_end(&self, end: Offset) {
         self.state().inherited_dropped_end = end;
+    }
+
+    /// What this log's file for `snapshot` holds, if the record before `offset` is of `last_epoch`.
+    pub(crate) fn tag_snapshot(
+        &self,
+        snapshot: Bytes,
+        offset: Offset,
+        last_epoch: LeaderEpoch,
+    ) -> Bytes {
+        if self.context.tags_snapshots.load(Ordering::Relaxed) {
+            SnapshotTag::new(self.id(), offset, last_epoch).add_to(&snapshot)
+        } else {
+            snapshot
+        }
     }
 
     /// The latest value that [`Log::note_match`] has stored. The log may have been cut since.

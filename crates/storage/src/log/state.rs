@@ -160,6 +160,8 @@ pub(crate) struct LogState {
     /// A damaged batch was left out when producers or aborted transactions were read from the batches. That
     /// outlasts the deletion of the batch, so such a log is copied anew if another replica exists.
     pub(crate) has_doubtful_producers: bool,
+    /// A segment is older than the log's compaction. Such a log is copied anew too.
+    pub(crate) has_outdated_segment: bool,
     /// The end of the closed segments, if the log was opened without a dropped mark.
     pub(crate) unknown_drops_end: Offset,
     /// How far the cleaner's checkpoint called such a log compacted. Its topic may no longer be.
@@ -233,9 +235,9 @@ impl LogState {
         self.high_watermark.max(self.log_start).min(self.log_end)
     }
 
-    /// Whether the whole log must be fetched again; see `has_doubtful_producers`.
+    /// Whether the whole log must be fetched again, although it has no damaged offsets.
     pub(crate) fn needs_copy(&self) -> bool {
-        self.has_doubtful_producers && self.settings.is_replicated
+        (self.has_doubtful_producers || self.has_outdated_segment) && self.settings.is_replicated
     }
 
     /// Whether a truncation to this offset is the repair for [`LogState::needs_copy`].

@@ -58,6 +58,11 @@ impl FoundMarks {
         state.dropped_mark = self.dropped_end.map(|dropped| dropped.0);
         state.dropped_end =
             state.dropped_mark.or(state.compacted_end).map(|dropped| dropped.min(end));
+        state.limit_compacted_end();
+        state.has_outdated_segment = has_outdated_segment(state);
+        if state.has_outdated_segment {
+            state.forget_compaction();
+        }
     }
 
     /// Whether neither Kafka nor an older release has opened the log since it got a mark.
@@ -72,6 +77,33 @@ impl FoundMarks {
             .next()
             .map(|(base, _)| *base)
             .filter(|base| *base < bases.end)
+    }
+
+    /// What the other marks demand of the segment at `base`; see [`has_outdated_segment`].
+    pub(super) fn least_mapped_end(&self, base: Offset) -> Offset {
+        let later = self.of_segments.range(base..).flat_map(|(_, marks)| marks);
+        let compacted = self.compacted_end.map(|end| end.0).filter(|end| base < *end);
+        later.filter_map(|mark| mark.mapped_end()).chain(compacted).max().unwrap_or_default()
+    }
+
+    /// Gives the segment at `base` a mark. The caller syncs the folder.
+    pub(super) fn add(
+        &mut self,
+        folder: &Folder,
+        base: Offset,
+        mark: SegmentMark,
+    ) -> Result<(), StorageError> {
+        self.create(folder, base, mark)?;
+        self.of_segments.entry(base).or_default().push(mark);
+        Ok(())
+    }
+
+    fn create(&self, folder: &Folder, base: Offset, mark: SegmentMark) -> Result<(), StorageError> {
+        match folder.open(&mark.name(base, self.id), OpenMode::Create) {
+            // A log must open on a full disk. The next start makes the mark.
+            Ok(_) | Err(StorageError::NoSpace) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Removes the marks of the segments with these bases.
@@ -107,12 +139,9 @@ impl FoundMarks {
                 fitting.map(|mark| if Some(base) == active { mark.without_size() } else { mark });
             segment.mark = contradicted.or(fitting);
             let Some(mark) = segment.mark else { continue };
+            suspects.extend(mark.has_other_size(segment.size).then_some(base));
             if stored.extract_if(.., |stored| *stored == mark).count() == 0 {
-                match folder.open(&mark.name(base, self.id), OpenMode::Create) {
-                    // A log must open on a full disk. The next start makes the mark.
-                    Ok(_) | Err(StorageError::NoSpace) => {}
-                    Err(error) => return Err(error),
-                }
+                self.create(folder, base, mark)?;
             }
         }
         if self.of_segments.values().any(|marks| !marks.is_empty()) {
@@ -122,6 +151,18 @@ impl FoundMarks {
         }
         Ok(suspects)
     }
+}
+
+/// Whether a segment has missed a compaction that a later segment or the log has had. It may then have
+/// records whose tombstones are gone.
+fn has_outdated_segment(state: &LogState) -> bool {
+    let compacted_end = state.compacted_end.unwrap_or_default();
+    let mut required = Offset::ZERO;
+    state.live_segments().iter().rev().any(|segment| {
+        let Some(mapped_end) = segment.mark.and_then(SegmentMark::mapped_end) else { return false };
+        required = required.max(mapped_end);
+        mapped_end < required || (segment.base < compacted_end && mapped_end < compacted_end)
+    })
 }
 
 /// The mark that follows from a segment's first batch; `None` if its header is damaged.

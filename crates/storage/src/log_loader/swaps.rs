@@ -12,6 +12,7 @@ use crate::end_mark::EndMark;
 use crate::error::{IoContext, StorageError};
 use crate::names::{self, CLEANED_SUFFIX, FileKind, SWAP};
 use crate::scan::Scanner;
+use crate::segment_mark::{BatchDigest, Rewrite, SegmentMark};
 
 impl LogLoader<'_> {
     /// Brings the files of the partition to one valid state.
@@ -40,12 +41,24 @@ impl LogLoader<'_> {
         let file = self.folder.open(&names::suffixed(base, FileKind::Log, SWAP), OpenMode::Read)?;
         let mut end = base.next();
         let scanner = Scanner::headers(file.handle.as_ref(), 0, file.len()?);
-        let torn = scanner.for_each(|header| end = header.next_offset());
+        let mut first = None;
+        let mut batches = BatchDigest::default();
+        let torn = scanner.for_each(|header| {
+            end = header.next_offset();
+            first.get_or_insert_with(|| SegmentMark::of(header));
+            batches.add(header);
+        });
         if let Some(why) = torn.doing("reading", &file.path)? {
             return Err(StorageError::corrupt(&file.path, why));
         }
         tracing::info!(directory = %self.folder.path.display(), %base, %end, "completing a compaction");
+        let rewrite = Rewrite { batches, mapped_end: self.marks.least_mapped_end(base) };
+        // Kafka's logs get their marks when they are loaded whole.
+        let first = first.filter(|_| self.had_end_mark());
         self.marks.remove(self.folder, base..end)?;
+        if let Some(first) = first {
+            self.marks.add(self.folder, base, first.rewritten(file.len()?, rewrite))?;
+        }
         // The crash may have cost the mark that allows the gaps of the new segment.
         if let Some(mark) = self.end_mark.filter(|mark| mark.gaps_end < end) {
             let allowing = EndMark { gaps_end: end, ..mark };

@@ -4,36 +4,17 @@
 //! only in the tier, so damage to that one file would cost the producers' sequences and open transactions.
 //! The copy is the snapshot's offset (i64), followed by its content.
 
-use std::sync::atomic::Ordering;
-
 use bytes::{BufMut, Bytes, BytesMut};
 use millrace_host::DiskFile;
 use millrace_host::disk::OpenMode;
-use millrace_model::{LeaderEpoch, Offset};
+use millrace_model::Offset;
 
 use super::{MAX_SNAPSHOT_BYTES, ProducerStates, SnapshotTag, decode_for};
 use crate::error::{IfExists, StorageError};
 use crate::files::{self, Folder};
-use crate::log::Log;
 use crate::log_identity::LogIdentity;
 use crate::names::{self, FileKind, PRODUCERS_COPY};
 use crate::segment_files::SegmentFiles;
-
-impl Log {
-    /// What this log's file for `snapshot` holds, if the record before `offset` is of `last_epoch`.
-    pub(crate) fn tag_snapshot(
-        &self,
-        snapshot: Bytes,
-        offset: Offset,
-        last_epoch: LeaderEpoch,
-    ) -> Bytes {
-        if self.context.tags_snapshots.load(Ordering::Relaxed) {
-            SnapshotTag::new(self.id(), offset, last_epoch).add_to(&snapshot)
-        } else {
-            snapshot
-        }
-    }
-}
 
 /// Replaces the copy by the snapshot at `offset`, which must be durable. The caller syncs the folder.
 pub(crate) fn write_copy(

@@ -273,6 +273,7 @@ impl Writer {
         state.segments = vec![Segment::active(files, &state.settings, &self.context.host)];
         state.producers = ProducerStates::default();
         state.has_doubtful_producers = false;
+        state.has_outdated_segment = false;
         state.snapshot_end = Offset(-1);
         state.epochs.clear();
         if let Some(history) = &wanted.history {
@@ -384,7 +385,7 @@ fn set_end(log: &Log, state: &mut LogState, end: Offset) {
     state.dropped_end = state.dropped_end.map(|dropped| dropped.min(end));
     state.is_doubtful = false;
     state.unknown_drops_end = state.unknown_drops_end.min(end);
-    state.compacted_end = state.compacted_end.map(|compacted| compacted.min(end));
+    state.limit_compacted_end();
     state.high_watermark = state.high_watermark.min(end);
     state.generation += 1;
     log.publish_unstable(state);

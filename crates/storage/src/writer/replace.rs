@@ -148,9 +148,6 @@ impl Writer {
         }
         wanted.log.allow_gaps(wanted.replaced.last().map_or(new.base, |last| last.end))?;
         wanted.log.allow_drops(wanted.dropped_end)?;
-        for old in &wanted.replaced {
-            wanted.log.remove_segment_mark(old.base(), old.mark)?;
-        }
         change_suffix(new, CLEANED_SUFFIX, SWAP)
     }
 
@@ -165,17 +162,19 @@ impl Writer {
             new.note_named();
         }
         for segment in old {
+            log.remove_segment_mark(segment.base(), segment.mark)?;
             // The snapshot of the producers before the segment stays valid.
             let is_first = segment.base() == new.base;
             let kinds = if is_first { &FileKind::ALL[..6] } else { &FileKind::ALL };
             self.discard(log, &segment.files, kinds)?;
         }
+        // No crash may leave the new segment without its mark: it would pass for an older version.
+        match log.write_segment_mark(new.base) {
+            Ok(()) | Err(StorageError::NoSpace) => checkpoints::sync_dir_entries(log)?,
+            Err(error) => return Err(error),
+        }
         change_suffix(new, SWAP, "")?;
         new.note_named();
-        match log.write_segment_mark(new.base) {
-            // The next start makes the mark.
-            Ok(()) | Err(StorageError::NoSpace) => checkpoints::sync_dir_entries(log),
-            Err(error) => Err(error),
-        }
+        checkpoints::sync_dir_entries(log)
     }
 }
