@@ -117,10 +117,11 @@ impl SegmentMark {
     /// Whether the page cache shows that `file` is this segment. Waits for no disk.
     pub(crate) fn is_confirmed_by_cache(self, file: &dyn DiskFile) -> bool {
         let mut bytes = [0; HEADER_BYTES];
-        let ends_in_time = || matches!(file.read_at_nowait(&mut [0], self.size.into()), Ok(0));
+        let bytes_at = |position: u32| file.read_at_nowait(&mut [0], position.into()).ok();
+        let has_size = || bytes_at(self.size - 1) == Some(1) && bytes_at(self.size) == Some(0);
         matches!(file.read_at_nowait(&mut bytes, 0), Ok(HEADER_BYTES))
             && self.begins(&bytes)
-            && (self.size == 0 || ends_in_time())
+            && (self.size == 0 || has_size())
     }
 
     /// Whether `file` is another segment; may wait for the disk. A damaged first batch does not prove that.

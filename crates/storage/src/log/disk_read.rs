@@ -72,7 +72,14 @@ impl DiskRead {
     /// Like [`DiskRead::is_own_by_page_cache`], but may wait for the disk.
     fn is_own(&self) -> bool {
         let segment = &self.search.segment;
-        matches!(segment.files.read(FileKind::Log, |file| segment.is_foreign(file)), Ok(false))
+        // A shorter file may be an older version. Without another replica, its batches are the best there is.
+        let needs_size = segment.must_reach_end && self.log.settings().is_replicated;
+        let sized = segment.mark.filter(|_| needs_size);
+        let is_other = |file: &dyn DiskFile| match sized {
+            Some(mark) if mark.has_other_size(file.len()?) => Ok(true),
+            _ => segment.is_foreign(file),
+        };
+        matches!(segment.files.read(FileKind::Log, is_other), Ok(false))
     }
 
     /// Reads batches; may wait for the disk. `None` if no whole batch is within the bounds.
