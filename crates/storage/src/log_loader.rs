@@ -316,6 +316,7 @@ impl LogLoader<'_> {
             self.found.segment_end =
                 if size == 0 { Some(base) } else { last.map(|last| last.next_offset()) };
         }
+        segment.has_time_by_index = size > 0;
         self.found.suspects.extend(batches.overlap.then_some(base));
         self.found.segments.push(segment);
         Ok(())

@@ -51,6 +51,8 @@ pub(crate) struct Segment {
     pub(crate) hides_timestamps: bool,
     /// `max_timestamp` comes from headers whose checksums were not verified.
     pub(crate) has_unverified_time: bool,
+    /// The largest timestamp rests on a time index from an earlier run, which may be that of another segment.
+    pub(crate) has_time_by_index: bool,
     /// The last entry of the index names another batch than the file has there. Some versions of Kafka write
     /// such entries, but the file may also hold batches twice.
     pub(crate) has_unverified_size: bool,
@@ -86,6 +88,7 @@ impl Segment {
             first_timestamp: None,
             hides_timestamps: false,
             has_unverified_time: false,
+            has_time_by_index: false,
             has_unverified_size: false,
             has_surplus: false,
             created: now,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use millrace_host::disk::sim::{DiskFault, DiskOperation, SimDisk};
-use millrace_host::disk::{read_file, replace_file};
+use millrace_host::disk::{OpenMode, read_file, replace_file};
 use millrace_host::{Host, Random};
 use millrace_model::{
     BrokerEpoch, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp,
@@ -790,6 +790,16 @@ fn an_older_version_of_a_compacted_segment_is_damage() {
                     restarted.log.damaged_from().is_some(),
                     "seed {seed}, case {cases}, {marks:?}"
                 );
+                let limited = LogSettings { retention_bytes: 0, ..settings() };
+                if marks == Marks::Older {
+                    restarted.log.reconfigure(limited);
+                    pass(600_000).await;
+                    assert_eq!(
+                        restarted.log.bounds().log_start,
+                        Offset::ZERO,
+                        "seed {seed}, case {cases}"
+                    );
+                }
                 cases += 1;
             }
             let sound = Machine::start(&machine.sim.synced_copy(), |_| {}).await.unwrap();
@@ -818,8 +828,13 @@ fn a_segment_that_compaction_has_made_larger_is_told_from_its_older_version() {
         machine.log.reconfigure(compact());
         pass(3_000).await;
         assert!(read().len() > old.len());
+        let file = machine.sim.mount().open(path, OpenMode::ReadWrite).unwrap();
+        file.write_at(&[old.clone().into()], 0).unwrap();
+        file.set_len(old.len() as u64).unwrap();
+        file.sync_data().unwrap();
+        let plan = machine.log.read(Offset::ZERO, 1, Offset(201), true).unwrap();
+        assert!(plan.load_verified(&machine.host.tasks).await.is_err(), "in the run");
         machine.store.close(BrokerEpoch(1)).await.unwrap();
-        replace_file(&*machine.sim.mount(), path, old.into()).unwrap();
         let restarted = Machine::start(&machine.sim.synced_copy(), |_| {}).await.unwrap();
         assert_eq!(restarted.log.damaged_from(), Some(Offset::ZERO));
     });

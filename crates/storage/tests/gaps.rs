@@ -9,6 +9,7 @@ use bytes::Bytes;
 use millrace_host::Host;
 use millrace_host::disk::OpenMode;
 use millrace_host::disk::sim::SimDisk;
+use millrace_host::disk::{read_file, replace_file};
 use millrace_model::{BrokerEpoch, Offset};
 use millrace_storage::{Log, LogSettings, ReadError, Store};
 
@@ -333,4 +334,31 @@ async fn a_segment_whose_age_cannot_be_read_is_damage() {
         tokio::time::sleep(Duration::from_secs(10)).await;
         assert_eq!(machine.log.damaged_from(), Some(Offset(3)));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_time_index_of_another_segment_makes_retention_delete_nothing() {
+    // Both logs have old records in rising order. In one of them the second batch is young.
+    let write = async |young: i64| {
+        let batch = |base: i64| {
+            let timestamp = if base == young { NOW.0 } else { 1_000 + base * 10 };
+            Batch { timestamp, ..Batch::default() }.stored(base, 1)
+        };
+        let machine = Machine::start(&SimDisk::new(1)).await;
+        machine.log.reconfigure(LogSettings { segment_ms: i64::MAX, ..settings() });
+        machine.append((0..END).step_by(3).map(batch)).await;
+        machine.stop(true).await
+    };
+    let index = file(0, "timeindex");
+    let foreign = read_file(&*write(-1).await.mount(), &index, u64::MAX).unwrap();
+    let sim = write(3).await;
+    replace_file(&*sim.mount(), &index, foreign.into()).unwrap();
+    let machine = Machine::start(&sim).await;
+    machine.log.reconfigure(LogSettings {
+        retention_ms: 100_000,
+        is_replicated: true,
+        ..settings()
+    });
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(machine.log.bounds().log_start, Offset::ZERO);
 }

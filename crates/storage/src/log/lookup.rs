@@ -1,6 +1,7 @@
 //! Finds records by timestamp.
 
 use bytes::Bytes;
+use millrace_host::DiskFile;
 use millrace_model::{LeaderEpoch, Offset, Timestamp};
 use millrace_protocol::batch::check_record_sizes;
 
@@ -155,7 +156,8 @@ impl Log {
             let written = index.written_times;
             drop(state);
             if floor.is_none() && written > 0 {
-                let before = |entry: TimeEntry| entry.timestamp <= timestamp;
+                // A wrong entry may name a later batch with its timestamp, so an equal one is no floor.
+                let before = |entry: TimeEntry| entry.timestamp < timestamp;
                 let found = segment
                     .files
                     .read_uncached(FileKind::TimeIndex, |file| index::floor(file, written, before));
@@ -214,6 +216,18 @@ impl Log {
             return Err(StorageError::corrupt(&view.files.path(FileKind::Log), why));
         }
         Ok(largest)
+    }
+
+    /// Raises the largest timestamp of a segment to that of its batches, without the time index.
+    pub(super) fn read_all_timestamps(&self, view: &SegmentView) -> Result<(), StorageError> {
+        let read = |file: &dyn DiskFile| segment::largest_time(file, 0, view.size);
+        let LargestTime { found, is_certain } = view.files.read_uncached(FileKind::Log, read)?;
+        let mut state = self.state();
+        let segment = state.segment_of(&view.files)?;
+        segment.max_timestamp = segment.max_timestamp.max(found);
+        segment.hides_timestamps |= !is_certain;
+        drop(state);
+        if is_certain { Ok(()) } else { self.verify_segment(&view.files) }
     }
 
     /// Verifies the batches whose headers gave the largest timestamp when the segment was loaded.

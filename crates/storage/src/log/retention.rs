@@ -27,6 +27,8 @@ enum RetentionScan {
     Unknown(SegmentView),
     /// This segment must be verified before its size counts.
     Unverified(SegmentView),
+    /// Only its time index says that this segment has expired.
+    ExpiredByIndex(SegmentView),
 }
 
 /// Timestamps of segments that were read from disk.
@@ -84,6 +86,12 @@ impl Log {
                     drop(state);
                     self.verify_segment(&segment.files)?;
                 }
+                RetentionScan::ExpiredByIndex(segment) => {
+                    drop(state);
+                    self.confirm_age(&segment, now)
+                        .map_err(|error| self.handle_read_error(error))?;
+                    times.retain(|(number, _)| *number != segment.files.number);
+                }
                 RetentionScan::Unknown(segment) => {
                     drop(state);
                     let verified = self.verify_max_timestamp(&segment);
@@ -93,6 +101,17 @@ impl Log {
                 }
             }
         }
+    }
+
+    /// Gets a second witness for a segment's age. Usually that is the time of its file. If the file is younger
+    /// than the retention, as after a backfill or a copy, all its batches are read.
+    fn confirm_age(&self, view: &SegmentView, now: Timestamp) -> Result<(), StorageError> {
+        let modified = view.files.read(FileKind::Log, |file| Ok(file.modified().ok()))?;
+        if modified.is_none_or(|modified| now < self.settings().expiry_of(modified)) {
+            self.read_all_timestamps(view)?;
+        }
+        self.state().segment_of(&view.files)?.has_time_by_index = false;
+        Ok(())
     }
 
     /// The end of those `old` segments that are written, with the snapshot behind them. Closes the
@@ -161,7 +180,8 @@ impl LogState {
     fn find_expired(&self, times: &ReadTimes, now: Timestamp) -> RetentionScan {
         let first = self.floor(self.log_start);
         let mut kept = first;
-        if !self.settings.delete {
+        // The files of a log that waits for its copy prove neither size nor age.
+        if !self.settings.delete || self.needs_copy() {
             return RetentionScan::Old(kept, NEVER);
         }
         let limit = self.settings.retention_bytes;
@@ -200,6 +220,9 @@ impl LogState {
             }
             if segment.has_unverified_time {
                 return RetentionScan::Unknown(self.view(kept));
+            }
+            if segment.has_time_by_index && self.settings.is_replicated {
+                return RetentionScan::ExpiredByIndex(self.view(kept));
             }
             kept += 1;
         }

@@ -191,6 +191,7 @@ impl Writer {
         index::truncate(folder, base, |entry: TimeEntry| entry.offset < end)?;
         let mut segment = Segment::active(files.clone(), &log.settings(), &self.context.host);
         if segment.load(size, |_| {})?.is_some() {
+            segment.has_time_by_index = size > 0;
             return Ok(segment);
         }
         // The indexes contradict the batches, so they are made anew.
