@@ -125,8 +125,11 @@ pub(crate) fn keep_spare(
         }
     }
     let (Some(_), [only]) = (purged, reaching.as_slice()) else { return Ok(()) };
-    let content = disk::read_file(disk, &directory.join(only), u64::MAX)?;
-    disk::replace_file(disk, &directory.join(twin(only)), content.into())
+    // The checkpoint may be from before the node had keys.
+    let sealing = Sealing::of(disk, directory);
+    let stored = disk::read_file(disk, &directory.join(only), u64::MAX)?;
+    let content = sealing.seal(Kind::Checkpoint, sealing.unseal(Kind::Checkpoint, stored.into())?);
+    disk::replace_file(disk, &directory.join(twin(only)), content)
 }
 
 /// The newest readable checkpoint; damaged ones are logged and skipped. The caller must check that
