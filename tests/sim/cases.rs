@@ -139,6 +139,8 @@ const REGRESSIONS: &[(u64, &str)] = &[
         "a segment that was lost in a compaction passed for one that Kafka had deleted",
     ),
     (5_000_000_000_160_275, "a node whose metadata folder was removed under it waited for ever"),
+    (2_000_000_000_002_002, "a node with keys copied its only checkpoint unencrypted"),
+    (5_000_000_000_181_796, "an eligible follower with a former topic's batches refused for ever"),
 ];
 const OUT_OF_ORDER: &str =
     "a batch that was sent again to a broker that had come back was an error";
