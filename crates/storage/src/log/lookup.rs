@@ -1,5 +1,7 @@
 //! Finds records by timestamp.
 
+use std::cmp;
+
 use bytes::Bytes;
 use millrace_host::DiskFile;
 use millrace_model::{LeaderEpoch, Offset, Timestamp};
@@ -158,10 +160,13 @@ impl Log {
             if floor.is_none() && written > 0 {
                 // A wrong entry may name a later batch with its timestamp, so an equal one is no floor.
                 let before = |entry: TimeEntry| entry.timestamp < timestamp;
-                let found = segment
-                    .files
-                    .read_uncached(FileKind::TimeIndex, |file| index::floor(file, written, before));
-                let entry = found.if_exists()?.and_then(|(_, entry)| entry);
+                let found = segment.files.read_uncached(FileKind::TimeIndex, |file| {
+                    // One wrong entry may name a later batch, so the lower of two counts.
+                    let (count, last) = index::floor(file, written, before)?;
+                    let (_, previous) = index::floor(file, count.saturating_sub(1), before)?;
+                    Ok(cmp::min_by_key(last, previous, |entry| entry.map(|entry| entry.offset)))
+                });
+                let entry = found.if_exists()?.flatten();
                 floor = confirmed_position(segment, entry)?.and(entry);
             }
             Ok(Some(segment.base().plus(floor.map_or(0, |entry| entry.offset.into()))))

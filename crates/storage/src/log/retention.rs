@@ -103,11 +103,15 @@ impl Log {
         }
     }
 
-    /// Gets a second witness for a segment's age. Usually that is the time of its file. If the file is younger
-    /// than the retention, as after a backfill or a copy, all its batches are read.
+    /// Gets a second witness for a segment's age. That is the time of its file, if no record that was written
+    /// by then can still be needed. Otherwise all its batches are read.
     fn confirm_age(&self, view: &SegmentView, now: Timestamp) -> Result<(), StorageError> {
         let modified = view.files.read(FileKind::Log, |file| Ok(file.modified().ok()))?;
-        if modified.is_none_or(|modified| now < self.settings().expiry_of(modified)) {
+        let settings = self.settings();
+        // Producers may date records ahead.
+        let ahead_ms = settings.timestamp_after_max_ms;
+        let latest = modified.map(|modified| Timestamp(modified.get().saturating_add(ahead_ms)));
+        if latest.is_none_or(|latest| now < settings.expiry_of(latest)) {
             self.read_all_timestamps(view)?;
         }
         self.state().segment_of(&view.files)?.has_time_by_index = false;
