@@ -76,6 +76,7 @@ mod space;
 mod start_mark;
 mod store;
 mod strays;
+mod swap_mark;
 mod sync_health;
 mod table;
 mod tail;

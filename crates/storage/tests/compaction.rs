@@ -809,6 +809,36 @@ fn an_older_version_of_a_compacted_segment_is_damage() {
 }
 
 #[test]
+fn a_swap_that_no_mark_names_is_not_believed() {
+    simulate(async {
+        let random = Random::from_seed(1);
+        let machine = Machine::start(&SimDisk::new(1), |_| {}).await.unwrap();
+        let segment = Path::new("/data/t-0/00000000000000000000.log");
+        let swap = segment.with_extension("log.swap");
+        let read = |sim: &SimDisk| read_file(&*sim.mount(), segment, u64::MAX).unwrap();
+        machine.fill(&random, 20, &mut Model::new()).await;
+        let old = read(&machine.sim);
+        machine.log.reconfigure(compact());
+        pass(3_000).await;
+        machine.store.close(BrokerEpoch(1)).await.unwrap();
+        let new = read(&machine.sim);
+        assert_ne!(old, new);
+
+        let sim = machine.sim.synced_copy();
+        replace_file(&*sim.mount(), &swap, old.clone().into()).unwrap();
+        let restarted = Machine::start(&sim, |_| {}).await.unwrap();
+        assert_eq!(read(&sim), new);
+        assert_eq!((restarted.log.damaged_from(), restarted.files(".swap")), (None, 0));
+
+        let sim = machine.sim.synced_copy();
+        replace_file(&*sim.mount(), &swap, old.into()).unwrap();
+        sim.mount().remove_file(segment).unwrap();
+        let restarted = Machine::start(&sim, |_| {}).await.unwrap();
+        assert_eq!(restarted.log.damaged_from(), Some(Offset::ZERO));
+    });
+}
+
+#[test]
 fn a_segment_that_compaction_has_made_larger_is_told_from_its_older_version() {
     simulate(async {
         let machine = Machine::start(&SimDisk::new(1), |_| {}).await.unwrap();

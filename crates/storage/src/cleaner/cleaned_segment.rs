@@ -13,6 +13,7 @@ use crate::producers::TxnIndexBuilder;
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
 use crate::segment_mark::{BatchDigest, Rewrite};
+use crate::swap_mark::{HeaderDigest, SwapMark};
 
 /// Bytes of one write. Small, since the task does not yield during a write.
 const WRITE_BYTES: usize = 128 << 10;
@@ -28,6 +29,7 @@ pub(crate) struct CleanedSegment {
     buffer: BytesMut,
     unsynced: u64,
     batches: BatchDigest,
+    headers: HeaderDigest,
     /// The last batch that was removed completely.
     dropped: Option<Header>,
     /// Whether a transaction marker was removed.
@@ -51,6 +53,7 @@ impl CleanedSegment {
             buffer: BytesMut::new(),
             unsynced: 0,
             batches: BatchDigest::default(),
+            headers: HeaderDigest::default(),
             dropped: None,
             dropped_marker: false,
             dropped_end: Offset::ZERO,
@@ -70,6 +73,7 @@ impl CleanedSegment {
         }
         self.segment.add(&header, self.interval_bytes);
         self.batches.add(&header);
+        self.headers.add(&header);
         aborted.add(&header, bytes);
         self.buffer.extend_from_slice(bytes);
         self.dropped = None;
@@ -100,7 +104,7 @@ impl CleanedSegment {
         mut self,
         aborted: &mut TxnIndexBuilder,
         mapped_end: Offset,
-    ) -> Result<Segment, StorageError> {
+    ) -> Result<(Segment, SwapMark), StorageError> {
         if let Some(header) = self.dropped.take() {
             self.add(&millrace_protocol::batch::emptied(&header), aborted)?;
         }
@@ -127,6 +131,7 @@ impl CleanedSegment {
         handles.push((FileKind::Log, self.file.handle));
         files.hold_unnamed(handles);
         index.mark_written(index.offsets.len(), index.times.len());
-        Ok(self.segment)
+        let swap_mark = SwapMark { base: self.segment.base, headers: self.headers, mapped_end };
+        Ok((self.segment, swap_mark))
     }
 }

@@ -449,12 +449,19 @@ impl Cleaning {
         let files = new.segment.files.clone();
         let before = replaced.iter().map(|old| old.mapped_end());
         let mapped_end = before.fold(self.map.latest.next(), Offset::max);
-        let segment = new
+        let (segment, swap_mark) = new
             .finish(&mut self.aborted, mapped_end)
             .inspect_err(|_| _ = remove_cleaned(&files))?;
         self.stats.left_bytes += segment.size;
-        let replacement =
-            Replacement { log, segment, replaced, generation, dropped_marker, dropped_end };
+        let replacement = Replacement {
+            log,
+            segment,
+            swap_mark,
+            replaced,
+            generation,
+            dropped_marker,
+            dropped_end,
+        };
         Ok(CleaningProgress::Replace(Box::new(replacement)))
     }
 

@@ -184,17 +184,19 @@ impl SegmentPass {
         let files = output.segment.files.clone();
         let finished = output
             .finish(&mut TxnIndexBuilder::default(), source.mapped_end())
-            .and_then(|mut segment| {
+            .and_then(|mut finished| {
+                let (segment, _) = &mut finished;
                 segment.txn_index = transactions(&log, &source, segment.size)?;
-                Ok(segment)
+                Ok(finished)
             });
-        let segment = finished.map_err(|error| {
+        let (segment, swap_mark) = finished.map_err(|error| {
             let _ = remove_cleaned(&files);
             log.handle_read_error(error)
         })?;
         let replacement = Replacement {
             log,
             segment,
+            swap_mark,
             replaced: vec![source],
             generation,
             dropped_marker: false,

@@ -1,14 +1,15 @@
 //! Replaces segments by a compacted one (Kafka method `LocalLog.replaceSegments`).
 //!
-//! The files of the new segment are synced and end in `.cleaned`. They are renamed to `.swap`,
-//! durably. From then on the replacement counts: a start that finds a `.swap` removes the old
-//! segments and gives the new one its name. So readers get the new segment at that moment, by its
-//! open handles, and do not see the renames that follow.
+//! The files of the new segment are synced and end in `.cleaned`. They get a [`SwapMark`], and are
+//! renamed to `.swap`, durably. From then on the replacement counts: a start that finds a `.swap`
+//! removes the old segments and gives the new one its name. So readers get the new segment at that
+//! moment, by its open handles, and do not see the renames that follow.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use millrace_host::disk::OpenMode;
 use millrace_model::{Offset, Planted};
 
 use super::Writer;
@@ -21,6 +22,7 @@ use crate::names::{self, CLEANED_SUFFIX, FileKind, SWAP};
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
 use crate::segment_view::CompleteSegment;
+use crate::swap_mark::SwapMark;
 
 /// The files of a compacted segment.
 const CLEANED_KINDS: [FileKind; 3] = [FileKind::Index, FileKind::TimeIndex, FileKind::Log];
@@ -29,6 +31,7 @@ const CLEANED_KINDS: [FileKind; 3] = [FileKind::Index, FileKind::TimeIndex, File
 pub(crate) struct Replacement {
     pub(crate) log: Arc<Log>,
     pub(crate) segment: Segment,
+    pub(crate) swap_mark: SwapMark,
     /// The segments to replace as they were read, by rising base. The first has the base of the new
     /// one.
     pub(crate) replaced: Vec<CompleteSegment>,
@@ -115,14 +118,16 @@ impl Writer {
         let log = wanted.log.clone();
         let new = wanted.segment.files.clone();
         let old = wanted.replaced.clone();
+        let swap_mark = wanted.swap_mark.name(log.id());
         if let Err(error) = self.begin_swap(&wanted) {
             // The next compaction or start removes what remains.
-            let _ = remove_cleaned(&new);
+            let _ = remove_cleaned(&new).and_then(|()| new.folder.remove(&swap_mark));
             return Err(error);
         }
         checkpoints::sync_dir_entries(&log).map_err(|error| Writer::fatal(error, &log))?;
         let generation = wanted.install();
         self.finish_swap(&log, &old, &new).map_err(|error| Writer::fatal(error, &log))?;
+        new.folder.remove(&swap_mark).map_err(|error| Writer::fatal(error, &log))?;
         match log.write_txn_index(new.base, true) {
             // The index stays in memory, and is made anew after a start.
             Ok(()) | Err(StorageError::NoSpace) => Ok(generation),
@@ -148,6 +153,9 @@ impl Writer {
         }
         wanted.log.allow_gaps(wanted.replaced.last().map_or(new.base, |last| last.end))?;
         wanted.log.allow_drops(wanted.dropped_end)?;
+        new.folder.open(&wanted.swap_mark.name(wanted.log.id()), OpenMode::Create)?;
+        checkpoints::sync_dir_entries(&wanted.log)
+            .map_err(|error| Writer::fatal(error, &wanted.log))?;
         change_suffix(new, CLEANED_SUFFIX, SWAP)
     }
 
