@@ -7,6 +7,7 @@
 //! Format 5 has a tier, an erasure and encrypted files.
 //! Format 6 has a seal, the marks of its logs, and level 6 of `millrace.records.version`.
 //! Format 7 has the marks of its segments, and level 7.
+//! Format 8 has tags in its producer snapshots, and longer marks of compacted segments.
 
 mod tiered;
 
