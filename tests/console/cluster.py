@@ -1,13 +1,12 @@
 """Three brokers with logins and ACLs. Stock librdkafka fills them, and checks what the pages did."""
-import json, logging, secrets, socket, struct, time
-from contextlib import ExitStack
+import json, logging, secrets, struct, time
 from functools import partial
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 import processes, registry
-from processes import run
+from processes import free_port, run
 from single_broker import BINARY, Broker, exchange
 
 PASSWORD = secrets.token_hex(12)
@@ -26,30 +25,27 @@ class Cluster:
 
     def __init__(self, folder: str) -> None:
         self.folder = folder
-        with ExitStack() as held:
-            def port() -> int:
-                return int(held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1])
-            ports = {node: [port() for _ in range(4)] for node in (1, 2, 3)}
-            common = {
-                "controller.quorum.voters": ",".join(f"{n}@127.0.0.1:{p[2]}" for n, p in ports.items()),
-                "listener.security.protocol.map": "OPEN:PLAINTEXT,LOGIN:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
-                "inter.broker.listener.name": "OPEN", "sasl.enabled.mechanisms": "SCRAM-SHA-512,SCRAM-SHA-256",
-                "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-                "super.users": "User:admin;User:ANONYMOUS", "millrace.node.secret": secrets.token_hex(32),
-                "default.replication.factor": 3, "offsets.topic.replication.factor": 3,
-                "offsets.topic.num.partitions": 3, "group.initial.rebalance.delay.ms": 0,
-                "transaction.state.log.num.partitions": 3, "share.coordinator.state.topic.num.partitions": 1,
-                "broker.session.timeout.ms": 6000, "millrace.console.schema.registry.url": registry.start()}
-            self.brokers = []
-            for node, (plain, login, controller, console) in ports.items():
-                listeners = f"OPEN://127.0.0.1:{plain},LOGIN://127.0.0.1:{login}"
-                self.brokers.append(Broker("millrace", f"{folder}/{node}", common | {
-                    "node.id": node, "broker.rack": f"zone-{node}", "advertised.listeners": listeners,
-                    "listeners": f"{listeners},CONTROLLER://127.0.0.1:{controller}",
-                    "millrace.console.listener": f"http://127.0.0.1:{console}",
-                    "millrace.console.broker.listener.name": "LOGIN" if node == 1 else "OPEN",
-                    "millrace.console.allow.changes": str(node == 1).lower()}))
-                self.brokers[-1].port = plain
+        ports = {node: [free_port() for _ in range(4)] for node in (1, 2, 3)}
+        common = {
+            "controller.quorum.voters": ",".join(f"{n}@127.0.0.1:{p[2]}" for n, p in ports.items()),
+            "listener.security.protocol.map": "OPEN:PLAINTEXT,LOGIN:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+            "inter.broker.listener.name": "OPEN", "sasl.enabled.mechanisms": "SCRAM-SHA-512,SCRAM-SHA-256",
+            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "super.users": "User:admin;User:ANONYMOUS", "millrace.node.secret": secrets.token_hex(32),
+            "default.replication.factor": 3, "offsets.topic.replication.factor": 3,
+            "offsets.topic.num.partitions": 3, "group.initial.rebalance.delay.ms": 0,
+            "transaction.state.log.num.partitions": 3, "share.coordinator.state.topic.num.partitions": 1,
+            "broker.session.timeout.ms": 6000, "millrace.console.schema.registry.url": registry.start()}
+        self.brokers = []
+        for node, (plain, login, controller, console) in ports.items():
+            listeners = f"OPEN://127.0.0.1:{plain},LOGIN://127.0.0.1:{login}"
+            self.brokers.append(Broker("millrace", f"{folder}/{node}", common | {
+                "node.id": node, "broker.rack": f"zone-{node}", "advertised.listeners": listeners,
+                "listeners": f"{listeners},CONTROLLER://127.0.0.1:{controller}",
+                "millrace.console.listener": f"http://127.0.0.1:{console}",
+                "millrace.console.broker.listener.name": "LOGIN" if node == 1 else "OPEN",
+                "millrace.console.allow.changes": str(node == 1).lower()}))
+            self.brokers[-1].port = plain
         self.url, self.open_url = (f"http://127.0.0.1:{ports[node][3]}/" for node in (1, 2))
         self.address = f"127.0.0.1:{ports[1][0]}"
         for broker in self.brokers:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, Producer  # type: ignore[import-not-found]
 
-from processes import DEADLINE, TOP, begin, end_all, free_ports, run, until_none
+from processes import DEADLINE, TOP, begin, end_all, free_port, run, until_none
 from single_broker import BINARY, Broker
 
 HOST = "127.0.0.1"
@@ -68,10 +68,10 @@ class Rig:
     """Prometheus, the cluster that it scrapes, a producer, a consumer, and a share group without workers."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, ports = folder, free_ports()
-        self.prometheus = f"{HOST}:{next(ports)}"
+        self.folder = folder
+        self.prometheus = f"{HOST}:{free_port()}"
         names = ("PLAINTEXT", "SSL", "CONTROLLER", "http")
-        self.nodes = {node: {name: f"{HOST}:{next(ports)}" for name in names} for node in (1, 2, 3)}
+        self.nodes = {node: {name: f"{HOST}:{free_port()}" for name in names} for node in (1, 2, 3)}
         self.start_prometheus()
         subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=node", "-days", "90",
                         "-keyout", "key", "-out", "certificate"], cwd=folder, check=True, capture_output=True)

@@ -6,10 +6,10 @@ Operator.java for the operator. A stock producer pushes its metrics (KIP-714).
 """
 import base64, http.client, http.server, json, os, re, shutil, socket, ssl, subprocess
 import tempfile, threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
-from processes import TOP, begin, end_all, free_ports, until
+from processes import TOP, begin, end_all, free_port, until
 from single_broker import BINARY, KIT
 
 HOST = "127.0.0.1"
@@ -77,9 +77,9 @@ class Pod:
 
     process: subprocess.Popen
 
-    def __init__(self, number: int, ports: Iterator[int], api_port: int) -> None:
+    def __init__(self, number: int, api_port: int) -> None:
         self.number, self.name, self.home = number, f"my-pool-{number}", FOLDER / str(number)
-        self.ports = dict(zip([*PROTOCOLS, "agent", "probe", "metrics"], ports))
+        self.ports = {name: free_port() for name in [*PROTOCOLS, "agent", "probe", "metrics"]}
         self.environment = {
             "PATH": f"{FOLDER}/bin:{os.environ['PATH']}", "HOSTNAME": self.name,
             "KAFKA_CLUSTER_NAME": "my", "KAFKA_JMX_EXPORTER_ENABLED": "true",
@@ -324,8 +324,8 @@ def main() -> None:
     certify("node", "/O=io.strimzi/CN=my-kafka", "cluster-ca")
     certify("operator", "/O=io.strimzi/CN=cluster-operator", "cluster-ca")
     certify("bob", "/CN=bob", "clients-ca")
-    ports, api_port = free_ports(), start_api_server()
-    pods = [Pod(number, ports, api_port) for number in range(len(ROLES))]
+    api_port = start_api_server()
+    pods = [Pod(number, api_port) for number in range(len(ROLES))]
     for pod in pods:
         pod.mount(pods[:3])
     cases: list[Callable[[list[Pod], Operator], None]] = [

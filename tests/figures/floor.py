@@ -8,12 +8,12 @@ that of all three brokers.
 """
 import argparse, json, os, socket, tempfile, time
 from collections import defaultdict
-from itertools import islice, product
+from itertools import product
 from statistics import median
 
 from harness.cluster import SYSTEMS, Cluster, wait
 from harness.cost import process_seconds
-from processes import DEADLINE, TOP, begin, end_all, free_ports, output_of
+from processes import DEADLINE, TOP, begin, end_all, free_port, output_of
 from single_broker import BINARY
 
 LOADS = {
@@ -29,7 +29,7 @@ Brokers = tuple[str, list[int]]
 
 
 def start_bare(program: str, durability: str, folder: str) -> Brokers:
-    ports = list(islice(free_ports(), 3))
+    ports = [free_port() for _ in range(3)]
     pids = [begin([program, str(node), folder, durability, *map(str, ports)]).pid for node in (1, 2, 3)]
     wait("the bare brokers listen", lambda: all(map(listens, ports)))
     return f"127.0.0.1:{ports[0]}", pids

@@ -24,7 +24,7 @@ from harness.cluster import Cluster, Node, System, wait
 from harness.loads import Bench, latency_figures, timed_bench
 from harness.runner import MILLRACE_ALONE, Run, Workload, by_name, main
 from harness.wire import FETCH, array, frame, text
-from processes import Failed, begin, free_ports, left
+from processes import Failed, begin, free_port, left
 from stores import send
 
 DELAY_SECONDS = 0.05
@@ -39,7 +39,7 @@ class TieredCluster(Cluster):
     """Brokers with a store. The topic COLD has one partition, whose only replica is on broker 1."""
 
     def __init__(self, system: System, folder: str) -> None:
-        self.store_port = next(free_ports())
+        self.store_port = free_port()
         self.store = begin([sys.executable, Path(__file__).parent / "harness/slow_store.py", str(self.store_port),
                             f"{folder}/store", str(DELAY_SECONDS)])
         options = {"endpoint": f"http://127.0.0.1:{self.store_port}", "access_key_id": "figures", "secret_access_key": "figures"}

@@ -5,10 +5,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from processes import free_ports, until
+from processes import free_port, until
 from single_broker import Broker
 
-PORTS = free_ports()
 PROXY_JSON = "application/vnd.kafka.json.v2+json"
 QUICK = {"offsets.topic.num.partitions": 1, "share.coordinator.state.topic.num.partitions": 1, "group.initial.rebalance.delay.ms": 0}
 
@@ -71,7 +70,7 @@ class Caller:
 
 def start_open_cluster(folder: Path, more: Mapping[str, object]) -> list[tuple[Broker, Caller]]:
     """Three brokers without logins, which create topics of three partitions by themselves."""
-    ports = {node: (next(PORTS), next(PORTS), next(PORTS)) for node in (1, 2, 3)}
+    ports = {node: (free_port(), free_port(), free_port()) for node in (1, 2, 3)}
     nodes = []
     for node, (client, controller, gateway) in ports.items():
         listener = f"PLAINTEXT://127.0.0.1:{client}"

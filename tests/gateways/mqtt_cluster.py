@@ -6,7 +6,7 @@ from paho.mqtt.client import Client, MQTTv5
 from paho.mqtt.enums import CallbackAPIVersion, MQTTProtocolVersion
 from paho.mqtt.properties import Properties
 
-from processes import free_ports, output_of, until
+from processes import free_port, output_of, until
 from single_broker import BINARY, Broker
 
 PASSWORD = "sesame"
@@ -25,8 +25,7 @@ class MqttCluster:
         output_of("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=gateway",
                   "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", self.certificate)
         key.write_text(key.read_text() + self.certificate.read_text())
-        free = free_ports()
-        clients, controllers, self.ports = ({node: next(free) for node in (1, 2, 3)} for _ in range(3))
+        clients, controllers, self.ports = ({node: free_port() for node in (1, 2, 3)} for _ in range(3))
         module = "org.apache.kafka.common.security.plain.PlainLoginModule required"
         users = " ".join(f'user_{user}="{PASSWORD}"' for user in USERS)
         self.brokers = {}

@@ -6,8 +6,8 @@ from socketserver import StreamRequestHandler, ThreadingTCPServer
 
 import pytest
 
-from http_cluster import PORTS, Caller
-from processes import begin, output_of, until
+from http_cluster import Caller
+from processes import begin, free_port, output_of, until
 from single_broker import BINARY, Broker
 
 API_VERSIONS = 18
@@ -42,7 +42,7 @@ def start_relay(port: int, broker_port: int) -> ThreadingTCPServer:
 @pytest.fixture(scope="module")
 def ports(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[int, int, int]]:
     """The ports of a broker with topic t, of its gateway, and of a relay to it."""
-    own, behind, controller, gateway, relay = (next(PORTS) for _ in range(5))
+    own, behind, controller, gateway, relay = (free_port() for _ in range(5))
     broker = Broker("millrace", f"{tmp_path_factory.mktemp('keys')}/1", {
         "listeners": f"OWN://127.0.0.1:{own},STOCK://127.0.0.1:{behind},CONTROLLER://127.0.0.1:{controller}",
         "advertised.listeners": f"OWN://127.0.0.1:{own},STOCK://127.0.0.1:{relay}", "inter.broker.listener.name": "OWN",
@@ -59,7 +59,7 @@ def ports(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[int, int, 
 
 
 def test_a_look_up_in_another_cluster_says_that_it_needs_millrace(ports: tuple[int, int, int]) -> None:
-    caller = Caller(next(PORTS))
+    caller = Caller(free_port())
     gateway = begin([BINARY, "gateway", "--bootstrap-server", f"127.0.0.1:{ports[2]}", "--http", f"http://127.0.0.1:{caller.port}"])
     until("the gateway knows the topic", lambda: caller.gets("/topics/t"))
     answer = caller.call("GET", "/v1/topics/t/keys/k")

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from http_cluster import PORTS, PROXY_JSON, QUICK, Caller
-from processes import begin, output_of, until
+from http_cluster import PROXY_JSON, QUICK, Caller
+from processes import begin, free_port, output_of, until
 from single_broker import BINARY, Broker
 
 USERS = ("admin", "nobody", "changing", "placed", "slowed")
@@ -17,7 +17,7 @@ class Secured:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.open, self.login, controller, self.port, self.metrics = (next(PORTS) for _ in range(5))
+        self.open, self.login, controller, self.port, self.metrics = (free_port() for _ in range(5))
         listeners = f"OPEN://127.0.0.1:{self.open},LOGIN://127.0.0.1:{self.login}"
         self.broker = Broker("millrace", f"{folder}/1", QUICK | {
             "listeners": f"{listeners},CONTROLLER://127.0.0.1:{controller}", "advertised.listeners": listeners,
@@ -202,7 +202,7 @@ def test_the_lines_that_dev_prints_work(tmp_path: Path) -> None:
     # Another program may have one of the ports that follow from the first.
     for _ in range(10):
         with log.open("w") as output:
-            dev = begin([BINARY, "dev", "--nodes", "1", "--port", str(next(PORTS))], stdout=output, stderr=output, env=home)
+            dev = begin([BINARY, "dev", "--nodes", "1", "--port", str(free_port())], stdout=output, stderr=output, env=home)
         until("dev is ready", lambda: "Ctrl-C" in log.read_text() or dev.poll() is not None)
         if "cannot be used" not in log.read_text():
             break

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from threading import Event, Lock
+from threading import Event
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition  # type: ignore[import-not-found]
 
@@ -32,7 +32,6 @@ NOISE = random.Random(31).randbytes(1 << 20)
 # The MB of the first pass in the part `stores`, and of the other passes.
 USUAL_MB, SHORT_MB = 20, 4
 BEGAN = time.monotonic()
-PORTS, PORTS_LOCK = processes.free_ports(), Lock()
 SETTINGS = {
     "millrace.durability": "fsync", "log.initial.task.delay.ms": 100, "log.retention.check.interval.ms": 200,
     "log.segment.delete.delay.ms": 100, "transaction.state.log.num.partitions": 2, "offsets.topic.num.partitions": 1,
@@ -65,8 +64,7 @@ class Cluster:
 
     def __init__(self, folder: Path, size: int, store: stores.Store | Folder, is_encrypted: bool, segment_bytes: int) -> None:
         self.folder, self.store = folder, store
-        with PORTS_LOCK:
-            ports = {node: (next(PORTS), next(PORTS)) for node in range(1, size + 1)}
+        ports = {node: (processes.free_port(), processes.free_port()) for node in range(1, size + 1)}
         common = SETTINGS | store.properties(PREFIX) | {
             "controller.quorum.voters": ",".join(f"{node}@127.0.0.1:{port}" for node, (_, port) in ports.items()),
             **{f"{name}.replication.factor": size for name in ("default", "offsets.topic", "transaction.state.log")},

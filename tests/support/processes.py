@@ -1,6 +1,6 @@
 """Processes, ports and waits for all Python scripts of the tests. `tests/run` puts this folder on PYTHONPATH."""
-import os, random, socket, subprocess, time
-from collections.abc import Callable, Iterator
+import itertools, os, random, socket, subprocess, time
+from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
@@ -11,6 +11,10 @@ TOP = os.path.realpath(os.path.dirname(__file__) + "/../..")
 STARTED: list[subprocess.Popen] = []
 # When the present run has to be done.
 DEADLINE = [float("inf")]
+# Below the range of outgoing connections, which could take a port while its server is down. The tests in Rust
+# take theirs from 20000 on.
+PORTS = range(10000, 20000)
+PORT_TURNS = itertools.count(random.randrange(len(PORTS)))
 
 
 class Late(Exception):
@@ -63,21 +67,17 @@ def output_of(*command: str | Path, stdin: str = "", seconds: int = 300, status:
     return done.stderr if status else done.stdout
 
 
-def free_port():
-    with socket.socket() as s:
-        s.bind(("127.0.0.1", 0))
-        return s.getsockname()[1]
-
-
-def free_ports() -> Iterator[int]:
-    """Ports below the range of outgoing connections, which could take a port while its server is down."""
-    for port in range(random.randrange(10000, 19000), 20000):
+def free_port() -> int:
+    """A port without a listener, which this process has not handed out lately. It is safe in any thread."""
+    for _ in PORTS:
+        port = PORTS[next(PORT_TURNS) % len(PORTS)]
         with socket.socket() as probe:
             try:
                 probe.bind(("127.0.0.1", port))
             except OSError:
                 continue
-        yield port
+        return port
+    raise OSError(f"no free port from {PORTS[0]} to {PORTS[-1]}")
 
 
 def until(what: str, holds: Callable[[], Found | None], seconds: float = 60, pause: float = 0.05) -> Found:

@@ -55,13 +55,19 @@ class Broker:
         began = time.time()
         while left():
             if self.process.poll() is not None:
-                raise SystemExit(f"{self.system} ended: see {self.folder}/output")
+                raise SystemExit(self.describe_end())
             try:
                 if serves(self.port, partitions):
                     return time.time() - began
             except (OSError, EOFError, struct.error):
                 pass
             time.sleep(0.01)
+
+    def describe_end(self) -> str:
+        """Why its process has ended, for a reader who cannot open its files."""
+        with open(self.folder + "/output", errors="replace") as output:
+            last_lines = "".join(output.readlines()[-5:])
+        return f"{self.system} ended with status {self.process.returncode}; {output.name} ends with:\n{last_lines}"
 
     def end(self, how=signal.SIGTERM):
         self.process.send_signal(how)

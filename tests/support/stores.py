@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import quote, urlencode
 
-from processes import begin, free_ports, until
+from processes import begin, free_port, until
 
 CACHE = Path(os.environ.get("MILLRACE_TEST_CACHE", Path.home() / ".cache/millrace-tests"))
 BUCKET = "tests"
@@ -65,8 +65,7 @@ def seaweedfs(folder: Path) -> Store:
     keys = [{"accessKey": "owner", "secretKey": SECRET}]
     owner = {"name": "owner", "credentials": keys, "actions": ["Admin", "Read", "Write", "List"]}
     (folder / "s3.json").write_text(json.dumps({"identities": [owner]}))
-    free = free_ports()
-    ports = {f"{part}.port{kind}": next(free) for part in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")}
+    ports = {f"{part}.port{kind}": free_port() for part in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")}
     weed = CACHE / "seaweedfs/bin/weed"
     usage = subprocess.run([weed, "server", "-h"], capture_output=True, text=True, check=False)
     # Newer versions serve further protocols on fixed ports.
@@ -87,7 +86,7 @@ def seaweedfs(folder: Path) -> Store:
 def azurite(folder: Path) -> Store:
     """Starts Microsoft's emulator of Azure's store, with its files in a new folder."""
     folder.mkdir(parents=True)
-    port = next(free_ports())
+    port = free_port()
     process = start(folder, [
         str(CACHE / "azurite/node_modules/.bin/azurite-blob"), "--blobHost", "127.0.0.1", "--blobPort", str(port),
         "--location", str(folder), "--disableTelemetry", "--skipApiVersionCheck", "--silent",

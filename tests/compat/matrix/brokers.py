@@ -52,7 +52,7 @@ class Node(Broker):
 
     def ask(self, key: int, version: int, body: bytes) -> Answer | None:
         if self.process.poll() is not None:
-            raise ChildProcessError(f"a broker has ended: see {self.folder}/output")
+            raise ChildProcessError(self.describe_end())
         try:
             return Answer(exchange(self.port, key, version, False, body))
         except (OSError, EOFError):

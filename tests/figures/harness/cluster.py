@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
 
-from processes import DEADLINE, Failed, free_ports, output_of
+from processes import DEADLINE, Failed, free_port, output_of
 from single_broker import BINARY, Answer, Broker, exchange
 
 from .cost import NothingDone
@@ -86,8 +86,7 @@ class Cluster:
 
     def __init__(self, system: System, folder: str, binary: str = BINARY) -> None:
         self.folder, self.binary = folder, binary
-        free = free_ports()
-        ports = {node: (next(free), next(free)) for node in range(1, self.size + 1)}
+        ports = {node: (free_port(), free_port()) for node in range(1, self.size + 1)}
         self.common = common = {
             "controller.quorum.voters": ",".join(f"{node}@127.0.0.1:{port}" for node, (_, port) in ports.items()),
             "default.replication.factor": self.size, "offsets.topic.replication.factor": self.size,
