@@ -85,6 +85,48 @@ impl IndexEntry for TimeEntry {
     }
 }
 
+/// The first entries of a time index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TimeSummary {
+    pub(crate) count: u64,
+    /// The CRC32C of these entries.
+    pub(crate) checksum: u32,
+    pub(crate) last: Option<TimeEntry>,
+}
+
+impl TimeSummary {
+    pub(crate) fn of(entries: &[TimeEntry]) -> TimeSummary {
+        TimeSummary::default().followed_by(entries)
+    }
+
+    fn followed_by(self, entries: &[TimeEntry]) -> TimeSummary {
+        TimeSummary {
+            count: self.count + entries.len() as u64,
+            checksum: crc32c::crc32c_append(self.checksum, &encode(entries)),
+            last: entries.last().copied().or(self.last),
+        }
+    }
+}
+
+/// What vouches for the entries in a `.timeindex` file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TimeProof {
+    /// The log has written these entries, or has compared them with all batches.
+    Own(TimeSummary),
+    /// The checksum file is not read yet.
+    Unread,
+    /// There is no checksum.
+    Absent,
+    /// The batches contradict the index.
+    Wrong,
+}
+
+impl Default for TimeProof {
+    fn default() -> TimeProof {
+        TimeProof::Own(TimeSummary::default())
+    }
+}
+
 /// The state of a segment's indexes in memory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SegmentIndex {
@@ -92,6 +134,9 @@ pub(crate) struct SegmentIndex {
     pub(crate) written_offsets: u64,
     /// Entries in the `.timeindex` file, or [`ALL_IN_FILE`].
     pub(crate) written_times: u64,
+    pub(crate) proof: TimeProof,
+    /// Whether the checksum file covers the written time entries.
+    pub(crate) has_checksum: bool,
     /// Entries of `.index` that are not written yet.
     pub(crate) offsets: Vec<OffsetEntry>,
     /// Entries of `.timeindex` that are not written yet.
@@ -115,12 +160,22 @@ impl SegmentIndex {
 
     /// Moves the oldest unwritten entries to the written ones.
     pub(crate) fn mark_written(&mut self, offsets: usize, times: usize) {
+        if let TimeProof::Own(own) = &mut self.proof {
+            *own = own.followed_by(&self.times[..times]);
+        }
+        self.has_checksum &= times == 0;
         self.offsets.drain(..offsets);
         self.times.drain(..times);
         self.offsets.shrink_to_fit();
         self.times.shrink_to_fit();
         self.written_offsets += offsets as u64;
         self.written_times += times as u64;
+    }
+
+    /// What the checksum file must say, unless it does. The caller writes it.
+    pub(crate) fn take_unwritten_summary(&mut self) -> Option<TimeSummary> {
+        let TimeProof::Own(own) = self.proof else { return None };
+        (!std::mem::replace(&mut self.has_checksum, true)).then_some(own)
     }
 
     /// Whether an index of at most `max_bytes` is full. As in Kafka, the time index keeps one place

@@ -81,6 +81,7 @@ mod sync_health;
 mod table;
 mod tail;
 mod text_files;
+mod time_checksum;
 mod trash;
 mod trusted_clock;
 mod txn_index;

@@ -19,6 +19,7 @@ mod segment_search;
 mod set_aside;
 mod state;
 mod tiers;
+mod time_index;
 mod transactions;
 
 use std::path::PathBuf;

@@ -31,7 +31,7 @@ use crate::end_mark::EndMark;
 use crate::epochs::{Epochs, RecoveredEpochs, Witness};
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
-use crate::index::{ALL_IN_FILE, MAX_UNWRITTEN_ENTRIES};
+use crate::index::{ALL_IN_FILE, MAX_UNWRITTEN_ENTRIES, TimeProof};
 use crate::log::LogState;
 use crate::names::{self, ACCEPT_LOSS, FileKind, LOG_STARTS, RECOVERY_POINTS};
 use crate::segment::{self, RebuiltSegment, Segment};
@@ -39,6 +39,7 @@ use crate::segment_files::SegmentFiles;
 use crate::settings::LogSettings;
 use crate::table::TableRow;
 use crate::text_files::LogCheckpoint;
+use crate::time_checksum::{self, SMALL_SEGMENT_BYTES};
 use crate::txn_index::TxnIndex;
 use epochs::EpochFile;
 use gaps::LastBatches;
@@ -300,14 +301,17 @@ impl LogLoader<'_> {
                 Some(end) if knows_end && self.recovery_point < end => {
                     return self.scan_durable(base, size);
                 }
-                Some(end) => self.found.end = self.found.end.max(end),
-                None => return self.rebuild_loaded(base, size),
+                Some(end) if self.prove_times(&mut segment)? => {
+                    self.found.end = self.found.end.max(end)
+                }
+                _ => return self.rebuild_loaded(base, size),
             }
         } else {
             segment.size = size;
             segment.written = size;
             segment.index.written_offsets = ALL_IN_FILE;
             segment.index.written_times = ALL_IN_FILE;
+            segment.index.proof = TimeProof::Unread;
             segment.max_timestamp = None;
             batches = LastBatches::read(&segment.files, size)?;
             segment.has_unverified_size = batches.miss_entry;
@@ -320,6 +324,15 @@ impl LogLoader<'_> {
         self.found.suspects.extend(batches.overlap.then_some(base));
         self.found.segments.push(segment);
         Ok(())
+    }
+
+    /// Gives the last segment the proof of its time index. False if the batches contradict that index.
+    fn prove_times(&self, segment: &mut Segment) -> Result<bool, StorageError> {
+        let has_file = self.names.contains(&names::file(segment.base, FileKind::TimeChecksum));
+        let known =
+            if has_file { time_checksum::read(&segment.files, self.marks.id)? } else { None };
+        segment.index.has_checksum = known.is_some() && segment.size > SMALL_SEGMENT_BYTES;
+        time_checksum::prove_loaded(segment, known)
     }
 
     fn rebuild_loaded(&mut self, base: Offset, size: u64) -> Result<(), StorageError> {
@@ -389,6 +402,12 @@ impl LogLoader<'_> {
         // The segment may have lost batches.
         self.remove(&names::file(segment.base, FileKind::TxnChecksum))?;
         self.remove(&names::file(segment.base, FileKind::TxnIndex))?;
+        self.remove(&names::file(segment.base, FileKind::TimeChecksum))?;
+        if segment.size > SMALL_SEGMENT_BYTES
+            && let Some(summary) = segment.index.take_unwritten_summary()
+        {
+            time_checksum::write(self.folder, self.marks.id, segment.base, summary)?;
+        }
         segment.jitter_ms = self.jitter_ms();
         self.found.scanned.push(segment.base);
         self.found.end = self.found.end.max(rebuilt.end);
@@ -513,7 +532,7 @@ impl LogLoader<'_> {
             transactional,
             ..
         } = std::mem::take(&mut self.found);
-        suspects.extend(self.marks.assign(self.folder, &mut segments)?);
+        suspects.extend(self.assign_marks(&mut segments, log_start..end)?);
         segments.iter_mut().rev().skip(1).for_each(|closed| closed.is_complete = true);
         segments.last_mut().map_or(Ok(()), Segment::check_appends)?;
         let is_beyond = |(offset, kind)| kind == FileKind::Snapshot && offset > end;

@@ -79,6 +79,8 @@ pub(crate) enum FileKind {
     Index,
     /// Offsets by time.
     TimeIndex,
+    /// The checksum of the offsets by time. Kafka has no such file.
+    TimeChecksum,
     /// Aborted transactions.
     TxnIndex,
     /// The checksum of the aborted transactions. Kafka has no such file.
@@ -90,10 +92,11 @@ pub(crate) enum FileKind {
 }
 
 impl FileKind {
-    pub(crate) const ALL: [FileKind; 7] = [
+    pub(crate) const ALL: [FileKind; 8] = [
         Self::Log,
         Self::Index,
         Self::TimeIndex,
+        Self::TimeChecksum,
         Self::TxnIndex,
         Self::TxnChecksum,
         Self::KeyIndex,
@@ -105,6 +108,7 @@ impl FileKind {
             FileKind::Log => ".log",
             FileKind::Index => ".index",
             FileKind::TimeIndex => ".timeindex",
+            FileKind::TimeChecksum => ".timecrc",
             FileKind::TxnIndex => ".txnindex",
             FileKind::TxnChecksum => ".txncrc",
             FileKind::KeyIndex => ".keyindex",

@@ -73,6 +73,22 @@ impl NumberMark for CompactedEnd {
     }
 }
 
+/// Kafka or an older release has written the segments before this offset, so their time indexes have no checksums.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct UncheckedEnd(pub(crate) Offset);
+
+impl NumberMark for UncheckedEnd {
+    const KIND: &'static str = "unchecked";
+
+    fn encode(self) -> String {
+        self.0.to_string()
+    }
+
+    fn decode(numbers: &str) -> Option<UncheckedEnd> {
+        Some(UncheckedEnd(Offset(numbers.parse().ok()?)))
+    }
+}
+
 impl NumberMark for Matched {
     const KIND: &'static str = "matched";
 

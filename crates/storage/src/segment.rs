@@ -532,8 +532,13 @@ pub(crate) struct LargestTime {
 }
 
 /// The largest timestamp of the batches from position `from` to `end`. Their checksums are verified,
-/// since all replicas delete the segment by this time.
-pub(crate) fn largest_time(file: &dyn DiskFile, from: u64, end: u64) -> io::Result<LargestTime> {
+/// since all replicas delete the segment by this time. Calls `visit` for each.
+pub(crate) fn largest_time(
+    file: &dyn DiskFile,
+    from: u64,
+    end: u64,
+    mut visit: impl FnMut(&Header),
+) -> io::Result<LargestTime> {
     let mut largest = LargestTime { found: None, is_certain: true };
     let mut scanner = Scanner::whole(file, from, end);
     loop {
@@ -541,6 +546,7 @@ pub(crate) fn largest_time(file: &dyn DiskFile, from: u64, end: u64) -> io::Resu
         largest.is_certain &= is_intact && !matches!(step, Scanned::Torn(_));
         let Scanned::Batch(_, header) = step else { return Ok(largest) };
         note_timestamp(&mut largest.found, &header);
+        visit(&header);
     }
 }
 

@@ -8,7 +8,8 @@
 //! and a [`Rewrite`]. That shows an older version of the segment, also if it comes with its own mark.
 //!
 //! A mark is synced with the first batch, and outlasts a truncation of the batches. Its name ends in `.deleted`,
-//! so Kafka and older releases remove it when they open the log. A segment without a mark gets one.
+//! so Kafka and older releases remove it when they open the log. Then each segment gets one again. If they have
+//! not opened it, a log that lacks a mark is copied anew.
 
 use std::io;
 

@@ -8,7 +8,7 @@ use millrace_host::DiskFile;
 use millrace_model::{Offset, Planted};
 
 use crate::error::{IfExists, StorageError};
-use crate::index;
+use crate::index::{self, TimeEntry};
 use crate::names::FileKind;
 use crate::segment::{self, BatchAt, Segment};
 use crate::segment_files::SegmentFiles;
@@ -78,6 +78,19 @@ impl SegmentView {
         let start = self.index_floor(from)?;
         self.files
             .read(FileKind::Log, |file| segment::seek_from_index(file, start, self.size, from))
+    }
+
+    /// The position of the batch that an entry of the time index names, if the batch confirms it.
+    pub(crate) fn confirmed_position(
+        &self,
+        entry: Option<TimeEntry>,
+    ) -> Result<Option<u64>, StorageError> {
+        let Some(entry) = entry else { return Ok(None) };
+        let target = self.base().plus(entry.offset.into());
+        let start = self.index_floor(target)?;
+        self.files.read(FileKind::Log, |file| {
+            segment::confirm(file, start, self.size, target, entry.timestamp)
+        })
     }
 
     /// The position where the search for `from` begins, by the index file.

@@ -193,10 +193,12 @@ async fn the_same_batches_make_the_same_files() {
             assert_eq!(made, kafka, "{file}");
         }
         let made = fs::read_dir(dir.path().join(&partition)).unwrap().map(Result::unwrap);
-        // Kafka writes no end mark, and no checksum of the aborted transactions.
+        // Kafka writes no end mark, and no checksums of indexes.
         let made = made.filter(|file| !file.file_name().to_string_lossy().ends_with(".deleted"));
-        let is_checksum =
-            |path: &Path| name == "txn" && path.extension() == Some("txncrc".as_ref());
+        let is_checksum = |path: &Path| {
+            path.extension()
+                .is_some_and(|end| end == "timecrc" || (name == "txn" && end == "txncrc"))
+        };
         let made = made.filter(|file| !is_checksum(&file.path())).count();
         assert_eq!(made, wanted.len(), "{partition}");
     }

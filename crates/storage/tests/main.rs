@@ -31,5 +31,6 @@ mod store;
 mod support;
 mod tails;
 mod tiers;
+mod time_indexes;
 mod transactions;
 mod wrong_offsets;

@@ -1,16 +1,13 @@
 //! Finds records by timestamp.
 
-use std::cmp;
-
 use bytes::Bytes;
-use millrace_host::DiskFile;
 use millrace_model::{LeaderEpoch, Offset, Timestamp};
 use millrace_protocol::batch::check_record_sizes;
 
 use super::Log;
 use crate::batch::{self, Header};
-use crate::error::{IfExists, ReadError, StorageError};
-use crate::index::{self, TimeEntry};
+use crate::error::{ReadError, StorageError};
+use crate::index::{TimeEntry, TimeProof};
 use crate::names::FileKind;
 use crate::segment::{self, LargestTime};
 use crate::segment_view::SegmentView;
@@ -152,23 +149,7 @@ impl Log {
             if self.proven_max_timestamp(segment)?.is_none_or(|(largest, _)| largest < timestamp) {
                 return Ok(None);
             }
-            let mut state = self.state();
-            let index = &state.segment_of(&segment.files)?.index;
-            let mut floor = index.unwritten_time_floor(timestamp);
-            let written = index.written_times;
-            drop(state);
-            if floor.is_none() && written > 0 {
-                // A wrong entry may name a later batch with its timestamp, so an equal one is no floor.
-                let before = |entry: TimeEntry| entry.timestamp < timestamp;
-                let found = segment.files.read_uncached(FileKind::TimeIndex, |file| {
-                    // One wrong entry may name a later batch, so the lower of two counts.
-                    let (count, last) = index::floor(file, written, before)?;
-                    let (_, previous) = index::floor(file, count.saturating_sub(1), before)?;
-                    Ok(cmp::min_by_key(last, previous, |entry| entry.map(|entry| entry.offset)))
-                });
-                let entry = found.if_exists()?.flatten();
-                floor = confirmed_position(segment, entry)?.and(entry);
-            }
+            let floor = self.time_entry_before(segment, timestamp)?;
             Ok(Some(segment.base().plus(floor.map_or(0, |entry| entry.offset.into()))))
         })
     }
@@ -194,7 +175,7 @@ impl Log {
         if let Some(known) = self.state().segment_of(&view.files)?.max_timestamp {
             return Ok(Some(known).filter(|(time, _)| *time >= Timestamp(0)));
         }
-        let LargestTime { found, is_certain } = read_largest_time(view)?;
+        let LargestTime { found, is_certain } = self.read_largest_time(view)?;
         let mut state = self.state();
         let segment = state.segment_of(&view.files)?;
         segment.max_timestamp = Some(found.unwrap_or((Timestamp::NONE, segment.base)));
@@ -213,6 +194,8 @@ impl Log {
         view: &SegmentView,
     ) -> Result<Option<(Timestamp, Offset)>, StorageError> {
         self.verify_max_timestamp(view)?;
+        self.segment_max_timestamp(view)?;
+        self.prove_time_index(view)?;
         let largest = self.segment_max_timestamp(view)?;
         let mut state = self.state();
         let hides_timestamps = state.segment_of(&view.files)?.hides_timestamps;
@@ -223,22 +206,10 @@ impl Log {
         Ok(largest)
     }
 
-    /// Raises the largest timestamp of a segment to that of its batches, without the time index.
-    pub(super) fn read_all_timestamps(&self, view: &SegmentView) -> Result<(), StorageError> {
-        let read = |file: &dyn DiskFile| segment::largest_time(file, 0, view.size);
-        let LargestTime { found, is_certain } = view.files.read_uncached(FileKind::Log, read)?;
-        let mut state = self.state();
-        let segment = state.segment_of(&view.files)?;
-        segment.max_timestamp = segment.max_timestamp.max(found);
-        segment.hides_timestamps |= !is_certain;
-        drop(state);
-        if is_certain { Ok(()) } else { self.verify_segment(&view.files) }
-    }
-
     /// Verifies the batches whose headers gave the largest timestamp when the segment was loaded.
     pub(super) fn verify_max_timestamp(&self, view: &SegmentView) -> Result<(), StorageError> {
         if self.state().segment_of(&view.files)?.has_unverified_time {
-            let is_certain = read_largest_time(view)?.is_certain;
+            let is_certain = self.read_largest_time(view)?.is_certain;
             let mut state = self.state();
             let segment = state.segment_of(&view.files)?;
             segment.has_unverified_time = false;
@@ -250,31 +221,26 @@ impl Log {
         }
         Ok(())
     }
-}
 
-/// The largest timestamp of a segment's file. The time index only says where to begin: it may be
-/// damaged or have lost its end, and retention deletes by this result.
-fn read_largest_time(segment: &SegmentView) -> Result<LargestTime, StorageError> {
-    if segment.size == 0 {
-        return Ok(LargestTime { found: None, is_certain: true });
+    /// The largest timestamp of a segment's file. The time index only says where to begin: it may be
+    /// damaged or have lost its end, and retention deletes by this result.
+    fn read_largest_time(&self, segment: &SegmentView) -> Result<LargestTime, StorageError> {
+        if segment.size == 0 {
+            return Ok(LargestTime { found: None, is_certain: true });
+        }
+        if segment.files.read(FileKind::Log, |file| segment.is_foreign(file))? {
+            return Ok(LargestTime { found: None, is_certain: false });
+        }
+        let last = match self.time_proof(segment)? {
+            TimeProof::Own(own) => own.last,
+            TimeProof::Wrong => None,
+            TimeProof::Unread | TimeProof::Absent => {
+                segment::last_entry::<TimeEntry>(&segment.files)?.1
+            }
+        };
+        let from = segment.confirmed_position(last)?.unwrap_or(0);
+        segment
+            .files
+            .read(FileKind::Log, |file| segment::largest_time(file, from, segment.size, |_| {}))
     }
-    if segment.files.read(FileKind::Log, |file| segment.is_foreign(file))? {
-        return Ok(LargestTime { found: None, is_certain: false });
-    }
-    let (_, last) = segment::last_entry::<TimeEntry>(&segment.files)?;
-    let from = confirmed_position(segment, last)?.unwrap_or(0);
-    segment.files.read(FileKind::Log, |file| segment::largest_time(file, from, segment.size))
-}
-
-/// The position of the batch that an entry of the time index names, if the batch confirms it.
-fn confirmed_position(
-    segment: &SegmentView,
-    entry: Option<TimeEntry>,
-) -> Result<Option<u64>, StorageError> {
-    let Some(entry) = entry else { return Ok(None) };
-    let target = segment.base().plus(entry.offset.into());
-    let start = segment.index_floor(target)?;
-    segment.files.read(FileKind::Log, |file| {
-        segment::confirm(file, start, segment.size, target, entry.timestamp)
-    })
 }

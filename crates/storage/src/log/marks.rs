@@ -11,7 +11,7 @@ use super::{Log, LogState};
 use crate::end_mark::EndMark;
 use crate::error::{IfExists, StorageError};
 use crate::files::Folder;
-use crate::number_mark::{CompactedEnd, DroppedEnd, NumberMark};
+use crate::number_mark::{CompactedEnd, DroppedEnd, NumberMark, UncheckedEnd};
 use crate::producers::SnapshotTag;
 use crate::segment::Segment;
 use crate::segment_mark::SegmentMark;
@@ -243,6 +243,7 @@ impl Log {
         names.extend(state.end_mark.map(|mark| mark.name()));
         names.extend(state.dropped_mark.map(|end| DroppedEnd(end).name(self.id)));
         names.extend(state.compacted_mark.map(|end| CompactedEnd(end).name(self.id)));
+        names.extend(state.unchecked_end.map(|end| UncheckedEnd(end).name(self.id)));
         names.extend(state.matched_mark.map(|matched| matched.name(self.id)));
         drop(state);
         names.iter().try_for_each(|name| to.open(name, OpenMode::Create).map(drop))

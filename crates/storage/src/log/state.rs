@@ -160,8 +160,10 @@ pub(crate) struct LogState {
     /// A damaged batch was left out when producers or aborted transactions were read from the batches. That
     /// outlasts the deletion of the batch, so such a log is copied anew if another replica exists.
     pub(crate) has_doubtful_producers: bool,
-    /// A segment is older than the log's compaction. Such a log is copied anew too.
+    /// A segment is older than the log's compaction, or has lost its mark. Such a log is copied anew too.
     pub(crate) has_outdated_segment: bool,
+    /// See [`crate::number_mark::UncheckedEnd`].
+    pub(crate) unchecked_end: Option<Offset>,
     /// The end of the closed segments, if the log was opened without a dropped mark.
     pub(crate) unknown_drops_end: Offset,
     /// How far the cleaner's checkpoint called such a log compacted. Its topic may no longer be.

@@ -3,16 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use millrace_host::disk::OpenMode;
+use millrace_host::disk::{self, OpenMode};
 use millrace_model::{Matched, Offset, PartitionId};
 
-use crate::error::StorageError;
+use super::LogLoader;
+use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::LogState;
-use crate::names::FileKind;
-use crate::number_mark::{CompactedEnd, DroppedEnd, NumberMark};
+use crate::names::{self, FileKind};
+use crate::number_mark::{CompactedEnd, DroppedEnd, NumberMark, UncheckedEnd};
+use crate::producers;
 use crate::segment::{self, Segment};
 use crate::segment_mark::SegmentMark;
+use crate::time_checksum::SMALL_SEGMENT_BYTES;
 
 /// The marks that a folder has, other than its end mark.
 pub(super) struct FoundMarks {
@@ -22,6 +25,9 @@ pub(super) struct FoundMarks {
     pub(super) dropped_end: Option<DroppedEnd>,
     pub(super) compacted_end: Option<CompactedEnd>,
     pub(super) matched: Option<Matched>,
+    unchecked_end: Option<UncheckedEnd>,
+    /// A segment should have a mark and has none.
+    lacks_mark: bool,
 }
 
 impl FoundMarks {
@@ -41,6 +47,8 @@ impl FoundMarks {
             dropped_end,
             compacted_end,
             matched: Matched::take(names, id),
+            unchecked_end: UncheckedEnd::take(names, id),
+            lacks_mark: false,
         }
     }
 
@@ -59,7 +67,8 @@ impl FoundMarks {
         state.dropped_end =
             state.dropped_mark.or(state.compacted_end).map(|dropped| dropped.min(end));
         state.limit_compacted_end();
-        state.has_outdated_segment = has_outdated_segment(state);
+        state.unchecked_end = self.unchecked_end.map(|unchecked| unchecked.0);
+        state.has_outdated_segment = self.lacks_mark || has_outdated_segment(state);
         if state.has_outdated_segment {
             state.forget_compaction();
         }
@@ -93,17 +102,9 @@ impl FoundMarks {
         base: Offset,
         mark: SegmentMark,
     ) -> Result<(), StorageError> {
-        self.create(folder, base, mark)?;
+        create(folder, &mark.name(base, self.id))?;
         self.of_segments.entry(base).or_default().push(mark);
         Ok(())
-    }
-
-    fn create(&self, folder: &Folder, base: Offset, mark: SegmentMark) -> Result<(), StorageError> {
-        match folder.open(&mark.name(base, self.id), OpenMode::Create) {
-            // A log must open on a full disk. The next start makes the mark.
-            Ok(_) | Err(StorageError::NoSpace) => Ok(()),
-            Err(error) => Err(error),
-        }
     }
 
     /// Removes the marks of the segments with these bases.
@@ -119,11 +120,13 @@ impl FoundMarks {
     }
 
     /// Gives each segment its mark, and leaves no other mark in the folder. Returns the bases of the
-    /// segments that contradict theirs.
-    pub(super) fn assign(
+    /// segments that contradict theirs. A segment whose base is in `marked` gets no new mark file, since that would
+    /// hide the loss from the next start.
+    fn assign(
         &mut self,
         folder: &Folder,
         segments: &mut [Segment],
+        marked: Range<Offset>,
     ) -> Result<Vec<Offset>, StorageError> {
         let active = segments.last().map(|segment| segment.base);
         let mut suspects = Vec::new();
@@ -140,8 +143,10 @@ impl FoundMarks {
             segment.mark = contradicted.or(fitting);
             let Some(mark) = segment.mark else { continue };
             suspects.extend(mark.has_other_size(segment.size).then_some(base));
-            if stored.extract_if(.., |stored| *stored == mark).count() == 0 {
-                self.create(folder, base, mark)?;
+            if stored.is_empty() && marked.contains(&base) {
+                self.lacks_mark = true;
+            } else if stored.extract_if(.., |stored| *stored == mark).count() == 0 {
+                create(folder, &mark.name(base, self.id))?;
             }
         }
         if self.of_segments.values().any(|marks| !marks.is_empty()) {
@@ -150,6 +155,49 @@ impl FoundMarks {
             folder.sync()?;
         }
         Ok(suspects)
+    }
+}
+
+impl LogLoader<'_> {
+    /// Compares the `segments` of a log that has these `offsets` with their marks. Returns the bases of those
+    /// that contradict theirs.
+    pub(super) fn assign_marks(
+        &mut self,
+        segments: &mut [Segment],
+        offsets: Range<Offset>,
+    ) -> Result<Vec<Offset>, StorageError> {
+        // Retention removes the marks first, and a power cut may cost those behind the recovery point.
+        let first =
+            segments.iter().map(|segment| segment.base).rfind(|base| *base <= offsets.start);
+        let synced_end = if self.params.clean { offsets.end } else { self.recovery_point };
+        let mut marked = first.unwrap_or_default()..synced_end;
+        if !self.marks.prove_own_log() && !self.has_tagged_snapshot()? {
+            marked.end = marked.start;
+            let has_large = segments.iter().any(|segment| segment.size > SMALL_SEGMENT_BYTES);
+            if has_large && self.marks.unchecked_end.is_none() {
+                let unchecked_end = UncheckedEnd(offsets.end);
+                create(self.folder, &unchecked_end.name(self.marks.id))?;
+                self.marks.unchecked_end = Some(unchecked_end);
+            }
+        }
+        self.marks.assign(self.folder, segments, marked)
+    }
+
+    /// Whether the newest producer snapshot has a tag. No release that removes marks may run after it was written.
+    fn has_tagged_snapshot(&self) -> Result<bool, StorageError> {
+        let snapshots = names::bases(&self.names, FileKind::Snapshot);
+        let Some(newest) = snapshots.last() else { return Ok(false) };
+        let path = self.folder.path.join(names::file(*newest, FileKind::Snapshot));
+        let content = disk::read_file(&*self.folder.disk, &path, producers::MAX_SNAPSHOT_BYTES);
+        Ok(matches!(producers::decode(&content.doing("reading", &path)?), Ok((_, Some(_)))))
+    }
+}
+
+fn create(folder: &Folder, mark: &str) -> Result<(), StorageError> {
+    match folder.open(mark, OpenMode::Create) {
+        // A log must open on a full disk.
+        Ok(_) | Err(StorageError::NoSpace) => Ok(()),
+        Err(error) => Err(error),
     }
 }
 

@@ -59,6 +59,7 @@ impl Writer {
         if needs_index {
             log.write_index(base)?;
         }
+        log.write_time_checksum(base)?;
         log.write_txn_index(base, true)?;
         let folder = log.folder();
         if let Some(content) = snapshot {

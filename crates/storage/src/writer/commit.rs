@@ -198,6 +198,7 @@ impl Writer {
         for base in &work.closing {
             self.release(log, *base)?;
             log.write_index(*base)?;
+            log.write_time_checksum(*base)?;
         }
         work.matched.map_or(Ok(()), |matched| log.write_matched_mark(matched))?;
         for base in &work.txn_indexes {

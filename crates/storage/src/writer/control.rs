@@ -14,7 +14,7 @@ use crate::batch;
 use crate::checkpoints;
 use crate::damaged_ranges::{DamagedRange, DamagedRanges};
 use crate::error::{IoContext, StorageError};
-use crate::index::{self, OffsetEntry, TimeEntry};
+use crate::index::{self, OffsetEntry, TimeEntry, TimeSummary};
 use crate::log::{History, Log, LogState, SegmentSearch};
 use crate::log_loader;
 use crate::names::{self, FileKind};
@@ -22,7 +22,7 @@ use crate::producers::{self, ProducerStates, snapshot_files};
 use crate::segment::{self, Extent, RebuildParams, Segment};
 use crate::segment_files::SegmentFiles;
 use crate::segment_mark::SegmentMark;
-use crate::start_mark;
+use crate::{start_mark, time_checksum};
 
 /// How a log begins anew.
 pub(crate) struct Restart {
@@ -49,6 +49,11 @@ struct TruncationPoint {
 }
 
 impl TruncationPoint {
+    /// The new log end, as the indexes of its segment count.
+    fn relative_end(&self) -> u32 {
+        index::relative(self.segment, self.end).unwrap_or(u32::MAX)
+    }
+
     /// What stays of the segments of a log.
     fn extents(&self, state: &LogState) -> Vec<Extent> {
         let cut = state.floor(self.segment);
@@ -94,11 +99,21 @@ impl Writer {
             return self.restart(log, Restart::empty(log_start));
         }
         log.write_index(cut.segment)?;
+        let state = log.state();
+        let segment = state.view(state.floor(cut.segment));
+        drop(state);
+        let times = log.time_summary_before(&segment, cut.relative_end())?;
         checkpoints::lower_recovery_point(log, cut.end)?;
-        self.truncate_at(log, &cut).map_err(|error| Writer::fatal(error, log))
+        self.truncate_at(log, &cut, times).map_err(|error| Writer::fatal(error, log))
     }
 
-    fn truncate_at(&mut self, log: &Arc<Log>, cut: &TruncationPoint) -> Result<(), StorageError> {
+    /// `times` are the entries that the time index keeps, if they are known.
+    fn truncate_at(
+        &mut self,
+        log: &Arc<Log>,
+        cut: &TruncationPoint,
+        times: Option<TimeSummary>,
+    ) -> Result<(), StorageError> {
         let mut state = log.state();
         let place = state.floor(cut.segment);
         let mut extents = cut.extents(&state);
@@ -112,12 +127,12 @@ impl Writer {
         retired.iter().for_each(|segment| self.close_files(log, segment));
         remove_files(log, |base, kind| match kind {
             FileKind::Snapshot => base > cut.end,
-            FileKind::TxnIndex | FileKind::TxnChecksum | FileKind::KeyIndex => base >= cut.segment,
-            _ => base > cut.segment,
+            FileKind::Log | FileKind::Index | FileKind::TimeIndex => base > cut.segment,
+            _ => base >= cut.segment,
         })?;
         // The same file holds other batches from now on, so it is another segment.
         let files = retired[0].sibling(cut.segment);
-        let mut active = self.truncate_segment(log, &files, cut)?;
+        let mut active = self.truncate_segment(log, &files, cut, times)?;
         active.mark = mark.map(SegmentMark::without_size);
         log.cut_segment_marks(cut.segment, active.mark)?;
         active.check_appends()?;
@@ -179,6 +194,7 @@ impl Writer {
         log: &Log,
         files: &Arc<SegmentFiles>,
         cut: &TruncationPoint,
+        times: Option<TimeSummary>,
     ) -> Result<Segment, StorageError> {
         let TruncationPoint { segment: base, position: size, .. } = *cut;
         let folder = &files.folder;
@@ -186,11 +202,13 @@ impl Writer {
         file.set_len(size)?;
         self.dirty.insert((log.number, base), file.handle.clone());
         self.sync_log(log)?;
-        let end = index::relative(base, cut.end).unwrap_or(u32::MAX);
+        let end = cut.relative_end();
         index::truncate(folder, base, |entry: OffsetEntry| u64::from(entry.position) < size)?;
         index::truncate(folder, base, |entry: TimeEntry| entry.offset < end)?;
         let mut segment = Segment::active(files.clone(), &log.settings(), &self.context.host);
-        if segment.load(size, |_| {})?.is_some() {
+        if segment.load(size, |_| {})?.is_some()
+            && time_checksum::prove_loaded(&mut segment, times)?
+        {
             segment.has_time_by_index = size > 0;
             return Ok(segment);
         }

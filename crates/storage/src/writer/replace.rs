@@ -128,6 +128,7 @@ impl Writer {
         let generation = wanted.install();
         self.finish_swap(&log, &old, &new).map_err(|error| Writer::fatal(error, &log))?;
         new.folder.remove(&swap_mark).map_err(|error| Writer::fatal(error, &log))?;
+        log.write_time_checksum(new.base)?;
         match log.write_txn_index(new.base, true) {
             // The index stays in memory, and is made anew after a start.
             Ok(()) | Err(StorageError::NoSpace) => Ok(generation),
@@ -172,9 +173,9 @@ impl Writer {
         for segment in old {
             log.remove_segment_mark(segment.base(), segment.mark)?;
             // The snapshot of the producers before the segment stays valid.
-            let is_first = segment.base() == new.base;
-            let kinds = if is_first { &FileKind::ALL[..6] } else { &FileKind::ALL };
-            self.discard(log, &segment.files, kinds)?;
+            let mut kinds = FileKind::ALL.to_vec();
+            kinds.retain(|kind| *kind != FileKind::Snapshot || segment.base() > new.base);
+            self.discard(log, &segment.files, &kinds)?;
         }
         // No crash may leave the new segment without its mark: it would pass for an older version.
         match log.write_segment_mark(new.base) {
