@@ -219,6 +219,10 @@ fn cut(bytes: &mut Vec<u8>, rng: &mut StdRng) -> String {
         1..3 => {
             batch_starts(bytes).choose(rng).copied().unwrap_or_else(|| rng.random_range(0..before))
         }
+        // A text that has lost only a digit may still be valid.
+        _ if bytes.is_ascii() && rng.random_ratio(2, 3) => {
+            bytes.trim_ascii_end().len().saturating_sub(rng.random_range(0..3))
+        }
         _ => before.saturating_sub(rng.random_range(1..32)),
     };
     bytes.truncate(length);
