@@ -4,18 +4,11 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use crate::cluster::PARALLEL_SEEDS;
-use crate::encryption::ENCRYPTED_SEEDS;
+use crate::plan::{Feature, Kind, Plan, Recipe};
 use crate::speed::Speed;
-use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
-use crate::workload::dormancy::DORMANT_SEEDS;
-use crate::workload::erasure;
-use crate::workload::queues::{FIRST_QUEUE_SEED, FIRST_SHORT_SEED};
-use crate::workload::scenarios::{OF_GROUPS, Scenario};
-use crate::workload::streams::FIRST_STREAMS_SEED;
-use crate::workload::tiers::FIRST_TIER_SEED;
-use crate::workload::transactions::{FIRST_LEAN_SEED, FIRST_MIXED_SEED, scenarios};
-use crate::{child, planted, seal, soak, wrong_node};
+use crate::workload::scenarios::{self, OF_GROUPS, Scenario};
+use crate::workload::transactions;
+use crate::{child, planted, regressions, seal, soak};
 
 type Case = (&'static str, fn() -> Result<String, String>);
 
@@ -24,25 +17,25 @@ const CASES: &[Case] = &[
     ("one_seed_gives_one_run", one_seed_gives_one_run),
     ("controller_receives_nothing", controller_receives_nothing),
     ("disk_is_slow", disk_is_slow),
-    ("all_disks_are_slow", || alone(STEADY, "--all-disks-slow")),
-    ("brokers_are_far_apart", || alone(STEADY, "--distant")),
-    ("one_broker_is_paused", || alone(STEADY, "--one-paused")),
-    ("all_brokers_are_paused", || alone(STEADY, "--all-paused")),
-    ("takeovers_are_quick", || alone(STEADY, "--takeovers")),
-    ("metadata_is_slow", || alone(DRILLED, "--slow-metadata")),
-    ("reconciler_stands_still", || alone(DRILLED, "--slow-reconciler")),
+    ("all_disks_are_slow", || alone(UNMOVED, STEADY, "--all-disks-slow")),
+    ("brokers_are_far_apart", || alone(UNMOVED, STEADY, "--distant")),
+    ("one_broker_is_paused", || alone(UNMOVED, STEADY, "--one-paused")),
+    ("all_brokers_are_paused", || alone(UNMOVED, STEADY, "--all-paused")),
+    ("takeovers_are_quick", || alone(UNMOVED, STEADY, "--takeovers")),
+    ("metadata_is_slow", || alone(ORDINARY, DRILLED, "--slow-metadata")),
+    ("reconciler_stands_still", || alone(ORDINARY, DRILLED, "--slow-reconciler")),
     ("large_cluster", large_cluster),
     ("regressions", regressions),
     ("fixed_seeds", fixed_seeds),
     ("fresh_seeds", fresh_seeds),
     ("planted_bugs", planted::check),
-    ("streams_seeds", || sound(FIRST_STREAMS_SEED..FIRST_STREAMS_SEED + 2)),
+    ("streams_seeds", || sound(Recipe::any(Kind::Ordinary).with(&[Feature::Streams]).plans(1, 2))),
     ("transaction_seeds", transaction_seeds),
-    ("transaction_scenarios", || play(scenarios::ALL)),
+    ("transaction_scenarios", || play(transactions::scenarios::ALL)),
     ("churn_seeds", churn_seeds),
     ("encrypted_seeds", encrypted_seeds),
-    ("dormant_seeds", || sound(DORMANT_SEEDS.take(DORMANT))),
-    ("queue_seeds", || sound((FIRST_QUEUE_SEED..).take(2).chain((FIRST_SHORT_SEED..).take(10)))),
+    ("dormant_seeds", || sound(ORDINARY.with(&[Feature::Dormancy]).plans(1, DORMANT))),
+    ("queue_seeds", queue_seeds),
     ("group_scenarios", || play(&OF_GROUPS.concat())),
     ("parallel_seeds", parallel_seeds),
     ("erasure_seeds", erasure_seeds),
@@ -50,114 +43,22 @@ const CASES: &[Case] = &[
     ("wrong_node_seeds", wrong_node_seeds),
 ];
 
-/// Seeds that found a bug in Millrace, and what it was.
-const REGRESSIONS: &[(u64, &str)] = &[
-    (6, "a node whose quorum had stopped asked for the controller without ever waiting"),
-    (8, "a wall clock that was set back stopped the assignments of groups"),
-    (27, "a member of a group believed a leader that was cut off that its offset is out of range"),
-    (68, OUT_OF_ORDER),
-    (74, OUT_OF_ORDER),
-    (88, OUT_OF_ORDER),
-    (
-        96,
-        "a broker that started from a snapshot had forgotten all but the newest of a producer's batches",
-    ),
-    (1004, TWICE),
-    (1014, TWICE),
-    (
-        500_644,
-        "a log that could not be made for one I/O error stayed away, though its disk was used on",
-    ),
-    (960_129, "a node with one checkpoint of the metadata had purged the log before it"),
-    (
-        1_000_289,
-        "without acknowledgements a producer went on to who had led, which closed its connections",
-    ),
-    (3_000_249, "a wall clock that was set back stopped the scrub for as long as the difference"),
-    (
-        5_001_459,
-        "a coordinator that heard of the controller again, and not yet of its successor, answered",
-    ),
-    (
-        2_000_000_000_502_128,
-        "a follower entered the ISR before the log start that it had missed was durable",
-    ),
-    (2_000_000_000_600_446, "a broker that had to register twice never served clients"),
-    (2_000_000_000_820_551, "a batch whose base offset had rotted was read alone, and passed"),
-    (7_000_100, "a consumer was given a batch that had rotted"),
-    (
-        10_000_380,
-        "a voter's new disk took the old one's place only half when its connection broke meanwhile",
-    ),
-    (11_001_081, "a start after a power failure believed a leader epoch that had rotted"),
-    (
-        11_001_450,
-        "a producer's batch was taken in front of those that its leader had cut off its log",
-    ),
-    (11_002_015, "a change of voters stopped halfway while too few answered the leader"),
-    (
-        12_001_831,
-        "a restarted follower was sent what the one before it had asked for, by a stream of that number",
-    ),
-    (
-        13_006_260,
-        "a coordinator that was none any more took late words of a follower for fresh ones, and answered",
-    ),
-    (
-        20_002_808,
-        "a restarted node believed of its metadata log what a failed sync had left in the cache alone",
-    ),
-    (
-        21_001_753,
-        "a restarted broker deleted a log that had left it once and come back, by images of before",
-    ),
-    (32_000_336, "a retry that came after a later batch was taken for the producer's oldest"),
-    (410_000_172, "a deposed leader without a marker refused the next transaction for good"),
-    (410_000_672, "a replica that was moved away and back unseen missed a compacted marker"),
-    (
-        510_001_291,
-        "a checkpoint from the leader was the only one, and its damage stopped the start",
-    ),
-    (FIRST_SHORT_SEED + 20_503, "a dead letter lost its copy when a read ran into other damage"),
-    (
-        FIRST_LEAN_SEED + 468,
-        "recovery took a gap of compaction at the checkpointed high watermark for a torn end",
-    ),
-    (3_612_266_066, "a log called records durable while it cut them off"),
-    (2_002_612_261_000_170, "a broker that stopped in order reported its closed store as damage"),
-    (2_002_612_262_000_827, "a crash while a log began anew made its old records count as lost"),
-    (2_002_612_266_000_661, "a damaged directory stayed after its partition had left the broker"),
-    (2_002_612_280_000_183, "deleted records came back after a checkpoint had rotted"),
-    (2_002_612_280_000_247, "records came back without epochs after a checkpoint had rotted"),
-    (2_002_612_280_000_288, "an in-sync replica began anew before offsets that it had deleted"),
-    (2_001_798_570_682_159, "a wake took deleted segments that its row had counted for lost ones"),
-    (2_002_612_281_030_033, "a broker stopped before it had deleted the log of a deleted topic"),
-    (5_000_000_000_121_168, "a leader dropped a tombstone that a follower was about to fetch"),
-    (5_000_000_000_140_972, "a damaged leader with a flipped epoch truncated a sound follower"),
-    (
-        5_000_000_000_150_542,
-        "a segment that was lost in a compaction passed for one that Kafka had deleted",
-    ),
-    (5_000_000_000_160_275, "a node whose metadata folder was removed under it waited for ever"),
-    (2_000_000_000_002_002, "a node with keys copied its only checkpoint unencrypted"),
-    (5_000_000_000_181_796, "an eligible follower with a former topic's batches refused for ever"),
-];
-const OUT_OF_ORDER: &str =
-    "a batch that was sent again to a broker that had come back was an error";
-const TWICE: &str = "batches in flight behind one that was given up were written twice";
+const ORDINARY: Recipe = Recipe::basic(Kind::Ordinary);
+/// No replica moves, so that leaders and ISRs change only for a fault. A partition with two replicas would also
+/// have to wait for a slow disk.
+const UNMOVED: Recipe = ORDINARY.without(&[Feature::Moves, Feature::BitsFlip]);
 
-/// Seeds that every run of the tests has.
-const FIXED: std::ops::RangeInclusive<u64> = 1..=20;
+/// The number of ordinary seeds that are the same every time.
+const FIXED: u64 = 20;
 /// Whether this is what `tests/run sim` builds. Other builds are not optimized, and only show that a
 /// seed gives the same run twice, and one case.
 pub const OPTIMIZED: bool = cfg!(feature = "planted");
 /// Seeds in which the controller stops receiving messages, each at another moment between
 /// heartbeats.
 const DEAF: std::ops::RangeInclusive<u64> = 1..=if OPTIMIZED { 8 } else { 2 };
-/// Seeds in which a disk is slow, one for each broker. No replica moves in them: a partition with two
-/// replicas has to wait for the slow one.
+/// Seeds in which a disk is slow, one for each broker.
 const SLOW: std::ops::RangeInclusive<u64> = 4..=if OPTIMIZED { 6 } else { 4 };
-/// Seeds in which no replica moves, so that leaders and ISRs change only for a fault.
+/// Seeds of the other cases with one fault.
 const STEADY: std::ops::RangeInclusive<u64> = 4..=5;
 /// Seeds of the small drills.
 const DRILLED: std::ops::RangeInclusive<u64> = 1..=4;
@@ -165,33 +66,37 @@ const DRILLED: std::ops::RangeInclusive<u64> = 1..=4;
 const LARGE: [&str; 3] = ["--large", "20", "2000"];
 /// The first new seed for `MILLRACE_TEST_SEED=0`.
 const FIRST_DRAWN_SEED: u64 = 1_800_000_000_000;
+/// The first seed of the runs that all have one feature.
+const OF_FEATURES: u64 = 1_000;
+/// The number of short seeds.
+const SHORT: u64 = 10;
 /// The number of new seeds.
 const FRESH: u64 = 5;
 /// The number of lean seeds that are the same every time, and of new ones.
-const LEAN: usize = 20;
+const LEAN: u64 = 20;
 
 /// The number of lean seeds with churn that are the same every time.
-const FIXED_CHURN: usize = 70;
+const FIXED_CHURN: u64 = 70;
 /// The number of new ones.
-const CHURN: usize = 60;
+const CHURN: u64 = 60;
 
 /// The number of fixed seeds of each kind with encryption.
-const ENCRYPTED: [usize; 3] = [1, 1, 30];
+const ENCRYPTED: [u64; 3] = [1, 1, 30];
 
 /// The number of fixed seeds in which replicas become dormant within milliseconds.
-const DORMANT: usize = 6;
+const DORMANT: u64 = 6;
 
 /// The number of fixed seeds of each kind with the settings of a machine with many cores.
-const PARALLEL: [usize; 3] = [3, 2, 10];
+const PARALLEL: [u64; 3] = [3, 2, 10];
 
 /// The number of seeds with erasure that are the same every time.
-const ERASURE: usize = 12;
+const ERASURE: u64 = 12;
 
 /// The number of tier seeds that are the same every time.
-const TIERS: usize = 8;
+const TIERS: u64 = 8;
 
 /// The number of seeds with a wrong node that are the same every time, and of new ones.
-const WRONG_NODE: [usize; 2] = [40, 20];
+const WRONG_NODE: [u64; 2] = [40, 20];
 
 /// Runs the cases whose names contain `filter`.
 pub fn run(filter: Option<&str>) -> ExitCode {
@@ -245,7 +150,7 @@ fn the_seal_holds() -> Result<String, String> {
 
 /// The same seed gives the same digest of all events, and another seed another one.
 fn one_seed_gives_one_run() -> Result<String, String> {
-    let runs = [1, 1, 2].map(|seed| child::run(seed, &[]));
+    let runs = [1, 1, 2].map(|seed| child::run(ORDINARY.plan(seed), &[]));
     if let Some(unsound) = runs.iter().find(|run| !run.sound) {
         return Err(unsound.report.clone());
     }
@@ -262,18 +167,22 @@ fn one_seed_gives_one_run() -> Result<String, String> {
 
 /// A controller that can send but receives nothing is replaced within the time of a failover.
 fn controller_receives_nothing() -> Result<String, String> {
-    alone(DEAF, "--deaf-controller")
+    alone(ORDINARY, DEAF, "--deaf-controller")
 }
 
 /// Producers do not wait for a slow disk as long as enough other replicas are healthy.
 fn disk_is_slow() -> Result<String, String> {
-    alone(SLOW, "--slow-disk")
+    alone(UNMOVED, SLOW, "--slow-disk")
 }
 
 /// Checks that `seeds` are sound with the one fault that `flag` names.
-fn alone(seeds: std::ops::RangeInclusive<u64>, flag: &str) -> Result<String, String> {
+fn alone(
+    recipe: Recipe,
+    seeds: std::ops::RangeInclusive<u64>,
+    flag: &str,
+) -> Result<String, String> {
     for seed in seeds.clone() {
-        let run = child::run(seed, &[flag]);
+        let run = child::run(recipe.plan(seed), &[flag]);
         if !run.sound {
             return Err(run.report);
         }
@@ -283,131 +192,132 @@ fn alone(seeds: std::ops::RangeInclusive<u64>, flag: &str) -> Result<String, Str
 
 /// A large cluster loses a rack and is restarted, at no more than the stated costs.
 fn large_cluster() -> Result<String, String> {
-    let run = child::run(*STEADY.start(), &LARGE);
+    let run = child::run(UNMOVED.plan(*STEADY.start()), &LARGE);
     if run.sound { Ok(LARGE.join(" ")) } else { Err(run.report) }
+}
+
+/// The runs with a feature: ordinary ones, ones with dormant replicas, and lean ones with churn.
+fn with_feature(feature: Feature, counts: [u64; 3]) -> impl Iterator<Item = Plan> {
+    let recipes = [ORDINARY, ORDINARY.with(&[Feature::Dormancy]), Recipe::any(Kind::Churn)];
+    let runs = recipes.into_iter().zip(counts);
+    runs.flat_map(move |(recipe, count)| recipe.with(&[feature]).plans(OF_FEATURES, count))
 }
 
 /// Seeds with the settings of a machine with many cores are sound.
 fn parallel_seeds() -> Result<String, String> {
-    sound(PARALLEL_SEEDS.into_iter().zip(PARALLEL).flat_map(|(seeds, count)| seeds.take(count)))
+    sound(with_feature(Feature::ManyCores, PARALLEL))
 }
 
 /// Seeds with encryption are sound, and repeat.
 fn encrypted_seeds() -> Result<String, String> {
-    let [first, again] = [ENCRYPTED_SEEDS[2].start; 2].map(|seed| child::run(seed, &[]).report);
-    if first.lines().next() != again.lines().next() {
-        return Err(format!("one seed, two runs:\n{first}\n{again}"));
-    }
-    sound(ENCRYPTED_SEEDS.into_iter().zip(ENCRYPTED).flat_map(|(seeds, count)| seeds.take(count)))
+    repeat(Recipe::any(Kind::Churn).with(&[Feature::Encryption]).plan(1))?;
+    sound(with_feature(Feature::Encryption, ENCRYPTED))
 }
 
 /// Seeds that found a bug stay sound.
 fn regressions() -> Result<String, String> {
-    sound(REGRESSIONS.iter().map(|(seed, _)| *seed)).map_err(|why| {
-        let told = REGRESSIONS.iter().map(|(seed, what)| format!("{seed}: {what}"));
-        let told: Vec<String> = told.collect();
-        format!("{why}\nwhat they had found:\n{}", told.join("\n"))
+    sound(regressions::all().map(|(plan, _)| plan)).map_err(|why| {
+        let told = regressions::all().map(|(plan, what)| format!("{}: {what}", plan.seed));
+        format!("{why}\nwhat they had found:\n{}", Vec::from_iter(told).join("\n"))
     })
 }
 
 /// Seeds that are the same every time.
 fn fixed_seeds() -> Result<String, String> {
-    sound(FIXED)
+    sound(ORDINARY.plans(1, FIXED))
+}
+
+/// Two ordinary seeds with share groups, and short ones.
+fn queue_seeds() -> Result<String, String> {
+    let ordinary = Recipe::any(Kind::Ordinary).with(&[Feature::Queues]).plans(3, 2);
+    sound(ordinary.chain(Recipe::any(Kind::Short).plans(1, SHORT)))
 }
 
 /// Two ordinary seeds with transactions, and lean ones. A lean seed gives the same run twice.
 fn transaction_seeds() -> Result<String, String> {
-    let [first, again] = [FIRST_LEAN_SEED; 2].map(|seed| child::run(seed, &[]).report);
-    if first.lines().next() != again.lines().next() {
-        return Err(format!("one seed, two runs:\n{first}\n{again}"));
-    }
-    let lean = [0, first_drawn_seed()].map(|first| (FIRST_LEAN_SEED + first..).take(LEAN));
-    sound([FIRST_MIXED_SEED, FIRST_MIXED_SEED + 2].into_iter().chain(lean.into_iter().flatten()))
+    let lean = Recipe::basic(Kind::Transactions);
+    repeat(lean.plan(1))?;
+    let mixed = ORDINARY.with(&[Feature::Transactions]).plans(1, 2);
+    let fresh = Recipe::any(Kind::Transactions).plans(first_drawn_seed(), LEAN);
+    sound(mixed.chain(lean.plans(1, LEAN)).chain(fresh))
 }
 
 /// Two ordinary seeds with churn, and lean ones. A lean seed gives the same run twice.
 fn churn_seeds() -> Result<String, String> {
-    let [first, again] = [FIRST_CHURN_SEED; 2].map(|seed| child::run(seed, &[]).report);
-    if first.lines().next() != again.lines().next() {
-        return Err(format!("one seed, two runs:\n{first}\n{again}"));
-    }
-    let lean = [(0, FIXED_CHURN), (first_drawn_seed(), CHURN)];
-    let lean = lean.map(|(first, count)| (FIRST_CHURN_SEED + first..).take(count));
-    let mixed = [FIRST_MIXED_CHURN_SEED, FIRST_MIXED_CHURN_SEED + 3];
-    sound(mixed.into_iter().chain(lean.into_iter().flatten()))
+    let lean = Recipe::basic(Kind::Churn);
+    repeat(lean.plan(1))?;
+    let ordinary = ORDINARY.with(&[Feature::Churn]);
+    let mixed = [ordinary.with(&[Feature::Transactions]).plan(1), ordinary.plan(2)];
+    let fresh = Recipe::any(Kind::Churn).plans(first_drawn_seed(), CHURN);
+    sound(mixed.into_iter().chain(lean.plans(1, FIXED_CHURN)).chain(fresh))
 }
 
 /// Seeds with erasure. One with tiers gives the same run twice, in which records are erased and looked for.
 fn erasure_seeds() -> Result<String, String> {
-    let seed = erasure::SEEDS.start + 1;
-    let [first, again] = [seed; 2].map(|seed| child::run(seed, &[]).report);
-    if first.lines().next() != again.lines().next() {
-        return Err(format!("one seed, two runs:\n{first}\n{again}"));
-    }
-    for wanted in ["erased records", "objects", "fetches", "look-ups"] {
-        if !soak::counts(&first).any(|(what, count)| what == wanted && count >= 3) {
-            return Err(format!("a seed with erasure has too few {wanted}:\n{first}"));
-        }
-    }
-    sound(erasure::SEEDS.take(ERASURE))
+    let report = repeat(Recipe::only(Kind::Erasure, &[Feature::Tiers]).plan(1))?;
+    expect_counts(&report, &["erased records", "objects", "fetches", "look-ups"], 3)?;
+    sound(Recipe::any(Kind::Erasure).plans(1, ERASURE))
 }
 
 /// Tier seeds. One gives the same run twice, in which records are uploaded, trimmed and read cold.
 fn tier_seeds() -> Result<String, String> {
-    let [first, again] = [FIRST_TIER_SEED + 1; 2].map(|seed| child::run(seed, &[]).report);
-    if first.lines().next() != again.lines().next() {
-        return Err(format!("one seed, two runs:\n{first}\n{again}"));
-    }
-    for wanted in ["uploads", "trims", "cold reads"] {
-        if !soak::counts(&first).any(|(what, count)| what == wanted && count >= 3) {
-            return Err(format!("a tier seed has too few {wanted}:\n{first}"));
-        }
-    }
-    sound((FIRST_TIER_SEED..).take(TIERS))
+    let report = repeat(Recipe::only(Kind::Tiers, &[Feature::Encryption]).plan(1))?;
+    expect_counts(&report, &["uploads", "trims", "cold reads"], 3)?;
+    sound(Recipe::any(Kind::Tiers).plans(1, TIERS))
 }
 
 /// Seeds with a wrong node. One gives the same run twice, in which files are damaged and records read.
 fn wrong_node_seeds() -> Result<String, String> {
-    let start = wrong_node::SEEDS.start;
-    let [first, again] = [start; 2].map(|seed| child::run(seed, &[]).report);
-    if first.lines().next() != again.lines().next() {
-        return Err(format!("one seed, two runs:\n{first}\n{again}"));
-    }
-    for wanted in ["damages", "stops", "fetches"] {
-        if !soak::counts(&first).any(|(what, count)| what == wanted && count > 0) {
-            return Err(format!("a seed with a wrong node has no {wanted}:\n{first}"));
-        }
-    }
+    let recipe = Recipe::any(Kind::WrongNode);
+    expect_counts(&repeat(recipe.plan(1))?, &["damages", "stops", "fetches"], 1)?;
     let [fixed, fresh] = WRONG_NODE;
-    sound((start..).take(fixed).chain((start + first_drawn_seed()..).take(fresh)))
+    sound(recipe.plans(1, fixed).chain(recipe.plans(first_drawn_seed(), fresh)))
+}
+
+/// Checks that a plan gives the same run twice. Returns its report.
+fn repeat(plan: Plan) -> Result<String, String> {
+    let [first, again] = [plan; 2].map(|plan| child::run(plan, &[]));
+    if first.sound && first.report.lines().next() == again.report.lines().next() {
+        return Ok(first.report);
+    }
+    Err(format!("one plan must give one sound run:\n{}\n{}", first.report, again.report))
+}
+
+/// Checks that a run has counted each of these things at least so often.
+fn expect_counts(report: &str, things: &[&str], least: u64) -> Result<(), String> {
+    let is_rare = |wanted: &&&str| {
+        !soak::counts(report).any(|(what, count)| what == **wanted && count >= least)
+    };
+    things.iter().find(is_rare).map_or(Ok(()), |rare| Err(format!("too few {rare}:\n{report}")))
 }
 
 /// Each scenario is sound.
 fn play(scenarios: &[Scenario]) -> Result<String, String> {
-    let run = |(name, ..): &Scenario| child::run(FIRST_LEAN_SEED, &["--scenario", name]);
+    let run = |(name, ..): &Scenario| {
+        child::run(scenarios::RECIPE.plan(scenarios::SEED), &["--scenario", name])
+    };
     all_sound(&child::on_all_cores(scenarios, run))?;
     Ok(format!("{} scenarios", scenarios.len()))
 }
 
 /// New seeds.
 fn fresh_seeds() -> Result<String, String> {
-    let first = first_drawn_seed();
-    sound(first..=first + FRESH - 1)
+    sound(Recipe::any(Kind::Ordinary).plans(first_drawn_seed(), FRESH))
 }
 
 /// The first of the new seeds. It follows from `MILLRACE_TEST_SEED`, or else from the time.
 fn first_drawn_seed() -> u64 {
     let given = std::env::var("MILLRACE_TEST_SEED").ok().and_then(|seed| seed.parse::<u32>().ok());
-    given.map_or_else(soak::fresh_seed, |seed| FIRST_DRAWN_SEED + u64::from(seed) * CHURN as u64)
+    given.map_or_else(soak::fresh_seed, |seed| FIRST_DRAWN_SEED + u64::from(seed) * CHURN)
 }
 
-fn sound(seeds: impl Iterator<Item = u64>) -> Result<String, String> {
-    let seeds: Vec<u64> = seeds.collect();
-    let outcomes = child::on_all_cores(&seeds, |seed| child::run(*seed, &[]));
+fn sound(plans: impl Iterator<Item = Plan>) -> Result<String, String> {
+    let plans = Vec::from_iter(plans);
+    let outcomes = child::on_all_cores(&plans, |plan| child::run(*plan, &[]));
     all_sound(&outcomes)?;
     let speeds = outcomes.iter().filter_map(|outcome| outcome.speed);
     let speed = speeds.fold(Speed::default(), Speed::plus);
-    Ok(format!("{} seeds from {}; {speed}", seeds.len(), seeds[0]))
+    Ok(format!("{} seeds; {speed}", plans.len()))
 }
 
 /// The error has the reports of the runs that failed.

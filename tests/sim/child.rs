@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::plan::Plan;
 use crate::speed::Speed;
 
 /// How long a run may take by the real clock. One that takes longer goes round in circles without
@@ -23,13 +24,12 @@ pub struct Outcome {
     pub speed: Option<Speed>,
 }
 
-/// Runs one seed with these further arguments.
-pub fn run(seed: u64, arguments: &[&str]) -> Outcome {
+/// Runs one plan with these further arguments.
+pub fn run(plan: Plan, arguments: &[&str]) -> Outcome {
     let began = Instant::now();
     let program = std::env::current_exe().expect("a process knows what it runs");
     let mut child = Command::new(program)
-        .arg("--seed")
-        .arg(seed.to_string())
+        .args(plan.to_string().split(' '))
         .args(arguments)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -58,7 +58,7 @@ pub fn run(seed: u64, arguments: &[&str]) -> Outcome {
     };
     let mut report = reading.join().unwrap_or_default();
     if hung {
-        report.push_str(&format!("seed {seed} did not end within {PATIENCE:?}\n"));
+        report.push_str(&format!("{plan} did not end within {PATIENCE:?}\n"));
     }
     Outcome { sound: status.success() && !hung, speed: Speed::find(&report), report }
 }

@@ -21,15 +21,14 @@ use crate::churn::{self, Ledger};
 use crate::encryption::{self, Encryption};
 use crate::invariants::durable_survives;
 use crate::machine::{Machine, SharedClock, TICK};
+use crate::plan::{Feature, Kind, Plan};
 use crate::rot::{Batch, Rot};
 use crate::stalls::Stalls;
 use crate::trace::event;
 use crate::workload::tiers::Tiers;
-use crate::workload::transactions;
 use crate::{faults, seal, trace, workload};
 
 pub use logs::folder_of;
-pub use settings::PARALLEL_SEEDS;
 
 /// The internal topic in which groups keep their offsets.
 pub const GROUP_OFFSETS: &str = "__consumer_offsets";
@@ -151,8 +150,8 @@ pub struct Cluster {
     pub has_default_times: bool,
     /// Over how many racks the brokers are spread, by their ids.
     pub racks: Option<i32>,
-    /// The seed of the run.
-    seed: u64,
+    /// What the run has.
+    pub plan: Plan,
     /// Broken promises that were found so far.
     pub findings: Vec<String>,
 }
@@ -164,8 +163,8 @@ pub fn broker_name(id: i32) -> String {
 
 impl Cluster {
     /// Machines on which nothing runs yet.
-    pub fn new(seed: u64, size: Size) -> Cluster {
-        let mut rng = StdRng::seed_from_u64(seed);
+    pub fn new(plan: Plan, size: Size) -> Cluster {
+        let mut rng = StdRng::seed_from_u64(plan.seed);
         let network = SimNetwork::new(rng.random());
         let clock = SharedClock::default();
         let brokers = (1..=i32::try_from(size.brokers).unwrap_or(i32::MAX))
@@ -188,13 +187,13 @@ impl Cluster {
             clients,
             network,
             stalls: Stalls::default(),
-            topics: workload::topics(seed),
-            has_transactions: transactions::are_in(seed),
+            topics: workload::topics(plan),
+            has_transactions: plan.has(Feature::Transactions),
             churn: None,
             ledger: Arc::default(),
-            tiers: workload::tiers::is_in(seed).then(|| Arc::new(Tiers::new(seed))),
+            tiers: (plan.kind == Kind::Tiers).then(|| Arc::new(Tiers::new(plan))),
             is_over: false,
-            encryption: Encryption::of(seed, &clock),
+            encryption: Encryption::of(plan, &clock),
             is_calm: false,
             rng,
             now: Duration::ZERO,
@@ -202,21 +201,21 @@ impl Cluster {
             turn: 0,
             cuts: BTreeMap::new(),
             damaged: None,
-            bits_flip: faults::bits_flip(seed),
+            bits_flip: plan.has(Feature::BitsFlip),
             rot: None,
             must_refuse: None,
-            small_files_rot: faults::small_files_rot(seed),
+            small_files_rot: plan.has(Feature::SmallFilesRot),
             rots_before_start: None,
             must_start: None,
             looked_for_rot: Duration::ZERO,
-            far: workload::pipelines(seed),
+            far: plan.has(Feature::Pipelines),
             broker_delay: Duration::ZERO,
-            seed,
-            has_default_times: settings::has_default_times(seed),
+            plan,
+            has_default_times: plan.has(Feature::DefaultTimes),
             racks: None,
             findings: Vec::new(),
         };
-        let cost = settings::record_cost(seed);
+        let cost = settings::record_cost(plan);
         cluster.brokers.iter().for_each(|broker| broker.machine.set_record_cost(cost));
         cluster.mend_paths();
         cluster
@@ -329,7 +328,7 @@ impl Cluster {
         let broker = self.brokers.iter().find(|broker| broker.id == rot.broker);
         let is_mended = broker.is_some_and(|broker| {
             let disk = &broker.machine.disk;
-            rot.is_mended(disk) || (workload::erasure::is_in(self.seed) && rot.is_replaced(disk))
+            rot.is_mended(disk) || (self.plan.kind == Kind::Erasure && rot.is_replaced(disk))
         });
         if is_mended {
             event!("what rotted on broker {} is mended", rot.broker);

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use crate::book::{Promise, SharedBook};
 use crate::cluster::{Cluster, Size};
 use crate::invariants::{self, Invariant, View};
+use crate::plan::Plan;
 use crate::run::Figures;
 use crate::trace::{self, event};
 use crate::workload::{Client, Stage, Topic};
@@ -59,11 +60,11 @@ impl Drill {
 ///
 /// # Errors
 /// What did not hold.
-pub fn run(drill: Drill, seed: u64) -> Result<Figures, String> {
+pub fn run(drill: Drill, plan: Plan) -> Result<Figures, String> {
     match drill {
-        Drill::SlowMetadata => slow::metadata(seed),
-        Drill::SlowReconciler => slow::reconciler(seed),
-        Drill::Large { brokers, partitions } => large::run(seed, brokers, partitions),
+        Drill::SlowMetadata => slow::metadata(plan),
+        Drill::SlowReconciler => slow::reconciler(plan),
+        Drill::Large { brokers, partitions } => large::run(plan, brokers, partitions),
     }
 }
 
@@ -87,10 +88,10 @@ struct Site {
 
 impl Site {
     /// Machines on which nothing runs yet.
-    fn new(seed: u64, brokers: usize, written_partitions: usize) -> Site {
+    fn new(plan: Plan, brokers: usize, written_partitions: usize) -> Site {
         let partitions = i32::try_from(written_partitions).unwrap_or(i32::MAX);
         Site {
-            cluster: Cluster::new(seed, Size { brokers, clients: 1 }),
+            cluster: Cluster::new(plan, Size { brokers, clients: 1 }),
             book: SharedBook::default(),
             stage: watch::Sender::new(Stage::Load),
             written: Topic { name: "written", partitions, promise: Promise::Exact, configs: &[] },

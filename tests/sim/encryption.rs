@@ -18,19 +18,10 @@ use millrace_host::{Disk, Mutex, Random};
 
 use crate::cluster::CHURN_DIRECTORIES;
 use crate::machine::SharedClock;
+use crate::plan::{Feature, Plan};
 use crate::small_files;
 use crate::trace::event;
-use crate::workload::churn::FIRST_CHURN_SEED;
-use crate::workload::tiers::TIER_SEEDS;
 use watched_disk::{WatchedDisk, Writes};
-
-/// Seeds that all have encryption: ordinary ones, ones with dormant replicas, and lean ones with churn.
-pub const ENCRYPTED_SEEDS: [Range<u64>; 3] =
-    [200_000..300_000, 750_000..800_000, FIRST_CHURN_SEED + 2_000..FIRST_CHURN_SEED + 100_000];
-
-/// New seeds come from the time. So they are at least so far behind the first one of their kind, which
-/// is a multiple of the second number.
-const NEW_SEEDS: Range<u64> = 1_000_000_000_000..100_000_000_000_000;
 
 /// `millrace.encryption.key.file`. It is on no disk that has faults.
 const KEY_FILE: &str = "/master-keys";
@@ -54,17 +45,6 @@ const HEADER_COPY: (usize, usize) = (64, 2048);
 /// More reads than one fault makes fail.
 const READ_ATTEMPTS: usize = 4;
 
-/// Whether the brokers of this seed have master keys. Seventeen shares no factor with the numbers by
-/// which seeds choose other things.
-pub fn is_in(seed: u64) -> bool {
-    if seed >= TIER_SEEDS.start {
-        return TIER_SEEDS.contains(&seed) && seed % 2 == 1;
-    }
-    let is_new = NEW_SEEDS.contains(&(seed % NEW_SEEDS.end));
-    ENCRYPTED_SEEDS.iter().any(|seeds| seeds.contains(&seed))
-        || is_new && matches!(seed % 17, 7..=10)
-}
-
 /// All master keys of any time of a run.
 pub fn all_keys() -> MasterKeys {
     let text = MASTER_KEYS.join("\n");
@@ -83,12 +63,12 @@ pub struct Encryption {
 }
 
 impl Encryption {
-    /// The encryption of this seed, if it has any.
-    pub fn of(seed: u64, clock: &SharedClock) -> Option<Encryption> {
-        is_in(seed).then(|| Encryption {
+    /// The encryption of a run, if it has any.
+    pub fn of(plan: Plan, clock: &SharedClock) -> Option<Encryption> {
+        plan.has(Feature::Encryption).then(|| Encryption {
             clock: clock.clone(),
-            random: Random::from_seed(seed.rotate_left(29)),
-            begins_plain: seed < TIER_SEEDS.start && seed / 3 % 3 == 2,
+            random: Random::from_seed(plan.seed.rotate_left(29)),
+            begins_plain: plan.has(Feature::PlainStart),
             writes: Arc::default(),
         })
     }

@@ -29,8 +29,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::cluster::Cluster;
+use crate::plan::{self, Feature, Plan};
 use crate::trace::event;
-use crate::workload::{churn, erasure, tiers, transactions};
 
 /// Undoes a fault.
 pub type Heal = Box<dyn FnOnce(&mut Cluster)>;
@@ -159,9 +159,9 @@ const TIER_PAUSE: std::ops::Range<u64> = 200..4_000;
 const MOST_ACTIVE: usize = 4;
 
 impl Weather {
-    /// The weather of a seed, with no more than `most` faults.
-    pub fn new(seed: u64, most: usize) -> Weather {
-        let mut rng = StdRng::seed_from_u64(seed ^ 0x77ea_7e12);
+    /// The weather of a run, with no more than `most` faults.
+    pub fn new(plan: Plan, most: usize) -> Weather {
+        let mut rng = StdRng::seed_from_u64(plan.seed ^ 0x77ea_7e12);
         let mut places: Vec<usize> = (0..KINDS.len()).collect();
         let count = rng.random_range(KINDS_OF_A_RUN);
         let mut kinds = Vec::new();
@@ -171,14 +171,18 @@ impl Weather {
         }
         kinds.sort_unstable();
         let mut kinds: Vec<&Kind> = kinds.into_iter().map(|place| &KINDS[place]).collect();
-        kinds.extend(transactions::are_in(seed).then_some(&STALLS));
+        kinds.extend(plan.has(Feature::Transactions).then_some(&STALLS));
         // Starts read the checkpoints, and leave followers behind.
-        kinds.extend((churn::is_in(seed) || erasure::is_in(seed)).then_some(&KINDS[0]));
-        kinds.extend(erasure::has_tiers(seed).then_some(&OF_TIERS[0]));
-        kinds.extend(OF_TIERS.iter().filter(|_| tiers::is_in(seed)));
-        let haste = if transactions::is_lean(seed) {
+        kinds.extend(
+            (plan.has(Feature::Churn) || plan.kind == plan::Kind::Erasure).then_some(&KINDS[0]),
+        );
+        kinds.extend(
+            (plan.kind == plan::Kind::Erasure && plan.has(Feature::Tiers)).then_some(&OF_TIERS[0]),
+        );
+        kinds.extend(OF_TIERS.iter().filter(|_| plan.kind == plan::Kind::Tiers));
+        let haste = if plan.kind.is_lean() {
             LEAN_HASTE
-        } else if crate::workload::queues::is_short(seed) {
+        } else if plan.kind == plan::Kind::Short {
             SHORT_HASTE
         } else {
             1
@@ -187,9 +191,9 @@ impl Weather {
         let names: Vec<&str> = kinds.iter().map(|kind| kind.name).collect();
         event!("faults of this run, in 1/{haste} of the times named: {}", names.join(", "));
         // Files change only while the cluster works, so churn needs time between faults.
-        let (next, pause) = if churn::is_alone(seed) || erasure::is_in(seed) {
+        let (next, pause) = if plan.kind == plan::Kind::Churn || plan.kind == plan::Kind::Erasure {
             (Duration::from_millis(rng.random_range(CHURN_FIRST_FAULT)), CHURN_PAUSE)
-        } else if tiers::is_in(seed) {
+        } else if plan.kind == plan::Kind::Tiers {
             (Duration::ZERO, TIER_PAUSE)
         } else {
             (Duration::ZERO, 200..slowest)
@@ -201,7 +205,7 @@ impl Weather {
             next,
             pause,
             active: Vec::new(),
-            rot: rot(seed, next),
+            rot: rot(plan, next),
             struck: 0,
             most,
         }
@@ -281,27 +285,16 @@ impl Weather {
     }
 }
 
-/// Whether disks change bytes of logs in the run of this seed.
-pub fn bits_flip(seed: u64) -> bool {
-    matches!(seed % 7, 0 | 2) && !tiers::is_in(seed)
-}
-
-/// Whether disks change bytes of other files in the run of this seed: indexes, checkpoints,
-/// snapshots. None of the seeds that found a bug before has it.
-pub fn small_files_rot(seed: u64) -> bool {
-    matches!(seed % 19, 2 | 3 | 4 | 9 | 10)
-}
-
-fn rot(seed: u64, next: Duration) -> Vec<Rot> {
+fn rot(plan: Plan, next: Duration) -> Vec<Rot> {
     let kind = |strike, salt| {
-        let rng = StdRng::seed_from_u64(seed ^ salt);
+        let rng = StdRng::seed_from_u64(plan.seed ^ salt);
         Rot { strike, rng, next }
     };
     let mut kinds = Vec::new();
-    if bits_flip(seed) {
+    if plan.has(Feature::BitsFlip) {
         kinds.push(kind(bits_flip::strike, 0xb175_f11b));
     }
-    if small_files_rot(seed) {
+    if plan.has(Feature::SmallFilesRot) {
         kinds.push(kind(small_files_rot::strike, 0x0005_3a11));
     }
     kinds

@@ -35,6 +35,7 @@ use millrace_server::node::Node;
 use crate::book::Book;
 use crate::book::transactions::Place;
 use crate::cluster::Cluster;
+use crate::plan::{Feature, Plan};
 use crate::workload::transactions;
 
 /// One broker at one moment.
@@ -175,8 +176,8 @@ pub fn of_tiers(cluster: &Cluster) -> Vec<(&'static str, Box<dyn Invariant>)> {
     ]
 }
 
-/// The invariants for the run of this seed, by name.
-pub fn all(seed: u64) -> Vec<(&'static str, Box<dyn Invariant>)> {
+/// The invariants of a run, by name.
+pub fn all(plan: Plan) -> Vec<(&'static str, Box<dyn Invariant>)> {
     let mut all: Vec<(_, Box<dyn Invariant>)> = vec![
         ("one leader an epoch", Box::<one_leader_an_epoch::Check>::default()),
         ("the ISR has what is committed", Box::new(isr_has_what_is_committed::Check)),
@@ -184,19 +185,19 @@ pub fn all(seed: u64) -> Vec<(&'static str, Box<dyn Invariant>)> {
         ("images agree", Box::<images_agree::Check>::default()),
         ("everything stays within its limits", Box::new(stays_within_limits::Check)),
     ];
-    if crate::workload::queues::are_in(seed) {
+    if plan.has(Feature::Queues) {
         all.push(("queues keep their word", Box::new(queues_keep_their_word::Check)));
     }
-    if !transactions::is_lean(seed) {
+    if !plan.kind.is_lean() {
         all.push(("history is sound", Box::new(history_is_sound::Check)));
         all.push(("groups keep their place", Box::new(groups_keep_their_place::Check)));
         all.push(("replicas are identical", Box::new(replicas_are_identical::Check)));
     }
     // Scenarios of streams groups run in lean seeds.
-    if crate::workload::streams::is_in(seed) || transactions::is_lean(seed) {
+    if plan.has(Feature::Streams) || plan.kind.is_lean() {
         all.push(("tasks have one holder", Box::new(tasks_have_one_holder::Check)));
     }
-    if transactions::are_in(seed) {
+    if plan.has(Feature::Transactions) {
         all.push(("one outcome", Box::<one_outcome::Check>::default()));
         all.push(("aborted is never seen", Box::new(aborted_is_never_seen::Check)));
         all.push(("whole or not at all", Box::new(whole_or_not_at_all::Check)));

@@ -12,7 +12,9 @@ mod invariants;
 mod jobs;
 mod machine;
 mod options;
+mod plan;
 mod planted;
+mod regressions;
 mod rot;
 mod run;
 mod seal;
@@ -29,7 +31,7 @@ use std::process::ExitCode;
 
 use millrace_tests::churn;
 use options::{Options, Task};
-use run::Plan;
+use run::Request;
 
 /// What the released broker has too; a tenth of a run is allocation.
 #[global_allocator]
@@ -48,8 +50,8 @@ fn main() -> ExitCode {
     };
     match &options.task {
         Task::Cases(filter) => cases::run(filter.as_deref()),
-        Task::Seed(seed) => one_seed(Plan {
-            seed: *seed,
+        Task::Seed(plan) => one_seed(Request {
+            plan: *plan,
             aloud: options.aloud,
             most_faults: options.most_faults,
             planted: options.planted.clone(),
@@ -57,32 +59,35 @@ fn main() -> ExitCode {
             drill: options.drill,
             scenario: options.scenario.clone(),
         }),
-        Task::Shrink(seed) => shrink::run(*seed, options.planted.as_deref()),
-        Task::Soak { limit, seeds, first, jobs } => soak::run(*limit, *seeds, *first, *jobs),
+        Task::Shrink(plan) => shrink::run(*plan, options.planted.as_deref()),
+        Task::Soak { recipe, limit, seeds, first, jobs } => {
+            soak::run(*recipe, *limit, *seeds, *first, *jobs)
+        }
         Task::Planted(filter) => planted::run(filter.as_deref()),
     }
 }
 
 /// Runs a seed on a fresh thread and prints its figures, or how to repeat its failure.
 #[allow(clippy::print_stdout, reason = "this is the report")]
-fn one_seed(plan: Plan) -> ExitCode {
+fn one_seed(request: Request) -> ExitCode {
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::backtrace::Backtrace::capture();
         trace::panicked(format!("{panic}\n{thread}"));
     }));
     trace::listen();
+    let plan = request.plan;
     let seed = plan.seed;
-    let planted = plan.planted.clone();
-    let scenario = plan.scenario.as_ref().map(|name| format!(" --scenario {name}"));
-    let drill = plan.drill.map(|drill| format!(" {}", drill.arguments())).unwrap_or_default();
+    let planted = request.planted.clone();
+    let scenario = request.scenario.as_ref().map(|name| format!(" --scenario {name}"));
+    let drill = request.drill.map(|drill| format!(" {}", drill.arguments())).unwrap_or_default();
     let began = speed::Stopwatch::start();
     let running = std::thread::Builder::new()
         .stack_size(STACK_BYTES)
-        .spawn(move || run::run(&plan).map_err(|why| (why, trace::last_lines())))
+        .spawn(move || run::run(&request).map_err(|why| (why, trace::last_lines())))
         .expect("the system grants a thread");
     match running.join() {
         Ok(Ok(figures)) => {
-            println!("seed {seed}: {figures}");
+            println!("seed {seed}: {figures}\nplan: {plan}");
             println!("{}", began.stop(figures.simulated));
             ExitCode::SUCCESS
         }
@@ -94,11 +99,11 @@ fn one_seed(plan: Plan) -> ExitCode {
             let planted = planted.map(|bug| format!(" --planted {bug}"));
             let planted = planted.unwrap_or_default();
             let scenario = scenario.unwrap_or_default();
-            println!("to repeat it: {} --seed {seed}{scenario}{drill}{planted} --aloud", program());
+            println!("to repeat it: {} {plan}{scenario}{drill}{planted} --aloud", program());
             ExitCode::FAILURE
         }
         Err(_) => {
-            println!("seed {seed}: the simulation itself panicked; run it with --aloud");
+            println!("seed {seed}: the simulation itself panicked; run it with {plan} --aloud");
             ExitCode::FAILURE
         }
     }

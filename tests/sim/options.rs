@@ -3,13 +3,9 @@
 use std::time::Duration;
 
 use crate::drill::Drill;
+use crate::plan::{Features, Kind, Plan, Recipe};
 use crate::run::Alone;
-use crate::soak::fresh_seed;
-use crate::workload::churn::{self, FIRST_CHURN_SEED};
-use crate::workload::erasure;
-use crate::workload::tiers::{self, FIRST_TIER_SEED};
-use crate::workload::transactions::{FIRST_LEAN_SEED, is_lean};
-use crate::wrong_node;
+use crate::workload::scenarios;
 
 /// What is to be done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,11 +13,13 @@ pub enum Task {
     /// The cases that `tests/run sim` runs, of which the names contain this.
     Cases(Option<String>),
     /// One seed, in this process.
-    Seed(u64),
+    Seed(Plan),
     /// One seed with fewer faults, as few as it still fails with.
-    Shrink(u64),
+    Shrink(Plan),
     /// Fresh seeds for so long.
     Soak {
+        /// What their runs have.
+        recipe: Recipe,
         /// How long.
         limit: Duration,
         /// How many; without a number, as many as the time allows.
@@ -65,9 +63,13 @@ sim --seed N --large B P        B brokers with P partitions lose a rack and rest
                                 other drills are --slow-metadata and --slow-reconciler
 sim --seed N --shrink           looks for the fewest faults with which it fails
 sim --soak MINUTES [--seeds N] [--from N] [--jobs N]
-                                [--lean | --churn | --erasure | --tiers | --wrong-node]
 sim --scenario NAME [--seed N]  one scenario of transactions or of groups
-sim --planted [NAME]            all planted bugs, or one; with --seed N: that seed with that bug";
+sim --planted [NAME]            all planted bugs, or one; with --seed N: that seed with that bug
+
+A seed draws the features of its run. With --seed or --soak, these flags choose instead:
+--kind KIND                     ordinary, short, transactions, churn, tiers, erasure or wrong-node
+--with A,B  --without A,B       features that every run has, or none
+--only A,B                      all its features; `none` for a run without any";
 
 impl Options {
     /// Reads the arguments; those of libtest that scripts pass are taken and ignored.
@@ -88,8 +90,7 @@ impl Options {
         let mut alone = None;
         let mut drill = None;
         let mut shrink = false;
-        let mut lean = false;
-        let mut to_range: Option<fn(u64) -> u64> = None;
+        let mut recipe = Recipe::any(Kind::Ordinary);
         let mut scenario = None;
         while let Some(word) = words.next() {
             let mut number = |what: &str| -> Result<u64, String> {
@@ -105,8 +106,10 @@ impl Options {
                 "--faults" => most_faults = usize::try_from(number("--faults")?).ok(),
                 "--test-threads" => _ = number("--test-threads")?,
                 "--aloud" => aloud = true,
-                option if range_of(option).is_some() => to_range = range_of(option),
-                "--lean" => lean = true,
+                "--kind" | "--only" | "--with" | "--without" => {
+                    let changed = change(recipe, &word, &words.next().unwrap_or_default());
+                    recipe = changed.map_err(|why| format!("{word}: {why}"))?;
+                }
                 "--scenario" => scenario = words.next(),
                 "--shrink" => shrink = true,
                 option if only_fault(option).is_some() => alone = only_fault(option),
@@ -123,19 +126,19 @@ impl Options {
                 name => filter = Some(name.to_owned()),
             }
         }
-        if lean || scenario.is_some() {
-            let to_lean = |seed| if is_lean(seed) { seed } else { FIRST_LEAN_SEED + seed };
-            seed = seed.or_else(|| scenario.is_some().then_some(0)).map(to_lean);
-            from = Some(to_lean(from.unwrap_or_else(fresh_seed)));
+        if scenario.is_some() {
+            recipe.kind = scenarios::RECIPE.kind;
+            seed = seed.or(Some(scenarios::SEED));
         }
-        if let Some(to_range) = to_range {
-            seed = seed.map(to_range);
-            from = Some(to_range(from.unwrap_or_else(fresh_seed)));
+        // The times that these runs assert do not allow for further features.
+        if scenario.is_some() || alone.is_some() || drill.is_some() {
+            recipe.drawn = recipe.drawn.without(Features::ALL.without(Features::BASIC));
         }
+        let recipe = recipe.check()?;
         let task = match (seed, soak, &planted) {
-            (Some(seed), _, _) if shrink => Task::Shrink(seed),
-            (Some(seed), _, _) => Task::Seed(seed),
-            (None, Some(limit), _) => Task::Soak { limit, seeds, first: from, jobs },
+            (Some(seed), _, _) if shrink => Task::Shrink(recipe.plan(seed)),
+            (Some(seed), _, _) => Task::Seed(recipe.plan(seed)),
+            (None, Some(limit), _) => Task::Soak { recipe, limit, seeds, first: from, jobs },
             (None, None, Some(name)) => {
                 Task::Planted(Some(name.clone()).filter(|name| !name.is_empty()))
             }
@@ -145,15 +148,17 @@ impl Options {
     }
 }
 
-/// For an option that chooses a kind of short run: what turns a number into a seed of that kind.
-fn range_of(option: &str) -> Option<fn(u64) -> u64> {
-    match option {
-        "--churn" => Some(to_churn),
-        "--erasure" => Some(to_erasure),
-        "--tiers" => Some(to_tiers),
-        "--wrong-node" => Some(to_wrong_node),
-        _ => None,
+/// Changes a recipe as a flag with this value says.
+fn change(recipe: Recipe, flag: &str, value: &str) -> Result<Recipe, String> {
+    if flag == "--kind" {
+        return Ok(Recipe { kind: Kind::named(value)?, ..recipe });
     }
+    let named = Features::named(value)?;
+    Ok(match flag {
+        "--only" => Recipe { drawn: Features::default(), fixed: named, ..recipe },
+        "--with" => Recipe { fixed: recipe.fixed.and(named), ..recipe },
+        _ => Recipe { drawn: recipe.drawn.without(named), ..recipe },
+    })
 }
 
 /// The only fault that an option asks for.
@@ -173,24 +178,4 @@ fn only_fault(option: &str) -> Option<Alone> {
 fn large(brokers: u64, partitions: u64) -> Drill {
     let [brokers, partitions] = [brokers, partitions].map(|count| count.try_into().unwrap_or(0));
     Drill::Large { brokers, partitions }
-}
-
-/// Moves a seed into the range of those that run churn alone, unless it is there already.
-fn to_churn(seed: u64) -> u64 {
-    if churn::is_alone(seed) { seed } else { FIRST_CHURN_SEED + seed }
-}
-
-/// Moves a seed into the range of those with erasure, unless it is there already.
-fn to_erasure(seed: u64) -> u64 {
-    if erasure::is_in(seed) { seed } else { erasure::SEEDS.start + seed }
-}
-
-/// Moves a seed into the range of tier seeds, unless it is there already.
-fn to_tiers(seed: u64) -> u64 {
-    if tiers::is_in(seed) { seed } else { FIRST_TIER_SEED + seed }
-}
-
-/// Moves a seed into the range of those with a wrong node, unless it is there already.
-fn to_wrong_node(seed: u64) -> u64 {
-    if wrong_node::SEEDS.contains(&seed) { seed } else { wrong_node::SEEDS.start + seed }
 }

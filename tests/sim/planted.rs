@@ -92,10 +92,12 @@ fn search(bug: Planted, place: Place, wanted: &str) -> Result<String, String> {
     let flags = flags(bug, place)?;
     let name = format!("{bug:?}");
     let with_bug = [&flags[..], &["--planted", &name]].concat();
-    let (first, count) = place.seeds();
+    let plans = place.plans();
+    let count = plans.len();
     let mut others = String::new();
-    for seed in first..first + count {
-        let outcome = child::run(seed, &with_bug);
+    for plan in plans {
+        let seed = plan.seed;
+        let outcome = child::run(plan, &with_bug);
         if outcome.sound {
             continue;
         }
@@ -107,7 +109,7 @@ fn search(bug: Planted, place: Place, wanted: &str) -> Result<String, String> {
             others.push_str(&format!("\n    seed {seed}: {finding:.100}"));
             continue;
         }
-        let without_bug = child::run(seed, &flags);
+        let without_bug = child::run(plan, &flags);
         if !without_bug.sound {
             return Err(format!("seed {seed} fails without it too\n{}", without_bug.report));
         }

@@ -27,19 +27,18 @@ pub use self::alone::Alone;
 use crate::book::{Book, SharedBook};
 use crate::cluster::{BROKERS, Cluster, Size};
 use crate::drill::{self, Drill};
-use crate::faults::{Weather, bits_flip};
+use crate::faults::Weather;
 use crate::invariants::{self, Invariant, View};
+use crate::plan::{Feature, Kind, Plan};
 use crate::trace::event;
 use crate::workload::tiers::TierClient;
-use crate::workload::transactions::is_lean;
 use crate::workload::{self, Client, GROUPS, Stage, TOPICS};
 use crate::{cases, planted, rot, seal, trace, wrong_node};
 
-/// What a run is made from.
+/// What the command line asks of one run.
 #[derive(Clone, Debug)]
-pub struct Plan {
-    /// The seed from which everything else follows.
-    pub seed: u64,
+pub struct Request {
+    pub plan: Plan,
     /// Whether every event goes to standard error.
     pub aloud: bool,
     /// Faults from this number on are left out.
@@ -138,91 +137,95 @@ struct Run {
     freshness: BTreeMap<i32, tiers::Freshness>,
 }
 
-/// How long faults strike in the run of this seed.
-fn trouble(seed: u64) -> Duration {
-    if workload::tiers::is_in(seed) {
+/// How long faults strike in a run.
+fn trouble(plan: Plan) -> Duration {
+    if plan.kind == Kind::Tiers {
         TIER_TROUBLE
-    } else if is_lean(seed) {
+    } else if plan.kind.is_lean() {
         LEAN_TROUBLE
-    } else if workload::queues::is_short(seed) {
+    } else if plan.kind == Kind::Short {
         SHORT_TROUBLE
     } else {
         TROUBLE
     }
 }
 
-/// Tells clients what the seed has drawn.
-fn note_draws(book: &mut Book, seed: u64, weather: &Weather) {
+/// Tells clients what the run has.
+fn note_draws(book: &mut Book, plan: Plan, weather: &Weather) {
     book.loses_disks = weather.loses_disks();
-    book.bits_flip = bits_flip(seed);
-    book.pipelines = workload::pipelines(seed);
-    book.moves = workload::moves(seed);
-    book.has_idle_partitions = workload::dormancy::is_in(seed);
+    book.bits_flip = plan.has(Feature::BitsFlip);
+    book.pipelines = plan.has(Feature::Pipelines);
+    book.moves = plan.has(Feature::Moves);
+    book.has_idle_partitions = plan.has(Feature::Dormancy);
 }
 
 /// Runs it on this thread, which must be a fresh one.
 ///
 /// # Errors
 /// The invariant that did not hold.
-pub fn run(plan: &Plan) -> Result<Figures, String> {
+pub fn run(request: &Request) -> Result<Figures, String> {
+    let plan = request.plan;
     seal::seal(plan.seed);
-    trace::begin(plan.aloud);
-    if let Some(name) = &plan.planted {
+    trace::begin(request.aloud);
+    event!("{plan}");
+    if let Some(name) = &request.planted {
         planted::plant(planted::named(name)?)?;
     }
-    if let Some(drill) = plan.drill {
-        return drill::run(drill, plan.seed);
+    if let Some(drill) = request.drill {
+        return drill::run(drill, plan);
     }
-    if wrong_node::SEEDS.contains(&plan.seed) {
-        return wrong_node::run(plan.seed, plan.most_faults.unwrap_or(usize::MAX));
+    if plan.kind == Kind::WrongNode {
+        return wrong_node::run(plan, request.most_faults.unwrap_or(usize::MAX));
     }
-    run_with_weather(plan)
+    run_with_weather(request)
 }
 
 /// A run in which faults come and go under a steady load.
-fn run_with_weather(plan: &Plan) -> Result<Figures, String> {
-    let size = Size { brokers: BROKERS, clients: if is_lean(plan.seed) { 1 } else { 2 } };
+fn run_with_weather(request: &Request) -> Result<Figures, String> {
+    let plan = request.plan;
+    let size = Size { brokers: BROKERS, clients: if plan.kind.is_lean() { 1 } else { 2 } };
     let mut run = Run {
-        cluster: Cluster::new(plan.seed, size),
+        cluster: Cluster::new(plan, size),
         book: SharedBook::default(),
         stage: watch::Sender::new(Stage::Load),
-        invariants: invariants::all(plan.seed),
+        invariants: invariants::all(plan),
         looked: Duration::ZERO,
         looked_at_files: Duration::ZERO,
         search: erasure::Search::default(),
         freshness: BTreeMap::new(),
     };
     run.invariants.extend(invariants::of_tiers(&run.cluster));
-    let most_faults = if plan.alone.is_some() { 0 } else { plan.most_faults.unwrap_or(usize::MAX) };
-    if workload::erasure::is_in(plan.seed) {
-        return erasure::run(run, plan);
+    let most_faults =
+        if request.alone.is_some() { 0 } else { request.most_faults.unwrap_or(usize::MAX) };
+    if plan.kind == Kind::Erasure {
+        return erasure::run(run, most_faults);
     }
     run.invariants.extend(invariants::of_encryption(&run.cluster));
-    let mut weather = Weather::new(plan.seed, most_faults);
-    note_draws(&mut run.book.open(), plan.seed, &weather);
+    let mut weather = Weather::new(plan, most_faults);
+    note_draws(&mut run.book.open(), plan, &weather);
     run.book.open().ledger = run.cluster.ledger.clone();
-    if workload::churn::is_in(plan.seed) {
-        let churn = workload::churn::plan(plan.seed, weather.loses_disks());
+    if plan.has(Feature::Churn) {
+        let churn = workload::churn::plan(plan, weather.loses_disks());
         event!("{churn:?}");
         run.cluster.churn = Some(Arc::new(churn));
     }
-    if let Some(alone) = plan.alone {
+    if let Some(alone) = request.alone {
         alone.prepare(&mut run.cluster);
     }
-    run.form(plan.seed)?;
-    match &plan.scenario {
+    run.form(plan)?;
+    match &request.scenario {
         Some(name) => run.play(name)?,
-        None => run.endure(plan, &mut weather)?,
+        None => run.endure(request, &mut weather)?,
     }
-    if !is_lean(plan.seed) {
-        run.read_back(plan.seed)?;
+    if !plan.kind.is_lean() {
+        run.read_back(plan)?;
     }
     if run.cluster.has_transactions {
         run.conclude_transactions()?;
     }
     run.conclude_tiers()?;
     run.judge()?;
-    run.conclude_churn(plan.seed)?;
+    run.conclude_churn(plan)?;
     let dormancy = dormancy(&run.cluster);
     run.read_files()?;
     trace::fold(run.cluster.network.digest());
@@ -244,7 +247,7 @@ fn run_with_weather(plan: &Plan) -> Result<Figures, String> {
 
 impl Run {
     /// Starts the brokers and makes the topics.
-    fn form(&mut self, seed: u64) -> Result<(), String> {
+    fn form(&mut self, plan: Plan) -> Result<(), String> {
         for place in 0..self.cluster.brokers.len() {
             let id = self.cluster.brokers[place].id;
             self.cluster.start(id);
@@ -253,13 +256,13 @@ impl Run {
         let book = self.book.clone();
         let churn = self.cluster.churn.clone();
         book.open().churns = churn.is_some();
-        book.open().queues.is_preparing = workload::queues::are_in(seed);
+        book.open().queues.is_preparing = plan.has(Feature::Queues);
         self.cluster.clients[0].start(|host| async move {
             let client = client(host);
-            client.clone().prepare(seed).await;
+            client.clone().prepare(plan).await;
             book.open().queues.is_preparing = false;
-            if let Some(plan) = churn {
-                workload::churn::clients(&client, seed, plan).prepare().await;
+            if let Some(churn) = churn {
+                workload::churn::clients(&client, plan, churn).prepare().await;
                 book.open().churns = false;
             }
         });
@@ -275,14 +278,15 @@ impl Run {
     }
 
     /// Load and faults, until everything is whole again.
-    fn endure(&mut self, plan: &Plan, weather: &mut Weather) -> Result<(), String> {
-        self.book.open().longest_request = plan.alone.and_then(Alone::longest_request);
-        self.load(plan.seed);
+    fn endure(&mut self, request: &Request, weather: &mut Weather) -> Result<(), String> {
+        let plan = request.plan;
+        self.book.open().longest_request = request.alone.and_then(Alone::longest_request);
+        self.load(plan);
         self.start_tier_clients(TierClient::load);
-        if let Some(alone) = plan.alone {
+        if let Some(alone) = request.alone {
             self.suffer(alone, plan.seed)?;
         }
-        let end = self.cluster.now + trouble(plan.seed);
+        let end = self.cluster.now + trouble(plan);
         self.cluster.allow_stalls(weather.has_stalls());
         while self.cluster.now < end {
             weather.blow(&mut self.cluster);
@@ -300,13 +304,12 @@ impl Run {
     }
 
     /// Ends the load, and reads the topics without transactions back.
-    fn read_back(&mut self, seed: u64) -> Result<(), String> {
+    fn read_back(&mut self, plan: Plan) -> Result<(), String> {
         self.progress(HEALING)?;
         // The faults of a short seed can leave no time for jobs.
         self.until("a confirmed job and a dead letter", HEALING, |run| {
             let queues = &run.book.open().queues;
-            !workload::queues::is_short(seed)
-                || !(queues.confirmed.is_empty() || queues.letters.is_empty())
+            plan.kind != Kind::Short || !(queues.confirmed.is_empty() || queues.letters.is_empty())
         })?;
         self.reach(Stage::Drain);
         let end = self.cluster.now + DRAIN;
@@ -327,8 +330,7 @@ impl Run {
         let looks = self.book.open().streams.len();
         self.until("the streams group to be stable", CATCHING_UP, |run| {
             let is_stable = |group: &DescribedGroup| group.group_state == "Stable";
-            !workload::streams::is_in(seed)
-                || run.book.open().streams[looks..].iter().any(is_stable)
+            !plan.has(Feature::Streams) || run.book.open().streams[looks..].iter().any(is_stable)
         })?;
         self.reach(Stage::ReadBack);
         let all = TOPICS.iter().map(|topic| topic.partitions).sum::<i32>();
@@ -344,7 +346,7 @@ impl Run {
         move |host| Client::new(host, bootstrap, book, stage)
     }
 
-    fn load(&mut self, seed: u64) {
+    fn load(&mut self, plan: Plan) {
         for number in 0..self.cluster.clients.len() {
             let client = self.client();
             let churn = self.cluster.churn.clone().filter(|_| number == 0);
@@ -352,13 +354,13 @@ impl Run {
             book.open().churns |= churn.is_some();
             self.cluster.clients[number].start(|host| async move {
                 let client = client(host);
-                let churn = churn.map(|plan| workload::churn::clients(&client, seed, plan));
+                let churn = churn.map(|churn| workload::churn::clients(&client, plan, churn));
                 let churning = async {
                     let Some(churn) = churn else { return };
                     churn.load().await;
                     book.open().churns = false;
                 };
-                futures::join!(churning, client.work(seed, number == 0));
+                futures::join!(churning, client.work(plan, number == 0));
             });
         }
     }

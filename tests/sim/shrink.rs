@@ -4,15 +4,17 @@
 use std::process::ExitCode;
 
 use crate::child;
+use crate::plan::Plan;
 use crate::run::Figures;
 
 /// Runs the seed with no fault, the first one, the first two, until it fails; then prints that run.
-pub fn run(seed: u64, planted: Option<&str>) -> ExitCode {
+pub fn run(plan: Plan, planted: Option<&str>) -> ExitCode {
+    let seed = plan.seed;
     let planted = planted.map(|bug| ["--planted", bug]);
     let planted = planted.as_ref().map_or(&[][..], |words| &words[..]);
     for most in 0_usize.. {
         let count = most.to_string();
-        let outcome = child::run(seed, &[&["--faults", &count], planted].concat());
+        let outcome = child::run(plan, &[&["--faults", &count], planted].concat());
         if !outcome.sound {
             println!("{}", outcome.report);
             println!("seed {seed} needs its first {most} faults to fail: --faults {most}");

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::child;
+use crate::plan::Recipe;
 use crate::speed::Speed;
 
 /// Time between two lines about the progress.
@@ -18,6 +19,7 @@ const TELL: Duration = Duration::from_secs(60);
 pub const COUNTS: &str = "counted: ";
 
 struct Soak {
+    recipe: Recipe,
     began: Instant,
     limit: Duration,
     seeds: Option<u64>,
@@ -37,9 +39,16 @@ pub fn fresh_seed() -> u64 {
 }
 
 /// Runs until the time is over, or until so many seeds are done.
-pub fn run(limit: Duration, seeds: Option<u64>, first: Option<u64>, jobs: usize) -> ExitCode {
+pub fn run(
+    recipe: Recipe,
+    limit: Duration,
+    seeds: Option<u64>,
+    first: Option<u64>,
+    jobs: usize,
+) -> ExitCode {
     let first = first.unwrap_or_else(fresh_seed);
     let soak = Soak {
+        recipe,
         began: Instant::now(),
         limit,
         seeds,
@@ -83,7 +92,7 @@ impl Soak {
             if self.seeds.is_some_and(|seeds| seed - self.first >= seeds) {
                 return;
             }
-            let outcome = child::run(seed, &[]);
+            let outcome = child::run(self.recipe.plan(seed), &[]);
             let done = self.done.fetch_add(1, Ordering::Relaxed) + 1;
             if let Some(speed) = outcome.speed {
                 let mut sum = self.speed.lock().expect("no worker panics");

@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::book::{Promise, SharedBook};
-use crate::faults::bits_flip;
+use crate::plan::{Feature, Kind, Plan};
 
 pub use groups::GROUPS;
 
@@ -36,25 +36,6 @@ const ANSWER: Duration = Duration::from_secs(3);
 
 /// How long segments are written where disks change what they hold.
 const CLOSED_SOON_MS: &str = "3000";
-
-/// Producers pipeline in the first two seeds of this many, and all others do what they did before
-/// there was that.
-const PIPELINES_IN: u64 = 5;
-
-/// Whether some producers of the run of this seed pipeline.
-pub fn pipelines(seed: u64) -> bool {
-    seed % PIPELINES_IN < 2
-}
-
-/// Replicas move in the first to third seed of this many, and all others do what they did before there
-/// was that.
-const MOVES_IN: u64 = 10;
-
-/// Whether replicas move in the run of this seed. Where disks change what they hold that is looked for
-/// on the broker that had it, so there they stay.
-pub fn moves(seed: u64) -> bool {
-    matches!(seed % MOVES_IN, 1..=3) && !bits_flip(seed)
-}
 
 /// A topic of the workload.
 #[derive(Clone, Debug)]
@@ -91,12 +72,12 @@ pub const TOPICS: &[Topic] = &[
     },
 ];
 
-/// The topics in the run of this seed.
-pub fn topics(seed: u64) -> Vec<&'static Topic> {
-    let plain = TOPICS.iter().filter(|_| !transactions::is_lean(seed));
-    let plain = plain.chain(queues::TOPICS.iter().filter(|_| queues::are_in(seed)));
-    let plain = plain.chain(erasure::TOPICS.iter().filter(|_| erasure::is_in(seed)));
-    plain.chain(transactions::TOPICS.iter().filter(|_| transactions::are_in(seed))).collect()
+/// The topics of a run.
+pub fn topics(plan: Plan) -> Vec<&'static Topic> {
+    let plain = TOPICS.iter().filter(|_| !plan.kind.is_lean());
+    let plain = plain.chain(queues::TOPICS.iter().filter(|_| plan.has(Feature::Queues)));
+    let plain = plain.chain(erasure::TOPICS.iter().filter(|_| plan.kind == Kind::Erasure));
+    plain.chain(transactions::TOPICS.iter().filter(|_| plan.has(Feature::Transactions))).collect()
 }
 
 /// Where the workload stands.
@@ -155,9 +136,9 @@ impl Client {
     }
 
     /// Makes the topics; gives up never.
-    pub async fn prepare(self, seed: u64) {
+    pub async fn prepare(self, plan: Plan) {
         let cluster = self.cluster("prepare");
-        for topic in topics(seed) {
+        for topic in topics(plan) {
             let configs = topic.configs.iter();
             let mut configs: BTreeMap<String, String> =
                 configs.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
@@ -182,24 +163,24 @@ impl Client {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
-        if transactions::are_in(seed) {
+        if plan.has(Feature::Transactions) {
             transactions::prepare(&cluster).await;
         }
-        if queues::are_in(seed) {
+        if plan.has(Feature::Queues) {
             queues::prepare(&cluster).await;
         }
     }
 
     /// Starts everything that a client machine does.
-    pub async fn work(self, seed: u64, administers: bool) {
-        if administers && transactions::are_in(seed) {
+    pub async fn work(self, plan: Plan, administers: bool) {
+        if administers && plan.has(Feature::Transactions) {
             transactions::spawn(&self);
         }
-        if transactions::is_lean(seed) {
+        if plan.kind.is_lean() {
             return;
         }
-        if queues::are_in(seed) {
-            queues::spawn(&self, seed, administers);
+        if plan.has(Feature::Queues) {
+            queues::spawn(&self, plan, administers);
         }
         for (number, topic) in TOPICS.iter().enumerate() {
             let tasks = &self.host.tasks;
@@ -213,7 +194,7 @@ impl Client {
             }
             tasks.spawn(consumers::keep_reading(self.clone(), topic.clone(), part));
         }
-        if streams::is_in(seed) {
+        if plan.has(Feature::Streams) {
             streams::spawn(&self, administers);
         }
         for (number, group) in GROUPS.iter().enumerate() {

@@ -10,7 +10,6 @@ mod ledger;
 mod nodes;
 mod plan;
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,9 +26,6 @@ use self::plan::{Kind, Plan, Topic};
 use crate::cluster::{BROKERS, Cluster, Size};
 use crate::run::Figures;
 use crate::trace::{self, event};
-
-/// The seeds of these runs.
-pub const SEEDS: Range<u64> = 5_000_000_000_000_000..6_000_000_000_000_000;
 
 /// The ids of the nodes.
 const NODES: [i32; BROKERS] = [1, 2, 3];
@@ -64,15 +60,13 @@ struct Run {
 ///
 /// # Errors
 /// The invariant that did not hold, with the plan and all damage.
-pub fn run(seed: u64, most_faults: usize) -> Result<Figures, String> {
-    let mut rng = StdRng::seed_from_u64(seed ^ 0x0bad_d15c);
+pub fn run(features: crate::plan::Plan, most_faults: usize) -> Result<Figures, String> {
+    let mut rng = StdRng::seed_from_u64(features.seed ^ 0x0bad_d15c);
     let plan = Plan::draw(&mut rng);
     event!("{plan:?}");
-    let mut cluster = Cluster::new(seed, Size { brokers: BROKERS, clients: 1 });
-    cluster.has_default_times = false;
+    let mut cluster = Cluster::new(features, Size { brokers: BROKERS, clients: 1 });
     for broker in &mut cluster.brokers {
         broker.properties = plan.properties();
-        broker.machine.set_record_cost(Duration::ZERO);
     }
     let clients = Clients::new(&mut cluster);
     let vandal = Vandal::new(&plan, rng.random(), most_faults);

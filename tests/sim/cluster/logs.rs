@@ -8,8 +8,9 @@ use millrace_metadata::{Image, Partition, Topic};
 use millrace_model::topic_names::SHARE_GROUP_STATE;
 
 use super::{CHURN_DIRECTORIES, Cluster, GROUP_OFFSETS};
+use crate::plan::Kind;
 use crate::trace::event;
-use crate::workload::{erasure, transactions};
+use crate::workload::transactions;
 
 /// The folder of a partition, such as `exact-0`. If there is none, where it would be in the first log
 /// directory.
@@ -21,7 +22,7 @@ pub fn folder_of(disk: &dyn Disk, partition: &str) -> PathBuf {
 impl Cluster {
     /// `log.dirs` of each broker.
     pub fn directories(&self) -> &'static [&'static str] {
-        if self.churn.is_some() || erasure::is_in(self.seed) {
+        if self.churn.is_some() || self.plan.kind == Kind::Erasure {
             &CHURN_DIRECTORIES
         } else {
             &CHURN_DIRECTORIES[..1]

@@ -1,14 +1,16 @@
 //! The properties of a simulated broker.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use millrace_config::Config;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
 
 use super::{CLIENT_PORT, Cluster, OFFSETS_PARTITIONS, broker_name};
 use crate::encryption::Encryption;
-use crate::workload::churn::{FIRST_CHURN_SEED, FIRST_MIXED_CHURN_SEED};
-use crate::workload::transactions::{FIRST_LEAN_SEED, STATE_PARTITIONS};
+use crate::plan::{Feature, Plan};
+use crate::workload::transactions::STATE_PARTITIONS;
 use crate::workload::{dormancy, erasure};
 
 /// The cluster's identity; Kafka's form of it is 22 characters of base64.
@@ -19,43 +21,22 @@ const SHORT_TIMES: &str = "broker.session.timeout.ms=1000\ncontroller.quorum.fet
                            controller.quorum.election.timeout.ms=960\n\
                            controller.quorum.request.timeout.ms=1000\n";
 
-/// So many seeds from the first of each kind on have the short times. Fixed cases and planted bugs use them.
-const FIXED_SEEDS: u64 = 1_000;
-
-/// Seeds that all have the settings of a machine with many cores: ordinary ones, ones with dormant
-/// replicas, and lean ones with churn.
-pub const PARALLEL_SEEDS: [Range<u64>; 3] =
-    [600_000..700_000, 900_000..1_000_000, FIRST_CHURN_SEED + 1_000..FIRST_CHURN_SEED + 2_000];
-
-/// Whether the brokers of this seed have the default times. Eleven shares no factor with the numbers by
-/// which seeds choose other things.
-pub(super) fn has_default_times(seed: u64) -> bool {
-    varies(seed) && seed % 11 < 2
-}
-
-/// How long the brokers of this seed take to decide a metadata record, to apply it and to reconcile it.
-pub(super) fn record_cost(seed: u64) -> Duration {
-    let millis = [1, 1, 3, 3, 10].get((seed % 23) as usize).filter(|_| varies(seed));
+/// How long brokers take to decide a metadata record, to apply it and to reconcile it.
+pub(super) fn record_cost(plan: Plan) -> Duration {
+    let drawn = [1, 1, 3, 3, 10].choose(&mut StdRng::seed_from_u64(plan.seed ^ 0xc057));
+    let millis = drawn.filter(|_| plan.has(Feature::RecordCost));
     Duration::from_millis(millis.copied().unwrap_or(0))
 }
 
 /// The settings that a machine with many cores has by default. The brokers of a run differ in them.
-/// Twenty-nine shares no factor with the numbers by which seeds choose other things.
-fn parallel_properties(seed: u64, broker: i32) -> String {
-    let is_fixed = PARALLEL_SEEDS.iter().any(|seeds| seeds.contains(&seed));
-    if !(is_fixed || varies(seed) && seed % 29 < 10) {
+fn parallel_properties(plan: Plan, broker: i32) -> String {
+    if !plan.has(Feature::ManyCores) {
         return String::new();
     }
-    let choice = seed / 2 + u64::from(broker.unsigned_abs());
+    let choice = plan.seed / 2 + u64::from(broker.unsigned_abs());
     let lanes = [2, 3, 1, 4][(choice % 4) as usize];
     let overlap_bytes = [0, 1, 0, 300, -1][(choice % 5) as usize];
     format!("num.replica.fetchers={lanes}\nmillrace.log.overlap.bytes={overlap_bytes}\n")
-}
-
-fn varies(seed: u64) -> bool {
-    let firsts = [FIRST_MIXED_CHURN_SEED, FIRST_LEAN_SEED, FIRST_CHURN_SEED];
-    let is_fixed = firsts.iter().any(|first| (*first..first + FIXED_SEEDS).contains(&seed));
-    seed >= FIRST_MIXED_CHURN_SEED && !is_fixed
 }
 
 impl Cluster {
@@ -95,10 +76,10 @@ impl Cluster {
         // These come later, so they replace the lines above.
         let churn = self.churn.iter().flat_map(|plan| &plan.properties);
         let churn: String = churn.map(|(name, value)| format!("{name}={value}\n")).collect();
-        let erasure = erasure::properties(self.seed);
+        let erasure = erasure::properties(self.plan);
         let tiers = self.tiers.as_ref().map_or("", |tiers| &tiers.plan.properties);
-        let dormancy = dormancy::properties(self.seed, id);
-        let parallel = parallel_properties(self.seed, id);
+        let dormancy = dormancy::properties(self.plan, id);
+        let parallel = parallel_properties(self.plan, id);
         let directories = self.directories().join(",");
         let rack = self.racks.map(|racks| format!("broker.rack=rack-{}\n", id % racks));
         let rack = rack.unwrap_or_default();

@@ -9,6 +9,7 @@ use std::time::Duration;
 use millrace_model::{BrokerId, Incarnation};
 
 use super::{PATIENCE, Site};
+use crate::plan::Plan;
 use crate::run::Figures;
 use crate::trace::event;
 
@@ -134,11 +135,11 @@ impl Report {
     }
 }
 
-pub(super) fn run(seed: u64, brokers: usize, partitions: usize) -> Result<Figures, String> {
+pub(super) fn run(plan: Plan, brokers: usize, partitions: usize) -> Result<Figures, String> {
     let written = WRITTEN * brokers;
     let idle = partitions.checked_sub(written).filter(|_| brokers >= 2 * RACKS as usize);
     let idle = idle.ok_or("--large needs ten brokers, and two partitions for each")?;
-    let mut site = Site::new(seed, brokers, written);
+    let mut site = Site::new(plan, brokers, written);
     site.cluster.has_default_times = true;
     site.cluster.racks = Some(RACKS);
     site.form(idle)?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use millrace_replication::Role;
 
 use super::{PATIENCE, Site};
+use crate::plan::Plan;
 use crate::run::Figures;
 
 /// Three controllers, and a broker that is none.
@@ -18,8 +19,8 @@ const STANDSTILL: Duration = Duration::from_secs(4);
 /// A crash is found at once, and the controller's successor is elected within tens of milliseconds.
 const QUICK_FAILOVER: Duration = Duration::from_millis(200);
 
-fn form(seed: u64) -> Result<Site, String> {
-    let mut site = Site::new(seed, BROKERS, PARTITIONS);
+fn form(plan: Plan) -> Result<Site, String> {
+    let mut site = Site::new(plan, BROKERS, PARTITIONS);
     site.cluster.has_default_times = false;
     site.form(0)?;
     Ok(site)
@@ -27,8 +28,8 @@ fn form(seed: u64) -> Result<Site, String> {
 
 /// Kills the controller, first with records that cost nothing and then with slow ones. Neither time is
 /// another broker fenced, nor a second controller elected.
-pub(super) fn metadata(seed: u64) -> Result<Figures, String> {
-    let mut site = form(seed)?;
+pub(super) fn metadata(plan: Plan) -> Result<Figures, String> {
+    let mut site = form(plan)?;
     for (cost, limit) in [(Duration::ZERO, QUICK_FAILOVER), (RECORD_COST, PATIENCE)] {
         site.cluster.brokers.iter().for_each(|broker| broker.machine.set_record_cost(cost));
         let killed = site.controller()?;
@@ -66,8 +67,8 @@ fn quorum_epoch(site: &Site) -> Option<i32> {
 
 /// A broker is paused and replaced. Afterwards it hears the controller and applies the new image, but its
 /// reconciler stands still. Its replicas must not trust their leadership (REPL-1).
-pub(super) fn reconciler(seed: u64) -> Result<Figures, String> {
-    let mut site = form(seed)?;
+pub(super) fn reconciler(plan: Plan) -> Result<Figures, String> {
+    let mut site = form(plan)?;
     let id = 4;
     site.excused.insert(id);
     site.faults += 1;

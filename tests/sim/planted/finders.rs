@@ -2,12 +2,8 @@
 
 use millrace_model::Planted;
 
-use crate::encryption::ENCRYPTED_SEEDS;
-use crate::workload::churn::FIRST_CHURN_SEED;
-use crate::workload::dormancy::DORMANT_SEEDS;
-use crate::workload::erasure;
-use crate::workload::tiers::FIRST_TIER_SEED;
-use crate::workload::transactions::FIRST_LEAN_SEED;
+use crate::plan::{Feature, Kind, Plan, Recipe};
+use crate::workload::scenarios;
 
 /// What finds a bug. The text is a part of the finding, and names the invariant.
 #[derive(Clone, Copy)]
@@ -44,20 +40,21 @@ pub enum Place {
 }
 
 impl Place {
-    /// The first seed, and within how many a bug must show. Any change of the brokers can move a bug to
-    /// other seeds, so the limits are generous. A scenario's steps are fixed, but the pauses of jobs are not.
-    pub fn seeds(self) -> (u64, u64) {
-        match self {
-            Place::Scenario => (FIRST_LEAN_SEED, 8),
-            Place::Drill(_) => (1, 4),
-            Place::Ordinary => (1, 120),
-            Place::Dormant => (DORMANT_SEEDS.start, 40),
-            Place::Churn => (FIRST_CHURN_SEED, 600),
-            Place::Encrypted => (ENCRYPTED_SEEDS[2].start, 120),
-            Place::Tiers => (FIRST_TIER_SEED, 200),
-            Place::Erasure => (erasure::SEEDS.start, 60),
-            Place::Transactions => (FIRST_LEAN_SEED, 1_500),
-        }
+    /// The runs within which a bug must show. Any change of the brokers can move a bug to other seeds, so
+    /// the limits are generous. A scenario's steps are fixed, but the pauses of jobs are not.
+    pub fn plans(self) -> Vec<Plan> {
+        let (recipe, count) = match self {
+            Place::Scenario => (scenarios::RECIPE, 8),
+            Place::Drill(_) => (Recipe::basic(Kind::Ordinary), 4),
+            Place::Ordinary => (Recipe::basic(Kind::Ordinary), 120),
+            Place::Dormant => (Recipe::basic(Kind::Ordinary).with(&[Feature::Dormancy]), 40),
+            Place::Churn => (Recipe::basic(Kind::Churn), 600),
+            Place::Encrypted => (Recipe::any(Kind::Churn).with(&[Feature::Encryption]), 120),
+            Place::Tiers => (Recipe::any(Kind::Tiers), 200),
+            Place::Erasure => (Recipe::any(Kind::Erasure), 60),
+            Place::Transactions => (Recipe::basic(Kind::Transactions), 1_500),
+        };
+        recipe.plans(1, count).collect()
     }
 }
 

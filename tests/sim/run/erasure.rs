@@ -13,11 +13,12 @@ use millrace_host::disk::read_file;
 use millrace_host::{Disk, Mutex};
 use millrace_model::{BrokerId, PartitionId};
 
-use super::{ARRIVING, FORMATION, Figures, HEALING, LEAN_TROUBLE, Plan, Run, dormancy, verdict};
+use super::{ARRIVING, FORMATION, Figures, HEALING, LEAN_TROUBLE, Run, dormancy, verdict};
 use crate::book::transactions::Place;
 use crate::faults::Weather;
+use crate::plan::{Feature, Plan};
 use crate::trace::{self, event};
-use crate::workload::erasure::{Clients, Ledger, Outcome, PLACES, has_tiers, records};
+use crate::workload::erasure::{Clients, Ledger, Outcome, PLACES, records};
 use crate::workload::tiers::Tiers;
 
 /// Between two searches of the disks.
@@ -39,11 +40,12 @@ pub(super) struct Search {
 }
 
 /// Takes a cluster that has not started to its verdict.
-pub(super) fn run(mut run: Run, plan: &Plan) -> Result<Figures, String> {
-    let mut weather = Weather::new(plan.seed, plan.most_faults.unwrap_or(usize::MAX));
+pub(super) fn run(mut run: Run, most_faults: usize) -> Result<Figures, String> {
+    let plan = run.cluster.plan;
+    let mut weather = Weather::new(plan, most_faults);
     run.book.open().ledger = run.cluster.ledger.clone();
-    run.cluster.tiers = has_tiers(plan.seed).then(|| Arc::new(Tiers::new(plan.seed)));
-    run.erase(plan.seed, &mut weather)?;
+    run.cluster.tiers = plan.has(Feature::Tiers).then(|| Arc::new(Tiers::new(plan)));
+    run.erase(plan, &mut weather)?;
     run.judge()?;
     let dormancy = dormancy(&run.cluster);
     run.read_files()?;
@@ -66,15 +68,15 @@ pub(super) fn run(mut run: Run, plan: &Plan) -> Result<Figures, String> {
 
 impl Run {
     /// Everything from the start of the brokers to the last answer.
-    fn erase(&mut self, seed: u64, weather: &mut Weather) -> Result<(), String> {
+    fn erase(&mut self, plan: Plan, weather: &mut Weather) -> Result<(), String> {
         for id in Vec::from_iter(self.cluster.brokers.iter().map(|broker| broker.id)) {
             self.cluster.start(id);
         }
-        self.start_erasers(seed, Clients::prepare);
+        self.start_erasers(plan, Clients::prepare);
         self.await_erasers("the topics to be made", FORMATION)?;
         self.until("the cluster to form", FORMATION, |run| run.cluster.is_whole())?;
 
-        self.start_erasers(seed, Clients::load);
+        self.start_erasers(plan, Clients::load);
         let end = self.cluster.now + LEAN_TROUBLE;
         self.cluster.allow_stalls(weather.has_stalls());
         while self.cluster.now < end {
@@ -95,7 +97,7 @@ impl Run {
             self.erasure_ledger().lock().add("objects", tiers.bucket.content().len() as u64);
         }
 
-        self.start_erasers(seed, Clients::conclude);
+        self.start_erasers(plan, Clients::conclude);
         self.await_erasers("all orders to complete, and every replica to be read", HEALING)?;
         let none = BTreeSet::new();
         let gone =
@@ -197,7 +199,7 @@ impl Run {
         self.book.open().erasure.clone()
     }
 
-    fn start_erasers<F>(&mut self, seed: u64, work: fn(Clients) -> F)
+    fn start_erasers<F>(&mut self, plan: Plan, work: fn(Clients) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -206,7 +208,7 @@ impl Run {
         ledger.lock().is_busy = true;
         self.cluster.clients[0].kill();
         self.cluster.clients[0].start(move |host| async move {
-            work(Clients::new(&client(host), seed)).await;
+            work(Clients::new(&client(host), plan)).await;
             ledger.lock().is_busy = false;
         });
     }

@@ -10,6 +10,7 @@ use super::{ARRIVING, HEALING, READING, Run, verdict};
 use crate::churn::files::{self, BrokerDisk, Partition};
 use crate::cluster::{GROUP_OFFSETS, broker_name};
 use crate::encryption::decrypted;
+use crate::plan::Plan;
 use crate::trace::event;
 use crate::workload::tiers::UNCLEAN;
 use crate::workload::{churn, transactions};
@@ -57,8 +58,8 @@ impl Run {
     }
 
     /// Each log takes a last record, and each replica is read up to it.
-    pub(super) fn conclude_churn(&mut self, seed: u64) -> Result<(), String> {
-        let Some(plan) = self.cluster.churn.clone() else { return Ok(()) };
+    pub(super) fn conclude_churn(&mut self, plan: Plan) -> Result<(), String> {
+        let Some(churn) = self.cluster.churn.clone() else { return Ok(()) };
         self.until("what was sent to arrive", HEALING, |run| {
             !run.cluster.network.is_retransmitting() && run.cluster.is_whole()
         })?;
@@ -67,7 +68,7 @@ impl Run {
         book.open().churns = true;
         self.cluster.clients[0].kill();
         self.cluster.clients[0].start(|host| async move {
-            churn::clients(&client(host), seed, plan).conclude().await;
+            churn::clients(&client(host), plan, churn).conclude().await;
             book.open().churns = false;
         });
         let read = self.until("every replica to be read", READING, |run| !run.book.open().churns);

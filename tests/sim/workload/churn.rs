@@ -1,19 +1,13 @@
-//! Which seeds have the workload that keeps the files of logs changing (`tests/support/churn.rs`), and its
-//! clients in the simulation.
+//! The workload that keeps the files of logs changing (`tests/support/churn.rs`), in the simulation.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Client;
-use super::transactions::is_lean;
-use crate::churn::{Churn, Plan};
+use crate::churn::{self, Churn};
 use crate::cluster::{BROKERS, CHURN_DIRECTORIES};
+use crate::plan::{Kind, Plan};
 use crate::trace;
-
-/// Lean seeds from here on have churn in the place of transactions.
-pub const FIRST_CHURN_SEED: u64 = 2_000_000_000_000_000;
-/// From here on, every third ordinary seed has churn.
-pub const FIRST_MIXED_CHURN_SEED: u64 = 1_000_000_002;
 
 /// How long a client waits for one answer.
 const TIMEOUT: Duration = Duration::from_millis(700);
@@ -23,28 +17,17 @@ const ORDINARY_SLOWNESS: u32 = 4;
 /// their assignments must fit.
 const ORDINARY_INTERNAL_SEGMENT_BYTES: u64 = 8 << 10;
 
-/// Whether the run of this seed has churn and nothing else.
-pub fn is_alone(seed: u64) -> bool {
-    (FIRST_CHURN_SEED..super::tiers::FIRST_TIER_SEED).contains(&seed)
-}
-
-/// Whether the run of this seed has churn.
-pub fn is_in(seed: u64) -> bool {
-    let is_ordinary = !is_lean(seed) && !super::queues::is_short(seed);
-    is_alone(seed) || (is_ordinary && seed >= FIRST_MIXED_CHURN_SEED && seed.is_multiple_of(3))
-}
-
-/// The plan of this seed.
-pub fn plan(seed: u64, loses_disks: bool) -> Plan {
-    let plan = Plan::new(seed, loses_disks);
-    if is_alone(seed) {
+/// What a run draws for its churn.
+pub fn plan(run: Plan, loses_disks: bool) -> churn::Plan {
+    let plan = churn::Plan::new(run.seed, loses_disks);
+    if run.kind == Kind::Churn {
         return plan;
     }
-    Plan { internal_segment_bytes: ORDINARY_INTERNAL_SEGMENT_BYTES, ..plan }
+    churn::Plan { internal_segment_bytes: ORDINARY_INTERNAL_SEGMENT_BYTES, ..plan }
 }
 
 /// The clients of churn on the machine of `client`.
-pub fn clients(client: &Client, seed: u64, plan: Arc<Plan>) -> Churn {
+pub fn clients(client: &Client, run: Plan, plan: Arc<churn::Plan>) -> Churn {
     let directories = Vec::from(CHURN_DIRECTORIES.map(Into::into));
     Churn {
         host: client.host.clone(),
@@ -53,7 +36,7 @@ pub fn clients(client: &Client, seed: u64, plan: Arc<Plan>) -> Churn {
         ledger: client.book.open().ledger.clone(),
         directories: (1..=BROKERS as i32).map(|id| (id, directories.clone())).collect(),
         timeout: TIMEOUT,
-        slowness: if is_alone(seed) { 1 } else { ORDINARY_SLOWNESS },
+        slowness: if run.kind == Kind::Churn { 1 } else { ORDINARY_SLOWNESS },
         note: trace::record,
     }
 }

@@ -10,7 +10,6 @@ mod readers;
 pub mod records;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,10 +28,8 @@ use super::{Client, Topic, transactions};
 use crate::book::transactions::Place;
 use crate::book::{Promise, SharedBook};
 use crate::churn;
+use crate::plan::{self, Feature, Kind};
 use crate::trace::event;
-
-/// The seeds with erasure. They are lean, and have no other workload.
-pub const SEEDS: Range<u64> = 4_000_000_000_000_000..5_000_000_000_000_000;
 
 /// The topic that keeps all records.
 pub const PLAIN: &str = "people";
@@ -76,19 +73,9 @@ const TIMEOUT: Duration = Duration::from_millis(700);
 /// The pause before a client asks again, and the longest time in which it misses the end of the load.
 const BACKOFF: Duration = Duration::from_millis(20);
 
-/// Whether the run of this seed has erasure.
-pub fn is_in(seed: u64) -> bool {
-    SEEDS.contains(&seed)
-}
-
-/// Whether the topics of this seed are tiered, but for the compacted one.
-pub fn has_tiers(seed: u64) -> bool {
-    is_in(seed) && seed % 3 == 2
-}
-
 /// The properties of all brokers: those that churn draws, for a busy cleaner and frequent checkpoints.
-pub fn properties(seed: u64) -> String {
-    let drawn = is_in(seed).then(|| churn::Plan::new(seed, false).properties);
+pub fn properties(run: plan::Plan) -> String {
+    let drawn = (run.kind == Kind::Erasure).then(|| churn::Plan::new(run.seed, false).properties);
     drawn.into_iter().flatten().map(|(name, value)| format!("{name}={value}\n")).collect()
 }
 
@@ -121,10 +108,10 @@ fn one_of<T: Copy>(rng: &mut StdRng, values: &[T]) -> T {
 }
 
 impl Plan {
-    fn new(seed: u64) -> Plan {
-        let rng = &mut StdRng::seed_from_u64(seed ^ 0xe2a5_e0ff);
+    fn new(run: plan::Plan) -> Plan {
+        let rng = &mut StdRng::seed_from_u64(run.seed ^ 0xe2a5_e0ff);
         let settings = TOPICS.iter().map(|topic| {
-            let is_tiered = has_tiers(seed) && topic.name != COMPACTED;
+            let is_tiered = run.has(Feature::Tiers) && topic.name != COMPACTED;
             let tables = SETTINGS.iter().chain(TIER_SETTINGS.iter().filter(|_| is_tiered));
             let drawn = tables.map(|(name, values)| (*name, one_of(rng, values)));
             let all = drawn.chain(topic.configs.iter().copied());
@@ -142,12 +129,12 @@ impl Plan {
 
 impl Clients {
     /// The clients on the machine of `client`.
-    pub fn new(client: &Client, seed: u64) -> Clients {
+    pub fn new(client: &Client, run: plan::Plan) -> Clients {
         Clients {
             host: client.host.clone(),
             bootstrap: client.bootstrap.clone(),
             book: client.book.clone(),
-            plan: Arc::new(Plan::new(seed)),
+            plan: Arc::new(Plan::new(run)),
             ledger: client.book.open().erasure.clone(),
         }
     }

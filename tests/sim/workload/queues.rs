@@ -27,17 +27,12 @@ use millrace_protocol::messages::describe_share_group_offsets_response::Describe
 use rand::Rng;
 use tokio::time::sleep;
 
-use super::transactions::{self, is_lean};
+use super::transactions;
 use super::{ANSWER, Client, Stage, Topic, millis};
 use crate::book::Promise;
 use crate::book::queues::{QueueBook, RecordId};
 use crate::invariants::View;
-
-/// The first seed that may have share groups.
-pub const FIRST_QUEUE_SEED: u64 = 1_400_000_000;
-
-/// The first of the short seeds. They end where the lean ones begin.
-pub const FIRST_SHORT_SEED: u64 = 100_000_000_000_000;
+use crate::plan::{Feature, Plan};
 
 /// `share.delivery.count.limit` of the workers.
 pub const DELIVERY_LIMIT: i16 = 4;
@@ -87,17 +82,6 @@ impl Job {
     }
 }
 
-/// Whether the run of this seed has share groups.
-pub fn are_in(seed: u64) -> bool {
-    let is_mixed = seed >= FIRST_QUEUE_SEED && (seed - FIRST_QUEUE_SEED) % 29 < 20;
-    is_short(seed) || (is_mixed && !is_lean(seed))
-}
-
-/// Whether this seed is a short one, which always has share groups and a streams group.
-pub fn is_short(seed: u64) -> bool {
-    seed >= FIRST_SHORT_SEED && !is_lean(seed)
-}
-
 /// Notes the time, and the leader epochs that the brokers have for the jobs.
 pub fn note_epochs(view: &View, book: &mut QueueBook) {
     book.now = view.now;
@@ -136,12 +120,12 @@ pub async fn prepare(cluster: &ClusterClient) {
 }
 
 /// Starts the members of one machine, and on one machine all other tasks.
-pub fn spawn(client: &Client, seed: u64, administers: bool) {
+pub fn spawn(client: &Client, plan: Plan, administers: bool) {
     let tasks = &client.host.tasks;
     for part in 8_000..8_002 {
         tasks.spawn(members::keep_a_member(client.clone(), WORKERS, JOBS, part));
     }
-    let audits = transactions::are_in(seed);
+    let audits = plan.has(Feature::Transactions);
     if administers {
         tasks.spawn(keep_producing(client.clone()));
         tasks.spawn(observe(client.clone(), audits));

@@ -9,8 +9,14 @@ use millrace_model::{ErrorCode, Planted};
 use tokio::time::{sleep, timeout};
 
 use super::{Client, Topic, queues, streams, transactions};
+use crate::plan::{Kind, Recipe};
 use crate::stalls::Stalls;
 use crate::trace::event;
+
+/// Scenarios have no load and no faults, so few features matter.
+pub const RECIPE: Recipe = Recipe::basic(Kind::Transactions);
+/// The seed in which a scenario is played, unless another one is named.
+pub const SEED: u64 = 1;
 
 /// A name, the planted bugs that show in it, and the steps. A step that begins with `try` may fail or
 /// stay unanswered.

@@ -18,12 +18,8 @@ use millrace_protocol::messages::streams_group_heartbeat_response as response;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::transactions::is_lean;
 use super::{Client, Stage, millis};
 use crate::trace::event;
-
-/// The first seed that may have a streams group.
-pub const FIRST_STREAMS_SEED: u64 = 1_300_000_000;
 
 /// The id of the group.
 pub const GROUP: &str = "flow";
@@ -40,12 +36,6 @@ const PAUSE: std::ops::Range<u64> = 50..2_500;
 /// The time between two heartbeats, and a stall, which may outlast the session.
 const BEAT: std::ops::Range<u64> = 50..400;
 const STALL: std::ops::Range<u64> = 1_000..5_000;
-
-/// Whether the run of this seed has a streams group.
-pub fn is_in(seed: u64) -> bool {
-    super::queues::is_short(seed)
-        || (seed >= FIRST_STREAMS_SEED && !is_lean(seed) && seed % 13 < 10)
-}
 
 /// Starts the members of one machine, and on one machine the observer.
 pub fn spawn(client: &Client, observes: bool) {

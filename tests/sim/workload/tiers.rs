@@ -26,21 +26,11 @@ pub use self::ledger::{Batch, Ledger, Log};
 pub use self::plan::{KEPT, Plan, SWITCHED, Topic, UNCLEAN};
 use super::{Client, Stage};
 
-/// The first tier seed. All of them are lean, and have no other workload.
-pub const FIRST_TIER_SEED: u64 = 3_000_000_000_000_000;
-/// All tier seeds.
-pub const TIER_SEEDS: Range<u64> = FIRST_TIER_SEED..4_000_000_000_000_000;
-
 /// Every record's value begins with this.
 pub const KNOWN_VALUE: &[u8] = b"known-value";
 
 /// How long a client waits for one answer.
 const TIMEOUT: Duration = Duration::from_millis(700);
-
-/// Whether this is a tier seed.
-pub fn is_in(seed: u64) -> bool {
-    TIER_SEEDS.contains(&seed)
-}
 
 /// What the brokers, clients and invariants of a tier seed share.
 pub struct Tiers {
@@ -56,9 +46,9 @@ pub struct Tiers {
 }
 
 impl Tiers {
-    /// The beginning of the run of this seed.
-    pub fn new(seed: u64) -> Tiers {
-        let plan = Plan::new(seed);
+    /// The beginning of a run.
+    pub fn new(run: crate::plan::Plan) -> Tiers {
+        let plan = Plan::new(run);
         let bucket = SimBucket::default();
         bucket.set_faults(plan.usual_store());
         let keys = plan.is_encrypted.then(crate::encryption::all_keys);

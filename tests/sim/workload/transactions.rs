@@ -31,11 +31,6 @@ pub use readers::marker_of;
 pub use wire::Wire;
 use wire::{Delivery, TxnResponse};
 
-/// Seeds from here on are lean: short, with one workload alone, and with faults in quick succession.
-pub const FIRST_LEAN_SEED: u64 = 1_000_000_000_000_000;
-/// From here on, every second ordinary seed has transactions.
-pub const FIRST_MIXED_SEED: u64 = 100_000_000;
-
 /// The internal topic of transaction coordinators.
 pub const STATE: &str = "__transaction_state";
 /// The number of partitions of the transaction state topic.
@@ -69,18 +64,6 @@ const COMPACTED: Place = (TOPICS[1].name, 0);
 const PLACES: [Place; 3] = [LEDGERS[0], LEDGERS[1], COMPACTED];
 /// The transactional ids. Each has a group of the same name.
 const IDS: [&str; 3] = ["t0", "t1", "t2"];
-
-/// Whether the run of this seed is lean.
-pub fn is_lean(seed: u64) -> bool {
-    seed >= FIRST_LEAN_SEED
-}
-
-/// Whether the run of this seed has transactions.
-pub fn are_in(seed: u64) -> bool {
-    let one_in = if super::queues::is_short(seed) { 8 } else { 2 };
-    let is_mixed = seed >= FIRST_MIXED_SEED && seed.is_multiple_of(one_in);
-    seed < super::churn::FIRST_CHURN_SEED && (is_lean(seed) || is_mixed)
-}
 
 /// The names of all topics that transactions write to.
 pub fn topic_names() -> impl Iterator<Item = &'static str> {

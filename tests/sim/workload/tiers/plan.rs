@@ -8,6 +8,8 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
+use crate::plan::{self, Feature};
+
 /// The topic that keeps all its records.
 pub const KEPT: &str = "tier-kept";
 /// The topic with retention and DeleteRecords.
@@ -84,9 +86,9 @@ fn one_of<T: Copy>(rng: &mut StdRng, values: &[T]) -> T {
 }
 
 impl Plan {
-    /// The plan of a seed.
-    pub fn new(seed: u64) -> Plan {
-        let rng = &mut StdRng::seed_from_u64(seed ^ 0x71e2_5eed);
+    /// What a run draws for its tiers.
+    pub fn new(run: plan::Plan) -> Plan {
+        let rng = &mut StdRng::seed_from_u64(run.seed ^ 0x71e2_5eed);
         let (retention_bytes, retention_ms) = one_of(
             rng,
             &[(Some(5_000), None), (None, Some(1_200)), (Some(8_000), Some(2_000)), (None, None)],
@@ -99,12 +101,12 @@ impl Plan {
         properties += &format!("millrace.remote.delete.delay.ms={delete_delay_ms}\n");
         Plan {
             topics: [Topic::draw(rng, KEPT), aged, Topic::draw(rng, third)],
-            is_encrypted: crate::encryption::is_in(seed),
+            is_encrypted: run.has(Feature::Encryption),
             delete_delay: Duration::from_millis(delete_delay_ms),
             duty_pauses_ms: super::admin::DUTIES.map(|duty| one_of(rng, duty.pauses_ms())),
             properties,
-            reads_files: seed % 8 < 2,
             store_delay: Duration::from_millis(rng.random_range(2..30)),
+            reads_files: rng.random_ratio(1, 4),
         }
     }
 
