@@ -107,9 +107,11 @@ impl Links {
                 return;
             }
             if let Ok(stream) = accepted {
-                let from = self.node_behind(&stream);
                 let links = self.clone();
-                std::thread::spawn(move || links.carry(&stream, from, node, target));
+                // With many sockets on the machine, the look-up takes so long that later connections would time out.
+                std::thread::spawn(move || {
+                    links.carry(&stream, links.node_behind(&stream), node, target);
+                });
             }
         }
     }
