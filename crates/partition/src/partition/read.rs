@@ -124,16 +124,7 @@ impl<'a> Partition<'a> {
         epoch: LeaderEpoch,
         from: Offset,
     ) -> Result<Option<Bytes>, RecordsError> {
-        let request = ReadRequest {
-            from,
-            max_bytes: 1,
-            at_least_one: true,
-            // A new leader's high watermark may not have reached the record.
-            upper: FetchIsolation::LogEnd,
-            current_leader_epoch: Some(epoch),
-            last_fetched_epoch: None,
-            allow_follower: false,
-        };
+        let request = ReadRequest::of_one_batch(from, epoch);
         let plan = match self.read(replica, &request).map(|read| read.records) {
             Ok(Records::Local(plan)) => plan,
             Ok(Records::Cold(plan)) => return plan.wait_for_first().await,

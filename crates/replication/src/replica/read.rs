@@ -37,6 +37,22 @@ pub struct ReadRequest {
     pub allow_follower: bool,
 }
 
+impl ReadRequest {
+    /// The broker's own read of the batch at `from`, as the leader in `epoch`. It reads up to the log end, since a
+    /// new leader's high watermark may not have reached that batch.
+    pub fn of_one_batch(from: Offset, epoch: LeaderEpoch) -> ReadRequest {
+        ReadRequest {
+            from,
+            max_bytes: 1,
+            at_least_one: true,
+            upper: FetchIsolation::LogEnd,
+            current_leader_epoch: Some(epoch),
+            last_fetched_epoch: None,
+            allow_follower: false,
+        }
+    }
+}
+
 /// The result of a read.
 pub struct ReadResult {
     /// The batches, or how to load them.

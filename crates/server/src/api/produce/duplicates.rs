@@ -14,7 +14,7 @@ use millrace_host::Tasks;
 use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
 use millrace_model::{ErrorCode, LeaderEpoch, Offset};
 use millrace_protocol::batch::{BatchError, BatchHeader, Record, RecordSet, TimestampType};
-use millrace_replication::{FetchIsolation, ReadFailure, ReadRequest, Replica};
+use millrace_replication::{ReadFailure, ReadRequest, Replica};
 use millrace_storage::{ReadError, RememberedBatch};
 
 use crate::api::common::errors::PartitionError;
@@ -74,16 +74,7 @@ async fn read_batch(
     first: Offset,
     tasks: &Tasks,
 ) -> Result<Option<Bytes>, ErrorCode> {
-    let request = ReadRequest {
-        from: first,
-        max_bytes: 1,
-        at_least_one: true,
-        upper: FetchIsolation::LogEnd,
-        current_leader_epoch: Some(epoch),
-        last_fetched_epoch: None,
-        allow_follower: false,
-    };
-    let plan = match replica.read(&request) {
+    let plan = match replica.read(&ReadRequest::of_one_batch(first, epoch)) {
         Ok(read) => read.plan,
         Err(ReadFailure::OutOfRange { .. }) => return Ok(None),
         Err(ReadFailure::Damaged { .. } | ReadFailure::Storage(_)) => {
