@@ -19,7 +19,22 @@ jobs:
   tests:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
-    timeout-minutes: 75
+    timeout-minutes: 60
+    name: ${{ matrix.parts }}
+    # Together, the parts are those of .ci/run.
+    strategy:
+      fail-fast: false
+      matrix:
+        parts:
+          - unit docs fuzz
+          - sim
+          - bench cluster chaos
+          - deploy stores console gateways
+          - compat
+          - matrix
+    env:
+      CARGO_INCREMENTAL: 0
+      CARGO_PROFILE_DEV_DEBUG: false
     # The tests install Debian packages, mount small file systems and enter namespaces.
     container:
       image: rust:1.95-bookworm
@@ -32,14 +47,28 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ strategy.job-index }}
+          cache-directories: ~/.cache/millrace-tests
+      - run: tests/run ${{ matrix.parts }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: test-logs
+          name: test-logs-${{ strategy.job-index }}
           path: |
             target/test-logs
             !target/test-logs/millrace
+
+  # No test builds the profile of the packages.
+  dist:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo build --locked --profile dist --package millrace-cli
 
   advisories:
     runs-on: ubuntu-24.04
