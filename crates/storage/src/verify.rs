@@ -401,6 +401,11 @@ impl Log {
         Some(state.segments[state.floor(damaged)].base.min(damaged))
     }
 
+    /// Whether a segment may be an older one, or that of another log, although all its batches are intact.
+    pub fn has_unproven_segment(&self) -> bool {
+        self.state().has_outdated_segment
+    }
+
     /// The first damaged offset.
     pub fn damaged_from(&self) -> Option<Offset> {
         self.state().damaged_from()

@@ -839,6 +839,43 @@ fn a_swap_that_no_mark_names_is_not_believed() {
 }
 
 #[test]
+fn a_swap_from_before_tombstones_were_dropped_is_not_completed() {
+    simulate(async {
+        let random = Random::from_seed(1);
+        let folder = Path::new("/data/t-0");
+        let dropping = LogSettings { delete_retention_ms: 0, ..compact() };
+        let interrupted = Machine::start(&SimDisk::new(1), |_| {}).await.unwrap();
+        interrupted.fill(&random, 20, &mut Model::new()).await;
+        let machine = Machine::start(&interrupted.sim.synced_copy(), |_| {}).await.unwrap();
+        interrupted.sim.inject(DiskFault::permanent(DiskOperation::Rename, ".swap"));
+        interrupted.log.reconfigure(dropping.clone());
+        machine.log.reconfigure(dropping);
+        pass(3_000).await;
+        assert_eq!(interrupted.files(".log.swap"), 1);
+        let disk = interrupted.sim.mount();
+        let names = disk.list(folder).unwrap().into_iter().map(|entry| entry.name);
+        let paths = names.filter(|name| name.contains("swap")).map(|name| folder.join(name));
+        let swap =
+            Vec::from_iter(paths.map(|path| (read_file(&*disk, &path, u64::MAX).unwrap(), path)));
+        for _ in 0..3 {
+            machine.fill(&random, 20, &mut Model::new()).await;
+            pass(3_000).await;
+        }
+        machine.log.reconfigure(settings());
+        let newest = machine.read().await.unwrap();
+        machine.store.close(BrokerEpoch(1)).await.unwrap();
+
+        let sim = machine.sim.synced_copy();
+        for (content, path) in swap {
+            replace_file(&*sim.mount(), &path, content.into()).unwrap();
+        }
+        let restarted = Machine::start(&sim, |_| {}).await.unwrap();
+        assert_eq!((restarted.log.damaged_from(), restarted.files(".swap")), (None, 0));
+        assert_same(&restarted.read().await.unwrap(), &newest, "after the start");
+    });
+}
+
+#[test]
 fn a_segment_that_compaction_has_made_larger_is_told_from_its_older_version() {
     simulate(async {
         let machine = Machine::start(&SimDisk::new(1), |_| {}).await.unwrap();

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use millrace_host::disk::OpenMode;
 use millrace_host::disk::sim::SimDisk;
 use millrace_model::{LeaderEpoch, Matched, Offset};
-use millrace_storage::{Log, LogSettings, OpenFailure, ReadError};
+use millrace_storage::{Log, OpenFailure, ReadError};
 
 use crate::dormant::{A_WHILE, Machine, TABLE, id, put_to_sleep, settings};
 use crate::seal::{Saved, put_back, remove, save};
@@ -25,7 +25,7 @@ const EPOCH: u64 = 12;
 
 /// How the log is left before its files change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stop {
+pub enum Stop {
     Clean,
     Asleep,
     /// A kill after the checkpoints have the last batch.
@@ -45,7 +45,7 @@ fn segment(base: i64) -> String {
 }
 
 /// Appends a committed batch for each epoch.
-async fn write(machine: &Machine, epochs: &[i32]) -> Arc<Log> {
+pub async fn write(machine: &Machine, epochs: &[i32]) -> Arc<Log> {
     let log = machine.wake(0).await.unwrap();
     for epoch in epochs {
         let end = log.bounds().log_end;
@@ -57,7 +57,7 @@ async fn write(machine: &Machine, epochs: &[i32]) -> Arc<Log> {
 }
 
 /// Stops, lets `fault` change the files, and starts again.
-async fn restart(machine: Machine, stop: Stop, fault: impl FnOnce(&Machine)) -> Machine {
+pub async fn restart(machine: Machine, stop: Stop, fault: impl FnOnce(&Machine)) -> Machine {
     match stop {
         Stop::Clean => return machine.restart(fault).await,
         Stop::Asleep => {
@@ -302,33 +302,6 @@ fn what_an_older_release_leaves_in_a_crash_is_no_damage() {
             machine = machine.crash().await;
         }
     });
-}
-
-/// Without its mark, a segment may be an older one or that of another partition.
-#[test]
-fn a_log_that_has_lost_a_mark_is_copied_anew() {
-    for lost in [".millrace-segment.12.", ".millrace-segment.", ".millrace-"] {
-        simulate(async move {
-            let machine = Machine::new().await;
-            write(&machine, &[1; 14]).await;
-            let mut machine = machine.restart(|machine| remove_all(machine, FOLDER, lost)).await;
-            let replicated = LogSettings { is_replicated: true, ..settings() };
-            for _ in 0..2 {
-                let log = machine.wake(0).await.unwrap();
-                assert_eq!(log.damaged_from(), None, "{lost}: the only replica serves it");
-                log.reconfigure(replicated.clone());
-                assert_eq!(log.damaged_from(), Some(Offset::ZERO), "{lost}");
-                machine = machine.restart(|_| {}).await;
-            }
-            let log = machine.wake(0).await.unwrap();
-            log.reconfigure(replicated.clone());
-            log.truncate_to(Offset::ZERO).await.unwrap();
-            write(&machine, &[1; 14]).await;
-            let log = machine.restart(|_| {}).await.wake(0).await.unwrap();
-            log.reconfigure(replicated);
-            assert_eq!(log.damaged_from(), None, "{lost}");
-        });
-    }
 }
 
 #[test]

@@ -18,6 +18,7 @@ mod idle_logs;
 mod kafka;
 mod key_index;
 mod lost_ends;
+mod lost_marks;
 mod moving;
 mod overlap;
 mod pausing;

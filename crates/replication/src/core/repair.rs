@@ -52,6 +52,14 @@ impl Assignment {
         matches!(self, Assignment::Follow(Following { leader: Some(_), in_isr_or_elr: false, .. }))
     }
 
+    /// Whether the replica is in ISR or ELR, and may not be their only member. A follower does not know the others.
+    pub fn may_have_eligible_peer(&self, me: BrokerId) -> bool {
+        match self {
+            Assignment::Lead(lead) => lead.has_possible_successor(me),
+            Assignment::Follow(following) => following.in_isr_or_elr,
+        }
+    }
+
     /// Whether other replicas may hold committed records that this one lacks but is expected to
     /// have. A replica outside ISR and ELR may have them too. It counts only under fsync: without
     /// it every power cut loses records, and the last leader leads again (REPL-11).

@@ -27,6 +27,7 @@ impl Replica {
         if !self.shared.is_deleting(self.id)
             && let Some(log) = self.shared.store.log(self.id)
             && log.missing_records_end().is_none()
+            && !log.has_unproven_segment()
             && !log.awaits_erasure()
         {
             return self.opened(log);
@@ -38,6 +39,7 @@ impl Replica {
                 Ok(Some(log)) if replica.is_current() => {
                     replica.wait_for_erasure(&log).await;
                     replica.wait_for_missing_records(&log).await;
+                    replica.wait_for_sound_replica(&log).await;
                     if replica.is_current() {
                         replica.opened(log);
                     }

@@ -125,6 +125,27 @@ impl Replica {
         Ok(())
     }
 
+    /// A segment may have other records than were committed, and no read would notice. So the replica serves
+    /// neither clients nor followers until it has left ISR and ELR, or is their last member.
+    pub(super) async fn wait_for_sound_replica(self: &Arc<Self>, log: &Log) {
+        if !log.has_unproven_segment() || !self.lock().settings.is_replicated {
+            return;
+        }
+        let mut backoff = IDLE_REPORTS;
+        while self.is_current() && !log.is_offline() {
+            let assigned = self.lock().core.assignment_before_open().cloned();
+            if let Some(assignment) = assigned {
+                if !assignment.may_have_eligible_peer(self.shared.node) {
+                    return;
+                }
+                self.shared.unusable.lock().insert(self.id, Arc::downgrade(self));
+                // It stays electable: the other members may turn out to be damaged too.
+                self.report_damage(assignment.epoch(), false).await;
+            }
+            backoff.pause().await;
+        }
+    }
+
     /// The log ends before its stored high watermark, so committed records are missing: the end of
     /// the log was damaged before it was ever checked, and then the power failed. Waits until
     /// another replica leads, or until no other replica can have the records. As a leader, this one

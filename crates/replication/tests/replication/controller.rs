@@ -93,7 +93,10 @@ impl Partition {
             id,
             topic: topic(),
             directory: None,
-            settings: self.settings.clone(),
+            settings: LogSettings {
+                is_replicated: self.replicas.len() > 1,
+                ..self.settings.clone()
+            },
             throttled: self.throttled.clone(),
             adding: Vec::new(),
             assignment,

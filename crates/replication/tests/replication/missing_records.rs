@@ -1,9 +1,10 @@
-//! A log that ends before its stored high watermark.
+//! A log that ends before its stored high watermark, or that may have other records than were committed.
 
 use std::fs;
 use std::sync::Arc;
 
-use millrace_model::Offset;
+use millrace_model::{Offset, Timestamp};
+use millrace_protocol::batch::{BatchBuilder, BatchOptions};
 use millrace_replication::Acks;
 use tempfile::TempDir;
 
@@ -62,6 +63,35 @@ fn the_last_in_sync_replica_does_not_make_another_one_delete_what_it_lacks() {
         cluster.controller.elect(partition(0), 2, &[2]);
         cluster.wait_for_isr(0, &[1, 2]).await;
         assert_eq!(values(&cluster.wait_to_agree(0, &[2, 1]).await), ["kept"; 5]);
+    });
+}
+
+#[test]
+fn a_leader_that_has_lost_a_mark_feeds_no_follower_while_a_member_of_the_isr_is_away() {
+    run(async {
+        let mut cluster = Cluster::prepared(Setup::default(), 3).await;
+        let directory = directory_that_lost_records();
+        let log = directory.path().join(format!("{}-0", topic()));
+        let stored = (0..5_i64).map(|offset| {
+            let mut builder = BatchBuilder::new(BatchOptions::default());
+            builder.push(Timestamp(1_000), None, Some(b"foreign"), &[]);
+            let mut bytes = builder.build().unwrap().to_vec();
+            bytes[..8].copy_from_slice(&offset.to_be_bytes());
+            bytes[12..16].fill(0);
+            bytes
+        });
+        fs::write(log.join("00000000000000000000.log"), Vec::from_iter(stored.flatten())).unwrap();
+        fs::write(log.join(".millrace-segment.5.00000000.0.deleted"), "").unwrap();
+        cluster.start_in(1, directory).await;
+        cluster.start(2).await;
+        cluster.assign(0, &[1, 2, 3], &[1, 3], 2);
+        until("a second report", || (cluster.controller.damage_reports() > 1).then_some(())).await;
+        assert!(!cluster.replica(1, 0).serves());
+        assert_eq!(cluster.state(2, 0).log_end, Offset::ZERO);
+
+        cluster.controller.elect(partition(0), 1, &[1]);
+        cluster.wait_for_isr(0, &[1, 2]).await;
+        assert_eq!(values(&cluster.wait_to_agree(0, &[1, 2]).await).len(), 5);
     });
 }
 

@@ -7,6 +7,7 @@ use millrace_host::disk::{self, OpenMode};
 use millrace_model::{Matched, Offset, PartitionId};
 
 use super::LogLoader;
+use crate::end_mark::EndMark;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::LogState;
@@ -15,7 +16,11 @@ use crate::number_mark::{CompactedEnd, DroppedEnd, NumberMark, UncheckedEnd};
 use crate::producers;
 use crate::segment::{self, Segment};
 use crate::segment_mark::SegmentMark;
+use crate::start_mark;
 use crate::time_checksum::SMALL_SEGMENT_BYTES;
+
+/// Exists while a start gives the segments of Kafka or of an older release their marks.
+const ADOPTING: &str = ".millrace-adopting.deleted";
 
 /// The marks that a folder has, other than its end mark.
 pub(super) struct FoundMarks {
@@ -28,6 +33,12 @@ pub(super) struct FoundMarks {
     unchecked_end: Option<UncheckedEnd>,
     /// A segment should have a mark and has none.
     lacks_mark: bool,
+    /// A segment could not get its mark.
+    lacks_room: bool,
+    /// See [`ADOPTING`].
+    is_adopting: bool,
+    /// A mark that is only ever renamed is there twice. So an older copy of the folder was laid over it.
+    is_mixed: bool,
 }
 
 impl FoundMarks {
@@ -40,6 +51,8 @@ impl FoundMarks {
             false
         });
         let dropped_end = DroppedEnd::take(names, id);
+        let has_end_marks = names.iter().filter_map(|name| EndMark::parse(name)).count() > 1;
+        let is_mixed = has_end_marks || DroppedEnd::take(&mut names.clone(), id).is_some();
         let compacted_end = CompactedEnd::take(names, id);
         FoundMarks {
             id,
@@ -49,6 +62,9 @@ impl FoundMarks {
             matched: Matched::take(names, id),
             unchecked_end: UncheckedEnd::take(names, id),
             lacks_mark: false,
+            lacks_room: false,
+            is_adopting: names.remove(ADOPTING),
+            is_mixed,
         }
     }
 
@@ -77,6 +93,13 @@ impl FoundMarks {
     /// Whether neither Kafka nor an older release has opened the log since it got a mark.
     pub(super) fn prove_own_log(&self) -> bool {
         !self.of_segments.is_empty()
+    }
+
+    /// Whether the log has its own segment at `base`, and has dropped tombstones that a swap with this
+    /// `mapped_end` has not seen.
+    pub(super) fn has_newer_segment(&self, base: Offset, mapped_end: Offset) -> bool {
+        let is_behind = self.dropped_end.is_some_and(|dropped| base.max(mapped_end) < dropped.0);
+        is_behind && self.of_segments.contains_key(&base)
     }
 
     /// The first of these bases that has a mark. Retention removes the marks before the segments.
@@ -145,8 +168,10 @@ impl FoundMarks {
             suspects.extend(mark.has_other_size(segment.size).then_some(base));
             if stored.is_empty() && marked.contains(&base) {
                 self.lacks_mark = true;
+                // A move to another directory would make the file.
+                segment.mark = None;
             } else if stored.extract_if(.., |stored| *stored == mark).count() == 0 {
-                create(folder, &mark.name(base, self.id))?;
+                self.lacks_room |= !create(folder, &mark.name(base, self.id))?;
             }
         }
         if self.of_segments.values().any(|marks| !marks.is_empty()) {
@@ -166,37 +191,63 @@ impl LogLoader<'_> {
         segments: &mut [Segment],
         offsets: Range<Offset>,
     ) -> Result<Vec<Offset>, StorageError> {
-        // Retention removes the marks first, and a power cut may cost those behind the recovery point.
-        let first =
-            segments.iter().map(|segment| segment.base).rfind(|base| *base <= offsets.start);
-        let synced_end = if self.params.clean { offsets.end } else { self.recovery_point };
-        let mut marked = first.unwrap_or_default()..synced_end;
-        if !self.marks.prove_own_log() && !self.has_tagged_snapshot()? {
-            marked.end = marked.start;
-            let has_large = segments.iter().any(|segment| segment.size > SMALL_SEGMENT_BYTES);
-            if has_large && self.marks.unchecked_end.is_none() {
-                let unchecked_end = UncheckedEnd(offsets.end);
-                create(self.folder, &unchecked_end.name(self.marks.id))?;
-                self.marks.unchecked_end = Some(unchecked_end);
-            }
+        if self.marks.is_adopting || !(self.marks.prove_own_log() || self.has_tagged_snapshot()?) {
+            return self.adopt(segments, offsets.end);
+        }
+        // Retention removes the marks first, and a power cut may cost those of batches that were not synced.
+        let start = offsets.start.max(start_mark::find(&self.names).unwrap_or_default());
+        let first = segments.iter().map(|segment| segment.base).rfind(|base| *base <= start);
+        let synced_end = self.recovery_point.max(self.high_watermark);
+        let end = if self.params.clean { offsets.end } else { synced_end };
+        let marked = if self.accepts_loss { end..end } else { first.unwrap_or_default()..end };
+        if self.marks.is_mixed && !self.accepts_loss {
+            // This start removes the marks that show it. The next one must still find the log unproven.
+            self.marks.remove(self.folder, marked.clone())?;
         }
         self.marks.assign(self.folder, segments, marked)
     }
 
-    /// Whether the newest producer snapshot has a tag. No release that removes marks may run after it was written.
+    /// Gives the segments of Kafka or of an older release their marks, in a log that ends at `end`.
+    fn adopt(
+        &mut self,
+        segments: &mut [Segment],
+        end: Offset,
+    ) -> Result<Vec<Offset>, StorageError> {
+        // If this start is interrupted, the next one must not take the missing marks for lost.
+        let is_noted = self.marks.is_adopting || segments.len() > 1;
+        if is_noted {
+            create(self.folder, ADOPTING)?;
+        }
+        let has_large = segments.iter().any(|segment| segment.size > SMALL_SEGMENT_BYTES);
+        if has_large && self.marks.unchecked_end.is_none() {
+            create(self.folder, &UncheckedEnd(end).name(self.marks.id))?;
+            self.marks.unchecked_end = Some(UncheckedEnd(end));
+        }
+        let suspects = self.marks.assign(self.folder, segments, end..end)?;
+        if is_noted && !self.marks.lacks_room {
+            self.folder.remove(ADOPTING)?;
+        }
+        Ok(suspects)
+    }
+
+    /// Whether a producer snapshot has a tag. No release that removes marks may run after it was written.
     fn has_tagged_snapshot(&self) -> Result<bool, StorageError> {
-        let snapshots = names::bases(&self.names, FileKind::Snapshot);
-        let Some(newest) = snapshots.last() else { return Ok(false) };
-        let path = self.folder.path.join(names::file(*newest, FileKind::Snapshot));
-        let content = disk::read_file(&*self.folder.disk, &path, producers::MAX_SNAPSHOT_BYTES);
-        Ok(matches!(producers::decode(&content.doing("reading", &path)?), Ok((_, Some(_)))))
+        for offset in names::bases(&self.names, FileKind::Snapshot).into_iter().rev() {
+            let path = self.folder.path.join(names::file(offset, FileKind::Snapshot));
+            let content = disk::read_file(&*self.folder.disk, &path, producers::MAX_SNAPSHOT_BYTES);
+            if let Ok((_, Some(_))) = producers::decode(&content.doing("reading", &path)?) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 
-fn create(folder: &Folder, mark: &str) -> Result<(), StorageError> {
+/// Returns false on a full disk, where a log must open all the same.
+fn create(folder: &Folder, mark: &str) -> Result<bool, StorageError> {
     match folder.open(mark, OpenMode::Create) {
-        // A log must open on a full disk.
-        Ok(_) | Err(StorageError::NoSpace) => Ok(()),
+        Ok(_) => Ok(true),
+        Err(StorageError::NoSpace) => Ok(false),
         Err(error) => Err(error),
     }
 }

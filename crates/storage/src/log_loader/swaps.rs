@@ -91,12 +91,15 @@ impl LogLoader<'_> {
         let marks = Vec::from_iter(marks.iter().filter(|mark| mark.base == swap.base));
         let fitting = marks.iter().filter(|mark| mark.headers == swap.headers);
         let vouched = fitting.map(|mark| mark.mapped_end).max();
-        if vouched.is_some() && swap.torn.is_none() {
-            return Ok(vouched);
+        let has_old = self.names.contains(&names::file(swap.base, FileKind::Log));
+        if let Some(mapped_end) = vouched.filter(|_| swap.torn.is_none()) {
+            // The swap may be from before the log was copied anew. If it is not, its work is repeated.
+            let is_stale = has_old && self.marks.has_newer_segment(swap.base, mapped_end);
+            return Ok(vouched.filter(|_| !is_stale));
         }
         let is_own = self.end_mark.is_some() || self.marks.prove_own_log() || !marks.is_empty();
         // The writer removes the first of the old segments first.
-        if is_own && self.names.contains(&names::file(swap.base, FileKind::Log)) {
+        if is_own && has_old {
             tracing::warn!(path = %swap.path.display(), "removing a compacted segment that no mark names; the old segments stay");
             return Ok(None);
         }

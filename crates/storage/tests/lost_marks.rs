@@ -1,0 +1,132 @@
+//! Without its mark, a segment may be an older one or that of another partition. So such a log is copied anew,
+//! and no crash of a sound log looks like that.
+
+use std::sync::Arc;
+
+use millrace_host::disk::sim::SimDisk;
+use millrace_model::Offset;
+use millrace_storage::{Log, LogSettings};
+
+use crate::contradictions::{Stop, remove_all, restart, write};
+use crate::dormant::{A_WHILE, Machine, settings};
+use crate::seal::{put_back, save};
+use crate::support::*;
+
+const FOLDER: &str = "/data/t-0";
+/// Enough for four segments.
+const EPOCHS: [i32; 14] = [1; 14];
+
+async fn replicated(machine: &Machine) -> Arc<Log> {
+    let log = machine.wake(0).await.unwrap();
+    log.reconfigure(LogSettings { is_replicated: true, ..settings() });
+    log
+}
+
+/// The log stays unproven through restarts, until it is copied anew.
+async fn expect_copy(mut machine: Machine, case: &str) {
+    for _ in 0..2 {
+        let log = machine.wake(0).await.unwrap();
+        assert_eq!(log.damaged_from(), None, "{case}: the only replica serves it");
+        assert_eq!(replicated(&machine).await.damaged_from(), Some(Offset::ZERO), "{case}");
+        machine = machine.restart(|_| {}).await;
+    }
+    replicated(&machine).await.truncate_to(Offset::ZERO).await.unwrap();
+    write(&machine, &EPOCHS).await;
+    let machine = machine.restart(|_| {}).await;
+    assert_eq!(replicated(&machine).await.damaged_from(), None, "{case}");
+}
+
+#[test]
+fn a_log_that_has_lost_a_mark_is_copied_anew() {
+    for lost in [".millrace-segment.12.", ".millrace-segment.", ".millrace-"] {
+        for stop in [Stop::Clean, Stop::Asleep, Stop::LateKill] {
+            simulate(async move {
+                let machine = Machine::new().await;
+                write(&machine, &EPOCHS).await;
+                let fault = |machine: &Machine| {
+                    remove_all(machine, FOLDER, lost);
+                    if stop == Stop::LateKill {
+                        remove_all(machine, "/data", "recovery-point");
+                    } else {
+                        put_back(
+                            machine,
+                            &vec![(format!("{FOLDER}/{:020}.snapshot", 42), Vec::new())],
+                            "",
+                        );
+                    }
+                };
+                expect_copy(restart(machine, stop, fault).await, &format!("{lost}, {stop:?}"))
+                    .await;
+            });
+        }
+    }
+}
+
+#[test]
+fn a_log_with_the_marks_of_two_times_is_copied_anew() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &EPOCHS).await;
+        let old = save(&machine, FOLDER);
+        write(&machine, &[2]).await;
+        let machine = machine.restart(|machine| put_back(machine, &old, ".deleted")).await;
+        expect_copy(machine, "two end marks").await;
+    });
+}
+
+#[test]
+fn an_operator_can_accept_a_log_without_its_marks() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &EPOCHS).await;
+        let fault = |machine: &Machine| {
+            remove_all(machine, FOLDER, ".millrace-");
+            put_back(machine, &vec![(format!("{FOLDER}/accept-loss"), Vec::new())], "");
+        };
+        let machine = machine.restart(fault).await.restart(|_| {}).await;
+        let log = replicated(&machine).await;
+        assert_eq!((log.damaged_from(), log.bounds().log_end), (None, Offset(42)));
+    });
+}
+
+#[test]
+fn a_power_cut_in_a_deletion_loses_no_mark() {
+    for changes in 0..40 {
+        simulate(async move {
+            let machine = Machine::on(SimDisk::new(changes), &["/data"]).await;
+            let log = write(&machine, &EPOCHS).await;
+            tokio::time::sleep(A_WHILE).await;
+            machine.sim.crash_after(changes);
+            log.advance_log_start(Offset(24));
+            tokio::time::sleep(A_WHILE).await;
+            let machine = machine.crash().await;
+            assert_eq!(replicated(&machine).await.damaged_from(), None, "after {changes} changes");
+        });
+    }
+}
+
+#[test]
+fn a_first_start_that_is_interrupted_loses_no_mark() {
+    for changes in 0..10 {
+        simulate(async move {
+            let machine = Machine::on(SimDisk::new(changes), &["/data"]).await;
+            write(&machine, &EPOCHS).await;
+            let run_older_release = |machine: &Machine| {
+                remove_all(machine, FOLDER, ".millrace-");
+                remove_all(machine, FOLDER, ".snapshot");
+                machine
+                    .host
+                    .disk
+                    .open_directory(FOLDER.as_ref())
+                    .unwrap()
+                    .sync_filesystem()
+                    .unwrap();
+            };
+            let machine = restart(machine, Stop::Asleep, run_older_release).await;
+            machine.sim.crash_after(changes);
+            drop(machine.wake(0).await);
+            let machine = machine.crash().await;
+            assert_eq!(replicated(&machine).await.damaged_from(), None, "after {changes} changes");
+        });
+    }
+}
