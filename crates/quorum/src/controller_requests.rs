@@ -138,7 +138,12 @@ impl ControllerRequest for wire::ReplicasDamagedRequest {
         let damaged = self.replicas.iter().map(|damaged| {
             let id = decode_partition(&damaged.topic, damaged.partition)?;
             let leader_epoch = LeaderEpoch(damaged.leader_epoch);
-            Ok(DamagedReplica { id, leader_epoch, is_unusable: damaged.is_unusable })
+            Ok(DamagedReplica {
+                id,
+                leader_epoch,
+                is_unusable: damaged.is_unusable,
+                is_unproven: damaged.is_unproven,
+            })
         });
         let damaged: Vec<_> = damaged.collect::<Result<_, Malformed>>()?;
         Ok(Box::new(move |image| {
@@ -393,6 +398,7 @@ impl Quorum {
             partition: replica.id.index,
             leader_epoch: replica.leader_epoch.get(),
             is_unusable: replica.is_unusable,
+            is_unproven: replica.is_unproven,
         });
         let request = wire::ReplicasDamagedRequest {
             broker_epoch: self.own_epoch()?,

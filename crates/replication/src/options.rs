@@ -138,6 +138,8 @@ pub struct DamageReport {
     pub leader_epoch: LeaderEpoch,
     /// Whether the replica leads in that epoch and can serve nothing.
     pub is_unusable: bool,
+    /// Whether all its batches are intact, but a segment may be another one than was committed.
+    pub is_unproven: bool,
 }
 
 /// A leader's request to delete the records of a tiered partition before `start`.

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use millrace_host::disk::sim::SimDisk;
+use millrace_host::disk::sim::{DiskFault, DiskOperation, SimDisk};
 use millrace_model::Offset;
 use millrace_storage::{Log, LogSettings};
 
@@ -90,19 +90,26 @@ fn an_operator_can_accept_a_log_without_its_marks() {
 }
 
 #[test]
-fn a_power_cut_in_a_deletion_loses_no_mark() {
-    for changes in 0..40 {
-        simulate(async move {
-            let machine = Machine::on(SimDisk::new(changes), &["/data"]).await;
-            let log = write(&machine, &EPOCHS).await;
-            tokio::time::sleep(A_WHILE).await;
-            machine.sim.crash_after(changes);
-            log.advance_log_start(Offset(24));
-            tokio::time::sleep(A_WHILE).await;
-            let machine = machine.crash().await;
-            assert_eq!(replicated(&machine).await.damaged_from(), None, "after {changes} changes");
-        });
-    }
+fn a_crash_in_a_deletion_loses_no_mark() {
+    simulate(async {
+        let machine = Machine::new().await;
+        let log = write(&machine, &EPOCHS).await;
+        tokio::time::sleep(A_WHILE).await;
+        let checkpoints = save(&machine, "/data");
+        machine.sim.inject(DiskFault::permanent(DiskOperation::Rename, "00.log"));
+        log.advance_log_start(Offset(24));
+        tokio::time::sleep(A_WHILE).await;
+        machine.sim.heal();
+        let names = machine.names(FOLDER);
+        assert!(names.contains(&format!("{:020}.log", 0)), "{names:?}");
+        assert!(!names.iter().any(|name| name.contains("segment.0.")), "{names:?}");
+        // The crash comes before the log start is stored.
+        remove_all(&machine, "/data", "log-start");
+        put_back(&machine, &checkpoints, "");
+        machine.sim.kill();
+        let log = replicated(&Machine::on(machine.sim, &["/data"]).await).await;
+        assert_eq!((log.bounds().log_start, log.damaged_from()), (Offset::ZERO, None));
+    });
 }
 
 #[test]

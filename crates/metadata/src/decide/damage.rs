@@ -14,6 +14,8 @@ pub struct DamagedReplica {
     pub leader_epoch: LeaderEpoch,
     /// Whether the replica leads in that epoch and can serve nothing.
     pub is_unusable: bool,
+    /// Whether all its batches are intact, but a segment may be another one than was committed.
+    pub is_unproven: bool,
 }
 
 /// Takes damaged replicas out of ISR and ELR and raises the leader epoch. Their earlier
@@ -25,6 +27,7 @@ pub struct DamagedReplica {
 /// - NOT_CONTROLLER, FENCED_LEADER_EPOCH: the leader epoch is newer or older than this image.
 /// - ELIGIBLE_LEADERS_NOT_AVAILABLE: no other member of ISR or ELR can lead. The replica stays,
 ///   because its intact batches may be the only copy. If it is unusable, the partition has no leader.
+///   If it is unproven, it counts as unverified: it waits for the other members, or for an unclean election.
 ///
 /// STALE_BROKER_EPOCH refuses the whole request.
 pub fn replicas_damaged(
@@ -42,7 +45,7 @@ pub fn replicas_damaged(
 
 impl Draft {
     fn drop_damaged(&mut self, broker: BrokerId, replica: DamagedReplica) -> Result<(), ErrorCode> {
-        let DamagedReplica { id, leader_epoch: known, is_unusable } = replica;
+        let DamagedReplica { id, leader_epoch: known, is_unusable, is_unproven } = replica;
         let partition = find_partition(&self.image, id)?;
         if !partition.replicas.contains(&broker) {
             return Err(ErrorCode::NotLeaderOrFollower);
@@ -54,11 +57,16 @@ impl Draft {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
         let mut change = Change::of(&self.image, id);
-        if self.image.verifies_replicas() {
-            change.next.doubts.damaged.push(broker);
-        }
         // ELR members count too: they hold all committed records.
-        if !partition.isr_and_elr().any(|member| member != broker && change.can_lead(member)) {
+        let stays =
+            !partition.isr_and_elr().any(|member| member != broker && change.can_lead(member));
+        if self.image.verifies_replicas() {
+            let doubts = &mut change.next.doubts;
+            let list =
+                if stays && is_unproven { &mut doubts.unverified } else { &mut doubts.damaged };
+            list.push(broker);
+        }
+        if stays {
             if is_unusable && self.image.verifies_replicas() {
                 change.next.doubts.unusable.push(broker);
             }

@@ -95,7 +95,7 @@ pub fn told(image: &Image) -> String {
 /// `lose-disk 1`, `damage 1`, `unregister 1`, `prefer`, `order`, `join 2` or `leave 2` (asked for by
 /// the leader), `move 2,3`,
 /// `cancel`, `tamper 1` (a clean stop, and a start without its seal), `unusable 1`, `claim 2`, `order-named`,
-/// `fence 1,2`, or a setting, `name=value`.
+/// `unproven 1`, `fence 1,2`, or a setting, `name=value`.
 pub fn happen(image: &Image, event: &str) -> Image {
     let (verb, object) = event.split_once(' ').unwrap_or((event, ""));
     let number = || BrokerId(object.parse().unwrap());
@@ -115,11 +115,15 @@ pub fn happen(image: &Image, event: &str) -> Image {
         "order-named" => {
             elect(image, ElectionKind::Unclean, Some(&[("t".into(), vec![0])])).records
         }
-        "damage" | "unusable" => {
+        "damage" | "unusable" | "unproven" => {
             let known = image.broker(number()).unwrap();
             let leader_epoch = image.partition(pid(1, 0)).unwrap().leader_epoch;
-            let replica =
-                DamagedReplica { id: pid(1, 0), leader_epoch, is_unusable: verb == "unusable" };
+            let replica = DamagedReplica {
+                id: pid(1, 0),
+                leader_epoch,
+                is_unusable: verb == "unusable",
+                is_unproven: verb == "unproven",
+            };
             replicas_damaged(image, known.id, known.epoch, &[replica]).records
         }
         "unregister" => unregister_broker(image, number()).records,
@@ -484,6 +488,7 @@ fn damage_is_told_by_who_has_the_replica_and_knows_the_leadership() {
             id: partition,
             leader_epoch: LeaderEpoch(epoch),
             is_unusable: false,
+            is_unproven: false,
         }];
         replicas_damaged(&image, BrokerId(id), BrokerEpoch(broker_epoch), &damaged).reply
     };

@@ -116,6 +116,7 @@ fn doubt(image: &Image, broker: i32, bits: u32, claims: bool) -> Vec<Record> {
         id,
         leader_epoch: partition.leader_epoch,
         is_unusable: bits & 1 != 0 && partition.leader == Some(known.id),
+        is_unproven: bits & 3 == 2,
     }));
     replicas_damaged(image, known.id, known.epoch, &damaged).records
 }

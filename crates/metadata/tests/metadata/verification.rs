@@ -113,6 +113,23 @@ fn an_unusable_replica_does_not_block_an_unclean_election() {
 }
 
 #[test]
+fn an_unproven_replica_waits_for_the_other_member_or_for_an_order() {
+    check(FULL, "unproven 1", "1,2,3 isr 2,3 leader 2 epoch 1 damaged 1");
+    let events = "restart 1; beat 1; restart 3; beat 3; unproven 3";
+    let waiting = "1,2,3 isr 3 elr 2 epoch 2 unverified 3";
+    let cases = [
+        ("unproven 3", waiting),
+        ("min.insync.replicas=1", waiting),
+        ("min.insync.replicas=3", waiting),
+        ("restart 2; beat 2; unproven 3", "1,2,3 isr 2 leader 2 epoch 4 damaged 3"),
+        ("order", "1,2,3 isr 3 leader 3 epoch 3 recovering"),
+    ];
+    for (then, wanted) in cases {
+        check(STOPPED, &format!("{events}; {then}"), wanted);
+    }
+}
+
+#[test]
 fn a_damaged_replica_does_not_win_an_unclean_election() {
     let offline = "1,2,3 isr 3 min 1 fenced 3 verifying";
     check(offline, "damage 1; order", "1,2,3 isr 2 leader 2 epoch 1 damaged 1 recovering");

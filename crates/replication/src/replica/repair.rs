@@ -36,7 +36,7 @@ impl Replica {
         let mut backoff = REPORTS;
         while self.is_current() && self.is_damaged() {
             if let Some(epoch) = self.needs_replacement() {
-                self.report_damage(epoch, false).await;
+                self.report_damage(self.damage_in(epoch)).await;
             }
             backoff.pause().await;
         }
@@ -62,8 +62,12 @@ impl Replica {
         self.lock().core.is_known_to_leader_of(assignment)
     }
 
-    async fn report_damage(&self, epoch: LeaderEpoch, is_unusable: bool) {
-        let report = DamageReport { id: self.id, leader_epoch: epoch, is_unusable };
+    fn damage_in(&self, leader_epoch: LeaderEpoch) -> DamageReport {
+        DamageReport { id: self.id, leader_epoch, is_unusable: false, is_unproven: false }
+    }
+
+    async fn report_damage(&self, report: DamageReport) {
+        let epoch = report.leader_epoch;
         let replaced = self.shared.link.replica_damaged(report).await;
         let partition = self.id;
         let topic = &self.topic;
@@ -89,8 +93,9 @@ impl Replica {
             );
         }
         self.shared.unusable.lock().insert(self.id, Arc::downgrade(self));
-        let leads = matches!(assignment, Assignment::Lead(_));
-        self.report_damage(assignment.epoch(), leads).await;
+        let is_unusable = matches!(assignment, Assignment::Lead(_));
+        self.report_damage(DamageReport { is_unusable, ..self.damage_in(assignment.epoch()) })
+            .await;
     }
 
     /// The partition's directory exists and cannot be opened. Sets it aside if the log can be
@@ -136,11 +141,13 @@ impl Replica {
             let assigned = self.lock().core.assignment_before_open().cloned();
             if let Some(assignment) = assigned {
                 if !assignment.may_have_eligible_peer(self.shared.node) {
+                    if matches!(assignment, Assignment::Lead(_)) {
+                        tracing::error!(partition = %self.id, topic = %self.topic, "this replica leads although a segment may be an older one or that of another partition, since no other replica is eligible; check its records");
+                    }
                     return;
                 }
-                self.shared.unusable.lock().insert(self.id, Arc::downgrade(self));
-                // It stays electable: the other members may turn out to be damaged too.
-                self.report_damage(assignment.epoch(), false).await;
+                let report = self.damage_in(assignment.epoch());
+                self.report_damage(DamageReport { is_unproven: true, ..report }).await;
             }
             backoff.pause().await;
         }
