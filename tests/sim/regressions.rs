@@ -260,6 +260,12 @@ const RUNS: &[(Kind, u64, &[Feature], &str)] = &[
         &[Pipelines, ManyCores],
         "an eligible follower with a former topic's batches refused for ever",
     ),
+    (
+        Kind::WrongNode,
+        202_756,
+        &[SmallFilesRot],
+        "the voter with the longest log had missed a term, and never stood",
+    ),
 ];
 const OUT_OF_ORDER: &str =
     "a batch that was sent again to a broker that had come back was an error";

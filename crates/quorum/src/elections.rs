@@ -168,7 +168,7 @@ impl Elections {
     async fn may_stand(&self) -> bool {
         let term = self.member.status.borrow().term + 1;
         let candidate = Candidate { term, last: self.log.last() };
-        lost_terms::may_elect(&self.member, &self.log, candidate).await
+        lost_terms::may_stand(&self.member, &self.log, candidate).await
     }
 
     /// How long this voter leaves to the voters before it: `stagger` to each.

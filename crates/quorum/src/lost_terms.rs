@@ -80,6 +80,16 @@ pub(crate) async fn may_elect(member: &Member, log: &LogStore, candidate: Candid
     false
 }
 
+/// Whether this node may stand as `candidate`. If it has missed a term, it takes that term over. No refusal
+/// would tell it, and the voters that know the term may have shorter logs.
+pub(crate) async fn may_stand(member: &Member, log: &LogStore, candidate: Candidate) -> bool {
+    if let Some(term) = member.standing.term_in_the_way(candidate, log.is_pristine()) {
+        raise_term(member, log, term).await;
+        return false;
+    }
+    may_elect(member, log, candidate).await
+}
+
 /// Whether this node may store the entries of `leader`. To depose that leader, this node raises its
 /// own term. The leader learns that term from the next answer, and stands for election again.
 pub(crate) async fn may_follow(member: &Member, log: &LogStore, leader: Leader) -> bool {
@@ -99,13 +109,17 @@ async fn leave_out_terms(member: &Member, log: &LogStore, seen: u64) {
     let from = own_term(log).max(seen);
     let by_clock = term_by_clock(member.host.clock.wall(), from);
     let term = by_clock.unwrap_or_else(|| from + member.host.random.range(BY_CHANCE));
-    // A vote is openraft's only way to a higher term. No node has this id.
-    let vote = Vote::new(term, RaftId::vacancy(member.peers.me.node));
-    // It is refused while a leader's lease lasts. The next request tries again.
-    let answer = member.raft.vote(VoteRequest::new(vote, log.last())).await;
-    if answer.is_ok_and(|answer| answer.vote_granted) {
+    if raise_term(member, log, term).await {
         member.standing.note_safe_term(term);
     }
+}
+
+/// Returns false while a leader's lease lasts. The next request tries again.
+async fn raise_term(member: &Member, log: &LogStore, term: u64) -> bool {
+    // A vote is openraft's only way to a higher term. No node has this id.
+    let vote = Vote::new(term, RaftId::vacancy(member.peers.me.node));
+    let answer = member.raft.vote(VoteRequest::new(vote, log.last())).await;
+    answer.is_ok_and(|answer| answer.vote_granted)
 }
 
 #[cfg(test)]

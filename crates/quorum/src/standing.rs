@@ -121,6 +121,22 @@ impl Stage {
         }
     }
 
+    /// The term that the candidate must pass, if nothing else keeps this node from electing it.
+    fn term_in_the_way(
+        &self,
+        candidate: Candidate,
+        is_pristine: bool,
+        has_waited: bool,
+    ) -> Option<u64> {
+        let used = match self {
+            Stage::Started(Some(survey)) => survey.led_term,
+            Stage::Behind(Some(survey)) => survey.term,
+            _ => return None,
+        };
+        let later = Candidate { term: used + 1, ..candidate };
+        (candidate.term <= used && self.may_elect(later, is_pristine, has_waited)).then_some(used)
+    }
+
     fn may_follow(&self, term: u64) -> bool {
         match self {
             Stage::Trusted => true,
@@ -191,6 +207,11 @@ impl Standing {
     pub(crate) async fn may_elect(&self, candidate: Candidate, is_pristine: bool) -> bool {
         self.surveyed().await.may_elect(candidate, is_pristine, self.has_waited())
             && !self.lacks_committed(candidate.last)
+    }
+
+    /// The term that this node must pass before it may stand as `candidate`, if that is all it lacks.
+    pub(crate) fn term_in_the_way(&self, candidate: Candidate, is_pristine: bool) -> Option<u64> {
+        self.stage.borrow().term_in_the_way(candidate, is_pristine, self.has_waited())
     }
 
     /// What this node does about a leader that calls. Waits for the first survey.
@@ -307,6 +328,17 @@ mod tests {
         assert!(!stage.may_elect(candidate(3, 20), false, true));
         assert!(!stage.may_elect(candidate(4, 20), true, true));
         assert!(stage.may_follow(3) && !stage.may_follow(2));
+    }
+
+    #[test]
+    fn only_the_newest_log_learns_the_term_that_it_must_pass() {
+        let stage = Stage::Started(Some(survey()));
+        assert_eq!(stage.term_in_the_way(candidate(2, 20), false, true), Some(3));
+        assert_eq!(stage.term_in_the_way(candidate(2, 19), false, true), None);
+        assert_eq!(stage.term_in_the_way(candidate(2, 20), false, false), None);
+        assert_eq!(stage.term_in_the_way(candidate(4, 20), false, true), None);
+        let stage = Stage::Behind(Some(survey()));
+        assert_eq!(stage.term_in_the_way(candidate(4, 20), false, true), Some(5));
     }
 
     #[test]
