@@ -8,6 +8,7 @@
 //! Format 6 has a seal, the marks of its logs, and level 6 of `millrace.records.version`.
 //! Format 7 has the marks of its segments, and level 7.
 //! Format 8 has tags in its producer snapshots, and longer marks of compacted segments.
+//! Format 9 has checksums of its time indexes.
 
 mod tiered;
 
@@ -160,6 +161,8 @@ fn write(archive: &Path) {
         cluster.wait_in_sync(name, MINUTE);
         produce(&cluster, name, codec, 0..60);
     }
+    // Only a segment of some size has a checksum of its time index.
+    produce(&cluster, "packed-snappy", "none", 60..800);
     // Records that come after `segment.ms` begin another segment.
     let mut next = 60;
     for name in ["plain", "compacted"] {
