@@ -11,7 +11,7 @@ use millrace_model::{LeaderEpoch, Matched, Offset, PartitionId};
 use crate::names::{MARK_PREFIX, MARK_SUFFIX};
 use crate::segment_mark::checksum_of;
 
-/// A value of which a folder has one mark. If it has several, the largest counts.
+/// A value that a mark holds.
 pub(crate) trait NumberMark: Copy + Ord {
     /// The word before the numbers.
     const KIND: &'static str;
@@ -27,15 +27,17 @@ pub(crate) trait NumberMark: Copy + Ord {
         format!("{MARK_PREFIX}{text}.{checksum:08x}{MARK_SUFFIX}")
     }
 
-    /// Takes the mark out of the names of a folder. It is no leftover.
+    /// The mark that a name in the folder of `id` gives.
+    fn parse(name: &str, id: PartitionId) -> Option<Self> {
+        let rest = name.strip_prefix(MARK_PREFIX)?.strip_prefix(Self::KIND)?;
+        let (numbers, _) = rest.strip_prefix('.')?.strip_suffix(MARK_SUFFIX)?.rsplit_once('.')?;
+        Self::decode(numbers).filter(|mark| mark.name(id) == name)
+    }
+
+    /// Takes the largest mark out of the names of a folder. It is no leftover.
     fn take(names: &mut BTreeSet<String>, id: PartitionId) -> Option<Self> {
-        let parse = |name: &String| {
-            let rest = name.strip_prefix(MARK_PREFIX)?.strip_prefix(Self::KIND)?;
-            let (numbers, _) =
-                rest.strip_prefix('.')?.strip_suffix(MARK_SUFFIX)?.rsplit_once('.')?;
-            Self::decode(numbers).filter(|mark| mark.name(id) == *name)
-        };
-        names.iter().filter_map(parse).max().filter(|largest| names.remove(&largest.name(id)))
+        let marks = names.iter().filter_map(|name| Self::parse(name, id));
+        marks.max().filter(|largest| names.remove(&largest.name(id)))
     }
 }
 
@@ -86,6 +88,27 @@ impl NumberMark for UncheckedEnd {
 
     fn decode(numbers: &str) -> Option<UncheckedEnd> {
         Some(UncheckedEnd(Offset(numbers.parse().ok()?)))
+    }
+}
+
+/// The size of a closed segment that a follower has copied after its leader had dropped tombstones. Until this
+/// replica compacts it, no other mark tells it from an older version that has the deleted records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CopiedSize {
+    pub(crate) base: Offset,
+    pub(crate) bytes: u64,
+}
+
+impl NumberMark for CopiedSize {
+    const KIND: &'static str = "copied";
+
+    fn encode(self) -> String {
+        format!("{}.{}", self.base, self.bytes)
+    }
+
+    fn decode(numbers: &str) -> Option<CopiedSize> {
+        let (base, bytes) = numbers.split_once('.')?;
+        Some(CopiedSize { base: Offset(base.parse().ok()?), bytes: bytes.parse().ok()? })
     }
 }
 

@@ -11,10 +11,11 @@ use super::{Log, LogState};
 use crate::end_mark::EndMark;
 use crate::error::{IfExists, StorageError};
 use crate::files::Folder;
-use crate::number_mark::{CompactedEnd, DroppedEnd, NumberMark, UncheckedEnd};
+use crate::number_mark::{CompactedEnd, CopiedSize, DroppedEnd, NumberMark, UncheckedEnd};
 use crate::producers::SnapshotTag;
 use crate::segment::Segment;
 use crate::segment_mark::SegmentMark;
+use crate::segment_view::SegmentView;
 
 impl EndMark {
     /// The mark for all batches of a log, written or not.
@@ -200,13 +201,22 @@ impl Log {
         self.folder().open(&mark.name(base, self.id), OpenMode::Create).map(drop)
     }
 
-    /// Removes a mark of the segment at `base`. The caller syncs the folder.
-    pub(crate) fn remove_segment_mark(
-        &self,
-        base: Offset,
-        mark: Option<SegmentMark>,
-    ) -> Result<(), StorageError> {
-        mark.map_or(Ok(()), |mark| self.folder().remove(&mark.name(base, self.id)))
+    /// Gives the closed segment at `base` its [`CopiedSize`], if it needs one. The caller syncs the folder.
+    pub(crate) fn write_copied_mark(&self, base: Offset) -> Result<(), StorageError> {
+        let mut state = self.state();
+        let is_copied = Some(base) < state.dropped_end;
+        let bytes = state.segment_mut(base).filter(|_| is_copied).map(|segment| segment.size);
+        drop(state);
+        let Some(bytes) = bytes else { return Ok(()) };
+        self.folder().open(&CopiedSize { base, bytes }.name(self.id), OpenMode::Create).map(drop)
+    }
+
+    /// Removes the marks of a closed segment. The caller syncs the folder.
+    pub(crate) fn remove_segment_marks(&self, segment: &SegmentView) -> Result<(), StorageError> {
+        let base = segment.base();
+        let folder = self.folder();
+        segment.mark.map_or(Ok(()), |mark| folder.remove(&mark.name(base, self.id)))?;
+        folder.remove(&CopiedSize { base, bytes: segment.size }.name(self.id))
     }
 
     /// Durably removes the marks of the segments from `from` on, whose files are removed or cut. The
@@ -220,8 +230,9 @@ impl Log {
         let kept = kept.map(|mark| mark.name(from, self.id));
         let mut names = folder.list()?;
         names.retain(|name| {
-            let is_cut = SegmentMark::parse(name, self.id).is_some_and(|(base, _)| base >= from);
-            is_cut && Some(name) != kept.as_ref()
+            let copied = CopiedSize::parse(name, self.id).map(|copied| copied.base);
+            let base = SegmentMark::parse(name, self.id).map(|(base, _)| base).or(copied);
+            base >= Some(from) && Some(name) != kept.as_ref()
         });
         let Some(first) = names.pop() else { return Ok(()) };
         // A segment that came back without its mark would pass for the right one.
@@ -246,6 +257,8 @@ impl Log {
         names.extend(state.unchecked_end.map(|end| UncheckedEnd(end).name(self.id)));
         names.extend(state.matched_mark.map(|matched| matched.name(self.id)));
         drop(state);
+        let is_copied = |name: &String| CopiedSize::parse(name, self.id).is_some();
+        names.extend(self.folder().list()?.into_iter().filter(is_copied));
         names.iter().try_for_each(|name| to.open(name, OpenMode::Create).map(drop))
     }
 }

@@ -12,7 +12,7 @@ use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::LogState;
 use crate::names::{self, FileKind};
-use crate::number_mark::{CompactedEnd, DroppedEnd, NumberMark, UncheckedEnd};
+use crate::number_mark::{CompactedEnd, CopiedSize, DroppedEnd, NumberMark, UncheckedEnd};
 use crate::producers;
 use crate::segment::{self, Segment};
 use crate::segment_mark::SegmentMark;
@@ -27,12 +27,13 @@ pub(super) struct FoundMarks {
     pub(super) id: PartitionId,
     /// A segment has several if an older copy of the folder was laid over it.
     of_segments: BTreeMap<Offset, Vec<SegmentMark>>,
+    copied: Vec<CopiedSize>,
     pub(super) dropped_end: Option<DroppedEnd>,
     pub(super) compacted_end: Option<CompactedEnd>,
     pub(super) matched: Option<Matched>,
     unchecked_end: Option<UncheckedEnd>,
-    /// A segment should have a mark and has none.
-    lacks_mark: bool,
+    /// A segment should have a mark and has none, or is larger than it was copied.
+    has_unproven: bool,
     /// A segment could not get its mark.
     lacks_room: bool,
     /// See [`ADOPTING`].
@@ -50,18 +51,22 @@ impl FoundMarks {
             of_segments.entry(base).or_default().push(mark);
             false
         });
+        let copied = Vec::from_iter(names.iter().filter_map(|name| CopiedSize::parse(name, id)));
+        names.retain(|name| CopiedSize::parse(name, id).is_none());
         let dropped_end = DroppedEnd::take(names, id);
         let has_end_marks = names.iter().filter_map(|name| EndMark::parse(name)).count() > 1;
-        let is_mixed = has_end_marks || DroppedEnd::take(&mut names.clone(), id).is_some();
+        let is_mixed =
+            has_end_marks || names.iter().any(|name| DroppedEnd::parse(name, id).is_some());
         let compacted_end = CompactedEnd::take(names, id);
         FoundMarks {
             id,
             of_segments,
+            copied,
             dropped_end,
             compacted_end,
             matched: Matched::take(names, id),
             unchecked_end: UncheckedEnd::take(names, id),
-            lacks_mark: false,
+            has_unproven: false,
             lacks_room: false,
             is_adopting: names.remove(ADOPTING),
             is_mixed,
@@ -84,7 +89,7 @@ impl FoundMarks {
             state.dropped_mark.or(state.compacted_end).map(|dropped| dropped.min(end));
         state.limit_compacted_end();
         state.unchecked_end = self.unchecked_end.map(|unchecked| unchecked.0);
-        state.has_outdated_segment = self.lacks_mark || has_outdated_segment(state);
+        state.has_outdated_segment = self.has_unproven || has_outdated_segment(state);
         if state.has_outdated_segment {
             state.forget_compaction();
         }
@@ -136,8 +141,27 @@ impl FoundMarks {
         folder: &Folder,
         bases: Range<Offset>,
     ) -> Result<(), StorageError> {
+        for copied in self.copied.extract_if(.., |copied| bases.contains(&copied.base)) {
+            folder.remove(&copied.name(self.id))?;
+        }
         for (base, marks) in self.of_segments.extract_if(bases, |_, _| true) {
             marks.iter().try_for_each(|mark| folder.remove(&mark.name(base, self.id)))?;
+        }
+        Ok(())
+    }
+
+    /// Compares the closed segments with their [`CopiedSize`], and removes the marks of other segments.
+    fn compare_copied(
+        &mut self,
+        folder: &Folder,
+        segments: &[Segment],
+    ) -> Result<(), StorageError> {
+        let closed = &segments[..segments.len() - 1];
+        for copied in std::mem::take(&mut self.copied) {
+            match closed.binary_search_by_key(&copied.base, |segment| segment.base) {
+                Ok(place) => self.has_unproven |= closed[place].size > copied.bytes,
+                Err(_) => folder.remove(&copied.name(self.id))?,
+            }
         }
         Ok(())
     }
@@ -151,6 +175,7 @@ impl FoundMarks {
         segments: &mut [Segment],
         marked: Range<Offset>,
     ) -> Result<Vec<Offset>, StorageError> {
+        self.compare_copied(folder, segments)?;
         let active = segments.last().map(|segment| segment.base);
         let mut suspects = Vec::new();
         for segment in segments.iter_mut().filter(|segment| segment.size > 0) {
@@ -167,7 +192,7 @@ impl FoundMarks {
             let Some(mark) = segment.mark else { continue };
             suspects.extend(mark.has_other_size(segment.size).then_some(base));
             if stored.is_empty() && marked.contains(&base) {
-                self.lacks_mark = true;
+                self.has_unproven = true;
                 // A move to another directory would make the file.
                 segment.mark = None;
             } else if stored.extract_if(.., |stored| *stored == mark).count() == 0 {

@@ -64,9 +64,9 @@ impl Writer {
         };
         // A start takes a segment for lost as long as it has its mark.
         let state = log.state();
-        let marks = Vec::from_iter(state.segments[..count].iter().map(|old| (old.base, old.mark)));
+        let old = Vec::from_iter((0..count).map(|place| state.view(place)));
         drop(state);
-        marks.into_iter().try_for_each(|(base, mark)| log.remove_segment_mark(base, mark))?;
+        old.iter().try_for_each(|segment| log.remove_segment_marks(segment))?;
         checkpoints::sync_dir_entries(log)?;
 
         let mut state = log.state();

@@ -171,7 +171,7 @@ impl Writer {
             new.note_named();
         }
         for segment in old {
-            log.remove_segment_mark(segment.base(), segment.mark)?;
+            log.remove_segment_marks(segment)?;
             // The snapshot of the producers before the segment stays valid.
             let mut kinds = FileKind::ALL.to_vec();
             kinds.retain(|kind| *kind != FileKind::Snapshot || segment.base() > new.base);
