@@ -5,6 +5,7 @@
 //! reads a clock, a disk or a network, and nothing here depends on another crate.
 
 mod acl;
+mod damage;
 mod durability;
 mod erasure;
 mod error;
@@ -25,6 +26,7 @@ mod uuid;
 mod voter;
 
 pub use acl::{CLUSTER_RESOURCE, Operation, PatternKind, Permission, ResourceKind};
+pub use damage::DamageKind;
 pub use durability::Durability;
 pub use erasure::{ErasedKeys, ErasureEnd};
 pub use error::ErrorCode;

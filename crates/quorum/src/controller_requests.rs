@@ -10,8 +10,8 @@ use bytes::Bytes;
 use millrace_metadata::decide::{self, Claim, DamagedReplica, IsrRequest, PartitionState};
 use millrace_metadata::{ControllerRegistration, Decision, Image, Refusal};
 use millrace_model::{
-    BrokerEpoch, DirectoryId, ErrorCode, ImageVersion, LeaderEpoch, PartitionEpoch, PartitionId,
-    limits,
+    BrokerEpoch, DamageKind, DirectoryId, ErrorCode, ImageVersion, LeaderEpoch, PartitionEpoch,
+    PartitionId, limits,
 };
 use millrace_rpc::proto::control as wire;
 use millrace_rpc::proto::control::control_client::ControlClient;
@@ -138,12 +138,12 @@ impl ControllerRequest for wire::ReplicasDamagedRequest {
         let damaged = self.replicas.iter().map(|damaged| {
             let id = decode_partition(&damaged.topic, damaged.partition)?;
             let leader_epoch = LeaderEpoch(damaged.leader_epoch);
-            Ok(DamagedReplica {
-                id,
-                leader_epoch,
-                is_unusable: damaged.is_unusable,
-                is_unproven: damaged.is_unproven,
-            })
+            let kind = match (damaged.is_unusable, damaged.is_unproven) {
+                (true, _) => DamageKind::Unusable,
+                (false, true) => DamageKind::Unproven,
+                (false, false) => DamageKind::Records,
+            };
+            Ok(DamagedReplica { id, leader_epoch, kind })
         });
         let damaged: Vec<_> = damaged.collect::<Result<_, Malformed>>()?;
         Ok(Box::new(move |image| {
@@ -397,8 +397,8 @@ impl Quorum {
             topic: encode_uuid(replica.id.topic.0),
             partition: replica.id.index,
             leader_epoch: replica.leader_epoch.get(),
-            is_unusable: replica.is_unusable,
-            is_unproven: replica.is_unproven,
+            is_unusable: replica.kind == DamageKind::Unusable,
+            is_unproven: replica.kind == DamageKind::Unproven,
         });
         let request = wire::ReplicasDamagedRequest {
             broker_epoch: self.own_epoch()?,

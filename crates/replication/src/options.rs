@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_host::Host;
 use millrace_model::{
-    BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionId, Tier, TierId, TopicName,
+    BrokerId, DamageKind, DirectoryId, LeaderEpoch, Offset, PartitionId, Tier, TierId, TopicName,
 };
 use millrace_rpc::PeerChannels;
 use millrace_storage::{LogSettings, Store};
@@ -136,10 +136,8 @@ pub struct DamageReport {
     pub id: PartitionId,
     /// The leader epoch in this broker's image.
     pub leader_epoch: LeaderEpoch,
-    /// Whether the replica leads in that epoch and can serve nothing.
-    pub is_unusable: bool,
-    /// Whether all its batches are intact, but a segment may be another one than was committed.
-    pub is_unproven: bool,
+    /// What is wrong with the replica in that epoch.
+    pub kind: DamageKind,
 }
 
 /// A leader's request to delete the records of a tiered partition before `start`.

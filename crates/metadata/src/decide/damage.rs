@@ -1,6 +1,6 @@
 //! Replicas that their broker found damaged on disk.
 
-use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, PartitionId};
+use millrace_model::{BrokerEpoch, BrokerId, DamageKind, ErrorCode, LeaderEpoch, PartitionId};
 
 use super::{Change, Decision, Draft, Refusal, all_or_nothing, check_broker_epoch, find_partition};
 use crate::image::Image;
@@ -12,10 +12,8 @@ pub struct DamagedReplica {
     pub id: PartitionId,
     /// The leader epoch in which the broker found the damage.
     pub leader_epoch: LeaderEpoch,
-    /// Whether the replica leads in that epoch and can serve nothing.
-    pub is_unusable: bool,
-    /// Whether all its batches are intact, but a segment may be another one than was committed.
-    pub is_unproven: bool,
+    /// What is wrong with the replica in that epoch.
+    pub kind: DamageKind,
 }
 
 /// Takes damaged replicas out of ISR and ELR and raises the leader epoch. Their earlier
@@ -45,7 +43,7 @@ pub fn replicas_damaged(
 
 impl Draft {
     fn drop_damaged(&mut self, broker: BrokerId, replica: DamagedReplica) -> Result<(), ErrorCode> {
-        let DamagedReplica { id, leader_epoch: known, is_unusable, is_unproven } = replica;
+        let DamagedReplica { id, leader_epoch: known, kind } = replica;
         let partition = find_partition(&self.image, id)?;
         if !partition.replicas.contains(&broker) {
             return Err(ErrorCode::NotLeaderOrFollower);
@@ -62,12 +60,12 @@ impl Draft {
             !partition.isr_and_elr().any(|member| member != broker && change.can_lead(member));
         if self.image.verifies_replicas() {
             let doubts = &mut change.next.doubts;
-            let list =
-                if stays && is_unproven { &mut doubts.unverified } else { &mut doubts.damaged };
+            let is_unverified = stays && kind == DamageKind::Unproven;
+            let list = if is_unverified { &mut doubts.unverified } else { &mut doubts.damaged };
             list.push(broker);
         }
         if stays {
-            if is_unusable && self.image.verifies_replicas() {
+            if kind == DamageKind::Unusable && self.image.verifies_replicas() {
                 change.next.doubts.unusable.push(broker);
             }
             self.push_change(change.settle());

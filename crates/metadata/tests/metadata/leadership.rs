@@ -121,8 +121,11 @@ pub fn happen(image: &Image, event: &str) -> Image {
             let replica = DamagedReplica {
                 id: pid(1, 0),
                 leader_epoch,
-                is_unusable: verb == "unusable",
-                is_unproven: verb == "unproven",
+                kind: match verb {
+                    "unusable" => DamageKind::Unusable,
+                    "unproven" => DamageKind::Unproven,
+                    _ => DamageKind::Records,
+                },
             };
             replicas_damaged(image, known.id, known.epoch, &[replica]).records
         }
@@ -487,8 +490,7 @@ fn damage_is_told_by_who_has_the_replica_and_knows_the_leadership() {
         let damaged = [DamagedReplica {
             id: partition,
             leader_epoch: LeaderEpoch(epoch),
-            is_unusable: false,
-            is_unproven: false,
+            kind: DamageKind::Records,
         }];
         replicas_damaged(&image, BrokerId(id), BrokerEpoch(broker_epoch), &damaged).reply
     };

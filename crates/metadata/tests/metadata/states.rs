@@ -115,8 +115,11 @@ fn doubt(image: &Image, broker: i32, bits: u32, claims: bool) -> Vec<Record> {
     let damaged = Vec::from_iter(some.map(|(id, partition)| DamagedReplica {
         id,
         leader_epoch: partition.leader_epoch,
-        is_unusable: bits & 1 != 0 && partition.leader == Some(known.id),
-        is_unproven: bits & 3 == 2,
+        kind: match bits & 3 {
+            1 | 3 if partition.leader == Some(known.id) => DamageKind::Unusable,
+            2 => DamageKind::Unproven,
+            _ => DamageKind::Records,
+        },
     }));
     replicas_damaged(image, known.id, known.epoch, &damaged).records
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::{Backoff, log_limited};
-use millrace_model::{Durability, LeaderEpoch};
+use millrace_model::{DamageKind, Durability, LeaderEpoch};
 use millrace_storage::{Log, OpenFailure, StorageError};
 
 use super::{LogRef, Replica};
@@ -36,7 +36,7 @@ impl Replica {
         let mut backoff = REPORTS;
         while self.is_current() && self.is_damaged() {
             if let Some(epoch) = self.needs_replacement() {
-                self.report_damage(self.damage_in(epoch)).await;
+                self.report_damage(DamageKind::Records, epoch).await;
             }
             backoff.pause().await;
         }
@@ -62,12 +62,8 @@ impl Replica {
         self.lock().core.is_known_to_leader_of(assignment)
     }
 
-    fn damage_in(&self, leader_epoch: LeaderEpoch) -> DamageReport {
-        DamageReport { id: self.id, leader_epoch, is_unusable: false, is_unproven: false }
-    }
-
-    async fn report_damage(&self, report: DamageReport) {
-        let epoch = report.leader_epoch;
+    async fn report_damage(&self, kind: DamageKind, epoch: LeaderEpoch) {
+        let report = DamageReport { id: self.id, leader_epoch: epoch, kind };
         let replaced = self.shared.link.replica_damaged(report).await;
         let partition = self.id;
         let topic = &self.topic;
@@ -93,9 +89,9 @@ impl Replica {
             );
         }
         self.shared.unusable.lock().insert(self.id, Arc::downgrade(self));
-        let is_unusable = matches!(assignment, Assignment::Lead(_));
-        self.report_damage(DamageReport { is_unusable, ..self.damage_in(assignment.epoch()) })
-            .await;
+        let leads = matches!(assignment, Assignment::Lead(_));
+        let kind = if leads { DamageKind::Unusable } else { DamageKind::Records };
+        self.report_damage(kind, assignment.epoch()).await;
     }
 
     /// The partition's directory exists and cannot be opened. Sets it aside if the log can be
@@ -146,8 +142,7 @@ impl Replica {
                     }
                     return;
                 }
-                let report = self.damage_in(assignment.epoch());
-                self.report_damage(DamageReport { is_unproven: true, ..report }).await;
+                self.report_damage(DamageKind::Unproven, assignment.epoch()).await;
             }
             backoff.pause().await;
         }

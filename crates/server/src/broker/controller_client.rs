@@ -109,8 +109,8 @@ impl ControllerLink for ControllerClient {
 
     fn replica_damaged(&self, report: DamageReport) -> BoxFuture<'static, bool> {
         let quorum = self.quorum.clone();
-        let DamageReport { id, leader_epoch, is_unusable, is_unproven } = report;
-        let replica = decide::DamagedReplica { id, leader_epoch, is_unusable, is_unproven };
+        let DamageReport { id, leader_epoch, kind } = report;
+        let replica = decide::DamagedReplica { id, leader_epoch, kind };
         Box::pin(async move {
             match quorum.replicas_damaged(vec![replica]).await {
                 Ok(codes) => codes == [ErrorCode::None],
