@@ -4,7 +4,7 @@
 //! cluster: [`Host::real`] is the actual machine, and a simulation provides its own parts. This crate
 //! knows neither partitions nor brokers. [`properties`] and [`providers`] read settings before there
 //! is a host. [`tls`] encrypts streams, [`mod@http`] asks and serves HTTP, and [`gssapi`] logs in with
-//! Kerberos. [`encryption`] has the keys of encryption at rest.
+//! Kerberos. [`encryption`] has the keys of encryption at rest, and [`frame`] checks stored records.
 
 mod active_clock;
 mod backoff;
@@ -12,6 +12,7 @@ mod connection_handle;
 pub mod disk;
 pub mod encryption;
 mod essential;
+pub mod frame;
 pub mod gssapi;
 mod histogram;
 pub mod http;

@@ -1,26 +1,26 @@
 //! The bytes of the replica table's file: a head, a snapshot, and a log of changes.
 //!
-//! All three are frames: the magic `MRRT`, the length of the content (u32), the CRC32C of length and
-//! content (u32), the content. Numbers are big-endian. The head holds the version (u16) and the
-//! length that the file had when it got its name (u64). The other frames hold records: a kind (u8),
-//! the topic id (16 bytes) and the partition (i32). A row goes on with log start, log end, cleaner
-//! offset, size, oldest timestamp and due time (8 bytes each), first epoch, last epoch, segments and
-//! settings mark (4 bytes each), flags (u8), and the topic's name behind its length (u8).
+//! All three are [frames](millrace_host::frame) with the mark `MRRT`. Numbers are big-endian.
+//! The head holds the version (u16) and the length that the file had when it got its name (u64).
+//! The other frames hold records: a kind (u8), the topic id (16 bytes) and the partition (i32).
+//! A row goes on with log start, log end, cleaner offset, size, oldest timestamp and due time (8 bytes each),
+//! first epoch, last epoch, segments and settings mark (4 bytes each), flags (u8), and the topic's name
+//! behind its length (u8).
 //!
 //! Each frame of changes is synced before the next is written. So only the last one can be torn.
 
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes};
+use millrace_host::frame::{self, Format};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName, Uuid};
 
 use super::{RowState, TableRow};
 
-const MAGIC: &[u8; 4] = b"MRRT";
+const FORMAT: Format = Format(*b"MRRT");
 const VERSION: u16 = 1;
-const FRAME_HEAD_BYTES: usize = 4 + 4 + 4;
 /// Bytes of the file's head.
-pub(super) const HEAD_BYTES: u64 = FRAME_HEAD_BYTES as u64 + 2 + 8;
+pub(super) const HEAD_BYTES: u64 = frame::HEAD_BYTES as u64 + 2 + 8;
 const KEY_BYTES: usize = 1 + 16 + 4;
 const FIELD_BYTES: usize = 6 * 8 + 4 * 4 + 1 + 1;
 
@@ -47,17 +47,7 @@ enum Change {
 }
 
 pub(super) fn frame(content: &[u8]) -> Bytes {
-    let length = u32::try_from(content.len()).expect("a frame has far less than 4 GiB");
-    let mut out = Vec::with_capacity(FRAME_HEAD_BYTES + content.len());
-    out.put_slice(MAGIC);
-    out.put_u32(length);
-    out.put_u32(checksum(length, content));
-    out.put_slice(content);
-    out.into()
-}
-
-fn checksum(length: u32, content: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&length.to_be_bytes()), content)
+    FORMAT.encode(content)
 }
 
 /// The head of a file whose first `sealed_bytes` are synced before it gets its name.
@@ -105,33 +95,25 @@ pub(super) fn put_removal(out: &mut Vec<u8>, id: PartitionId) {
     put_key(out, REMOVAL, id);
 }
 
-/// The content of the intact frame at the beginning of `bytes`.
-fn content_of(bytes: &[u8]) -> Option<&[u8]> {
-    let (mut head, rest) = bytes.strip_prefix(MAGIC)?.split_at_checked(8)?;
-    let length = head.get_u32();
-    let content = rest.get(..length as usize)?;
-    (head.get_u32() == checksum(length, content)).then_some(content)
-}
-
 /// The rows of a file, and its length without a torn end.
 pub(super) fn decode(file: &[u8]) -> Result<(BTreeMap<PartitionId, TableRow>, u64), Unreadable> {
     let damaged = |at: usize| Unreadable::Damaged(format!("the frame at byte {at} is not intact"));
-    let mut head = content_of(file).ok_or_else(|| damaged(0))?;
-    let mut at = FRAME_HEAD_BYTES + head.len();
+    let mut head = FORMAT.content_of(file).ok_or_else(|| damaged(0))?;
+    let mut at = frame::HEAD_BYTES + head.len();
     let version = head.try_get_u16().map_err(|_| damaged(0))?;
     if version != VERSION {
         return Err(Unreadable::Newer(version));
     }
     let sealed_bytes = head.try_get_u64().map_err(|_| damaged(0))?;
     let mut changes = Vec::new();
-    while let Some(mut content) = content_of(&file[at..]) {
-        let next = at + FRAME_HEAD_BYTES + content.len();
+    while let Some(mut content) = FORMAT.content_of(&file[at..]) {
+        let next = at + frame::HEAD_BYTES + content.len();
         while !content.is_empty() {
             changes.push(get_change(&mut content).ok_or_else(|| damaged(at))?);
         }
         at = next;
     }
-    if (at as u64) < sealed_bytes || (at..file.len()).any(|at| content_of(&file[at..]).is_some()) {
+    if (at as u64) < sealed_bytes || FORMAT.is_in(&file[at..]) {
         return Err(damaged(at));
     }
     Ok((replay(changes), at as u64))
