@@ -555,11 +555,11 @@ impl LogLoader<'_> {
         state.end_mark = self.end_mark;
         state.gaps_end = self.end_mark.map_or(end, |mark| mark.gaps_end.min(end));
         self.marks.copy_numbers_to(&mut state, self.cleaned);
-        if state.has_outdated_segment {
+        if state.has_unproven_segment {
             log_grouped!(
                 warn,
                 self.folder.path.display(),
-                "a segment is older than the log's compaction, or has lost its mark; the log is fetched again if another replica exists"
+                "a segment may be an older one, or has lost its mark; the log is fetched again if another replica exists"
             );
         }
         state.damages = damages;

@@ -91,6 +91,22 @@ impl NumberMark for UncheckedEnd {
     }
 }
 
+/// An older copy of the folder was laid over the segments before this offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct MixedEnd(pub(crate) Offset);
+
+impl NumberMark for MixedEnd {
+    const KIND: &'static str = "mixed";
+
+    fn encode(self) -> String {
+        self.0.to_string()
+    }
+
+    fn decode(numbers: &str) -> Option<MixedEnd> {
+        Some(MixedEnd(Offset(numbers.parse().ok()?)))
+    }
+}
+
 /// The size of a closed segment that a follower has copied after its leader had dropped tombstones. Until this
 /// replica compacts it, no other mark tells it from an older version that has the deleted records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -403,7 +403,7 @@ impl Log {
 
     /// Whether a segment may be an older one, or that of another log, although all its batches are intact.
     pub fn has_unproven_segment(&self) -> bool {
-        self.state().has_outdated_segment
+        self.state().has_unproven_segment
     }
 
     /// The first damaged offset.

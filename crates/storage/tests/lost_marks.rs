@@ -65,13 +65,43 @@ fn a_log_that_has_lost_a_mark_is_copied_anew() {
 #[test]
 fn a_log_with_the_marks_of_two_times_is_copied_anew() {
     simulate(async {
-        let machine = Machine::new().await;
-        write(&machine, &EPOCHS).await;
-        let old = save(&machine, FOLDER);
-        write(&machine, &[2]).await;
-        let machine = machine.restart(|machine| put_back(machine, &old, ".deleted")).await;
-        expect_copy(machine, "two end marks").await;
+        expect_copy(with_marks_of_two_times(0, Stop::Clean).await, "two end marks").await;
     });
+}
+
+#[test]
+fn the_marks_of_two_times_count_without_snapshots_too() {
+    simulate(async {
+        let machine = with_marks_of_two_times(0, Stop::Clean).await;
+        machine.wake(0).await.unwrap();
+        let machine = machine.restart(|machine| remove_all(machine, FOLDER, ".snapshot")).await;
+        expect_copy(machine, "no snapshot").await;
+    });
+}
+
+#[test]
+fn no_crash_forgets_the_marks_of_two_times() {
+    for changes in 0..16 {
+        simulate(async move {
+            let machine = with_marks_of_two_times(changes, Stop::Asleep).await;
+            machine.sim.crash_after(changes);
+            drop(machine.wake(0).await);
+            expect_copy(machine.crash().await, &format!("after {changes} changes")).await;
+        });
+    }
+}
+
+/// A log with the marks of an older copy beside its own.
+async fn with_marks_of_two_times(seed: u64, stop: Stop) -> Machine {
+    let machine = Machine::on(SimDisk::new(seed), &["/data"]).await;
+    write(&machine, &EPOCHS).await;
+    let old = save(&machine, FOLDER);
+    write(&machine, &[2]).await;
+    let fault = |machine: &Machine| {
+        put_back(machine, &old, ".deleted");
+        machine.host.disk.open_directory(FOLDER.as_ref()).unwrap().sync_filesystem().unwrap();
+    };
+    restart(machine, stop, fault).await
 }
 
 #[test]

@@ -194,6 +194,7 @@ impl Log {
         view: &SegmentView,
     ) -> Result<Option<(Timestamp, Offset)>, StorageError> {
         self.verify_max_timestamp(view)?;
+        // The proof can only raise a timestamp that is known, so it is read before and after.
         self.segment_max_timestamp(view)?;
         self.prove_time_index(view)?;
         let largest = self.segment_max_timestamp(view)?;

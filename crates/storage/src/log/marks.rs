@@ -11,7 +11,9 @@ use super::{Log, LogState};
 use crate::end_mark::EndMark;
 use crate::error::{IfExists, StorageError};
 use crate::files::Folder;
-use crate::number_mark::{CompactedEnd, CopiedSize, DroppedEnd, NumberMark, UncheckedEnd};
+use crate::number_mark::{
+    CompactedEnd, CopiedSize, DroppedEnd, MixedEnd, NumberMark, UncheckedEnd,
+};
 use crate::producers::SnapshotTag;
 use crate::segment::Segment;
 use crate::segment_mark::SegmentMark;
@@ -246,6 +248,13 @@ impl Log {
         folder.sync()
     }
 
+    /// Durably removes the mixed mark of a log whose segments are durably gone.
+    pub(crate) fn remove_mixed_mark(&self) -> Result<(), StorageError> {
+        let Some(end) = self.state().mixed_end.take() else { return Ok(()) };
+        self.folder().remove(&MixedEnd(end).name(self.id))?;
+        self.folder().sync()
+    }
+
     /// Gives a copy of the log all marks. The caller syncs it.
     pub(crate) fn copy_marks(&self, to: &Folder) -> Result<(), StorageError> {
         let state = self.state();
@@ -254,6 +263,7 @@ impl Log {
         names.extend(state.end_mark.map(|mark| mark.name()));
         names.extend(state.dropped_mark.map(|end| DroppedEnd(end).name(self.id)));
         names.extend(state.compacted_mark.map(|end| CompactedEnd(end).name(self.id)));
+        names.extend(state.mixed_end.map(|end| MixedEnd(end).name(self.id)));
         names.extend(state.unchecked_end.map(|end| UncheckedEnd(end).name(self.id)));
         names.extend(state.matched_mark.map(|matched| matched.name(self.id)));
         drop(state);

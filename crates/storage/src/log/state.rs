@@ -160,8 +160,10 @@ pub(crate) struct LogState {
     /// A damaged batch was left out when producers or aborted transactions were read from the batches. That
     /// outlasts the deletion of the batch, so such a log is copied anew if another replica exists.
     pub(crate) has_doubtful_producers: bool,
-    /// A segment is older than the log's compaction, or has lost its mark. Such a log is copied anew too.
-    pub(crate) has_outdated_segment: bool,
+    /// A segment may be an older one, or that of another log. Such a log is copied anew too.
+    pub(crate) has_unproven_segment: bool,
+    /// See [`crate::number_mark::MixedEnd`].
+    pub(crate) mixed_end: Option<Offset>,
     /// See [`crate::number_mark::UncheckedEnd`].
     pub(crate) unchecked_end: Option<Offset>,
     /// The end of the closed segments, if the log was opened without a dropped mark.
@@ -239,7 +241,7 @@ impl LogState {
 
     /// Whether the whole log must be fetched again, although it has no damaged offsets.
     pub(crate) fn needs_copy(&self) -> bool {
-        (self.has_doubtful_producers || self.has_outdated_segment) && self.settings.is_replicated
+        (self.has_doubtful_producers || self.has_unproven_segment) && self.settings.is_replicated
     }
 
     /// Whether a truncation to this offset is the repair for [`LogState::needs_copy`].

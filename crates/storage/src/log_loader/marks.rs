@@ -12,7 +12,9 @@ use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::LogState;
 use crate::names::{self, FileKind};
-use crate::number_mark::{CompactedEnd, CopiedSize, DroppedEnd, NumberMark, UncheckedEnd};
+use crate::number_mark::{
+    CompactedEnd, CopiedSize, DroppedEnd, MixedEnd, NumberMark, UncheckedEnd,
+};
 use crate::producers;
 use crate::segment::{self, Segment};
 use crate::segment_mark::SegmentMark;
@@ -38,12 +40,13 @@ pub(super) struct FoundMarks {
     lacks_room: bool,
     /// See [`ADOPTING`].
     is_adopting: bool,
-    /// A mark that is only ever renamed is there twice. So an older copy of the folder was laid over it.
-    is_mixed: bool,
+    /// The second marks of kinds that are only ever renamed. So an older copy of the folder was laid over it.
+    doubled: Vec<String>,
+    mixed_end: Option<MixedEnd>,
 }
 
 impl FoundMarks {
-    /// Takes the marks out of the names of a folder. They are no leftovers.
+    /// Takes the marks out of the names of a folder, which lack the end mark if there is only one. They are no leftovers.
     pub(super) fn take(names: &mut BTreeSet<String>, id: PartitionId) -> FoundMarks {
         let mut of_segments = BTreeMap::<Offset, Vec<SegmentMark>>::new();
         names.retain(|name| {
@@ -54,9 +57,9 @@ impl FoundMarks {
         let copied = Vec::from_iter(names.iter().filter_map(|name| CopiedSize::parse(name, id)));
         names.retain(|name| CopiedSize::parse(name, id).is_none());
         let dropped_end = DroppedEnd::take(names, id);
-        let has_end_marks = names.iter().filter_map(|name| EndMark::parse(name)).count() > 1;
-        let is_mixed =
-            has_end_marks || names.iter().any(|name| DroppedEnd::parse(name, id).is_some());
+        let is_doubled =
+            |name: &String| EndMark::parse(name).is_some() || DroppedEnd::parse(name, id).is_some();
+        let doubled = names.extract_if(.., is_doubled).collect();
         let compacted_end = CompactedEnd::take(names, id);
         FoundMarks {
             id,
@@ -69,7 +72,8 @@ impl FoundMarks {
             has_unproven: false,
             lacks_room: false,
             is_adopting: names.remove(ADOPTING),
-            is_mixed,
+            doubled,
+            mixed_end: MixedEnd::take(names, id),
         }
     }
 
@@ -89,8 +93,10 @@ impl FoundMarks {
             state.dropped_mark.or(state.compacted_end).map(|dropped| dropped.min(end));
         state.limit_compacted_end();
         state.unchecked_end = self.unchecked_end.map(|unchecked| unchecked.0);
-        state.has_outdated_segment = self.has_unproven || has_outdated_segment(state);
-        if state.has_outdated_segment {
+        state.mixed_end = self.mixed_end.map(|mixed| mixed.0);
+        let is_mixed = Some(state.live_segments()[0].base) < state.mixed_end;
+        state.has_unproven_segment = self.has_unproven || is_mixed || has_outdated_segment(state);
+        if state.has_unproven_segment {
             state.forget_compaction();
         }
     }
@@ -216,6 +222,8 @@ impl LogLoader<'_> {
         segments: &mut [Segment],
         offsets: Range<Offset>,
     ) -> Result<Vec<Offset>, StorageError> {
+        let is_newly_mixed = !self.marks.doubled.is_empty() && !self.accepts_loss;
+        self.store_mixed_end(offsets.end)?;
         if self.marks.is_adopting || !(self.marks.prove_own_log() || self.has_tagged_snapshot()?) {
             return self.adopt(segments, offsets.end);
         }
@@ -225,11 +233,29 @@ impl LogLoader<'_> {
         let synced_end = self.recovery_point.max(self.high_watermark);
         let end = if self.params.clean { offsets.end } else { synced_end };
         let marked = if self.accepts_loss { end..end } else { first.unwrap_or_default()..end };
-        if self.marks.is_mixed && !self.accepts_loss {
-            // This start removes the marks that show it. The next one must still find the log unproven.
+        if is_newly_mixed {
+            // The marks of the older copy would vouch for its segments, if the mixed mark were lost too.
             self.marks.remove(self.folder, marked.clone())?;
         }
         self.marks.assign(self.folder, segments, marked)
+    }
+
+    /// Replaces doubled marks by a [`MixedEnd`] at `end`. An operator who accepts a loss ends both.
+    fn store_mixed_end(&mut self, end: Offset) -> Result<(), StorageError> {
+        let marks = &mut self.marks;
+        let mut outdated = std::mem::take(&mut marks.doubled);
+        if self.accepts_loss {
+            outdated.extend(marks.mixed_end.take().map(|mixed| mixed.name(marks.id)));
+        } else if !outdated.is_empty() && marks.mixed_end < Some(MixedEnd(end)) {
+            if !create(self.folder, &MixedEnd(end).name(marks.id))? {
+                // On a full disk, the doubled marks stay for the next start.
+                marks.has_unproven = true;
+                return Ok(());
+            }
+            self.folder.sync()?;
+            outdated.extend(marks.mixed_end.replace(MixedEnd(end)).map(|old| old.name(marks.id)));
+        }
+        outdated.iter().try_for_each(|name| self.folder.remove(name))
     }
 
     /// Gives the segments of Kafka or of an older release their marks, in a log that ends at `end`.

@@ -286,13 +286,14 @@ impl Writer {
         start_mark::write(&files.folder, base)?;
         files.folder.open(&names::file(base, FileKind::Log), OpenMode::Create)?;
         self.sync_log(log)?;
+        log.remove_mixed_mark()?;
 
         let now = self.context.host.clock.wall();
         let mut state = log.state();
         state.segments = vec![Segment::active(files, &state.settings, &self.context.host)];
         state.producers = ProducerStates::default();
         state.has_doubtful_producers = false;
-        state.has_outdated_segment = false;
+        state.has_unproven_segment = false;
         state.snapshot_end = Offset(-1);
         state.epochs.clear();
         if let Some(history) = &wanted.history {
