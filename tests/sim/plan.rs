@@ -55,6 +55,8 @@ pub enum Feature {
     Encryption,
     /// With encryption, the first processes have no keys.
     PlainStart,
+    /// In a run with a wrong node, the connections between nodes are reset now and then.
+    Resets,
 }
 
 const KINDS: [(Kind, &str); 7] = [
@@ -68,7 +70,7 @@ const KINDS: [(Kind, &str); 7] = [
 ];
 
 /// A seed draws in this order. So a feature that is added at the end leaves the other draws as they are.
-const FEATURES: [(Feature, &str); 15] = [
+const FEATURES: [(Feature, &str); 16] = [
     (Feature::Pipelines, "pipelines"),
     (Feature::BitsFlip, "bits-flip"),
     (Feature::Moves, "moves"),
@@ -84,6 +86,7 @@ const FEATURES: [(Feature, &str); 15] = [
     (Feature::ManyCores, "many-cores"),
     (Feature::Encryption, "encryption"),
     (Feature::PlainStart, "plain-start"),
+    (Feature::Resets, "resets"),
 ];
 
 const NEVER: u32 = 0;
@@ -137,6 +140,7 @@ impl Kind {
             | (Feature::PlainStart, Kind::Tiers | Kind::Erasure | Kind::WrongNode) => NEVER,
             (Feature::Encryption, _) => 24,
             (Feature::PlainStart, _) => 33,
+            (Feature::Resets, Kind::WrongNode) => 50,
             _ => NEVER,
         }
     }

@@ -23,7 +23,8 @@ use self::damage::Vandal;
 use self::ledger::Ledger;
 use self::nodes::{Stop, Supervisor};
 use self::plan::{Kind, Plan, Topic};
-use crate::cluster::{BROKERS, Cluster, Size};
+use crate::cluster::{BROKERS, Cluster, Size, broker_name};
+use crate::plan::Feature;
 use crate::run::Figures;
 use crate::trace::{self, event};
 
@@ -113,6 +114,7 @@ impl Run {
     /// One thing that clients do. The disk of the wrong node may be copied before it.
     fn work(&mut self) -> Result<(), String> {
         self.perhaps_copy_disk();
+        self.perhaps_reset_connections()?;
         let topics = self.some_topics();
         match self.rng.random_range(0..20) {
             0..6 => _ = self.write(&topics)?,
@@ -194,6 +196,7 @@ impl Run {
         if self.rng.random_ratio(3, 4) {
             self.elect(&topics, self.plan.wrong)?;
         }
+        self.perhaps_reset_connections()?;
         if self.rng.random_ratio(2, 3) {
             self.read(&topics)?;
         }
@@ -261,6 +264,20 @@ impl Run {
             let now = self.cluster.now;
             self.vandal.copy(&*self.cluster.broker(self.plan.wrong).machine.disk.mount(), now);
         }
+    }
+
+    /// Makes followers join their leaders again within one leader epoch.
+    fn perhaps_reset_connections(&mut self) -> Result<(), String> {
+        if !self.cluster.plan.has(Feature::Resets) || !self.rng.random_ratio(1, 3) {
+            return Ok(());
+        }
+        self.pause()?;
+        let id = self.any_node();
+        event!("the connections between broker {id} and the other nodes are reset");
+        for other in NODES.into_iter().filter(|other| *other != id) {
+            self.cluster.network.reset_connections(&broker_name(id), &broker_name(other), false);
+        }
+        self.pause()
     }
 
     /// A pause in which replicas may become dormant, and checkpoints may be written.
