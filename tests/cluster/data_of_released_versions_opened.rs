@@ -38,6 +38,8 @@ use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedPr
 use rdkafka::{Offset, TopicPartitionList};
 
 const MINUTE: Duration = Duration::from_secs(60);
+/// How many samples are opened together. Their clients mostly wait.
+const AT_ONCE: usize = 5;
 const GROUP: &str = "readers";
 
 /// The topic that transactions write to.
@@ -106,8 +108,12 @@ fn data_of_released_versions_opened() {
     let archives: Vec<PathBuf> =
         archives.filter(|path| path.extension().is_some_and(|is| is == "gz")).collect();
     assert!(!archives.is_empty(), "no data directory in {}", formats.display());
-    for archive in archives {
-        open(&archive);
+    for some in archives.chunks(AT_ONCE) {
+        std::thread::scope(|scope| {
+            for archive in some {
+                scope.spawn(|| open(archive));
+            }
+        });
     }
 }
 
