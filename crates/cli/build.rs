@@ -5,15 +5,15 @@
 
 #![allow(clippy::print_stdout, reason = "a build script talks to cargo on standard output")]
 
-use std::path::Path;
-use std::process::Command;
+#[path = "build/git.rs"]
+mod git;
 
 /// How many digits of a commit are shown.
 const DIGITS: usize = 10;
 
 fn main() {
     println!("cargo::rerun-if-env-changed=MILLRACE_COMMIT");
-    let commit = given().or_else(packaged).or_else(checked_out);
+    let commit = given().or_else(packaged).or_else(git::checked_out);
     let commit = commit.as_deref().map(|commit| commit.get(..DIGITS).unwrap_or(commit));
     let version = env!("CARGO_PKG_VERSION");
     println!(
@@ -36,32 +36,4 @@ fn given() -> Option<String> {
 fn packaged() -> Option<String> {
     let note = std::fs::read_to_string(".cargo_vcs_info.json").ok()?;
     note.split_once("\"sha1\"")?.1.split('"').nth(1).map(str::to_owned)
-}
-
-fn checked_out() -> Option<String> {
-    // A copy of the sources may lie inside the repository of another project.
-    if git(&["rev-parse", "--show-prefix"])? != "crates/cli/" {
-        return None;
-    }
-    let commit = git(&["rev-parse", "HEAD"])?;
-    let branch = git(&["symbolic-ref", "--quiet", "HEAD"]);
-    // Cargo builds every time if a watched path is missing, so only paths that exist are named.
-    let path_of = |name: &str| git(&["rev-parse", "--git-path", name]);
-    for path in ["HEAD", "reftable"].into_iter().filter_map(path_of) {
-        if Path::new(&path).exists() {
-            println!("cargo::rerun-if-changed={path}");
-        }
-    }
-    // A packed branch has no file until its next commit, which then changes the folder above.
-    if let Some(path) = branch.as_deref().and_then(path_of)
-        && let Some(nearest) = Path::new(&path).ancestors().find(|path| path.exists())
-    {
-        println!("cargo::rerun-if-changed={}", nearest.display());
-    }
-    Some(commit)
-}
-
-fn git(arguments: &[&str]) -> Option<String> {
-    let output = Command::new("git").args(arguments).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

@@ -24,11 +24,15 @@ use crate::support::wire::Wire;
 use crate::topics::create;
 use crate::{quotas, records};
 
-const PAGE: &str = include_str!("../../../docs/reference/metrics.md");
-const BEANS: &str = include_str!("../../../docs/reference/jmx.md");
 const CATALOG: &str = include_str!("../src/telemetry/metrics/catalog.tsv");
 
 pub const HTTP: &str = "millrace.http.listener=127.0.0.1:0\n";
+
+/// A page of the reference. It is not included, so that a change of it compiles nothing.
+fn reference(name: &str) -> String {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference");
+    std::fs::read_to_string(format!("{folder}/{name}")).unwrap()
+}
 
 /// A broker alone has no follower. `tests/deploy/monitoring.py` sees this metric.
 const OF_FOLLOWERS: &str = "partition_follower_lag_records";
@@ -109,7 +113,8 @@ async fn every_metric_is_explained_and_every_bean_names_one_that_is_served() {
     let names = CATALOG.lines().skip(1).filter_map(|row| row.split('\t').next());
     let names = Vec::from_iter(names.filter(|name| *name != OF_FOLLOWERS));
     let served = table(&expect(&node, &names.join("\n")).await);
-    let documented = PAGE.split_inclusive('\n').filter(|line| !line.contains(OF_FOLLOWERS));
+    let manual = reference("metrics.md");
+    let documented = manual.split_inclusive('\n').filter(|line| !line.contains(OF_FOLLOWERS));
     assert!(
         String::from_iter(documented).ends_with(&served),
         "docs/reference/metrics.md needs:\n{served}"
@@ -119,14 +124,16 @@ async fn every_metric_is_explained_and_every_bean_names_one_that_is_served() {
     let none_refused = "connections_refused_total{listener=\"PLAINTEXT\"} 0";
     while expect(&node, "connections_refused").await.contains(none_refused) {}
 
-    let rows = Vec::from_iter(BEANS.lines().filter(|line| line.starts_with("| `")));
+    let manual = reference("metrics.md");
+    let beans = reference("jmx.md");
+    let rows = Vec::from_iter(beans.lines().filter(|line| line.starts_with("| `")));
     assert_eq!(rows.len(), 134);
     for row in rows {
         let words = row.split(|c: char| !c.is_alphanumeric() && c != '_');
         let mut named = words.filter(|word| word.starts_with("millrace_")).peekable();
         let has_reason = row.contains("| None. ") || row.contains("| Not measured");
         assert!(named.peek().is_some() || has_reason, "{row}");
-        assert!(named.all(|name| PAGE.contains(&format!("| `{name}` |"))), "{row}");
+        assert!(named.all(|name| manual.contains(&format!("| `{name}` |"))), "{row}");
     }
 }
 
