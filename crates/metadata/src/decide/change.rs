@@ -36,9 +36,6 @@ pub(super) struct Change<'a> {
     /// A replica that restarts empty, and its new directory.
     moved: Option<(BrokerId, DirectoryId)>,
     pub election: Election,
-    /// `min.insync.replicas` changed, which invalidates the ELR (REPL-12). If the ISR is empty or
-    /// unverified, the ELR stays, because the high watermark cannot move under either value.
-    pub forget_elr: bool,
     /// Raises the leader epoch even if the leader stays.
     pub new_epoch: bool,
     /// The ISR has synced the log. This counts only if the ELR is empty.
@@ -60,7 +57,6 @@ impl<'a> Change<'a> {
             distrusted: None,
             moved: None,
             election: Election::IfNeeded,
-            forget_elr: false,
             new_epoch: false,
             fsync_confirmed: false,
             is_skipped: false,
@@ -167,14 +163,13 @@ impl<'a> Change<'a> {
         self.settings.min_insync(state.replicas.len())
     }
 
-    /// REPL-12: a replica that leaves the ISR stays eligible while the ISR is below the minimum.
+    /// REPL-12: a replica that leaves the ISR stays eligible while the ISR is below the minimum. Nothing is
+    /// committed meanwhile, also if the minimum changes.
     fn settle_elr(&mut self) {
         let min_insync = self.min_insync(&self.next);
-        let forget = self.forget_elr || min_insync != self.min_insync(self.before);
         let can_commit = self.next.has_verified_isr();
-        let known = if forget && can_commit { &[] } else { &self.before.elr[..] };
         let eligible = |broker: &BrokerId| {
-            (known.contains(broker) || self.before.isr.contains(broker))
+            (self.before.elr.contains(broker) || self.before.isr.contains(broker))
                 && !self.next.isr.contains(broker)
                 && self.distrusted != Some(*broker)
         };

@@ -551,9 +551,15 @@ fn preferred_leaders_come_back_when_they_are_in_sync() {
 }
 
 #[test]
-fn a_change_of_the_minimum_empties_the_elr() {
+fn only_a_minimum_that_the_isr_meets_empties_the_elr() {
     let below = "1,2,3 isr 1 elr 2,3 leader 1 min 3";
-    check(below, "min.insync.replicas=2", "1,2,3 isr 1 leader 1 epoch 0");
+    check(below, "min.insync.replicas=1", "1,2,3 isr 1 leader 1 epoch 0");
+    check(below, "min.insync.replicas=2", "1,2,3 isr 1 elr 2,3 leader 1 epoch 0");
+    check(
+        "1,2,3 isr 1 elr 3 leader 1 min 2",
+        "min.insync.replicas=3",
+        "1,2,3 isr 1 elr 3 leader 1 epoch 0",
+    );
     check(below, "min.insync.replicas=4", "1,2,3 isr 1 elr 2,3 leader 1 epoch 0");
     check("1,2 isr 1 elr 2 fenced 1,2 min 2", "min.insync.replicas=1", "1,2 isr 1 epoch 0");
     check("1,2 elr 2 last 1 fenced 1,2 min 2", "min.insync.replicas=1", "1,2 elr 2 epoch 0 last 1");

@@ -59,8 +59,6 @@ fn differ(was: ReplicationSettings, is: ReplicationSettings) -> bool {
 fn follow(change: &mut Change<'_>, was: ReplicationSettings) {
     let is = change.settings;
     change.is_skipped = !differ(was, is);
-    let replicas = change.next.replicas.len();
-    change.forget_elr = was.min_insync(replicas) != is.min_insync(replicas);
     match (was.durability(), is.durability()) {
         (Durability::Fsync, Durability::PageCache) => change.next.durability = is.durability(),
         // Acknowledged records may be in page caches only. In a new leader epoch, every replica
