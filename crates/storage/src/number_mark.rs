@@ -109,6 +109,8 @@ impl NumberMark for MixedEnd {
 
 /// The size of a closed segment that a follower has copied after its leader had dropped tombstones. Until this
 /// replica compacts it, no other mark tells it from an older version that has the deleted records.
+///
+/// Every closed segment that begins before the [`DroppedEnd`] is rewritten or has this mark. So its loss shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CopiedSize {
     pub(crate) base: Offset,

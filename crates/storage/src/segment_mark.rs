@@ -71,6 +71,11 @@ impl SegmentMark {
         SegmentMark { size: 0, rewrite: None, ..self }
     }
 
+    /// Whether compaction or an erasure has written the segment.
+    pub(crate) fn is_rewritten(self) -> bool {
+        self != self.without_size()
+    }
+
     /// See [`Rewrite::mapped_end`]. It is 0 for a segment as it was appended, and `None` in a sized mark of format 7.
     pub(crate) fn mapped_end(self) -> Option<Offset> {
         let as_appended = (self.size == 0).then_some(Offset::ZERO);

@@ -106,7 +106,8 @@ async fn with_marks_of_two_times(seed: u64, stop: Stop) -> Machine {
 
 #[test]
 fn an_older_version_of_a_segment_that_a_follower_has_copied_is_found() {
-    for suffixes in [&[][..], &[".log"], &[".log", ".0.deleted"]] {
+    let faults = [&[][..], &[".log"], &[".log", ".0.deleted"], &[".log", "no copied mark"]];
+    for (suffixes, grows) in faults.into_iter().flat_map(|fault| [(fault, false), (fault, true)]) {
         simulate(async move {
             let machine = Machine::new().await;
             let log = write(&machine, &EPOCHS).await;
@@ -117,17 +118,25 @@ fn an_older_version_of_a_segment_that_a_follower_has_copied_is_found() {
             log.inherit_dropped_end(Offset(30));
             for base in (0..14).map(|batch| 3 * batch).filter(|base| *base != 3) {
                 // The segments begin where they did before.
-                let value_bytes = if base == 12 { 80 } else { 20 };
+                let value_bytes = match base {
+                    9 if grows => 70,
+                    12 => 80,
+                    _ => 20,
+                };
                 let batch = Batch { timestamp: NOW.0, value_bytes, ..Batch::default() };
                 log.append_as_follower(log.bounds().log_end, batch.stored(base, 1)).unwrap();
             }
             commit(&log).await;
             assert!(machine.names(FOLDER).contains(&format!("{:020}.log", 12)));
-            let fault =
-                |machine: &Machine| suffixes.iter().for_each(|end| put_back(machine, &old, end));
+            let fault = |machine: &Machine| {
+                suffixes.iter().for_each(|end| put_back(machine, &old, end));
+                if suffixes.contains(&"no copied mark") {
+                    remove_all(machine, FOLDER, ".millrace-copied.");
+                }
+            };
             let machine = machine.restart(fault).await.restart(|_| {}).await;
             let is_found = replicated(&machine).await.has_unproven_segment();
-            assert_eq!(is_found, !suffixes.is_empty(), "{suffixes:?}");
+            assert_eq!(is_found, !suffixes.is_empty(), "{suffixes:?}, grows: {grows}");
         });
     }
 }

@@ -1,5 +1,6 @@
 //! Keeps the marks of a log current: its [`EndMark`], its [`NumberMark`]s, those of its segments, and the tags of its snapshots.
 
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -27,6 +28,15 @@ impl EndMark {
         let (epoch, epoch_start) = newest.unwrap_or((LeaderEpoch::NONE, Offset(i64::MAX)));
         let known_from = state.epochs.entries().first().map_or(Offset::ZERO, |(_, start)| *start);
         EndMark { epoch, epoch_start, gaps_end: state.gaps_end, known_from }
+    }
+}
+
+impl CopiedSize {
+    /// The mark that a closed segment needs before the dropped end; `None` if it is empty or rewritten.
+    pub(crate) fn of(segment: &Segment) -> Option<CopiedSize> {
+        let is_as_appended =
+            segment.size > 0 && !segment.mark.is_some_and(SegmentMark::is_rewritten);
+        is_as_appended.then_some(CopiedSize { base: segment.base, bytes: segment.size })
     }
 }
 
@@ -147,6 +157,7 @@ impl Log {
         if before == Some(end) {
             return Ok(());
         }
+        self.write_copied_marks(before.unwrap_or_default()..end)?;
         self.write_number_mark(before.map(DroppedEnd), DroppedEnd(end))?;
         let mut state = self.state();
         state.dropped_mark = Some(end);
@@ -206,11 +217,25 @@ impl Log {
     /// Gives the closed segment at `base` its [`CopiedSize`], if it needs one. The caller syncs the folder.
     pub(crate) fn write_copied_mark(&self, base: Offset) -> Result<(), StorageError> {
         let mut state = self.state();
-        let is_copied = Some(base) < state.dropped_end;
+        let is_copied = Some(base) < state.dropped_end.max(state.dropped_mark);
         let bytes = state.segment_mut(base).filter(|_| is_copied).map(|segment| segment.size);
         drop(state);
         let Some(bytes) = bytes else { return Ok(()) };
         self.folder().open(&CopiedSize { base, bytes }.name(self.id), OpenMode::Create).map(drop)
+    }
+
+    /// Durably gives the closed segments with these bases their [`CopiedSize`], unless they are rewritten.
+    fn write_copied_marks(&self, bases: Range<Offset>) -> Result<(), StorageError> {
+        let state = self.state();
+        let closed = &state.segments[..state.segments.len() - 1];
+        let later = &closed[closed.partition_point(|segment| segment.base < bases.start)..];
+        let copied =
+            later.iter().take_while(|segment| segment.base < bases.end).filter_map(CopiedSize::of);
+        let names = Vec::from_iter(copied.map(|copied| copied.name(self.id)));
+        drop(state);
+        let folder = self.folder();
+        names.iter().try_for_each(|name| folder.open(name, OpenMode::Create).map(drop))?;
+        if names.is_empty() { Ok(()) } else { folder.sync() }
     }
 
     /// Removes the marks of a closed segment. The caller syncs the folder.

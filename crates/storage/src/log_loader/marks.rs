@@ -34,7 +34,7 @@ pub(super) struct FoundMarks {
     pub(super) compacted_end: Option<CompactedEnd>,
     pub(super) matched: Option<Matched>,
     unchecked_end: Option<UncheckedEnd>,
-    /// A segment should have a mark and has none, or is larger than it was copied.
+    /// A segment should have a mark and has none, or has another size than it was copied with.
     has_unproven: bool,
     /// A segment could not get its mark.
     lacks_room: bool,
@@ -150,23 +150,48 @@ impl FoundMarks {
         for copied in self.copied.extract_if(.., |copied| bases.contains(&copied.base)) {
             folder.remove(&copied.name(self.id))?;
         }
+        self.remove_of_segments(folder, bases)
+    }
+
+    /// The same, but each [`CopiedSize`] stays.
+    fn remove_of_segments(
+        &mut self,
+        folder: &Folder,
+        bases: Range<Offset>,
+    ) -> Result<(), StorageError> {
         for (base, marks) in self.of_segments.extract_if(bases, |_, _| true) {
             marks.iter().try_for_each(|mark| folder.remove(&mark.name(base, self.id)))?;
         }
         Ok(())
     }
 
-    /// Compares the closed segments with their [`CopiedSize`], and removes the marks of other segments.
+    /// Compares the closed segments with their [`CopiedSize`], and removes the marks of other segments. A segment
+    /// whose offsets and end lie in `marked` must have its mark already; any other gets it.
     fn compare_copied(
         &mut self,
         folder: &Folder,
         segments: &[Segment],
+        marked: Range<Offset>,
     ) -> Result<(), StorageError> {
         let closed = &segments[..segments.len() - 1];
+        let mut bases = BTreeSet::new();
         for copied in std::mem::take(&mut self.copied) {
+            bases.insert(copied.base);
             match closed.binary_search_by_key(&copied.base, |segment| segment.base) {
-                Ok(place) => self.has_unproven |= closed[place].size > copied.bytes,
+                // Compaction can make a segment larger too.
+                Ok(place) => self.has_unproven |= closed[place].size != copied.bytes,
                 Err(_) => folder.remove(&copied.name(self.id))?,
+            }
+        }
+        let dropped_end = self.dropped_end.map_or(Offset::ZERO, |dropped| dropped.0);
+        for (segment, next) in closed.iter().zip(&segments[1..]) {
+            let is_missing =
+                |own: &CopiedSize| own.base < dropped_end && !bases.contains(&own.base);
+            let Some(missing) = CopiedSize::of(segment).filter(is_missing) else { continue };
+            if marked.contains(&segment.base) && marked.contains(&next.base) {
+                self.has_unproven = true;
+            } else {
+                self.lacks_room |= !create(folder, &missing.name(self.id))?;
             }
         }
         Ok(())
@@ -181,7 +206,6 @@ impl FoundMarks {
         segments: &mut [Segment],
         marked: Range<Offset>,
     ) -> Result<Vec<Offset>, StorageError> {
-        self.compare_copied(folder, segments)?;
         let active = segments.last().map(|segment| segment.base);
         let mut suspects = Vec::new();
         for segment in segments.iter_mut().filter(|segment| segment.size > 0) {
@@ -207,7 +231,7 @@ impl FoundMarks {
         }
         if self.of_segments.values().any(|marks| !marks.is_empty()) {
             // After a power cut, such a mark would contradict the next batches.
-            self.remove(folder, Offset(i64::MIN)..Offset(i64::MAX))?;
+            self.remove_of_segments(folder, Offset(i64::MIN)..Offset(i64::MAX))?;
             folder.sync()?;
         }
         Ok(suspects)
@@ -237,7 +261,12 @@ impl LogLoader<'_> {
             // The marks of the older copy would vouch for its segments, if the mixed mark were lost too.
             self.marks.remove(self.folder, marked.clone())?;
         }
-        self.marks.assign(self.folder, segments, marked)
+        let suspects = self.marks.assign(self.folder, segments, marked.clone())?;
+        // After a clean stop, an empty last segment also proves that the one before it was closed.
+        let is_closed = self.ends_cleanly() && !marked.is_empty();
+        let closed = marked.start..if is_closed { marked.end.next() } else { marked.end };
+        self.marks.compare_copied(self.folder, segments, closed)?;
+        Ok(suspects)
     }
 
     /// Replaces doubled marks by a [`MixedEnd`] at `end`. An operator who accepts a loss ends both.
@@ -275,6 +304,7 @@ impl LogLoader<'_> {
             self.marks.unchecked_end = Some(UncheckedEnd(end));
         }
         let suspects = self.marks.assign(self.folder, segments, end..end)?;
+        self.marks.compare_copied(self.folder, segments, end..end)?;
         if is_noted && !self.marks.lacks_room {
             self.folder.remove(ADOPTING)?;
         }
