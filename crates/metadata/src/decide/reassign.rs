@@ -88,6 +88,7 @@ impl Draft {
             let why = "No partition reassignment is in progress.";
             return refuse(ErrorCode::NoReassignmentInProgress, why);
         }
+        let members = Vec::from_iter(change.next.isr_and_elr());
         let adding = std::mem::take(&mut change.next.adding);
         change.next.removing.clear();
         let mut replicas = change.next.replicas.clone();
@@ -101,6 +102,10 @@ impl Draft {
         let keeps_records = !change.next.isr.is_empty()
             || change.next.elr.iter().any(|member| replicas.contains(member));
         let may_lose_records = change.settings.allows_unclean_election();
+        let (staying, leaving): (Vec<_>, Vec<_>) =
+            members.into_iter().partition(|member| replicas.contains(member));
+        let min_insync = change.settings.min_insync(replicas.len());
+        let lacks_copies = !leaving.is_empty() && staying.len() < min_insync;
         change.set_replicas(replicas);
         let change = change.settle();
         let empties_isr = change.as_ref().is_some_and(|change| change.isr == Some(Vec::new()));
@@ -108,6 +113,15 @@ impl Draft {
             let why = format!(
                 "Unable to revert partition assignment for {topic}:{} because it would require an \
                  unclean leader election.",
+                id.index
+            );
+            return refuse(ErrorCode::InvalidReplicaAssignment, why);
+        }
+        if lacks_copies && !may_lose_records {
+            let why = format!(
+                "Unable to revert partition assignment for {topic}:{} because fewer replicas than \
+                 min.insync.replicas ({min_insync}) would keep its records. Wait until the original \
+                 replicas are in sync, or lower that setting.",
                 id.index
             );
             return refuse(ErrorCode::InvalidReplicaAssignment, why);

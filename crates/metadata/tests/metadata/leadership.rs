@@ -617,6 +617,15 @@ fn a_cancel_removes_no_replica_that_alone_is_known_to_have_all_records() {
 }
 
 #[test]
+fn a_cancel_leaves_the_records_on_as_many_replicas_as_the_minimum_demands() {
+    let moving = "1,2,3 isr 1,3 leader 1 adding 3 fenced 2";
+    check(&format!("{moving} min 2"), "cancel", "1,2,3 isr 1,3 leader 1 epoch 0 adding 3");
+    check(&format!("{moving} min 1"), "cancel", "1,2 isr 1 leader 1 epoch 1");
+    // The new replica has vouched for nothing.
+    check("1,2,3 isr 1 leader 1 adding 3 fenced 2 min 2", "cancel", "1,2 isr 1 leader 1 epoch 1");
+}
+
+#[test]
 fn whatever_replaced_a_reassignment_a_cancel_finds_the_first_assignment() {
     let from = "1,2 isr 1,2 leader 1";
     let replaced = "3,1,2,4 isr 1,2 leader 1 epoch 0 adding 3,4 removing 1,2,4";
