@@ -266,6 +266,12 @@ const RUNS: &[(Kind, u64, &[Feature], &str)] = &[
         &[SmallFilesRot],
         "the voter with the longest log had missed a term, and never stood",
     ),
+    (
+        Kind::WrongNode,
+        222_761,
+        &[Pipelines, ManyCores],
+        "an older segment with a raised epoch passed the end mark, and its log counted as the newest",
+    ),
 ];
 const OUT_OF_ORDER: &str =
     "a batch that was sent again to a broker that had come back was an error";

@@ -20,7 +20,7 @@ const KIND: &str = "end.";
 /// What the name of the file says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EndMark {
-    /// The epoch of all batches from `epoch_start` on, and of none from `known_from` up to there.
+    /// The epoch of all batches from `epoch_start` on. Those from `known_from` up to there have earlier ones.
     pub(crate) epoch: LeaderEpoch,
     pub(crate) epoch_start: Offset,
     /// No batch that follows a gap reaches beyond this offset.
@@ -55,8 +55,11 @@ impl EndMark {
 
     /// Whether a batch can have its epoch.
     pub(crate) fn allows_epoch(&self, header: &Header) -> bool {
-        header.leader_epoch == LeaderEpoch::NONE
-            || header.base_offset < self.known_from
-            || (header.leader_epoch == self.epoch) == (header.base_offset >= self.epoch_start)
+        let fits = if header.base_offset < self.epoch_start {
+            header.leader_epoch < self.epoch || self.epoch == LeaderEpoch::NONE
+        } else {
+            header.leader_epoch == self.epoch
+        };
+        fits || header.leader_epoch == LeaderEpoch::NONE || header.base_offset < self.known_from
     }
 }
