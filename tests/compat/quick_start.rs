@@ -197,7 +197,8 @@ impl Drop for EndedWell {
 /// A port that is free with all that `dev` derives from it.
 fn port_for_dev() -> u16 {
     wait::until("nine free ports", MINUTE, || {
-        let first = ports::free();
+        // All nine lie below 32768, where the kernel begins to take ports for outgoing connections.
+        let first = 10_000 + ports::free() % 2_700;
         let used = [0, 10_000, 20_000].into_iter().flat_map(|from| {
             let first = first + from;
             first..first + 3
