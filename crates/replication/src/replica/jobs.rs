@@ -56,7 +56,7 @@ impl Replica {
     async fn make_log(self: &Arc<Self>) -> Result<Option<Arc<Log>>, StorageError> {
         let settings = self.lock().settings.clone();
         let mut is_logged = false;
-        let mut backoff = super::repair::REPORTS;
+        let mut backoff = super::repair::IDLE_REPORTS;
         while self.is_current() {
             let store = &self.shared.store;
             let made = store.create_in(self.id, &self.topic, settings.clone(), self.directory);

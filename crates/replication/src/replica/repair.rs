@@ -16,10 +16,10 @@ use crate::options::DamageReport;
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pauses between two reports of damage. They grow while no other replica can take over.
-pub(super) const REPORTS: Backoff = Backoff::doubling(FIRST_PAUSE, Duration::from_secs(30));
+const REPORTS: Backoff = Backoff::doubling(FIRST_PAUSE, Duration::from_secs(30));
 
 /// The same for a replica that neither leads nor follows meanwhile.
-const IDLE_REPORTS: Backoff = Backoff::doubling(FIRST_PAUSE, Duration::from_secs(2));
+pub(super) const IDLE_REPORTS: Backoff = Backoff::doubling(FIRST_PAUSE, Duration::from_secs(2));
 
 impl Replica {
     /// If the log is damaged, starts a task that repairs it, unless one is running.
