@@ -104,6 +104,11 @@ pub(crate) fn whole_batches(bytes: &[u8]) -> impl Iterator<Item = (usize, Header
     })
 }
 
+/// Whether a batch has fewer records than offsets, as compaction or an erasure leaves it.
+pub(crate) fn lacks_records(header: &Header) -> bool {
+    header.base_offset.plus(header.record_count.into()) < header.next_offset()
+}
+
 /// The records of one whole batch.
 pub(crate) fn records(batch: &[u8]) -> Result<RecordSet<'_>, String> {
     let limit = output_limit(batch.len().saturating_sub(HEADER_BYTES));

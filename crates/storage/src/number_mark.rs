@@ -41,93 +41,47 @@ pub(crate) trait NumberMark: Copy + Ord {
     }
 }
 
-/// [`crate::Log::dropped_end`]. Without this mark, that of [`CompactedEnd`] counts. The cleaner's checkpoint does
-/// not: it may be of another topic, and followers give up their logs for this offset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct DroppedEnd(pub(crate) Offset);
+/// Defines a mark that holds one offset.
+macro_rules! offset_mark {
+    ($(#[$doc:meta])* $name:ident = $kind:literal) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub(crate) struct $name(pub(crate) Offset);
 
-impl NumberMark for DroppedEnd {
-    const KIND: &'static str = "dropped";
+        impl NumberMark for $name {
+            const KIND: &'static str = $kind;
 
-    fn encode(self) -> String {
-        self.0.to_string()
-    }
+            fn encode(self) -> String {
+                self.0.to_string()
+            }
 
-    fn decode(numbers: &str) -> Option<DroppedEnd> {
-        Some(DroppedEnd(Offset(numbers.parse().ok()?)))
-    }
+            fn decode(numbers: &str) -> Option<$name> {
+                Some($name(Offset(numbers.parse().ok()?)))
+            }
+        }
+    };
 }
 
-/// Before this offset, the segments beside the mark have each key only once. The checkpoint of the cleaner says
-/// the same, but it does not go back with an older copy of the folder.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct CompactedEnd(pub(crate) Offset);
-
-impl NumberMark for CompactedEnd {
-    const KIND: &'static str = "compacted";
-
-    fn encode(self) -> String {
-        self.0.to_string()
-    }
-
-    fn decode(numbers: &str) -> Option<CompactedEnd> {
-        Some(CompactedEnd(Offset(numbers.parse().ok()?)))
-    }
+offset_mark! {
+    /// [`crate::Log::dropped_end`]. Without this mark, that of [`CompactedEnd`] counts. The cleaner's checkpoint does
+    /// not: it may be of another topic, and followers give up their logs for this offset.
+    DroppedEnd = "dropped"
 }
 
-/// Kafka or an older release has written the segments before this offset, so their time indexes have no checksums.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct UncheckedEnd(pub(crate) Offset);
-
-impl NumberMark for UncheckedEnd {
-    const KIND: &'static str = "unchecked";
-
-    fn encode(self) -> String {
-        self.0.to_string()
-    }
-
-    fn decode(numbers: &str) -> Option<UncheckedEnd> {
-        Some(UncheckedEnd(Offset(numbers.parse().ok()?)))
-    }
+offset_mark! {
+    /// Before this offset, the segments beside the mark have each key only once. The checkpoint of the cleaner says
+    /// the same, but it does not go back with an older copy of the folder.
+    CompactedEnd = "compacted"
 }
 
-/// An older copy of the folder was laid over the segments before this offset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct MixedEnd(pub(crate) Offset);
-
-impl NumberMark for MixedEnd {
-    const KIND: &'static str = "mixed";
-
-    fn encode(self) -> String {
-        self.0.to_string()
-    }
-
-    fn decode(numbers: &str) -> Option<MixedEnd> {
-        Some(MixedEnd(Offset(numbers.parse().ok()?)))
-    }
+offset_mark! {
+    /// Kafka or an older release has written the segments before this offset, so their time indexes have no checksums.
+    UncheckedEnd = "unchecked"
 }
 
-/// The size of a closed segment that a follower has copied after its leader had dropped tombstones. Until this
-/// replica compacts it, no other mark tells it from an older version that has the deleted records.
-///
-/// Every closed segment that begins before the [`DroppedEnd`] is rewritten or has this mark. So its loss shows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct CopiedSize {
-    pub(crate) base: Offset,
-    pub(crate) bytes: u64,
-}
-
-impl NumberMark for CopiedSize {
-    const KIND: &'static str = "copied";
-
-    fn encode(self) -> String {
-        format!("{}.{}", self.base, self.bytes)
-    }
-
-    fn decode(numbers: &str) -> Option<CopiedSize> {
-        let (base, bytes) = numbers.split_once('.')?;
-        Some(CopiedSize { base: Offset(base.parse().ok()?), bytes: bytes.parse().ok()? })
-    }
+offset_mark! {
+    /// An older copy of the folder was laid over the segments before this offset.
+    MixedEnd = "mixed"
 }
 
 impl NumberMark for Matched {

@@ -14,7 +14,7 @@ use crate::index::{self, IndexEntry, OffsetEntry, SegmentIndex, TimeEntry};
 use crate::names::FileKind;
 use crate::scan::{Scanned, Scanner};
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::SegmentMark;
+use crate::segment_mark::{BatchDigest, ClosedSegment, Lineage, SegmentMark};
 use crate::settings::LogSettings;
 use crate::txn_index::{MAX_ABORTED, TxnIndex};
 pub(crate) use rebuild::{RebuildParams, RebuiltSegment, rebuild};
@@ -42,6 +42,8 @@ pub(crate) struct Segment {
     pub(crate) txn_index: TxnIndex,
     /// What the file must be like; `None` if the segment is empty.
     pub(crate) mark: Option<SegmentMark>,
+    /// The digest of all its batches; `None` unless this run has seen them.
+    pub(crate) batches: Option<BatchDigest>,
     /// Timestamp of the first batch; `None` if the segment is empty. Only known for the active
     /// segment.
     pub(crate) first_timestamp: Option<Timestamp>,
@@ -86,6 +88,7 @@ impl Segment {
             index: SegmentIndex::default(),
             txn_index: TxnIndex::default(),
             mark: None,
+            batches: None,
             first_timestamp: None,
             hides_timestamps: false,
             has_unverified_time: false,
@@ -110,6 +113,24 @@ impl Segment {
         (self.files.clone(), self.size)
     }
 
+    /// The lineage of the segment that follows this one.
+    pub(crate) fn lineage_of_next(&self) -> Lineage {
+        let size = self.size.try_into().unwrap_or(0);
+        let previous =
+            ClosedSegment { size, batches: self.batches.unwrap_or(BatchDigest::UNKNOWN) };
+        Lineage { dropped_end: self.dropped_end(), previous }
+    }
+
+    /// See [`Lineage::dropped_end`]; 0 if it is not known.
+    pub(crate) fn dropped_end(&self) -> Offset {
+        self.mark.map_or(Offset::ZERO, SegmentMark::dropped_end)
+    }
+
+    /// What the mark of the `next` segment says of this one; `None` if it says nothing.
+    pub(crate) fn closed_by(&self, next: &Segment) -> Option<ClosedSegment> {
+        self.mark?.closed_by(next.mark?)
+    }
+
     /// Whether a batch must go into a new segment (Kafka method `LogSegment.shouldRoll`).
     pub(crate) fn should_roll(
         &self,
@@ -127,7 +148,10 @@ impl Segment {
             _ => now.get().saturating_sub(self.created.get()),
         };
         let limit = settings.segment_bytes.min(MAX_SEGMENT_BYTES);
+        // Only the mark of a later segment vouches for one that lacks tombstones.
+        let ends_copy = self.base < self.dropped_end() && self.dropped_end() <= batch.base_offset;
         self.refuses_appends
+            || ends_copy
             || self.size + batch.size as u64 > limit
             || waited > settings.max_segment_ms() - self.jitter_ms
             || self.index.is_full(settings.segment_index_bytes)
@@ -152,7 +176,9 @@ impl Segment {
         self.note_timestamp(batch);
         if self.size == 0 {
             self.note_first(batch);
+            self.batches = Some(BatchDigest::default());
         }
+        self.batches.iter_mut().for_each(|batches| batches.add(batch));
         if let Some(first) = index::relative(self.base, batch.base_offset)
             && let Some(entry) = self.entry_of(batch, position)
         {

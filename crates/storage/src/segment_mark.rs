@@ -7,6 +7,8 @@
 //! A segment that compaction or an erasure has written may keep its first batch. So its mark also has its size
 //! and a [`Rewrite`]. That shows an older version of the segment, also if it comes with its own mark.
 //!
+//! An older mark would vouch for an older segment. So the marks of a log also vouch for each other, by a [`Lineage`].
+//!
 //! A mark is synced with the first batch, and outlasts a truncation of the batches. Its name ends in `.deleted`,
 //! so Kafka and older releases remove it when they open the log. Then each segment gets one again. If they have
 //! not opened it, a log that lacks a mark is copied anew.
@@ -22,6 +24,9 @@ use crate::scan::{Scanned, Scanner};
 
 const KIND: &str = "segment.";
 
+/// Stands before the numbers of a [`Lineage`].
+const LINEAGE: &str = ".after.";
+
 /// Why a segment that contradicts its mark is damaged.
 pub(crate) const FOREIGN: &str = "the segment is not the one that this log has written";
 
@@ -33,6 +38,57 @@ pub(crate) struct SegmentMark {
     /// The bytes of a segment that takes no more batches; 0 if they are not known.
     size: u32,
     rewrite: Option<Rewrite>,
+    /// `None` if a start has made the mark from the segment, and in formats before 10.
+    lineage: Option<Lineage>,
+}
+
+/// What the log was like when a segment got its first batch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Lineage {
+    /// Tombstones before this offset may be gone from the log, and this segment has no record that they deleted.
+    /// A follower that copies a log takes it from the leader, compaction raises it, and each segment passes it on.
+    pub(crate) dropped_end: Offset,
+    /// The segment before this one, as it was closed.
+    pub(crate) previous: ClosedSegment,
+}
+
+/// The contents of a segment that takes no more batches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ClosedSegment {
+    /// Bytes; 0 if there is no such segment.
+    pub(crate) size: u32,
+    /// [`BatchDigest::UNKNOWN`] if a start has not read all its batches.
+    pub(crate) batches: BatchDigest,
+}
+
+impl ClosedSegment {
+    /// Whether a file of `size` bytes cannot be this segment.
+    pub(crate) fn has_other_size(self, size: u64) -> bool {
+        self.size > 0 && size != u64::from(self.size)
+    }
+
+    /// Whether batches of `size` bytes with this digest cannot be this segment.
+    pub(crate) fn has_other_batches(self, size: u64, batches: BatchDigest) -> bool {
+        match self.batches {
+            BatchDigest::UNKNOWN => self.has_other_size(size),
+            known => known != batches,
+        }
+    }
+}
+
+impl Lineage {
+    fn parse(numbers: &str) -> Option<Lineage> {
+        let mut numbers = numbers.split('.');
+        let dropped_end = Offset(numbers.next()?.parse().ok()?);
+        let size = numbers.next()?.parse().ok()?;
+        let batches = BatchDigest(u32::from_str_radix(numbers.next()?, 16).ok()?);
+        Some(Lineage { dropped_end, previous: ClosedSegment { size, batches } })
+    }
+
+    fn name(self) -> String {
+        let ClosedSegment { size, batches } = self.previous;
+        format!("{LINEAGE}{}.{size}.{:08x}", self.dropped_end, batches.0)
+    }
 }
 
 /// What compaction or an erasure has written.
@@ -49,6 +105,9 @@ pub(crate) struct Rewrite {
 pub(crate) struct BatchDigest(u32);
 
 impl BatchDigest {
+    /// That of no batch. A real digest has this value so rarely that it can stand for none.
+    pub(crate) const UNKNOWN: BatchDigest = BatchDigest(0);
+
     /// Adds the next batch.
     pub(crate) fn add(&mut self, header: &Header) {
         self.0 = crc32c::crc32c_append(self.0, &header.crc.to_be_bytes());
@@ -58,7 +117,37 @@ impl BatchDigest {
 impl SegmentMark {
     /// The mark of a segment that begins with this batch.
     pub(crate) fn of(first: &Header) -> SegmentMark {
-        SegmentMark { first_checksum: first.crc, size: 0, rewrite: None }
+        SegmentMark { first_checksum: first.crc, size: 0, rewrite: None, lineage: None }
+    }
+
+    /// The same mark with this lineage.
+    pub(crate) fn following(self, lineage: Lineage) -> SegmentMark {
+        SegmentMark { lineage: Some(lineage), ..self }
+    }
+
+    /// See [`Lineage::dropped_end`]; 0 if it is not known.
+    pub(crate) fn dropped_end(self) -> Offset {
+        self.lineage.unwrap_or_default().dropped_end
+    }
+
+    /// Whether the segment has the batches that this format has appended, and has not been rewritten.
+    pub(crate) fn is_as_appended(self) -> bool {
+        self.lineage.is_some() && !self.is_rewritten()
+    }
+
+    /// What the `next` mark says of the segment with this one; `None` if that segment may have changed since.
+    pub(crate) fn closed_by(self, next: SegmentMark) -> Option<ClosedSegment> {
+        next.lineage.filter(|_| self.is_as_appended()).map(|lineage| lineage.previous)
+    }
+
+    /// The mark of a rewritten segment that replaces those with the marks `replaced`. It has lost no
+    /// tombstone behind `dropped_end`.
+    pub(crate) fn replacing(self, replaced: &[SegmentMark], dropped_end: Offset) -> SegmentMark {
+        let first = replaced.first().and_then(|first| first.lineage).unwrap_or_default();
+        // Compaction has removed only the records that the tombstones which it has mapped had deleted.
+        let own = dropped_end.min(self.mapped_end().unwrap_or_default());
+        let dropped_end = replaced.iter().map(|old| old.dropped_end()).fold(own, Offset::max);
+        self.following(Lineage { dropped_end, ..first })
     }
 
     /// The same mark for a segment that compaction or an erasure has written, and that keeps this size.
@@ -72,7 +161,7 @@ impl SegmentMark {
     }
 
     /// Whether compaction or an erasure has written the segment.
-    pub(crate) fn is_rewritten(self) -> bool {
+    fn is_rewritten(self) -> bool {
         self != self.without_size()
     }
 
@@ -95,7 +184,9 @@ impl SegmentMark {
     /// The base of the segment and its mark, as a name in the folder of `id` gives them.
     pub(crate) fn parse(name: &str, id: PartitionId) -> Option<(Offset, SegmentMark)> {
         let numbers = name.strip_prefix(MARK_PREFIX)?.strip_prefix(KIND)?;
-        let mut numbers = numbers.strip_suffix(MARK_SUFFIX)?.split('.');
+        let mut parts = numbers.strip_suffix(MARK_SUFFIX)?.split(LINEAGE);
+        let mut numbers = parts.next()?.split('.');
+        let lineage = parts.next().and_then(Lineage::parse);
         let base = Offset(numbers.next()?.parse().ok()?);
         let first_checksum = u32::from_str_radix(numbers.next()?, 16).ok()? ^ checksum_of(id);
         let size = numbers.next()?.parse().ok()?;
@@ -103,7 +194,7 @@ impl SegmentMark {
             let batches = BatchDigest(u32::from_str_radix(batches, 16).ok()?);
             Some(Rewrite { batches, mapped_end: Offset(mapped_end.parse().ok()?) })
         });
-        let mark = SegmentMark { first_checksum, size, rewrite };
+        let mark = SegmentMark { first_checksum, size, rewrite, lineage };
         (mark.name(base, id) == name).then_some((base, mark))
     }
 
@@ -112,7 +203,9 @@ impl SegmentMark {
         let describe =
             |rewrite: Rewrite| format!(".{:08x}.{}", rewrite.batches.0, rewrite.mapped_end);
         let rewrite = self.rewrite.map(describe).unwrap_or_default();
-        format!("{MARK_PREFIX}{KIND}{base}.{checksum:08x}.{}{rewrite}{MARK_SUFFIX}", self.size)
+        let lineage = self.lineage.map(Lineage::name).unwrap_or_default();
+        let size = self.size;
+        format!("{MARK_PREFIX}{KIND}{base}.{checksum:08x}.{size}{rewrite}{lineage}{MARK_SUFFIX}")
     }
 
     /// Whether a file of `size` bytes with the first batch of `found` can be this segment.

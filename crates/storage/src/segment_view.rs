@@ -12,7 +12,7 @@ use crate::index::{self, TimeEntry};
 use crate::names::FileKind;
 use crate::segment::{self, BatchAt, Segment};
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::{BatchDigest, SegmentMark};
+use crate::segment_mark::{BatchDigest, ClosedSegment, SegmentMark};
 
 /// The written part of a segment at one moment. These bytes do not change until the segment is
 /// retired.
@@ -26,6 +26,8 @@ pub(crate) struct SegmentView {
     /// The last batch must reach `end`. Otherwise records are missing.
     pub(crate) must_reach_end: bool,
     pub(crate) mark: Option<SegmentMark>,
+    /// What the mark of the next segment says of this one.
+    closed: Option<ClosedSegment>,
     /// Entries in the `.index` file.
     index_entries: u64,
 }
@@ -44,8 +46,14 @@ impl SegmentView {
             end,
             must_reach_end: segment.is_complete && !segment.ends_early,
             mark: segment.mark.filter(|_| segment.written > 0),
+            closed: None,
             index_entries: segment.index.written_offsets,
         }
+    }
+
+    /// The view of a closed segment.
+    pub(crate) fn before(segment: &Segment, next: &Segment) -> SegmentView {
+        SegmentView { closed: segment.closed_by(next), ..SegmentView::of(segment, next.base) }
     }
 
     pub(crate) fn base(&self) -> Offset {
@@ -62,12 +70,14 @@ impl SegmentView {
         self.mark.and_then(SegmentMark::mapped_end).unwrap_or_default()
     }
 
-    /// Whether the file, which has these intact `batches`, is another version of a rewritten segment.
-    pub(crate) fn is_other_version(&self, batches: BatchDigest) -> bool {
+    /// Whether the file, which has `bytes` of these intact `batches`, is another version of a closed segment.
+    pub(crate) fn is_other_version(&self, bytes: u64, batches: BatchDigest) -> bool {
         let differs =
             |mark: SegmentMark| mark.has_other_size(self.size) || mark.has_other_batches(batches);
+        let has_changed = |closed: ClosedSegment| closed.has_other_batches(bytes, batches);
         // An operator may have accepted that its end is lost.
-        self.must_reach_end && self.mark.is_some_and(differs)
+        self.must_reach_end
+            && (self.mark.is_some_and(differs) || self.closed.is_some_and(has_changed))
     }
 
     /// The first batch that ends after `from`; may wait for the disk.
@@ -105,12 +115,12 @@ impl SegmentView {
 }
 
 impl CompleteSegment {
-    /// The view of a segment that `end` follows; `None` until the writer has finished it.
-    pub(crate) fn of(segment: &Segment, end: Offset) -> Option<CompleteSegment> {
+    /// The view of the segment before `next`; `None` until the writer has finished it.
+    pub(crate) fn of(segment: &Segment, next: &Segment) -> Option<CompleteSegment> {
         if Planted::CleansUnwritten.is_here() {
-            return Some(CompleteSegment(SegmentView::of(segment, end)));
+            return Some(CompleteSegment(SegmentView::before(segment, next)));
         }
-        segment.is_complete.then(|| CompleteSegment(SegmentView::of(segment, end)))
+        segment.is_complete.then(|| CompleteSegment(SegmentView::before(segment, next)))
     }
 }
 

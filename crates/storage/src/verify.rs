@@ -119,7 +119,7 @@ impl SegmentVerifier {
         if self.segment.must_reach_end && covered < self.segment.end {
             self.add_missing_rest();
         }
-        if self.found.is_empty() && self.segment.is_other_version(self.batches) {
+        if self.found.is_empty() && self.segment.is_other_version(self.passed, self.batches) {
             self.add_foreign();
         }
         self.record_damage();
@@ -234,7 +234,7 @@ impl SegmentVerifier {
         let state = self.log.state();
         let dense = !is_behind_damage && header.next_offset() > state.gaps_end;
         let place = BatchPlace { expected: self.expected, limit: self.segment.end, dense };
-        place.check(header).is_ok() && state.knows_epoch(header)
+        place.check(header).is_ok() && state.knows_epoch(header) && !state.has_unknown_holes(header)
     }
 
     fn pass(&mut self, position: u64, header: &Header) {

@@ -8,7 +8,7 @@ use millrace_model::Offset;
 use millrace_storage::{Log, LogSettings};
 
 use crate::contradictions::{Stop, remove_all, restart, write};
-use crate::dormant::{A_WHILE, Machine, commit, settings};
+use crate::dormant::{A_WHILE, Machine, settings};
 use crate::seal::{put_back, save};
 use crate::support::*;
 
@@ -102,43 +102,6 @@ async fn with_marks_of_two_times(seed: u64, stop: Stop) -> Machine {
         machine.host.disk.open_directory(FOLDER.as_ref()).unwrap().sync_filesystem().unwrap();
     };
     restart(machine, stop, fault).await
-}
-
-#[test]
-fn an_older_version_of_a_segment_that_a_follower_has_copied_is_found() {
-    let faults = [&[][..], &[".log"], &[".log", ".0.deleted"], &[".log", "no copied mark"]];
-    for (suffixes, grows) in faults.into_iter().flat_map(|fault| [(fault, false), (fault, true)]) {
-        simulate(async move {
-            let machine = Machine::new().await;
-            let log = write(&machine, &EPOCHS).await;
-            let mut old = save(&machine, FOLDER);
-            old.retain(|(path, _)| path.ends_with("00.log") || path.contains("segment.0."));
-            log.restart_at(Offset::ZERO).await.unwrap();
-            // The leader's compaction has removed the second batch, and a later tombstone.
-            log.inherit_dropped_end(Offset(30));
-            for base in (0..14).map(|batch| 3 * batch).filter(|base| *base != 3) {
-                // The segments begin where they did before.
-                let value_bytes = match base {
-                    9 if grows => 70,
-                    12 => 80,
-                    _ => 20,
-                };
-                let batch = Batch { timestamp: NOW.0, value_bytes, ..Batch::default() };
-                log.append_as_follower(log.bounds().log_end, batch.stored(base, 1)).unwrap();
-            }
-            commit(&log).await;
-            assert!(machine.names(FOLDER).contains(&format!("{:020}.log", 12)));
-            let fault = |machine: &Machine| {
-                suffixes.iter().for_each(|end| put_back(machine, &old, end));
-                if suffixes.contains(&"no copied mark") {
-                    remove_all(machine, FOLDER, ".millrace-copied.");
-                }
-            };
-            let machine = machine.restart(fault).await.restart(|_| {}).await;
-            let is_found = replicated(&machine).await.has_unproven_segment();
-            assert_eq!(is_found, !suffixes.is_empty(), "{suffixes:?}, grows: {grows}");
-        });
-    }
 }
 
 #[test]

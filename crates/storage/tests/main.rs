@@ -19,6 +19,7 @@ mod kafka;
 mod key_index;
 mod lost_ends;
 mod lost_marks;
+mod mixed_versions;
 mod moving;
 mod overlap;
 mod pausing;

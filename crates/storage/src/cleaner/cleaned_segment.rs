@@ -12,7 +12,7 @@ use crate::names::{self, CLEANED_SUFFIX, FileKind};
 use crate::producers::TxnIndexBuilder;
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::{BatchDigest, Rewrite};
+use crate::segment_mark::Rewrite;
 use crate::swap_mark::{HeaderDigest, SwapMark};
 
 /// Bytes of one write. Small, since the task does not yield during a write.
@@ -28,7 +28,6 @@ pub(crate) struct CleanedSegment {
     pub(crate) segment: Segment,
     buffer: BytesMut,
     unsynced: u64,
-    batches: BatchDigest,
     headers: HeaderDigest,
     /// The last batch that was removed completely.
     dropped: Option<Header>,
@@ -52,7 +51,6 @@ impl CleanedSegment {
             segment: Segment::new(first.sibling(first.base), now, 0),
             buffer: BytesMut::new(),
             unsynced: 0,
-            batches: BatchDigest::default(),
             headers: HeaderDigest::default(),
             dropped: None,
             dropped_marker: false,
@@ -72,7 +70,6 @@ impl CleanedSegment {
             return Err(corrupt("a compacted segment grows beyond two gigabytes"));
         }
         self.segment.add(&header, self.interval_bytes);
-        self.batches.add(&header);
         self.headers.add(&header);
         aborted.add(&header, bytes);
         self.buffer.extend_from_slice(bytes);
@@ -112,7 +109,7 @@ impl CleanedSegment {
         self.segment.txn_index = aborted.end_segment();
         self.segment.add_time();
         self.segment.written = self.segment.size;
-        let rewrite = Rewrite { batches: self.batches, mapped_end };
+        let rewrite = Rewrite { batches: self.segment.batches.unwrap_or_default(), mapped_end };
         self.segment.mark =
             self.segment.mark.map(|mark| mark.rewritten(self.segment.size, rewrite));
         let Segment { files, index, .. } = &mut self.segment;

@@ -426,7 +426,9 @@ impl Cleaning {
             }
             Ok(true)
         })?;
-        if walked.is_none() && source.is_other_version(std::mem::take(&mut work.read_batches)) {
+        if walked.is_none()
+            && source.is_other_version(source.size, std::mem::take(&mut work.read_batches))
+        {
             return Err(self.found_damage(&source.files, FOREIGN));
         }
         let read = walked.unwrap_or(source.size).saturating_sub(self.at);

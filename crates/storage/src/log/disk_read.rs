@@ -128,11 +128,24 @@ impl DiskRead {
     fn is_intact(&self, read: &Unverified) -> bool {
         let may_have_gaps = self.may_have_gaps();
         let fits = if may_have_gaps {
-            read.joint != Joint::Overlap && self.ends_before_next(read)
+            read.joint != Joint::Overlap
+                && self.ends_before_next(read)
+                && !self.has_unknown_gap(read)
         } else {
             read.joint == Joint::Tight
         };
         fits && self.log.is_intact(self.from(), &read.batches, !may_have_gaps)
+    }
+
+    /// Whether records are missing behind the last gap that the log knows.
+    fn has_unknown_gap(&self, read: &Unverified) -> bool {
+        let mut next = self.from();
+        batch::whole_batches(&read.batches).any(|(_, header)| {
+            let follows_gap =
+                std::mem::replace(&mut next, header.next_offset()) < header.base_offset;
+            (follows_gap && header.next_offset() > self.log.state().gaps_end)
+                || (batch::lacks_records(&header) && self.log.state().has_unknown_holes(&header))
+        })
     }
 
     fn may_have_gaps(&self) -> bool {

@@ -43,7 +43,7 @@ impl Log {
             self.queue(&mut state);
             return Ok(None);
         };
-        let complete = CompleteSegment::of(&state.segments[place], next.base);
+        let complete = CompleteSegment::of(&state.segments[place], next);
         Ok(complete.map(|segment| (segment, state.generation)))
     }
 

@@ -1,6 +1,5 @@
 //! Keeps the marks of a log current: its [`EndMark`], its [`NumberMark`]s, those of its segments, and the tags of its snapshots.
 
-use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -12,9 +11,7 @@ use super::{Log, LogState};
 use crate::end_mark::EndMark;
 use crate::error::{IfExists, StorageError};
 use crate::files::Folder;
-use crate::number_mark::{
-    CompactedEnd, CopiedSize, DroppedEnd, MixedEnd, NumberMark, UncheckedEnd,
-};
+use crate::number_mark::{CompactedEnd, DroppedEnd, MixedEnd, NumberMark, UncheckedEnd};
 use crate::producers::SnapshotTag;
 use crate::segment::Segment;
 use crate::segment_mark::SegmentMark;
@@ -28,15 +25,6 @@ impl EndMark {
         let (epoch, epoch_start) = newest.unwrap_or((LeaderEpoch::NONE, Offset(i64::MAX)));
         let known_from = state.epochs.entries().first().map_or(Offset::ZERO, |(_, start)| *start);
         EndMark { epoch, epoch_start, gaps_end: state.gaps_end, known_from }
-    }
-}
-
-impl CopiedSize {
-    /// The mark that a closed segment needs before the dropped end; `None` if it is empty or rewritten.
-    pub(crate) fn of(segment: &Segment) -> Option<CopiedSize> {
-        let is_as_appended =
-            segment.size > 0 && !segment.mark.is_some_and(SegmentMark::is_rewritten);
-        is_as_appended.then_some(CopiedSize { base: segment.base, bytes: segment.size })
     }
 }
 
@@ -78,8 +66,9 @@ impl Log {
         let possible =
             if state.settings.compact { closed } else { closed.min(state.cleaned_without_mark) };
         let is_unknown = state.compacted_end < Some(possible);
-        let unknown = is_unknown.then(|| possible.min(state.bounded_high_watermark()));
-        state.dropped_end.max(unknown).unwrap_or_default()
+        let unknown = if is_unknown { possible } else { Offset::ZERO };
+        let unproven = unknown.max(state.marked_drops_end).min(state.bounded_high_watermark());
+        state.dropped_end.unwrap_or_default().max(unproven)
     }
 
     /// Takes the leader's [`Log::dropped_end`] over, as far as the next batches reach. A follower calls this
@@ -157,7 +146,6 @@ impl Log {
         if before == Some(end) {
             return Ok(());
         }
-        self.write_copied_marks(before.unwrap_or_default()..end)?;
         self.write_number_mark(before.map(DroppedEnd), DroppedEnd(end))?;
         let mut state = self.state();
         state.dropped_mark = Some(end);
@@ -214,36 +202,10 @@ impl Log {
         self.folder().open(&mark.name(base, self.id), OpenMode::Create).map(drop)
     }
 
-    /// Gives the closed segment at `base` its [`CopiedSize`], if it needs one. The caller syncs the folder.
-    pub(crate) fn write_copied_mark(&self, base: Offset) -> Result<(), StorageError> {
-        let mut state = self.state();
-        let is_copied = Some(base) < state.dropped_end.max(state.dropped_mark);
-        let bytes = state.segment_mut(base).filter(|_| is_copied).map(|segment| segment.size);
-        drop(state);
-        let Some(bytes) = bytes else { return Ok(()) };
-        self.folder().open(&CopiedSize { base, bytes }.name(self.id), OpenMode::Create).map(drop)
-    }
-
-    /// Durably gives the closed segments with these bases their [`CopiedSize`], unless they are rewritten.
-    fn write_copied_marks(&self, bases: Range<Offset>) -> Result<(), StorageError> {
-        let state = self.state();
-        let closed = &state.segments[..state.segments.len() - 1];
-        let later = &closed[closed.partition_point(|segment| segment.base < bases.start)..];
-        let copied =
-            later.iter().take_while(|segment| segment.base < bases.end).filter_map(CopiedSize::of);
-        let names = Vec::from_iter(copied.map(|copied| copied.name(self.id)));
-        drop(state);
-        let folder = self.folder();
-        names.iter().try_for_each(|name| folder.open(name, OpenMode::Create).map(drop))?;
-        if names.is_empty() { Ok(()) } else { folder.sync() }
-    }
-
-    /// Removes the marks of a closed segment. The caller syncs the folder.
-    pub(crate) fn remove_segment_marks(&self, segment: &SegmentView) -> Result<(), StorageError> {
-        let base = segment.base();
-        let folder = self.folder();
-        segment.mark.map_or(Ok(()), |mark| folder.remove(&mark.name(base, self.id)))?;
-        folder.remove(&CopiedSize { base, bytes: segment.size }.name(self.id))
+    /// Removes the mark of a closed segment. The caller syncs the folder.
+    pub(crate) fn remove_segment_mark(&self, segment: &SegmentView) -> Result<(), StorageError> {
+        let name = segment.mark.map(|mark| mark.name(segment.base(), self.id));
+        name.map_or(Ok(()), |name| self.folder().remove(&name))
     }
 
     /// Durably removes the marks of the segments from `from` on, whose files are removed or cut. The
@@ -257,8 +219,7 @@ impl Log {
         let kept = kept.map(|mark| mark.name(from, self.id));
         let mut names = folder.list()?;
         names.retain(|name| {
-            let copied = CopiedSize::parse(name, self.id).map(|copied| copied.base);
-            let base = SegmentMark::parse(name, self.id).map(|(base, _)| base).or(copied);
+            let base = SegmentMark::parse(name, self.id).map(|(base, _)| base);
             base >= Some(from) && Some(name) != kept.as_ref()
         });
         let Some(first) = names.pop() else { return Ok(()) };
@@ -292,8 +253,6 @@ impl Log {
         names.extend(state.unchecked_end.map(|end| UncheckedEnd(end).name(self.id)));
         names.extend(state.matched_mark.map(|matched| matched.name(self.id)));
         drop(state);
-        let is_copied = |name: &String| CopiedSize::parse(name, self.id).is_some();
-        names.extend(self.folder().list()?.into_iter().filter(is_copied));
         names.iter().try_for_each(|name| to.open(name, OpenMode::Create).map(drop))
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Bounds;
-use crate::batch::Header;
+use crate::batch::{self, Header};
 use crate::damaged_ranges::DamagedRanges;
 use crate::end_mark::EndMark;
 use crate::epochs::Epochs;
@@ -23,6 +23,7 @@ use crate::open_files::SegmentNumber;
 use crate::producers::{self, Admissions, ProducerStates};
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
+use crate::segment_mark::{Lineage, SegmentMark};
 use crate::segment_view::{CompleteSegment, SegmentView};
 use crate::settings::LogSettings;
 use crate::table::TableRow;
@@ -149,7 +150,7 @@ pub(crate) struct LogState {
     pub(crate) tail: Tail,
     pub(crate) pending: PendingWork,
     pub(crate) epochs: Epochs,
-    /// No batch that follows a gap reaches beyond this offset.
+    /// No batch that follows a gap or lacks records reaches beyond this offset.
     pub(crate) gaps_end: Offset,
     /// The mark that the folder has.
     pub(crate) end_mark: Option<EndMark>,
@@ -168,6 +169,8 @@ pub(crate) struct LogState {
     pub(crate) unchecked_end: Option<Offset>,
     /// The end of the closed segments, if the log was opened without a dropped mark.
     pub(crate) unknown_drops_end: Offset,
+    /// The largest [`Lineage::dropped_end`] that the log was opened with. It outlasts a wrong dropped mark.
+    pub(crate) marked_drops_end: Offset,
     /// How far the cleaner's checkpoint called such a log compacted. Its topic may no longer be.
     pub(crate) cleaned_without_mark: Offset,
     /// The offset in the dropped mark that the folder has.
@@ -340,15 +343,18 @@ impl LogState {
 
     /// The written part of the segment at a place in `segments`.
     pub(crate) fn view(&self, place: usize) -> SegmentView {
-        let end = self.segments.get(place + 1).map_or(self.written_end, |next| next.base);
-        SegmentView::of(&self.segments[place], end)
+        let segment = &self.segments[place];
+        match self.segments.get(place + 1) {
+            Some(next) => SegmentView::before(segment, next),
+            None => SegmentView::of(segment, self.written_end),
+        }
     }
 
     /// The complete segments from the one that holds `from` on, or from the log start if that is
     /// later.
     pub(crate) fn complete_segments(&self, from: Offset) -> impl Iterator<Item = CompleteSegment> {
         let pairs = self.segments[self.floor(from.max(self.log_start))..].windows(2);
-        pairs.map_while(|pair| CompleteSegment::of(&pair[0], pair[1].base))
+        pairs.map_while(|pair| CompleteSegment::of(&pair[0], &pair[1]))
     }
 
     /// Makes the files of all segments from a place on unusable for readers, before the writer
@@ -376,12 +382,38 @@ impl LogState {
             self.roll_at(base, now, host);
         }
         let interval_bytes = self.settings.index_interval_bytes;
-        self.active_mut().add(batch, interval_bytes)
+        let position = self.active_mut().add(batch, interval_bytes);
+        if position == 0 {
+            let lineage = self.lineage_of_active();
+            let active = self.active_mut();
+            active.mark = active.mark.map(|mark| mark.following(lineage));
+        }
+        position
+    }
+
+    /// The lineage of the active segment, when it gets its first batch.
+    fn lineage_of_active(&self) -> Lineage {
+        let previous = self.segments.iter().rev().nth(1);
+        let mut lineage = previous.map(Segment::lineage_of_next).unwrap_or_default();
+        if self.log_end <= self.log_start {
+            // A follower begins to copy the log.
+            lineage.dropped_end = self.inherited_dropped_end;
+        }
+        lineage
+    }
+
+    /// Whether a batch lacks records that neither compaction nor a leader is known to have left out.
+    pub(crate) fn has_unknown_holes(&self, batch: &Header) -> bool {
+        // Formats before 10 have noted only the gaps between batches.
+        let mark = || self.segments[self.floor(batch.base_offset)].mark;
+        batch::lacks_records(batch)
+            && batch.next_offset() > self.gaps_end
+            && mark().is_some_and(SegmentMark::is_as_appended)
     }
 
     /// Notes what compaction has left out of the next batch, or before it.
     pub(super) fn note_missing_offsets(&mut self, batch: &Header) {
-        if batch.base_offset > self.log_end {
+        if batch.base_offset > self.log_end || batch::lacks_records(batch) {
             self.gaps_end = batch.next_offset();
         }
         if self.log_end == Offset::ZERO && self.settings.compact {

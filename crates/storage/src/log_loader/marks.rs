@@ -12,12 +12,10 @@ use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::LogState;
 use crate::names::{self, FileKind};
-use crate::number_mark::{
-    CompactedEnd, CopiedSize, DroppedEnd, MixedEnd, NumberMark, UncheckedEnd,
-};
+use crate::number_mark::{CompactedEnd, DroppedEnd, MixedEnd, NumberMark, UncheckedEnd};
 use crate::producers;
 use crate::segment::{self, Segment};
-use crate::segment_mark::SegmentMark;
+use crate::segment_mark::{Lineage, SegmentMark};
 use crate::start_mark;
 use crate::time_checksum::SMALL_SEGMENT_BYTES;
 
@@ -29,12 +27,11 @@ pub(super) struct FoundMarks {
     pub(super) id: PartitionId,
     /// A segment has several if an older copy of the folder was laid over it.
     of_segments: BTreeMap<Offset, Vec<SegmentMark>>,
-    copied: Vec<CopiedSize>,
     pub(super) dropped_end: Option<DroppedEnd>,
     pub(super) compacted_end: Option<CompactedEnd>,
     pub(super) matched: Option<Matched>,
     unchecked_end: Option<UncheckedEnd>,
-    /// A segment should have a mark and has none, or has another size than it was copied with.
+    /// A segment should have a mark and has none.
     has_unproven: bool,
     /// A segment could not get its mark.
     lacks_room: bool,
@@ -54,8 +51,6 @@ impl FoundMarks {
             of_segments.entry(base).or_default().push(mark);
             false
         });
-        let copied = Vec::from_iter(names.iter().filter_map(|name| CopiedSize::parse(name, id)));
-        names.retain(|name| CopiedSize::parse(name, id).is_none());
         let dropped_end = DroppedEnd::take(names, id);
         let is_doubled =
             |name: &String| EndMark::parse(name).is_some() || DroppedEnd::parse(name, id).is_some();
@@ -64,7 +59,6 @@ impl FoundMarks {
         FoundMarks {
             id,
             of_segments,
-            copied,
             dropped_end,
             compacted_end,
             matched: Matched::take(names, id),
@@ -91,11 +85,14 @@ impl FoundMarks {
         state.dropped_mark = self.dropped_end.map(|dropped| dropped.0);
         state.dropped_end =
             state.dropped_mark.or(state.compacted_end).map(|dropped| dropped.min(end));
+        state.marked_drops_end =
+            state.segments.iter().map(Segment::dropped_end).max().unwrap_or_default().min(end);
         state.limit_compacted_end();
         state.unchecked_end = self.unchecked_end.map(|unchecked| unchecked.0);
         state.mixed_end = self.mixed_end.map(|mixed| mixed.0);
         let is_mixed = Some(state.live_segments()[0].base) < state.mixed_end;
-        state.has_unproven_segment = self.has_unproven || is_mixed || has_outdated_segment(state);
+        state.has_unproven_segment =
+            self.has_unproven || is_mixed || has_outdated_segment(state) || has_older_copy(state);
         if state.has_unproven_segment {
             state.forget_compaction();
         }
@@ -129,6 +126,12 @@ impl FoundMarks {
         later.filter_map(|mark| mark.mapped_end()).chain(compacted).max().unwrap_or_default()
     }
 
+    /// The lineage of a swap that is completed. The marks of the segments that it replaces may be gone.
+    pub(super) fn lineage_of_swap(&self) -> Lineage {
+        let dropped_ends = self.of_segments.values().flatten().map(|mark| mark.dropped_end());
+        Lineage { dropped_end: dropped_ends.max().unwrap_or_default(), ..Lineage::default() }
+    }
+
     /// Gives the segment at `base` a mark. The caller syncs the folder.
     pub(super) fn add(
         &mut self,
@@ -147,52 +150,8 @@ impl FoundMarks {
         folder: &Folder,
         bases: Range<Offset>,
     ) -> Result<(), StorageError> {
-        for copied in self.copied.extract_if(.., |copied| bases.contains(&copied.base)) {
-            folder.remove(&copied.name(self.id))?;
-        }
-        self.remove_of_segments(folder, bases)
-    }
-
-    /// The same, but each [`CopiedSize`] stays.
-    fn remove_of_segments(
-        &mut self,
-        folder: &Folder,
-        bases: Range<Offset>,
-    ) -> Result<(), StorageError> {
         for (base, marks) in self.of_segments.extract_if(bases, |_, _| true) {
             marks.iter().try_for_each(|mark| folder.remove(&mark.name(base, self.id)))?;
-        }
-        Ok(())
-    }
-
-    /// Compares the closed segments with their [`CopiedSize`], and removes the marks of other segments. A segment
-    /// whose offsets and end lie in `marked` must have its mark already; any other gets it.
-    fn compare_copied(
-        &mut self,
-        folder: &Folder,
-        segments: &[Segment],
-        marked: Range<Offset>,
-    ) -> Result<(), StorageError> {
-        let closed = &segments[..segments.len() - 1];
-        let mut bases = BTreeSet::new();
-        for copied in std::mem::take(&mut self.copied) {
-            bases.insert(copied.base);
-            match closed.binary_search_by_key(&copied.base, |segment| segment.base) {
-                // Compaction can make a segment larger too.
-                Ok(place) => self.has_unproven |= closed[place].size != copied.bytes,
-                Err(_) => folder.remove(&copied.name(self.id))?,
-            }
-        }
-        let dropped_end = self.dropped_end.map_or(Offset::ZERO, |dropped| dropped.0);
-        for (segment, next) in closed.iter().zip(&segments[1..]) {
-            let is_missing =
-                |own: &CopiedSize| own.base < dropped_end && !bases.contains(&own.base);
-            let Some(missing) = CopiedSize::of(segment).filter(is_missing) else { continue };
-            if marked.contains(&segment.base) && marked.contains(&next.base) {
-                self.has_unproven = true;
-            } else {
-                self.lacks_room |= !create(folder, &missing.name(self.id))?;
-            }
         }
         Ok(())
     }
@@ -231,7 +190,7 @@ impl FoundMarks {
         }
         if self.of_segments.values().any(|marks| !marks.is_empty()) {
             // After a power cut, such a mark would contradict the next batches.
-            self.remove_of_segments(folder, Offset(i64::MIN)..Offset(i64::MAX))?;
+            self.remove(folder, Offset(i64::MIN)..Offset(i64::MAX))?;
             folder.sync()?;
         }
         Ok(suspects)
@@ -261,11 +220,8 @@ impl LogLoader<'_> {
             // The marks of the older copy would vouch for its segments, if the mixed mark were lost too.
             self.marks.remove(self.folder, marked.clone())?;
         }
-        let suspects = self.marks.assign(self.folder, segments, marked.clone())?;
-        // After a clean stop, an empty last segment also proves that the one before it was closed.
-        let is_closed = self.ends_cleanly() && !marked.is_empty();
-        let closed = marked.start..if is_closed { marked.end.next() } else { marked.end };
-        self.marks.compare_copied(self.folder, segments, closed)?;
+        let mut suspects = self.marks.assign(self.folder, segments, marked)?;
+        suspects.extend(resized(segments));
         Ok(suspects)
     }
 
@@ -304,7 +260,6 @@ impl LogLoader<'_> {
             self.marks.unchecked_end = Some(UncheckedEnd(end));
         }
         let suspects = self.marks.assign(self.folder, segments, end..end)?;
-        self.marks.compare_copied(self.folder, segments, end..end)?;
         if is_noted && !self.marks.lacks_room {
             self.folder.remove(ADOPTING)?;
         }
@@ -342,6 +297,23 @@ fn has_outdated_segment(state: &LogState) -> bool {
         let Some(mapped_end) = segment.mark.and_then(SegmentMark::mapped_end) else { return false };
         required = required.max(mapped_end);
         mapped_end < required || (segment.base < compacted_end && mapped_end < compacted_end)
+    })
+}
+
+/// Whether a segment is from before the drop of a tombstone that another segment knows of.
+fn has_older_copy(state: &LogState) -> bool {
+    let segments = state.live_segments();
+    let required = segments.iter().map(Segment::dropped_end).max().unwrap_or_default();
+    segments.iter().take_while(|segment| segment.base < required).any(|segment| {
+        let mapped_end = segment.mark.and_then(SegmentMark::mapped_end);
+        mapped_end.is_some_and(|mapped_end| mapped_end.max(segment.dropped_end()) < required)
+    })
+}
+
+/// The bases of the closed segments that have another size than the mark of the next one says.
+fn resized(segments: &[Segment]) -> impl Iterator<Item = Offset> {
+    segments.array_windows().filter_map(|[segment, next]| {
+        segment.closed_by(next)?.has_other_size(segment.size).then_some(segment.base)
     })
 }
 

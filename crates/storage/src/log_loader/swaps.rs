@@ -123,9 +123,10 @@ impl LogLoader<'_> {
         tracing::info!(directory = %self.folder.path.display(), %base, %end, "completing a compaction");
         // Kafka's logs get their marks when they are loaded whole.
         let first = first.filter(|_| self.had_end_mark());
+        let lineage = self.marks.lineage_of_swap();
         self.marks.remove(self.folder, base..end)?;
         if let Some(first) = first {
-            let mark = first.rewritten(size, Rewrite { batches, mapped_end });
+            let mark = first.rewritten(size, Rewrite { batches, mapped_end }).following(lineage);
             self.marks.add(self.folder, base, mark)?;
         }
         // The crash may have cost the mark that allows the gaps of the new segment.

@@ -119,6 +119,8 @@ impl RebuiltSegment {
         self.segment.add(&header, interval_bytes);
         if intact {
             visit(&header);
+        } else {
+            self.segment.batches = None;
         }
     }
 }

@@ -199,7 +199,6 @@ impl Writer {
             self.release(log, *base)?;
             log.write_index(*base)?;
             log.write_time_checksum(*base)?;
-            log.write_copied_mark(*base)?;
         }
         work.matched.map_or(Ok(()), |matched| log.write_matched_mark(matched))?;
         for base in &work.txn_indexes {

@@ -404,6 +404,7 @@ fn set_end(log: &Log, state: &mut LogState, end: Offset) {
     state.gaps_end = state.gaps_end.min(end);
     state.dropped_end = state.dropped_end.map(|dropped| dropped.min(end));
     state.is_doubtful = false;
+    state.marked_drops_end = state.marked_drops_end.min(end);
     state.unknown_drops_end = state.unknown_drops_end.min(end);
     state.limit_compacted_end();
     state.high_watermark = state.high_watermark.min(end);

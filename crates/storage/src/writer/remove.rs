@@ -66,7 +66,7 @@ impl Writer {
         let state = log.state();
         let old = Vec::from_iter((0..count).map(|place| state.view(place)));
         drop(state);
-        old.iter().try_for_each(|segment| log.remove_segment_marks(segment))?;
+        old.iter().try_for_each(|segment| log.remove_segment_mark(segment))?;
         checkpoints::sync_dir_entries(log)?;
 
         let mut state = log.state();

@@ -87,7 +87,9 @@ impl Replacement {
         let log = self.log.clone();
         let mut state = log.state();
         let places = self.places(&state).expect("only the writer changes complete segments");
-        let Replacement { mut segment, replaced, .. } = self;
+        let Replacement { mut segment, replaced, dropped_end, .. } = self;
+        let old_marks = Vec::from_iter(replaced.iter().filter_map(|old| old.mark));
+        segment.mark = segment.mark.map(|mark| mark.replacing(&old_marks, dropped_end));
         let last = &state.segments[places.end - 1];
         segment.created = last.created;
         segment.ends_early = last.ends_early;
@@ -171,7 +173,7 @@ impl Writer {
             new.note_named();
         }
         for segment in old {
-            log.remove_segment_marks(segment)?;
+            log.remove_segment_mark(segment)?;
             // The snapshot of the producers before the segment stays valid.
             let mut kinds = FileKind::ALL.to_vec();
             kinds.retain(|kind| *kind != FileKind::Snapshot || segment.base() > new.base);

@@ -1,0 +1,164 @@
+//! A follower has copied a compacted log twice. Its first segment from before has a key, and a later segment of now
+//! lacks that key's tombstone. No choice of the other files may let the two pass for one log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use millrace_model::Offset;
+use millrace_storage::{Log, LogSettings};
+
+use crate::dormant::{Machine, commit, settings};
+use crate::seal::{Saved, put_back, remove, save};
+use crate::support::*;
+
+const FOLDER: &str = "/data/t-0";
+const ONE_SCRUB: Duration = Duration::from_secs(30);
+const END: i64 = 42;
+/// The base of the batch with the deleted key.
+const KEY: i64 = 3;
+
+/// How compaction has left a batch of three records.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Compacted {
+    Smaller,
+    SameSize,
+    BehindGap,
+}
+
+/// Which files of one kind the folder has.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Age {
+    Current,
+    Older,
+    Lost,
+}
+
+fn batch(base: i64, compacted: Option<Compacted>) -> Bytes {
+    let whole = Batch { timestamp: NOW.0, ..Batch::default() };
+    let Some(compacted) = compacted else { return whole.stored(base, 1) };
+    let value_bytes = if compacted == Compacted::SameSize { 72 } else { 70 };
+    let one = Batch { count: 1, value_bytes, ..whole };
+    if compacted == Compacted::BehindGap {
+        return one.stored(base + 2, 1);
+    }
+    let mut bytes = BytesMut::from(one.stored(base, 1));
+    bytes[23..27].copy_from_slice(&2_i32.to_be_bytes());
+    let checksum = crc32c::crc32c(&bytes[21..]);
+    bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
+    bytes.freeze()
+}
+
+async fn open(machine: &Machine) -> Arc<Log> {
+    let log = machine.wake(0).await.unwrap();
+    log.reconfigure(LogSettings { is_replicated: true, compact: true, ..settings() });
+    log
+}
+
+/// Copies a log whose batches at `bases` are compacted. The last of them has lost a tombstone.
+async fn copy(machine: Machine, bases: &[i64], how: Compacted) -> (Machine, Saved) {
+    let log = open(&machine).await;
+    log.restart_at(Offset::ZERO).await.unwrap();
+    log.inherit_dropped_end(Offset(bases.last().map_or(0, |base| base + 3)));
+    for base in (0..END).step_by(3) {
+        let batch = batch(base, bases.contains(&base).then_some(how));
+        log.append_as_follower(log.bounds().log_end, batch).unwrap();
+    }
+    commit(&log).await;
+    let mut saved = Saved::new();
+    let machine = machine.restart(|machine| saved = save(machine, FOLDER)).await;
+    assert_eq!(saved.iter().filter(|(path, _)| path.ends_with(".log")).count(), 4);
+    (machine, saved)
+}
+
+fn set_age(machine: &Machine, older: &Saved, parts: &[&str], age: Age) {
+    let is_meant = |path: &str| parts.iter().any(|part| path.contains(part));
+    if age != Age::Current {
+        let current = save(machine, FOLDER);
+        current
+            .iter()
+            .filter(|(path, _)| is_meant(path))
+            .for_each(|(path, _)| remove(machine, path));
+    }
+    if age == Age::Older {
+        put_back(machine, &older.iter().filter(|(path, _)| is_meant(path)).cloned().collect(), "");
+    }
+}
+
+async fn is_readable(machine: &Machine, log: &Log) -> bool {
+    let mut from = Offset::ZERO;
+    while from < Offset(END) {
+        let Ok(read) = log.read(from, 1, Offset(END), true) else { return false };
+        let Ok(batches) = read.load_verified(&machine.host.tasks).await else { return false };
+        from = next_offset(&batches[0]);
+    }
+    true
+}
+
+#[test]
+fn no_choice_of_marks_hides_an_older_first_segment() {
+    const AGES: [Age; 3] = [Age::Current, Age::Older, Age::Lost];
+    let marks: [&[&str]; 4] = [
+        &["segment.0."],
+        &["segment.12.", "segment.24.", "segment.36."],
+        &["dropped.", "compacted."],
+        &["millrace-end."],
+    ];
+    for (earlier, tombstone) in [(&[][..], 21), (&[6, 9], 21), (&[], 39), (&[6, 9], 39)] {
+        for choice in 0..3_usize.pow(4) {
+            let how = [Compacted::Smaller, Compacted::BehindGap][choice % 2];
+            let ages = [1, 3, 9, 27].map(|unit| AGES[choice / unit % 3]);
+            let all_marks_are_older = ages[..2] == [Age::Older; 2];
+            // The last segment is then all that shows the mix, and only the older end mark contradicts it.
+            if tombstone == 39 && all_marks_are_older && ages[3] != Age::Older {
+                continue;
+            }
+            simulate(async move {
+                let (machine, older) = copy(Machine::new().await, earlier, how).await;
+                let (machine, _) = copy(machine, &[earlier, &[KEY, tombstone]].concat(), how).await;
+                let fault = |machine: &Machine| {
+                    set_age(machine, &older, &["00000000000000000000."], Age::Older);
+                    for (parts, age) in marks.iter().zip(ages) {
+                        set_age(machine, &older, parts, age);
+                    }
+                };
+                let machine = machine.restart(fault).await.restart(|_| {}).await;
+                let log = open(&machine).await;
+                let case = format!("{earlier:?}, {tombstone}, {how:?}, {ages:?}");
+                if tombstone == 39 && all_marks_are_older {
+                    assert!(!is_readable(&machine, &log).await, "{case}");
+                }
+                assert!(log.damaged_from().is_some(), "{case}");
+            });
+        }
+    }
+}
+
+#[test]
+fn the_scrub_finds_an_older_segment_of_the_same_size() {
+    simulate(async {
+        let (machine, older) = copy(Machine::new().await, &[], Compacted::SameSize).await;
+        let (machine, _) = copy(machine, &[KEY, 21], Compacted::SameSize).await;
+        let machine = machine.restart(|machine| put_back(machine, &older, "000.log")).await;
+        let log = open(&machine).await;
+        tokio::time::sleep(ONE_SCRUB).await;
+        assert_eq!(log.damaged_from(), Some(Offset::ZERO));
+    });
+}
+
+#[test]
+fn a_copy_is_sound_and_keeps_its_dropped_end_without_that_mark() {
+    for how in [Compacted::Smaller, Compacted::SameSize, Compacted::BehindGap] {
+        for age in [Age::Current, Age::Older, Age::Lost] {
+            simulate(async move {
+                let (machine, older) = copy(Machine::new().await, &[9], how).await;
+                let (machine, _) = copy(machine, &[KEY, 9, 39], how).await;
+                let fault = |machine: &Machine| set_age(machine, &older, &["dropped."], age);
+                let machine = machine.restart(fault).await;
+                let log = open(&machine).await;
+                assert!(is_readable(&machine, &log).await);
+                assert_eq!((log.damaged_from(), log.dropped_end()), (None, Offset(END)), "{age:?}");
+            });
+        }
+    }
+}
