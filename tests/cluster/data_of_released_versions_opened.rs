@@ -9,6 +9,7 @@
 //! Format 7 has the marks of its segments, and level 7.
 //! Format 8 has tags in its producer snapshots, and longer marks of compacted segments.
 //! Format 9 has checksums of its time indexes.
+//! Format 10 has segment marks that vouch for each other.
 
 mod tiered;
 
