@@ -157,10 +157,12 @@ fn is_identity(path: &Path) -> bool {
     IDENTITY.iter().any(|identity| path == Path::new(identity))
 }
 
-/// The name of a file without its digits: all segments have one shape, and all indexes another.
+/// The name of a file without its numbers and checksums: all segments have one shape, and all indexes another.
 fn shape(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    name.replace(|letter: char| letter.is_ascii_digit(), "")
+    let is_number = |word: &str| word.chars().all(|letter| letter.is_ascii_hexdigit());
+    let words = name.split('.').map(|word| if is_number(word) { "" } else { word });
+    Vec::from_iter(words).join(".").replace(|letter: char| letter.is_ascii_digit(), "")
 }
 
 /// The whole directory, a folder, or some files.
@@ -178,7 +180,7 @@ fn choose_victims(tree: &Tree, takes_folders: bool, rng: &mut StdRng) -> Option<
     let one = alike.choose(rng)?.clone();
     let mut siblings = alike.clone();
     siblings.retain(|path| path.parent() == one.parent());
-    match rng.random_range(if takes_folders { 0..12 } else { 3..11 }) {
+    match rng.random_range(if takes_folders { 0..13 } else { 3..11 }) {
         0 => Some(vec![PathBuf::from(DATA)]),
         1..3 => Some(vec![paths(false).choose(rng)?.clone()]),
         3..5 => Some(vec![one]),
@@ -188,6 +190,12 @@ fn choose_victims(tree: &Tree, takes_folders: bool, rng: &mut StdRng) -> Option<
             let share = one_of(rng, &[0.05, 0.3]);
             files.retain(|_| rng.random_bool(share));
             Some(files)
+        }
+        12 => {
+            // A copy into one folder was interrupted, at any place and in either order.
+            files.retain(|path| path.parent() == one.parent());
+            let later = files.split_off(rng.random_range(0..files.len()));
+            Some(if rng.random() { files } else { later })
         }
         _ => {
             // The first or the last files of a series, perhaps with the files that are named after them.
