@@ -25,7 +25,7 @@ const CASES: &[Case] = &[
     ("metadata_is_slow", || alone(ORDINARY, DRILLED, "--slow-metadata")),
     ("reconciler_stands_still", || alone(ORDINARY, DRILLED, "--slow-reconciler")),
     ("large_cluster", large_cluster),
-    ("regressions", regressions),
+    ("regressions", regressions::check),
     ("fixed_seeds", fixed_seeds),
     ("fresh_seeds", fresh_seeds),
     ("planted_bugs", planted::check),
@@ -212,14 +212,6 @@ fn parallel_seeds() -> Result<String, String> {
 fn encrypted_seeds() -> Result<String, String> {
     repeat(Recipe::any(Kind::Churn).with(&[Feature::Encryption]).plan(1))?;
     sound(with_feature(Feature::Encryption, ENCRYPTED))
-}
-
-/// Seeds that found a bug stay sound.
-fn regressions() -> Result<String, String> {
-    sound(regressions::all().map(|(plan, _)| plan)).map_err(|why| {
-        let told = regressions::all().map(|(plan, what)| format!("{}: {what}", plan.seed));
-        format!("{why}\nwhat they had found:\n{}", Vec::from_iter(told).join("\n"))
-    })
 }
 
 /// Seeds that are the same every time.

@@ -29,6 +29,7 @@ mod wrong_node;
 
 use std::process::ExitCode;
 
+use millrace_model::Situation;
 use millrace_tests::churn;
 use options::{Options, Task};
 use run::Request;
@@ -83,11 +84,17 @@ fn one_seed(request: Request) -> ExitCode {
     let began = speed::Stopwatch::start();
     let running = std::thread::Builder::new()
         .stack_size(STACK_BYTES)
-        .spawn(move || run::run(&request).map_err(|why| (why, trace::last_lines())))
+        .spawn(move || match run::run(&request) {
+            Ok(figures) => Ok((figures, Situation::reached())),
+            Err(why) => Err((why, trace::last_lines())),
+        })
         .expect("the system grants a thread");
     match running.join() {
-        Ok(Ok(figures)) => {
+        Ok(Ok((figures, situations))) => {
             println!("seed {seed}: {figures}\nplan: {plan}");
+            for situation in situations {
+                println!("{}{situation:?}", regressions::REACHED);
+            }
             println!("{}", began.stop(figures.simulated));
             ExitCode::SUCCESS
         }

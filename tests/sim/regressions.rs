@@ -1,283 +1,403 @@
-//! Runs that found a bug in Millrace. Another version of the brokers may take another course in them.
+//! The bugs that seeds have found, and what guards against each.
+//!
+//! Any change of the brokers moves the schedule, so a seed does not keep reaching the situation of its bug.
+//! Instead a test builds the situation, or the brokers note it and seeds run until one has reached it.
 
-use crate::plan::Feature::{
-    self, BitsFlip, DefaultTimes, Dormancy, Encryption, ManyCores, Moves, Pipelines, PlainStart,
-    RecordCost, SmallFilesRot, Streams, Transactions,
-};
-use crate::plan::{Kind, Plan, Recipe};
+use std::path::Path;
 
-/// The kind, the seed and the features of each run, and what it has found.
-const RUNS: &[(Kind, u64, &[Feature], &str)] = &[
+use Guard::{Probe, Test};
+use millrace_model::Situation;
+
+use crate::child;
+use crate::plan::{Feature, Kind, Recipe};
+
+/// A sound run prints this before each situation that it has reached.
+pub const REACHED: &str = "reached: ";
+
+/// How many seeds run before the search looks at their situations.
+const SEEDS_AT_A_TIME: usize = 2;
+
+/// What fails if a bug comes back.
+#[derive(Clone, Copy)]
+enum Guard {
+    /// A file below `crates`, and the test in it that builds the situation.
+    Test(&'static str, &'static str),
+    /// Seeds must reach this situation, and be sound.
+    Probe(Situation),
+}
+
+/// The seeds, from 1 on, among which one must reach a situation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Search {
+    recipe: Recipe,
+    most_seeds: u64,
+}
+
+/// What each bug was, and its guard.
+const BUGS: &[(&str, Guard)] = &[
+    // The metadata quorum.
     (
-        Kind::Ordinary,
-        6,
-        &[Pipelines],
         "a node whose quorum had stopped asked for the controller without ever waiting",
-    ),
-    (Kind::Ordinary, 8, &[], "a wall clock that was set back stopped the assignments of groups"),
-    (
-        Kind::Ordinary,
-        27,
-        &[],
-        "a member of a group believed a leader that was cut off that its offset is out of range",
-    ),
-    (Kind::Ordinary, 68, &[], OUT_OF_ORDER),
-    (Kind::Ordinary, 74, &[], OUT_OF_ORDER),
-    (Kind::Ordinary, 88, &[], OUT_OF_ORDER),
-    (
-        Kind::Ordinary,
-        96,
-        &[Pipelines],
-        "a broker that started from a snapshot had forgotten all but the newest of a producer's batches",
-    ),
-    (Kind::Ordinary, 1_004, &[], TWICE),
-    (Kind::Ordinary, 1_014, &[], TWICE),
-    (
-        Kind::Ordinary,
-        500_644,
-        &[],
-        "a log that could not be made for one I/O error stayed away, though its disk was used on",
+        Probe(Situation::AskedAfterQuorumStopped),
     ),
     (
-        Kind::Ordinary,
-        960_129,
-        &[BitsFlip, SmallFilesRot, Dormancy, ManyCores],
         "a node with one checkpoint of the metadata had purged the log before it",
+        Test(
+            "quorum/tests/quorum/membership.rs",
+            "a_node_starts_although_its_only_checkpoint_is_damaged",
+        ),
     ),
     (
-        Kind::Ordinary,
-        1_000_289,
-        &[],
-        "without acknowledgements a producer went on to who had led, which closed its connections",
-    ),
-    (
-        Kind::Ordinary,
-        3_000_249,
-        &[BitsFlip],
-        "a wall clock that was set back stopped the scrub for as long as the difference",
-    ),
-    (
-        Kind::Ordinary,
-        5_001_459,
-        &[],
-        "a coordinator that heard of the controller again, and not yet of its successor, answered",
-    ),
-    (
-        Kind::Churn,
-        2_000_000_000_502_128,
-        &[BitsFlip, RecordCost, Dormancy, ManyCores],
-        "a follower entered the ISR before the log start that it had missed was durable",
-    ),
-    (
-        Kind::Churn,
-        2_000_000_000_600_446,
-        &[Pipelines, Dormancy],
-        "a broker that had to register twice never served clients",
-    ),
-    (
-        Kind::Churn,
-        2_000_000_000_820_551,
-        &[Pipelines, BitsFlip, Dormancy, ManyCores],
-        "a batch whose base offset had rotted was read alone, and passed",
-    ),
-    (
-        Kind::Ordinary,
-        7_000_100,
-        &[Pipelines, BitsFlip],
-        "a consumer was given a batch that had rotted",
-    ),
-    (
-        Kind::Ordinary,
-        10_000_380,
-        &[Pipelines],
-        "a voter's new disk took the old one's place only half when its connection broke meanwhile",
-    ),
-    (
-        Kind::Ordinary,
-        11_001_081,
-        &[Pipelines, BitsFlip],
-        "a start after a power failure believed a leader epoch that had rotted",
-    ),
-    (
-        Kind::Ordinary,
-        11_001_450,
-        &[Pipelines],
-        "a producer's batch was taken in front of those that its leader had cut off its log",
-    ),
-    (
-        Kind::Ordinary,
-        11_002_015,
-        &[Pipelines],
-        "a change of voters stopped halfway while too few answered the leader",
-    ),
-    (
-        Kind::Ordinary,
-        12_001_831,
-        &[Pipelines, BitsFlip],
-        "a restarted follower was sent what the one before it had asked for, by a stream of that number",
-    ),
-    (
-        Kind::Ordinary,
-        13_006_260,
-        &[Pipelines],
-        "a coordinator that was none any more took late words of a follower for fresh ones, and answered",
-    ),
-    (
-        Kind::Ordinary,
-        20_002_808,
-        &[BitsFlip],
-        "a restarted node believed of its metadata log what a failed sync had left in the cache alone",
-    ),
-    (
-        Kind::Ordinary,
-        21_001_753,
-        &[Moves],
-        "a restarted broker deleted a log that had left it once and come back, by images of before",
-    ),
-    (
-        Kind::Ordinary,
-        32_000_336,
-        &[Pipelines, SmallFilesRot],
-        "a retry that came after a later batch was taken for the producer's oldest",
-    ),
-    (
-        Kind::Ordinary,
-        410_000_172,
-        &[Moves, Transactions],
-        "a deposed leader without a marker refused the next transaction for good",
-    ),
-    (
-        Kind::Ordinary,
-        410_000_672,
-        &[Moves, Transactions],
-        "a replica that was moved away and back unseen missed a compacted marker",
-    ),
-    (
-        Kind::Ordinary,
-        510_001_291,
-        &[Pipelines, BitsFlip, SmallFilesRot],
         "a checkpoint from the leader was the only one, and its damage stopped the start",
+        Test(
+            "quorum/src/checkpoint.rs",
+            "a_checkpoint_from_the_leader_survives_damage_to_either_file",
+        ),
     ),
     (
-        Kind::Short,
-        100_000_000_020_503,
-        &[BitsFlip, DefaultTimes],
-        "a dead letter lost its copy when a read ran into other damage",
-    ),
-    (
-        Kind::Transactions,
-        1_000_000_000_000_468,
-        &[],
-        "recovery took a gap of compaction at the checkpointed high watermark for a torn end",
-    ),
-    (
-        Kind::Ordinary,
-        3_612_266_066,
-        &[Pipelines, Transactions, Streams],
-        "a log called records durable while it cut them off",
-    ),
-    (
-        Kind::Churn,
-        2_002_612_261_000_170,
-        &[Pipelines, Dormancy],
-        "a broker that stopped in order reported its closed store as damage",
-    ),
-    (
-        Kind::Churn,
-        2_002_612_262_000_827,
-        &[RecordCost],
-        "a crash while a log began anew made its old records count as lost",
-    ),
-    (
-        Kind::Churn,
-        2_002_612_266_000_661,
-        &[Pipelines, BitsFlip, SmallFilesRot, Dormancy, ManyCores],
-        "a damaged directory stayed after its partition had left the broker",
-    ),
-    (
-        Kind::Churn,
-        2_002_612_280_000_183,
-        &[SmallFilesRot, ManyCores],
-        "deleted records came back after a checkpoint had rotted",
-    ),
-    (
-        Kind::Churn,
-        2_002_612_280_000_247,
-        &[SmallFilesRot],
-        "records came back without epochs after a checkpoint had rotted",
-    ),
-    (
-        Kind::Churn,
-        2_002_612_280_000_288,
-        &[DefaultTimes],
-        "an in-sync replica began anew before offsets that it had deleted",
-    ),
-    (
-        Kind::Churn,
-        2_001_798_570_682_159,
-        &[Dormancy, Encryption, PlainStart],
-        "a wake took deleted segments that its row had counted for lost ones",
-    ),
-    (
-        Kind::Churn,
-        2_002_612_281_030_033,
-        &[],
-        "a broker stopped before it had deleted the log of a deleted topic",
-    ),
-    (
-        Kind::WrongNode,
-        5_000_000_000_121_168,
-        &[BitsFlip, Dormancy],
-        "a leader dropped a tombstone that a follower was about to fetch",
-    ),
-    (
-        Kind::WrongNode,
-        5_000_000_000_140_972,
-        &[],
-        "a damaged leader with a flipped epoch truncated a sound follower",
-    ),
-    (
-        Kind::WrongNode,
-        5_000_000_000_150_542,
-        &[BitsFlip],
-        "a segment that was lost in a compaction passed for one that Kafka had deleted",
-    ),
-    (
-        Kind::WrongNode,
-        5_000_000_000_160_275,
-        &[Pipelines, ManyCores],
-        "a node whose metadata folder was removed under it waited for ever",
-    ),
-    (
-        Kind::Churn,
-        2_000_000_000_002_002,
-        &[SmallFilesRot, Encryption, PlainStart],
         "a node with keys copied its only checkpoint unencrypted",
+        Test(
+            "quorum/src/checkpoint.rs",
+            "a_node_with_keys_encrypts_its_copy_of_a_plain_checkpoint",
+        ),
     ),
     (
-        Kind::WrongNode,
-        5_000_000_000_181_796,
-        &[Pipelines, ManyCores],
-        "an eligible follower with a former topic's batches refused for ever",
+        "a restarted node believed what a failed sync of its metadata log had left in the cache",
+        Test("quorum/src/log/tests.rs", "what_a_failed_sync_left_in_the_cache_is_not_believed"),
     ),
     (
-        Kind::WrongNode,
-        202_756,
-        &[SmallFilesRot],
+        "a voter's new disk took the old one's place only half when its connection broke meanwhile",
+        Test(
+            "quorum/tests/quorum/membership.rs",
+            "a_voter_that_dies_while_its_new_disk_is_let_in_leaves_no_change_half_done",
+        ),
+    ),
+    (
+        "a change of voters stopped halfway while too few answered the leader",
+        Test(
+            "quorum/tests/quorum/voters.rs",
+            "a_change_is_finished_although_too_few_voters_answered_in_its_midst",
+        ),
+    ),
+    (
+        "a node whose metadata folder was removed under it waited for ever",
+        Test(
+            "quorum/tests/quorum/wrong_voter.rs",
+            "a_voter_ends_if_its_folder_is_removed_before_it_can_record_a_repair",
+        ),
+    ),
+    (
         "the voter with the longest log had missed a term, and never stood",
+        Test("quorum/src/standing.rs", "only_the_newest_log_learns_the_term_that_it_must_pass"),
+    ),
+    // Starts and stops of brokers.
+    (
+        "a broker that had to register twice never served clients",
+        Test(
+            "server/tests/starts_and_stops.rs",
+            "a_broker_that_must_register_twice_serves_clients",
+        ),
     ),
     (
-        Kind::WrongNode,
-        222_761,
-        &[Pipelines, ManyCores],
+        "a restarted broker obeyed old images, and deleted a log that had left it and come back",
+        Probe(Situation::OldImageLacksLog),
+    ),
+    (
+        "a broker that stopped in order reported its closed store as damage",
+        Test(
+            "replication/tests/replication/stopping.rs",
+            "a_stopping_broker_does_not_report_its_closed_store_as_damage",
+        ),
+    ),
+    (
+        "a broker stopped before it had deleted the log of a deleted topic",
+        Test(
+            "server/tests/starts_and_stops.rs",
+            "a_stopping_broker_first_deletes_the_log_of_a_deleted_topic",
+        ),
+    ),
+    (
+        "a damaged directory stayed after its partition had left the broker",
+        Test(
+            "server/tests/starts_and_stops.rs",
+            "a_damaged_folder_is_set_aside_when_its_partition_leaves_the_broker",
+        ),
+    ),
+    // Producers and consumers.
+    (
+        "a batch that was sent again to a broker that had come back was an error",
+        Test("server/tests/producing.rs", "no_batch_is_taken_before_one_that_was_refused"),
+    ),
+    (
+        "batches in flight behind one that was given up were written twice",
+        Test("client/src/producer/in_flight.rs", "behind_a_given_up_batch_nothing_more_is_sent"),
+    ),
+    (
+        "a start from a snapshot forgot all but the newest of a producer's batches",
+        Test("storage/src/producers/snapshot.rs", "a_snapshot_keeps_all_remembered_batches"),
+    ),
+    (
+        "a producer with acks=0 kept writing to a former leader, which closed its connections",
+        Test(
+            "client/tests/producing.rs",
+            "a_producer_without_acknowledgements_finds_the_new_leader",
+        ),
+    ),
+    (
+        "a producer's batch was taken in front of those that its leader had cut off its log",
+        Test("storage/tests/store.rs", "a_producer_must_first_send_its_truncated_batches_again"),
+    ),
+    (
+        "a retry that came after a later batch was taken for the producer's oldest",
+        Test(
+            "server/src/api/produce/sent_batches.rs",
+            "retries_in_another_order_do_not_overtake_a_refused_batch",
+        ),
+    ),
+    (
+        "a member of a group believed a leader that was cut off that its offset is out of range",
+        Test("client/tests/consuming.rs", "a_leader_of_an_older_epoch_is_not_asked"),
+    ),
+    (
+        "a consumer was given a batch that had rotted",
+        Test("server/tests/starts_and_stops.rs", "a_consumer_gets_no_batch_that_has_rotted"),
+    ),
+    // Coordinators, transactions and queues.
+    (
+        "a wall clock that was set back stopped the assignments of groups",
+        Test(
+            "coordinator/src/consumer/tests/settings.rs",
+            "a_wall_clock_that_was_ahead_stops_no_assignment",
+        ),
+    ),
+    (
+        "a coordinator that heard of the controller again, and not yet of its successor, answered",
+        Test("quorum/src/liveness.rs", "a_reply_counts_once_the_image_has_its_version"),
+    ),
+    (
+        "a deposed coordinator took late answers of a follower for fresh ones, and answered",
+        Test(
+            "replication/src/replica/follower_routes.rs",
+            "a_late_answer_confirms_a_leader_only_for_the_time_of_its_question",
+        ),
+    ),
+    (
+        "a deposed leader without a marker refused the next transaction for good",
+        Test(
+            "storage/tests/transactions.rs",
+            "a_transaction_opens_only_while_its_confirmation_holds",
+        ),
+    ),
+    (
+        "a replica that was moved away and back unseen missed a compacted marker",
+        Test(
+            "server/tests/transactional_log/returning.rs",
+            "an_aborted_record_does_not_come_back_with_an_old_log",
+        ),
+    ),
+    (
+        "a dead letter lost its copy when a read ran into other damage",
+        Test(
+            "server/tests/share_groups/dead_letters.rs",
+            "a_dead_letter_keeps_its_copy_when_an_earlier_batch_is_damaged",
+        ),
+    ),
+    // Replication.
+    (
+        "a follower entered the ISR before the log start that it had missed was durable",
+        Test(
+            "replication/src/core/leader.rs",
+            "a_follower_enters_the_isr_when_the_log_start_that_it_missed_is_durable",
+        ),
+    ),
+    (
+        "a restarted follower was sent what its former process had asked for",
+        Test(
+            "replication/src/core/leader.rs",
+            "a_restarted_follower_gets_nothing_that_its_former_process_asked_for",
+        ),
+    ),
+    (
+        "an in-sync replica began anew before offsets that it had deleted",
+        Test(
+            "replication/src/core/follower.rs",
+            "a_follower_that_has_deleted_more_than_its_leader_keeps_its_offsets",
+        ),
+    ),
+    (
+        "a leader dropped a tombstone that a follower was about to fetch",
+        Test(
+            "replication/src/core/verify/tests.rs",
+            "a_slow_copy_begins_anew_only_if_the_leader_drops_more_meanwhile",
+        ),
+    ),
+    (
+        "a damaged leader with a flipped epoch truncated a sound follower",
+        Test(
+            "replication/src/core/verify/tests.rs",
+            "an_unverified_leader_wins_nothing_by_its_damaged_records",
+        ),
+    ),
+    (
+        "an eligible follower with a former topic's batches refused for ever",
+        Test(
+            "replication/tests/replication/missing_records.rs",
+            "an_in_sync_follower_gives_up_a_doubtful_log_that_ends_within_a_batch_of_the_leader",
+        ),
+    ),
+    // The files of logs.
+    (
+        "a log that could not be made for one I/O error stayed away, though its disk was used on",
+        Test("storage/tests/failures.rs", "a_directory_that_takes_no_new_log_goes_offline"),
+    ),
+    (
+        "a wall clock that was set back stopped the scrub for as long as the difference",
+        Test("storage/tests/damage.rs", "the_scrub_goes_on_when_the_clock_is_set_back"),
+    ),
+    (
+        "a batch whose base offset had rotted was read alone, and passed",
+        Test("storage/tests/wrong_offsets.rs", "a_shifted_batch_is_found_by_a_read_of_it_alone"),
+    ),
+    (
+        "a start after a power failure believed a leader epoch that had rotted",
+        Test("storage/tests/damage.rs", "a_batch_with_a_wrong_epoch_is_found_by_a_start"),
+    ),
+    (
+        "recovery took a gap of compaction at the checkpointed high watermark for a torn end",
+        Test(
+            "storage/tests/transactions.rs",
+            "a_crash_loses_nothing_if_compaction_has_passed_the_checkpointed_high_watermark",
+        ),
+    ),
+    (
+        "a log called records durable while it cut them off",
+        Test(
+            "storage/tests/races.rs",
+            "what_a_log_calls_durable_during_a_truncation_or_a_restart_survives_a_crash",
+        ),
+    ),
+    (
+        "a crash while a log began anew made its old records count as lost",
+        Test(
+            "storage/tests/damage.rs",
+            "records_that_a_replica_drops_on_purpose_are_not_missing_after_a_crash",
+        ),
+    ),
+    (
+        "deleted records came back after a checkpoint had rotted",
+        Test("storage/tests/flipped_bits.rs", "checkpoints_with_a_flipped_bit_lose_no_record"),
+    ),
+    (
+        "records came back without epochs after a checkpoint had rotted",
+        Test(
+            "storage/tests/races.rs",
+            "records_that_come_back_with_a_lost_log_start_have_their_epochs",
+        ),
+    ),
+    (
+        "a wake took deleted segments that its row had counted for lost ones",
+        Test(
+            "storage/tests/deleted_segments.rs",
+            "a_wake_misses_no_deleted_segment_that_its_row_has_counted",
+        ),
+    ),
+    (
+        "a segment that was lost in a compaction passed for one that Kafka had deleted",
+        Test(
+            "storage/tests/deleted_segments.rs",
+            "a_segment_that_is_lost_in_a_compaction_does_not_pass_for_one_that_kafka_deleted",
+        ),
+    ),
+    (
         "an older segment with a raised epoch passed the end mark, and its log counted as the newest",
+        Test(
+            "storage/src/segment/rebuild.rs",
+            "the_end_mark_rules_out_a_later_epoch_before_the_start_of_its_own",
+        ),
     ),
 ];
-const OUT_OF_ORDER: &str =
-    "a batch that was sent again to a broker that had come back was an error";
-const TWICE: &str = "batches in flight behind one that was given up were written twice";
 
-/// Each plan, with what it has found.
-pub fn all() -> impl Iterator<Item = (Plan, &'static str)> {
-    RUNS.iter().map(|(kind, seed, features, bug)| (Recipe::only(*kind, features).plan(*seed), *bug))
+/// Where a situation is looked for. The limits are generous, since a search ends as soon as it can.
+fn search_for(situation: Situation) -> Search {
+    match situation {
+        Situation::AskedAfterQuorumStopped | Situation::OldImageLacksLog => {
+            Search { recipe: Recipe::only(Kind::Ordinary, &[Feature::Moves]), most_seeds: 40 }
+        }
+    }
+}
+
+/// Checks that each test exists, and that seeds reach each situation. Situations with one search share its runs.
+///
+/// # Errors
+/// The guards that are gone, and the reports of runs that were not sound.
+pub fn check() -> Result<String, String> {
+    let mut outcomes = Vec::new();
+    let mut searches: Vec<(Search, Vec<(Situation, &str)>)> = Vec::new();
+    for &(bug, guard) in BUGS {
+        match guard {
+            Test(file, name) if has_test(file, name) => {}
+            Test(file, name) => {
+                outcomes
+                    .push(Err(format!("crates/{file} has no test {name}, for this bug: {bug}")));
+            }
+            Probe(situation) => {
+                let search = search_for(situation);
+                match searches.iter_mut().find(|(known, _)| *known == search) {
+                    Some((_, wanted)) => wanted.push((situation, bug)),
+                    None => searches.push((search, vec![(situation, bug)])),
+                }
+            }
+        }
+    }
+    outcomes.extend(searches.into_iter().map(|(search, wanted)| search.run(wanted)));
+    let failures = Vec::from_iter(outcomes.iter().filter_map(|outcome| outcome.clone().err()));
+    if !failures.is_empty() {
+        return Err(failures.join("\n"));
+    }
+    Ok(format!("{} bugs{}", BUGS.len(), String::from_iter(outcomes.into_iter().flatten())))
+}
+
+/// The names of the situations in the report of a run.
+pub fn reached(report: &str) -> impl Iterator<Item = &str> {
+    report.lines().filter_map(|line| line.strip_prefix(REACHED))
+}
+
+/// Whether the file has a function of this name right below the attribute of a test.
+fn has_test(file: &str, name: &str) -> bool {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates").join(file);
+    let text = std::fs::read_to_string(path).unwrap_or_default();
+    let signature = format!("fn {name}()");
+    text.lines().map(str::trim).zip(text.lines().skip(1)).any(|(above, line)| {
+        line.contains(&signature) && (above == "#[test]" || above.starts_with("#[tokio::test"))
+    })
+}
+
+impl Search {
+    /// Runs seeds until each situation is reached, and says in which seeds.
+    fn run(self, mut wanted: Vec<(Situation, &str)>) -> Result<String, String> {
+        let mut found = String::new();
+        let all_plans = Vec::from_iter(self.recipe.plans(1, self.most_seeds));
+        for plans in all_plans.chunks(SEEDS_AT_A_TIME) {
+            let outcomes = child::on_all_cores(plans, |plan| child::run(*plan, &[]));
+            for (plan, outcome) in plans.iter().zip(outcomes) {
+                if !outcome.sound {
+                    return Err(outcome.report);
+                }
+                let is_reached = |(situation, _): &mut (Situation, &str)| {
+                    reached(&outcome.report).any(|name| name == format!("{situation:?}"))
+                };
+                for (situation, _) in wanted.extract_if(.., is_reached) {
+                    found.push_str(&format!("\n    {situation:?} with {plan}"));
+                }
+            }
+            if wanted.is_empty() {
+                return Ok(found);
+            }
+        }
+        let count = self.most_seeds;
+        let missed = wanted.iter().map(|(situation, bug)| {
+            format!("none of {count} seeds reaches {situation:?}, for this bug: {bug}")
+        });
+        Err(Vec::from_iter(missed).join("\n"))
+    }
 }

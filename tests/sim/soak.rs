@@ -8,9 +8,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use crate::child;
 use crate::plan::Recipe;
 use crate::speed::Speed;
+use crate::{child, regressions};
 
 /// Time between two lines about the progress.
 const TELL: Duration = Duration::from_secs(60);
@@ -98,9 +98,12 @@ impl Soak {
                 let mut sum = self.speed.lock().expect("no worker panics");
                 *sum = sum.plus(speed);
             }
-            for (what, count) in counts(&outcome.report) {
+            let reached = regressions::reached(&outcome.report);
+            let reached = reached.map(|situation| (format!("runs that reached {situation}"), 1));
+            let counted = counts(&outcome.report).map(|(what, count)| (what.to_owned(), count));
+            for (what, count) in counted.chain(reached) {
                 let mut sums = self.counts.lock().expect("no worker panics");
-                *sums.entry(what.to_owned()).or_default() += count;
+                *sums.entry(what).or_default() += count;
             }
             let mut failed = self.failed.lock().expect("no worker panics");
             if !outcome.sound {

@@ -18,6 +18,7 @@ mod planted;
 mod principal;
 pub mod release;
 mod secret;
+mod situation;
 pub mod special_timestamps;
 mod tier;
 mod time;
@@ -39,6 +40,7 @@ pub use number::{
 pub use planted::Planted;
 pub use principal::Principal;
 pub use secret::Secret;
+pub use situation::Situation;
 pub use tier::{ObjectName, Tier, TierSettings};
 pub use time::Timestamp;
 pub use uuid::{DirectoryId, Incarnation, ParseUuidError, TierId, TopicId, Uuid};

@@ -19,7 +19,7 @@ use futures::StreamExt;
 use millrace_config::broker;
 use millrace_host::log_limited;
 use millrace_metadata::{Delta, Image, Partition, Resource};
-use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, PartitionId, TopicName};
+use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, PartitionId, Situation, TopicName};
 use millrace_quorum::BrokerStatus;
 use millrace_replication::{ClusterView, PeerView};
 use millrace_rpc::{PeerChannels, PeerListener};
@@ -104,6 +104,8 @@ impl Reconciler {
                 self.node.lifecycle.reconciled.send_replace(Some(ImageVersion::default()));
                 self.rename_stray_logs(&image).await;
                 applied = Some((image, own_epoch));
+            } else {
+                Situation::OldImageLacksLog.note_if(|| self.has_log_of_others(&image));
             }
             if applied.is_some() {
                 mark.update().await;
@@ -177,6 +179,13 @@ impl Reconciler {
 
     fn has_replica(&self, partition: Option<&Partition>) -> bool {
         partition.is_some_and(|partition| partition.replicas.contains(&self.node.id))
+    }
+
+    /// Whether this broker has an open log of a partition that the image assigns only to other brokers.
+    fn has_log_of_others(&self, image: &Image) -> bool {
+        let logs = self.node.broker().store.logs();
+        let mut partitions = logs.iter().filter_map(|log| image.partition(log.id()));
+        partitions.any(|partition| !self.has_replica(Some(partition)))
     }
 
     /// Renames the logs on disk that the image does not assign to this broker.

@@ -1,0 +1,44 @@
+//! Situations in which Millrace once had a bug, and which the simulation must still reach. The code that
+//! handles one notes it. Only tests turn the feature `planted` on. Without it, nothing is noted.
+
+#[cfg(feature = "planted")]
+use std::{cell::RefCell, collections::BTreeSet};
+
+/// A situation that a repair handles. `tests/sim/regressions.rs` says which seeds must reach each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Situation {
+    /// A request finds no controller, and this node's quorum has stopped.
+    AskedAfterQuorumStopped,
+    /// A starting broker has a log that an image from before its registration assigns to other brokers.
+    OldImageLacksLog,
+}
+
+#[cfg(feature = "planted")]
+thread_local! {
+    static REACHED: RefCell<BTreeSet<Situation>> = const { RefCell::new(BTreeSet::new()) };
+}
+
+impl Situation {
+    /// Notes that this thread has reached the situation.
+    #[inline]
+    pub fn note(self) {
+        self.note_if(|| true);
+    }
+
+    /// Notes the situation if `holds` says so. Production never calls `holds`, so it must change nothing.
+    #[inline]
+    pub fn note_if(self, holds: impl FnOnce() -> bool) {
+        if cfg!(feature = "planted") && holds() {
+            #[cfg(feature = "planted")]
+            REACHED.with_borrow_mut(|reached| reached.insert(self));
+        }
+    }
+
+    /// The situations that this thread has reached; none in production.
+    pub fn reached() -> Vec<Situation> {
+        #[cfg(feature = "planted")]
+        return REACHED.with_borrow(|reached| Vec::from_iter(reached.iter().copied()));
+        #[cfg(not(feature = "planted"))]
+        Vec::new()
+    }
+}
