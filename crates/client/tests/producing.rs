@@ -346,3 +346,19 @@ async fn a_producer_without_retries_finds_the_new_leader() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     producer.send_and_wait(TOPIC, record(0, 2)).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_producer_without_acknowledgements_finds_the_new_leader() {
+    let cluster = FakeCluster::new(1);
+    let options = ProducerOptions { acks: Acks::None, idempotent: false, ..Default::default() };
+    let producer = Producer::new(&cluster.client(), options);
+    for number in 0..10 {
+        if number == 1 {
+            cluster.state().move_leaders();
+        }
+        producer.send_and_wait(TOPIC, record(0, number)).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    let written = cluster.written().remove(0);
+    assert_eq!(written.last().unwrap(), "000009", "{written:?}");
+}

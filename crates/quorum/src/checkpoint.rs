@@ -171,8 +171,11 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Snapshot> {
 mod tests {
     use super::*;
     use crate::types::log_id;
+    use millrace_host::Random;
+    use millrace_host::disk::encrypted::EncryptedDisk;
     use millrace_host::disk::sim::SimDisk;
     use millrace_host::disk::{OpenMode, RealDisk};
+    use millrace_host::encryption::{DirectoryKeys, MasterKeys};
 
     fn checkpoint(index: u64) -> Snapshot {
         let meta = SnapshotMeta { last_log_id: Some(log_id(1, index)), ..SnapshotMeta::default() };
@@ -253,5 +256,24 @@ mod tests {
         assert_eq!(found.snapshot, checkpoint(10).snapshot);
         file.set_len(7).unwrap();
         assert_eq!(newest(&RealDisk, dir.path()).unwrap().unwrap().meta, checkpoint(10).meta);
+    }
+
+    #[test]
+    fn a_node_with_keys_encrypts_its_copy_of_a_plain_checkpoint() {
+        let plain = SimDisk::new(1).mount();
+        let directory = Path::new("/metadata");
+        plain.create_directories(directory).unwrap();
+        let only = checkpoint(5);
+        save(&*plain, directory, &only, Source::OwnLog).unwrap();
+        let random = Random::from_seed(1);
+        let text = b"one=AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
+        let master = MasterKeys::parse(text, random.clone()).unwrap();
+        let keys = DirectoryKeys::create(&*plain, Path::new("/"), &master).unwrap();
+        let encrypted = EncryptedDisk::new(plain.clone(), vec![keys], random);
+
+        assert_eq!(kept_by_start(&encrypted, directory, 5), [5, 5]);
+        let copy = directory.join(twin(&name(&only.meta)));
+        let stored = disk::read_file(&*plain, &copy, u64::MAX).unwrap();
+        assert!(!stored.windows(only.snapshot.len()).any(|part| part == only.snapshot));
     }
 }

@@ -29,6 +29,7 @@ mod refusals;
 mod replaced_leader;
 mod resent_batches;
 mod share_groups;
+mod starts_and_stops;
 mod streams_groups;
 mod support;
 mod tiers;

@@ -6,6 +6,7 @@ mod compaction;
 mod contradictions;
 mod crash;
 mod damage;
+mod deleted_segments;
 mod dormant;
 mod dormant_crash;
 mod dormant_files;

@@ -62,6 +62,7 @@ pub fn serve(cluster: FakeCluster, id: i32, stream: DuplexStream) {
     tokio::spawn(async move {
         while let Some(frame) = frames.recv().await {
             let Some(answer) = broker.answer(&frame, frames.len()).await else {
+                let _ = writer.shutdown().await;
                 break;
             };
             // The client may have gone; the broker does not notice yet.
@@ -83,7 +84,9 @@ impl Broker {
                 let request = ProduceRequest::decode(&mut reader, version).unwrap();
                 let answer = self.produce(&request, behind + 1).await?;
                 if request.acks == 0 {
-                    return Some(Bytes::new());
+                    // A refusal has no answer, so a broker closes the connection.
+                    let mut partitions = answer.responses[0].partition_responses.iter();
+                    return partitions.all(|partition| partition.error_code == 0).then(Bytes::new);
                 }
                 frame_of(key, version, id, &answer)
             }

@@ -244,6 +244,33 @@ fn changes_that_cannot_work_are_refused() {
 }
 
 #[test]
+fn a_change_is_finished_although_too_few_voters_answered_in_its_midst() {
+    let mut cluster = dynamic(Knowing::BootstrapServers, 3, 3, 3);
+    cluster.start_all();
+    cluster.expect_members(&[1, 2, 3], &[]);
+    until("a change that begins", || {
+        cluster.expect_progress("before");
+        let leader = cluster.wait_for_controller();
+        let removed = cluster.another(leader);
+        // The leader finds that all voters answer, and then waits for a decision.
+        let undecided = cluster.freeze_metadata(leader);
+        let changing = cluster.begin(leader, &cluster.removing(removed));
+        std::thread::sleep(Duration::from_millis(200));
+        // Both steps need the third voter. It stays frozen until the request has timed out.
+        let _frozen = cluster.freeze(6 - leader - removed);
+        let before = cluster.contents_of_disks();
+        drop(undecided);
+        let answer = cluster.on(leader, changing).unwrap();
+        let has_timed_out = answer.unwrap_err().code == ErrorCode::RequestTimedOut;
+        (has_timed_out && cluster.contents_of_disks() != before).then_some(())
+    });
+    until("the end of the change", || {
+        let controller = cluster.quorum(cluster.wait_for_controller());
+        (controller.voters().borrow().len() == 2).then_some(())
+    });
+}
+
+#[test]
 fn a_crash_in_the_midst_of_a_change_loses_nothing() {
     let mut cluster = dynamic(Knowing::BootstrapServers, 3, 4, 4);
     cluster.start_all();

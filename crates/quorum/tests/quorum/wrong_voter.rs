@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use millrace_host::disk::RealDisk;
 use millrace_host::disk::sim::SimDisk;
 use millrace_model::{BrokerId, Timestamp};
-use millrace_quorum::{METADATA_FOLDER, Survivor};
+use millrace_quorum::{METADATA_FOLDER, QuorumError, Survivor};
 
 use crate::cluster::{Cluster, logged, trace, until};
 
@@ -341,4 +341,24 @@ fn a_power_cut_during_a_recovery_leaves_the_old_quorum_or_the_new_one() {
         after.recover(&*disk, Timestamp(2)).unwrap();
         assert!(Survivor::read(&*disk, root).unwrap().is_only_voter());
     }
+}
+
+#[test]
+fn a_voter_ends_if_its_folder_is_removed_before_it_can_record_a_repair() {
+    let mut cluster = three();
+    let leader = cluster.wait_for_controller();
+    let voter = cluster.another(leader);
+    let old = files(&folder(&cluster, voter));
+    cluster.confirm("late", "1");
+    cluster.wait_for_setting("late", "1");
+    cluster.kill(voter);
+    put_back(&folder(&cluster, voter), &old);
+    // Only the leader's call shows the voter that it has lost entries.
+    let frozen = cluster.freeze(leader);
+    cluster.start(voter).unwrap();
+    fs::rename(folder(&cluster, voter), cluster.folder(voter).join("removed")).unwrap();
+    drop(frozen);
+    let quorum = cluster.quorum(voter).clone();
+    let failure = cluster.on(voter, async move { quorum.failed().await });
+    assert!(matches!(failure, QuorumError::Stopped(_)), "{failure}");
 }

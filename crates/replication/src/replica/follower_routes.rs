@@ -386,4 +386,17 @@ mod tests {
         assert!(matches!(answer, Some(NextMessage::Advance(advance)) if advance.round == 2));
         replicas.stop();
     }
+
+    #[tokio::test]
+    async fn a_late_answer_confirms_a_leader_only_for_the_time_of_its_question() {
+        let folder = tempfile::tempdir().unwrap();
+        let replicas = broker(folder.path()).await;
+        let stream = FollowerStream::new(&replicas.0, FOLLOWER, BROKER_EPOCH, StreamId(1), 1);
+        let asked_by = Instant::now();
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        // This answers a message from the first millisecond of the stream.
+        stream.note_answer(1);
+        assert!(stream.confirmed_at().unwrap() <= asked_by);
+        replicas.stop();
+    }
 }

@@ -338,7 +338,7 @@ impl Drop for Cluster {
     }
 }
 
-fn host() -> Host {
+pub fn host() -> Host {
     let tasks = Tasks::on(tokio::runtime::Handle::current());
     Host::real(tasks.clone(), tasks)
 }

@@ -15,6 +15,7 @@ mod leaders;
 mod missing_records;
 mod network;
 mod records;
+mod stopping;
 mod succession;
 mod tiers;
 mod transactions;

@@ -2,15 +2,19 @@
 
 use std::fs;
 use std::sync::Arc;
+use std::time::Duration;
 
-use millrace_model::{Offset, Timestamp};
+use millrace_model::{BrokerEpoch, DirectoryId, Offset, Timestamp, Uuid};
 use millrace_protocol::batch::{BatchBuilder, BatchOptions};
-use millrace_replication::Acks;
+use millrace_replication::{Acks, Events};
+use millrace_storage::{LogDirectory, LogSettings, Store, StoreOptions};
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, Setup, partition, run, until};
+use crate::cluster::{Cluster, Setup, host, partition, run, until};
 use crate::controller::topic;
-use crate::records::{batch, values};
+use crate::records::{batch, ten_records, values};
+
+const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 
 /// A log directory after a crash. Its one log is empty, although five records were committed.
 fn directory_that_lost_records() -> TempDir {
@@ -21,8 +25,35 @@ fn directory_that_lost_records() -> TempDir {
     fs::write(log.join("partition.metadata"), identity).unwrap();
     fs::write(log.join("00000000000000000000.log"), "").unwrap();
     let checkpoint = format!("0\n1\n{} 0 5\n", topic());
-    fs::write(directory.path().join("replication-offset-checkpoint"), checkpoint).unwrap();
+    fs::write(directory.path().join(HIGH_WATERMARKS), checkpoint).unwrap();
     directory
+}
+
+/// Five batches of one record each, in this leader epoch.
+fn foreign_segment(epoch: i32) -> Vec<u8> {
+    let stored = (0..5_i64).flat_map(|offset| {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.push(Timestamp(1_000), None, Some(b"foreign"), &[]);
+        let mut bytes = builder.build().unwrap().to_vec();
+        bytes[..8].copy_from_slice(&offset.to_be_bytes());
+        bytes[12..16].copy_from_slice(&epoch.to_be_bytes());
+        bytes
+    });
+    stored.collect()
+}
+
+/// The stored high watermarks of a broker that has committed five records of this leader epoch.
+async fn checkpoint_of_epoch(epoch: i32) -> Vec<u8> {
+    let folder = tempfile::tempdir().unwrap();
+    let directory = LogDirectory { path: folder.path().to_owned(), id: DirectoryId(Uuid([9; 16])) };
+    let options = StoreOptions::new(vec![directory], host(), Arc::new(Events::default()));
+    let (store, _) = Store::open(options).await.unwrap();
+    let log = store.create(partition(0), &topic(), LogSettings::default()).await.unwrap();
+    log.append_as_follower(Offset::ZERO, foreign_segment(epoch).into()).unwrap();
+    log.make_durable().await.unwrap();
+    log.note_high_watermark(Offset(5));
+    store.close(BrokerEpoch(1)).await.unwrap();
+    fs::read(folder.path().join(HIGH_WATERMARKS)).unwrap()
 }
 
 /// Otherwise the broker would lead after its next start, and the other replica would delete them.
@@ -72,15 +103,7 @@ fn a_leader_that_has_lost_a_mark_feeds_no_follower_while_a_member_of_the_isr_is_
         let mut cluster = Cluster::prepared(Setup::default(), 3).await;
         let directory = directory_that_lost_records();
         let log = directory.path().join(format!("{}-0", topic()));
-        let stored = (0..5_i64).map(|offset| {
-            let mut builder = BatchBuilder::new(BatchOptions::default());
-            builder.push(Timestamp(1_000), None, Some(b"foreign"), &[]);
-            let mut bytes = builder.build().unwrap().to_vec();
-            bytes[..8].copy_from_slice(&offset.to_be_bytes());
-            bytes[12..16].fill(0);
-            bytes
-        });
-        fs::write(log.join("00000000000000000000.log"), Vec::from_iter(stored.flatten())).unwrap();
+        fs::write(log.join("00000000000000000000.log"), foreign_segment(0)).unwrap();
         fs::write(log.join(".millrace-segment.5.00000000.0.deleted"), "").unwrap();
         cluster.start_in(1, directory).await;
         cluster.start(2).await;
@@ -117,4 +140,31 @@ fn a_folder_that_appears_in_the_way_of_a_new_replica_is_set_aside() {
             assert_eq!(std::fs::read(aside.join(name)).unwrap(), old);
         });
     }
+}
+
+#[test]
+fn an_in_sync_follower_gives_up_a_doubtful_log_that_ends_within_a_batch_of_the_leader() {
+    run(async {
+        // The follower must not leave the ISR for its lag.
+        let mut setup = Setup::default();
+        setup.settings.lag_max = Duration::from_secs(3_600);
+        setup.settings.session_timeout = Duration::from_secs(3_600);
+        let mut cluster = Cluster::prepared(setup, 2).await;
+        cluster.start(1).await;
+        cluster.create(0, &[1, 2], &[1, 2], 1).await;
+        cluster.produce(1, 0, ten_records(), Acks::Leader).await.unwrap();
+
+        let directory = directory_that_lost_records();
+        let folder = directory.path().join(format!("{}-0", topic()));
+        fs::write(folder.join("00000000000000000000.log"), foreign_segment(0)).unwrap();
+        fs::write(directory.path().join(HIGH_WATERMARKS), checkpoint_of_epoch(7).await).unwrap();
+        cluster.start_in(2, directory).await;
+        let reported = || (cluster.controller.damage_reports() > 0).then_some(());
+        until("the report of the damage", reported).await;
+        assert_eq!(cluster.controller.isr(partition(0)), [1, 2]);
+
+        cluster.controller.elect(partition(0), 1, &[1]);
+        cluster.wait_for_isr(0, &[1, 2]).await;
+        assert_eq!(values(&cluster.wait_to_agree(0, &[1, 2]).await).len(), 10);
+    });
 }

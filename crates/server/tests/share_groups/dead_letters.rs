@@ -1,5 +1,7 @@
 //! Rejected and exhausted records become dead letters, however long that takes.
 
+use std::os::unix::fs::FileExt;
+
 use millrace_model::Timestamp;
 use millrace_protocol::batch::{BatchBuilder, RecordHeader, batches};
 use millrace_protocol::compression::Compression;
@@ -144,4 +146,32 @@ async fn the_broker_makes_the_topic_and_a_group_may_give_its_letters_up() {
     queue.set(TOPIC_NAME, "").await;
     queue.wait_for_progress(&[(2, 1)]).await;
     queue.wait_for_metric("share_dead_letters_total 1").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_letter_keeps_its_copy_when_an_earlier_batch_is_damaged() {
+    let mut queue = filled("", 0).await;
+    queue.set(TOPIC_NAME, "dlq.t").await;
+    queue.set("errors.deadletterqueue.copy.record.enable", "true").await;
+    for key in ["damaged", "rejected", "last"] {
+        let mut batch = BatchBuilder::compressed(Compression::None);
+        batch.push(Timestamp(1_000), Some(key.as_bytes()), Some(b"value"), &[]);
+        append_bytes(&mut queue.admin, -1, &batch.build().unwrap()).await;
+    }
+    let mut worker = queue.join("a").await;
+    assert_eq!(worker.fetch(3).await, [(0, 2, 1)]);
+    assert_eq!(worker.acknowledge(&[(0, 2, &[ACCEPT, REJECT, ACCEPT])]).await, OK);
+
+    let mut queue = queue.restart().await;
+    // The first batch gets a base offset behind the end of the log, where a search ends.
+    let segment = queue.node.path().join("t-0/00000000000000000000.log");
+    let file = std::fs::OpenOptions::new().write(true).open(segment).unwrap();
+    file.write_all_at(&64_i64.to_be_bytes(), 0).unwrap();
+    create_with(&mut queue.admin, "dlq.t", &[(ENABLE, "true")]).await;
+    queue.wait_for_progress(&[(3, 0)]).await;
+    let letters = letters(&mut queue).await;
+    assert!(
+        letters[0].starts_with("rejected Some(5) topic=t partition=0 offset=1 "),
+        "{letters:?}"
+    );
 }

@@ -18,7 +18,7 @@ pub struct SecondBroker {
     pub reconciler: Thread,
     config: Config,
     // The directory is removed when this is dropped.
-    _directory: TempDir,
+    directory: TempDir,
 }
 
 /// A runtime with one thread for its tasks.
@@ -35,7 +35,12 @@ impl SecondBroker {
         let directory = TempDir::new().unwrap();
         let config = config(first, directory.path(), properties);
         let [metadata, reconciler] = [(); 2].map(|()| Thread::start());
-        SecondBroker { metadata, reconciler, config, _directory: directory }
+        SecondBroker { metadata, reconciler, config, directory }
+    }
+
+    /// The directory of the broker's logs.
+    pub fn path(&self) -> &Path {
+        self.directory.path()
     }
 
     /// Starts the broker, and does not wait until it serves.

@@ -203,4 +203,23 @@ mod tests {
         assert!(is_raised(Offset(9)));
         assert!(!is_raised(Offset(15)), "compaction has removed offsets 9 to 13");
     }
+
+    #[test]
+    fn the_end_mark_rules_out_a_later_epoch_before_the_start_of_its_own() {
+        let mut bytes = [0; crate::batch::HEADER_BYTES];
+        bytes[8..12].copy_from_slice(&49_i32.to_be_bytes());
+        bytes[16] = 2;
+        let end_mark = EndMark {
+            epoch: millrace_model::LeaderEpoch(4),
+            epoch_start: Offset(20),
+            gaps_end: Offset(20),
+            known_from: Offset::ZERO,
+        };
+        let params = RebuildParams { end_mark: Some(end_mark), ..RebuildParams::default() };
+        let is_ruled_out = [3, 4, 5, 65_539].map(|epoch: i32| {
+            bytes[12..16].copy_from_slice(&epoch.to_be_bytes());
+            params.contradicts_mark(&crate::batch::parse(&bytes).unwrap(), Offset::ZERO)
+        });
+        assert_eq!(is_ruled_out, [false, true, true, true]);
+    }
 }
