@@ -50,12 +50,17 @@ async fn restarted_with_damage(file: &str, from_end: usize) -> TestNode {
 async fn a_broker_that_must_register_twice_serves_clients() {
     let first = TestNode::start("").await;
     let threads = SecondBroker::beside(&first, "");
-    // The broker stays fenced while its reconciler stands still.
-    let standstill = threads.reconciler.stop().await;
+    // The broker registers at once, and stays fenced until its reconciler has seen that.
+    let unreconciled = threads.reconciler.stop().await;
     let second = threads.start().await;
-    let epoch = || second.node().image().broker(BrokerId(2)).map(|broker| broker.epoch);
+    let epoch = || first.broker.node().image().broker(BrokerId(2)).map(|broker| broker.epoch);
     until(|| epoch().is_some()).await;
     let first_epoch = epoch();
+    // From here on it gets no image, so it cannot see that registration unfenced.
+    let standstill = threads.metadata.stop().await;
+    drop(unreconciled);
+    // Its tasks learn of the first epoch within this time.
+    sleep(Duration::from_millis(200)).await;
     let request = UnregisterBrokerRequest { broker_id: 2, ..Default::default() };
     let answer: UnregisterBrokerResponse = first.connect().await.ask(0, &request).await;
     assert_eq!(answer.error_code, 0, "{answer:?}");
