@@ -38,7 +38,10 @@ const BUGS: &[(&str, Guard)] = &[
     // The metadata quorum.
     (
         "a node whose quorum had stopped asked for the controller without ever waiting",
-        Probe(Situation::AskedAfterQuorumStopped),
+        Test(
+            "quorum/tests/quorum/failures.rs",
+            "a_node_whose_quorum_has_stopped_gives_a_request_up_at_once",
+        ),
     ),
     (
         "a node with one checkpoint of the metadata had purged the log before it",
@@ -320,8 +323,8 @@ const BUGS: &[(&str, Guard)] = &[
 /// Where a situation is looked for. The limits are generous, since a search ends as soon as it can.
 fn search_for(situation: Situation) -> Search {
     match situation {
-        Situation::AskedAfterQuorumStopped | Situation::OldImageLacksLog => {
-            Search { recipe: Recipe::only(Kind::Ordinary, &[Feature::Moves]), most_seeds: 40 }
+        Situation::OldImageLacksLog => {
+            Search { recipe: Recipe::only(Kind::Ordinary, &[Feature::Moves]), most_seeds: 30 }
         }
     }
 }

@@ -7,8 +7,6 @@ use std::{cell::RefCell, collections::BTreeSet};
 /// A situation that a repair handles. `tests/sim/regressions.rs` says which seeds must reach each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Situation {
-    /// A request finds no controller, and this node's quorum has stopped.
-    AskedAfterQuorumStopped,
     /// A starting broker has a log that an image from before its registration assigns to other brokers.
     OldImageLacksLog,
 }
@@ -19,12 +17,6 @@ thread_local! {
 }
 
 impl Situation {
-    /// Notes that this thread has reached the situation.
-    #[inline]
-    pub fn note(self) {
-        self.note_if(|| true);
-    }
-
     /// Notes the situation if `holds` says so. Production never calls `holds`, so it must change nothing.
     #[inline]
     pub fn note_if(self, holds: impl FnOnce() -> bool) {

@@ -11,7 +11,7 @@ use millrace_metadata::decide::{self, Claim, DamagedReplica, IsrRequest, Partiti
 use millrace_metadata::{ControllerRegistration, Decision, Image, Refusal};
 use millrace_model::{
     BrokerEpoch, DamageKind, DirectoryId, ErrorCode, ImageVersion, LeaderEpoch, PartitionEpoch,
-    PartitionId, Situation, limits,
+    PartitionId, limits,
 };
 use millrace_rpc::proto::control as wire;
 use millrace_rpc::proto::control::control_client::ControlClient;
@@ -227,7 +227,6 @@ impl QuorumInner {
                 }
                 // Once openraft has stopped here, no controller will be found any more.
                 if let Ok(Err(_)) = tokio::time::timeout(RETRY_INTERVAL, status.changed()).await {
-                    Situation::AskedAfterQuorumStopped.note();
                     return Err(no_controller());
                 }
             }

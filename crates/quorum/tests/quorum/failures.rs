@@ -336,3 +336,21 @@ fn a_voter_whose_disk_lost_what_it_acknowledged_says_so_and_catches_up() {
     cluster.kill(voter);
     cluster.confirm("after", "1");
 }
+
+/// No status changes any more, so retries would run without a pause until the request times out.
+#[test]
+fn a_node_whose_quorum_has_stopped_gives_a_request_up_at_once() {
+    let request_timeout = Duration::from_secs(5);
+    let mut cluster = Cluster::started(1, 2);
+    cluster.confirm("known", "yes");
+    cluster.wait_for_setting("known", "yes");
+    cluster.kill(1);
+    let quorum = cluster.quorum(2).clone();
+    let took = cluster.on(2, async move {
+        quorum.stop().await;
+        let began = tokio::time::Instant::now();
+        assert!(quorum.describe().await.is_err());
+        began.elapsed()
+    });
+    assert!(took < request_timeout, "{took:?}");
+}
