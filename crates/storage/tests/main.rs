@@ -22,6 +22,7 @@ mod lost_ends;
 mod lost_marks;
 mod mixed_versions;
 mod moving;
+mod namesakes;
 mod overlap;
 mod pausing;
 mod races;

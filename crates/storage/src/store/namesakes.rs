@@ -50,15 +50,13 @@ impl StoreInner {
         self.open_found_folder(open, name.clone())
     }
 
-    /// Whether the partition in `folder` has a log or a row, or is leaving. A folder without an identity may
-    /// be that of any leaving log with this index.
+    /// Whether the partition in `folder` has a log or a row, or may be leaving. Any leaving log with this index
+    /// may be about to rename the folder, since the folder's identity can be lost or another one.
     fn is_held_or_leaving(&self, folder: &Path, index: i32) -> bool {
-        let disk = self.context.host.disk.as_ref();
-        let Ok(Some(topic)) = text_files::topic_of_folder(disk, folder) else {
-            return self.leaving.lock().keys().any(|id| id.index == index);
-        };
-        let id = PartitionId { topic, index };
-        !matches!(self.find(id), (None, None)) || self.leaving.lock().contains_key(&id)
+        let topic = text_files::topic_of_folder(self.context.host.disk.as_ref(), folder);
+        let is_held = |topic| !matches!(self.find(PartitionId { topic, index }), (None, None));
+        topic.ok().flatten().is_some_and(is_held)
+            || self.leaving.lock().keys().any(|id| id.index == index)
     }
 
     /// Opens a folder that its directory keeps as damaged. If that fails, the folder counts as unusable.
