@@ -363,9 +363,13 @@ impl Core {
         self.become_state(RoleState::Idle, fx);
     }
 
-    /// The log's directory has failed.
+    /// The log or its directory has failed. The assignment stays known, and is never taken up.
     pub fn fail(&mut self, fx: &mut Effects) {
-        self.waiting = None;
+        self.waiting = self.waiting.take().or_else(|| match &self.state {
+            RoleState::Leader(leader) => Some(Assignment::Lead(leader.image.clone())),
+            RoleState::Follower(follower) => Some(Assignment::Follow(follower.image)),
+            RoleState::Idle | RoleState::Offline => None,
+        });
         self.become_state(RoleState::Offline, fx);
     }
 

@@ -39,6 +39,14 @@ impl Core {
         assignment.epoch() <= self.woke_in
     }
 
+    /// The leader epoch in which to report a replica that has failed, while it is in ISR or ELR.
+    pub fn failed_while_eligible(&self) -> Option<LeaderEpoch> {
+        let assignment = self.waiting.as_ref().filter(|_| self.role() == Role::Offline)?;
+        let has_left =
+            matches!(assignment, Assignment::Follow(Following { in_isr_or_elr: false, .. }));
+        (!has_left).then(|| assignment.epoch())
+    }
+
     /// The assignment of a replica whose log is not open yet.
     pub fn assignment_before_open(&self) -> Option<&Assignment> {
         let current = self.view.shows(self.me);

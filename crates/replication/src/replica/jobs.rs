@@ -266,11 +266,16 @@ impl Replica {
     }
 
     fn job_failed(self: &Arc<Self>, error: &StorageError) {
+        let stopping = self.shared.stopping.clone();
         // A broker that stops closes its store under the jobs that still run. That is no damage.
-        if !self.shared.stopping.is_cancelled() {
+        if !stopping.is_cancelled() {
             log_grouped!(error, self.id, "cannot use the log; the replica is offline until the broker restarts", %error);
         }
         self.fail();
+        self.shared
+            .host
+            .tasks
+            .spawn(stopping.run_until_cancelled_owned(self.clone().report_failure()));
     }
 
     /// The log cannot be used any more.

@@ -47,6 +47,19 @@ impl Replica {
         }
     }
 
+    /// Reports a replica that has failed, until it has left ISR and ELR. Otherwise it
+    /// would lead, and serve nobody.
+    pub(super) async fn report_failure(self: Arc<Self>) {
+        let mut backoff = REPORTS;
+        // The controller hears of a failed directory as a whole, and then needs no report.
+        backoff.pause().await;
+        while self.is_current() {
+            let Some(epoch) = self.lock().core.failed_while_eligible() else { return };
+            self.report_damage(DamageKind::Records, epoch).await;
+            backoff.pause().await;
+        }
+    }
+
     fn is_damaged(&self) -> bool {
         let damaged = self.log.get().and_then(|log| log.damaged_from());
         damaged.is_some() && self.lock().core.role() != Role::Offline

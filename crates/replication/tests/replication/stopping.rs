@@ -28,6 +28,8 @@ async fn reports_closed_store(is_stopping: bool) -> bool {
     } else {
         let is_offline = || (cluster.state(1, 0).role == Role::Offline).then_some(());
         until("the failure of the job", is_offline).await;
+        let is_reported = || (cluster.controller.damage_reports() > 0).then_some(());
+        until("the report of the failed leader", is_reported).await;
     }
     std::fs::read_to_string(lines.path()).unwrap().contains("the replica is offline")
 }
