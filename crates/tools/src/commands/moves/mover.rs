@@ -1,4 +1,4 @@
-//! Carries moves out in batches. However it ends, no move goes on and no throttle stays: a move without
+//! Carries moves out in batches. However it ends, no move goes on that can be cancelled, and no throttle stays: a move without
 //! its throttle would take the whole network, and a forgotten throttle slows the next recovery.
 
 mod meter;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use millrace_client::admin::partitions::ElectionType;
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
 use millrace_host::Backoff;
-use millrace_model::ErrorCode;
+use millrace_model::{BrokerId, ErrorCode};
 
 use self::meter::Meter;
 pub use self::throttle::ignore_gone;
@@ -114,11 +114,21 @@ pub async fn clean_up(cluster: &ClusterClient, journal: &mut Journal) -> Result<
         return Ok(());
     }
     let cancelled = cluster.retry("the end of the moves", || cancel(cluster, journal)).await;
-    cancelled.and(throttle::clear(cluster, journal, |_| true).await).map_err(|error| {
+    let cleared = throttle::clear(cluster, journal, |_| true).await;
+    let refused = cancelled.and_then(|refused| cleared.map(|()| refused)).map_err(|error| {
         Failure::new(format!(
             "Cannot cancel the moves and remove their throttle ({error}); run the command again."
         ))
     })?;
+    if let [(name, former), others @ ..] = &refused[..] {
+        return Err(Failure::new(format!(
+            "The move of {} goes on without a throttle, as do {} other(s): too few of its former \
+             brokers ({}) have all records. Start those that are down, and run the command again.",
+            partition_name(name),
+            others.len(),
+            join(former, ",")
+        )));
+    }
     journal.notes.moving.clear();
     journal.save()
 }
@@ -197,7 +207,11 @@ async fn wait(
     Ok(misled)
 }
 
-async fn cancel(cluster: &ClusterClient, journal: &Journal) -> Result<(), ClientError> {
+/// Returns the moves that the controller refuses to take back, with their former replicas.
+async fn cancel(
+    cluster: &ClusterClient,
+    journal: &Journal,
+) -> Result<Vec<(TopicPartition, Vec<BrokerId>)>, ClientError> {
     let origins = journal.notes.moving.iter();
     let mut origins = Vec::from_iter(origins.map(|origin| {
         ((origin.topic.clone(), origin.partition), survey::brokers(&origin.replicas))
@@ -205,17 +219,27 @@ async fn cancel(cluster: &ClusterClient, journal: &Journal) -> Result<(), Client
     let cancels = Vec::from_iter(origins.iter().map(|(name, _)| (name, None)));
     let results = match cluster.alter_reassignments(&cancels, true).await {
         // Without the right to cancel moves, the command cannot have begun any.
-        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => return Ok(()),
+        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+            return Ok(Vec::new());
+        }
         results => results?,
     };
+    let is_refusal =
+        |error: &ClientError| error.code() == Some(ErrorCode::InvalidReplicaAssignment);
+    let is_refused =
+        |name: &TopicPartition| matches!(results.get(name), Some(Err(error)) if is_refusal(error));
+    let refused = Vec::from_iter(origins.extract_if(.., |(name, _)| is_refused(name)));
     // A cancel leaves the replicas in another order, and so with another preferred leader.
     origins.retain(|(name, _)| results.get(name).is_some_and(Result::is_ok));
     let orders = Vec::from_iter(origins.iter().map(|(name, from)| (name, Some(&from[..]))));
     cluster.alter_reassignments(&orders, false).await?;
     let errors = results.into_values().filter_map(Result::err);
     errors
-        .filter(|error| error.code() != Some(ErrorCode::NoReassignmentInProgress))
-        .try_for_each(ignore_gone)
+        .filter(|error| {
+            error.code() != Some(ErrorCode::NoReassignmentInProgress) && !is_refusal(error)
+        })
+        .try_for_each(ignore_gone)?;
+    Ok(refused)
 }
 
 fn parse_rate(text: &str) -> Result<u64, &'static str> {
@@ -229,8 +253,6 @@ fn parse_rate(text: &str) -> Result<u64, &'static str> {
 
 #[cfg(test)]
 mod tests {
-    use millrace_model::BrokerId;
-
     use super::*;
 
     /// The sizes of the batches for so many moves of so many bytes.
