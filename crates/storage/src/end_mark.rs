@@ -12,7 +12,7 @@
 
 use millrace_model::{LeaderEpoch, Offset};
 
-use crate::batch::{self, Header};
+use crate::batch::Header;
 use crate::names::{MARK_PREFIX, MARK_SUFFIX};
 
 const KIND: &str = "end.";
@@ -23,7 +23,7 @@ pub(crate) struct EndMark {
     /// The epoch of all batches from `epoch_start` on. Those from `known_from` up to there have earlier ones.
     pub(crate) epoch: LeaderEpoch,
     pub(crate) epoch_start: Offset,
-    /// No batch that follows a gap or lacks records reaches beyond this offset.
+    /// No batch that follows a gap or lacks records reaches beyond this offset. Formats before 10 note only gaps.
     pub(crate) gaps_end: Offset,
     /// The records before this offset are deleted, and the log has forgotten their epochs.
     pub(crate) known_from: Offset,
@@ -50,8 +50,7 @@ impl EndMark {
 
     /// Whether a batch can follow one that ends at `end`.
     pub(crate) fn allows_offset(&self, header: &Header, end: Offset) -> bool {
-        let is_dense = header.base_offset <= end && !batch::lacks_records(header);
-        is_dense || header.next_offset() <= self.gaps_end
+        header.base_offset <= end || header.next_offset() <= self.gaps_end
     }
 
     /// Whether a batch can have its epoch.

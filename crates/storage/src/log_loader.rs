@@ -374,6 +374,7 @@ impl LogLoader<'_> {
             log_start: self.log_start,
             end_mark: self.end_mark,
             had_end_mark: self.had_end_mark(),
+            has_known_holes: self.marks.is_as_appended(base),
         };
         let file = self.folder.reader(base, FileKind::Log)?;
         let mut uncounted = 0;

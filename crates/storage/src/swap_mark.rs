@@ -34,6 +34,8 @@ pub(crate) struct SwapMark {
     pub(crate) headers: HeaderDigest,
     /// See [`crate::segment_mark::Rewrite::mapped_end`].
     pub(crate) mapped_end: Offset,
+    /// See [`crate::segment_mark::Lineage::dropped_end`]. The name has it unless it is 0, as in formats before 10.
+    pub(crate) dropped_end: Offset,
 }
 
 impl SwapMark {
@@ -44,13 +46,17 @@ impl SwapMark {
         let base = Offset(numbers.next()?.parse().ok()?);
         let checksum = u32::from_str_radix(numbers.next()?, 16).ok()?;
         let mapped_end = Offset(numbers.next()?.parse().ok()?);
-        let mark = SwapMark { base, headers: HeaderDigest(checksum ^ checksum_of(id)), mapped_end };
+        let dropped_end = Offset(numbers.next().unwrap_or("0").parse().ok()?);
+        let headers = HeaderDigest(checksum ^ checksum_of(id));
+        let mark = SwapMark { base, headers, mapped_end, dropped_end };
         (mark.name(id) == name).then_some(mark)
     }
 
     pub(crate) fn name(self, id: PartitionId) -> String {
-        let SwapMark { base, headers, mapped_end } = self;
+        let SwapMark { base, headers, mapped_end, dropped_end } = self;
         let checksum = headers.0 ^ checksum_of(id);
-        format!("{MARK_PREFIX}{KIND}{base}.{checksum:08x}.{mapped_end}{MARK_SUFFIX}")
+        let dropped =
+            if dropped_end == Offset::ZERO { String::new() } else { format!(".{dropped_end}") };
+        format!("{MARK_PREFIX}{KIND}{base}.{checksum:08x}.{mapped_end}{dropped}{MARK_SUFFIX}")
     }
 }

@@ -2,7 +2,7 @@
 //! log is valid after every interruption.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -838,30 +838,36 @@ fn a_swap_that_no_mark_names_is_not_believed() {
     });
 }
 
+/// A log that has dropped tombstones, and the files of a swap from before that.
+async fn with_older_swap() -> (Machine, Vec<(Vec<u8>, PathBuf)>) {
+    let random = Random::from_seed(1);
+    let folder = Path::new("/data/t-0");
+    let dropping = LogSettings { delete_retention_ms: 0, ..compact() };
+    let interrupted = Machine::start(&SimDisk::new(1), |_| {}).await.unwrap();
+    interrupted.fill(&random, 20, &mut Model::new()).await;
+    let machine = Machine::start(&interrupted.sim.synced_copy(), |_| {}).await.unwrap();
+    interrupted.sim.inject(DiskFault::permanent(DiskOperation::Rename, ".swap"));
+    interrupted.log.reconfigure(dropping.clone());
+    machine.log.reconfigure(dropping);
+    pass(3_000).await;
+    assert_eq!(interrupted.files(".log.swap"), 1);
+    let disk = interrupted.sim.mount();
+    let names = disk.list(folder).unwrap().into_iter().map(|entry| entry.name);
+    let paths = names.filter(|name| name.contains("swap")).map(|name| folder.join(name));
+    let swap =
+        Vec::from_iter(paths.map(|path| (read_file(&*disk, &path, u64::MAX).unwrap(), path)));
+    for _ in 0..3 {
+        machine.fill(&random, 20, &mut Model::new()).await;
+        pass(3_000).await;
+    }
+    machine.log.reconfigure(settings());
+    (machine, swap)
+}
+
 #[test]
 fn a_swap_from_before_tombstones_were_dropped_is_not_completed() {
     simulate(async {
-        let random = Random::from_seed(1);
-        let folder = Path::new("/data/t-0");
-        let dropping = LogSettings { delete_retention_ms: 0, ..compact() };
-        let interrupted = Machine::start(&SimDisk::new(1), |_| {}).await.unwrap();
-        interrupted.fill(&random, 20, &mut Model::new()).await;
-        let machine = Machine::start(&interrupted.sim.synced_copy(), |_| {}).await.unwrap();
-        interrupted.sim.inject(DiskFault::permanent(DiskOperation::Rename, ".swap"));
-        interrupted.log.reconfigure(dropping.clone());
-        machine.log.reconfigure(dropping);
-        pass(3_000).await;
-        assert_eq!(interrupted.files(".log.swap"), 1);
-        let disk = interrupted.sim.mount();
-        let names = disk.list(folder).unwrap().into_iter().map(|entry| entry.name);
-        let paths = names.filter(|name| name.contains("swap")).map(|name| folder.join(name));
-        let swap =
-            Vec::from_iter(paths.map(|path| (read_file(&*disk, &path, u64::MAX).unwrap(), path)));
-        for _ in 0..3 {
-            machine.fill(&random, 20, &mut Model::new()).await;
-            pass(3_000).await;
-        }
-        machine.log.reconfigure(settings());
+        let (machine, swap) = with_older_swap().await;
         let newest = machine.read().await.unwrap();
         machine.store.close(BrokerEpoch(1)).await.unwrap();
 
@@ -872,6 +878,33 @@ fn a_swap_from_before_tombstones_were_dropped_is_not_completed() {
         let restarted = Machine::start(&sim, |_| {}).await.unwrap();
         assert_eq!((restarted.log.damaged_from(), restarted.files(".swap")), (None, 0));
         assert_same(&restarted.read().await.unwrap(), &newest, "after the start");
+    });
+}
+
+#[test]
+fn an_older_swap_does_not_pass_in_a_log_that_was_copied_anew() {
+    simulate(async {
+        let (Machine { sim, store, host, log, .. }, swap) = with_older_swap().await;
+        let end = log.bounds().log_end;
+        let batches = read_all(&log, &host, Offset::ZERO, end, 1 << 20).await;
+        let dropped_end = log.dropped_end();
+        log.restart_at(Offset::ZERO).await.unwrap();
+        log.inherit_dropped_end(dropped_end);
+        log.append_as_follower(Offset::ZERO, batches).unwrap();
+        store.close(BrokerEpoch(1)).await.unwrap();
+
+        let sim = sim.synced_copy();
+        let disk = sim.mount();
+        let folder = Path::new("/data/t-0");
+        for entry in
+            disk.list(folder).unwrap().iter().filter(|entry| entry.name.contains("dropped"))
+        {
+            disk.remove_file(&folder.join(&entry.name)).unwrap();
+        }
+        for (content, path) in swap {
+            replace_file(&*disk, &path, content.into()).unwrap();
+        }
+        assert!(Machine::start(&sim, |_| {}).await.unwrap().log.has_unproven_segment());
     });
 }
 

@@ -8,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use millrace_model::Offset;
 use millrace_storage::{Log, LogSettings};
 
+use crate::contradictions::{Stop, remove_all, restart};
 use crate::dormant::{Machine, commit, settings};
 use crate::seal::{Saved, put_back, remove, save};
 use crate::support::*;
@@ -161,4 +162,27 @@ fn a_copy_is_sound_and_keeps_its_dropped_end_without_that_mark() {
             });
         }
     }
+}
+
+#[test]
+fn a_copy_of_format_9_is_whole_after_a_crash() {
+    simulate(async {
+        let (machine, saved) = copy(Machine::new().await, &[KEY, 39], Compacted::Smaller).await;
+        let to_format_9 = |machine: &Machine| {
+            for (path, _) in saved.iter().filter(|(path, _)| path.contains(".millrace-")) {
+                remove(machine, path);
+                let older = match path.split_once(".after.") {
+                    Some((mark, _)) => format!("{mark}.deleted"),
+                    None => path.replace("end.1.0.42.0", "end.1.0.0.0"),
+                };
+                put_back(machine, &vec![(older, Vec::new())], "");
+            }
+            remove_all(machine, "/data", "recovery-point");
+        };
+        let machine = restart(machine, Stop::LateKill, to_format_9).await;
+        assert!(machine.names(FOLDER).contains(&".millrace-end.1.0.0.0.deleted".to_owned()));
+        let log = open(&machine).await;
+        assert!(is_readable(&machine, &log).await);
+        assert_eq!((log.damaged_from(), log.bounds().log_end), (None, Offset(END)));
+    });
 }

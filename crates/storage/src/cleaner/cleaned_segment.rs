@@ -13,6 +13,7 @@ use crate::producers::TxnIndexBuilder;
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
 use crate::segment_mark::Rewrite;
+use crate::segment_view::CompleteSegment;
 use crate::swap_mark::{HeaderDigest, SwapMark};
 
 /// Bytes of one write. Small, since the task does not yield during a write.
@@ -96,11 +97,12 @@ impl CleanedSegment {
     }
 
     /// Completes and syncs the files. The last batch is kept, at least empty: it shows where the
-    /// segment ends, so a gap behind it is a loss. For `mapped_end` see [`Rewrite`].
+    /// segment ends, so a gap behind it is a loss. For `mapped_end` see [`Rewrite`]. `replaced` are its sources.
     pub(crate) fn finish(
         mut self,
         aborted: &mut TxnIndexBuilder,
         mapped_end: Offset,
+        replaced: &[CompleteSegment],
     ) -> Result<(Segment, SwapMark), StorageError> {
         if let Some(header) = self.dropped.take() {
             self.add(&millrace_protocol::batch::emptied(&header), aborted)?;
@@ -110,8 +112,9 @@ impl CleanedSegment {
         self.segment.add_time();
         self.segment.written = self.segment.size;
         let rewrite = Rewrite { batches: self.segment.batches.unwrap_or_default(), mapped_end };
-        self.segment.mark =
-            self.segment.mark.map(|mark| mark.rewritten(self.segment.size, rewrite));
+        let old_marks = Vec::from_iter(replaced.iter().filter_map(|old| old.mark));
+        let rewritten = self.segment.mark.map(|mark| mark.rewritten(self.segment.size, rewrite));
+        self.segment.mark = rewritten.map(|mark| mark.replacing(&old_marks, self.dropped_end));
         let Segment { files, index, .. } = &mut self.segment;
         let mut handles = Vec::new();
         let contents = [
@@ -128,7 +131,9 @@ impl CleanedSegment {
         handles.push((FileKind::Log, self.file.handle));
         files.hold_unnamed(handles);
         index.mark_written(index.offsets.len(), index.times.len());
-        let swap_mark = SwapMark { base: self.segment.base, headers: self.headers, mapped_end };
+        let dropped_end = self.segment.dropped_end();
+        let swap_mark =
+            SwapMark { base: self.segment.base, headers: self.headers, mapped_end, dropped_end };
         Ok((self.segment, swap_mark))
     }
 }

@@ -452,7 +452,7 @@ impl Cleaning {
         let before = replaced.iter().map(|old| old.mapped_end());
         let mapped_end = before.fold(self.map.latest.next(), Offset::max);
         let (segment, swap_mark) = new
-            .finish(&mut self.aborted, mapped_end)
+            .finish(&mut self.aborted, mapped_end, &replaced)
             .inspect_err(|_| _ = remove_cleaned(&files))?;
         self.stats.left_bytes += segment.size;
         let replacement = Replacement {

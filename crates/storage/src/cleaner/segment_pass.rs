@@ -183,7 +183,11 @@ impl SegmentPass {
         let output = output.ok_or(StorageError::Replaced)?;
         let files = output.segment.files.clone();
         let finished = output
-            .finish(&mut TxnIndexBuilder::default(), source.mapped_end())
+            .finish(
+                &mut TxnIndexBuilder::default(),
+                source.mapped_end(),
+                std::slice::from_ref(&source),
+            )
             .and_then(|mut finished| {
                 let (segment, _) = &mut finished;
                 segment.txn_index = transactions(&log, &source, segment.size)?;

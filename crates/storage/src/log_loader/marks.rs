@@ -15,7 +15,7 @@ use crate::names::{self, FileKind};
 use crate::number_mark::{CompactedEnd, DroppedEnd, MixedEnd, NumberMark, UncheckedEnd};
 use crate::producers;
 use crate::segment::{self, Segment};
-use crate::segment_mark::{Lineage, SegmentMark};
+use crate::segment_mark::SegmentMark;
 use crate::start_mark;
 use crate::time_checksum::SMALL_SEGMENT_BYTES;
 
@@ -126,10 +126,11 @@ impl FoundMarks {
         later.filter_map(|mark| mark.mapped_end()).chain(compacted).max().unwrap_or_default()
     }
 
-    /// The lineage of a swap that is completed. The marks of the segments that it replaces may be gone.
-    pub(super) fn lineage_of_swap(&self) -> Lineage {
-        let dropped_ends = self.of_segments.values().flatten().map(|mark| mark.dropped_end());
-        Lineage { dropped_end: dropped_ends.max().unwrap_or_default(), ..Lineage::default() }
+    /// See [`SegmentMark::is_as_appended`].
+    pub(super) fn is_as_appended(&self, base: Offset) -> bool {
+        self.of_segments
+            .get(&base)
+            .is_some_and(|marks| marks.iter().any(|mark| mark.is_as_appended()))
     }
 
     /// Gives the segment at `base` a mark. The caller syncs the folder.

@@ -13,7 +13,7 @@ use crate::end_mark::EndMark;
 use crate::error::{IoContext, StorageError};
 use crate::names::{self, CLEANED_SUFFIX, FileKind, SWAP};
 use crate::scan::Scanner;
-use crate::segment_mark::{BatchDigest, FOREIGN, Rewrite, SegmentMark};
+use crate::segment_mark::{BatchDigest, FOREIGN, Lineage, Rewrite, SegmentMark};
 use crate::swap_mark::{HeaderDigest, SwapMark};
 
 /// The `mapped_end` of a segment whose origin nothing proves. It lags behind every other one, so a
@@ -46,8 +46,8 @@ impl LogLoader<'_> {
             let void = unfinished.is_some_and(|unfinished| base >= unfinished);
             if self.names.contains(&names::suffixed(base, FileKind::Log, SWAP)) && !void {
                 let swap = self.read_swap(base)?;
-                if let Some(mapped_end) = self.judge_swap(&swap, &marks)? {
-                    self.swap_in(&swap, mapped_end)?;
+                if let Some(mark) = self.judge_swap(&swap, &marks)? {
+                    self.swap_in(&swap, mark)?;
                 }
             }
             // An index without its log is useless; it is made anew.
@@ -83,16 +83,20 @@ impl LogLoader<'_> {
         Ok(swap)
     }
 
-    /// The `mapped_end` of a swap that is to be completed; `None` if the old segments stay.
+    /// The mark of a swap that is to be completed; `None` if the old segments stay.
     ///
     /// # Errors
     /// The swap is damaged, and the old segments are gone.
-    fn judge_swap(&self, swap: &Swap, marks: &[SwapMark]) -> Result<Option<Offset>, StorageError> {
-        let marks = Vec::from_iter(marks.iter().filter(|mark| mark.base == swap.base));
-        let fitting = marks.iter().filter(|mark| mark.headers == swap.headers);
-        let vouched = fitting.map(|mark| mark.mapped_end).max();
+    fn judge_swap(
+        &self,
+        swap: &Swap,
+        marks: &[SwapMark],
+    ) -> Result<Option<SwapMark>, StorageError> {
+        let marks = Vec::from_iter(marks.iter().copied().filter(|mark| mark.base == swap.base));
+        let fitting = marks.iter().copied().filter(|mark| mark.headers == swap.headers);
+        let vouched = fitting.max_by_key(|mark| (mark.mapped_end, mark.dropped_end));
         let has_old = self.names.contains(&names::file(swap.base, FileKind::Log));
-        if let Some(mapped_end) = vouched.filter(|_| swap.torn.is_none()) {
+        if let Some(SwapMark { mapped_end, .. }) = vouched.filter(|_| swap.torn.is_none()) {
             // The swap may be from before the log was copied anew. If it is not, its work is repeated.
             let is_stale = has_old && self.marks.has_newer_segment(swap.base, mapped_end);
             return Ok(vouched.filter(|_| !is_stale));
@@ -106,26 +110,29 @@ impl LogLoader<'_> {
         if let Some(why) = &swap.torn {
             return Err(StorageError::corrupt(&swap.path, why));
         }
+        let Swap { base, headers, .. } = *swap;
+        let made = |mapped_end| SwapMark { base, headers, mapped_end, dropped_end: Offset::ZERO };
         if !is_own {
-            return Ok(Some(self.marks.least_mapped_end(swap.base)));
+            return Ok(Some(made(self.marks.least_mapped_end(base))));
         }
         // Formats 6 and 7 have no swap marks. No compaction replaces the last segment.
         let last_base = names::bases(&self.names, FileKind::Log).last().copied();
         if marks.is_empty() && last_base >= Some(swap.end) {
-            return Ok(Some(UNPROVEN));
+            return Ok(Some(made(UNPROVEN)));
         }
         Err(StorageError::corrupt(&swap.path, FOREIGN))
     }
 
     /// Removes the segments that a swap replaces, and gives the swap its final name.
-    fn swap_in(&mut self, swap: &Swap, mapped_end: Offset) -> Result<(), StorageError> {
+    fn swap_in(&mut self, swap: &Swap, mark: SwapMark) -> Result<(), StorageError> {
+        let SwapMark { mapped_end, dropped_end, .. } = mark;
         let Swap { base, end, size, first, batches, .. } = *swap;
         tracing::info!(directory = %self.folder.path.display(), %base, %end, "completing a compaction");
         // Kafka's logs get their marks when they are loaded whole.
         let first = first.filter(|_| self.had_end_mark());
-        let lineage = self.marks.lineage_of_swap();
         self.marks.remove(self.folder, base..end)?;
         if let Some(first) = first {
+            let lineage = Lineage { dropped_end, ..Lineage::default() };
             let mark = first.rewritten(size, Rewrite { batches, mapped_end }).following(lineage);
             self.marks.add(self.folder, base, mark)?;
         }

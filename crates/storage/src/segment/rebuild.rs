@@ -7,7 +7,7 @@ use millrace_host::DiskFile;
 use millrace_model::{Offset, Timestamp};
 
 use super::Segment;
-use crate::batch::{BatchPlace, Header};
+use crate::batch::{self, BatchPlace, Header};
 use crate::damaged_ranges::DamagedRange;
 use crate::end_mark::EndMark;
 use crate::index;
@@ -48,6 +48,8 @@ pub(crate) struct RebuildParams {
     pub(crate) end_mark: Option<EndMark>,
     /// The log should have an end mark. Those of Kafka and of older releases have none.
     pub(crate) had_end_mark: bool,
+    /// The end mark also knows of the batches in this segment that lack records.
+    pub(crate) has_known_holes: bool,
 }
 
 /// A batch behind a gap. The next batch decides whether its offsets are right.
@@ -70,7 +72,10 @@ impl RebuildParams {
     fn contradicts_mark(&self, header: &Header, end: Offset) -> bool {
         let Some(mark) = self.end_mark.filter(|_| end >= self.recovery_point) else { return false };
         let is_in_file = end < self.committed.max(self.log_start);
-        !mark.allows_offset(header, end) || !(is_in_file || mark.allows_epoch(header))
+        let has_holes = self.has_known_holes && batch::lacks_records(header);
+        (has_holes && header.next_offset() > mark.gaps_end)
+            || !mark.allows_offset(header, end)
+            || !(is_in_file || mark.allows_epoch(header))
     }
 
     /// Whether the end mark rules out the gap from `end` to a batch of the last segment. The batch behind that

@@ -87,9 +87,7 @@ impl Replacement {
         let log = self.log.clone();
         let mut state = log.state();
         let places = self.places(&state).expect("only the writer changes complete segments");
-        let Replacement { mut segment, replaced, dropped_end, .. } = self;
-        let old_marks = Vec::from_iter(replaced.iter().filter_map(|old| old.mark));
-        segment.mark = segment.mark.map(|mark| mark.replacing(&old_marks, dropped_end));
+        let Replacement { mut segment, replaced, .. } = self;
         let last = &state.segments[places.end - 1];
         segment.created = last.created;
         segment.ends_early = last.ends_early;
