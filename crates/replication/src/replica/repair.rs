@@ -48,7 +48,7 @@ impl Replica {
     }
 
     /// Reports a replica that has failed, until it has left ISR and ELR. Otherwise it
-    /// would lead, and serve nobody.
+    /// would lead, and take no requests.
     pub(super) async fn report_failure(self: Arc<Self>) {
         let mut backoff = REPORTS;
         // The controller hears of a failed directory as a whole, and then needs no report.
