@@ -44,6 +44,7 @@ use crate::trash;
 use crate::writer::{Job, Reply};
 use awaiting_space::LogsAwaitingSpace;
 use making::{CreateLog, MakerJob, Makers, Reservation};
+use namesakes::Leaving;
 
 /// All logs of one broker; cheap to clone.
 #[derive(Clone)]
@@ -78,7 +79,7 @@ pub(crate) struct StoreInner {
     makers: Makers,
     pub(crate) closed: AtomicBool,
     /// The logs that are being deleted, and may still have their folders.
-    leaving: Mutex<BTreeMap<PartitionId, usize>>,
+    leaving: Mutex<BTreeMap<PartitionId, Leaving>>,
     /// The start found rows, which may be older than their folders.
     has_old_rows: bool,
     /// See [`Store::enable_dormancy`].
@@ -305,22 +306,28 @@ impl Store {
         id: PartitionId,
         suffix: &'static str,
     ) -> Result<Option<PathBuf>, StorageError> {
+        let (log, row) = self.0.find(id);
+        let name = log.map(|log| log.name()).or_else(|| row.map(|(_, row)| (row.topic, id.index)));
         {
             // Under the lock, so that a seal either names the log or is not affected by it.
             let mut leaving = self.0.leaving.lock();
             if self.0.closed.load(Ordering::SeqCst) {
                 return Err(StorageError::closed());
             }
-            *leaving.entry(id).or_default() += 1;
+            let entry = leaving.entry(id).or_default();
+            entry.calls += 1;
+            entry.name = entry.name.take().or(name);
         }
-        let renamed = self.close_and_rename(id, suffix).await?;
-        // Of two calls for one log, either may be the one that renames it.
+        let renamed = self.close_and_rename(id, suffix).await;
         let mut leaving = self.0.leaving.lock();
         match leaving.get_mut(&id) {
-            Some(calls @ 2..) => *calls -= 1,
+            // The folder stays, so the seal must still name the log.
+            Some(entry) if renamed.is_err() => entry.name = None,
+            // Of two calls for one log, either may be the one that renames it.
+            Some(Leaving { calls: calls @ 2.., .. }) => *calls -= 1,
             _ => drop(leaving.remove(&id)),
         }
-        Ok(renamed)
+        renamed
     }
 
     async fn close_and_rename(

@@ -14,6 +14,15 @@ use crate::error::{FailedLog, OpenFailure, StorageError};
 use crate::names::{self, LogName};
 use crate::text_files;
 
+/// A log that is being deleted or set aside.
+#[derive(Debug, Default)]
+pub(super) struct Leaving {
+    /// How many calls have begun that, and have not succeeded.
+    pub(super) calls: usize,
+    /// The name of its folder, while that is about to be renamed.
+    pub(super) name: Option<LogName>,
+}
+
 impl Store {
     /// The awake log that has the folder name of partition `id`, and belongs to another topic.
     pub fn namesake(&self, id: PartitionId, topic: &TopicName) -> Option<PartitionId> {
@@ -35,9 +44,8 @@ impl StoreInner {
         let path = directory.path.join(names::partition(&name.0, name.1));
         // In the order in which a log passes these states: it is awake, sleeps, leaves, and is renamed.
         let is_kept = directory.kept.lock().contains_key(name);
-        let is_known = is_kept
-            || directory.log_named(name).is_some()
-            || self.is_held_or_leaving(&path, name.1);
+        let is_known =
+            is_kept || directory.log_named(name).is_some() || self.is_held_or_leaving(&path, name);
         if is_known || !disk.exists(&path) {
             return Ok(());
         }
@@ -50,13 +58,16 @@ impl StoreInner {
         self.open_found_folder(open, name.clone())
     }
 
-    /// Whether the partition in `folder` has a log or a row, or may be leaving. Any leaving log with this index
-    /// may be about to rename the folder, since the folder's identity can be lost or another one.
-    fn is_held_or_leaving(&self, folder: &Path, index: i32) -> bool {
+    /// Whether the partition in `folder` has a log or a row, or is leaving. The name counts too, since the
+    /// folder's identity can be lost or another one.
+    fn is_held_or_leaving(&self, folder: &Path, name: &LogName) -> bool {
         let topic = text_files::topic_of_folder(self.context.host.disk.as_ref(), folder);
-        let is_held = |topic| !matches!(self.find(PartitionId { topic, index }), (None, None));
-        topic.ok().flatten().is_some_and(is_held)
-            || self.leaving.lock().keys().any(|id| id.index == index)
+        let owner = topic.ok().flatten().map(|topic| PartitionId { topic, index: name.1 });
+        let is_its = |(id, log): (&PartitionId, &Leaving)| {
+            Some(*id) == owner || log.name.as_ref() == Some(name)
+        };
+        owner.is_some_and(|id| !matches!(self.find(id), (None, None)))
+            || self.leaving.lock().iter().any(is_its)
     }
 
     /// Opens a folder that its directory keeps as damaged. If that fails, the folder counts as unusable.
