@@ -39,12 +39,12 @@ impl Core {
         assignment.epoch() <= self.woke_in
     }
 
-    /// The leader epoch in which to report a replica that has failed, while it is in ISR or ELR.
-    pub fn failed_while_eligible(&self) -> Option<LeaderEpoch> {
+    /// The assignment of a replica that has failed, while it is in ISR or ELR.
+    pub fn failed_while_eligible(&self) -> Option<&Assignment> {
         let assignment = self.waiting.as_ref().filter(|_| self.role() == Role::Offline)?;
         let has_left =
             matches!(assignment, Assignment::Follow(Following { in_isr_or_elr: false, .. }));
-        (!has_left).then(|| assignment.epoch())
+        (!has_left).then_some(assignment)
     }
 
     /// The assignment of a replica whose log is not open yet.

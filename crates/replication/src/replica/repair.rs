@@ -21,6 +21,15 @@ const REPORTS: Backoff = Backoff::doubling(FIRST_PAUSE, Duration::from_secs(30))
 /// The same for a replica that neither leads nor follows meanwhile.
 pub(super) const IDLE_REPORTS: Backoff = Backoff::doubling(FIRST_PAUSE, Duration::from_secs(2));
 
+/// What a replica reports that cannot use its log.
+fn kind_without_log(assignment: &Assignment) -> DamageKind {
+    if matches!(assignment, Assignment::Lead(_)) {
+        DamageKind::Unusable
+    } else {
+        DamageKind::Records
+    }
+}
+
 impl Replica {
     /// If the log is damaged, starts a task that repairs it, unless one is running.
     pub(crate) fn start_repair(self: &Arc<Self>) {
@@ -54,8 +63,12 @@ impl Replica {
         // The controller hears of a failed directory as a whole, and then needs no report.
         backoff.pause().await;
         while self.is_current() {
-            let Some(epoch) = self.lock().core.failed_while_eligible() else { return };
-            self.report_damage(DamageKind::Records, epoch).await;
+            let Some(assignment) = self.lock().core.failed_while_eligible().cloned() else {
+                return;
+            };
+            let kind = kind_without_log(&assignment);
+            let report = DamageReport { id: self.id, leader_epoch: assignment.epoch(), kind };
+            self.shared.link.replica_damaged(report).await;
             backoff.pause().await;
         }
     }
@@ -102,9 +115,7 @@ impl Replica {
             );
         }
         self.shared.unusable.lock().insert(self.id, Arc::downgrade(self));
-        let leads = matches!(assignment, Assignment::Lead(_));
-        let kind = if leads { DamageKind::Unusable } else { DamageKind::Records };
-        self.report_damage(kind, assignment.epoch()).await;
+        self.report_damage(kind_without_log(assignment), assignment.epoch()).await;
     }
 
     /// The partition's directory exists and cannot be opened. Sets it aside if the log can be
