@@ -78,7 +78,8 @@ impl Job {
         if let Some(name) = self.cluster.list_reassignments().await?.keys().next() {
             return Err(Failure::new(format!(
                 "{} is being moved already; wait until `millrace reassign-partitions --list` shows \
-                 no move, or cancel them.",
+                 no move, or cancel them. If the move waits for a broker that is gone, give the partition \
+                 other brokers with `millrace reassign-partitions --execute --additional`.",
                 partition_name(name)
             )));
         }

@@ -123,7 +123,8 @@ pub async fn clean_up(cluster: &ClusterClient, journal: &mut Journal) -> Result<
     if let [(name, former), others @ ..] = &refused[..] {
         return Err(Failure::new(format!(
             "The move of {} goes on without a throttle, as do {} other(s): too few of its former \
-             brokers ({}) have all records. Start those that are down, and run the command again.",
+             brokers ({}) have all records. Start those that are down, or give the partition \
+             other brokers with `millrace reassign-partitions --execute --additional`; then run the command again.",
             partition_name(name),
             others.len(),
             join(former, ",")
