@@ -318,6 +318,20 @@ const BUGS: &[(&str, Guard)] = &[
             "the_end_mark_rules_out_a_later_epoch_before_the_start_of_its_own",
         ),
     ),
+    (
+        "the folder of a leaving log was opened under an older identity, and the new replica failed",
+        Test(
+            "storage/tests/namesakes.rs",
+            "the_folder_of_a_leaving_log_is_not_opened_under_an_older_identity",
+        ),
+    ),
+    (
+        "a new log took the segment of a former topic for one of Kafka",
+        Test(
+            "storage/tests/lost_marks.rs",
+            "a_new_log_does_not_adopt_the_segment_of_a_former_topic",
+        ),
+    ),
 ];
 
 /// Where a situation is looked for. The limits are generous, since a search ends as soon as it can.

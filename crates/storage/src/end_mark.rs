@@ -30,6 +30,15 @@ pub(crate) struct EndMark {
 }
 
 impl EndMark {
+    /// The mark of a new log. It rules out every batch that a leader has written, so a segment that is put
+    /// into the folder does not pass for one of Kafka.
+    pub(crate) const NEW: EndMark = EndMark {
+        epoch: LeaderEpoch::NONE,
+        epoch_start: Offset::ZERO,
+        gaps_end: Offset::ZERO,
+        known_from: Offset::ZERO,
+    };
+
     /// The mark with this file name; `None` for any other name.
     pub(crate) fn parse(name: &str) -> Option<EndMark> {
         let numbers = name.strip_prefix(MARK_PREFIX)?.strip_prefix(KIND)?;

@@ -167,3 +167,20 @@ fn a_first_start_that_is_interrupted_loses_no_mark() {
         });
     }
 }
+
+#[test]
+fn a_new_log_does_not_adopt_the_segment_of_a_former_topic() {
+    for stop in [Stop::Clean, Stop::LateKill] {
+        simulate(async move {
+            let former = Machine::new().await;
+            write(&former, &[1, 1]).await;
+            let segment = save(&former, FOLDER);
+            let machine = Machine::new().await;
+            write(&machine, &[]).await;
+            let machine =
+                restart(machine, stop, |machine| put_back(machine, &segment, ".log")).await;
+            let end = machine.wake(0).await.ok().map(|log| log.bounds().log_end);
+            assert_eq!(end, (stop == Stop::LateKill).then_some(Offset::ZERO), "{stop:?}");
+        });
+    }
+}

@@ -15,6 +15,7 @@ use super::waking::{Retiring, Waking};
 use super::{OpenDirectory, StoreInner};
 use crate::checkpoints;
 use crate::directory::Directory;
+use crate::end_mark::EndMark;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::{Log, LogState};
@@ -269,10 +270,12 @@ impl StoreInner {
         let identity = text_files::encode_partition_metadata(job.id);
         folder.open(PARTITION_METADATA, OpenMode::CreateNew)?.write_at(identity.into(), 0)?;
         folder.open(&names::file(Offset::ZERO, FileKind::Log), OpenMode::CreateNew)?;
+        folder.open(&EndMark::NEW.name(), OpenMode::CreateNew)?;
         let settings = Arc::new(job.settings.clone());
         let files = SegmentFiles::new(Offset::ZERO, folder.clone(), self.context.handles.clone());
         let first = Segment::active(files, &settings, &self.context.host);
         let mut state = LogState::new(settings, vec![first], Offset::ZERO, Offset::ZERO);
+        state.end_mark = Some(EndMark::NEW);
         state.directory_unsynced.store(true, Ordering::Relaxed);
         state.unsynced_dir_entries = true;
         Ok(state)
