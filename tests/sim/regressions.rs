@@ -332,6 +332,13 @@ const BUGS: &[(&str, Guard)] = &[
             "a_new_log_does_not_adopt_the_segment_of_a_former_topic",
         ),
     ),
+    (
+        "after a crash the segment of a former topic continued a log",
+        Test(
+            "storage/tests/lost_marks.rs",
+            "a_segment_without_a_mark_does_not_continue_a_log_after_a_crash",
+        ),
+    ),
 ];
 
 /// Where a situation is looked for. The limits are generous, since a search ends as soon as it can.

@@ -184,3 +184,18 @@ fn a_new_log_does_not_adopt_the_segment_of_a_former_topic() {
         });
     }
 }
+
+#[test]
+fn a_segment_without_a_mark_does_not_continue_a_log_after_a_crash() {
+    simulate(async {
+        let former = Machine::new().await;
+        write(&former, &EPOCHS).await;
+        let segments = save(&former, FOLDER);
+        let machine = Machine::new().await;
+        write(&machine, &EPOCHS[..4]).await;
+        let fault = |machine: &Machine| put_back(machine, &segments, "12.log");
+        let machine = restart(machine, Stop::LateKill, fault).await;
+        let log = replicated(&machine).await;
+        assert_eq!((log.damaged_from(), log.bounds().log_end), (None, Offset(12)));
+    });
+}

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use millrace_host::disk::{self, OpenMode};
+use millrace_host::log_grouped;
 use millrace_model::{Matched, Offset, PartitionId};
 
 use super::LogLoader;
@@ -199,6 +200,29 @@ impl FoundMarks {
 }
 
 impl LogLoader<'_> {
+    /// After a crash, removes the segments behind the last one that has a mark, unless a checkpoint covers them.
+    /// A mark is synced with the first batch, so they were never synced, or they are those of another log.
+    pub(super) fn drop_unmarked_end(
+        &mut self,
+        bases: &mut Vec<Offset>,
+    ) -> Result<(), StorageError> {
+        let Some((marked, marks)) = self.marks.of_segments.last_key_value() else { return Ok(()) };
+        let Ok(place) = bases.binary_search(marked) else { return Ok(()) };
+        let unmarked = &bases[place + 1..];
+        let (Some(&base), Some(&last)) = (unmarked.first(), unmarked.last()) else { return Ok(()) };
+        // A folder that has lost other marks too proves nothing by this one.
+        let has_other_marks =
+            self.end_mark.is_some() && marks.iter().all(|mark| mark.has_lineage());
+        let is_covered = self.params.clean || base < self.recovery_point.max(self.high_watermark);
+        // Retention removes marks before their segments, and may leave only an empty last one.
+        if !has_other_marks || is_covered || self.accepts_loss || self.size(last)? == 0 {
+            return Ok(());
+        }
+        let why = "the segment has no mark";
+        log_grouped!(warn, self.folder.path.display(), "truncating a log after a crash", %base, why);
+        self.drop_from(&bases.split_off(place + 1))
+    }
+
     /// Compares the `segments` of a log that has these `offsets` with their marks. Returns the bases of those
     /// that contradict theirs.
     pub(super) fn assign_marks(
