@@ -58,6 +58,8 @@ struct Suspended {
 }
 
 thread_local! {
+    /// How many jobs are in a long stall.
+    static STALLED: Cell<usize> = const { Cell::new(0) };
     static SUSPENDED: RefCell<BTreeMap<u64, Suspended>> = const { RefCell::new(BTreeMap::new()) };
     static NEXT_NUMBER: Cell<u64> = const { Cell::new(0) };
     static FREE_STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
@@ -65,6 +67,11 @@ thread_local! {
     static RUNNING: Cell<*const Yielder<(), Wait>> = const { Cell::new(ptr::null()) };
     /// The machine whose tasks run; none while the simulation itself looks at the brokers.
     static STEPPING: RefCell<Option<Jobs>> = const { RefCell::new(None) };
+}
+
+/// Whether a job is in a long stall. That is a fault, and it can outlast the time of faults.
+pub fn is_any_stalled() -> bool {
+    STALLED.get() > 0
 }
 
 /// The jobs of one machine; clones are the same.
@@ -129,7 +136,9 @@ impl Jobs {
             let stall = may_stall.then(|| pauses.lock().stall(call, Instant::now())).flatten();
             if let Some(stall) = stall {
                 event!("a job of {} stalls for {stall:?} at {call:?}", owner.0.name);
-                return suspend(Wait::Stall(stall));
+                STALLED.set(STALLED.get() + 1);
+                suspend(Wait::Stall(stall));
+                return STALLED.set(STALLED.get() - 1);
             }
             let pause = pauses.lock().pause(call);
             if let Some(pause) = pause {

@@ -28,6 +28,7 @@ impl Run {
         self.until("what was sent to arrive", HEALING, |run| {
             !run.cluster.network.is_retransmitting() && run.cluster.is_whole()
         })?;
+        self.until("stalled jobs to go on", HEALING, |_| !crate::jobs::is_any_stalled())?;
         self.cluster.is_calm = true;
         self.until("all transactions to end", SETTLING, |run| {
             let view = View::of(&run.cluster);
