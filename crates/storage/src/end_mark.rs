@@ -10,6 +10,8 @@
 //! that exists is therefore current. Without one, recovery checks less. If other files show that the mark is lost, it
 //! believes no gap before a last batch that no checkpoint covers.
 
+use std::collections::BTreeSet;
+
 use millrace_model::{LeaderEpoch, Offset};
 
 use crate::batch::Header;
@@ -30,7 +32,7 @@ pub(crate) struct EndMark {
 }
 
 impl EndMark {
-    /// The mark of a new log. It rules out every batch that a leader has written, so a segment that is put
+    /// The mark of a new or emptied log. It rules out every batch that a leader has written, so a segment that is put
     /// into the folder does not pass for one of Kafka.
     pub(crate) const NEW: EndMark = EndMark {
         epoch: LeaderEpoch::NONE,
@@ -50,6 +52,14 @@ impl EndMark {
             known_from: Offset(numbers.next()?.parse().ok()?),
         };
         (mark.name() == name).then_some(mark)
+    }
+
+    /// Takes the mark out of the names of a folder, unless there are several. It is no leftover.
+    pub(crate) fn take(names: &mut BTreeSet<String>) -> Option<EndMark> {
+        let marks = Vec::from_iter(names.iter().filter_map(|name| EndMark::parse(name)));
+        let [mark] = marks[..] else { return None };
+        names.remove(&mark.name());
+        Some(mark)
     }
 
     pub(crate) fn name(&self) -> String {

@@ -15,6 +15,7 @@ mod producers;
 pub(crate) mod progress;
 mod start;
 mod swaps;
+mod unmarked_end;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::index::{ALL_IN_FILE, MAX_UNWRITTEN_ENTRIES, TimeProof};
 use crate::log::LogState;
-use crate::names::{self, ACCEPT_LOSS, FileKind, LOG_STARTS, RECOVERY_POINTS};
+use crate::names::{self, ACCEPT_LOSS, FileKind, LOG_STARTS, LogName, RECOVERY_POINTS};
 use crate::segment::{self, RebuiltSegment, Segment};
 use crate::segment_files::SegmentFiles;
 use crate::settings::LogSettings;
@@ -149,13 +150,14 @@ struct LoadedSegments {
 /// Opens a partition's directory. With `maybe_kafkas`, Kafka may have made it.
 pub(crate) fn open(
     folder: &Arc<Folder>,
+    name: &LogName,
     id: PartitionId,
     params: &LoadParams,
     checkpoint: LogCheckpoint,
     maybe_kafkas: bool,
 ) -> Result<LoadedLog, StorageError> {
     let mut names: BTreeSet<String> = folder.list()?.into_iter().collect();
-    let end_mark = take_end_mark(&mut names);
+    let end_mark = EndMark::take(&mut names);
     let marks = FoundMarks::take(&mut names, id);
     let deleted = names.iter().filter_map(|name| names::parse_file(name.strip_suffix(".deleted")?));
     let last_deleted = deleted.map(|(base, _)| base).max();
@@ -188,7 +190,7 @@ pub(crate) fn open(
         |(base, kind)| kind != FileKind::Snapshot && bases.binary_search(&base).is_err();
     loader.remove_where(|name| names::parse_file(name).is_some_and(is_orphan))?;
     loader.mark_missing_start(&mut bases, deleted_by_others)?;
-    loader.drop_unmarked_end(&mut bases)?;
+    loader.cut_unmarked_end(name, &mut bases)?;
     loader.begin_epochs(&bases, checkpoint.log_start)?;
     loader.found.end = bases.first().copied().unwrap_or(loader.log_start);
     loader.open_segments(&bases)?;
@@ -199,14 +201,6 @@ pub(crate) fn open(
     // On a full disk the log waits for space: its epoch file must not get a checksum before this.
     loader.finish_adoption()?;
     loader.finish(checkpoint)
-}
-
-/// The end mark among the files of a folder, unless there are several. It is no leftover.
-fn take_end_mark(names: &mut BTreeSet<String>) -> Option<EndMark> {
-    let marks = Vec::from_iter(names.iter().filter_map(|name| EndMark::parse(name)));
-    let [mark] = marks[..] else { return None };
-    names.remove(&mark.name());
-    Some(mark)
 }
 
 impl LogLoader<'_> {

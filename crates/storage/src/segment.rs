@@ -148,8 +148,9 @@ impl Segment {
             _ => now.get().saturating_sub(self.created.get()),
         };
         let limit = settings.segment_bytes.min(MAX_SEGMENT_BYTES);
-        // Only the mark of a later segment vouches for one that lacks tombstones.
-        let ends_copy = self.base < self.dropped_end() && self.dropped_end() <= batch.base_offset;
+        // Only the mark of a later segment vouches for one that lacks tombstones. The log may end with
+        // the last such batch. So that batch begins a segment, whose own mark has its checksum.
+        let ends_copy = self.base < self.dropped_end() && self.dropped_end() <= batch.next_offset();
         self.refuses_appends
             || ends_copy
             || self.size + batch.size as u64 > limit

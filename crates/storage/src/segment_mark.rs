@@ -130,14 +130,9 @@ impl SegmentMark {
         self.lineage.unwrap_or_default().dropped_end
     }
 
-    /// Whether a log of format 10 or later has made the mark together with the segment.
-    pub(crate) fn has_lineage(self) -> bool {
-        self.lineage.is_some()
-    }
-
     /// Whether the segment has the batches that this format has appended, and has not been rewritten.
     pub(crate) fn is_as_appended(self) -> bool {
-        self.has_lineage() && !self.is_rewritten()
+        self.lineage.is_some() && !self.is_rewritten()
     }
 
     /// What the `next` mark says of the segment with this one; `None` if that segment may have changed since.

@@ -4,6 +4,8 @@
 //! A file in the folder says why and since when it is set aside. A folder without that file may hold
 //! the only copy of its records, and is never removed for its age or for room.
 
+pub(crate) mod copy;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -35,6 +37,8 @@ pub enum StrayReason {
     Reassigned,
     /// The cluster has gone on without this node's metadata, and the records may have been acknowledged.
     Doubtful,
+    /// After a crash, the last segment had no mark. So it was never synced, or it is that of another log.
+    Unmarked,
 }
 
 /// Why and since when a folder is set aside.
@@ -75,13 +79,14 @@ pub(crate) struct Strays {
 }
 
 impl StrayReason {
-    const NAMES: [(StrayReason, &str); 6] = [
+    const NAMES: [(StrayReason, &str); 7] = [
         (StrayReason::Cut, "cut"),
         (StrayReason::Diverged, "diverged"),
         (StrayReason::Duplicate, "duplicate"),
         (StrayReason::Repaired, "repaired"),
         (StrayReason::Reassigned, "reassigned"),
         (StrayReason::Doubtful, "doubtful"),
+        (StrayReason::Unmarked, "unmarked"),
     ];
 
     /// The reason's name in the folder's file and in reports. The names never change.

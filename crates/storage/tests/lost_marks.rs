@@ -2,10 +2,11 @@
 //! and no crash of a sound log looks like that.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use millrace_host::disk::sim::{DiskFault, DiskOperation, SimDisk};
 use millrace_model::Offset;
-use millrace_storage::{Log, LogSettings};
+use millrace_storage::{Log, LogSettings, Stray};
 
 use crate::contradictions::{Stop, remove_all, restart, write};
 use crate::dormant::{A_WHILE, Machine, settings};
@@ -197,5 +198,101 @@ fn a_segment_without_a_mark_does_not_continue_a_log_after_a_crash() {
         let machine = restart(machine, Stop::LateKill, fault).await;
         let log = replicated(&machine).await;
         assert_eq!((log.damaged_from(), log.bounds().log_end), (None, Offset(12)));
+    });
+}
+
+#[test]
+fn a_last_segment_that_has_lost_its_mark_in_a_crash_is_set_aside() {
+    for start in [0, 12] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &EPOCHS[..4]).await;
+            tokio::time::sleep(A_WHILE).await;
+            write(&machine, &[1, 1]).await.advance_log_start(Offset(start));
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            let (_, written) = save(&machine, FOLDER)
+                .into_iter()
+                .find(|(path, _)| path.ends_with("12.log"))
+                .unwrap();
+            let fault = |machine: &Machine| {
+                remove_all(machine, FOLDER, "segment.12.");
+                remove_all(machine, "/data", "-offset-checkpoint");
+            };
+            let machine = restart(machine, Stop::EarlyKill, fault).await;
+            let log = replicated(&machine).await;
+            assert_eq!((log.damaged_from(), log.bounds().log_end), (None, Offset(12)), "{start}");
+            let (_, strays) = machine.store.strays(2);
+            let [Stray { path, label: Some(label), .. }] = &strays[..] else {
+                panic!("{strays:?}")
+            };
+            assert_eq!(label.offsets, Offset(12)..Offset(18));
+            assert!(
+                save(&machine, path.to_str().unwrap()).iter().any(|(_, kept)| *kept == written)
+            );
+        });
+    }
+}
+
+#[test]
+fn no_other_lost_file_lets_the_segment_of_a_former_topic_pass() {
+    let cases: [(&[&str], &[&str]); 5] = [
+        (&["12.log", "24.log"], &[]),
+        (&["12.log"], &["millrace-end."]),
+        (&["12.log"], &["segment.0."]),
+        (&["12.log"], &["segment.0.", "millrace-end."]),
+        (&["00.log"], &["segment.0.", ".snapshot"]),
+    ];
+    for (foreign, lost) in cases {
+        simulate(async move {
+            let former = Machine::new().await;
+            write(&former, &EPOCHS).await;
+            let segments = save(&former, FOLDER);
+            let machine = Machine::new().await;
+            write(&machine, &EPOCHS[..3]).await;
+            let machine = machine.restart(|_| {}).await;
+            if foreign != ["00.log"] {
+                write(&machine, &[1]).await;
+            }
+            let own_end = machine.wake(0).await.unwrap().bounds().log_end;
+            let fault = |machine: &Machine| {
+                foreign.iter().for_each(|name| put_back(machine, &segments, name));
+                lost.iter().for_each(|part| remove_all(machine, FOLDER, part));
+            };
+            let log = replicated(&restart(machine, Stop::LateKill, fault).await).await;
+            let is_cut = log.bounds().log_end == own_end;
+            assert!(is_cut || log.has_unproven_segment(), "{foreign:?} without {lost:?}");
+        });
+    }
+}
+
+#[test]
+fn a_log_that_was_emptied_does_not_adopt_the_segment_of_a_former_topic() {
+    simulate(async {
+        let former = Machine::new().await;
+        write(&former, &[1, 1]).await;
+        let segment = save(&former, FOLDER);
+        let machine = Machine::new().await;
+        write(&machine, &[1]).await.restart_at(Offset::ZERO).await.unwrap();
+        let fault = |machine: &Machine| put_back(machine, &segment, ".log");
+        let log = replicated(&restart(machine, Stop::LateKill, fault).await).await;
+        assert_eq!(log.bounds().log_end, Offset::ZERO);
+    });
+}
+
+/// The steps of "Damaged data" in `docs/operate/failures.md`.
+#[test]
+fn an_operator_can_put_segments_into_a_new_log() {
+    simulate(async {
+        let other = Machine::new().await;
+        write(&other, &EPOCHS).await;
+        let segments = save(&other, FOLDER);
+        let machine = Machine::new().await;
+        write(&machine, &[]).await;
+        let steps = |machine: &Machine| {
+            remove_all(machine, FOLDER, ".millrace-end.");
+            put_back(machine, &segments, ".log");
+        };
+        let log = replicated(&machine.restart(steps).await).await;
+        assert_eq!((log.damaged_from(), log.bounds().log_end), (None, Offset(42)));
     });
 }

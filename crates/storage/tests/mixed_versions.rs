@@ -18,6 +18,7 @@ const ONE_SCRUB: Duration = Duration::from_secs(30);
 const END: i64 = 42;
 /// The base of the batch with the deleted key.
 const KEY: i64 = 3;
+const SECOND_SEGMENT: i64 = 12;
 
 /// How compaction has left a batch of three records.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -56,11 +57,12 @@ async fn open(machine: &Machine) -> Arc<Log> {
     log
 }
 
-/// Copies a log whose batches at `bases` are compacted. The last of them has lost a tombstone.
+/// Copies a log whose batches at `bases` are compacted. One behind the first segment has lost a tombstone.
 async fn copy(machine: Machine, bases: &[i64], how: Compacted) -> (Machine, Saved) {
     let log = open(&machine).await;
     log.restart_at(Offset::ZERO).await.unwrap();
-    log.inherit_dropped_end(Offset(bases.last().map_or(0, |base| base + 3)));
+    let tombstone = bases.last().filter(|base| **base >= SECOND_SEGMENT);
+    log.inherit_dropped_end(Offset(tombstone.map_or(0, |base| base + 3)));
     for base in (0..END).step_by(3) {
         let batch = batch(base, bases.contains(&base).then_some(how));
         log.append_as_follower(log.bounds().log_end, batch).unwrap();
@@ -68,7 +70,7 @@ async fn copy(machine: Machine, bases: &[i64], how: Compacted) -> (Machine, Save
     commit(&log).await;
     let mut saved = Saved::new();
     let machine = machine.restart(|machine| saved = save(machine, FOLDER)).await;
-    assert_eq!(saved.iter().filter(|(path, _)| path.ends_with(".log")).count(), 4);
+    assert!(saved.iter().any(|(path, _)| path.ends_with("12.log")), "the first segments end alike");
     (machine, saved)
 }
 
@@ -101,7 +103,7 @@ fn no_choice_of_marks_hides_an_older_first_segment() {
     const AGES: [Age; 3] = [Age::Current, Age::Older, Age::Lost];
     let marks: [&[&str]; 4] = [
         &["segment.0."],
-        &["segment.12.", "segment.24.", "segment.36."],
+        &["segment.1", "segment.2", "segment.3"],
         &["dropped.", "compacted."],
         &["millrace-end."],
     ];
@@ -109,11 +111,6 @@ fn no_choice_of_marks_hides_an_older_first_segment() {
         for choice in 0..3_usize.pow(4) {
             let how = [Compacted::Smaller, Compacted::BehindGap][choice % 2];
             let ages = [1, 3, 9, 27].map(|unit| AGES[choice / unit % 3]);
-            let all_marks_are_older = ages[..2] == [Age::Older; 2];
-            // The last segment is then all that shows the mix, and only the older end mark contradicts it.
-            if tombstone == 39 && all_marks_are_older && ages[3] != Age::Older {
-                continue;
-            }
             simulate(async move {
                 let (machine, older) = copy(Machine::new().await, earlier, how).await;
                 let (machine, _) = copy(machine, &[earlier, &[KEY, tombstone]].concat(), how).await;
@@ -126,9 +123,6 @@ fn no_choice_of_marks_hides_an_older_first_segment() {
                 let machine = machine.restart(fault).await.restart(|_| {}).await;
                 let log = open(&machine).await;
                 let case = format!("{earlier:?}, {tombstone}, {how:?}, {ages:?}");
-                if tombstone == 39 && all_marks_are_older {
-                    assert!(!is_readable(&machine, &log).await, "{case}");
-                }
                 assert!(log.damaged_from().is_some(), "{case}");
             });
         }

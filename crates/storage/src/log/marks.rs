@@ -131,6 +131,14 @@ impl Log {
         Ok(())
     }
 
+    /// Gives a log without segments the end mark of a new one, if the disk has room.
+    pub(crate) fn reset_end_mark(&self) -> Result<(), StorageError> {
+        match self.write_end_mark(EndMark::NEW) {
+            Err(StorageError::NoSpace) => Ok(()),
+            written => written,
+        }
+    }
+
     /// Allows gaps up to `end`, before compaction leaves them.
     pub(crate) fn allow_gaps(&self, end: Offset) -> Result<(), StorageError> {
         let mut state = self.state();

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use millrace_host::disk::{self, OpenMode};
-use millrace_host::log_grouped;
 use millrace_model::{Matched, Offset, PartitionId};
 
 use super::LogLoader;
@@ -104,11 +103,16 @@ impl FoundMarks {
         !self.of_segments.is_empty()
     }
 
+    /// Whether the segment at `base` has a mark.
+    pub(super) fn has_mark(&self, base: Offset) -> bool {
+        self.of_segments.contains_key(&base)
+    }
+
     /// Whether the log has its own segment at `base`, and has dropped tombstones that a swap with this
     /// `mapped_end` has not seen.
     pub(super) fn has_newer_segment(&self, base: Offset, mapped_end: Offset) -> bool {
         let is_behind = self.dropped_end.is_some_and(|dropped| base.max(mapped_end) < dropped.0);
-        is_behind && self.of_segments.contains_key(&base)
+        is_behind && self.has_mark(base)
     }
 
     /// The first of these bases that has a mark. Retention removes the marks before the segments.
@@ -200,27 +204,12 @@ impl FoundMarks {
 }
 
 impl LogLoader<'_> {
-    /// After a crash, removes the segments behind the last one that has a mark, unless a checkpoint covers them.
-    /// A mark is synced with the first batch, so they were never synced, or they are those of another log.
-    pub(super) fn drop_unmarked_end(
-        &mut self,
-        bases: &mut Vec<Offset>,
-    ) -> Result<(), StorageError> {
-        let Some((marked, marks)) = self.marks.of_segments.last_key_value() else { return Ok(()) };
-        let Ok(place) = bases.binary_search(marked) else { return Ok(()) };
-        let unmarked = &bases[place + 1..];
-        let (Some(&base), Some(&last)) = (unmarked.first(), unmarked.last()) else { return Ok(()) };
-        // A folder that has lost other marks too proves nothing by this one.
-        let has_other_marks =
-            self.end_mark.is_some() && marks.iter().all(|mark| mark.has_lineage());
-        let is_covered = self.params.clean || base < self.recovery_point.max(self.high_watermark);
-        // Retention removes marks before their segments, and may leave only an empty last one.
-        if !has_other_marks || is_covered || self.accepts_loss || self.size(last)? == 0 {
-            return Ok(());
-        }
-        let why = "the segment has no mark";
-        log_grouped!(warn, self.folder.path.display(), "truncating a log after a crash", %base, why);
-        self.drop_from(&bases.split_off(place + 1))
+    /// Whether each segment that has a batch must have a mark. Kafka and older releases remove all marks,
+    /// but those of format 6 then make an end mark.
+    pub(super) fn needs_marks(&self) -> Result<bool, StorageError> {
+        let has_own_end = self.end_mark.is_some() && self.epoch_file.has_tag;
+        Ok(!self.marks.is_adopting
+            && (self.marks.prove_own_log() || has_own_end || self.has_tagged_snapshot()?))
     }
 
     /// Compares the `segments` of a log that has these `offsets` with their marks. Returns the bases of those
@@ -232,14 +221,13 @@ impl LogLoader<'_> {
     ) -> Result<Vec<Offset>, StorageError> {
         let is_newly_mixed = !self.marks.doubled.is_empty() && !self.accepts_loss;
         self.store_mixed_end(offsets.end)?;
-        if self.marks.is_adopting || !(self.marks.prove_own_log() || self.has_tagged_snapshot()?) {
+        if !self.needs_marks()? {
             return self.adopt(segments, offsets.end);
         }
-        // Retention removes the marks first, and a power cut may cost those of batches that were not synced.
+        // Retention removes the marks first.
         let start = offsets.start.max(start_mark::find(&self.names).unwrap_or_default());
         let first = segments.iter().map(|segment| segment.base).rfind(|base| *base <= start);
-        let synced_end = self.recovery_point.max(self.high_watermark);
-        let end = if self.params.clean { offsets.end } else { synced_end };
+        let end = offsets.end;
         let marked = if self.accepts_loss { end..end } else { first.unwrap_or_default()..end };
         if is_newly_mixed {
             // The marks of the older copy would vouch for its segments, if the mixed mark were lost too.

@@ -257,7 +257,8 @@ pub(super) fn open_at(
     let failed = |error| Failure { id: Some(id), ..Failure::from(error) };
     let checkpoint = checkpoint.with_start(checkpoint.start_of(id.topic), id.topic);
     let maybe_kafkas = !text.is_some_and(|text| text_files::has_checksum(&text));
-    let log = log_loader::open(folder, id, params, checkpoint, maybe_kafkas).map_err(failed)?;
+    let log =
+        log_loader::open(folder, key, id, params, checkpoint, maybe_kafkas).map_err(failed)?;
     if log.scanned > 0 && !params.directory.can_sync_all {
         let synced = folder.list().and_then(|names| folder.sync_named(&names));
         synced.and_then(|()| folder.sync()).map_err(failed)?;

@@ -282,6 +282,7 @@ impl Writer {
         let snapshot = wanted.history.as_ref().map(|_| (wanted.at, FileKind::Snapshot));
         remove_files(log, |at, kind| Some((at, kind)) != snapshot)?;
         log.cut_segment_marks(Offset::ZERO, None)?;
+        log.reset_end_mark()?;
         let files = retired[0].sibling(base);
         start_mark::write(&files.folder, base)?;
         files.folder.open(&names::file(base, FileKind::Log), OpenMode::Create)?;

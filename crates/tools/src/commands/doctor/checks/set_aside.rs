@@ -69,6 +69,11 @@ fn explain(reason: &str) -> (Severity, &'static str, &'static str) {
             "the cluster went on without this node, and may have acknowledged some of them",
             READ,
         ),
+        "unmarked" => (
+            Severity::Note,
+            "after a crash, nothing showed that this last segment belongs to the log",
+            READ,
+        ),
         "reassigned" => (Severity::Note, "the partition has moved to other brokers", READ),
         _ => (
             Severity::Note,
