@@ -23,7 +23,7 @@ pub use error::RecordsError;
 pub use millrace_tier::Pending;
 pub use partition::by_key::{KeyQuery, KeysFound};
 pub use partition::offsets::Boundary;
-pub use partition::read::{ColdPlan, ColdRecords, Planned, Records, WakeBudget};
+pub use partition::read::{ColdPlan, ColdRecords, PlannedRead, RecordsPlan, WakeBudget};
 pub use partition::time::TimeQuery;
 pub use partition::{Partition, Partitions, Patience, Reader};
 pub use tiers::master_keys_in_use;

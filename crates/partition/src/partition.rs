@@ -64,16 +64,18 @@ pub enum Patience {
 }
 
 /// What answers for a replica.
-enum Holder {
+enum RowOrLog {
     Row(DormantReplica),
     Log(Arc<Replica>),
 }
 
-impl Holder {
+impl RowOrLog {
     fn offsets(&self, reader: Reader) -> Result<OffsetsView, RecordsError> {
         Ok(match self {
-            Holder::Row(row) => row.offsets(reader.leader_epoch, reader.allow_follower)?,
-            Holder::Log(replica) => replica.offsets(reader.leader_epoch, reader.allow_follower)?,
+            RowOrLog::Row(row) => row.offsets(reader.leader_epoch, reader.allow_follower)?,
+            RowOrLog::Log(replica) => {
+                replica.offsets(reader.leader_epoch, reader.allow_follower)?
+            }
         })
     }
 }
@@ -114,7 +116,7 @@ impl Partitions {
     ) -> Option<usize> {
         let replicas = &self.node.replicas;
         let has_records = |id: PartitionId| {
-            let view = replicas.dormant(id).and_then(|row| Holder::Row(row).offsets(reader).ok());
+            let view = replicas.dormant(id).and_then(|row| RowOrLog::Row(row).offsets(reader).ok());
             view.is_some_and(|view| view.log_start < view.log_end)
         };
         let mut needed = ids.into_iter().enumerate().filter(|(_, id)| has_records(*id));
@@ -135,7 +137,7 @@ impl Partition<'_> {
     /// If this broker has no replica that serves.
     pub async fn producers(&self) -> Result<Vec<ProducerInfo>, RecordsError> {
         let holder = self.holder(|row| row.log_end() == Offset::ZERO).await?;
-        let Holder::Log(replica) = &holder else { return Ok(Vec::new()) };
+        let RowOrLog::Log(replica) = &holder else { return Ok(Vec::new()) };
         holder.offsets(Reader::OF_ANY_REPLICA)?;
         Ok(replica.log().producers())
     }
@@ -144,10 +146,10 @@ impl Partition<'_> {
     async fn holder(
         &self,
         suffices: impl FnOnce(&DormantReplica) -> bool,
-    ) -> Result<Holder, RecordsError> {
+    ) -> Result<RowOrLog, RecordsError> {
         match self.all.node.replicas.dormant(self.id).filter(suffices) {
-            Some(row) => Ok(Holder::Row(row)),
-            None => Ok(Holder::Log(self.awake().await?)),
+            Some(row) => Ok(RowOrLog::Row(row)),
+            None => Ok(RowOrLog::Log(self.awake().await?)),
         }
     }
 

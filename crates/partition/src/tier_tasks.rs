@@ -93,7 +93,8 @@ fn set_limits(remote: &Remote, settings: &Settings) {
 
 /// Lets the broker's replicas read the store.
 pub fn connect_replicas(node: &LocalBroker, tiers: &Tiers) {
-    let source = source::Source { remote: tiers.remote.clone(), quorum: node.quorum.clone() };
+    let source =
+        source::StoreSnapshots { remote: tiers.remote.clone(), quorum: node.quorum.clone() };
     node.replicas.set_tier_source(Arc::new(source));
 }
 

@@ -12,7 +12,7 @@ use millrace_storage::{KeySearch, Log, LogSearch, LookUpBudget, ReadError, look_
 use tokio::time::Instant;
 
 use super::cold::{error_of_tier, without_erased};
-use super::{Holder, Partition, Partitions, Reader};
+use super::{Partition, Partitions, Reader, RowOrLog};
 use crate::error::RecordsError;
 use crate::tiers::with_pointer;
 
@@ -70,7 +70,7 @@ impl Partitions {
         let mut searches = Vec::new();
         for (id, cursor) in &cursors[..asleep.unwrap_or(cursors.len())] {
             let result = self.get(*id).settled_holder().await.map(|(holder, view)| {
-                if let Holder::Log(replica) = holder {
+                if let RowOrLog::Log(replica) = holder {
                     let search = query.search(*cursor, &view);
                     searches.push(LogSearch { log: replica.log().clone(), search, failure: None });
                     leading.push((results.len(), replica, view));
@@ -114,9 +114,9 @@ impl Partitions {
 
 impl Partition<'_> {
     /// The leader's log, or its row if that has no records.
-    async fn settled_holder(&self) -> Result<(Holder, OffsetsView), RecordsError> {
+    async fn settled_holder(&self) -> Result<(RowOrLog, OffsetsView), RecordsError> {
         let needs_no_log = |row: &_| {
-            let view = Holder::Row(*row).offsets(Reader::OF_LEADER);
+            let view = RowOrLog::Row(*row).offsets(Reader::OF_LEADER);
             !view.is_ok_and(|view| view.log_start != view.log_end)
         };
         let holder = self.holder(needs_no_log).await?;

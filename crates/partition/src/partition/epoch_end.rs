@@ -6,7 +6,7 @@ use millrace_tier::TierRef;
 use millrace_tier::core::epochs;
 
 use super::cold::ColdPart;
-use super::{Holder, Partition, Patience, Reader};
+use super::{Partition, Patience, Reader, RowOrLog};
 use crate::error::RecordsError;
 
 impl Partition<'_> {
@@ -23,7 +23,7 @@ impl Partition<'_> {
         let may_end_in_tier =
             self.pointer().is_some_and(|tier| !tier.is_empty() && epoch < tier.end_epoch);
         if !may_end_in_tier && let Some(row) = self.all.node.replicas.dormant(self.id) {
-            Holder::Row(row).offsets(reader)?;
+            RowOrLog::Row(row).offsets(reader)?;
             // After a failover, consumers ask this of each idle partition.
             if let Some(end) = end_by_row(&row, epoch) {
                 return Ok(Some(end));

@@ -4,7 +4,7 @@ use millrace_model::{LeaderEpoch, Offset, Tier};
 use millrace_replication::OffsetsView;
 use millrace_tier::core::epochs;
 
-use super::{Holder, Partition, Reader};
+use super::{Partition, Reader, RowOrLog};
 use crate::error::RecordsError;
 use crate::tiers::with_pointer;
 
@@ -62,7 +62,7 @@ impl Partition<'_> {
             Some(view.log_start_epoch)
         } else if offset >= view.log_end {
             Some(view.leader_epoch)
-        } else if let Holder::Log(replica) = holder {
+        } else if let RowOrLog::Log(replica) = holder {
             Some(replica.log().epoch_at(offset))
         } else {
             None

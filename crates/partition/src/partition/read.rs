@@ -14,7 +14,7 @@ use millrace_tier::limits::MEMORY_RETRY;
 use millrace_tier::{ColdRead, ColdRequest, Pending, TierRef};
 
 use super::cold::{error_of_tier, without_erased};
-use super::{Holder, Partition, Reader};
+use super::{Partition, Reader, RowOrLog};
 use crate::error::RecordsError;
 use crate::tiers::{Tiers, with_pointer};
 
@@ -28,9 +28,9 @@ impl Default for WakeBudget {
 }
 
 /// A planned read.
-pub struct Planned<'a> {
+pub struct PlannedRead<'a> {
     /// How to get the batches.
-    pub records: Records<'a>,
+    pub records: RecordsPlan<'a>,
     /// The high watermark.
     pub high_watermark: Offset,
     /// The last stable offset.
@@ -42,7 +42,7 @@ pub struct Planned<'a> {
 }
 
 /// How to get the batches of a read.
-pub enum Records<'a> {
+pub enum RecordsPlan<'a> {
     /// They are in memory or on the disk. The plan is empty if there are none.
     Local(ReadPlan),
     /// They are in the store.
@@ -84,7 +84,7 @@ impl<'a> Partition<'a> {
     ) -> Option<Result<OffsetsView, RecordsError>> {
         let replicas = &self.all.node.replicas;
         let row = replicas.dormant(self.id)?;
-        let offsets = Holder::Row(row).offsets(reader);
+        let offsets = RowOrLog::Row(row).offsets(reader);
         if offsets.is_ok() && !row.ends_at(from, last_fetched_epoch) && wakes.0 > 0 {
             wakes.0 -= 1;
             replicas.wake(self.id);
@@ -101,16 +101,22 @@ impl<'a> Partition<'a> {
         &self,
         replica: &'a Replica,
         request: &ReadRequest,
-    ) -> Result<Planned<'a>, ReadFailure> {
+    ) -> Result<PlannedRead<'a>, ReadFailure> {
         let ReadResult { plan, high_watermark, last_stable, log_start, cold, diverging } =
             replica.read(request)?;
-        let records = cold.map_or(Records::Local(plan), |pointer| {
+        let records = cold.map_or(RecordsPlan::Local(plan), |pointer| {
             let is_stable = request.upper == FetchIsolation::LastStable;
             let upper = if is_stable { last_stable } else { high_watermark };
             let request = *request;
-            Records::Cold(Box::new(ColdPlan { partition: *self, replica, pointer, request, upper }))
+            RecordsPlan::Cold(Box::new(ColdPlan {
+                partition: *self,
+                replica,
+                pointer,
+                request,
+                upper,
+            }))
         });
-        Ok(Planned { records, high_watermark, last_stable, log_start, diverging })
+        Ok(PlannedRead { records, high_watermark, last_stable, log_start, diverging })
     }
 
     /// The batch with the offset `from`, or the next one; `None` if the log start has passed the offset.
@@ -126,8 +132,8 @@ impl<'a> Partition<'a> {
     ) -> Result<Option<Bytes>, RecordsError> {
         let request = ReadRequest::of_one_batch(from, epoch);
         let plan = match self.read(replica, &request).map(|read| read.records) {
-            Ok(Records::Local(plan)) => plan,
-            Ok(Records::Cold(plan)) => return plan.wait_for_first().await,
+            Ok(RecordsPlan::Local(plan)) => plan,
+            Ok(RecordsPlan::Cold(plan)) => return plan.wait_for_first().await,
             Err(ReadFailure::OutOfRange { log_start, .. }) if from < log_start => return Ok(None),
             Err(failure) => return Err(failure.into()),
         };

@@ -6,7 +6,7 @@ use millrace_storage::{Log, ReadError, StorageError, TimestampLookup};
 use millrace_tier::TierRef;
 
 use super::cold::ColdPart;
-use super::{Holder, Partition, Patience, Reader};
+use super::{Partition, Patience, Reader, RowOrLog};
 use crate::error::RecordsError;
 
 /// Which record a search by time finds.
@@ -34,7 +34,7 @@ impl Partition<'_> {
         };
         let holder = self.holder(is_empty).await?;
         let view = holder.offsets(reader)?;
-        let Holder::Log(replica) = holder else { return Ok((view, None)) };
+        let RowOrLog::Log(replica) = holder else { return Ok((view, None)) };
         let log = replica.log();
         let found = match query {
             TimeQuery::FirstAt(timestamp) => {

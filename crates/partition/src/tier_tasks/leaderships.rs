@@ -21,7 +21,7 @@ use millrace_tier::limits::{MAX_IDLE_LOOK, MAX_LOOKS_OF_A_ROUND};
 use millrace_tier::{TierError, key_tag};
 use tokio::time::Instant;
 
-use super::visit::{Local, Outcome, Visit, copies_at_once, needs_manifest, settings_of};
+use super::visit::{Local, Visit, VisitOutcome, copies_at_once, needs_manifest, settings_of};
 use crate::broker::LocalBroker;
 use crate::tiers::agenda::Agenda;
 use crate::tiers::{Tiers, led_epoch, name_of, tier_of};
@@ -45,19 +45,19 @@ struct Led {
     failures: u32,
     retry_at: Instant,
     /// A visit has found nothing to do in this state, and would not before this time.
-    settled: Option<Box<(State, Timestamp)>>,
+    settled: Option<Box<(LocalLogState, Timestamp)>>,
 }
 
 /// All that decides what a visit finds in the local log.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct State {
+struct LocalLogState {
     pointer: Tier,
     settings: TierSettings,
     high_watermark: Option<Offset>,
     has_closed: bool,
 }
 
-type Visited = (PartitionId, LeaderEpoch, State, Result<Outcome, TierError>);
+type Visited = (PartitionId, LeaderEpoch, LocalLogState, Result<VisitOutcome, TierError>);
 
 struct Leaderships {
     node: Arc<LocalBroker>,
@@ -69,7 +69,7 @@ struct Leaderships {
     led: BTreeMap<PartitionId, Led>,
     watcher: PartitionWatcher,
     looks: Agenda<PartitionId>,
-    waiting: VecDeque<(Visit, State)>,
+    waiting: VecDeque<(Visit, LocalLogState)>,
     running: FuturesUnordered<BoxFuture<'static, Visited>>,
 }
 
@@ -231,7 +231,7 @@ impl Leaderships {
         }
         let has_closed = backlog.closed_end > pointer.end.max(backlog.local_start);
         let high_watermark = broker.replicas.high_watermark(id);
-        let state = State { pointer, settings, high_watermark, has_closed };
+        let state = LocalLogState { pointer, settings, high_watermark, has_closed };
         let time = broker.store.trusted_time();
         let settled =
             led.settled.as_deref().filter(|(known, until)| *known == state && time < *until);
@@ -281,9 +281,9 @@ impl Leaderships {
         let failures = std::mem::take(&mut led.failures);
         let times = &self.tiers.times;
         let wait = match outcome {
-            Ok(Outcome::Unfinished) => Duration::ZERO,
-            Ok(Outcome::Changed) => times.interval,
-            Ok(Outcome::Settled(until)) => {
+            Ok(VisitOutcome::Unfinished) => Duration::ZERO,
+            Ok(VisitOutcome::Changed) => times.interval,
+            Ok(VisitOutcome::Settled(until)) => {
                 led.settled = Some(Box::new((state, until)));
                 times.interval
             }
@@ -304,7 +304,7 @@ impl Leaderships {
 }
 
 /// Whether retention by size may delete a segment. This counts uploaded local segments twice.
-fn may_exceed_size(state: &State, backlog: &TierBacklog) -> bool {
+fn may_exceed_size(state: &LocalLogState, backlog: &TierBacklog) -> bool {
     let limit = u64::try_from(state.settings.retention_bytes);
     !state.pointer.is_empty()
         && limit.is_ok_and(|limit| state.pointer.bytes + backlog.bytes > limit)

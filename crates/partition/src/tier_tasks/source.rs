@@ -8,12 +8,12 @@ use millrace_tier::{Remote, TierError, TierRef};
 
 use crate::tiers::with_pointer;
 
-pub(super) struct Source {
+pub(super) struct StoreSnapshots {
     pub remote: Remote,
     pub quorum: Quorum,
 }
 
-impl TierSource for Source {
+impl TierSource for StoreSnapshots {
     fn snapshot(
         &self,
         id: PartitionId,

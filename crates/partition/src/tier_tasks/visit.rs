@@ -28,7 +28,7 @@ pub(super) struct Visit {
     pub reads_log: bool,
 }
 
-pub(super) enum Outcome {
+pub(super) enum VisitOutcome {
     /// The pointer has moved, and more segments are due.
     Unfinished,
     /// The pointer has moved.
@@ -120,7 +120,7 @@ impl Visit {
         node: &LocalBroker,
         tiers: &Tiers,
         tier: TierId,
-    ) -> Result<Outcome, TierError> {
+    ) -> Result<VisitOutcome, TierError> {
         let mut images = node.quorum.images();
         let lost = async {
             let _ = images
@@ -137,7 +137,7 @@ impl Visit {
         }
     }
 
-    async fn work(&self, node: &LocalBroker, tiers: &Tiers) -> Result<Outcome, TierError> {
+    async fn work(&self, node: &LocalBroker, tiers: &Tiers) -> Result<VisitOutcome, TierError> {
         let _turn = tiers.turn(self.id).await;
         let mut local = None;
         if self.reads_log {
@@ -159,8 +159,8 @@ impl Visit {
         let (due, ages) = self.due(node, local, pointer).await?;
         tiers.note_lag(self.id, &due);
         if due.is_empty() && !needs_manifest(node, pointer) {
-            let settled = Outcome::Settled(expires.min(ages));
-            return Ok(if pointer == before { settled } else { Outcome::Changed });
+            let settled = VisitOutcome::Settled(expires.min(ages));
+            return Ok(if pointer == before { settled } else { VisitOutcome::Changed });
         }
         let image = node.image();
         let tier = with_pointer(&image, self.id, pointer).ok_or(TierError::Changed)?;
@@ -188,7 +188,7 @@ impl Visit {
         let left = &due[taken.len()..];
         tiers.note_lag(self.id, &[]);
         tiers.note_lag(self.id, left);
-        Ok(if left.is_empty() { Outcome::Changed } else { Outcome::Unfinished })
+        Ok(if left.is_empty() { VisitOutcome::Changed } else { VisitOutcome::Unfinished })
     }
 
     /// The segments that are due for an upload, and when age may make a further one due.

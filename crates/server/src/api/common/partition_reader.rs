@@ -11,7 +11,7 @@ use millrace_host::log_limited;
 use millrace_metadata::Image;
 use millrace_model::limits::{MAX_STEPPED_OFFSETS, MIN_SKIPPED_BYTES, RECORDS_PIECE_BYTES};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionId};
-use millrace_partition::{Reader, Records, WakeBudget};
+use millrace_partition::{Reader, RecordsPlan, WakeBudget};
 use millrace_protocol::batch::{BatchHeader, batches, stand_in};
 use millrace_replication::{FetchIsolation, ReadRequest, Replica};
 use millrace_storage::{AbortedTransaction, ReadError, ReadPlan};
@@ -247,11 +247,11 @@ impl PartitionReader<'_> {
         };
         let mut found = self.without_records(Ok(status), is_redirected || read.diverging.is_some());
         let plan = match read.records {
-            Records::Local(plan) if !plan.is_empty() => plan,
-            Records::Cold(plan) if !is_redirected => {
+            RecordsPlan::Local(plan) if !plan.is_empty() => plan,
+            RecordsPlan::Cold(plan) if !is_redirected => {
                 return Ok(self.read_cold(&plan, &asked, found));
             }
-            Records::Local(_) | Records::Cold(_) => return Ok(found),
+            RecordsPlan::Local(_) | RecordsPlan::Cold(_) => return Ok(found),
         };
         // If memory limits the read, waiting for more records would not help.
         found.must_answer |= share < request.max_bytes;
