@@ -118,8 +118,9 @@ async fn serve(
         let console_port = if id == 1 { args.console_port() } else { None };
         let mut text = properties::of_broker(cluster, id, console_port);
         if id == 1 && !args.no_gateways {
-            let ports = [DEFAULT_HTTP_GATEWAY_PORT, DEFAULT_MQTT_GATEWAY_PORT];
-            text += &properties::of_gateways(ports.map(|usual| args.usual_or_any(usual)));
+            let http = args.usual_or_any(DEFAULT_HTTP_GATEWAY_PORT);
+            let mqtt = args.usual_or_any(DEFAULT_MQTT_GATEWAY_PORT);
+            text += &properties::of_gateways(http, mqtt);
         }
         BrokerFolder::new(&cluster.directory, id).prepare(&text, &cluster_id).await?;
     }

@@ -58,7 +58,7 @@ pub fn of_broker(cluster: &Cluster, id: u16, console_port: Option<u16>) -> Strin
 }
 
 /// The properties that turn both gateways on. Every MQTT message goes to the topic `mqtt`.
-pub fn of_gateways([http, mqtt]: [u16; 2]) -> String {
+pub fn of_gateways(http: u16, mqtt: u16) -> String {
     format!(
         "millrace.gateway.http.listener=http://127.0.0.1:{http}\n\
          millrace.gateway.mqtt.listener=mqtt://127.0.0.1:{mqtt}\n\

@@ -57,7 +57,13 @@ struct LocalLogState {
     has_closed: bool,
 }
 
-type Visited = (PartitionId, LeaderEpoch, LocalLogState, Result<VisitOutcome, TierError>);
+struct EndedVisit {
+    id: PartitionId,
+    epoch: LeaderEpoch,
+    /// As it was when the visit began.
+    state: LocalLogState,
+    outcome: Result<VisitOutcome, TierError>,
+}
 
 struct Leaderships {
     node: Arc<LocalBroker>,
@@ -70,7 +76,7 @@ struct Leaderships {
     watcher: PartitionWatcher,
     looks: Agenda<PartitionId>,
     waiting: VecDeque<(Visit, LocalLogState)>,
-    running: FuturesUnordered<BoxFuture<'static, Visited>>,
+    running: FuturesUnordered<BoxFuture<'static, EndedVisit>>,
 }
 
 pub(super) async fn run(node: Arc<LocalBroker>, tiers: Arc<Tiers>) {
@@ -264,12 +270,13 @@ impl Leaderships {
             let node = self.node.clone();
             let tiers = self.tiers.clone();
             self.running.push(Box::pin(async move {
-                (visit.id, visit.epoch, state, visit.run(&node, &tiers, state.pointer.id).await)
+                let outcome = visit.run(&node, &tiers, state.pointer.id).await;
+                EndedVisit { id: visit.id, epoch: visit.epoch, state, outcome }
             }));
         }
     }
 
-    fn visited(&mut self, (id, epoch, state, outcome): Visited) {
+    fn visited(&mut self, EndedVisit { id, epoch, state, outcome }: EndedVisit) {
         // The image with the visit's own move must find the partition busy.
         self.follow(self.node.image());
         let now = self.node.host.clock.now();

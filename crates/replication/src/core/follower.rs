@@ -120,12 +120,13 @@ impl Core {
     /// joining already (REPL-19).
     pub fn leader_woke(
         &mut self,
-        leader: (BrokerId, LeaderEpoch),
+        leader: BrokerId,
+        epoch: LeaderEpoch,
         log: &dyn LogView,
         fx: &mut Effects,
     ) {
         if let Stage::Following { stream, acked } = self.stage()
-            && self.following() == Some(leader)
+            && self.following() == Some((leader, epoch))
         {
             self.send_join(stream, acked, log, fx);
         }

@@ -274,10 +274,15 @@ impl Core {
         self.refuse(to, stream, RefusalReason::WrongEpoch, fx);
     }
 
-    /// What to send next to a follower on the stream `by`. The number alone does not identify a
+    /// What to send next to a follower on the stream `asking`. The number alone does not identify a
     /// stream: a restarted follower counts from the beginning, and may connect before this leader's
     /// image shows its new broker epoch.
-    pub fn next_for(&mut self, to: BrokerId, by: (BrokerEpoch, StreamId)) -> Option<Outgoing> {
+    pub fn next_for(
+        &mut self,
+        to: BrokerId,
+        asking_epoch: BrokerEpoch,
+        asking: StreamId,
+    ) -> Option<Outgoing> {
         let epoch = self.epoch();
         let offsets = self.offsets();
         let upper = self.bounds.log_end;
@@ -286,7 +291,7 @@ impl Core {
         let LogMatch::Known { stream, round, sent_end, ref mut answered } = follower.state else {
             return None;
         };
-        if (broker_epoch, stream) != by {
+        if broker_epoch != asking_epoch || stream != asking {
             return None;
         }
         follower.advance_queued = false;
@@ -503,9 +508,9 @@ mod tests {
     fn a_restarted_follower_gets_nothing_that_its_former_process_asked_for() {
         let mut core = leader();
         core.log_moved(&Records(1), LATER, &mut Effects::default());
-        let next = core.next_for(FOLLOWER, (BrokerEpoch(13), StreamId(7)));
+        let next = core.next_for(FOLLOWER, BrokerEpoch(13), StreamId(7));
         assert_eq!(next, None, "its log may be another one");
-        let next = core.next_for(FOLLOWER, (BrokerEpoch(12), StreamId(7)));
+        let next = core.next_for(FOLLOWER, BrokerEpoch(12), StreamId(7));
         assert!(next.is_some_and(|next| next.from < next.upper), "{next:?}");
     }
 

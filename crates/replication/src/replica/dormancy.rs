@@ -164,14 +164,15 @@ impl Replica {
     /// Applies a `Wake`. A follower whose join was refused does not wait for its next attempt.
     pub(crate) fn leader_woke(
         self: &Arc<Self>,
-        leader: (BrokerId, LeaderEpoch),
+        leader: BrokerId,
+        epoch: LeaderEpoch,
         actions: &mut Actions,
     ) {
         self.decide(actions, |inner, log, _, fx| {
-            if inner.failed_joins > 0 && inner.core.following() == Some(leader) {
+            if inner.failed_joins > 0 && inner.core.following() == Some((leader, epoch)) {
                 inner.core.retry_join(log, fx);
             }
-            inner.core.leader_woke(leader, log, fx);
+            inner.core.leader_woke(leader, epoch, log, fx);
         });
     }
 

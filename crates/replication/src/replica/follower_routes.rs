@@ -137,7 +137,8 @@ impl Replica {
             if is_live && route.kind != StreamKind::Live {
                 return None;
             }
-            let next = inner.core.next_for(stream.peer, stream.key())?;
+            let (broker_epoch, number) = stream.key();
+            let next = inner.core.next_for(stream.peer, broker_epoch, number)?;
             if next.from >= next.upper {
                 return Some(NextMessage::Advance(wire::advance(self.id, &next)));
             }

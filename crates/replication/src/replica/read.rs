@@ -132,7 +132,7 @@ impl Replica {
         let log = self.log();
         if let Some(epoch) = request.last_fetched_epoch
             && let Some(known) = log.epoch_end_for_clients(epoch)
-            && diverges(request.from, epoch, known, &log.bounds(), follows)
+            && diverges(request.from, epoch, known.0, known.1, &log.bounds(), follows)
         {
             result.diverging = Some(known);
             return Ok(result);
@@ -236,19 +236,20 @@ pub(crate) fn check_reader(
 }
 
 /// Whether a reader that fetched records of `epoch` up to `from` has records that were truncated
-/// here, where `known` is the largest epoch not above `epoch` and its end offset.
+/// here, where `known_epoch` is the largest epoch not above `epoch`, and ends at `known_end`.
 fn diverges(
     from: Offset,
     epoch: LeaderEpoch,
-    known: (LeaderEpoch, Offset),
+    known_epoch: LeaderEpoch,
+    known_end: Offset,
     bounds: &Bounds,
     follows: bool,
 ) -> bool {
     // Kafka method `Partition.fetchRecords`: such an offset is out of range, whatever the epoch.
     let is_deleted = from < bounds.log_start;
     // The reader may have fetched from the leader what this follower does not have yet (KIP-392).
-    let may_lag = follows && known.1 == bounds.log_end;
-    !is_deleted && !may_lag && (known.0 < epoch || known.1 < from)
+    let may_lag = follows && known_end == bounds.log_end;
+    !is_deleted && !may_lag && (known_epoch < epoch || known_end < from)
 }
 
 fn failure(error: &ReadError, follows: bool) -> ReadFailure {
@@ -288,7 +289,7 @@ mod tests {
         let bounds = Bounds { log_start: Offset(10), log_end: Offset(40), durable_end: Offset(40) };
         let check = |from, epoch, known: (i32, i64), follows| {
             let known = (LeaderEpoch(known.0), Offset(known.1));
-            diverges(Offset(from), LeaderEpoch(epoch), known, &bounds, follows)
+            diverges(Offset(from), LeaderEpoch(epoch), known.0, known.1, &bounds, follows)
         };
         assert!(!check(30, 3, (3, 30), false), "it has all of the epoch");
         assert!(check(31, 3, (3, 30), false), "the epoch ended before its position");

@@ -42,7 +42,7 @@ pub(crate) async fn handle_leader_message(
     for wake in &message.wakes {
         let id = wire::partition(&wake.topic, wake.partition);
         if let Some(replica) = id.and_then(|id| shared.wake_for_leader(id)) {
-            replica.leader_woke((leader, LeaderEpoch(wake.leader_epoch)), &mut actions);
+            replica.leader_woke(leader, LeaderEpoch(wake.leader_epoch), &mut actions);
         }
     }
     // A replica that has fallen asleep since it joined wakes, drops the message and joins again.

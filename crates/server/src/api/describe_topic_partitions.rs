@@ -47,12 +47,13 @@ pub async fn handle(
     let mut page =
         Page { image: &image, listener, left, topics: Vec::new(), hidden: Omissions::default() };
     let kind = ResourceKind::Topic;
-    let begin = cursor.unwrap_or_default();
+    let (topic, partition) = cursor.unwrap_or_default();
+    let begin = PageStart { topic, partition };
     let mut denied = Vec::new();
     let next_cursor = if names.is_empty() {
         page.fill_from_all(context, begin).await
     } else {
-        let wanted = names.range(begin.0..).copied();
+        let wanted = names.range(begin.topic..).copied();
         let grants = context.authorize_each(Operation::Describe, kind, wanted.clone()).await;
         denied.extend(wanted.clone().filter(|name| !grants.allows(name)));
         page.fill(wanted.filter(|name| grants.allows(name)), begin)
@@ -96,12 +97,19 @@ struct Page<'a> {
     hidden: Omissions,
 }
 
+/// Where a page begins.
+#[derive(Clone, Copy)]
+struct PageStart<'a> {
+    topic: &'a str,
+    partition: i32,
+}
+
 impl Page<'_> {
     /// Fills the page with the topics from `begin` on that the client may describe. It looks only at
     /// the topics up to the page's end, and lets other tasks run while it passes over hidden ones.
-    async fn fill_from_all(&mut self, context: &Context, begin: (&str, i32)) -> Option<Cursor> {
+    async fn fill_from_all(&mut self, context: &Context, begin: PageStart<'_>) -> Option<Cursor> {
         let image = self.image;
-        let mut from = begin.0;
+        let mut from = begin.topic;
         loop {
             let step = self.left.saturating_add(1).max(MIN_CHECKED_TOPICS);
             let names = image.topics_from(from).map(|topic| topic.name.as_str());
@@ -130,7 +138,7 @@ impl Page<'_> {
     fn fill<'n>(
         &mut self,
         names: impl Iterator<Item = &'n str>,
-        begin: (&str, i32),
+        begin: PageStart<'_>,
     ) -> Option<Cursor> {
         for name in names {
             if self.left == 0 {
@@ -146,7 +154,7 @@ impl Page<'_> {
                 self.topics.push(described);
                 continue;
             };
-            let from = if name == begin.0 { begin.1 } else { 0 };
+            let from = if name == begin.topic { begin.partition } else { 0 };
             let most = i32::try_from(self.left).unwrap_or(i32::MAX);
             let end = topic.partitions.min(from.saturating_add(most));
             let ids = (from..end).map(|index| PartitionId { topic: topic.id, index });

@@ -470,7 +470,7 @@ impl World {
         };
         let take = 1 + self.below(3);
         let mut out = None;
-        self.with_core(id, |core, disk, _, fx| match core.next_for(to, stream) {
+        self.with_core(id, |core, disk, _, fx| match core.next_for(to, stream.0, stream.1) {
             None => {}
             Some(Outgoing { header, offsets, from, upper }) if from >= upper => {
                 out = Some(Message::Advance(header, offsets));
@@ -580,7 +580,7 @@ fn receive(
         Message::IsrReply(request, granted) => {
             core.isr_answered(&request, granted, now, fx);
         }
-        Message::Wake(epoch) => core.leader_woke((from, epoch), disk, fx),
+        Message::Wake(epoch) => core.leader_woke(from, epoch, disk, fx),
         Message::Row(_) => {}
         Message::IsrChange(..) | Message::Damaged(..) | Message::Claim(..) => {
             unreachable!("only the controller gets these")

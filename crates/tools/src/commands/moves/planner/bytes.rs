@@ -19,13 +19,13 @@ pub fn even(board: &mut Board<'_>) -> bool {
     let mean = total / board.open.len().max(1) as u64;
     let tolerance = (mean / 100 * TOLERANCE_PERCENT).max(MIN_TOLERANCE_BYTES);
     board.level(|load| load.bytes, tolerance, &mut |board, heavy, light| {
-        exchange(board, [heavy, light], mean, tolerance)
+        exchange(board, heavy, light, mean, tolerance)
     })
 }
 
 /// Exchanges replicas of two brokers until they are even, or one has reached the mean: a third broker
 /// would have to make up for more.
-fn exchange(board: &mut Board<'_>, [heavy, light]: [usize; 2], mean: u64, tolerance: u64) -> bool {
+fn exchange(board: &mut Board<'_>, heavy: usize, light: usize, mean: u64, tolerance: u64) -> bool {
     let loads = |board: &Board<'_>| [heavy, light].map(|node| board.nodes[node].load);
     let sides = loads(board).map(|load| load.bytes.cmp(&mean));
     let mut returns = movable(board, light, heavy);
