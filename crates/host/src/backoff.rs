@@ -56,6 +56,11 @@ impl Backoff {
         self.peek()
     }
 
+    /// The pause after attempts that have taken this long, for a caller that measures the time.
+    pub fn after_waiting(self, waited: Duration) -> Duration {
+        Backoff { waited, ..self }.peek()
+    }
+
     /// Whether the pauses have stopped growing.
     pub fn is_at_longest(&self) -> bool {
         self.peek() == self.longest
@@ -82,6 +87,7 @@ mod tests {
             (0..).zip(expected_ms.iter().copied().map(Duration::from_millis))
         {
             assert_eq!(unused.after(failures), expected);
+            assert_eq!(unused.after_waiting(backoff.waited()), expected);
             assert_eq!(backoff.advance(), expected);
         }
         assert!(backoff.is_at_longest());

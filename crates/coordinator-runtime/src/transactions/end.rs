@@ -9,7 +9,7 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use millrace_coordinator::txn::{Confirmed, Markers, Outcome, Producer, State, TopicPartition};
-use millrace_host::{Mutex, log_limited};
+use millrace_host::{Backoff, Mutex, log_limited};
 use millrace_metadata::Image;
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, PartitionId, Planted, Timestamp};
 use millrace_storage::{Marker, MarkerSource};
@@ -24,8 +24,7 @@ use crate::{CoordinatorKind, Groups, ShardId, TransactionalIds};
 const COMMIT_WAIT: Duration = Duration::from_secs(2);
 
 /// Bounds of the pause before a refused marker is sent to the same leader again.
-const MIN_PAUSE: Duration = Duration::from_millis(5);
-const MAX_PAUSE: Duration = Duration::from_millis(250);
+const RETRIES: Backoff = Backoff::gentle(Duration::from_millis(5), Duration::from_millis(250));
 
 /// A marker that is missing for this long is logged.
 const WARN_AFTER: Duration = Duration::from_secs(10);
@@ -150,7 +149,7 @@ impl Ending {
             self.confirm(confirmed);
             if !names.is_empty() {
                 let tried = self.transactions.host.clock.now() - *self.leaders_since.lock();
-                tokio::time::sleep((tried / 4).clamp(MIN_PAUSE, MAX_PAUSE)).await;
+                tokio::time::sleep(RETRIES.after_waiting(tried)).await;
             }
         };
         tokio::select! {
