@@ -39,7 +39,7 @@ const OUTSIDE_HOST: &[Ban] = &[
 const BEYOND_THE_SEAMS: &[&str] = &["host", "tools", "offline", "backup", "cli", "testkit"];
 
 /// What tells a reader where records lie.
-const PLACES_OF_RECORDS: [&str; 9] = [
+const PLACES_OF_RECORDS: [&str; 11] = [
     "Tier",
     "TierRef",
     "Tiers",
@@ -49,6 +49,8 @@ const PLACES_OF_RECORDS: [&str; 9] = [
     "Presence",
     "DormantReplica",
     "dormant(",
+    "replica.read(",
+    "tier_id(",
 ];
 
 /// The code that reads records for clients.

@@ -2,14 +2,14 @@
 //!
 //! A dormant replica has only a *row* of offsets in memory. An awake one has its *log*. Older records
 //! may be in a *tier*, which a pointer in the metadata names. Readers ask a [`Partition`], and
-//! do not learn which of the three has answered.
+//! do not choose among the three. A consumer's read learns only whether it must wait for a download.
 //!
 //! - [`Partitions`] has what concerns several partitions: waking them together, and look-ups by key.
 //! - [`Partition`] finds offsets, times and the ends of epochs, and reads records.
 //! - [`tiers`] moves the pointers and deletes objects. [`tier_tasks`] decides when.
 //!
 //! **A replica wakes only if its row cannot answer.** **The pointer is read after the local start**,
-//! so it covers all that local retention has deleted meanwhile; only `ColdPart` reads both.
+//! so it covers all that local retention has deleted meanwhile; only `ColdPart` and `Replica::read` read both.
 //! **No record leaves a tier without the filter of open erasures.**
 
 mod broker;

@@ -57,6 +57,11 @@ impl Log {
         self.state().settings.tier.as_deref().copied()
     }
 
+    /// The log start that clients see. Records before the local start are in the tier.
+    pub fn start_for_clients(&self) -> Offset {
+        self.state().start_for_clients()
+    }
+
     /// The segments that end behind `from` and behind the local start, and the active one. One that ends
     /// in a gap counts as a part of the next, so that each closed one ends with a batch.
     pub fn segments_from(&self, from: Offset) -> Vec<LocalSegment> {

@@ -277,8 +277,7 @@ pub async fn wait_all(
         partition.outcome = match (waited.await, resent) {
             (Ok(()), None) => AppendOutcome::Appended(appended),
             (Ok(()), Some(resent)) => {
-                let proven =
-                    Box::pin(resent.prove(replica, *epoch, &context.node.host.tasks)).await;
+                let proven = Box::pin(resent.prove(&context.node, replica, *epoch)).await;
                 proven.map_or_else(AppendOutcome::Refused, |()| AppendOutcome::Appended(appended))
             }
             (Err(failure), _) => AppendOutcome::NotDurable(appended, code_of_append(&failure)),

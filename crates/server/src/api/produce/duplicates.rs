@@ -10,14 +10,15 @@
 //! timestamps do not count among the last five batches, for which Kafka answers with success.
 
 use bytes::Bytes;
-use millrace_host::Tasks;
 use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
 use millrace_model::{ErrorCode, LeaderEpoch, Offset};
+use millrace_partition::RecordsError;
 use millrace_protocol::batch::{BatchError, BatchHeader, Record, RecordSet, TimestampType};
-use millrace_replication::{ReadFailure, ReadRequest, Replica};
-use millrace_storage::{ReadError, RememberedBatch};
+use millrace_replication::{ReadFailure, Replica};
+use millrace_storage::RememberedBatch;
 
 use crate::api::common::errors::PartitionError;
+use crate::node::Node;
 
 /// A batch from a client whose sequences the log knows.
 pub struct Resent {
@@ -46,16 +47,16 @@ impl Resent {
     /// OUT_OF_ORDER_SEQUENCE_NUMBER if it has other records; a retriable code if it cannot be read.
     pub async fn prove(
         &self,
+        node: &Node,
         replica: &Replica,
         epoch: LeaderEpoch,
-        tasks: &Tasks,
     ) -> Result<(), PartitionError> {
         let Some(sent) = self.unproven.clone() else { return Ok(()) };
         let remembered = self.remembered;
-        let stored = read_batch(replica, epoch, remembered.first, tasks).await?;
+        let stored = read_batch(node, replica, epoch, remembered.first).await?;
         let recompresses = replica.log().settings().compression.is_some();
         let compare = move || is_same(&sent, stored.as_deref(), &remembered, recompresses);
-        if tasks.blocking(compare).await.map_err(|_| ErrorCode::KafkaStorageError)? {
+        if node.host.tasks.blocking(compare).await.map_err(|_| ErrorCode::KafkaStorageError)? {
             return Ok(());
         }
         let message = format!(
@@ -69,26 +70,24 @@ impl Resent {
 
 /// The batch that begins at `first`; `None` if retention or compaction has removed it.
 async fn read_batch(
+    node: &Node,
     replica: &Replica,
     epoch: LeaderEpoch,
     first: Offset,
-    tasks: &Tasks,
 ) -> Result<Option<Bytes>, ErrorCode> {
-    let plan = match replica.read(&ReadRequest::of_one_batch(first, epoch)) {
-        Ok(read) => read.plan,
-        Err(ReadFailure::OutOfRange { .. }) => return Ok(None),
-        Err(ReadFailure::Damaged { .. } | ReadFailure::Storage(_)) => {
-            return Err(ErrorCode::KafkaStorageError);
+    let partition = node.broker().partitions.get(replica.id());
+    // A producer repeats its batch for these codes.
+    let batch = partition.batch_at(replica, epoch, first).await.map_err(|error| match error {
+        RecordsError::Damaged(_)
+        | RecordsError::Unreadable(_)
+        | RecordsError::Refused(ReadFailure::Damaged { .. } | ReadFailure::Storage(_)) => {
+            ErrorCode::KafkaStorageError
         }
-        Err(_) => return Err(ErrorCode::NotLeaderOrFollower),
-    };
-    let parts = plan.load_verified(tasks).await.map_err(|error| match error {
-        ReadError::Changed | ReadError::OutOfRange { .. } => ErrorCode::RequestTimedOut,
-        _ => ErrorCode::KafkaStorageError,
+        _ => ErrorCode::NotLeaderOrFollower,
     })?;
     let begins_there =
-        |part: &Bytes| BatchHeader::parse(part).is_ok_and(|header| header.base_offset == first);
-    Ok(parts.into_iter().next().filter(begins_there))
+        |batch: &Bytes| BatchHeader::parse(batch).is_ok_and(|header| header.base_offset == first);
+    Ok(batch.filter(begins_there))
 }
 
 /// Whether `sent` is the remembered batch, of which the log still has `stored`. `recompresses` says

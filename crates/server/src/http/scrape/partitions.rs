@@ -153,8 +153,7 @@ fn write_partition(
     let bounds = log.bounds();
     let unstable = state.high_watermark.get() - state.last_stable.get();
     page.add(catalog::PARTITION_LAST_STABLE_LAG_RECORDS, labels, unstable);
-    let start = log.tier().map_or(bounds.log_start, |tier| tier.log_start(bounds.log_start));
-    page.add(catalog::PARTITION_START_OFFSET, labels, start.get());
+    page.add(catalog::PARTITION_START_OFFSET, labels, log.start_for_clients().get());
     page.add(catalog::PARTITION_END_OFFSET, labels, bounds.log_end.get());
     page.add(catalog::PARTITION_SIZE_BYTES, labels, size.bytes);
     page.add(catalog::PARTITION_SEGMENTS, labels, size.segments);
