@@ -70,6 +70,16 @@ jobs:
       - uses: actions/checkout@v4
       - run: cargo build --locked --profile dist --package millrace-cli
 
+  # Some planted bugs need more seeds than the part `sim` has time for.
+  planted:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+      - run: tests/run sim --planted
+
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 15

@@ -78,7 +78,8 @@ fn find(bug: Planted) -> Result<String, String> {
         Finder::UnitTest(file) => {
             let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates").join(file);
             let text = std::fs::read_to_string(path).map_err(|error| format!("{file}: {error}"))?;
-            if text.contains(&format!("Planted::{bug:?}")) {
+            let mut code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+            if code.any(|line| line.contains(&format!("Planted::{bug:?}"))) {
                 Ok(format!("is left to {file}"))
             } else {
                 Err(format!("{file} does not plant it"))

@@ -232,6 +232,14 @@ planted! {
     RestartTrusted,
     /// A follower cuts its log for an unverified leader that is behind it.
     ObeysUnverifiedLeader,
+    /// The high watermark falls to the end of a follower outside the ISR.
+    WatermarkFalls,
+    /// One commit in sixteen removes the group's offset.
+    CommitRemovesOffset,
+    /// An image that is read from a snapshot has an older last broker epoch.
+    SnapshotForgetsEpoch,
+    /// A sweep takes no object for garbage.
+    GarbageKept,
     /// A change of all partitions in one state does not raise their leader epochs.
     StateKeepsLeaderEpoch,
     /// Partitions keep their shared state when the replication settings of their topic change.

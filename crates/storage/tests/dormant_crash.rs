@@ -171,15 +171,21 @@ impl Run {
             let log = self.wake(*id).await.ok_or_else(|| format!("{id} does not wake"))?;
             let start = log.bounds().log_start;
             let end = log.bounds().log_end;
-            let found = || format!("{id} has {start} to {end} and the row {row:?}");
-            check(row.is_none_or(|row| row == (start, end)), found)?;
-            check(start.0 >= model.promised_start && end.0 >= model.promised_end, found)?;
+            let found =
+                |what| move || format!("{what}: {id} has {start} to {end} and the row {row:?}");
+            check(row.is_none_or(|row| row == (start, end)), found("the row is outdated"))?;
+            check(
+                start.0 >= model.promised_start && end.0 >= model.promised_end,
+                found("records are lost"),
+            )?;
             let is_relaxed = self.settings.durability == Durability::PageCache;
-            check(is_relaxed || log.missing_records_end().is_none(), found)?;
-            let expected =
-                model.batches.get(start.0 as usize / 3..end.0 as usize / 3).ok_or_else(found)?;
+            check(is_relaxed || log.missing_records_end().is_none(), found("records are lost"))?;
+            let expected = model
+                .batches
+                .get(start.0 as usize / 3..end.0 as usize / 3)
+                .ok_or_else(found("records are back"))?;
             let read = read_all(&log, &self.machine.host, start, end, 1 << 20).await;
-            check(read == expected.concat(), found)?;
+            check(read == expected.concat(), found("records differ"))?;
         }
         Ok(())
     }
@@ -240,7 +246,12 @@ fn a_power_cut_after_random_steps_loses_nothing() {
 
 #[test]
 fn power_cuts_find_the_planted_bugs() {
-    for bug in [Planted::AckBeforeAwake, Planted::AsleepBeforeSync, Planted::RowOutlivesLog] {
-        assert!(Planted::during(Some(bug), cut_at_every_change).is_err(), "{bug:?} goes unnoticed");
+    for (bug, wanted) in [
+        (Planted::AckBeforeAwake, "the row is outdated"),
+        (Planted::AsleepBeforeSync, "records are lost"),
+        (Planted::RowOutlivesLog, "a row has no folder"),
+    ] {
+        let found = Planted::during(Some(bug), cut_at_every_change).unwrap_err();
+        assert!(found.contains(wanted), "{bug:?}: {found}");
     }
 }

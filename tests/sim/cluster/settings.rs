@@ -10,6 +10,7 @@ use rand::seq::IndexedRandom;
 use super::{CLIENT_PORT, Cluster, OFFSETS_PARTITIONS, broker_name};
 use crate::encryption::Encryption;
 use crate::plan::{Feature, Plan};
+use crate::trace::event;
 use crate::workload::transactions::STATE_PARTITIONS;
 use crate::workload::{dormancy, erasure};
 
@@ -33,9 +34,10 @@ fn parallel_properties(plan: Plan, broker: i32) -> String {
     if !plan.has(Feature::ManyCores) {
         return String::new();
     }
-    let choice = plan.seed / 2 + u64::from(broker.unsigned_abs());
-    let lanes = [2, 3, 1, 4][(choice % 4) as usize];
-    let overlap_bytes = [0, 1, 0, 300, -1][(choice % 5) as usize];
+    let mut random = StdRng::seed_from_u64(plan.seed ^ u64::from(broker.unsigned_abs()) << 32);
+    let lanes = [1, 2, 3, 4].choose(&mut random).expect("there are choices");
+    let overlap_bytes = [0, 0, 1, 300, -1].choose(&mut random).expect("there are choices");
+    event!("broker {broker} has {lanes} fetchers, and overlaps from {overlap_bytes} bytes on");
     format!("num.replica.fetchers={lanes}\nmillrace.log.overlap.bytes={overlap_bytes}\n")
 }
 

@@ -37,6 +37,10 @@ pub enum Place {
     Erasure,
     /// Lean seeds with transactions.
     Transactions,
+    /// Seeds with a wrong node.
+    WrongNode,
+    /// Ordinary seeds in which the metadata has snapshots.
+    Snapshots,
 }
 
 impl Place {
@@ -53,6 +57,8 @@ impl Place {
             Place::Tiers => (Recipe::any(Kind::Tiers), 200),
             Place::Erasure => (Recipe::any(Kind::Erasure), 60),
             Place::Transactions => (Recipe::basic(Kind::Transactions), 1_500),
+            Place::WrongNode => (Recipe::any(Kind::WrongNode), 400),
+            Place::Snapshots => (Recipe::basic(Kind::Ordinary).with(&[Feature::SmallFilesRot]), 40),
         };
         recipe.plans(1, count).collect()
     }
@@ -69,25 +75,29 @@ const SKIPPED: &str = "a fetch skipped a live record";
 pub fn of(bug: Planted) -> Finder {
     use Finder::{Case, Soak, UnitTest};
     use Place::{
-        Churn, Dormant, Drill, Encrypted, Erasure, Ordinary, Scenario, Tiers, Transactions,
+        Churn, Dormant, Drill, Encrypted, Erasure, Ordinary, Scenario, Snapshots, Tiers,
+        Transactions, WrongNode,
     };
     #[allow(clippy::enum_glob_use, reason = "the table names every variant")]
     use Planted::*;
     match bug {
         // Replication, producers and the quorum.
-        AckFromMemory | JoinsBehind => Case(Ordinary, ISR),
+        AckFromMemory | JoinsBehind | TruncateToHighWatermark => Case(Ordinary, ISR),
         AckFromLeaderAlone | NoSequenceCheck | ProducersForgotten => Case(Ordinary, HISTORY),
         AckBeforeSync => Case(Ordinary, "was durable up to"),
         VoteNotKept | MetadataNotSynced => Case(Ordinary, DAMAGE),
         StateKeepsLeaderEpoch => Case(Ordinary, "one leader an epoch"),
         UncleanElection => Case(Ordinary, "reading: OFFSET_OUT_OF_RANGE"),
-        TruncateToHighWatermark => Soak(Ordinary, ISR),
+        WatermarkFalls => Case(Ordinary, "high watermarks rise"),
+        CommitRemovesOffset => Case(Ordinary, "groups keep their place"),
+        SnapshotForgetsEpoch => Case(Snapshots, "images agree"),
+        RestartTrusted => Case(WrongNode, "no acknowledged record is lost"),
         NoDivergenceCheck => Soak(Ordinary, "replicas are identical"),
         ReadsUncommitted => Soak(Ordinary, HISTORY),
         NoEpochCheck => Soak(Transactions, "whole or not at all"),
         SnapshotOfTheNewest => Soak(Ordinary, "producing: OUT_OF_ORDER_SEQUENCE_NUMBER"),
         ForgottenRefusal => Soak(Ordinary, "pipelining: OUT_OF_ORDER_SEQUENCE_NUMBER"),
-        FencedJoins => Soak(Ordinary, NOT_WHOLE),
+        FencedJoins => Case(Ordinary, NOT_WHOLE),
         RowsNotCompared => Case(Dormant, ISR),
         WakeNotSent => Case(Dormant, NOT_WHOLE),
         WorkOnControlThread => Case(Drill("--slow-metadata"), "waited 120s for brokers"),
@@ -97,7 +107,7 @@ pub fn of(bug: Planted) -> Finder {
         NamesNotSynced | NamedBeforeRename => Case(Churn, DAMAGE),
         OldPositionInNewFile | ReadSkipsDeleted => Case(Churn, SKIPPED),
         FirstBatchRefused | TornTailKept => Case(Churn, NOT_WHOLE),
-        CleansUnwritten => Soak(Churn, "a sound broker"),
+        CleansUnwritten => Case(Churn, "a sound broker"),
         MoveForgetsEpoch => Soak(Churn, "the file of leader epochs is wrong"),
         CheckpointDuringChange => Soak(Churn, "a recovery point lies behind its log"),
         KeystreamReused => Case(Encrypted, "no keystream is reused"),
@@ -109,6 +119,7 @@ pub fn of(bug: Planted) -> Finder {
         WrongBucket => Case(Tiers, DAMAGE),
         TierDoesNotWin => Case(Tiers, "a later leader replaced"),
         RestartWithoutSnapshot => Case(Tiers, "a replica has forgotten a producer"),
+        GarbageKept => Case(Tiers, "nothing leaks"),
         CountedTwice => Case(Tiers, "nothing expires early"),
         ErasureSkipsActive | ErasureKeepsLeftovers | ErasureForgetsOffline => {
             Case(Erasure, "a disk holds an erased record")
@@ -173,7 +184,6 @@ pub fn of(bug: Planted) -> Finder {
         | JoinsBelowHighWatermark
         | JoinsBelowEpochStart
         | RepairsInSameEpoch
-        | RestartTrusted
         | ObeysUnverifiedLeader => UnitTest("replication/src/core/model.rs"),
         AckBeforeAwake | AsleepBeforeSync | RowOutlivesLog => {
             UnitTest("storage/tests/dormant_crash.rs")

@@ -13,12 +13,15 @@ const AFTER_KILL: Duration = Duration::from_millis(400);
 const AFTER_KILL_OF_CONTROLLER: Duration = Duration::from_secs(1);
 /// From a pause to the node's replacement. Its session takes one second of that.
 const AFTER_PAUSE: Duration = Duration::from_secs(2);
-/// From the start of killed nodes until they serve.
+/// From the start of new or killed nodes until they serve.
 const AFTER_START: Duration = Duration::from_secs(1);
 
 impl Run {
-    /// Each takeover ends within its limit.
+    /// The cluster has formed within its limit, and each takeover ends within its own.
     pub(super) fn time_takeovers(&mut self) -> Result<(), String> {
+        if self.cluster.now > AFTER_START {
+            return Err(format!("the cluster took {:?} to form", self.cluster.now));
+        }
         for of_controller in [true, false] {
             let victim = self.victim(of_controller)?;
             event!("broker {victim} is killed");

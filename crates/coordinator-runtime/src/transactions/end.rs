@@ -23,7 +23,7 @@ use crate::{CoordinatorKind, Groups, ShardId, TransactionalIds};
 /// How long a leader waits for a marker's commit before it answers for the other partitions.
 const COMMIT_WAIT: Duration = Duration::from_secs(2);
 
-/// Bounds of the pause before a refused marker is sent to the same leader again.
+/// The pauses before a refused marker is sent to the same leader again.
 const RETRIES: Backoff = Backoff::gentle(Duration::from_millis(5), Duration::from_millis(250));
 
 /// A marker that is missing for this long is logged.

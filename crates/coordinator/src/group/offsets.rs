@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millrace_model::{LeaderEpoch, Offset, ProducerId, Timestamp, TopicId};
+use millrace_model::{LeaderEpoch, Offset, Planted, ProducerId, Timestamp, TopicId};
 
 use super::{GroupId, Record};
 use crate::shard::{RecordOrigin, TransactionMarker};
@@ -96,9 +96,12 @@ impl Offsets {
     pub fn replay(
         &mut self,
         key: OffsetCommitKey,
-        value: Option<OffsetCommitValue>,
+        mut value: Option<OffsetCommitValue>,
         at: RecordOrigin,
     ) {
+        if Planted::CommitRemovesOffset.is_here() && at.offset.get() % 16 == 0 {
+            value = None;
+        }
         match (value, at.producer) {
             (Some(value), None) => {
                 let committed = CommittedOffset::from_record(value, at.offset);

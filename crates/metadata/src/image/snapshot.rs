@@ -8,7 +8,7 @@
 mod table;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use millrace_model::{BrokerEpoch, BrokerId, ImageVersion};
+use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, Planted};
 use prost::Message;
 
 use super::{Image, Topic};
@@ -161,6 +161,9 @@ impl Image {
             // The reader of the table has checked the topics and built the index.
             table.finish(&mut image)?;
             image.check_brokers_and_states().map_err(damaged)?;
+        }
+        if Planted::SnapshotForgetsEpoch.is_here() {
+            image.last_broker_epoch = BrokerEpoch(-1);
         }
         Ok(image)
     }

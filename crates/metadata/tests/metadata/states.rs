@@ -191,8 +191,8 @@ fn check_delta(old: &Image, new: &Image) {
     assert_eq!(Vec::from_iter(delta.placed()), Vec::from_iter(placed));
 }
 
-/// Takes the steps in both clusters. Returns whether their partitions stayed equal and valid.
-fn stay_equal(steps: &[Step]) -> bool {
+/// Takes the steps in both clusters. Their partitions must stay equal and valid.
+fn stay_equal(steps: &[Step]) -> Result<(), String> {
     let start = cluster(&Vec::from_iter(1..=BROKERS));
     let topics = [topic("t0", 20, 3), topic("t1", 20, 3), topic("t2", 8, 2), topic("t3", 4, 1)];
     let mut single = after(&start, create(&start, &topics).records);
@@ -200,12 +200,16 @@ fn stay_equal(steps: &[Step]) -> bool {
     for step in steps {
         let records = decide(&single, *step);
         assert!(records.iter().all(|record| record.number() <= 24), "{records:?}");
-        single = after(&single, records);
+        let batch = Batch { based_on: single.version(), records };
+        let batch = Batch::decode(batch.encode().unwrap()).unwrap();
+        single =
+            single.apply(&batch, single.version().next()).map_err(|error| error.to_string())?;
         let batch = Batch { based_on: shared.version(), records: decide(&shared, *step) };
         let batch = Batch::decode(batch.encode().unwrap()).unwrap();
-        let Ok(next) = shared.apply(&batch, shared.version().next()) else { return false };
+        let next =
+            shared.apply(&batch, shared.version().next()).map_err(|error| error.to_string())?;
         if !single.partitions().eq(next.partitions()) {
-            return false;
+            return Err("the partitions differ".to_owned());
         }
         check_delta(&shared, &next);
         shared = next;
@@ -215,7 +219,7 @@ fn stay_equal(steps: &[Step]) -> bool {
             shared = loaded;
         }
     }
-    true
+    Ok(())
 }
 
 proptest! {
@@ -227,7 +231,7 @@ proptest! {
     fn records_for_many_partitions_equal_a_record_for_each(
         steps in prop::collection::vec((0..25_u8, 1..=BROKERS, any::<u32>()), 1..60),
     ) {
-        prop_assert!(stay_equal(&steps));
+        prop_assert_eq!(stay_equal(&steps), Ok(()));
     }
 
     #[test]
@@ -256,10 +260,13 @@ proptest! {
 fn planted_bugs_are_found() {
     // Topic t0 gets `min.insync.replicas=2`; then two brokers are fenced.
     let steps = [(17, 1, u32::from_le_bytes([0, 3, 0, 1])), (1, 1, 1)];
-    assert!(stay_equal(&steps));
-    for bug in [Planted::StateKeepsLeaderEpoch, Planted::StateKeepsOldSettings] {
-        let run = || Planted::during(Some(bug), || stay_equal(&steps));
-        assert!(!std::panic::catch_unwind(run).unwrap_or(false), "{bug:?}");
+    stay_equal(&steps).unwrap();
+    for (bug, wanted) in [
+        (Planted::StateKeepsLeaderEpoch, "the partitions differ"),
+        (Planted::StateKeepsOldSettings, "has outdated settings"),
+    ] {
+        let found = Planted::during(Some(bug), || stay_equal(&steps)).unwrap_err();
+        assert!(found.contains(wanted), "{bug:?}: {found}");
     }
 }
 

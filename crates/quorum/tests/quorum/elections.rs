@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use millrace_metadata::{Decision, Image, Record};
+use millrace_model::liveness::QuorumTimes;
 use millrace_quorum::ForwardError;
 
-use crate::cluster::{Cluster, trace, until};
+use crate::cluster::{Cluster, PATIENCE, trace, until};
 
 pub fn wait_for_another_controller(cluster: &Cluster, not: i32) -> i32 {
     until("another controller", || {
@@ -17,7 +18,10 @@ pub fn wait_for_another_controller(cluster: &Cluster, not: i32) -> i32 {
 #[test]
 fn a_killed_leader_is_replaced_without_waiting_for_the_timeout() {
     trace();
-    let mut cluster = Cluster::started(3, 3);
+    let mut cluster = Cluster::new(3, 3);
+    // No silence of a leader starts an election within the patience of this test.
+    cluster.times = QuorumTimes::new(10 * PATIENCE, Duration::ZERO, Duration::ZERO);
+    cluster.start_all();
     for round in 0..8 {
         let controller = cluster.wait_for_controller();
         let value = round.to_string();

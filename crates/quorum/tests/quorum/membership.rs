@@ -22,7 +22,7 @@ fn a_single_voter_forms_a_quorum_and_keeps_it() {
 }
 
 #[test]
-fn three_voters_form_a_quorum_within_a_second() {
+fn three_voters_form_a_quorum() {
     trace();
     let cluster = Cluster::started(3, 3);
     let controller = cluster.wait_for_controller();

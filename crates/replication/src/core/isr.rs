@@ -61,6 +61,10 @@ impl Core {
                 }
             }
         }
+        if Planted::WatermarkFalls.is_here() {
+            let ends = leader.followers.iter().filter_map(|follower| follower.durable_end);
+            self.high_watermark = ends.fold(self.high_watermark, Ord::min);
+        }
     }
 
     /// Asks the controller for another ISR, if that should change (REPL-5).

@@ -33,24 +33,20 @@ use controller::Lapse;
 use setup::Setup;
 use world::World;
 
-/// Walks until a seed finds a violation; tells which, and the steps that led to it.
-fn walk(setup: &Setup, seeds: std::ops::Range<u64>, steps: usize) -> Option<(u64, String)> {
-    for seed in seeds {
-        let mut world = World::new(setup.clone(), seed);
-        let outcome = catch_unwind(AssertUnwindSafe(|| {
-            for _ in 0..steps {
-                world.step()?;
-            }
-            Ok(())
-        }));
-        let violation = match outcome {
-            Ok(Ok(())) => continue,
-            Ok(Err(violation)) => violation,
-            Err(panic) => format!("panic: {:?}", panic.downcast_ref::<String>()),
-        };
-        return Some((seed, format!("{violation}\n{}", retrace(setup, seed, steps))));
-    }
-    None
+/// The steps of a walk in which a rule that is left out must show.
+const NOTICED_WITHIN_STEPS: usize = 300;
+
+// Words from the messages of the invariants.
+const MEMBER_LACKS: &str = "is in the ISR or ELR and does not keep";
+const COMMITS_EARLY: &str = "as committed in epoch";
+const WATERMARK_FALLS: &str = "the high watermark of node";
+const LOGS_DIFFER: &str = "differ within one epoch";
+
+/// Walks one seed, and tells its first violation or panic.
+fn violation(setup: &Setup, seed: u64, steps: usize) -> Option<String> {
+    let mut world = World::new(setup.clone(), seed);
+    let outcome = catch_unwind(AssertUnwindSafe(|| (0..steps).find_map(|_| world.step().err())));
+    outcome.unwrap_or_else(|panic| Some(format!("panic: {:?}", panic.downcast_ref::<String>())))
 }
 
 /// Walks a seed once more, this time noting every step until it ends.
@@ -63,17 +59,26 @@ fn retrace(setup: &Setup, seed: u64, steps: usize) -> String {
 }
 
 fn check_safe(setup: Setup, seeds: u32) {
-    if let Some((seed, found)) = walk(&setup, cases::seeds(seeds), 400) {
-        panic!("seed {seed} of {setup:?}: {found}");
+    for seed in cases::seeds(seeds) {
+        if let Some(found) = violation(&setup, seed, 400) {
+            panic!("seed {seed} of {setup:?}: {found}\n{}", retrace(&setup, seed, 400));
+        }
     }
 }
 
-fn check_noticed(setup: Setup) {
-    let quiet = std::panic::take_hook();
-    std::panic::set_hook(Box::new(|_| {}));
-    let found = Planted::during(setup.planted, || walk(&setup, 0..60_000, 300));
-    std::panic::set_hook(quiet);
-    assert!(found.is_some(), "leaving this out goes unnoticed: {setup:?}");
+/// What is left out must break the invariant whose message has the words `wanted`, in a seed that is safe
+/// without that. A panic and other violations do not count.
+fn check_noticed(setup: Setup, wanted: &str) {
+    let violates = |seed: &u64| {
+        violation(&setup, *seed, NOTICED_WITHIN_STEPS).is_some_and(|found| is_named(&found, wanted))
+    };
+    let seed = Planted::during(setup.planted, || (0..60_000).find(violates));
+    let seed = seed.unwrap_or_else(|| panic!("no seed says '{wanted}' for {setup:?}"));
+    assert_eq!(violation(&setup.repaired(), seed, NOTICED_WITHIN_STEPS), None, "seed {seed}");
+}
+
+fn is_named(violation: &str, wanted: &str) -> bool {
+    !violation.starts_with("panic:") && violation.contains(wanted)
 }
 
 /// Every run from a cluster at work, to this depth or to that which `MILLRACE_MODEL_DEPTH` names;
@@ -107,19 +112,16 @@ fn every_short_run_of_three_replicas_is_safe() {
 fn a_search_of_all_short_runs_finds_what_is_left_out() {
     let core = |planted| (Some(planted), None);
     let controller = |lapse| (None, Some(lapse));
-    for ((planted, lapse), min_isr, depth) in [
-        (core(Planted::LeaderNotCounted), 1, 3),
-        (core(Planted::KeepsAcksAfterRestart), 1, 4),
-        (core(Planted::RemovalNotConfirmed), 1, 4),
-        (core(Planted::CommitsBelowMinIsr), 2, 4),
-        (controller(Lapse::SameEpochAfterRestart), 1, 4),
+    for ((planted, lapse), min_isr, depth, wanted) in [
+        (core(Planted::LeaderNotCounted), 1, 3, COMMITS_EARLY),
+        (core(Planted::KeepsAcksAfterRestart), 1, 4, MEMBER_LACKS),
+        (core(Planted::RemovalNotConfirmed), 1, 4, MEMBER_LACKS),
+        (core(Planted::CommitsBelowMinIsr), 2, 4, MEMBER_LACKS),
+        (controller(Lapse::SameEpochAfterRestart), 1, 4, WATERMARK_FALLS),
     ] {
         let setup = Setup { planted, lapse, ..Setup::new(2, min_isr) };
-        let quiet = std::panic::take_hook();
-        std::panic::set_hook(Box::new(|_| {}));
         let found = Planted::during(setup.planted, || exhaustive::explore(&setup, depth));
-        std::panic::set_hook(quiet);
-        assert!(found.is_err(), "{setup:?}: {found:?}");
+        assert!(found.as_ref().is_err_and(|found| is_named(found, wanted)), "{setup:?}: {found:?}");
     }
 }
 
@@ -187,70 +189,75 @@ fn one_wrong_node_costs_no_record() {
 
 #[test]
 fn leaving_a_rule_of_verification_out_is_noticed() {
-    for planted in [Planted::RestartTrusted, Planted::ObeysUnverifiedLeader] {
-        check_noticed(Setup { planted: Some(planted), ..Setup::with_wrong_node(2) });
+    for (planted, wanted) in [
+        (Planted::RestartTrusted, MEMBER_LACKS),
+        (Planted::ObeysUnverifiedLeader, "no healthy node has the committed offset"),
+    ] {
+        check_noticed(Setup { planted: Some(planted), ..Setup::with_wrong_node(2) }, wanted);
     }
-    check_noticed(Setup { verifies: false, ..Setup::with_wrong_node(3) });
+    check_noticed(Setup { verifies: false, ..Setup::with_wrong_node(3) }, MEMBER_LACKS);
 }
 
 #[test]
 fn leaving_a_rule_of_dormancy_out_is_noticed() {
-    for planted in
-        [Planted::SleepsUncommitted, Planted::RowsNotCompared, Planted::WakeForgetsAddition]
-    {
+    for (planted, wanted) in [
+        (Planted::SleepsUncommitted, "is dormant with records that are not committed"),
+        (Planted::RowsNotCompared, MEMBER_LACKS),
+        (Planted::WakeForgetsAddition, MEMBER_LACKS),
+    ] {
         let planted = Some(planted);
-        check_noticed(Setup { planted, sleeps: true, wipes: false, ..Setup::new(2, 1) });
+        check_noticed(Setup { planted, sleeps: true, wipes: false, ..Setup::new(2, 1) }, wanted);
     }
 }
 
 /// A replica that was damaged and cut its log in a leadership in which it had joined before.
 #[test]
 fn repairing_without_a_new_leadership_is_noticed() {
-    check_noticed(Setup {
+    let setup = Setup {
         planted: Some(Planted::RepairsInSameEpoch),
         lapse: Some(Lapse::SameEpochAfterDamage),
         damages: true,
         wipes: false,
         ..Setup::new(2, 1)
-    });
+    };
+    check_noticed(setup, MEMBER_LACKS);
 }
 
 /// A broker epoch that went unnoticed, of a follower whose disk was wiped.
 #[test]
 fn forgetting_nothing_of_an_older_incarnation_is_noticed() {
-    check_noticed(Setup { planted: Some(Planted::KeepsAcksAfterRestart), ..Setup::new(2, 1) });
+    let planted = Some(Planted::KeepsAcksAfterRestart);
+    check_noticed(Setup { planted, ..Setup::new(2, 1) }, MEMBER_LACKS);
 }
 
 #[test]
 fn leaving_a_step_of_the_core_out_is_noticed() {
-    for (planted, replicas, min_isr) in [
-        (Planted::CommitsBelowMinIsr, 2, 2),
-        (Planted::PendingNotCounted, 2, 1),
-        (Planted::RefusalClearsPending, 2, 1),
-        (Planted::LeaderNotCounted, 2, 1),
-        (Planted::AckFromMemory, 2, 1),
-        (Planted::FollowsStaleLeader, 3, 1),
-        (Planted::JoinsBelowHighWatermark, 2, 1),
-        (Planted::JoinsBelowEpochStart, 2, 2),
-        (Planted::RemovalNotConfirmed, 2, 1),
-        (Planted::AckBeforeAnswer, 2, 1),
-        (Planted::AppendsAtAnyOffset, 2, 1),
+    for (planted, replicas, min_isr, wanted) in [
+        (Planted::CommitsBelowMinIsr, 2, 2, MEMBER_LACKS),
+        (Planted::PendingNotCounted, 2, 1, COMMITS_EARLY),
+        (Planted::RefusalClearsPending, 2, 1, MEMBER_LACKS),
+        (Planted::LeaderNotCounted, 2, 1, COMMITS_EARLY),
+        (Planted::AckFromMemory, 2, 1, COMMITS_EARLY),
+        (Planted::FollowsStaleLeader, 3, 1, LOGS_DIFFER),
+        (Planted::JoinsBelowHighWatermark, 2, 1, MEMBER_LACKS),
+        (Planted::JoinsBelowEpochStart, 2, 2, MEMBER_LACKS),
+        (Planted::RemovalNotConfirmed, 2, 1, MEMBER_LACKS),
+        (Planted::AckBeforeAnswer, 2, 1, "but has acknowledged"),
+        (Planted::AppendsAtAnyOffset, 2, 1, LOGS_DIFFER),
     ] {
-        check_noticed(Setup {
-            planted: Some(planted),
-            wipes: false,
-            ..Setup::new(replicas, min_isr)
-        });
+        let planted = Some(planted);
+        check_noticed(Setup { planted, wipes: false, ..Setup::new(replicas, min_isr) }, wanted);
     }
 }
 
 #[test]
 fn leaving_a_rule_of_the_controller_out_is_noticed() {
-    for (lapse, replicas, min_isr) in [
-        (Lapse::PartitionEpochUnchecked, 2, 1),
-        (Lapse::SameEpochAfterRestart, 2, 1),
-        (Lapse::ElrKeptWhenMinIsrChanges, 3, 2),
+    for (lapse, replicas, min_isr, wanted) in [
+        (Lapse::PartitionEpochUnchecked, 2, 1, MEMBER_LACKS),
+        (Lapse::SameEpochAfterRestart, 2, 1, WATERMARK_FALLS),
+        (Lapse::ElrKeptWhenMinIsrChanges, 3, 2, MEMBER_LACKS),
     ] {
-        check_noticed(Setup { lapse: Some(lapse), wipes: false, ..Setup::new(replicas, min_isr) });
+        let lapse = Some(lapse);
+        check_noticed(Setup { lapse, wipes: false, ..Setup::new(replicas, min_isr) }, wanted);
     }
 }

@@ -33,6 +33,9 @@ pub fn judge(
         if Planted::SweepsNewer.is_here() {
             is_passed = true;
         }
+        if Planted::GarbageKept.is_here() {
+            is_passed = false;
+        }
         if is_passed {
             findings.garbage.push(*object);
         } else if name.epoch == leader_epoch {

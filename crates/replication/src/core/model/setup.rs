@@ -52,6 +52,11 @@ impl Setup {
         let base = Setup::new(replicas, 2);
         Setup { verifies: true, has_wrong_node: true, wipes: false, crash_share: 4, ..base }
     }
+
+    /// The same setup with no rule left out.
+    pub(super) fn repaired(self) -> Setup {
+        Setup { planted: None, lapse: None, verifies: self.verifies || self.has_wrong_node, ..self }
+    }
 }
 
 /// The time limits of the core's tests.
