@@ -459,16 +459,6 @@ impl LogLoader<'_> {
         Ok(())
     }
 
-    /// Vouches for the last batches of an older release, which no checkpoint covers. The next start finds
-    /// segment marks, and would take the end mark for lost. `None` on a full disk.
-    fn make_end_mark(&self, mark: EndMark) -> Result<Option<EndMark>, StorageError> {
-        match self.folder.open(&mark.name(), OpenMode::Create) {
-            Ok(_) => Ok(Some(mark)),
-            Err(StorageError::NoSpace) => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
     /// The checkpoint's log start, unless a log that was stopped cleanly ends before it.
     fn possible_log_start(&self) -> Offset {
         if !self.ends_cleanly() || self.log_start <= self.found.end {
@@ -512,8 +502,7 @@ impl LogLoader<'_> {
         let mut epochs = self.finish_epochs()?;
         let log_start = self.possible_log_start();
         let is_doubtful = self.contradicts(checkpoint, id, &epochs);
-        let needs_end_mark =
-            !self.had_end_mark() && self.found.end > self.recovery_point.max(self.high_watermark);
+        let needs_end_mark = self.needs_end_mark();
         if self.found.end < log_start || self.found.segments.is_empty() {
             self.begin_empty(log_start, jitter_ms)?;
             epochs.clear();
@@ -560,7 +549,7 @@ impl LogLoader<'_> {
         }
         state.damages = damages;
         if needs_end_mark {
-            state.end_mark = self.make_end_mark(EndMark::of(&state))?;
+            state.end_mark = self.make_end_mark(&state)?;
         }
         if !self.ends_cleanly() && scanned.is_empty() {
             // Recovery syncs only the logs that it has scanned. This one had no segment, and its

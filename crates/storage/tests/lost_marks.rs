@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_host::disk::sim::{DiskFault, DiskOperation, SimDisk};
+use millrace_host::disk::sim::SimDisk;
 use millrace_model::Offset;
 use millrace_storage::{Log, LogSettings, Stray};
 
@@ -121,25 +121,54 @@ fn an_operator_can_accept_a_log_without_its_marks() {
 }
 
 #[test]
-fn a_crash_in_a_deletion_loses_no_mark() {
+fn a_crash_in_a_deletion_leaves_no_live_segment_without_its_mark() {
+    for changes in 0..40 {
+        simulate(async move {
+            let machine = Machine::on(SimDisk::new(changes), &["/data"]).await;
+            let log = write(&machine, &EPOCHS).await;
+            tokio::time::sleep(A_WHILE).await;
+            machine.sim.crash_after(changes);
+            log.advance_log_start(Offset(24));
+            tokio::time::sleep(A_WHILE).await;
+            let machine = machine.crash().await;
+            let log = replicated(&machine).await;
+            let start = log.bounds().log_start.0;
+            assert_eq!(log.damaged_from(), None, "after {changes} changes");
+            // A mark that a start makes anew has no lineage, and does not know of compaction.
+            let first_mark = format!(".millrace-segment.{start}.");
+            let names = machine.names(FOLDER);
+            let is_own = |name: &String| name.starts_with(&first_mark) && name.contains(".after.");
+            assert!(names.iter().any(is_own), "after {changes} changes: {names:?}");
+            assert!(changes < 39 || !names.contains(&format!("{:020}.log", 0)), "{names:?}");
+        });
+    }
+}
+
+#[test]
+fn the_start_mark_of_another_log_excuses_no_lost_mark() {
     simulate(async {
         let machine = Machine::new().await;
-        let log = write(&machine, &EPOCHS).await;
-        tokio::time::sleep(A_WHILE).await;
-        let checkpoints = save(&machine, "/data");
-        machine.sim.inject(DiskFault::permanent(DiskOperation::Rename, "00.log"));
-        log.advance_log_start(Offset(24));
-        tokio::time::sleep(A_WHILE).await;
-        machine.sim.heal();
-        let names = machine.names(FOLDER);
-        assert!(names.contains(&format!("{:020}.log", 0)), "{names:?}");
-        assert!(!names.iter().any(|name| name.contains("segment.0.")), "{names:?}");
-        // The crash comes before the log start is stored.
-        remove_all(&machine, "/data", "log-start");
-        put_back(&machine, &checkpoints, "");
-        machine.sim.kill();
-        let log = replicated(&Machine::on(machine.sim, &["/data"]).await).await;
-        assert_eq!((log.bounds().log_start, log.damaged_from()), (Offset::ZERO, None));
+        write(&machine, &EPOCHS).await;
+        let fault = |machine: &Machine| {
+            remove_all(machine, FOLDER, "segment.0.");
+            put_back(machine, &vec![(format!("{FOLDER}/{:020}.start", 12), Vec::new())], "");
+        };
+        expect_copy(machine.restart(fault).await, "a foreign start mark").await;
+    });
+}
+
+#[test]
+fn an_empty_log_of_an_older_release_does_not_adopt_the_segment_of_a_former_topic() {
+    simulate(async {
+        let former = Machine::new().await;
+        write(&former, &[1, 1]).await;
+        let segment = save(&former, FOLDER);
+        let machine = Machine::new().await;
+        write(&machine, &[]).await;
+        let machine = machine.restart(|machine| remove_all(machine, FOLDER, ".millrace-")).await;
+        let fault = |machine: &Machine| put_back(machine, &segment, ".log");
+        let log = replicated(&restart(machine, Stop::LateKill, fault).await).await;
+        assert_eq!(log.bounds().log_end, Offset::ZERO);
     });
 }
 

@@ -16,7 +16,6 @@ use crate::number_mark::{CompactedEnd, DroppedEnd, MixedEnd, NumberMark, Uncheck
 use crate::producers;
 use crate::segment::{self, Segment};
 use crate::segment_mark::SegmentMark;
-use crate::start_mark;
 use crate::time_checksum::SMALL_SEGMENT_BYTES;
 
 /// Exists while a start gives the segments of Kafka or of an older release their marks.
@@ -212,6 +211,21 @@ impl LogLoader<'_> {
             && (self.marks.prove_own_log() || has_own_end || self.has_tagged_snapshot()?))
     }
 
+    /// Whether the log of an older release must get an end mark at once: it has batches that no checkpoint covers,
+    /// or it never had any. The next start finds segment marks and would take the end mark for lost, or it
+    /// would adopt any segment.
+    pub(super) fn needs_end_mark(&self) -> bool {
+        let covered = self.recovery_point.max(self.high_watermark);
+        let is_new = self.found.end.max(covered) == Offset::ZERO;
+        !self.had_end_mark() && (self.found.end > covered || is_new)
+    }
+
+    /// Gives a log its first end mark. `None` on a full disk.
+    pub(super) fn make_end_mark(&self, state: &LogState) -> Result<Option<EndMark>, StorageError> {
+        let mark = if state.log_end == Offset::ZERO { EndMark::NEW } else { EndMark::of(state) };
+        Ok(create(self.folder, &mark.name())?.then_some(mark))
+    }
+
     /// Compares the `segments` of a log that has these `offsets` with their marks. Returns the bases of those
     /// that contradict theirs.
     pub(super) fn assign_marks(
@@ -224,9 +238,9 @@ impl LogLoader<'_> {
         if !self.needs_marks()? {
             return self.adopt(segments, offsets.end);
         }
-        // Retention removes the marks first.
-        let start = offsets.start.max(start_mark::find(&self.names).unwrap_or_default());
-        let first = segments.iter().map(|segment| segment.base).rfind(|base| *base <= start);
+        // Segments before the log start may have lost their marks to their removal.
+        let first =
+            segments.iter().map(|segment| segment.base).rfind(|base| *base <= offsets.start);
         let end = offsets.end;
         let marked = if self.accepts_loss { end..end } else { first.unwrap_or_default()..end };
         if is_newly_mixed {

@@ -3,6 +3,9 @@
 //! After a power cut the log must not end before its durable end, even if it is empty. So the first
 //! segment that stays is durable before any file is removed, and the log begins there at the
 //! latest. The start mark is durable by then too, so that a start can tell this from a loss.
+//!
+//! The log start is stored before all of that. Otherwise a crash would leave live segments without their marks.
+//! Only a disk that has no room for the checkpoint gives up the segments first.
 
 use std::sync::Arc;
 
@@ -45,10 +48,24 @@ impl Writer {
         let awaits_space = count < deleted.len() && self.stalled.contains_key(&log.number);
         let first = state.segments[count].base;
         drop(state);
-        if count > 0 {
+        if count > 0 && self.may_remove_before(log, first)? {
             self.remove_first(log, count, first)?;
+            if log.durable_log_start() < first {
+                checkpoints::sync_dir_entries(log)?;
+            }
         }
         if awaits_space { Err(StorageError::NoSpace) } else { Ok(()) }
+    }
+
+    /// Stores a log start of at least `first`. False while the log is being changed; its end tries again.
+    fn may_remove_before(&self, log: &Log, first: Offset) -> Result<bool, StorageError> {
+        if log.durable_log_start() >= first {
+            return Ok(true);
+        }
+        match checkpoints::write_log_start(log) {
+            Err(StorageError::NoSpace) => Ok(true),
+            written => written.map(|()| log.durable_log_start() >= first),
+        }
     }
 
     /// Removes `count` segments, so that the log's files begin with the one at `first`.
