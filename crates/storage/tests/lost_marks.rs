@@ -126,7 +126,8 @@ fn a_crash_in_a_deletion_leaves_no_live_segment_without_its_mark() {
         simulate(async move {
             let machine = Machine::on(SimDisk::new(changes), &["/data"]).await;
             let log = write(&machine, &EPOCHS).await;
-            tokio::time::sleep(A_WHILE).await;
+            // No periodic checkpoint is under way at that time, so the writer comes first.
+            tokio::time::sleep(A_WHILE + Duration::from_millis(777)).await;
             machine.sim.crash_after(changes);
             log.advance_log_start(Offset(24));
             tokio::time::sleep(A_WHILE).await;
