@@ -18,6 +18,7 @@ mod retention;
 mod segment_search;
 mod set_aside;
 mod state;
+pub(crate) mod stray_copy;
 mod tiers;
 mod time_index;
 mod transactions;

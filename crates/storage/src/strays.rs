@@ -4,8 +4,6 @@
 //! A file in the folder says why and since when it is set aside. A folder without that file may hold
 //! the only copy of its records, and is never removed for its age or for room.
 
-pub(crate) mod copy;
-
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};

@@ -107,7 +107,7 @@ pub fn of(bug: Planted) -> Finder {
         NamesNotSynced | NamedBeforeRename => Case(Churn, DAMAGE),
         OldPositionInNewFile | ReadSkipsDeleted => Case(Churn, SKIPPED),
         FirstBatchRefused | TornTailKept => Case(Churn, NOT_WHOLE),
-        CleansUnwritten => Case(Churn, "a sound broker"),
+        CleansUnwritten => Soak(Churn, "a sound broker"),
         MoveForgetsEpoch => Soak(Churn, "the file of leader epochs is wrong"),
         CheckpointDuringChange => Soak(Churn, "a recovery point lies behind its log"),
         KeystreamReused => Case(Encrypted, "no keystream is reused"),

@@ -3,10 +3,10 @@
 
 use millrace_model::Offset;
 
+use super::stray_copy::{Part, StrayCopy};
 use super::{Log, LogMode};
 use crate::directory::Directory;
 use crate::error::StorageError;
-use crate::strays::copy::{Part, StrayCopy};
 use crate::strays::{Stray, StrayLabel, StrayReason};
 use crate::writer::{self, Job};
 

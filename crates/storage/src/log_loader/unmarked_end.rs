@@ -12,8 +12,8 @@ use millrace_model::Offset;
 
 use super::{LogLoader, gaps};
 use crate::error::StorageError;
+use crate::log::stray_copy::{Part, StrayCopy};
 use crate::names::{self, FileKind, LogName};
-use crate::strays::copy::{Part, StrayCopy};
 use crate::strays::{StrayLabel, StrayReason};
 
 impl LogLoader<'_> {

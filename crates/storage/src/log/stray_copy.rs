@@ -9,7 +9,6 @@ use std::sync::Arc;
 use millrace_host::disk::OpenMode;
 use millrace_model::{Offset, PartitionId};
 
-use super::{Stray, StrayLabel, StrayReason};
 use crate::directory::Directory;
 use crate::error::{IoContext, StorageError};
 use crate::file_copy::read_piece;
@@ -18,6 +17,7 @@ use crate::names::{
     self, DELETED_DIRECTORY, FileKind, LogName, PARTITION_METADATA, STRAY_DIRECTORY,
 };
 use crate::segment_files::SegmentFiles;
+use crate::strays::{Stray, StrayLabel, StrayReason};
 use crate::text_files;
 
 /// What a new folder is to hold.
