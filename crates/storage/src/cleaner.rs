@@ -262,7 +262,14 @@ async fn clean(
         to = %end, keys = stats.keys, read_bytes = stats.read_bytes, left_bytes = stats.left_bytes
     );
     let generation = cleaning.generation;
-    context.host.tasks.blocking(move || checkpoints::note_cleaned(&log, end, generation)).await?;
+    // Without progress no segment was rewritten, and a start would take them for older ones.
+    if end > range.first_dirty {
+        context
+            .host
+            .tasks
+            .blocking(move || checkpoints::note_cleaned(&log, end, generation))
+            .await?;
+    }
     Ok(end)
 }
 

@@ -13,9 +13,9 @@ mod gaps;
 mod marks;
 mod producers;
 pub(crate) mod progress;
+mod set_aside;
 mod start;
 mod swaps;
-mod unmarked_end;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -108,6 +108,7 @@ pub(crate) struct LoadedLog {
 /// Opens one log.
 struct LogLoader<'a> {
     folder: &'a Arc<Folder>,
+    name: &'a LogName,
     params: &'a LoadParams,
     recovery_point: Offset,
     high_watermark: Offset,
@@ -170,6 +171,7 @@ pub(crate) fn open(
     let is_new_here = maybe_kafkas && !was_here;
     let mut loader = LogLoader {
         folder,
+        name,
         params,
         recovery_point: checkpoint.recovery_point.unwrap_or_default(),
         high_watermark: checkpoint.high_watermark.unwrap_or_default(),
@@ -190,7 +192,7 @@ pub(crate) fn open(
         |(base, kind)| kind != FileKind::Snapshot && bases.binary_search(&base).is_err();
     loader.remove_where(|name| names::parse_file(name).is_some_and(is_orphan))?;
     loader.mark_missing_start(&mut bases, deleted_by_others)?;
-    loader.cut_unmarked_end(name, &mut bases)?;
+    loader.cut_unmarked_end(&mut bases)?;
     loader.begin_epochs(&bases, checkpoint.log_start)?;
     loader.found.end = bases.first().copied().unwrap_or(loader.log_start);
     loader.open_segments(&bases)?;
@@ -246,6 +248,7 @@ impl LogLoader<'_> {
             if !self.continues_at(*base, place > first_scanned)? {
                 let why = "the end of the segment before it is lost";
                 log_grouped!(warn, self.folder.path.display(), "truncating a log after a crash", %base, why);
+                self.keep_committed(*base, 0, self.found.end)?;
                 self.drop_from(&bases[place..])?;
                 break;
             }
@@ -427,6 +430,7 @@ impl LogLoader<'_> {
             );
             return Err(StorageError::corrupt(&self.folder.path, why));
         }
+        self.keep_committed(base, rebuilt.segment.size, rebuilt.end)?;
         let file = self.folder.open(&names::file(base, FileKind::Log), OpenMode::ReadWrite)?;
         log_grouped!(warn, self.folder.path.display(), "truncating a torn end after a crash", %base, bytes, why);
         file.set_len(rebuilt.segment.size)?;
@@ -502,7 +506,7 @@ impl LogLoader<'_> {
         let mut epochs = self.finish_epochs()?;
         let log_start = self.possible_log_start();
         let is_doubtful = self.contradicts(checkpoint, id, &epochs);
-        let needs_end_mark = self.needs_end_mark();
+        let had_end_mark = self.had_end_mark();
         if self.found.end < log_start || self.found.segments.is_empty() {
             self.begin_empty(log_start, jitter_ms)?;
             epochs.clear();
@@ -548,9 +552,7 @@ impl LogLoader<'_> {
             );
         }
         state.damages = damages;
-        if needs_end_mark {
-            state.end_mark = self.make_end_mark(&state)?;
-        }
+        self.make_end_mark(&mut state, had_end_mark)?;
         if !self.ends_cleanly() && scanned.is_empty() {
             // Recovery syncs only the logs that it has scanned. This one had no segment, and its
             // directory may be as new as that of a log that was just made.

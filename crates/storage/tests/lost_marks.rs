@@ -160,16 +160,52 @@ fn the_start_mark_of_another_log_excuses_no_lost_mark() {
 
 #[test]
 fn an_empty_log_of_an_older_release_does_not_adopt_the_segment_of_a_former_topic() {
+    for expired in [0, 1] {
+        simulate(async move {
+            let former = Machine::new().await;
+            write(&former, &[1, 1, 1]).await;
+            let segment = save(&former, FOLDER);
+            let machine = Machine::new().await;
+            let log = write(&machine, &EPOCHS[..expired]).await;
+            let end = log.bounds().log_end;
+            log.close_active_segment();
+            log.advance_log_start(end);
+            tokio::time::sleep(A_WHILE).await;
+            let run_older_release = |machine: &Machine| {
+                for own in [".millrace-", ".snapshot", "leader-epoch"] {
+                    remove_all(machine, FOLDER, own);
+                }
+            };
+            let machine = restart(machine, Stop::LateKill, run_older_release).await;
+            let fault = |machine: &Machine| {
+                remove_all(machine, FOLDER, ".snapshot");
+                put_back(machine, &segment, ".log");
+            };
+            let log = replicated(&restart(machine, Stop::LateKill, fault).await).await;
+            assert!(log.bounds().log_end == end || log.has_unproven_segment(), "{expired}");
+        });
+    }
+}
+
+#[test]
+fn committed_batches_behind_a_torn_one_are_set_aside() {
     simulate(async {
-        let former = Machine::new().await;
-        write(&former, &[1, 1]).await;
-        let segment = save(&former, FOLDER);
         let machine = Machine::new().await;
-        write(&machine, &[]).await;
-        let machine = machine.restart(|machine| remove_all(machine, FOLDER, ".millrace-")).await;
-        let fault = |machine: &Machine| put_back(machine, &segment, ".log");
-        let log = replicated(&restart(machine, Stop::LateKill, fault).await).await;
-        assert_eq!(log.bounds().log_end, Offset::ZERO);
+        write(&machine, &EPOCHS[..6]).await;
+        let is_segment = |(path, _): &(String, Vec<u8>)| path.ends_with(".log");
+        let mut segments = Vec::from_iter(save(&machine, FOLDER).into_iter().filter(is_segment));
+        *segments[0].1.last_mut().unwrap() ^= 1;
+        let fault = |machine: &Machine| {
+            remove_all(machine, "/data", "recovery-point");
+            put_back(machine, &segments, "00.log");
+        };
+        let machine = restart(machine, Stop::LateKill, fault).await;
+        assert_eq!(replicated(&machine).await.bounds().log_end, Offset(9));
+        let (_, strays) = machine.store.strays(2);
+        let [Stray { path, .. }] = &strays[..] else { panic!("{strays:?}") };
+        let kept = save(&machine, path.to_str().unwrap()).into_iter().filter(is_segment);
+        let last_batch = &segments[0].1[segments[0].1.len() / 4 * 3..];
+        assert_eq!(Vec::from_iter(kept.map(|(_, bytes)| bytes)), [last_batch, &segments[1].1]);
     });
 }
 

@@ -50,7 +50,7 @@ impl Place {
         let (recipe, count) = match self {
             Place::Scenario => (scenarios::RECIPE, 8),
             Place::Drill(_) => (Recipe::basic(Kind::Ordinary), 4),
-            Place::Ordinary => (Recipe::basic(Kind::Ordinary), 120),
+            Place::Ordinary => (Recipe::basic(Kind::Ordinary), 400),
             Place::Dormant => (Recipe::basic(Kind::Ordinary).with(&[Feature::Dormancy]), 40),
             Place::Churn => (Recipe::basic(Kind::Churn), 600),
             Place::Encrypted => (Recipe::any(Kind::Churn).with(&[Feature::Encryption]), 120),

@@ -206,24 +206,31 @@ impl LogLoader<'_> {
     /// Whether each segment that has a batch must have a mark. Kafka and older releases remove all marks,
     /// but those of format 6 then make an end mark.
     pub(super) fn needs_marks(&self) -> Result<bool, StorageError> {
-        let has_own_end = self.end_mark.is_some() && self.epoch_file.has_tag;
+        let has_own_end =
+            self.end_mark.is_some_and(|mark| self.epoch_file.has_tag || mark == EndMark::NEW);
         Ok(!self.marks.is_adopting
             && (self.marks.prove_own_log() || has_own_end || self.has_tagged_snapshot()?))
     }
 
-    /// Whether the log of an older release must get an end mark at once: it has batches that no checkpoint covers,
-    /// or it never had any. The next start finds segment marks and would take the end mark for lost, or it
-    /// would adopt any segment.
-    pub(super) fn needs_end_mark(&self) -> bool {
+    /// Gives the log of an older release an end mark if the next start needs one, and the disk has room. Without
+    /// it, that start would let an empty log adopt any segment. It would also find segment marks, and doubt the
+    /// batches that no checkpoint covers.
+    pub(super) fn make_end_mark(
+        &self,
+        state: &mut LogState,
+        had_one: bool,
+    ) -> Result<(), StorageError> {
         let covered = self.recovery_point.max(self.high_watermark);
-        let is_new = self.found.end.max(covered) == Offset::ZERO;
-        !self.had_end_mark() && (self.found.end > covered || is_new)
-    }
-
-    /// Gives a log its first end mark. `None` on a full disk.
-    pub(super) fn make_end_mark(&self, state: &LogState) -> Result<Option<EndMark>, StorageError> {
-        let mark = if state.log_end == Offset::ZERO { EndMark::NEW } else { EndMark::of(state) };
-        Ok(create(self.folder, &mark.name())?.then_some(mark))
+        let is_empty = state.segments.len() == 1 && state.active().size == 0;
+        let mark = if state.end_mark.is_none() && is_empty && state.log_end >= covered {
+            EndMark::NEW
+        } else if !had_one && state.log_end > covered {
+            EndMark::of(state)
+        } else {
+            return Ok(());
+        };
+        state.end_mark = create(self.folder, &mark.name())?.then_some(mark);
+        Ok(())
     }
 
     /// Compares the `segments` of a log that has these `offsets` with their marks. Returns the bases of those

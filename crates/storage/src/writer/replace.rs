@@ -142,10 +142,14 @@ impl Writer {
         self.directory.check_online()?;
         let state = wanted.log.state();
         let is_same = state.mode == LogMode::Open && state.generation == wanted.generation;
-        if !is_same || wanted.places(&state).is_none() {
-            return Err(StorageError::Replaced);
-        }
+        let places = wanted.places(&state).filter(|_| is_same).ok_or(StorageError::Replaced)?;
+        let unwritten_next = Some(&state.segments[places.end]).filter(|next| next.written == 0);
+        let unwritten_next = unwritten_next.map(|next| names::file(next.base, FileKind::Log));
         drop(state);
+        if let Some(name) = unwritten_next {
+            // A start must not take a compacted segment for the last one: the checkpoints may lie in its gaps.
+            wanted.log.folder().open(&name, OpenMode::Create)?;
+        }
         // A start cannot find an epoch in the batches once they are gone.
         epoch_files::write(&self.directory, std::slice::from_ref(&wanted.log))?;
         let new = &wanted.segment.files;
