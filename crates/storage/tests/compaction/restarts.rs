@@ -305,6 +305,7 @@ fn a_compaction_without_progress_leaves_the_log_proven() {
         // The map cannot hold the keys of this batch.
         append_keys(&machine.log, 0..5_000).await;
         assert!(machine.log.close_active_segment());
+        append_keys(&machine.log, [0]).await;
         machine.log.advance_log_start(Offset(1));
         machine.log.reconfigure(compact());
         pass(1_000).await;
