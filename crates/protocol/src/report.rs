@@ -114,7 +114,7 @@ reports! {
         topic: String,
         /// The partition of the records.
         partition: i32,
-        /// `cut`, `diverged`, `duplicate`, `repaired`, `reassigned`, `doubtful` or `unmarked`; empty if it is not known.
+        /// `cut`, `diverged`, `duplicate`, `repaired`, `reassigned`, `doubtful`, `unmarked` or `torn`; empty if it is not known.
         reason: String,
         /// The first offset.
         from: i64,

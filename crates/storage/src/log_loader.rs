@@ -192,7 +192,7 @@ pub(crate) fn open(
         |(base, kind)| kind != FileKind::Snapshot && bases.binary_search(&base).is_err();
     loader.remove_where(|name| names::parse_file(name).is_some_and(is_orphan))?;
     loader.mark_missing_start(&mut bases, deleted_by_others)?;
-    loader.cut_unmarked_end(&mut bases)?;
+    loader.cut_unmarked_end(&bases)?;
     loader.begin_epochs(&bases, checkpoint.log_start)?;
     loader.found.end = bases.first().copied().unwrap_or(loader.log_start);
     loader.open_segments(&bases)?;
@@ -370,6 +370,7 @@ impl LogLoader<'_> {
             committed: self.high_watermark,
             recovery_point: self.recovery_point,
             log_start: self.log_start,
+            cleaned: self.cleaned.unwrap_or_default(),
             end_mark: self.end_mark,
             had_end_mark: self.had_end_mark(),
             has_known_holes: self.marks.is_as_appended(base),

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use millrace_host::{Disk, Mutex};
 use millrace_model::limits::SET_ASIDE_FOR;
-use millrace_model::{Offset, Timestamp, TopicId, TopicName};
+use millrace_model::{Offset, PartitionId, Timestamp, TopicId, TopicName};
 
 use crate::error::StorageError;
 use crate::files::{Folder, NamedFile};
@@ -37,6 +37,8 @@ pub enum StrayReason {
     Doubtful,
     /// After a crash, the last segment had no mark. So it was never synced, or it is that of another log.
     Unmarked,
+    /// After a crash, the log could not be read on from here, though these records were committed.
+    Torn,
 }
 
 /// Why and since when a folder is set aside.
@@ -77,7 +79,7 @@ pub(crate) struct Strays {
 }
 
 impl StrayReason {
-    const NAMES: [(StrayReason, &str); 7] = [
+    const NAMES: [(StrayReason, &str); 8] = [
         (StrayReason::Cut, "cut"),
         (StrayReason::Diverged, "diverged"),
         (StrayReason::Duplicate, "duplicate"),
@@ -85,6 +87,7 @@ impl StrayReason {
         (StrayReason::Reassigned, "reassigned"),
         (StrayReason::Doubtful, "doubtful"),
         (StrayReason::Unmarked, "unmarked"),
+        (StrayReason::Torn, "torn"),
     ];
 
     /// The reason's name in the folder's file and in reports. The names never change.
@@ -95,7 +98,7 @@ impl StrayReason {
 
     /// Whether the partition lacks records of such a folder, or may lack them.
     pub fn is_loss(self) -> bool {
-        matches!(self, StrayReason::Cut | StrayReason::Diverged)
+        matches!(self, StrayReason::Cut | StrayReason::Diverged | StrayReason::Torn)
     }
 }
 
@@ -131,6 +134,13 @@ impl Stray {
     /// Whether the partition lacks records of the folder, or may lack them.
     pub fn is_loss(&self) -> bool {
         self.label.as_ref().is_some_and(|label| label.reason.is_loss())
+    }
+
+    /// The partition of a folder that a start has cut from the log in use.
+    pub(crate) fn cut_by_start(&self) -> Option<PartitionId> {
+        let is_cut =
+            matches!(self.label.as_ref()?.reason, StrayReason::Unmarked | StrayReason::Torn);
+        Some(PartitionId { topic: self.topic_id?, index: self.index }).filter(|_| is_cut)
     }
 
     /// Reads a folder; `None` if it has not the name of a stray. Waits for the disk.

@@ -206,6 +206,11 @@ fn committed_batches_behind_a_torn_one_are_set_aside() {
         let kept = save(&machine, path.to_str().unwrap()).into_iter().filter(is_segment);
         let last_batch = &segments[0].1[segments[0].1.len() / 4 * 3..];
         assert_eq!(Vec::from_iter(kept.map(|(_, bytes)| bytes)), [last_batch, &segments[1].1]);
+        for (is_erased, left) in [(true, 1), (false, 0)] {
+            let topics = vec![(strays[0].topic_id.unwrap(), topic("t"))];
+            machine.store.remove_copies(topics, move |_| is_erased).await.unwrap();
+            assert_eq!(machine.store.strays(2).0, left);
+        }
     });
 }
 

@@ -20,8 +20,8 @@ use crate::names::{self, FileKind};
 use crate::strays::{StrayLabel, StrayReason};
 
 impl LogLoader<'_> {
-    /// Takes an unmarked last segment out of the log, whose segments begin at `bases`.
-    pub(super) fn cut_unmarked_end(&mut self, bases: &mut Vec<Offset>) -> Result<(), StorageError> {
+    /// Empties an unmarked last segment of the log, whose segments begin at `bases`.
+    pub(super) fn cut_unmarked_end(&mut self, bases: &[Offset]) -> Result<(), StorageError> {
         let Some(&base) = bases.last().filter(|base| self.may_be_unsynced(**base)) else {
             return Ok(());
         };
@@ -36,11 +36,7 @@ impl LogLoader<'_> {
             StrayReason::Unmarked,
             base..last.map_or(base, |last| last.next_offset()),
         )?;
-        if bases.len() > 1 {
-            bases.pop();
-            return self.drop_from(&[base]);
-        }
-        // The empty file keeps the log's offset.
+        // The empty file keeps the log's offset, and stays the successor of a compacted segment.
         self.found.cut_bytes += size;
         self.folder.open(&names::file(base, FileKind::Log), OpenMode::ReadWrite)?.set_len(0)
     }
@@ -61,7 +57,7 @@ impl LogLoader<'_> {
         if end >= self.high_watermark {
             return Ok(());
         }
-        self.set_aside(base, position, StrayReason::Repaired, end..self.high_watermark)
+        self.set_aside(base, position, StrayReason::Torn, end..self.high_watermark)
     }
 
     /// Keeps all bytes from `position` of the segment at `base` on, in a folder beside the log. On a full disk

@@ -128,8 +128,11 @@ impl LogLoader<'_> {
         let SwapMark { mapped_end, dropped_end, .. } = mark;
         let Swap { base, end, size, first, batches, .. } = *swap;
         tracing::info!(directory = %self.folder.path.display(), %base, %end, "completing a compaction");
-        // Kafka's logs get their marks when they are loaded whole.
-        let first = first.filter(|_| self.had_end_mark());
+        // The logs of Kafka and of older releases get their marks when they are loaded whole.
+        let needs_marks = self.needs_marks()?;
+        let first = first.filter(|_| needs_marks);
+        // Beside the new mark, the next start would take the old segment for a newer one.
+        self.remove(&names::file(base, FileKind::Log))?;
         self.marks.remove(self.folder, base..end)?;
         if let Some(first) = first {
             let lineage = Lineage { dropped_end, ..Lineage::default() };

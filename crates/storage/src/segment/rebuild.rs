@@ -45,6 +45,8 @@ pub(crate) struct RebuildParams {
     pub(crate) recovery_point: Offset,
     /// The checkpointed log start.
     pub(crate) log_start: Offset,
+    /// Compaction has left gaps up to this offset, by its checkpoint. The others may lie in them.
+    pub(crate) cleaned: Offset,
     pub(crate) end_mark: Option<EndMark>,
     /// The log should have an end mark. Those of Kafka and of older releases have none.
     pub(crate) had_end_mark: bool,
@@ -148,6 +150,7 @@ pub(crate) fn rebuild(
         if let Some(batch) = behind_gap.take() {
             let is_shifted = match &next {
                 Scanned::Batch(_, next) => next.base_offset < batch.header.next_offset(),
+                _ if batch.header.next_offset() <= params.cleaned => false,
                 Scanned::End | Scanned::Torn(_) => {
                     params.skips_high_watermark(&batch.header, rebuilt.end)
                         || params.is_raised_from_checkpoint(&batch.header, rebuilt.end)

@@ -12,6 +12,7 @@ use crate::erasures::{ErasureRule, ErasureStage, LogErasure};
 use crate::error::{IoContext, StorageError};
 use crate::log::Log;
 use crate::names::{self, FUTURE_DIRECTORY};
+use crate::strays::Stray;
 use crate::text_files;
 
 impl Store {
@@ -68,18 +69,21 @@ impl Store {
 
     /// Removes the deleted and the stray folders of these topics from all working directories, durably.
     ///
+    /// What a start has cut from a log stays if that log `is_erased`: no order can have passed it by.
+    ///
     /// # Errors
     /// [`StorageError::Busy`] while a cancelled move still has its folder.
     pub async fn remove_copies(
         &self,
         topics: Vec<(TopicId, TopicName)>,
+        is_erased: impl Fn(PartitionId) -> bool + Send + 'static,
     ) -> Result<(), StorageError> {
         if Planted::ErasureKeepsLeftovers.is_here() {
             return Ok(());
         }
         let removing = self.0.blocking(move |store| {
             store.working_directories().try_for_each(|directory| {
-                store.remove_copies_in(directory, &topics)?;
+                store.remove_copies_in(directory, &topics, &is_erased)?;
                 directory.sync_names().inspect_err(|error| directory.fail_if_broken(error))
             })
         });
@@ -92,6 +96,7 @@ impl StoreInner {
         &self,
         directory: &Directory,
         topics: &[(TopicId, TopicName)],
+        is_erased: &impl Fn(PartitionId) -> bool,
     ) -> Result<(), StorageError> {
         let disk = self.context.host.disk.as_ref();
         let _naming = directory.strays.naming.lock();
@@ -107,6 +112,10 @@ impl StoreInner {
                     continue;
                 }
                 return Err(StorageError::Busy);
+            }
+            let cut_from = directory.strays.known.lock().get(&path).and_then(Stray::cut_by_start);
+            if cut_from.is_some_and(is_erased) {
+                continue;
             }
             let id = text_files::topic_of_folder(disk, &path).ok().flatten();
             // The folder may be that of a former topic of the same name.

@@ -268,30 +268,55 @@ async fn append_keys(log: &Log, keys: impl IntoIterator<Item = u16>) {
     log.note_high_watermark(log.bounds().log_end);
 }
 
+/// What the folder of a log has behind its compacted segment.
+#[derive(Clone, Copy, Debug)]
+enum Successor {
+    Empty,
+    /// A power cut has left a first batch without its mark.
+    Unmarked,
+    /// Older releases make no file for it.
+    Missing,
+}
+
 #[test]
-fn a_kill_after_the_compaction_of_all_batches_costs_none() {
-    simulate(async {
-        let sim = SimDisk::new(1);
-        let tune = |options: &mut StoreOptions| {
-            options.high_watermark_checkpoint_interval = Duration::from_secs(60);
-            options.recovery_checkpoint_interval = Duration::from_secs(600);
-        };
-        let machine = Machine::start(&sim, tune).await.unwrap();
-        for key in [1, 2] {
-            append_keys(&machine.log, [key]).await;
-        }
-        pass(61_000).await;
-        // Compaction removes the batch before the stored high watermark.
-        append_keys(&machine.log, [2]).await;
-        assert!(machine.log.close_active_segment());
-        machine.log.reconfigure(compact());
-        pass(3_000).await;
-        let compacted = machine.read().await.unwrap();
-        assert_eq!(compacted.len(), 2);
-        sim.kill();
-        let machine = Machine::start(&sim, tune).await.unwrap();
-        assert_same(&machine.read().await.unwrap(), &compacted, "after the kill");
-    });
+fn a_crash_after_the_compaction_of_all_batches_costs_none() {
+    for successor in [Successor::Empty, Successor::Unmarked, Successor::Missing] {
+        simulate(async move {
+            let sim = SimDisk::new(1);
+            let tune = |options: &mut StoreOptions| {
+                options.high_watermark_checkpoint_interval = Duration::from_secs(60);
+                options.recovery_checkpoint_interval = Duration::from_secs(600);
+            };
+            let machine = Machine::start(&sim, tune).await.unwrap();
+            for key in [1, 2] {
+                append_keys(&machine.log, [key]).await;
+            }
+            pass(61_000).await;
+            // Compaction removes the batch before the stored high watermark.
+            append_keys(&machine.log, [2]).await;
+            assert!(machine.log.close_active_segment());
+            machine.log.reconfigure(compact());
+            pass(3_000).await;
+            let compacted = machine.read().await.unwrap();
+            assert_eq!(compacted.len(), 2);
+            sim.kill();
+            let disk = sim.mount();
+            let file = Path::new("/data/t-0/00000000000000000003.log");
+            match successor {
+                Successor::Empty => {}
+                Successor::Unmarked => {
+                    replace_file(&*disk, file, Batch::default().stored(3, 0)).unwrap()
+                }
+                Successor::Missing => disk.remove_file(file).unwrap(),
+            }
+            if !matches!(successor, Successor::Missing) {
+                // The crash comes before the cleaner's checkpoint.
+                disk.remove_file(Path::new("/data/cleaner-offset-checkpoint")).unwrap();
+            }
+            let machine = Machine::start(&sim, tune).await.unwrap();
+            assert_same(&machine.read().await.unwrap(), &compacted, &format!("{successor:?}"));
+        });
+    }
 }
 
 #[test]

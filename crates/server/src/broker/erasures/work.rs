@@ -86,7 +86,7 @@ impl Work {
             }
         }
         let topics = order.topics.iter().map(|topic| (topic.id, topic.name.clone()));
-        is_done && self.remove_copies(topics.collect()).await
+        is_done && self.remove_copies(topics.collect(), |_| false).await
     }
 
     async fn erase_replica(
@@ -132,18 +132,32 @@ impl Work {
     /// when it learns that an order is complete, and at each start.
     async fn sweep(&mut self, image: &Image) -> bool {
         let newest = image.complete_erasures().last().map(|order| order.id);
+        // Each order has waited for this broker's replicas, and has removed what was cut from them before.
+        let current = self.node.image();
+        let me = self.node.id;
+        let was_waited_for = move |id| {
+            current.partition(id).is_some_and(|partition| {
+                partition.replicas.contains(&me) && !partition.adding.contains(&me)
+            })
+        };
         if newest != self.swept_for
-            && self.remove_copies(image.erased_topic_names().into_iter().collect()).await
+            && self
+                .remove_copies(image.erased_topic_names().into_iter().collect(), was_waited_for)
+                .await
         {
             self.swept_for = newest;
         }
         newest == self.swept_for
     }
 
-    async fn remove_copies(&self, topics: Vec<(TopicId, TopicName)>) -> bool {
+    async fn remove_copies(
+        &self,
+        topics: Vec<(TopicId, TopicName)>,
+        is_erased: impl Fn(PartitionId) -> bool + Send + 'static,
+    ) -> bool {
         let broker = self.node.broker();
         broker.replicas.wait_for_deletions().await;
-        let Err(error) = broker.store.remove_copies(topics).await else { return true };
+        let Err(error) = broker.store.remove_copies(topics, is_erased).await else { return true };
         log_limited!(warn, self.node.id, %error,
             "cannot remove the deleted or stray folders of an erased topic yet; if this goes on, check the log directories");
         false

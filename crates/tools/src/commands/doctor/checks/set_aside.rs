@@ -69,6 +69,12 @@ fn explain(reason: &str) -> (Severity, &'static str, &'static str) {
             "the cluster went on without this node, and may have acknowledged some of them",
             READ,
         ),
+        "torn" => (
+            Severity::Warning,
+            "they were committed, and a start could not read the log on from there",
+            "if another replica had them, only remove the folder; otherwise, on that machine, read the \
+             records and produce again those that you need",
+        ),
         "unmarked" => (
             Severity::Note,
             "after a crash, nothing showed that this last segment belongs to the log",
