@@ -283,7 +283,7 @@ async fn deleted_segments_and_folders_and_the_copy_of_a_move_go_too() {
 
     machine.order(KEY, 29);
     store.erase(&machine.log).await.unwrap();
-    while let Err(error) = store.remove_copies(vec![(id.topic, topic("t"))], |_| false).await {
+    while let Err(error) = store.remove_copies(vec![(id.topic, topic("t"))], |_, _| false).await {
         assert!(matches!(error, StorageError::Busy), "{error}");
     }
     machine.expect_sound();

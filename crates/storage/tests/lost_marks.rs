@@ -208,7 +208,7 @@ fn committed_batches_behind_a_torn_one_are_set_aside() {
         assert_eq!(Vec::from_iter(kept.map(|(_, bytes)| bytes)), [last_batch, &segments[1].1]);
         for (is_erased, left) in [(true, 1), (false, 0)] {
             let topics = vec![(strays[0].topic_id.unwrap(), topic("t"))];
-            machine.store.remove_copies(topics, move |_| is_erased).await.unwrap();
+            machine.store.remove_copies(topics, move |_, _| is_erased).await.unwrap();
             assert_eq!(machine.store.strays(2).0, left);
         }
     });
@@ -269,6 +269,21 @@ fn a_segment_without_a_mark_does_not_continue_a_log_after_a_crash() {
         let machine = restart(machine, Stop::LateKill, fault).await;
         let log = replicated(&machine).await;
         assert_eq!((log.damaged_from(), log.bounds().log_end), (None, Offset(12)));
+    });
+}
+
+#[test]
+fn a_segment_without_a_mark_does_not_cut_the_one_in_which_it_begins() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &[1, 1, 1]).await;
+        let foreign = (format!("{FOLDER}/{:020}.log", 6), Batch::default().stored(6, 1).to_vec());
+        let fault = |machine: &Machine| {
+            remove_all(machine, "/data", "-offset-checkpoint");
+            put_back(machine, &vec![foreign], "");
+        };
+        let log = replicated(&restart(machine, Stop::EarlyKill, fault).await).await;
+        assert_eq!((log.damaged_from(), log.bounds().log_end), (None, Offset(9)));
     });
 }
 

@@ -210,7 +210,7 @@ fn a_deleted_topic_an_erasure_and_an_operator_remove_folders() {
         assert!(is_gone());
 
         cut(&log, Offset(21), StrayReason::Cut).await.unwrap();
-        machine.store.remove_copies(vec![(id(0).topic, topic("t"))], |_| false).await.unwrap();
+        machine.store.remove_copies(vec![(id(0).topic, topic("t"))], |_, _| false).await.unwrap();
         assert!(is_gone());
 
         cut(&log, Offset(9), StrayReason::Cut).await.unwrap();

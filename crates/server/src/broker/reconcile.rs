@@ -11,6 +11,7 @@ mod changes;
 mod placement;
 mod throttles;
 
+use std::collections::BTreeSet;
 use std::mem::replace;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -156,7 +157,9 @@ impl Reconciler {
         let broker = self.node.broker();
         let placement = Arc::new(placement);
         let comparison = Comparison { broker, delta, placement: &placement };
-        broker.replicas.update(view.clone(), Vec::new(), comparison.outdated());
+        let outdated = comparison.outdated();
+        self.remove_unerased_cuts(&placement.image, &outdated);
+        broker.replicas.update(view.clone(), Vec::new(), outdated);
         if placement.image.has_snapshot_tags() {
             broker.store.enable_snapshot_tags();
         }
@@ -174,6 +177,16 @@ impl Reconciler {
         if allows_dormant {
             comparison.notify_watchers();
             comparison.count_isr_changes();
+        }
+    }
+
+    /// Outdated logs may have missed an erasure, and so may what a start has cut from them (ERASE-15).
+    fn remove_unerased_cuts(&self, image: &Image, outdated: &[PartitionId]) {
+        let is_erased = |id: &PartitionId| image.erased_topics().any(|topic| topic == id.topic);
+        let ids = BTreeSet::from_iter(outdated.iter().copied().filter(is_erased));
+        if !ids.is_empty() {
+            let store = self.node.broker().store.clone();
+            self.node.host.tasks.spawn(async move { store.remove_cuts_of(ids).await });
         }
     }
 

@@ -21,7 +21,7 @@ use crate::strays::{StrayLabel, StrayReason};
 
 impl LogLoader<'_> {
     /// Empties an unmarked last segment of the log, whose segments begin at `bases`.
-    pub(super) fn cut_unmarked_end(&mut self, bases: &[Offset]) -> Result<(), StorageError> {
+    pub(super) fn cut_unmarked_end(&mut self, bases: &mut Vec<Offset>) -> Result<(), StorageError> {
         let Some(&base) = bases.last().filter(|base| self.may_be_unsynced(**base)) else {
             return Ok(());
         };
@@ -38,7 +38,15 @@ impl LogLoader<'_> {
         )?;
         // The empty file keeps the log's offset, and stays the successor of a compacted segment.
         self.found.cut_bytes += size;
-        self.folder.open(&names::file(base, FileKind::Log), OpenMode::ReadWrite)?.set_len(0)
+        self.folder.open(&names::file(base, FileKind::Log), OpenMode::ReadWrite)?.set_len(0)?;
+        if let [.., before, _] = bases[..]
+            && self.is_covered(before, base)?
+        {
+            // The file of another log begins in the midst of the last segment.
+            bases.pop();
+            self.drop_from(&[base])?;
+        }
+        Ok(())
     }
 
     /// Whether a power cut explains that the last segment has no mark. It explains no lost end mark.

@@ -88,7 +88,7 @@ impl LogLoader<'_> {
     }
 
     /// Whether the segment at `base` is empty, and the one at `before` reaches beyond it.
-    fn is_covered(&self, before: Offset, base: Offset) -> Result<bool, StorageError> {
+    pub(super) fn is_covered(&self, before: Offset, base: Offset) -> Result<bool, StorageError> {
         if self.size(base)? > 0 {
             return Ok(false);
         }

@@ -150,7 +150,9 @@ pub(crate) fn rebuild(
         if let Some(batch) = behind_gap.take() {
             let is_shifted = match &next {
                 Scanned::Batch(_, next) => next.base_offset < batch.header.next_offset(),
-                _ if batch.header.next_offset() <= params.cleaned => false,
+                _ if batch.header.next_offset() <= params.cleaned => {
+                    params.lacks_witness(&batch.header)
+                }
                 Scanned::End | Scanned::Torn(_) => {
                     params.skips_high_watermark(&batch.header, rebuilt.end)
                         || params.is_raised_from_checkpoint(&batch.header, rebuilt.end)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use millrace_model::{PartitionId, Planted, TopicId, TopicName, Uuid};
+use millrace_model::{DirectoryId, PartitionId, Planted, TopicId, TopicName, Uuid};
 
 use super::{Store, StoreInner};
 use crate::cleaner::Erasing;
@@ -69,14 +69,14 @@ impl Store {
 
     /// Removes the deleted and the stray folders of these topics from all working directories, durably.
     ///
-    /// What a start has cut from a log stays if that log `is_erased`: no order can have passed it by.
+    /// What a start has cut from a log stays if the log in that directory `is_erased`: no order can have passed it by.
     ///
     /// # Errors
     /// [`StorageError::Busy`] while a cancelled move still has its folder.
     pub async fn remove_copies(
         &self,
         topics: Vec<(TopicId, TopicName)>,
-        is_erased: impl Fn(PartitionId) -> bool + Send + 'static,
+        is_erased: impl Fn(PartitionId, DirectoryId) -> bool + Send + 'static,
     ) -> Result<(), StorageError> {
         if Planted::ErasureKeepsLeftovers.is_here() {
             return Ok(());
@@ -96,7 +96,7 @@ impl StoreInner {
         &self,
         directory: &Directory,
         topics: &[(TopicId, TopicName)],
-        is_erased: &impl Fn(PartitionId) -> bool,
+        is_erased: &impl Fn(PartitionId, DirectoryId) -> bool,
     ) -> Result<(), StorageError> {
         let disk = self.context.host.disk.as_ref();
         let _naming = directory.strays.naming.lock();
@@ -114,7 +114,7 @@ impl StoreInner {
                 return Err(StorageError::Busy);
             }
             let cut_from = directory.strays.known.lock().get(&path).and_then(Stray::cut_by_start);
-            if cut_from.is_some_and(is_erased) {
+            if cut_from.is_some_and(|id| is_erased(id, directory.id)) {
                 continue;
             }
             let id = text_files::topic_of_folder(disk, &path).ok().flatten();

@@ -56,10 +56,13 @@ impl Store {
     /// Removes the folders of topics that were deleted.
     pub async fn remove_strays_of(&self, topics: BTreeSet<TopicId>) {
         let is_deleted = |stray: &Stray| stray.topic_id.is_some_and(|id| topics.contains(&id));
-        let remove = |directory: &Directory, path: PathBuf| {
-            report(directory, directory.strays.remove(&*directory.context.host.disk, &path));
-        };
         self.with_strays(is_deleted, remove).await;
+    }
+
+    /// Removes what starts have cut from the logs of these partitions.
+    pub async fn remove_cuts_of(&self, ids: BTreeSet<PartitionId>) {
+        let is_cut = |stray: &Stray| stray.cut_by_start().is_some_and(|id| ids.contains(&id));
+        self.with_strays(is_cut, remove).await;
     }
 
     /// Calls `change` for each wanted folder, on a thread that may wait for the disk.
@@ -98,6 +101,10 @@ pub(super) fn maintain(directory: &Directory, now: Instant) {
         let after = visit(directory, after);
         *directory.strays.visit.lock() = Some((now + STRAYS_VISITED_EVERY, after));
     }
+}
+
+fn remove(directory: &Directory, path: PathBuf) {
+    report(directory, directory.strays.remove(&*directory.context.host.disk, &path));
 }
 
 fn make_room(directory: &Directory) -> Result<(), StorageError> {

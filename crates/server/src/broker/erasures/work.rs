@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use millrace_host::{Backoff, log_limited};
 use millrace_metadata::{Erasure, ErasureReport, Image, UNASSIGNED_DIRECTORY};
-use millrace_model::{PartitionId, TopicId, TopicName, Uuid};
+use millrace_model::{DirectoryId, PartitionId, TopicId, TopicName, Uuid};
 use millrace_storage::Presence;
 use tokio::time::Instant;
 
@@ -86,7 +86,7 @@ impl Work {
             }
         }
         let topics = order.topics.iter().map(|topic| (topic.id, topic.name.clone()));
-        is_done && self.remove_copies(topics.collect(), |_| false).await
+        is_done && self.remove_copies(topics.collect(), |_, _| false).await
     }
 
     async fn erase_replica(
@@ -135,9 +135,9 @@ impl Work {
         // Each order has waited for this broker's replicas, and has removed what was cut from them before.
         let current = self.node.image();
         let me = self.node.id;
-        let was_waited_for = move |id| {
+        let was_waited_for = move |id, directory| {
             current.partition(id).is_some_and(|partition| {
-                partition.replicas.contains(&me) && !partition.adding.contains(&me)
+                partition.directory(me) == Some(directory) && !partition.adding.contains(&me)
             })
         };
         if newest != self.swept_for
@@ -153,7 +153,7 @@ impl Work {
     async fn remove_copies(
         &self,
         topics: Vec<(TopicId, TopicName)>,
-        is_erased: impl Fn(PartitionId) -> bool + Send + 'static,
+        is_erased: impl Fn(PartitionId, DirectoryId) -> bool + Send + 'static,
     ) -> bool {
         let broker = self.node.broker();
         broker.replicas.wait_for_deletions().await;
