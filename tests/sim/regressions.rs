@@ -339,6 +339,13 @@ const BUGS: &[(&str, Guard)] = &[
             "a_segment_without_a_mark_does_not_continue_a_log_after_a_crash",
         ),
     ),
+    (
+        "a damaged and a sound replica took the leadership from each other for ever",
+        Test(
+            "replication/src/core/verify/tests.rs",
+            "a_damaged_follower_obeys_a_sound_leader_whose_log_differs",
+        ),
+    ),
 ];
 
 /// Where a situation is looked for. The limits are generous, since a search ends as soon as it can.

@@ -81,6 +81,10 @@ impl Core {
             return true;
         }
         let differs_from = common.unwrap_or_else(|| self.bounds.log_start.max(truncate.log_start));
+        // A sound log that differs would take the leadership back at once, and so on for ever.
+        if log.damaged_from().is_some() && !leader.is_damaged && differs_from < leader.log_end {
+            return false;
+        }
         // A log start counts as committed, but it may be newer than the records behind it.
         let is_only_start = leader.high_watermark <= truncate.log_start
             && truncate.log_start < leader.log_end

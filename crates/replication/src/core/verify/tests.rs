@@ -149,6 +149,14 @@ fn an_unverified_leader_wins_nothing_by_its_damaged_records() {
     }
 }
 
+#[test]
+fn a_damaged_follower_obeys_a_sound_leader_whose_log_differs() {
+    let sound = records(&[1, 1, 1], 1);
+    let flipped = Records { damaged_from: Some(Offset(0)), ..records(&[1, 1, 5], 1) };
+    let fx = meet(leader(&sound, &[LEADER], true).0, &sound, &flipped);
+    assert!(fx.claim.is_none(), "{fx:?}");
+}
+
 /// Its log start, and so its high watermark, may be newer than its records.
 #[test]
 fn a_log_that_contradicts_its_checkpoint_wins_nothing() {
