@@ -154,7 +154,7 @@ pub(crate) fn open(
     name: &LogName,
     id: PartitionId,
     params: &LoadParams,
-    checkpoint: LogCheckpoint,
+    mut checkpoint: LogCheckpoint,
     maybe_kafkas: bool,
 ) -> Result<LoadedLog, StorageError> {
     let mut names: BTreeSet<String> = folder.list()?.into_iter().collect();
@@ -169,6 +169,7 @@ pub(crate) fn open(
     let was_here =
         epoch_file.has_checksum || names.contains(names::ADOPTED) || marks.prove_own_log();
     let is_new_here = maybe_kafkas && !was_here;
+    checkpoint.log_start = start::own_log_start(folder, checkpoint, &marks, &epoch_file);
     let mut loader = LogLoader {
         folder,
         name,

@@ -146,6 +146,21 @@ fn a_crash_in_a_deletion_leaves_no_live_segment_without_its_mark() {
 }
 
 #[test]
+fn a_log_start_without_a_tag_deletes_no_record_that_this_release_has_appended() {
+    for (start, stop) in [(30, Stop::Clean), (30, Stop::Asleep), (150, Stop::LateKill)] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &EPOCHS).await;
+            let of_older_release = format!("0\n1\nt 0 {start}\n").into_bytes();
+            let file = vec![("/data/log-start-offset-checkpoint".to_owned(), of_older_release)];
+            let machine = restart(machine, stop, |machine| put_back(machine, &file, "")).await;
+            let bounds = replicated(&machine).await.bounds();
+            assert_eq!((bounds.log_start.0, bounds.log_end.0), (0, 42), "{start}, {stop:?}");
+        });
+    }
+}
+
+#[test]
 fn the_start_mark_of_another_log_excuses_no_lost_mark() {
     simulate(async {
         let machine = Machine::new().await;

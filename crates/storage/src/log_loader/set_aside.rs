@@ -65,7 +65,12 @@ impl LogLoader<'_> {
         if end >= self.high_watermark {
             return Ok(());
         }
-        self.set_aside(base, position, StrayReason::Torn, end..self.high_watermark)
+        // Records behind the stored high watermark may have been acknowledged too.
+        let last = names::bases(&self.names, FileKind::Log).last().copied().unwrap_or(base);
+        let last_batch = gaps::last_batch(&self.files(last), self.size(last)?)?;
+        let known_end =
+            last_batch.map_or(last, |batch| batch.next_offset()).max(self.high_watermark);
+        self.set_aside(base, position, StrayReason::Torn, end..known_end)
     }
 
     /// Keeps all bytes from `position` of the segment at `base` on, in a folder beside the log. On a full disk

@@ -3,14 +3,38 @@
 //! Other replicas take over a later log start, and delete their records before it. So a log start must
 //! be one that was decided, and never follows from an absent file.
 
-use millrace_host::DiskFile;
 use millrace_host::disk::OpenMode;
+use millrace_host::{DiskFile, log_grouped};
 use millrace_model::{LeaderEpoch, Offset};
 
-use super::{LogLoader, gaps};
+use super::{EpochFile, FoundMarks, LogLoader, gaps};
 use crate::error::StorageError;
+use crate::files::Folder;
 use crate::names::{self, FileKind};
+use crate::text_files::LogCheckpoint;
 use crate::{segment, start_mark};
+
+/// The checkpoint's log start, unless it has no tag and is older than the folder's records.
+///
+/// Only Kafka and older releases write no tag, and they remove all marks. This release then appends at or behind
+/// their log start, and writes no epoch before it. So a log that has either is that of a later topic.
+pub(super) fn own_log_start(
+    folder: &Folder,
+    checkpoint: LogCheckpoint,
+    marks: &FoundMarks,
+    epoch_file: &EpochFile,
+) -> Option<Offset> {
+    let start = checkpoint.log_start?;
+    let first_epoch = epoch_file.start().filter(|_| epoch_file.has_tag && marks.prove_own_log());
+    // A flipped bit can cost a tag too. The epoch file then still confirms the log start.
+    let is_contradicted =
+        first_epoch.or_else(|| marks.first_appended()).is_some_and(|own| own < start);
+    if checkpoint.start_tag.is_some() || !is_contradicted {
+        return Some(start);
+    }
+    log_grouped!(warn, folder.path.display(), "ignoring a stored log start that is older than the records of this log", %start);
+    None
+}
 
 impl LogLoader<'_> {
     /// If no record explains where the first segment begins, an empty one takes the place of the missing

@@ -133,8 +133,10 @@ fn hand_over(directory: &Directory, id: PartitionId, row: &TableRow) {
         cleaned: written.cleaned.max(slept.cleaned),
         ..LogCheckpoint::default()
     };
-    let log_start = written.start_of(id.topic).max(slept.log_start);
-    contents.set(&name, entry.with_start(log_start, id.topic));
+    // A log start without a tag stays without one, so that it is compared with the folder.
+    let later = if written.start_of(id.topic) > slept.log_start { written } else { slept };
+    let LogCheckpoint { log_start, start_tag, .. } = later;
+    contents.set(&name, LogCheckpoint { log_start, start_tag, ..entry });
     contents.woken.push(id);
     directory.table.lock().set_state(id, RowState::HandedOver);
 }

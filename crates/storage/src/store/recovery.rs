@@ -255,7 +255,7 @@ pub(super) fn open_at(
         return Err(StorageError::corrupt(&identity, "it names another topic").into());
     }
     let failed = |error| Failure { id: Some(id), ..Failure::from(error) };
-    let checkpoint = checkpoint.with_start(checkpoint.start_of(id.topic), id.topic);
+    let checkpoint = LogCheckpoint { log_start: checkpoint.start_of(id.topic), ..checkpoint };
     let maybe_kafkas = !text.is_some_and(|text| text_files::has_checksum(&text));
     let log =
         log_loader::open(folder, key, id, params, checkpoint, maybe_kafkas).map_err(failed)?;
