@@ -236,12 +236,13 @@ fn a_replica_that_lacks_its_first_records_is_no_source() {
     }
     let whole = segments(&cluster, 3, "one");
     remove(&mut cluster, 1, &[("one", 3)]);
-    // With a start mark, and without the segment's mark, a broker takes a missing first segment for deleted.
+    // The folder becomes one of format 6 whose first segment was deleted on purpose.
     cluster.kill(2);
     let folder = cluster.node(2).partition("one-0");
     fs::remove_file(folder.join(format!("{:020}.log", 0))).expect("the segment exists");
     for file in fs::read_dir(&folder).expect("the folder exists").flatten() {
-        if file.file_name().to_string_lossy().starts_with(".millrace-segment.0.") {
+        let name = file.file_name().to_string_lossy().into_owned();
+        if name.starts_with(".millrace-") || name.ends_with(".snapshot") {
             fs::remove_file(file.path()).expect("the mark exists");
         }
     }

@@ -236,23 +236,8 @@ pub(crate) fn write_departure(directory: &Directory, name: &LogName) -> Result<(
 
 /// Writes checkpoints of the logs of a directory that have changed.
 pub(crate) fn write(directory: &Directory, which: CheckpointKinds) -> Result<(), StorageError> {
-    write_changed(directory, which, None)
-}
-
-/// Writes the log start of this log, together with all others that have moved in its directory.
-pub(crate) fn write_log_start(log: &Log) -> Result<(), StorageError> {
-    let which = CheckpointKinds { log_starts: true, ..CheckpointKinds::default() };
-    write_changed(&log.directory(), which, Some(log.arc()))
-}
-
-/// `own` is written even if another checkpoint has just taken it from the list.
-fn write_changed(
-    directory: &Directory,
-    which: CheckpointKinds,
-    own: Option<Arc<Log>>,
-) -> Result<(), StorageError> {
     let duties = which.duties();
-    let changed = duties.iter().flat_map(|duty| directory.take_due(*duty, NEVER)).chain(own);
+    let changed = duties.iter().flat_map(|duty| directory.take_due(*duty, NEVER));
     let changed: BTreeMap<u64, Arc<Log>> = changed.map(|log| (log.number, log)).collect();
     let logs: Vec<Arc<Log>> = changed.into_values().collect();
     write_logs(directory, &logs, which).inspect_err(|_| {

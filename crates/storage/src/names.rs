@@ -6,8 +6,8 @@ use millrace_model::{Offset, TopicName, Uuid};
 const MAX_NAME_LENGTH: usize = 255;
 /// Digits of an offset in a file name.
 const OFFSET_DIGITS: usize = 20;
-/// Suffix of the file that says where the segments of a log begin.
-const START_MARK: &str = ".start";
+/// Suffix of the file by which formats 6 to 10 say where the segments of a log begin. It names no partition.
+const UNBOUND_START: &str = ".start";
 /// Suffix of the file that says that the first segments of a log are missing.
 const MISSING_START: &str = ".missing";
 
@@ -132,14 +132,9 @@ pub(crate) fn accepted_gap(from: Offset) -> String {
     format!("{:020}.gap", from.get())
 }
 
-/// The name of the empty file that says that the segments before `first` were deleted on purpose.
-pub(crate) fn start_mark(first: Offset) -> String {
-    format!("{:020}{START_MARK}", first.get())
-}
-
-/// The offset in a name that [`start_mark`] has made.
-pub(crate) fn parse_start_mark(name: &str) -> Option<Offset> {
-    parse_offset(name.strip_suffix(START_MARK)?)
+/// The offset in the name of a start mark of formats 6 to 10, `OFFSET.start`.
+pub(crate) fn parse_unbound_start(name: &str) -> Option<Offset> {
+    parse_offset(name.strip_suffix(UNBOUND_START)?)
 }
 
 /// The name of the empty file that says that the empty segment at `base` stands for missing ones.

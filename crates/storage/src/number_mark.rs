@@ -80,8 +80,13 @@ offset_mark! {
 }
 
 offset_mark! {
-    /// An older copy of the folder was laid over the segments before this offset.
+    /// The segments before this offset may be outdated, as when an older copy of the folder was laid over them.
     MixedEnd = "mixed"
+}
+
+offset_mark! {
+    /// The segments before this offset were deleted on purpose.
+    FirstBase = "start"
 }
 
 impl NumberMark for Matched {

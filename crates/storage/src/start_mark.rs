@@ -1,33 +1,38 @@
-//! The start mark: an empty file `OFFSET.start`, which says that the segments before that offset were
-//! deleted on purpose.
+//! The start mark: a [`NumberMark`] which says that the segments before its offset were deleted on purpose.
 //!
-//! It is durable before the first of them goes. So a first segment that begins behind both the mark
-//! and the checkpointed log start shows a loss. The mark never moves a log start: Kafka and older
-//! releases leave it as it is, also when they begin a log anew.
+//! It is durable before the first of them goes, and before any of them loses its own mark. So a first segment that
+//! begins behind both the mark and the checkpointed log start shows a loss.
 
 use millrace_host::disk::OpenMode;
-use millrace_model::Offset;
+use millrace_model::{Offset, PartitionId};
 
 use crate::error::StorageError;
 use crate::files::Folder;
-use crate::names;
+use crate::number_mark::{FirstBase, NumberMark};
+use crate::segment_mark::SegmentMark;
 
-/// The offset of the mark among the files of a folder.
-pub(crate) fn find<'a>(all: impl IntoIterator<Item = &'a String>) -> Option<Offset> {
-    all.into_iter().filter_map(|name| names::parse_start_mark(name)).max()
-}
-
-/// Marks that the segments of a folder begin at `first`. The caller syncs the folder.
-pub(crate) fn write(folder: &Folder, first: Offset) -> Result<(), StorageError> {
-    let wanted = names::start_mark(first);
-    let mut marks = folder.list()?;
-    marks.retain(|name| names::parse_start_mark(name).is_some() && *name != wanted);
+/// Marks that the segments in the folder of `id` begin at `first`. The caller syncs the folder.
+pub(crate) fn write(folder: &Folder, id: PartitionId, first: Offset) -> Result<(), StorageError> {
+    let wanted = FirstBase(first).name(id);
+    let names = folder.list()?;
+    let is_outdated = |name: &&String| FirstBase::parse(name, id).is_some() && **name != wanted;
+    let mut outdated = Vec::from_iter(names.iter().filter(is_outdated));
     if first > Offset::ZERO {
-        match marks.pop() {
+        match outdated.pop() {
             // A rename needs no free inode.
-            Some(before) => folder.rename(&before, &wanted)?,
-            None => drop(folder.open(&wanted, OpenMode::Create)?),
+            Some(before) => folder.rename(before, &wanted)?,
+            None => match folder.open(&wanted, OpenMode::Create) {
+                Err(StorageError::NoSpace) => {
+                    let spare = names.iter().find(|name| marks_segment_before(name, id, first));
+                    folder.rename(spare.ok_or(StorageError::NoSpace)?, &wanted)?;
+                }
+                created => drop(created?),
+            },
         }
     }
-    marks.iter().try_for_each(|name| folder.remove(name))
+    outdated.iter().try_for_each(|name| folder.remove(name))
+}
+
+fn marks_segment_before(name: &str, id: PartitionId, first: Offset) -> bool {
+    SegmentMark::parse(name, id).is_some_and(|(base, _)| base < first)
 }

@@ -288,6 +288,7 @@ fn what_an_older_release_leaves_in_a_crash_is_no_damage() {
         write(&machine, &[1; 6]).await;
         let run_older_release = |machine: &Machine| {
             remove_all(machine, FOLDER, ".millrace-");
+            remove_all(machine, FOLDER, ".snapshot");
             let deleted = segment(0) + ".deleted";
             machine.host.disk.rename(Path::new(&segment(0)), Path::new(&deleted)).unwrap();
             put_back(machine, &vec![(format!("{FOLDER}/{EPOCHS}"), b"0\n1\n1 0\n".to_vec())], "");

@@ -12,7 +12,7 @@ use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::LogState;
 use crate::names::{self, FileKind};
-use crate::number_mark::{CompactedEnd, DroppedEnd, MixedEnd, NumberMark, UncheckedEnd};
+use crate::number_mark::{CompactedEnd, DroppedEnd, FirstBase, MixedEnd, NumberMark, UncheckedEnd};
 use crate::producers;
 use crate::segment::{self, Segment};
 use crate::segment_mark::SegmentMark;
@@ -29,11 +29,13 @@ pub(super) struct FoundMarks {
     pub(super) dropped_end: Option<DroppedEnd>,
     pub(super) compacted_end: Option<CompactedEnd>,
     pub(super) matched: Option<Matched>,
+    /// The offset of the start mark.
+    pub(super) start: Option<Offset>,
     unchecked_end: Option<UncheckedEnd>,
     /// A segment should have a mark and has none.
     has_unproven: bool,
-    /// A segment could not get its mark.
-    lacks_room: bool,
+    /// A mark could not be made.
+    pub(super) lacks_room: bool,
     /// See [`ADOPTING`].
     is_adopting: bool,
     /// The second marks of kinds that are only ever renamed. So an older copy of the folder was laid over it.
@@ -61,6 +63,7 @@ impl FoundMarks {
             dropped_end,
             compacted_end,
             matched: Matched::take(names, id),
+            start: FirstBase::take(names, id).map(|first| first.0),
             unchecked_end: UncheckedEnd::take(names, id),
             has_unproven: false,
             lacks_room: false,

@@ -3,6 +3,8 @@
 //! Other replicas take over a later log start, and delete their records before it. So a log start must
 //! be one that was decided, and never follows from an absent file.
 
+use std::ops::Range;
+
 use millrace_host::disk::OpenMode;
 use millrace_host::{DiskFile, log_grouped};
 use millrace_model::{LeaderEpoch, Offset};
@@ -37,6 +39,14 @@ pub(super) fn own_log_start(
 }
 
 impl LogLoader<'_> {
+    /// Moves the log start to the start mark, if a crash has come before the checkpoint. A mark without its
+    /// segment may be from before the log began anew at a lower offset.
+    pub(super) fn follow_start_mark(&mut self, bases: &[Offset], checkpoint: &mut LogCheckpoint) {
+        let marked = self.marks.start.filter(|marked| bases.contains(marked));
+        checkpoint.log_start = checkpoint.log_start.max(marked);
+        self.log_start = checkpoint.log_start.unwrap_or_default();
+    }
+
     /// If no record explains where the first segment begins, an empty one takes the place of the missing
     /// ones. The gap then lies between two segments, and stays known.
     ///
@@ -48,23 +58,10 @@ impl LogLoader<'_> {
         deleted: Option<Offset>,
     ) -> Result<(), StorageError> {
         let first = bases.first().copied().unwrap_or(self.log_start);
-        // A segment that has its mark was not deleted here. A file that says so is that of another log.
-        let kept = self.marks.first_base(self.log_start..first).unwrap_or(Offset(i64::MAX));
-        let marked = start_mark::find(&self.names).unwrap_or_default().min(kept);
-        let first_epoch = self.epoch_file.start().map(|start| start.min(kept));
-        // Kafka leaves a log start out of its checkpoint if a segment begins there.
-        let of_kafka = first_epoch.filter(|_| self.epoch_file.lacks_checksum());
-        let start = self.log_start.max(marked.min(first)).max(of_kafka.unwrap_or_default());
-        // Epochs are dropped only when a log start is durable.
-        let is_recorded = start >= first || first_epoch >= Some(first);
-        let is_foreign = self.adopted_gaps.is_some() && !(self.params.clean && of_kafka.is_some());
-        let was_deleting = deleted.is_some_and(|base| (start..first).contains(&base));
-        let is_accepted = !is_recorded && (was_deleting || is_foreign);
-        if marked > first || is_accepted {
-            start_mark::write(self.folder, first)?;
-            self.folder.sync()?;
-        }
-        if !is_recorded && !is_accepted {
+        let start = self.recorded_start(first)?;
+        let is_recorded = start >= first || self.may_lack_records(start..first, deleted)?;
+        self.renew_start_mark(bases, if is_recorded { first } else { start })?;
+        if !is_recorded {
             for name in [names::missing_start(start), names::file(start, FileKind::Log)] {
                 self.folder.open(&name, OpenMode::Create)?;
                 self.names.insert(name);
@@ -80,6 +77,55 @@ impl LogLoader<'_> {
             bases.remove(place);
         }
         self.forget_former_losses(bases)
+    }
+
+    /// The offset before which a record says that the segments were deleted. They begin at `first`.
+    fn recorded_start(&self, first: Offset) -> Result<Offset, StorageError> {
+        let start = self.log_start.max(self.marks.start.unwrap_or_default().min(first));
+        if start >= first || self.needs_marks()? {
+            return Ok(start);
+        }
+        // These files name no partition. So they count only where Kafka or an older release has run last.
+        let unbound = self.names.iter().filter_map(|name| names::parse_unbound_start(name)).max();
+        // Kafka leaves a log start out of its checkpoint if a segment begins there.
+        let of_kafka = self.epoch_file.start().filter(|_| self.epoch_file.lacks_checksum());
+        Ok(start.max(unbound.unwrap_or_default().min(first)).max(of_kafka.unwrap_or_default()))
+    }
+
+    /// Whether the offsets `lacking` were deleted, although no log start says so.
+    fn may_lack_records(
+        &self,
+        lacking: Range<Offset>,
+        deleted: Option<Offset>,
+    ) -> Result<bool, StorageError> {
+        // Epochs are dropped only when a log start is durable.
+        let has_no_epoch = self.epoch_file.start() >= Some(lacking.end);
+        if self.needs_marks()? {
+            let has_mark = self.marks.first_base(lacking).is_some();
+            return Ok(has_no_epoch && self.epoch_file.has_tag && !has_mark);
+        }
+        let has_kafkas_start = self.params.clean && self.epoch_file.lacks_checksum();
+        let is_foreign = self.adopted_gaps.is_some() && !has_kafkas_start;
+        Ok(has_no_epoch || is_foreign || deleted.is_some_and(|base| lacking.contains(&base)))
+    }
+
+    /// Makes the start mark say `start`, if no checkpoint does, or if the log has begun anew before the mark.
+    /// Removes the start marks of older formats.
+    fn renew_start_mark(&mut self, bases: &[Offset], start: Offset) -> Result<(), StorageError> {
+        let marked = self.marks.start.unwrap_or_default();
+        let is_stale = marked > start && !bases.contains(&marked);
+        if is_stale || start > marked.max(self.log_start) {
+            match start_mark::write(self.folder, self.marks.id, start) {
+                Err(StorageError::NoSpace) if !is_stale => {
+                    // The log must open all the same, so that retention can make room.
+                    self.marks.lacks_room = true;
+                    return Ok(());
+                }
+                written => written?,
+            }
+            self.folder.sync()?;
+        }
+        self.remove_where(|name| names::parse_unbound_start(name).is_some())
     }
 
     /// Removes the notes of missing segments that are back, or lie before the log start now.

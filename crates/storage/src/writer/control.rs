@@ -284,7 +284,7 @@ impl Writer {
         log.cut_segment_marks(Offset::ZERO, None)?;
         log.reset_end_mark()?;
         let files = retired[0].sibling(base);
-        start_mark::write(&files.folder, base)?;
+        start_mark::write(&files.folder, log.id(), base)?;
         files.folder.open(&names::file(base, FileKind::Log), OpenMode::Create)?;
         self.sync_log(log)?;
         log.remove_mixed_mark()?;

@@ -2,10 +2,7 @@
 //!
 //! After a power cut the log must not end before its durable end, even if it is empty. So the first
 //! segment that stays is durable before any file is removed, and the log begins there at the
-//! latest. The start mark is durable by then too, so that a start can tell this from a loss.
-//!
-//! The log start is stored before all of that. Otherwise a crash would leave live segments without their marks.
-//! Only a disk that has no room for the checkpoint gives up the segments first.
+//! latest. The start mark is durable before a segment loses its own mark, so that a start can tell this from a loss.
 
 use std::sync::Arc;
 
@@ -48,7 +45,7 @@ impl Writer {
         let awaits_space = count < deleted.len() && self.stalled.contains_key(&log.number);
         let first = state.segments[count].base;
         drop(state);
-        if count > 0 && self.may_remove_before(log, first)? {
+        if count > 0 {
             self.remove_first(log, count, first)?;
             if log.durable_log_start() < first {
                 checkpoints::sync_dir_entries(log)?;
@@ -57,28 +54,20 @@ impl Writer {
         if awaits_space { Err(StorageError::NoSpace) } else { Ok(()) }
     }
 
-    /// Stores a log start of at least `first`. False while the log is being changed; its end tries again.
-    fn may_remove_before(&self, log: &Log, first: Offset) -> Result<bool, StorageError> {
-        if log.durable_log_start() >= first {
-            return Ok(true);
-        }
-        match checkpoints::write_log_start(log) {
-            Err(StorageError::NoSpace) => Ok(true),
-            written => written.map(|()| log.durable_log_start() >= first),
-        }
-    }
-
     /// Removes `count` segments, so that the log's files begin with the one at `first`.
     fn remove_first(&mut self, log: &Log, count: usize, first: Offset) -> Result<(), StorageError> {
         let folder = log.folder();
         folder.open(&names::file(first, FileKind::Log), OpenMode::Create)?;
         // The first remaining snapshot has the producers of the removed segments.
         folder.sync_files(first, &[FileKind::Snapshot])?;
-        let is_marked = match start_mark::write(&folder, first) {
+        let is_marked = match start_mark::write(&folder, log.id(), first) {
             // Only the removal can make room. Until the mark follows, a crash looks like damage.
             Err(StorageError::NoSpace) => false,
             marked => marked.map(|()| true)?,
         };
+        if log.durable_log_start() < first {
+            checkpoints::sync_dir_entries(log)?;
+        }
         // A start takes a segment for lost as long as it has its mark.
         let state = log.state();
         let old = Vec::from_iter((0..count).map(|place| state.view(place)));
@@ -100,7 +89,7 @@ impl Writer {
             self.directory.note_full();
         }
         removed.iter().try_for_each(|files| self.discard(log, files, &FileKind::ALL))?;
-        if is_marked { Ok(()) } else { start_mark::write(&folder, first) }
+        if is_marked { Ok(()) } else { start_mark::write(&folder, log.id(), first) }
     }
 
     /// Renames the files of a retired segment, to remove them after a delay. On a full disk they are
