@@ -40,7 +40,7 @@ pub(crate) struct Part {
 impl StrayCopy {
     /// Makes the folder durably, unless the log is deleted by then. Waits for the disk.
     pub(crate) fn make(
-        self,
+        &self,
         directory: &Directory,
         is_deleted: impl FnOnce() -> bool,
     ) -> Result<Stray, StorageError> {
@@ -58,9 +58,9 @@ impl StrayCopy {
         let path =
             finished.inspect_err(|_| _ = unfinished.disk.remove_directory(&unfinished.path))?;
         directory.sync_names()?;
-        let (topic, index) = self.name;
+        let (topic, index) = self.name.clone();
         let topic_id = Some(self.id.topic);
-        let stray = Stray { path, topic, index, topic_id, label: Some(self.label) };
+        let stray = Stray { path, topic, index, topic_id, label: Some(self.label.clone()) };
         directory.strays.known.lock().insert(stray.path.clone(), stray.clone());
         Ok(stray)
     }

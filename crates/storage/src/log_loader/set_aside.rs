@@ -17,7 +17,7 @@ use super::{LogLoader, gaps};
 use crate::error::StorageError;
 use crate::log::stray_copy::{Part, StrayCopy};
 use crate::names::{self, FileKind};
-use crate::strays::{StrayLabel, StrayReason};
+use crate::strays::{Stray, StrayLabel, StrayReason};
 
 impl LogLoader<'_> {
     /// Empties an unmarked last segment of the log, whose segments begin at `bases`.
@@ -95,7 +95,7 @@ impl LogLoader<'_> {
         let from = offsets.start;
         let label = StrayLabel { reason, since: self.now, offsets };
         let copy = StrayCopy { name: self.name.clone(), id: self.marks.id, parts, label };
-        let made = copy.make(&self.params.directory, || false);
+        let made = self.make_with_room(&copy);
         for files in opened {
             files.retire();
             files.close();
@@ -111,5 +111,16 @@ impl LogLoader<'_> {
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    /// Makes the folder. Older ones go if the disk has no room for it.
+    fn make_with_room(&self, copy: &StrayCopy) -> Result<Stray, StorageError> {
+        let directory = &self.params.directory;
+        loop {
+            match copy.make(directory, || false) {
+                Err(StorageError::NoSpace) if directory.strays.make_room(&*self.folder.disk)? => {}
+                made => return made,
+            }
+        }
     }
 }
