@@ -539,6 +539,13 @@ pub const MAX_STRAYS_REPORTED: usize = 100;
 /// The largest list of a node's directories that a start reads: hundreds of the longest paths.
 pub const MAX_DIRECTORY_LIST_BYTES: u64 = 1 << 20;
 
+/// How many starts of each controller a node remembers. A disk of a clone is known by them, unless the
+/// controllers have restarted more often since.
+pub const REMEMBERED_RUNS: usize = 64;
+
+/// The largest list of those starts that a node reads: that of a hundred controllers.
+pub const MAX_RUNS_FILE_BYTES: u64 = 64 << 10;
+
 /// `millrace doctor` counts how often each broker was fenced within this time.
 pub const RECENT_FENCINGS_WITHIN: std::time::Duration = std::time::Duration::from_secs(10 * 60);
 

@@ -7,6 +7,7 @@
 //!   voters that have changed: `discovery`.
 //! - A node whose files are old or damaged: `open` and `repair` set them aside, `standing` and `survey` keep
 //!   it from harming an election. A majority that is lost for good: `controller_loss`, `recover`.
+//! - A node with the disk of a clone of the cluster: `runs`, `clone_check`.
 //! - Whether the leader and the controller are alive: `liveness`; probes: `hello`.
 //! - The active controller, one task on the leader that decides: `controller`; what brokers ask of
 //!   it: `controller_session` and `session_server`, `controller_requests` and `control_service`.
@@ -18,6 +19,7 @@
 
 mod checkpoint;
 mod checkpoint_trigger;
+mod clone_check;
 mod control_service;
 mod control_wire;
 mod controller;
@@ -49,6 +51,7 @@ mod quorum_status;
 mod raft_service;
 mod recover;
 mod repair;
+mod runs;
 mod sealing;
 mod session_server;
 mod sole_voter;
@@ -271,6 +274,13 @@ impl Quorum {
         2 * (count - self.unreachable(voters).await.len()) > count
     }
 
+    /// Resolves when this broker may use its logs, as far as clones of the cluster are concerned. If a clone has
+    /// used one of its directories, [`Quorum::failed`] resolves instead.
+    pub async fn wait_until_disks_are_own(&self) {
+        let mut has_passed = self.0.member.clone_check.has_passed.subscribe();
+        has_passed.wait_for(|passed| *passed).await.expect("this quorum holds the sender");
+    }
+
     /// Resolves when the quorum cannot go on here (a failed disk, metadata of a newer release); the
     /// process must stop then.
     pub async fn failed(&self) -> QuorumError {
@@ -278,6 +288,9 @@ impl Quorum {
         let stopped = status.wait_for(|status| status.stopped.is_some()).await;
         if self.0.member.standing.is_outdated() {
             return QuorumError::Stopped(survey::OUTDATED.to_owned());
+        }
+        if let Some(why) = self.0.member.clone_check.refusal.lock().clone() {
+            return QuorumError::Stopped(why);
         }
         let why = stopped.ok().and_then(|status| status.stopped.clone());
         QuorumError::Stopped(why.unwrap_or_else(|| "it was dropped".to_owned()))

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::Raft;
+use crate::clone_check::CloneCheck;
 use crate::error::DecideError;
 use crate::options::QuorumOptions;
 use crate::peers::Peers;
@@ -27,6 +28,7 @@ pub(crate) struct Member {
     pub(crate) host: Host,
     pub(crate) peers: Peers,
     pub(crate) standing: Standing,
+    pub(crate) clone_check: Arc<CloneCheck>,
     pub(crate) options: Arc<QuorumOptions>,
     pub(crate) status: watch::Receiver<QuorumStatus>,
     pub(crate) applied: watch::Receiver<AppliedState>,

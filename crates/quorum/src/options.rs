@@ -39,6 +39,8 @@ pub struct QuorumOptions {
     pub place: NodeAddress,
     /// `metadata.log.dir`; the quorum keeps its files in `__millrace_metadata` within.
     pub metadata_dir: PathBuf,
+    /// The usable directories of `log.dirs`. The node ends if a clone of the cluster has used one.
+    pub log_dirs: Vec<PathBuf>,
     /// The machine.
     pub host: Host,
     /// Channels to the peers.

@@ -131,6 +131,13 @@ impl RaftService {
         }
     }
 
+    /// Remembers the runs of a voter that has started.
+    fn note_runs(&self, caller: RaftId, runs: &[u64]) {
+        if self.member.status.borrow().membership.voter_ids().any(|voter| voter == caller) {
+            self.member.clone_check.note_runs(caller, runs);
+        }
+    }
+
     /// Whether openraft may decide on this request for a vote.
     async fn may_elect(&self, request: &VoteRequest<TypeConfig>) -> bool {
         let candidate =
@@ -206,6 +213,9 @@ impl Service for RaftService {
         };
         self.check_not_replaced(rpc.vote.leader_id().voted_for)?;
         let is_survey = request.pre_vote && rpc.vote.leader_id().term == 0;
+        if is_survey {
+            self.note_runs(rpc.vote.leader_id().voted_for, &request.runs);
+        }
         if is_survey && self.member.standing.has_lost_metadata() {
             return Err(Status::data_loss("this node has lost metadata"));
         }
@@ -229,6 +239,7 @@ impl Service for RaftService {
             membership: is_news.then(|| wire::encode_stored_membership(&own)),
             vote: Some(wire::encode_vote(&answer.vote)),
             granted: answer.vote_granted,
+            runs: if is_survey { self.member.clone_check.own.clone() } else { Vec::new() },
             last: answer.last_log_id.as_ref().map(wire::encode_log_id),
         }))
     }

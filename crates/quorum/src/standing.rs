@@ -266,6 +266,11 @@ impl Standing {
         });
     }
 
+    /// This node's files may be those of a clone. It takes no part until the next survey counts.
+    pub(crate) fn withdraw_survey(&self) {
+        self.change(|stage| matches!(stage, Stage::Started(_)).then_some(Stage::Started(None)));
+    }
+
     /// This node's log matches the leader's up to `matched`, which includes all that is committed.
     pub(crate) fn note_caught_up(&self, matched: Option<LogId>) {
         self.change(|stage| match stage {

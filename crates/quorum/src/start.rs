@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use openraft::{Config, SnapshotPolicy};
 
+use crate::clone_check::CloneCheck;
 use crate::controller::ControllerTask;
 use crate::elections::Elections;
 use crate::error::QuorumError;
@@ -85,6 +86,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let peers = Peers::new(&options);
     let cluster_id = &options.channels.identity().cluster_id;
     let Opened { log, machine, published, repair } = open::open(&options, peers.me).await?;
+    let clone_check = CloneCheck::open(&options, peers.me).await;
     let config = Arc::new(config(&options, cluster_id)?);
     let network = Network::new(peers.clone(), host.metadata.clone());
     let raft = Raft::new(peers.me, config, network, log.clone(), machine).await;
@@ -102,7 +104,8 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let standing = Standing::new(stage, host.clock.now(), options.timing.start_wait);
     let options = Arc::new(options);
     let applied = published.applied.subscribe();
-    let member = Member { raft, host, peers, standing, options, status, applied, images };
+    let member =
+        Member { raft, host, peers, standing, clone_check, options, status, applied, images };
     let is_controller = member.options.is_controller;
     let by_bytes = checkpoint_trigger::run(member.clone(), log.clone(), &published);
     member.spawn("quorum checkpoints", by_bytes);
@@ -117,6 +120,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         own_epoch: Default::default(),
     });
     member.spawn("quorum survey", survey::run(member.clone(), repair));
+    member.host.control.spawn(survey::remember_runs(member.clone()));
     member.spawn("quorum formation", Formation { member: member.clone(), log: log.clone() }.run());
     member.host.control.spawn(formation::note_joined(member.clone()));
     member.spawn("controller watch", controller_loss::report(member.clone(), log.clone()));

@@ -8,7 +8,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use millrace_host::log_limited;
 use millrace_rpc::ChannelPurpose;
 use millrace_rpc::proto::raft;
@@ -26,6 +28,9 @@ use crate::{discovery, wire};
 
 /// The pause between two surveys.
 const INTERVAL: Duration = Duration::from_millis(25);
+
+/// The same for a node that is no controller.
+const BROKER_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The pause before each search for nodes that know other voters.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -74,7 +79,9 @@ pub(crate) async fn run(mut member: Member, mut repair: Option<Repair>) {
         if is_recorded && matches!(stage, Stage::Started(_) | Stage::Behind(None)) {
             let own = repair.as_ref().map_or(&*status.membership, |repair| &repair.membership);
             let (survey, silent) = ask_all(&member, own, &mut told).await;
-            member.standing.note_survey(&stage, survey);
+            if passes_clone_check(&member, own).await {
+                member.standing.note_survey(&stage, survey);
+            }
             if survey.last.is_none() && member.host.clock.now() > searched_at + SEARCH_INTERVAL {
                 ask_strangers(&member, own, &mut told).await;
                 searched_at = member.host.clock.now();
@@ -92,6 +99,74 @@ pub(crate) async fn run(mut member: Member, mut repair: Option<Repair>) {
             () = tokio::time::sleep(FILE_PAUSE), if !is_recorded => {}
         }
     }
+}
+
+/// Stores the runs of the voters until openraft stops. A node that is no controller first asks for them.
+pub(crate) async fn remember_runs(mut member: Member) {
+    if !member.options.is_controller && !check_as_broker(&mut member).await {
+        return;
+    }
+    let mut stages = member.standing.subscribe();
+    let mut heard = member.clone_check.heard.subscribe();
+    let mut stored = None;
+    while let Some(status) = member.running_status() {
+        let voters = Vec::from_iter(status.membership.voter_ids());
+        let wanted = Some((voters.clone(), heard.borrow_and_update().clone()));
+        if *stages.borrow_and_update() == Stage::Trusted && stored != wanted {
+            let check = member.clone_check.clone();
+            let disk = member.host.disk.clone();
+            member.host.tasks.blocking(move || check.store(&*disk, &voters)).await;
+            stored = wanted;
+        }
+        tokio::select! {
+            biased;
+            changed = member.status.changed() => if changed.is_err() { return },
+            _ = stages.changed() => {}
+            _ = heard.changed() => {}
+        }
+    }
+}
+
+/// Asks the voters as soon as the cluster has a leader. Returns false if openraft stops first.
+async fn check_as_broker(member: &mut Member) -> bool {
+    while let Some(status) = member.running_status() {
+        let known = &*status.membership;
+        let mut asking =
+            FuturesUnordered::from_iter(known.voter_ids().map(|voter| ask(&*member, voter, known)));
+        let mut answers = 0;
+        let is_majority = |answers: usize| 2 * answers > known.voter_ids().count();
+        while !is_majority(answers)
+            && let Some(answer) = asking.next().await
+        {
+            answers += usize::from(!matches!(answer, Answer::Silent));
+        }
+        let may_decide = is_majority(answers) || member.peers.liveness.live_leader().is_some();
+        let has_passed = may_decide && passes_clone_check(member, known).await;
+        if has_passed {
+            member.clone_check.has_passed.send_replace(true);
+        }
+        // The remaining answers are stored too.
+        asking.count().await;
+        if has_passed && known.log_id().is_some() {
+            return true;
+        }
+        tokio::time::sleep(BROKER_INTERVAL).await;
+    }
+    false
+}
+
+/// Whether the answers so far let this node go on. It ends if it has a directory of a clone.
+async fn passes_clone_check(member: &Member, known: &StoredMembership) -> bool {
+    if member.clone_check.allows_start(known.voter_ids()) {
+        return true;
+    }
+    member.standing.withdraw_survey();
+    let is_refused = member.clone_check.refusal.lock().is_some();
+    if is_refused {
+        // An error says that openraft has stopped already.
+        let _ = member.raft.shutdown().await;
+    }
+    false
 }
 
 /// Tells the operator which controllers this one waits for, if any.
@@ -325,15 +400,18 @@ async fn ask(member: &Member, voter: RaftId, known: &StoredMembership) -> Answer
         to: Some(wire::encode_id(&voter)),
         vote: Some(wire::encode_vote(&Vote::new(0, peers.me))),
         pre_vote: true,
-        voter_count: peers.voter_count.get().encode(),
+        // A broker that asks may have the disk of a clone, and must not make an only voter give up its metadata.
+        voter_count: peers.voter_count.get().encode().filter(|_| member.options.is_controller),
         known_membership: known.log_id().as_ref().map(wire::encode_log_id),
+        runs: member.clone_check.own.clone(),
         ..raft::VoteRequest::default()
     };
     let mut client = RaftClient::new(peers.channels.channel(voter.node, ChannelPurpose::Raft));
     let asking = client.request_vote(request);
     match tokio::time::timeout(peers.times.slow_probe_timeout(), asking).await {
         Ok(Ok(reply)) => {
-            let raft::VoteReply { vote, last, membership, .. } = reply.into_inner();
+            let raft::VoteReply { vote, last, membership, runs, .. } = reply.into_inner();
+            member.clone_check.note_runs(voter, &runs);
             let sent = membership.and_then(|sent| wire::decode_stored_membership(&sent).ok());
             if let Some(newer) = sent.filter(|sent| sent.log_id() > known.log_id()) {
                 return Answer::Knows(newer);
@@ -342,7 +420,10 @@ async fn ask(member: &Member, voter: RaftId, known: &StoredMembership) -> Answer
             wire::decode_some_vote(vote.as_ref())
                 .map_or(Answer::Silent, |vote| Answer::Has(vote, last))
         }
-        Ok(Err(status)) if status.code() == Code::DataLoss => Answer::Lost,
+        Ok(Err(status)) if status.code() == Code::DataLoss => {
+            member.clone_check.note_answer(voter);
+            Answer::Lost
+        }
         Ok(Err(_)) | Err(_) => Answer::Silent,
     }
 }

@@ -251,6 +251,7 @@ impl Cluster {
             auto_join: false,
             place: self.place(id),
             metadata_dir: self.folder(id),
+            log_dirs: Vec::new(),
             host: host.clone(),
             channels: PeerChannels::new(identity.clone(), host.clone()),
             times: self.times,

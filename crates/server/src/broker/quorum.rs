@@ -50,6 +50,9 @@ pub(super) fn options(
         is_controller: config.is_controller,
         auto_join: settings.get(broker::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE),
         metadata_dir: config.metadata_log_dir.clone(),
+        log_dirs: Vec::from_iter(
+            resources.directories.log_directories.iter().map(|found| found.path.clone()),
+        ),
         host: resources.host.clone(),
         channels: resources.channels.clone(),
         times: QuorumTimes::new(

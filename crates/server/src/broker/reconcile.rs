@@ -66,6 +66,10 @@ impl Reconciler {
         mut status: watch::Receiver<BrokerStatus>,
         mut mark: OnlyVoterMark,
     ) {
+        let checked = self.node.quorum.wait_until_disks_are_own();
+        if self.node.lifecycle.stopping.run_until_cancelled(checked).await.is_none() {
+            return;
+        }
         let mut voters = self.node.quorum.voters();
         let mut images = self.node.quorum.images();
         let settings = ResolvedSettings::new(self.node.config());

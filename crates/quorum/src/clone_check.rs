@@ -1,0 +1,159 @@
+//! Keeps the file `.millrace-runs` in each directory of this node, and judges the directories by it.
+//!
+//! A start reads the files once, and only those count. They are replaced when the node has passed the check.
+//! Lists travel with the question of `survey`, in both directions. The rules are in `runs`.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use millrace_host::{Disk, Mutex, disk, log_limited};
+use millrace_model::BrokerId;
+use millrace_model::limits::{MAX_RUNS_FILE_BYTES, REMEMBERED_RUNS};
+use tokio::sync::watch;
+
+use crate::options::QuorumOptions;
+use crate::runs::{KnownRuns, Origin};
+use crate::types::RaftId;
+
+const FILE: &str = ".millrace-runs";
+
+/// A mount point lacks this file while its disk is away.
+const IDENTITY: &str = "meta.properties";
+
+pub(crate) struct CloneCheck {
+    me: RaftId,
+    /// What each directory held at the start. The metadata directory comes first.
+    found: Vec<(PathBuf, KnownRuns)>,
+    /// This controller's runs with the present one; empty if that could not be stored.
+    pub(crate) own: Vec<u64>,
+    /// The latest list of each controller that was heard in this run.
+    pub(crate) heard: watch::Sender<KnownRuns>,
+    /// Whether this node may use its logs.
+    pub(crate) has_passed: watch::Sender<bool>,
+    /// Why this node must end.
+    pub(crate) refusal: Mutex<Option<String>>,
+}
+
+impl CloneCheck {
+    /// Reads the files. A controller adds this run to its own list.
+    pub(crate) async fn open(options: &QuorumOptions, me: RaftId) -> Arc<CloneCheck> {
+        let others = options.log_dirs.iter().filter(|path| **path != options.metadata_dir);
+        let paths = Vec::from_iter([&options.metadata_dir].into_iter().chain(others).cloned());
+        let incarnation = u128::from_be_bytes(options.channels.identity().incarnation.0.0);
+        let run = options.is_controller.then_some(incarnation as u64);
+        let disk = options.host.disk.clone();
+        let opening = options.host.control.blocking(move || {
+            let found = Vec::from_iter(paths.iter().map(|path| (path.clone(), read(&*disk, path))));
+            let (path, known) = &found[0];
+            let own = run.and_then(|run| add_run(&*disk, path, known.clone(), me, run));
+            (found, own.unwrap_or_default())
+        });
+        let (found, own) = opening.await;
+        // A controller follows no leader before it has passed.
+        let has_passed = options.is_controller || found.iter().all(|(_, known)| known.0.is_empty());
+        Arc::new(CloneCheck {
+            me,
+            found,
+            own,
+            heard: watch::Sender::default(),
+            has_passed: watch::Sender::new(has_passed),
+            refusal: Mutex::default(),
+        })
+    }
+
+    /// Takes the list that a voter has sent.
+    pub(crate) fn note_runs(&self, voter: RaftId, runs: &[u64]) {
+        let runs = &runs[runs.len().saturating_sub(REMEMBERED_RUNS)..];
+        self.heard.send_if_modified(|heard| {
+            heard.0.insert(voter, runs.to_vec()).is_none_or(|before| before != runs)
+        });
+    }
+
+    /// A voter has answered that it has lost its metadata. It is not waited for.
+    pub(crate) fn note_answer(&self, voter: RaftId) {
+        if !self.heard.borrow().0.contains_key(&voter) {
+            self.note_runs(voter, &[]);
+        }
+    }
+
+    /// Whether nothing that the `voters` have said speaks against a directory. If one is a clone's, this
+    /// sets the refusal.
+    pub(crate) fn allows_start(&self, voters: impl Iterator<Item = RaftId>) -> bool {
+        let voters = Vec::from_iter(voters.filter(|voter| voter.node != self.me.node));
+        let heard = self.heard.borrow();
+        let origins = self.found.iter().map(|(path, known)| (known.origin(&voters, &heard), path));
+        let Some((origin, path)) = origins.max() else { return true };
+        let path = path.display();
+        match origin {
+            Origin::Own => return true,
+            Origin::Disputed(denying) => {
+                let denying = list(&denying);
+                log_limited!(
+                    warn,
+                    path,
+                    "either {path} was last used in a clone of this cluster, or controllers \
+                     [{denying}] were put back from a snapshot; this node waits until another \
+                     controller answers. Start the others. If they are lost and this disk is the \
+                     right one, remove {FILE} from this node's directories, and restart it"
+                );
+            }
+            Origin::Clone(denying) => {
+                *self.refusal.lock() = Some(format!(
+                    "{path} was last used in a clone of this cluster, since it knows starts of \
+                     controllers [{}] that did not happen here; give this node its own disk or an \
+                     empty one. If instead those controllers were put back from snapshots, remove \
+                     {FILE} from this node's directories, and start it again",
+                    list(&denying)
+                ));
+            }
+        }
+        false
+    }
+
+    /// Gives each directory the latest lists of the `voters`. Waits for the disk.
+    pub(crate) fn store(&self, disk: &dyn Disk, voters: &[RaftId]) {
+        let mut known = self.found[0].1.clone();
+        known.0.extend(self.heard.borrow().0.clone());
+        known.0.retain(|id, runs| (*id == self.me || voters.contains(id)) && !runs.is_empty());
+        if !self.own.is_empty() {
+            known.0.insert(self.me, self.own.clone());
+        }
+        for (path, _) in &self.found {
+            if disk.exists(&path.join(IDENTITY)) && read(disk, path) != known {
+                write(disk, path, &known);
+            }
+        }
+    }
+}
+
+fn list(nodes: &[BrokerId]) -> String {
+    Vec::from_iter(nodes.iter().map(ToString::to_string)).join(", ")
+}
+
+/// Returns the list of `me`, if it is stored.
+fn add_run(
+    disk: &dyn Disk,
+    directory: &Path,
+    mut known: KnownRuns,
+    me: RaftId,
+    run: u64,
+) -> Option<Vec<u64>> {
+    let own = known.0.entry(me).or_default();
+    own.push(run);
+    own.drain(..own.len().saturating_sub(REMEMBERED_RUNS));
+    let own = own.clone();
+    write(disk, directory, &known).then_some(own)
+}
+
+/// A missing or damaged file knows no run.
+fn read(disk: &dyn Disk, directory: &Path) -> KnownRuns {
+    let content = disk::read_file(disk, &directory.join(FILE), MAX_RUNS_FILE_BYTES).ok();
+    content.and_then(|content| KnownRuns::decode(&content)).unwrap_or_default()
+}
+
+/// Returns whether it has worked. A node must run on a full disk too, and an older list accuses no controller.
+fn write(disk: &dyn Disk, directory: &Path, known: &KnownRuns) -> bool {
+    let written = disk::replace_file(disk, &directory.join(FILE), known.encode());
+    let path = directory.display();
+    written.inspect_err(|error| tracing::debug!(%path, %error, "cannot write {FILE}")).is_ok()
+}

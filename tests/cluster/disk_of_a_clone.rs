@@ -1,0 +1,133 @@
+//! A clone of the cluster has run from snapshots, and one node then gets the clone's disk. Its terms, epochs and
+//! offsets look like the cluster's own. The node must end before it takes part.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use millrace_testkit::admin::NodeId;
+use millrace_testkit::{Cluster, Options, wait};
+
+use crate::majority_lost_for_good::produce;
+use crate::one_wrong_node::damage::copy;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const METADATA: &str = "__millrace_metadata";
+
+/// A running cluster with the records 0 to 9 and 200 to 209. Its clone has 100 to 119 instead of the latter.
+fn cluster_and_clone(options: Options) -> Cluster {
+    let mut cluster = Cluster::start(&options);
+    let last = options.nodes;
+    let create = format!("topics create orders --replica-assignment {last}:1:2");
+    cluster.tool_output(&create).expect("a live cluster");
+    cluster.wait_in_sync("orders", MINUTE);
+    produce(&cluster, 0..10);
+    stop_all(&mut cluster);
+    for id in cluster.ids() {
+        copy(cluster.node(id).data(), &shelf(&cluster, "snapshot", id));
+    }
+
+    cluster.start_all();
+    cluster.wait_in_sync("orders", MINUTE);
+    produce(&cluster, 100..120);
+    cluster.tool_output("topics create only-in-the-clone").expect("a live cluster");
+    stop_all(&mut cluster);
+    for id in cluster.ids() {
+        swap(cluster.node(id).data(), &shelf(&cluster, "snapshot", id));
+        fs::rename(shelf(&cluster, "snapshot", id), shelf(&cluster, "clone", id))
+            .expect("the folders exist");
+    }
+
+    cluster.start_all();
+    cluster.wait_in_sync("orders", MINUTE);
+    produce(&cluster, 200..210);
+    cluster
+}
+
+fn shelf(cluster: &Cluster, name: &str, id: NodeId) -> PathBuf {
+    cluster.folder().join(format!("{name}-{id}"))
+}
+
+fn swap(one: &Path, other: &Path) {
+    let between = one.with_extension("between");
+    for (from, to) in [(one, &*between), (other, one), (&*between, other)] {
+        fs::rename(from, to).expect("the folders exist");
+    }
+}
+
+fn stop_all(cluster: &mut Cluster) {
+    cluster.wait_voters_caught_up(MINUTE);
+    cluster.ids().into_iter().rev().for_each(|id| cluster.stop(id));
+}
+
+fn expect_refusal(cluster: &mut Cluster, id: NodeId) {
+    let node = cluster.node_mut(id);
+    let ended = node.wait_ended(MINUTE).map(|status| status.code());
+    let said = node.output();
+    assert_eq!(ended, Some(Some(1)), "{said}");
+    let cause =
+        format!("{} was last used in a clone of this cluster, since", node.data().display());
+    assert!(said.contains(&cause), "{said}");
+}
+
+/// Starts the node on its own disk.
+fn expect_all_records(cluster: &mut Cluster, id: NodeId) {
+    cluster.restart(id);
+    cluster.wait_in_sync("orders", MINUTE);
+    produce(cluster, 300..301);
+    let read = cluster
+        .tool_output("consume orders --from-beginning --max-messages 21")
+        .expect("a live cluster");
+    let numbers = Vec::from_iter(read.lines().map(|line| line.parse::<u32>().expect("a number")));
+    assert_eq!(numbers, Vec::from_iter((0..10).chain(200..210).chain(300..301)));
+    assert!(
+        !cluster.tool_output("topics list").expect("a live cluster").contains("only-in-the-clone")
+    );
+}
+
+#[test]
+fn a_controller_or_a_broker_with_it_ends() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = cluster_and_clone(Options::three().nodes(4).controllers(3));
+    for (id, keeps_metadata) in [(4, false), (1, false), (4, true), (2, true)] {
+        cluster.stop(id);
+        let own = cluster.node(id).data().to_owned();
+        let of_clone = cluster.folder().join("wrong");
+        copy(&shelf(&cluster, "clone", id), &of_clone);
+        if keeps_metadata {
+            fs::remove_dir_all(of_clone.join(METADATA)).expect("the folders exist");
+            copy(&own.join(METADATA), &of_clone.join(METADATA));
+        }
+        swap(&own, &of_clone);
+        cluster.node_mut(id).start();
+        expect_refusal(&mut cluster, id);
+        swap(&own, &of_clone);
+        fs::remove_dir_all(of_clone).expect("the folders exist");
+        cluster.restart(id);
+        cluster.wait_in_sync("orders", MINUTE);
+    }
+    cluster.stop(4);
+    expect_all_records(&mut cluster, 4);
+}
+
+#[test]
+fn in_a_restart_of_all_it_waits_for_the_third_controller() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = cluster_and_clone(Options::three());
+    stop_all(&mut cluster);
+    let own = cluster.node(3).data().to_owned();
+    swap(&own, &shelf(&cluster, "clone", 3));
+    [3, 1].into_iter().for_each(|id| cluster.node_mut(id).start());
+    wait::until("node 3 to wait", MINUTE, || {
+        let said = cluster.node(3).output();
+        if said.contains("waits until another controller answers") { Ok(()) } else { Err(said) }
+    });
+    cluster.node_mut(2).start();
+    expect_refusal(&mut cluster, 3);
+    swap(&own, &shelf(&cluster, "clone", 3));
+    expect_all_records(&mut cluster, 3);
+}
