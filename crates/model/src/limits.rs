@@ -458,6 +458,9 @@ pub const MAX_OPEN_ERASURES: usize = 16;
 /// Complete erasures that the cluster remembers. A further one replaces the oldest.
 pub const MAX_COMPLETE_ERASURES: usize = 1_000;
 
+/// The largest file of the erasures that a log directory has been through: some 3,500 ids.
+pub const MAX_PASSED_ERASURES_BYTES: u64 = 64 << 10;
+
 /// Topics of one erasure.
 pub const MAX_ERASURE_TOPICS: usize = 100;
 

@@ -4,16 +4,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_host::disk::sim::SimDisk;
+use millrace_host::disk::sim::{DiskFault, DiskOperation, SimDisk};
 use millrace_model::Offset;
 use millrace_storage::{Log, LogSettings, Stray};
 
 use crate::contradictions::{Stop, remove_all, restart, write};
-use crate::dormant::{A_WHILE, Machine, settings};
+use crate::dormant::{A_WHILE, Machine, id, settings};
 use crate::seal::{put_back, save};
 use crate::support::*;
 
 const FOLDER: &str = "/data/t-0";
+/// `ENOSPC`.
+const NO_SPACE: i32 = 28;
 /// Enough for four segments.
 const EPOCHS: [i32; 14] = [1; 14];
 
@@ -171,6 +173,65 @@ fn the_start_mark_of_another_log_excuses_no_lost_mark() {
         };
         expect_copy(machine.restart(fault).await, "a foreign start mark").await;
     });
+}
+
+#[test]
+fn no_file_of_another_log_hides_that_the_first_segment_is_lost_with_its_mark() {
+    let files = [
+        ("00000000000000000012.start", ""),
+        (".millrace-start.12.00000000.deleted", ""),
+        ("leader-epoch-checkpoint", "0\n1\n1 12\n"),
+    ];
+    for (name, content) in files {
+        for stop in [Stop::Clean, Stop::LateKill, Stop::EarlyKill] {
+            simulate(async move {
+                let machine = Machine::new().await;
+                write(&machine, &EPOCHS).await;
+                let fault = |machine: &Machine| {
+                    remove_all(machine, FOLDER, "segment.0.");
+                    remove_all(machine, FOLDER, "00000000000000000000.");
+                    put_back(machine, &vec![(format!("{FOLDER}/{name}"), content.into())], "");
+                };
+                let log = restart(machine, stop, fault).await.wake(0).await.unwrap();
+                let found = (log.bounds().log_start, log.damaged_from());
+                assert_eq!(found, (Offset::ZERO, Some(Offset::ZERO)), "{name}, {stop:?}");
+            });
+        }
+    }
+}
+
+#[test]
+fn a_crash_in_a_deletion_on_a_full_disk_is_no_damage() {
+    for changes in 0..40 {
+        simulate(async move {
+            let machine = Machine::on(SimDisk::new(changes), &["/data"]).await;
+            let log = write(&machine, &EPOCHS).await;
+            tokio::time::sleep(A_WHILE).await;
+            machine.sim.set_capacity(0);
+            let no_inode = DiskFault::permanent(DiskOperation::Open, "start");
+            machine.sim.inject(DiskFault { errno: NO_SPACE, ..no_inode });
+            machine.sim.crash_after(changes);
+            log.advance_log_start(Offset(24));
+            tokio::time::sleep(A_WHILE).await;
+            machine.sim.set_capacity(u64::MAX);
+            machine.sim.heal();
+            let machine = machine.crash().await;
+            assert_eq!(replicated(&machine).await.damaged_from(), None, "after {changes} changes");
+        });
+    }
+}
+
+#[test]
+fn a_log_that_may_have_missed_an_erasure_is_copied_anew() {
+    for stop in [Stop::Clean, Stop::Asleep] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &EPOCHS).await;
+            let machine = restart(machine, stop, |_| {}).await;
+            machine.store.note_outdated(id(0)).await.unwrap();
+            expect_copy(machine, &format!("{stop:?}")).await;
+        });
+    }
 }
 
 #[test]

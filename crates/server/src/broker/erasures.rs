@@ -3,6 +3,8 @@
 //! The reconciler gives each order to the store before any replica follows the image that has it, and
 //! takes it back after they follow the one that completes it. The tasks in `work` and `tiers` do the rest.
 
+mod outdated;
+mod passed;
 mod tiers;
 mod work;
 
@@ -12,15 +14,19 @@ use std::sync::atomic::AtomicU64;
 
 use millrace_host::Mutex;
 use millrace_metadata::{ErasedTopic, Erasure, Image};
-use millrace_model::{ErasureEnd, ImageVersion, Uuid};
+use millrace_model::{ErasureEnd, ImageVersion, PartitionId, Uuid};
 use millrace_storage::{ErasureRule, ErasureStage};
 use tokio::sync::watch;
 
 use crate::node::Node;
+use passed::PassedOrders;
 
 /// The orders that the store has.
 #[derive(Clone, Default)]
-pub(super) struct Erasures(Arc<Mutex<BTreeMap<Uuid, Applied>>>);
+pub(super) struct Erasures {
+    open: Arc<Mutex<BTreeMap<Uuid, Applied>>>,
+    passed: Arc<PassedOrders>,
+}
 
 struct Applied {
     order: Arc<Erasure>,
@@ -44,7 +50,7 @@ impl Erasures {
     /// Gives the store the new orders of an image. Those of the first image keep their replicas closed.
     pub(super) fn begin(&self, node: &Node, image: &Image, is_first: bool) {
         for order in image.open_erasures() {
-            self.0.lock().entry(order.id).or_insert_with(|| {
+            self.open.lock().entry(order.id).or_insert_with(|| {
                 let stage = match (order.brokers.contains(&node.id), is_first) {
                     (true, _) => ErasureStage::Done,
                     (false, true) => ErasureStage::Blocking,
@@ -61,11 +67,24 @@ impl Erasures {
         }
     }
 
+    /// At the start, marks the logs that may have missed an erasure. Returns those that the caller must delete
+    /// before it shows the placement.
+    pub(super) async fn settle_outdated(&self, node: &Node, image: &Image) -> Vec<PartitionId> {
+        let deleted = outdated::settle(node, image).await;
+        self.note_passed(node, image).await;
+        deleted
+    }
+
+    /// Stores the orders that are complete, before a replica follows the image.
+    pub(super) async fn note_passed(&self, node: &Node, image: &Image) {
+        self.passed.note(node, image, None).await;
+    }
+
     /// Takes back the orders that are complete in an image, which the replicas follow.
     pub(super) fn end(&self, node: &Node, image: &Image) {
         let broker = node.broker();
         let is_complete = |id: &Uuid| image.open_erasures().iter().all(|open| open.id != *id);
-        let complete = Vec::from_iter(self.0.lock().extract_if(.., |id, _| is_complete(id)));
+        let complete = Vec::from_iter(self.open.lock().extract_if(.., |id, _| is_complete(id)));
         for (id, Applied { order, .. }) in complete {
             for (partition, _, end) in order.partitions() {
                 if let Some(replica) = broker.replicas.get(partition) {
@@ -78,15 +97,15 @@ impl Erasures {
     }
 
     fn has_left_tiers(&self, id: Uuid) -> bool {
-        self.0.lock().get(&id).is_none_or(|applied| applied.has_left_tiers)
+        self.open.lock().get(&id).is_none_or(|applied| applied.has_left_tiers)
     }
 
     fn note_left_tiers(&self, id: Uuid, has_left: bool) {
-        self.0.lock().entry(id).and_modify(|applied| applied.has_left_tiers = has_left);
+        self.open.lock().entry(id).and_modify(|applied| applied.has_left_tiers = has_left);
     }
 
     fn removed(&self, id: Uuid) -> Option<Arc<AtomicU64>> {
-        self.0.lock().get(&id).map(|applied| applied.removed.clone())
+        self.open.lock().get(&id).map(|applied| applied.removed.clone())
     }
 }
 

@@ -87,6 +87,7 @@ impl Reconciler {
             if let Some((applied_image, applied_epoch)) = &applied {
                 let delta = Delta::between(applied_image, &image);
                 erasures.begin(&self.node, &image, false);
+                erasures.note_passed(&self.node, &image).await;
                 if !delta.is_empty() || *applied_epoch != own_epoch {
                     self.apply(&delta, &image, own_epoch, &mut derived);
                     self.rename_unusable_strays(&image).await;
@@ -100,6 +101,9 @@ impl Reconciler {
                     return;
                 }
                 mark.update().await;
+                let outdated = erasures.settle_outdated(&self.node, &image).await;
+                let view = cluster_view(&image, own_epoch);
+                self.node.broker().replicas.update(view, Vec::new(), outdated);
                 self.apply(
                     &Delta::between(&Image::default(), &image),
                     &image,
@@ -161,7 +165,7 @@ impl Reconciler {
         let broker = self.node.broker();
         let placement = Arc::new(placement);
         let comparison = Comparison { broker, delta, placement: &placement };
-        let outdated = comparison.outdated();
+        let outdated = comparison.given_back();
         self.remove_unerased_cuts(&placement.image, &outdated);
         broker.replicas.update(view.clone(), Vec::new(), outdated);
         if placement.image.has_snapshot_tags() {

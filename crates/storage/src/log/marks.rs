@@ -91,6 +91,22 @@ impl Log {
         }
     }
 
+    /// Makes the log unproven until it is copied anew. No replica may use it yet. Waits for the disk.
+    pub(crate) fn note_outdated(&self) -> Result<(), StorageError> {
+        let mut state = self.state();
+        let end = state.log_end;
+        if state.live_segments()[0].base >= end {
+            return Ok(());
+        }
+        state.has_unproven_segment = true;
+        state.forget_compaction();
+        let before = state.mixed_end;
+        drop(state);
+        self.write_number_mark(before.map(MixedEnd), MixedEnd(end))?;
+        self.state().mixed_end = Some(end);
+        self.folder().sync()
+    }
+
     /// The latest value that [`Log::note_match`] has stored. The log may have been cut since.
     pub fn matched(&self) -> Option<Matched> {
         self.state().matched

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use millrace_host::disk::OpenMode;
 use millrace_model::{DirectoryId, PartitionId, Planted, TopicId, TopicName, Uuid};
 
 use super::{Store, StoreInner};
@@ -12,6 +13,7 @@ use crate::erasures::{ErasureRule, ErasureStage, LogErasure};
 use crate::error::{IoContext, StorageError};
 use crate::log::Log;
 use crate::names::{self, FUTURE_DIRECTORY};
+use crate::number_mark::{MixedEnd, NumberMark};
 use crate::strays::Stray;
 use crate::text_files;
 
@@ -65,6 +67,26 @@ impl Store {
             self.0.context.erasures.set_stage(log.id(), task.rule.order, stage);
         }
         erased
+    }
+
+    /// Notes durably that a log may have missed an erasure. It is unproven then: its replica lets another one
+    /// lead, and copies the log anew. No replica may use the log yet.
+    ///
+    /// # Errors
+    /// If its folder cannot get the mark.
+    pub async fn note_outdated(&self, id: PartitionId) -> Result<(), StorageError> {
+        let noting = self.0.blocking(move |store| {
+            let awake = store.logs.read().get(&id).cloned();
+            if let Some(log) = awake {
+                return log.note_outdated();
+            }
+            let Some((open, row)) = store.row_of(id) else { return Ok(()) };
+            let name = names::partition(&row.topic, id.index);
+            let folder = store.context.folder(open.directory.path.join(name));
+            folder.open(&MixedEnd(row.log_end).name(id), OpenMode::Create)?;
+            folder.sync()
+        });
+        noting.await
     }
 
     /// Removes the deleted and the stray folders of these topics from all working directories, durably.

@@ -174,6 +174,7 @@ impl Work {
         } else if !self.erasures.has_left_tiers(order.id) || self.has_open_transaction(order) {
             return false;
         }
+        self.erasures.passed.note(node, image, Some(order.id)).await;
         let records = removed.load(Ordering::Relaxed);
         let report =
             ErasureReport { id: order.id, broker: Some(node.id), tiers: Vec::new(), records };

@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use millrace_host::log_limited;
 use millrace_metadata::{Delta, Partition, ResourceKind};
 use millrace_model::{DirectoryId, Durability, PartitionId, TopicId};
 use millrace_replication::{AssignedReplica, PlacedReplica, Placement};
@@ -48,45 +47,9 @@ enum Arrival {
 }
 
 impl Comparison<'_> {
-    /// The logs that must be copied anew. They must be deleted before the placement is shown: after
-    /// that, a replica may wake with its old log, and its leader would count on it.
-    pub(super) fn outdated(&self) -> Vec<PartitionId> {
-        let ids = self.given_back().into_iter().chain(self.found_elsewhere());
-        BTreeSet::from_iter(ids).into_iter().collect()
-    }
-
-    /// The logs of erased topics that a start finds in another directory than the recorded one. Their
-    /// disk may have been away during an erasure (ERASE-15).
-    fn found_elsewhere(&self) -> Vec<PartitionId> {
-        let ImagePlacement { me, image, .. } = self.placement;
-        if !self.delta.brokers.iter().any(|change| change.id == *me && change.before.is_none()) {
-            return Vec::new();
-        }
-        let mut found = Vec::new();
-        for (id, _) in image.erased_topics().flat_map(|topic| image.partitions_of(topic)) {
-            let Some(placed) = self.placement.placed(id) else { continue };
-            let directory = match self.broker.store.presence(id, placed.topic, placed.directory) {
-                Presence::Awake(log) => log.directory_id(),
-                Presence::Dormant(row) => row.directory,
-                Presence::Empty | Presence::Unavailable => continue,
-            };
-            if placed.directory.is_none_or(|recorded| recorded == directory) {
-                continue;
-            }
-            let assigned = self.placement.assigned(id);
-            if assigned.is_some_and(|replica| replica.assignment.can_be_refetched()) {
-                found.push(id);
-            } else {
-                let topic = placed.topic;
-                log_limited!(warn, topic, %topic, partition = id.index,
-                    "this replica was found in another directory, and stays since it may be the last copy; if that disk was away during an erasure, erase the keys again");
-            }
-        }
-        found
-    }
-
-    /// The outdated logs of partitions that a reassignment gives back to this broker.
-    fn given_back(&self) -> Vec<PartitionId> {
+    /// The outdated logs of partitions that a reassignment gives back to this broker. They must be deleted before
+    /// the placement is shown: after that, a replica may wake with its old log, and its leader would count on it.
+    pub(super) fn given_back(&self) -> Vec<PartitionId> {
         let ImagePlacement { me, image, .. } = self.placement;
         if !image.states().any(|count| count.state.adding.contains(me)) {
             return Vec::new();

@@ -1,0 +1,97 @@
+//! A node starts on a disk from before an erasure. Its log has the same offsets and epochs as the erased ones,
+//! and must not be served.
+
+use std::fs;
+use std::time::Duration;
+
+use millrace_testkit::{Cluster, Options, wait};
+
+use crate::majority_lost_for_good::produce;
+use crate::one_wrong_node::damage::copy;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const ERASE: &str = "erase --topic orders --key 7 --yes --wait 60";
+
+fn fill(cluster: &Cluster) {
+    cluster.tool_output("topics create orders --replica-assignment 1:2:3").expect("a live cluster");
+    cluster.wait_in_sync("orders", MINUTE);
+    produce(cluster, 0..10);
+}
+
+/// All replicas stay eligible.
+fn cut_power(cluster: &mut Cluster) {
+    (1..=3).for_each(|id| cluster.pause(id));
+    (1..=3).for_each(|id| cluster.kill(id));
+}
+
+fn expect_erased_at_node_1(cluster: &Cluster) {
+    cluster.wait_in_sync("orders", MINUTE);
+    wait::until("node 1 to lead", MINUTE, || {
+        let elected = cluster.admin().elect_preferred("orders", &[0]);
+        if cluster.leader_of("orders", 0) == 1 { Ok(()) } else { Err(format!("{elected:?}")) }
+    });
+    let read = cluster
+        .tool_output("consume orders --from-beginning --max-messages 9")
+        .expect("a live cluster");
+    assert_eq!(Vec::from_iter(read.lines()), ["0", "1", "2", "3", "4", "5", "6", "8", "9"]);
+    for id in [2, 3] {
+        assert!(!cluster.node(id).output().contains("missed an erasure"), "node {id}");
+    }
+}
+
+#[test]
+fn a_disk_returns_after_its_replica_was_made_anew() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = Cluster::format(&Options::three());
+    let metadata = cluster.node(1).data().display().to_string();
+    let [old, new] = ["old", "new"].map(|name| cluster.folder().join(name).display().to_string());
+    cluster.node_mut(1).set_property("metadata.log.dir", &metadata);
+    cluster.node_mut(1).set_property("log.dirs", &old);
+    cluster.start_all();
+    fill(&cluster);
+
+    cluster.stop(1);
+    cluster.node_mut(1).set_property("log.dirs", &new);
+    cluster.node(1).format(cluster.cluster_id());
+    cluster.restart(1);
+    cluster.wait_in_sync("orders", MINUTE);
+    cluster.tool_output(ERASE).expect("a live cluster");
+
+    cut_power(&mut cluster);
+    cluster.node_mut(1).set_property("log.dirs", &format!("{old},{new}"));
+    cluster.start_all();
+    expect_erased_at_node_1(&cluster);
+}
+
+#[test]
+fn a_node_goes_back_to_a_snapshot() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = Cluster::start(&Options::three());
+    fill(&cluster);
+    let data = cluster.node(1).data().to_owned();
+    let snapshot = cluster.folder().join("snapshot");
+    cluster.pause(1);
+    copy(&data, &snapshot);
+    cluster.resume(1);
+    cluster.tool_output(ERASE).expect("a live cluster");
+
+    for is_alone in [true, false] {
+        if is_alone {
+            cluster.stop(1)
+        } else {
+            cut_power(&mut cluster)
+        }
+        fs::remove_dir_all(&data).expect("the folders exist");
+        copy(&snapshot, &data);
+        if is_alone {
+            cluster.restart(1)
+        } else {
+            cluster.start_all()
+        }
+        expect_erased_at_node_1(&cluster);
+    }
+}
