@@ -14,6 +14,14 @@ use crate::one_wrong_node::damage::copy;
 const MINUTE: Duration = Duration::from_secs(60);
 const METADATA: &str = "__millrace_metadata";
 
+/// The metadata that lies beside the clone's logs.
+#[derive(Clone, Copy, PartialEq)]
+enum Metadata {
+    Clones,
+    Own,
+    Lost,
+}
+
 /// A running cluster with the records 0 to 9 and 200 to 209. Its clone has 100 to 119 instead of the latter.
 fn cluster_and_clone(options: Options) -> Cluster {
     let mut cluster = Cluster::start(&options);
@@ -30,6 +38,12 @@ fn cluster_and_clone(options: Options) -> Cluster {
     cluster.start_all();
     cluster.wait_in_sync("orders", MINUTE);
     produce(&cluster, 100..120);
+    let offsets = cluster.folder().join("offsets.json");
+    let json =
+        r#"{"partitions": [{"topic": "orders", "partition": 0, "offset": 5}], "version": 1}"#;
+    fs::write(&offsets, json).expect("the folder exists");
+    let delete = format!("records delete --offset-json-file {}", offsets.display());
+    cluster.tool_output(&delete).expect("a live cluster");
     cluster.tool_output("topics create only-in-the-clone").expect("a live cluster");
     stop_all(&mut cluster);
     for id in cluster.ids() {
@@ -91,13 +105,17 @@ fn a_controller_or_a_broker_with_it_ends() {
         return;
     }
     let mut cluster = cluster_and_clone(Options::three().nodes(4).controllers(3));
-    for (id, keeps_metadata) in [(4, false), (1, false), (4, true), (2, true)] {
+    let cases =
+        [Metadata::Clones, Metadata::Own, Metadata::Lost].map(|kept| [(4, kept), (1, kept)]);
+    for (id, metadata) in cases.into_iter().flatten() {
         cluster.stop(id);
         let own = cluster.node(id).data().to_owned();
         let of_clone = cluster.folder().join("wrong");
         copy(&shelf(&cluster, "clone", id), &of_clone);
-        if keeps_metadata {
+        if metadata != Metadata::Clones {
             fs::remove_dir_all(of_clone.join(METADATA)).expect("the folders exist");
+        }
+        if metadata == Metadata::Own {
             copy(&own.join(METADATA), &of_clone.join(METADATA));
         }
         swap(&own, &of_clone);
@@ -130,4 +148,22 @@ fn in_a_restart_of_all_it_waits_for_the_third_controller() {
     expect_refusal(&mut cluster, 3);
     swap(&own, &shelf(&cluster, "clone", 3));
     expect_all_records(&mut cluster, 3);
+}
+
+#[test]
+fn one_folder_of_it_is_copied_anew_after_a_clean_stop() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = cluster_and_clone(Options::three());
+    cluster.stop(3);
+    swap(&cluster.node(3).partition("orders-0"), &shelf(&cluster, "clone", 3).join("orders-0"));
+    cluster.restart(3);
+    cluster.wait_in_sync("orders", MINUTE);
+    wait::until("node 3 to lead", MINUTE, || {
+        let elected = cluster.admin().elect_preferred("orders", &[0]);
+        if cluster.leader_of("orders", 0) == 3 { Ok(()) } else { Err(format!("{elected:?}")) }
+    });
+    cluster.stop(1);
+    expect_all_records(&mut cluster, 1);
 }

@@ -1,7 +1,7 @@
 //! Keeps the file `.millrace-runs` in each directory of this node, and judges the directories by it.
 //!
 //! A start reads the files once, and only those count. They are replaced when the node has passed the check.
-//! Lists travel with the question of `survey`, in both directions. The rules are in `runs`.
+//! A voter tells its list in its answer to `survey`. The rules are in `runs`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(crate) struct CloneCheck {
     /// This controller's runs with the present one; empty if that could not be stored.
     pub(crate) own: Vec<u64>,
     /// The latest list of each controller that was heard in this run.
-    pub(crate) heard: watch::Sender<KnownRuns>,
+    heard: Mutex<KnownRuns>,
     /// Whether this node may use its logs.
     pub(crate) has_passed: watch::Sender<bool>,
     /// Why this node must end.
@@ -55,7 +55,7 @@ impl CloneCheck {
             me,
             found,
             own,
-            heard: watch::Sender::default(),
+            heard: Mutex::default(),
             has_passed: watch::Sender::new(has_passed),
             refusal: Mutex::default(),
         })
@@ -64,24 +64,27 @@ impl CloneCheck {
     /// Takes the list that a voter has sent.
     pub(crate) fn note_runs(&self, voter: RaftId, runs: &[u64]) {
         let runs = &runs[runs.len().saturating_sub(REMEMBERED_RUNS)..];
-        self.heard.send_if_modified(|heard| {
-            heard.0.insert(voter, runs.to_vec()).is_none_or(|before| before != runs)
-        });
+        self.heard.lock().0.insert(voter, runs.to_vec());
     }
 
     /// A voter has answered that it has lost its metadata. It is not waited for.
     pub(crate) fn note_answer(&self, voter: RaftId) {
-        if !self.heard.borrow().0.contains_key(&voter) {
-            self.note_runs(voter, &[]);
-        }
+        self.heard.lock().0.entry(voter).or_default();
     }
 
-    /// Whether nothing that the `voters` have said speaks against a directory. If one is a clone's, this
-    /// sets the refusal.
+    /// Whether no answer so far contradicts a directory.
+    pub(crate) fn is_undisputed(&self) -> bool {
+        let heard = self.heard.lock();
+        self.found.iter().all(|(_, known)| !known.is_contradicted_by(&heard))
+    }
+
+    /// Whether the answers so far let the node start, whose metadata has these `voters`. If a directory is a
+    /// clone's, this sets the refusal.
     pub(crate) fn allows_start(&self, voters: impl Iterator<Item = RaftId>) -> bool {
-        let voters = Vec::from_iter(voters.filter(|voter| voter.node != self.me.node));
-        let heard = self.heard.borrow();
-        let origins = self.found.iter().map(|(path, known)| (known.origin(&voters, &heard), path));
+        let voters = Vec::from_iter(voters);
+        let heard = self.heard.lock().clone();
+        let judge = |known: &KnownRuns| known.origin(self.me.node, &voters, &heard);
+        let origins = self.found.iter().map(|(path, known)| (judge(known), path));
         let Some((origin, path)) = origins.max() else { return true };
         let path = path.display();
         match origin {
@@ -100,8 +103,8 @@ impl CloneCheck {
             Origin::Clone(denying) => {
                 *self.refusal.lock() = Some(format!(
                     "{path} was last used in a clone of this cluster, since it knows starts of \
-                     controllers [{}] that did not happen here; give this node its own disk or an \
-                     empty one. If instead those controllers were put back from snapshots, remove \
+                     controllers [{}] that did not happen here; give this node its own disk, or an \
+                     empty one if that is lost. If instead those controllers were put back from snapshots, remove \
                      {FILE} from this node's directories, and start it again",
                     list(&denying)
                 ));
@@ -113,7 +116,7 @@ impl CloneCheck {
     /// Gives each directory the latest lists of the `voters`. Waits for the disk.
     pub(crate) fn store(&self, disk: &dyn Disk, voters: &[RaftId]) {
         let mut known = self.found[0].1.clone();
-        known.0.extend(self.heard.borrow().0.clone());
+        known.0.extend(self.heard.lock().0.clone());
         known.0.retain(|id, runs| (*id == self.me || voters.contains(id)) && !runs.is_empty());
         if !self.own.is_empty() {
             known.0.insert(self.me, self.own.clone());

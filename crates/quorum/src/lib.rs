@@ -7,7 +7,7 @@
 //!   voters that have changed: `discovery`.
 //! - A node whose files are old or damaged: `open` and `repair` set them aside, `standing` and `survey` keep
 //!   it from harming an election. A majority that is lost for good: `controller_loss`, `recover`.
-//! - A node with the disk of a clone of the cluster: `runs`, `clone_check`.
+//! - A node with the disk of a clone of the cluster: `runs`, `clone_check`, `runs_watch`.
 //! - Whether the leader and the controller are alive: `liveness`; probes: `hello`.
 //! - The active controller, one task on the leader that decides: `controller`; what brokers ask of
 //!   it: `controller_session` and `session_server`, `controller_requests` and `control_service`.
@@ -52,6 +52,7 @@ mod raft_service;
 mod recover;
 mod repair;
 mod runs;
+mod runs_watch;
 mod sealing;
 mod session_server;
 mod sole_voter;

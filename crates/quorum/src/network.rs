@@ -117,7 +117,7 @@ impl PeerClient {
             leadership_transfer: request.leadership_transfer,
             pre_vote,
             voter_count: self.peers.voter_count.get().encode(),
-            ..raft::VoteRequest::default()
+            known_membership: None,
         };
         let reply = within(limit, self.client().request_vote(request)).await?.into_inner();
         let vote = wire::decode_some_vote(reply.vote.as_ref()).map_err(|e| failed(&e))?;

@@ -131,13 +131,6 @@ impl RaftService {
         }
     }
 
-    /// Remembers the runs of a voter that has started.
-    fn note_runs(&self, caller: RaftId, runs: &[u64]) {
-        if self.member.status.borrow().membership.voter_ids().any(|voter| voter == caller) {
-            self.member.clone_check.note_runs(caller, runs);
-        }
-    }
-
     /// Whether openraft may decide on this request for a vote.
     async fn may_elect(&self, request: &VoteRequest<TypeConfig>) -> bool {
         let candidate =
@@ -213,9 +206,6 @@ impl Service for RaftService {
         };
         self.check_not_replaced(rpc.vote.leader_id().voted_for)?;
         let is_survey = request.pre_vote && rpc.vote.leader_id().term == 0;
-        if is_survey {
-            self.note_runs(rpc.vote.leader_id().voted_for, &request.runs);
-        }
         if is_survey && self.member.standing.has_lost_metadata() {
             return Err(Status::data_loss("this node has lost metadata"));
         }

@@ -63,15 +63,22 @@ impl KnownRuns {
         FORMAT.encode(&raft::KnownRuns { controllers: controllers.collect() }.encode_to_vec())
     }
 
-    /// Judges a directory with these copies by the `answers` of the other `voters`.
-    pub(crate) fn origin(&self, voters: &[RaftId], answers: &KnownRuns) -> Origin {
+    /// Whether one of the `answers` speaks against these copies.
+    pub(crate) fn is_contradicted_by(&self, answers: &KnownRuns) -> bool {
+        let said = |(id, copy): (&RaftId, &Vec<u64>)| Some(testimony(copy, answers.0.get(id)?));
+        let mut said = self.0.iter().filter_map(said);
+        said.any(|said| matches!(said, Testimony::Denies | Testimony::Disproves))
+    }
+
+    /// Judges a directory of the node `me` with these copies by the `answers` of other controllers. `voters` are
+    /// those of the node's metadata. It may have lost that, and then waits for all that the directory knows.
+    pub(crate) fn origin(&self, me: BrokerId, voters: &[RaftId], answers: &KnownRuns) -> Origin {
         let mut denying = Vec::new();
         let mut confirming = 0;
         let mut silent = 0;
-        for voter in voters {
-            let Some(copy) = self.0.get(voter) else { continue };
+        for (voter, copy) in self.0.iter().filter(|(voter, _)| voter.node != me) {
             match answers.0.get(voter).map(|own| testimony(copy, own)) {
-                None => silent += 1,
+                None => silent += usize::from(voters.is_empty() || voters.contains(voter)),
                 Some(Testimony::None) => {}
                 Some(Testimony::Confirms) => confirming += 1,
                 Some(Testimony::Denies) => denying.push(voter.node),
@@ -116,7 +123,7 @@ mod tests {
     }
 
     fn origin(answers: &[(i32, &[u64])]) -> Origin {
-        known(&[(1, &[10, 11]), (2, &[20, 21])]).origin(&[id(1), id(2)], &known(answers))
+        known(&[(1, &[10, 11]), (2, &[20, 21])]).origin(BrokerId(3), &[], &known(answers))
     }
 
     #[test]

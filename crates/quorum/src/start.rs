@@ -19,7 +19,7 @@ use crate::peers::Peers;
 use crate::standing::{Stage, Standing};
 use crate::{
     Quorum, QuorumInner, Raft, checkpoint_trigger, controller_loss, controller_registration,
-    describe, discovery, membership, own_voter, quorum_status, survey, tick_control,
+    describe, discovery, membership, own_voter, quorum_status, runs_watch, survey, tick_control,
 };
 
 /// Commits that may wait for the state machine. Beyond them openraft waits too, and answers no heartbeat. A
@@ -120,7 +120,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         own_epoch: Default::default(),
     });
     member.spawn("quorum survey", survey::run(member.clone(), repair));
-    member.host.control.spawn(survey::remember_runs(member.clone()));
+    member.host.control.spawn(runs_watch::run(member.clone()));
     member.spawn("quorum formation", Formation { member: member.clone(), log: log.clone() }.run());
     member.host.control.spawn(formation::note_joined(member.clone()));
     member.spawn("controller watch", controller_loss::report(member.clone(), log.clone()));

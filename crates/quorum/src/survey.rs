@@ -8,9 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::join_all;
-use futures::stream::FuturesUnordered;
 use millrace_host::log_limited;
 use millrace_rpc::ChannelPurpose;
 use millrace_rpc::proto::raft;
@@ -28,9 +26,6 @@ use crate::{discovery, wire};
 
 /// The pause between two surveys.
 const INTERVAL: Duration = Duration::from_millis(25);
-
-/// The same for a node that is no controller.
-const BROKER_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The pause before each search for nodes that know other voters.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -101,62 +96,8 @@ pub(crate) async fn run(mut member: Member, mut repair: Option<Repair>) {
     }
 }
 
-/// Stores the runs of the voters until openraft stops. A node that is no controller first asks for them.
-pub(crate) async fn remember_runs(mut member: Member) {
-    if !member.options.is_controller && !check_as_broker(&mut member).await {
-        return;
-    }
-    let mut stages = member.standing.subscribe();
-    let mut heard = member.clone_check.heard.subscribe();
-    let mut stored = None;
-    while let Some(status) = member.running_status() {
-        let voters = Vec::from_iter(status.membership.voter_ids());
-        let wanted = Some((voters.clone(), heard.borrow_and_update().clone()));
-        if *stages.borrow_and_update() == Stage::Trusted && stored != wanted {
-            let check = member.clone_check.clone();
-            let disk = member.host.disk.clone();
-            member.host.tasks.blocking(move || check.store(&*disk, &voters)).await;
-            stored = wanted;
-        }
-        tokio::select! {
-            biased;
-            changed = member.status.changed() => if changed.is_err() { return },
-            _ = stages.changed() => {}
-            _ = heard.changed() => {}
-        }
-    }
-}
-
-/// Asks the voters as soon as the cluster has a leader. Returns false if openraft stops first.
-async fn check_as_broker(member: &mut Member) -> bool {
-    while let Some(status) = member.running_status() {
-        let known = &*status.membership;
-        let mut asking =
-            FuturesUnordered::from_iter(known.voter_ids().map(|voter| ask(&*member, voter, known)));
-        let mut answers = 0;
-        let is_majority = |answers: usize| 2 * answers > known.voter_ids().count();
-        while !is_majority(answers)
-            && let Some(answer) = asking.next().await
-        {
-            answers += usize::from(!matches!(answer, Answer::Silent));
-        }
-        let may_decide = is_majority(answers) || member.peers.liveness.live_leader().is_some();
-        let has_passed = may_decide && passes_clone_check(member, known).await;
-        if has_passed {
-            member.clone_check.has_passed.send_replace(true);
-        }
-        // The remaining answers are stored too.
-        asking.count().await;
-        if has_passed && known.log_id().is_some() {
-            return true;
-        }
-        tokio::time::sleep(BROKER_INTERVAL).await;
-    }
-    false
-}
-
 /// Whether the answers so far let this node go on. It ends if it has a directory of a clone.
-async fn passes_clone_check(member: &Member, known: &StoredMembership) -> bool {
+pub(crate) async fn passes_clone_check(member: &Member, known: &StoredMembership) -> bool {
     if member.clone_check.allows_start(known.voter_ids()) {
         return true;
     }
@@ -394,16 +335,20 @@ fn guess_voters(member: &Member, hello: &Hello) -> Vec<RaftId> {
     hello.members.iter().copied().filter(may_vote).collect()
 }
 
+/// Asks a voter for its runs. Returns whether it has told them.
+pub(crate) async fn ask_for_runs(member: &Member, voter: RaftId, known: &StoredMembership) -> bool {
+    matches!(ask(member, voter, known).await, Answer::Has(..) | Answer::Knows(_))
+}
+
 async fn ask(member: &Member, voter: RaftId, known: &StoredMembership) -> Answer {
     let peers = &member.peers;
     let request = raft::VoteRequest {
         to: Some(wire::encode_id(&voter)),
         vote: Some(wire::encode_vote(&Vote::new(0, peers.me))),
         pre_vote: true,
-        // A broker that asks may have the disk of a clone, and must not make an only voter give up its metadata.
-        voter_count: peers.voter_count.get().encode().filter(|_| member.options.is_controller),
+        // A node that asks only for the runs must not make an only voter give up its metadata.
+        voter_count: peers.voter_count.get().encode().filter(|_| !member.standing.is_trusted()),
         known_membership: known.log_id().as_ref().map(wire::encode_log_id),
-        runs: member.clone_check.own.clone(),
         ..raft::VoteRequest::default()
     };
     let mut client = RaftClient::new(peers.channels.channel(voter.node, ChannelPurpose::Raft));

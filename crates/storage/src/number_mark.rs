@@ -84,6 +84,11 @@ offset_mark! {
     MixedEnd = "mixed"
 }
 
+impl MixedEnd {
+    /// The mark of a log that is not open, and whose end may not be known.
+    pub(crate) const WHOLE_LOG: MixedEnd = MixedEnd(Offset(i64::MAX));
+}
+
 offset_mark! {
     /// The segments before this offset were deleted on purpose.
     FirstBase = "start"

@@ -229,7 +229,34 @@ fn a_log_that_may_have_missed_an_erasure_is_copied_anew() {
             write(&machine, &EPOCHS).await;
             let machine = restart(machine, stop, |_| {}).await;
             machine.store.note_outdated(id(0)).await.unwrap();
+            if stop == Stop::Asleep {
+                assert!(machine.take_wanted().contains(&id(0)), "its row must not vouch for it");
+            }
             expect_copy(machine, &format!("{stop:?}")).await;
+        });
+    }
+}
+
+#[test]
+fn a_folder_that_has_gone_on_since_its_log_was_closed_is_copied_from_the_beginning() {
+    for (stop, start, more) in [(Stop::Clean, 24, 0), (Stop::Clean, 0, 1), (Stop::Asleep, 24, 6)] {
+        simulate(async move {
+            let clone = Machine::new().await;
+            write(&clone, &EPOCHS).await.advance_log_start(Offset(start));
+            write(&clone, &EPOCHS[..more]).await;
+            tokio::time::sleep(A_WHILE).await;
+            let clone = clone.restart(|_| {}).await;
+            let machine = Machine::new().await;
+            write(&machine, &EPOCHS).await;
+            let fault = |machine: &Machine| {
+                remove_all(machine, FOLDER, "");
+                put_back(machine, &save(&clone, FOLDER), "");
+            };
+            let machine = restart(machine, stop, fault).await;
+            let log = replicated(&machine).await;
+            assert_eq!(log.damaged_from(), Some(Offset(start)), "{stop:?}, {start}");
+            log.truncate_to(Offset(start)).await.unwrap();
+            assert_eq!((log.bounds().log_end, log.damaged_from()), (Offset::ZERO, None));
         });
     }
 }

@@ -115,6 +115,10 @@ impl Replica {
             return Err(ReadFailure::NotLeader);
         }
         let follows = matches!(inner.core.role(), Role::Follower(_));
+        // The log may have records that were deleted or erased, until it is copied anew.
+        if follows && self.log().has_unproven_segment() {
+            return Err(ReadFailure::NotLeader);
+        }
         let mut result = ReadResult {
             plan: ReadPlan::empty(),
             high_watermark: inner.core.high_watermark(),

@@ -16,6 +16,7 @@ use crate::number_mark::{CompactedEnd, DroppedEnd, FirstBase, MixedEnd, NumberMa
 use crate::producers;
 use crate::segment::{self, Segment};
 use crate::segment_mark::SegmentMark;
+use crate::text_files::LogCheckpoint;
 use crate::time_checksum::SMALL_SEGMENT_BYTES;
 
 /// Exists while a start gives the segments of Kafka or of an older release their marks.
@@ -41,11 +42,18 @@ pub(super) struct FoundMarks {
     /// The second marks of kinds that are only ever renamed. So an older copy of the folder was laid over it.
     doubled: Vec<String>,
     mixed_end: Option<MixedEnd>,
+    /// The offsets with which the log was closed, if they are known.
+    closed_with: Option<Range<Offset>>,
 }
 
 impl FoundMarks {
     /// Takes the marks out of the names of a folder, which lack the end mark if there is only one. They are no leftovers.
-    pub(super) fn take(names: &mut BTreeSet<String>, id: PartitionId) -> FoundMarks {
+    /// `exact` is the checkpoint of a clean stop or a sleep.
+    pub(super) fn take(
+        names: &mut BTreeSet<String>,
+        id: PartitionId,
+        exact: Option<LogCheckpoint>,
+    ) -> FoundMarks {
         let mut of_segments = BTreeMap::<Offset, Vec<SegmentMark>>::new();
         names.retain(|name| {
             let Some((base, mark)) = SegmentMark::parse(name, id) else { return true };
@@ -70,6 +78,8 @@ impl FoundMarks {
             is_adopting: names.remove(ADOPTING),
             doubled,
             mixed_end: MixedEnd::take(names, id),
+            closed_with: exact
+                .and_then(|exact| Some(exact.log_start.unwrap_or_default()..exact.recovery_point?)),
         }
     }
 
@@ -249,7 +259,10 @@ impl LogLoader<'_> {
         offsets: Range<Offset>,
     ) -> Result<Vec<Offset>, StorageError> {
         let is_newly_mixed = !self.marks.doubled.is_empty() && !self.accepts_loss;
-        self.store_mixed_end(offsets.end)?;
+        let first_base = segments.first().map_or(offsets.start, |first| first.base);
+        let has_gone_on = self.has_gone_on(first_base.max(offsets.start)..offsets.end)?;
+        // The mark must also cover a log whose records are all deleted.
+        self.store_mixed_end(offsets.end.plus(has_gone_on.into()), has_gone_on)?;
         if !self.needs_marks()? {
             return self.adopt(segments, offsets.end);
         }
@@ -267,13 +280,22 @@ impl LogLoader<'_> {
         Ok(suspects)
     }
 
-    /// Replaces doubled marks by a [`MixedEnd`] at `end`. An operator who accepts a loss ends both.
-    fn store_mixed_end(&mut self, end: Offset) -> Result<(), StorageError> {
+    /// Whether the log begins or ends later than when it was closed. Either its checkpoints are old, or its folder
+    /// has been in use elsewhere, as in a clone of the cluster.
+    fn has_gone_on(&self, offsets: Range<Offset>) -> Result<bool, StorageError> {
+        let closed = self.marks.closed_with.as_ref();
+        let is_later = closed.is_some_and(|at| offsets.start > at.start || offsets.end > at.end);
+        Ok(is_later && self.needs_marks()?)
+    }
+
+    /// Replaces doubled marks by a [`MixedEnd`] at `end`, and gives one to a log that `has_gone_on`. An operator
+    /// who accepts a loss ends both.
+    fn store_mixed_end(&mut self, end: Offset, has_gone_on: bool) -> Result<(), StorageError> {
         let marks = &mut self.marks;
         let mut outdated = std::mem::take(&mut marks.doubled);
         if self.accepts_loss {
             outdated.extend(marks.mixed_end.take().map(|mixed| mixed.name(marks.id)));
-        } else if !outdated.is_empty() && marks.mixed_end < Some(MixedEnd(end)) {
+        } else if (has_gone_on || !outdated.is_empty()) && marks.mixed_end < Some(MixedEnd(end)) {
             if !create(self.folder, &MixedEnd(end).name(marks.id))? {
                 // On a full disk, the doubled marks stay for the next start.
                 marks.has_unproven = true;

@@ -11,6 +11,7 @@ use crate::cleaner::Erasing;
 use crate::directory::Directory;
 use crate::erasures::{ErasureRule, ErasureStage, LogErasure};
 use crate::error::{IoContext, StorageError};
+use crate::files::Folder;
 use crate::log::Log;
 use crate::names::{self, FUTURE_DIRECTORY};
 use crate::number_mark::{MixedEnd, NumberMark};
@@ -69,6 +70,12 @@ impl Store {
         erased
     }
 
+    /// The directory in which the store has a log of this partition: awake, dormant, or waiting for space.
+    pub fn directory_of(&self, id: PartitionId) -> Option<DirectoryId> {
+        let awake = self.log(id).map(|log| log.directory_id());
+        awake.or_else(|| Some(self.0.closed_folder(id)?.0.id))
+    }
+
     /// Notes durably that a log may have missed an erasure. It is unproven then: its replica lets another one
     /// lead, and copies the log anew. No replica may use the log yet.
     ///
@@ -80,11 +87,11 @@ impl Store {
             if let Some(log) = awake {
                 return log.note_outdated();
             }
-            let Some((open, row)) = store.row_of(id) else { return Ok(()) };
-            let name = names::partition(&row.topic, id.index);
-            let folder = store.context.folder(open.directory.path.join(name));
-            folder.open(&MixedEnd(row.log_end).name(id), OpenMode::Create)?;
-            folder.sync()
+            let Some((directory, folder)) = store.closed_folder(id) else { return Ok(()) };
+            let marked = folder.open(&MixedEnd::WHOLE_LOG.name(id), OpenMode::Create);
+            marked.and_then(|_| folder.sync())?;
+            store.note_suspect(&directory, id, None);
+            Ok(())
         });
         noting.await
     }
@@ -114,6 +121,20 @@ impl Store {
 }
 
 impl StoreInner {
+    /// Where a log lies that is dormant or waits for space.
+    fn closed_folder(&self, id: PartitionId) -> Option<(Arc<Directory>, Folder)> {
+        let dormant = self.row_of(id).map(|(open, row)| (open, row.topic));
+        let (open, topic) = dormant.or_else(|| {
+            self.working().find_map(|open| {
+                let waiting = open.awaiting_space.lock();
+                let log = waiting.logs.iter().find(|log| log.id == Some(id))?;
+                Some((open, log.named.key.0.clone()))
+            })
+        })?;
+        let path = open.directory.path.join(names::partition(&topic, id.index));
+        Some((open.directory.clone(), self.context.folder(path)))
+    }
+
     fn remove_copies_in(
         &self,
         directory: &Directory,

@@ -170,8 +170,8 @@ impl Opening {
             let id = wanted.id;
             let shared = context.clone();
             match context.host.tasks.blocking(move || lock_directory(shared, &path, id)).await {
-                Ok((mut found, listing)) => {
-                    self.seals.extend(found.seal.take().map(|text| (wanted.path.clone(), text)));
+                Ok((found, listing)) => {
+                    self.seals.extend(found.seal.clone().map(|text| (wanted.path.clone(), text)));
                     self.clean.push(found.clean.flatten());
                     locked.push(found);
                     listings.push(listing);

@@ -88,7 +88,9 @@ impl Writer {
         // The log start does not move while the log is being changed.
         let log_start = log.state().log_start;
         if to < log_start || log.state().is_copied_anew_by(to) {
-            return self.restart(log, Restart::empty(to));
+            // The start of an unproven log is unproven too. The leader tells the right one.
+            let at = if log.has_unproven_segment() && to == log_start { Offset::ZERO } else { to };
+            return self.restart(log, Restart::empty(at));
         }
         let cut = find_truncation_point(log, to)?;
         if cut.end < log_start {

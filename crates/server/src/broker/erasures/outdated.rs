@@ -25,14 +25,17 @@ enum Fate {
 pub(super) async fn settle(node: &Node, image: &Image) -> Vec<PartitionId> {
     let store = &node.broker().store;
     let mut deleted = Vec::new();
+    let mut replaced = BTreeSet::new();
     for (id, fate) in find(node, image).await {
         // The mark also outlasts a crash before the deletion.
         let is_marked = !matches!(fate, Fate::Kept) && store.note_outdated(id).await.is_ok();
         if matches!(fate, Fate::Deleted) {
             deleted.push(id);
         }
+        let is_replaced = is_marked || matches!(fate, Fate::Deleted);
+        replaced.extend(is_replaced.then_some(id));
         let Some(topic) = image.topic(id.topic).map(|topic| &topic.name) else { continue };
-        if is_marked || matches!(fate, Fate::Deleted) {
+        if is_replaced {
             log_limited!(warn, topic, %topic, partition = id.index,
                 "this replica may have missed an erasure, so it is copied anew from another one");
         } else {
@@ -40,7 +43,7 @@ pub(super) async fn settle(node: &Node, image: &Image) -> Vec<PartitionId> {
                 "this replica stays as it is, since it may be the last copy; if its disk was away during an erasure or is a snapshot from before one, erase the keys again");
         }
     }
-    store.remove_cuts_of(BTreeSet::from_iter(deleted.iter().copied())).await;
+    store.remove_cuts_of(replaced).await;
     deleted
 }
 
@@ -49,8 +52,7 @@ async fn find(node: &Node, image: &Image) -> Vec<(PartitionId, Fate)> {
     let store = &node.broker().store;
     let judge = |(id, partition): (PartitionId, &Partition)| {
         let recorded = partition.directory(node.id)?;
-        let awake = store.log(id).map(|log| log.directory_id());
-        let found = awake.or_else(|| Some(store.dormant(id)?.directory))?;
+        let found = store.directory_of(id)?;
         let has_missed = missed.get(&found).is_some_and(|topics| topics.contains(&id.topic));
         let is_elsewhere = ![found, UNASSIGNED_DIRECTORY].contains(&recorded);
         (has_missed || is_elsewhere).then(|| (id, fate(partition, node.id, has_missed)))
