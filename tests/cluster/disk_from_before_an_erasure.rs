@@ -35,7 +35,8 @@ fn expect_erased_at_node_1(cluster: &Cluster) {
         .expect("a live cluster");
     assert_eq!(Vec::from_iter(read.lines()), ["0", "1", "2", "3", "4", "5", "6", "8", "9"]);
     for id in [2, 3] {
-        assert!(!cluster.node(id).output().contains("missed an erasure"), "node {id}");
+        assert!(!cluster.node(id).output().contains(" an erasure,"), "node {id}");
+        assert!(!cluster.node(id).output().contains("before an erasure"), "node {id}");
     }
 }
 
@@ -94,4 +95,26 @@ fn a_node_goes_back_to_a_snapshot() {
         }
         expect_erased_at_node_1(&cluster);
     }
+}
+
+#[test]
+fn one_folder_is_put_back() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = Cluster::start(&Options::three());
+    fill(&cluster);
+    cluster.stop(1);
+    let folder = cluster.node(1).partition("orders-0");
+    let saved = cluster.folder().join("saved");
+    copy(&folder, &saved);
+    cluster.restart(1);
+    cluster.wait_in_sync("orders", MINUTE);
+    cluster.tool_output(ERASE).expect("a live cluster");
+
+    cut_power(&mut cluster);
+    fs::remove_dir_all(&folder).expect("the folder exists");
+    copy(&saved, &folder);
+    cluster.start_all();
+    expect_erased_at_node_1(&cluster);
 }

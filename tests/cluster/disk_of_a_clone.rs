@@ -151,12 +151,12 @@ fn in_a_restart_of_all_it_waits_for_the_third_controller() {
 }
 
 #[test]
-fn one_folder_of_it_is_copied_anew_after_a_clean_stop() {
+fn one_folder_of_it_is_copied_anew() {
     if !Options::three().system.is_millrace() {
         return;
     }
     let mut cluster = cluster_and_clone(Options::three());
-    cluster.stop(3);
+    cluster.kill(3);
     swap(&cluster.node(3).partition("orders-0"), &shelf(&cluster, "clone", 3).join("orders-0"));
     cluster.restart(3);
     cluster.wait_in_sync("orders", MINUTE);

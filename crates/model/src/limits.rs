@@ -542,11 +542,14 @@ pub const MAX_STRAYS_REPORTED: usize = 100;
 /// The largest list of a node's directories that a start reads: hundreds of the longest paths.
 pub const MAX_DIRECTORY_LIST_BYTES: u64 = 1 << 20;
 
-/// How many starts of each controller a node remembers. A disk of a clone is known by them, unless the
-/// controllers have restarted more often since.
+/// How many starts a node remembers, of each controller and of its own store. The files of a clone are known
+/// by them, unless there have been more starts since.
 pub const REMEMBERED_RUNS: usize = 64;
 
-/// The largest list of those starts that a node reads: that of a hundred controllers.
+/// The largest history of a log directory that a start reads: that of a million erased topics.
+pub const MAX_HISTORY_BYTES: u64 = 32 << 20;
+
+/// The largest list of the controllers' starts that a node reads: that of a hundred controllers.
 pub const MAX_RUNS_FILE_BYTES: u64 = 64 << 10;
 
 /// `millrace doctor` counts how often each broker was fenced within this time.

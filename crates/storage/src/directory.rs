@@ -21,6 +21,7 @@ use crate::checkpoint_contents::CheckpointContents;
 use crate::erasures::Erasures;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
+use crate::history::History;
 use crate::keys::cache::KeyCache;
 use crate::keys::queue::IndexerQueue;
 use crate::names::{self, LogName, SOUND};
@@ -51,6 +52,7 @@ pub(crate) struct StoreContext {
     pub(crate) writes: AtomicU64,
     /// The open orders to erase keys.
     pub(crate) erasures: Erasures,
+    pub(crate) history: History,
     /// Counters of the scrub.
     pub(crate) scrubbed: Mutex<ScrubStats>,
     /// The logs that the metrics must measure again.

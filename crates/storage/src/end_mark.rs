@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 use millrace_model::{LeaderEpoch, Offset};
 
 use crate::batch::Header;
+use crate::history::Stamp;
 use crate::names::{MARK_PREFIX, MARK_SUFFIX};
 
 const KIND: &str = "end.";
@@ -29,6 +30,8 @@ pub(crate) struct EndMark {
     pub(crate) gaps_end: Offset,
     /// The records before this offset are deleted, and the log has forgotten their epochs.
     pub(crate) known_from: Offset,
+    /// When the mark was last written.
+    pub(crate) stamp: Stamp,
 }
 
 impl EndMark {
@@ -39,6 +42,7 @@ impl EndMark {
         epoch_start: Offset::ZERO,
         gaps_end: Offset::ZERO,
         known_from: Offset::ZERO,
+        stamp: Stamp { run: 0, erased: 0 },
     };
 
     /// The mark with this file name; `None` for any other name.
@@ -50,6 +54,10 @@ impl EndMark {
             epoch_start: Offset(numbers.next()?.parse().ok()?),
             gaps_end: Offset(numbers.next()?.parse().ok()?),
             known_from: Offset(numbers.next()?.parse().ok()?),
+            stamp: Stamp {
+                run: numbers.next().unwrap_or("0").parse().ok()?,
+                erased: numbers.next().unwrap_or("0").parse().ok()?,
+            },
         };
         (mark.name() == name).then_some(mark)
     }
@@ -63,8 +71,17 @@ impl EndMark {
     }
 
     pub(crate) fn name(&self) -> String {
-        let EndMark { epoch, epoch_start, gaps_end, known_from } = self;
-        format!("{MARK_PREFIX}{KIND}{epoch}.{epoch_start}.{gaps_end}.{known_from}{MARK_SUFFIX}")
+        let EndMark { epoch, epoch_start, gaps_end, known_from, stamp } = *self;
+        let mut numbers = format!("{epoch}.{epoch_start}.{gaps_end}.{known_from}");
+        if stamp != Stamp::default() {
+            numbers += &format!(".{}.{}", stamp.run, stamp.erased);
+        }
+        format!("{MARK_PREFIX}{KIND}{numbers}{MARK_SUFFIX}")
+    }
+
+    /// What the mark says of the batches.
+    pub(crate) fn without_stamp(self) -> EndMark {
+        EndMark { stamp: Stamp::default(), ..self }
     }
 
     /// Whether a batch can follow one that ends at `end`.

@@ -53,6 +53,7 @@ mod erasures;
 mod error;
 mod file_copy;
 mod files;
+mod history;
 mod index;
 pub mod inspect;
 mod key_format;

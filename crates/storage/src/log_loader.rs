@@ -56,8 +56,6 @@ pub(crate) struct LoadParams {
     pub(crate) directory: Arc<Directory>,
     /// The directory was closed cleanly.
     pub(crate) clean: bool,
-    /// This release has stored where each log begins and ends, and has not changed it since.
-    pub(crate) has_exact_offsets: bool,
     /// Bytes of the logs may be in the page cache only.
     maybe_unsynced: bool,
     /// Whether [`ACCEPT_LOSS`] counts. A dormant log must end where its row says.
@@ -77,7 +75,6 @@ impl LoadParams {
         LoadParams {
             directory,
             clean,
-            has_exact_offsets: false,
             maybe_unsynced,
             may_accept_loss: true,
             row_witness: None,
@@ -88,7 +85,7 @@ impl LoadParams {
 
     /// The parameters for one dormant log. Its files were synced before it got its row.
     pub(crate) fn of_dormant(directory: Arc<Directory>, row: &TableRow, clean: bool) -> LoadParams {
-        let params = LoadParams { has_exact_offsets: true, ..LoadParams::new(directory, clean, 1) };
+        let params = LoadParams::new(directory, clean, 1);
         let offsets = row.log_end.plus(-1)..row.log_end;
         let row_witness = Some(Witness { epoch: row.last_epoch, offsets });
         LoadParams { maybe_unsynced: false, may_accept_loss: false, row_witness, ..params }
@@ -162,7 +159,7 @@ pub(crate) fn open(
 ) -> Result<LoadedLog, StorageError> {
     let mut names: BTreeSet<String> = folder.list()?.into_iter().collect();
     let end_mark = EndMark::take(&mut names);
-    let marks = FoundMarks::take(&mut names, id, params.has_exact_offsets.then_some(checkpoint));
+    let marks = FoundMarks::take(&mut names, id);
     let deleted = names.iter().filter_map(|name| names::parse_file(name.strip_suffix(".deleted")?));
     let last_deleted = deleted.map(|(base, _)| base).max();
     let has_marks = end_mark.is_some() || marks.prove_own_log();

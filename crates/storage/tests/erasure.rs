@@ -314,15 +314,17 @@ async fn damage_is_reported_and_keeps_the_order_open_but_not_the_replica_closed(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_without_the_key_is_not_written_to() {
+async fn a_log_without_the_key_gets_only_a_new_stamp() {
     let machine = Machine::start(&SimDisk::new(1)).await;
     machine.plain(WRITTEN).await;
     let files = || {
         let folders = ["/a/t-0", "/b/t-0"].map(|path| machine.sim.mount().list(Path::new(path)));
         Vec::from_iter(folders.into_iter().flatten().flatten().map(|entry| entry.name))
     };
-    let before = (files(), machine.sim.used());
+    let (before, used) = (files(), machine.sim.used());
     machine.order(b"z", 29);
     machine.store.erase(&machine.log).await.unwrap();
-    assert_eq!((files(), machine.sim.used()), before);
+    let after = files();
+    assert!(after[0].starts_with(".millrace-end.") && after[0] != before[0], "{after:?}");
+    assert_eq!((&after[1..], machine.sim.used()), (&before[1..], used));
 }

@@ -238,12 +238,15 @@ fn a_log_that_may_have_missed_an_erasure_is_copied_anew() {
 }
 
 #[test]
-fn a_folder_that_has_gone_on_since_its_log_was_closed_is_copied_from_the_beginning() {
-    for (stop, start, more) in [(Stop::Clean, 24, 0), (Stop::Clean, 0, 1), (Stop::Asleep, 24, 6)] {
+fn the_folder_of_a_clone_is_copied_anew_from_the_beginning() {
+    let changes = [(24, &[][..]), (0, &[2]), (24, &[2; 6])];
+    let stops = [Stop::Clean, Stop::Asleep, Stop::LateKill, Stop::EarlyKill];
+    for (stop, (start, more)) in stops.into_iter().flat_map(|stop| changes.map(|one| (stop, one))) {
         simulate(async move {
             let clone = Machine::new().await;
-            write(&clone, &EPOCHS).await.advance_log_start(Offset(start));
-            write(&clone, &EPOCHS[..more]).await;
+            write(&clone, &EPOCHS).await;
+            let clone = clone.restart(|_| {}).await.restart(|_| {}).await;
+            write(&clone, more).await.advance_log_start(Offset(start));
             tokio::time::sleep(A_WHILE).await;
             let clone = clone.restart(|_| {}).await;
             let machine = Machine::new().await;

@@ -167,7 +167,10 @@ fn a_copy_of_format_9_is_whole_after_a_crash() {
                 remove(machine, path);
                 let older = match path.split_once(".after.") {
                     Some((mark, _)) => format!("{mark}.deleted"),
-                    None => path.replace("end.1.0.42.0", "end.1.0.0.0"),
+                    None if path.contains("end.1.0.42.0") => {
+                        format!("{FOLDER}/.millrace-end.1.0.0.0.deleted")
+                    }
+                    None => path.clone(),
                 };
                 put_back(machine, &vec![(older, Vec::new())], "");
             }

@@ -75,6 +75,10 @@ impl<'a> Erasing<'a> {
         if self.log.has_deleted_segments() {
             return Err(StorageError::Busy);
         }
+        if self.damage.is_none() {
+            self.log.store_stamp().await?;
+        }
+        // Its sync also covers the stamp of a log under page-cache durability.
         self.remove_leftovers().await?;
         self.damage.take().map_or(Ok(()), Err)
     }

@@ -24,7 +24,7 @@ impl EndMark {
         let newest = entries.rfind(|(_, start)| *start < state.log_end).copied();
         let (epoch, epoch_start) = newest.unwrap_or((LeaderEpoch::NONE, Offset(i64::MAX)));
         let known_from = state.epochs.entries().first().map_or(Offset::ZERO, |(_, start)| *start);
-        EndMark { epoch, epoch_start, gaps_end: state.gaps_end, known_from }
+        EndMark { epoch, epoch_start, gaps_end: state.gaps_end, known_from, ..EndMark::NEW }
     }
 }
 
@@ -107,6 +107,19 @@ impl Log {
         self.folder().sync()
     }
 
+    /// Durably gives the end mark the store's stamp.
+    pub(crate) async fn store_stamp(&self) -> Result<(), StorageError> {
+        let (waiter, done) = oneshot::channel();
+        {
+            let mut state = self.state();
+            self.check_changeable(&state)?;
+            state.pending.renews_stamp = true;
+            state.pending.waiters.push(waiter);
+            self.queue(&mut state);
+        }
+        done.await.unwrap_or_else(|_| self.directory().writer_gone())
+    }
+
     /// The latest value that [`Log::note_match`] has stored. The log may have been cut since.
     pub fn matched(&self) -> Option<Matched> {
         self.state().matched
@@ -137,14 +150,25 @@ impl Log {
 
 /// Only the writer changes marks.
 impl Log {
-    /// Gives the folder this mark. The next sync of the log covers it.
+    /// Gives the folder this mark, with the store's stamp. The next sync of the log covers it.
     pub(crate) fn write_end_mark(&self, mark: EndMark) -> Result<(), StorageError> {
+        let mark = EndMark { stamp: self.context.history.stamp(), ..mark };
         let before = self.state().end_mark;
         rename_or_create(&self.folder(), before.map(|before| before.name()), &mark.name())?;
         let mut state = self.state();
         state.end_mark = Some(mark);
         state.unsynced_dir_entries = true;
         Ok(())
+    }
+
+    /// Gives the end mark the store's stamp. The next sync of the log covers it.
+    pub(crate) fn renew_stamp(&self) -> Result<(), StorageError> {
+        let stamp = self.context.history.stamp();
+        let state = self.state();
+        let has_batches = state.segments.iter().any(|segment| segment.size > 0);
+        let mark = state.end_mark.or_else(|| has_batches.then(|| EndMark::of(&state)));
+        drop(state);
+        mark.filter(|mark| mark.stamp != stamp).map_or(Ok(()), |mark| self.write_end_mark(mark))
     }
 
     /// Gives a log without segments the end mark of a new one, if the disk has room.

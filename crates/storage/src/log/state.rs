@@ -98,6 +98,8 @@ pub(crate) struct PendingWork {
     pub(crate) snapshots: Vec<(Offset, Bytes)>,
     /// The matched mark to write. It is dropped if the write fails.
     pub(crate) matched: Option<Matched>,
+    /// The end mark is to get the store's stamp. That is dropped if the write fails.
+    pub(crate) renews_stamp: bool,
     pub(crate) waiters: Vec<Waiter>,
 }
 

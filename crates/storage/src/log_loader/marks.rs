@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use millrace_host::disk::{self, OpenMode};
+use millrace_host::log_grouped;
 use millrace_model::{Matched, Offset, PartitionId};
 
 use super::LogLoader;
@@ -16,7 +17,6 @@ use crate::number_mark::{CompactedEnd, DroppedEnd, FirstBase, MixedEnd, NumberMa
 use crate::producers;
 use crate::segment::{self, Segment};
 use crate::segment_mark::SegmentMark;
-use crate::text_files::LogCheckpoint;
 use crate::time_checksum::SMALL_SEGMENT_BYTES;
 
 /// Exists while a start gives the segments of Kafka or of an older release their marks.
@@ -42,18 +42,11 @@ pub(super) struct FoundMarks {
     /// The second marks of kinds that are only ever renamed. So an older copy of the folder was laid over it.
     doubled: Vec<String>,
     mixed_end: Option<MixedEnd>,
-    /// The offsets with which the log was closed, if they are known.
-    closed_with: Option<Range<Offset>>,
 }
 
 impl FoundMarks {
     /// Takes the marks out of the names of a folder, which lack the end mark if there is only one. They are no leftovers.
-    /// `exact` is the checkpoint of a clean stop or a sleep.
-    pub(super) fn take(
-        names: &mut BTreeSet<String>,
-        id: PartitionId,
-        exact: Option<LogCheckpoint>,
-    ) -> FoundMarks {
+    pub(super) fn take(names: &mut BTreeSet<String>, id: PartitionId) -> FoundMarks {
         let mut of_segments = BTreeMap::<Offset, Vec<SegmentMark>>::new();
         names.retain(|name| {
             let Some((base, mark)) = SegmentMark::parse(name, id) else { return true };
@@ -78,8 +71,6 @@ impl FoundMarks {
             is_adopting: names.remove(ADOPTING),
             doubled,
             mixed_end: MixedEnd::take(names, id),
-            closed_with: exact
-                .and_then(|exact| Some(exact.log_start.unwrap_or_default()..exact.recovery_point?)),
         }
     }
 
@@ -224,8 +215,9 @@ impl LogLoader<'_> {
     /// Whether each segment that has a batch must have a mark. Kafka and older releases remove all marks,
     /// but those of format 6 then make an end mark.
     pub(super) fn needs_marks(&self) -> Result<bool, StorageError> {
-        let has_own_end =
-            self.end_mark.is_some_and(|mark| self.epoch_file.has_tag || mark == EndMark::NEW);
+        let has_own_end = self
+            .end_mark
+            .is_some_and(|mark| self.epoch_file.has_tag || mark.without_stamp() == EndMark::NEW);
         Ok(!self.marks.is_adopting
             && (self.marks.prove_own_log() || has_own_end || self.has_tagged_snapshot()?))
     }
@@ -259,10 +251,9 @@ impl LogLoader<'_> {
         offsets: Range<Offset>,
     ) -> Result<Vec<Offset>, StorageError> {
         let is_newly_mixed = !self.marks.doubled.is_empty() && !self.accepts_loss;
-        let first_base = segments.first().map_or(offsets.start, |first| first.base);
-        let has_gone_on = self.has_gone_on(first_base.max(offsets.start)..offsets.end)?;
+        let has_wrong_stamp = self.has_wrong_stamp(segments)?;
         // The mark must also cover a log whose records are all deleted.
-        self.store_mixed_end(offsets.end.plus(has_gone_on.into()), has_gone_on)?;
+        self.store_mixed_end(offsets.end.plus(has_wrong_stamp.into()), has_wrong_stamp)?;
         if !self.needs_marks()? {
             return self.adopt(segments, offsets.end);
         }
@@ -280,22 +271,30 @@ impl LogLoader<'_> {
         Ok(suspects)
     }
 
-    /// Whether the log begins or ends later than when it was closed. Either its checkpoints are old, or its folder
-    /// has been in use elsewhere, as in a clone of the cluster.
-    fn has_gone_on(&self, offsets: Range<Offset>) -> Result<bool, StorageError> {
-        let closed = self.marks.closed_with.as_ref();
-        let is_later = closed.is_some_and(|at| offsets.start > at.start || offsets.end > at.end);
-        Ok(is_later && self.needs_marks()?)
+    /// Whether another store has changed the folder, or it is from before an erasure.
+    fn has_wrong_stamp(&self, segments: &[Segment]) -> Result<bool, StorageError> {
+        let stamp = self.end_mark.map(|mark| mark.stamp).unwrap_or_default();
+        let has_batches = segments.iter().any(|segment| segment.size > 0);
+        let history = &self.params.directory.context.history;
+        let is_wrong = !history.allows(self.marks.id, stamp, has_batches) && self.needs_marks()?;
+        if is_wrong {
+            log_grouped!(
+                warn,
+                self.folder.path.display(),
+                "this folder was last written by another broker or in a clone of the cluster, or is from before an erasure; if the partition has no other replica, check its records, and erase the keys again"
+            );
+        }
+        Ok(is_wrong)
     }
 
-    /// Replaces doubled marks by a [`MixedEnd`] at `end`, and gives one to a log that `has_gone_on`. An operator
+    /// Replaces doubled marks by a [`MixedEnd`] at `end`, and gives one to a log that `is_outdated`. An operator
     /// who accepts a loss ends both.
-    fn store_mixed_end(&mut self, end: Offset, has_gone_on: bool) -> Result<(), StorageError> {
+    fn store_mixed_end(&mut self, end: Offset, is_outdated: bool) -> Result<(), StorageError> {
         let marks = &mut self.marks;
         let mut outdated = std::mem::take(&mut marks.doubled);
         if self.accepts_loss {
             outdated.extend(marks.mixed_end.take().map(|mixed| mixed.name(marks.id)));
-        } else if (has_gone_on || !outdated.is_empty()) && marks.mixed_end < Some(MixedEnd(end)) {
+        } else if (is_outdated || !outdated.is_empty()) && marks.mixed_end < Some(MixedEnd(end)) {
             if !create(self.folder, &MixedEnd(end).name(marks.id))? {
                 // On a full disk, the doubled marks stay for the next start.
                 marks.has_unproven = true;

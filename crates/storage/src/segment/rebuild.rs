@@ -224,6 +224,7 @@ mod tests {
             epoch_start: Offset(20),
             gaps_end: Offset(20),
             known_from: Offset::ZERO,
+            ..EndMark::NEW
         };
         let params = RebuildParams { end_mark: Some(end_mark), ..RebuildParams::default() };
         let is_ruled_out = [3, 4, 5, 65_539].map(|epoch: i32| {

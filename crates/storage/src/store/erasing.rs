@@ -1,5 +1,6 @@
 //! What the owner of a store calls to erase keys. `crates/ERASURE.md` has the rules.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -8,7 +9,7 @@ use millrace_model::{DirectoryId, PartitionId, Planted, TopicId, TopicName, Uuid
 
 use super::{Store, StoreInner};
 use crate::cleaner::Erasing;
-use crate::directory::Directory;
+use crate::directory::{Directory, StoreContext};
 use crate::erasures::{ErasureRule, ErasureStage, LogErasure};
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
@@ -27,6 +28,11 @@ impl Store {
         stage: ErasureStage,
     ) -> Arc<AtomicU64> {
         let removed = Arc::new(AtomicU64::new(0));
+        let mut rules = rules.into_iter().peekable();
+        let context = &self.0.context;
+        if let Some((_, rule)) = rules.peek().filter(|_| stage != ErasureStage::Done) {
+            context.history.begin_order(rule.order, context.host.clock.wall());
+        }
         for (id, rule) in rules {
             self.0.context.erasures.add(id, LogErasure { rule, stage, removed: removed.clone() });
         }
@@ -36,6 +42,26 @@ impl Store {
     /// Forgets an order and its hashes.
     pub fn end_erasure(&self, order: Uuid) {
         self.0.context.erasures.remove(order);
+        self.0.context.history.end_order(order);
+    }
+
+    /// Stores that all logs have been through an order, so that a folder from before it is known as outdated.
+    /// Each of its `topics` comes with the number of its partitions. Former orders count only for the topics
+    /// that are `remembered`.
+    pub async fn note_erased(
+        &self,
+        order: Uuid,
+        topics: Vec<(TopicId, i32)>,
+        remembered: BTreeSet<TopicId>,
+    ) {
+        let Some(began) = self.0.context.history.end_order(order) else { return };
+        let noting = self.0.blocking(move |store| {
+            let StoreContext { history, host, .. } = &*store.context;
+            history.note_erased(began, &topics, &remembered);
+            let paths = Vec::from_iter(store.working_directories().map(|found| &*found.path));
+            history.write(&*host.disk, &paths);
+        });
+        noting.await;
     }
 
     /// Whether the log of a partition may still hold records that an order erases.

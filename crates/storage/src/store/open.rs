@@ -133,6 +133,7 @@ fn context(options: &StoreOptions) -> Arc<StoreContext> {
         trusted_clock: Mutex::default(),
         writes: AtomicU64::new(0),
         erasures: Default::default(),
+        history: Default::default(),
         scrubbed: Mutex::default(),
         changed_logs: Mutex::default(),
         maintenance_wakeup: Notify::new(),
@@ -170,8 +171,8 @@ impl Opening {
             let id = wanted.id;
             let shared = context.clone();
             match context.host.tasks.blocking(move || lock_directory(shared, &path, id)).await {
-                Ok((found, listing)) => {
-                    self.seals.extend(found.seal.clone().map(|text| (wanted.path.clone(), text)));
+                Ok((mut found, listing)) => {
+                    self.seals.extend(found.seal.take().map(|text| (wanted.path.clone(), text)));
                     self.clean.push(found.clean.flatten());
                     locked.push(found);
                     listings.push(listing);
@@ -183,6 +184,13 @@ impl Opening {
                 }
             }
         }
+        let paths = Vec::from_iter(locked.iter().map(|found| found.directory.path.clone()));
+        let shared = context.clone();
+        let begin_run = move || {
+            let paths = Vec::from_iter(paths.iter().map(PathBuf::as_path));
+            shared.history.begin_run(&*shared.host.disk, &paths, shared.host.clock.wall());
+        };
+        context.host.tasks.blocking(begin_run).await;
         let listings = Arc::new(listings);
         // Directories are usually on separate disks, so they are recovered at once.
         let recover =

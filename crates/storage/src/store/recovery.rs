@@ -50,7 +50,7 @@ pub(super) async fn all(
     listings: Arc<Vec<Listing>>,
     own: usize,
 ) -> (Arc<Directory>, RecoveredLogs) {
-    let LockedDirectory { directory, clean, seal } = found;
+    let LockedDirectory { directory, clean, .. } = found;
     let directory = Arc::new(directory);
     let matched = directory.clone();
     let awake = move || {
@@ -59,8 +59,7 @@ pub(super) async fn all(
     };
     let partitions = directory.context.host.tasks.blocking(awake).await;
     let total = partitions.len();
-    let mut params = LoadParams::new(directory.clone(), clean.is_some(), total);
-    params.has_exact_offsets = clean.is_some() && seal.is_some();
+    let params = LoadParams::new(directory.clone(), clean.is_some(), total);
     let next = AtomicUsize::new(0);
     let work = Arc::new(Recovery { params, partitions, next, recovered: Mutex::default() });
     let tasks = &directory.context.host.tasks;

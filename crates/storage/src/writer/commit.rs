@@ -71,7 +71,9 @@ fn take_work(log: &Log) -> (PendingWork, Durability, NewMarks) {
     let work = std::mem::take(&mut state.pending);
     let has_batches = !work.chunks.is_empty();
     let marks = NewMarks {
-        end: Some(EndMark::of(&state)).filter(|mark| has_batches && state.end_mark != Some(*mark)),
+        end: Some(EndMark::of(&state)).filter(|mark| {
+            has_batches && state.end_mark.map(EndMark::without_stamp) != Some(*mark)
+        }),
         dropped: state.dropped_end.filter(|end| has_batches && state.dropped_mark != Some(*end)),
         compacted: state.compacted_end.filter(|end| state.compacted_mark != Some(*end)),
     };
@@ -201,6 +203,9 @@ impl Writer {
             log.write_time_checksum(*base)?;
         }
         work.matched.map_or(Ok(()), |matched| log.write_matched_mark(matched))?;
+        if work.renews_stamp {
+            log.renew_stamp()?;
+        }
         for base in &work.txn_indexes {
             log.write_txn_index(*base, false)?;
         }

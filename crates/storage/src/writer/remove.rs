@@ -60,6 +60,10 @@ impl Writer {
         folder.open(&names::file(first, FileKind::Log), OpenMode::Create)?;
         // The first remaining snapshot has the producers of the removed segments.
         folder.sync_files(first, &[FileKind::Snapshot])?;
+        match log.renew_stamp() {
+            Err(StorageError::NoSpace) => {}
+            renewed => renewed?,
+        }
         let is_marked = match start_mark::write(&folder, log.id(), first) {
             // Only the removal can make room. Until the mark follows, a crash looks like damage.
             Err(StorageError::NoSpace) => false,

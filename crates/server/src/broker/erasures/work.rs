@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use millrace_host::{Backoff, log_limited};
-use millrace_metadata::{Erasure, ErasureReport, Image, UNASSIGNED_DIRECTORY};
+use millrace_metadata::{ErasedTopic, Erasure, ErasureReport, Image, UNASSIGNED_DIRECTORY};
 use millrace_model::{DirectoryId, PartitionId, TopicId, TopicName, Uuid};
 use millrace_storage::Presence;
 use tokio::time::Instant;
@@ -173,6 +173,12 @@ impl Work {
             }
         } else if !self.erasures.has_left_tiers(order.id) || self.has_open_transaction(order) {
             return false;
+        }
+        if image.has_snapshot_tags() {
+            let count = |topic: &ErasedTopic| topic.ends.len().try_into().unwrap_or(i32::MAX);
+            let topics = order.topics.iter().map(|topic| (topic.id, count(topic))).collect();
+            let remembered = BTreeSet::from_iter(image.erased_topics());
+            node.broker().store.note_erased(order.id, topics, remembered).await;
         }
         self.erasures.passed.note(node, image, Some(order.id)).await;
         let records = removed.load(Ordering::Relaxed);

@@ -1,0 +1,162 @@
+//! The file `.millrace-history`: the starts of this store, and the erasures that its logs have been through.
+//!
+//! A partition's folder can agree with itself and with the checkpoints, and still be wrong: it was written in a
+//! clone of the cluster, or is from before an erasure. So the end mark of a log has a [`Stamp`] of the store that
+//! has last changed it. Each log directory has the whole history. A missing or damaged file rules nothing out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use millrace_host::frame::Format;
+use millrace_host::{Disk, Mutex, disk};
+use millrace_model::limits::{MAX_HISTORY_BYTES, REMEMBERED_RUNS};
+use millrace_model::{PartitionId, Timestamp, TopicId, Uuid};
+use prost::Message;
+
+const FILE: &str = ".millrace-history";
+const FORMAT: Format = Format(*b"HIST");
+
+/// When a log was last changed. The times are milliseconds of the wall clock, and rise even if that goes back.
+/// Formats before 11 have the default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Stamp {
+    /// The start of the store; 0 if that could not be stored.
+    pub(crate) run: i64,
+    /// The start, or the beginning of the latest erasure since.
+    pub(crate) erased: i64,
+}
+
+/// The history of all directories of a store.
+#[derive(Default)]
+pub(crate) struct History {
+    known: Mutex<KnownHistory>,
+    /// Held while the files are written.
+    writing: Mutex<()>,
+}
+
+#[derive(Default)]
+struct KnownHistory {
+    current: Stamp,
+    /// The latest starts. A stamp from before the first of them cannot be judged.
+    runs: BTreeSet<i64>,
+    /// The latest erasure of each topic.
+    topics: BTreeMap<TopicId, StoredErasure>,
+    /// When each order began that logs have yet to go through.
+    orders: BTreeMap<Uuid, i64>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct StoredHistory {
+    #[prost(int64, repeated, tag = "1")]
+    runs: Vec<i64>,
+    #[prost(message, repeated, tag = "2")]
+    erasures: Vec<StoredErasure>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct StoredErasure {
+    #[prost(bytes = "vec", tag = "1")]
+    topic: Vec<u8>,
+    /// The order covers the partitions below this number.
+    #[prost(int32, tag = "2")]
+    partitions: i32,
+    #[prost(int64, tag = "3")]
+    began: i64,
+}
+
+impl History {
+    /// Reads the files of these directories, and adds this start to them. Waits for the disk.
+    pub(crate) fn begin_run(&self, disk: &dyn Disk, directories: &[&Path], now: Timestamp) {
+        let found = Vec::from_iter(directories.iter().filter_map(|path| read(disk, path)));
+        let mut known = self.known.lock();
+        for stored in found {
+            known.runs.extend(stored.runs);
+            stored.erasures.into_iter().for_each(|erasure| known.add(erasure));
+        }
+        let erasures = known.topics.values().map(|erasure| erasure.began);
+        let latest = erasures.chain(known.runs.last().copied()).max().unwrap_or_default();
+        let run = now.get().max(latest.saturating_add(1));
+        known.runs.insert(run);
+        while known.runs.len() > REMEMBERED_RUNS {
+            known.runs.pop_first();
+        }
+        drop(known);
+        let is_stored = self.write(disk, directories);
+        self.known.lock().current = Stamp { run: if is_stored { run } else { 0 }, erased: run };
+    }
+
+    /// The stamp for a log that is changed now.
+    pub(crate) fn stamp(&self) -> Stamp {
+        self.known.lock().current
+    }
+
+    /// Whether this store can have left this stamp on the log of `id`.
+    pub(crate) fn allows(&self, id: PartitionId, stamp: Stamp, has_batches: bool) -> bool {
+        let known = self.known.lock();
+        let is_own = known.runs.contains(&stamp.run) || Some(&stamp.run) < known.runs.first();
+        let erasure = known.topics.get(&id.topic).filter(|erasure| id.index < erasure.partitions);
+        is_own && !(has_batches && erasure.is_some_and(|erasure| stamp.erased < erasure.began))
+    }
+
+    /// From now on, stamps show that their logs have met this order.
+    pub(crate) fn begin_order(&self, order: Uuid, now: Timestamp) {
+        let mut known = self.known.lock();
+        let began = now.get().max(known.current.erased.saturating_add(1));
+        known.current.erased = began;
+        known.orders.insert(order, began);
+    }
+
+    /// Forgets an order. Returns when it began, unless it was forgotten before.
+    pub(crate) fn end_order(&self, order: Uuid) -> Option<i64> {
+        self.known.lock().orders.remove(&order)
+    }
+
+    /// All logs of these topics have been through the order that `began` then. Each topic comes with the number
+    /// of its partitions. Topics that are not `remembered` are dropped.
+    pub(crate) fn note_erased(
+        &self,
+        began: i64,
+        topics: &[(TopicId, i32)],
+        remembered: &BTreeSet<TopicId>,
+    ) {
+        let mut known = self.known.lock();
+        for (topic, partitions) in topics {
+            known.add(StoredErasure { topic: topic.0.0.to_vec(), partitions: *partitions, began });
+        }
+        known.topics.retain(|topic, _| remembered.contains(topic));
+    }
+
+    /// Returns whether all directories have the history now. An older file only rules out less. Waits for the disk.
+    pub(crate) fn write(&self, disk: &dyn Disk, directories: &[&Path]) -> bool {
+        let _writing = self.writing.lock();
+        let known = self.known.lock();
+        let stored = StoredHistory {
+            runs: known.runs.iter().copied().collect(),
+            erasures: known.topics.values().cloned().collect(),
+        };
+        drop(known);
+        let content = FORMAT.encode(&stored.encode_to_vec());
+        let mut is_stored = true;
+        for directory in directories {
+            if let Err(error) = disk::replace_file(disk, &directory.join(FILE), content.clone()) {
+                tracing::debug!(directory = %directory.display(), %error, "cannot write {FILE}");
+                is_stored = false;
+            }
+        }
+        is_stored
+    }
+}
+
+impl KnownHistory {
+    fn add(&mut self, erasure: StoredErasure) {
+        let Ok(topic) = erasure.topic[..].try_into().map(|id| TopicId(Uuid(id))) else { return };
+        if self.topics.get(&topic).is_none_or(|before| before.began < erasure.began) {
+            self.topics.insert(topic, erasure);
+        }
+    }
+}
+
+fn read(disk: &dyn Disk, directory: &Path) -> Option<StoredHistory> {
+    let content = disk::read_file(disk, &directory.join(FILE), MAX_HISTORY_BYTES).ok()?;
+    StoredHistory::decode(FORMAT.content_of(&content)?).ok()
+}
