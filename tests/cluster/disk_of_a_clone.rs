@@ -74,13 +74,12 @@ fn stop_all(cluster: &mut Cluster) {
     cluster.ids().into_iter().rev().for_each(|id| cluster.stop(id));
 }
 
-fn expect_refusal(cluster: &mut Cluster, id: NodeId) {
+fn expect_refusal(cluster: &mut Cluster, id: NodeId, folder: &Path) {
     let node = cluster.node_mut(id);
     let ended = node.wait_ended(MINUTE).map(|status| status.code());
     let said = node.output();
     assert_eq!(ended, Some(Some(1)), "{said}");
-    let cause =
-        format!("{} was last used in a clone of this cluster, since", node.data().display());
+    let cause = format!("{} was last used in a clone of this cluster, since", folder.display());
     assert!(said.contains(&cause), "{said}");
 }
 
@@ -120,7 +119,7 @@ fn a_controller_or_a_broker_with_it_ends() {
         }
         swap(&own, &of_clone);
         cluster.node_mut(id).start();
-        expect_refusal(&mut cluster, id);
+        expect_refusal(&mut cluster, id, &own);
         swap(&own, &of_clone);
         fs::remove_dir_all(of_clone).expect("the folders exist");
         cluster.restart(id);
@@ -145,7 +144,7 @@ fn in_a_restart_of_all_it_waits_for_the_third_controller() {
         if said.contains("waits until another controller answers") { Ok(()) } else { Err(said) }
     });
     cluster.node_mut(2).start();
-    expect_refusal(&mut cluster, 3);
+    expect_refusal(&mut cluster, 3, &own);
     swap(&own, &shelf(&cluster, "clone", 3));
     expect_all_records(&mut cluster, 3);
 }
@@ -166,4 +165,20 @@ fn one_folder_of_it_is_copied_anew() {
     });
     cluster.stop(1);
     expect_all_records(&mut cluster, 1);
+}
+
+#[test]
+fn its_metadata_alone_ends_the_node() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = cluster_and_clone(Options::three());
+    cluster.stop(3);
+    let own = cluster.node(3).data().join(METADATA);
+    let of_clone = shelf(&cluster, "clone", 3).join(METADATA);
+    swap(&own, &of_clone);
+    cluster.node_mut(3).start();
+    expect_refusal(&mut cluster, 3, &own);
+    swap(&own, &of_clone);
+    expect_all_records(&mut cluster, 3);
 }

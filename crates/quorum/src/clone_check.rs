@@ -1,4 +1,4 @@
-//! Keeps the file `.millrace-runs` in each directory of this node, and judges the directories by it.
+//! Keeps the file `.millrace-runs` in each directory of this node and in the folder of its metadata, and judges the directories by it.
 //!
 //! A start reads the files once, and only those count. They are replaced when the node has passed the check.
 //! A voter tells its list in its answer to `survey`. The rules are in `runs`.
@@ -11,7 +11,7 @@ use millrace_model::BrokerId;
 use millrace_model::limits::{MAX_RUNS_FILE_BYTES, REMEMBERED_RUNS};
 use tokio::sync::watch;
 
-use crate::options::QuorumOptions;
+use crate::options::{METADATA_FOLDER, QuorumOptions};
 use crate::runs::{KnownRuns, Origin};
 use crate::types::RaftId;
 
@@ -38,7 +38,9 @@ impl CloneCheck {
     /// Reads the files. A controller adds this run to its own list.
     pub(crate) async fn open(options: &QuorumOptions, me: RaftId) -> Arc<CloneCheck> {
         let others = options.log_dirs.iter().filter(|path| **path != options.metadata_dir);
-        let paths = Vec::from_iter([&options.metadata_dir].into_iter().chain(others).cloned());
+        // The folder of the metadata may be copied without its directory.
+        let own = [options.metadata_dir.clone(), options.metadata_dir.join(METADATA_FOLDER)];
+        let paths = Vec::from_iter(own.into_iter().chain(others.cloned()));
         let incarnation = u128::from_be_bytes(options.channels.identity().incarnation.0.0);
         let run = options.is_controller.then_some(incarnation as u64);
         let disk = options.host.disk.clone();
@@ -84,8 +86,10 @@ impl CloneCheck {
         let voters = Vec::from_iter(voters);
         let heard = self.heard.lock().clone();
         let judge = |known: &KnownRuns| known.origin(self.me.node, &voters, &heard);
-        let origins = self.found.iter().map(|(path, known)| (judge(known), path));
-        let Some((origin, path)) = origins.max() else { return true };
+        let origins = self.found.iter().rev().map(|(path, known)| (judge(known), path));
+        let Some((origin, path)) = origins.max_by_key(|(origin, _)| origin.clone()) else {
+            return true;
+        };
         let path = path.display();
         match origin {
             Origin::Own => return true,
@@ -97,7 +101,8 @@ impl CloneCheck {
                     "either {path} was last used in a clone of this cluster, or controllers \
                      [{denying}] were put back from a snapshot; this node waits until another \
                      controller answers. Start the others. If they are lost and this disk is the \
-                     right one, remove {FILE} from this node's directories, and restart it"
+                     right one, remove each file {FILE} in this node's directories and in \
+                     {METADATA_FOLDER}, and restart it"
                 );
             }
             Origin::Clone(denying) => {
@@ -105,7 +110,8 @@ impl CloneCheck {
                     "{path} was last used in a clone of this cluster, since it knows starts of \
                      controllers [{}] that did not happen here; give this node its own disk, or an \
                      empty one if that is lost. If instead those controllers were put back from snapshots, remove \
-                     {FILE} from this node's directories, and start it again",
+                     each file {FILE} in this node's directories and in {METADATA_FOLDER}, and start \
+                     it again",
                     list(&denying)
                 ));
             }
@@ -122,7 +128,8 @@ impl CloneCheck {
             known.0.insert(self.me, self.own.clone());
         }
         for (path, _) in &self.found {
-            if disk.exists(&path.join(IDENTITY)) && read(disk, path) != known {
+            let is_there = path.ends_with(METADATA_FOLDER) || disk.exists(&path.join(IDENTITY));
+            if is_there && read(disk, path) != known {
                 write(disk, path, &known);
             }
         }

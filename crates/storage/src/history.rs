@@ -2,7 +2,7 @@
 //!
 //! A partition's folder can agree with itself and with the checkpoints, and still be wrong: it was written in a
 //! clone of the cluster, or is from before an erasure. So the end mark of a log has a [`Stamp`] of the store that
-//! has last changed it. Each log directory has the whole history. A missing or damaged file rules nothing out.
+//! has last changed it. Each log directory has the whole history. A damaged file rules nothing out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,6 +15,9 @@ use prost::Message;
 
 const FILE: &str = ".millrace-history";
 const FORMAT: Format = Format(*b"HIST");
+
+/// Stands first among the runs as long as the history has all of them.
+const BEGINNING: i64 = 1;
 
 /// When a log was last changed. The times are milliseconds of the wall clock, and rise even if that goes back.
 /// Formats before 11 have the default.
@@ -68,7 +71,9 @@ impl History {
     /// Reads the files of these directories, and adds this start to them. Waits for the disk.
     pub(crate) fn begin_run(&self, disk: &dyn Disk, directories: &[&Path], now: Timestamp) {
         let found = Vec::from_iter(directories.iter().filter_map(|path| read(disk, path)));
+        let is_new = !directories.iter().any(|path| disk.exists(&path.join(FILE)));
         let mut known = self.known.lock();
+        known.runs.extend(is_new.then_some(BEGINNING));
         for stored in found {
             known.runs.extend(stored.runs);
             stored.erasures.into_iter().for_each(|erasure| known.add(erasure));
@@ -126,7 +131,7 @@ impl History {
         known.topics.retain(|topic, _| remembered.contains(topic));
     }
 
-    /// Returns whether all directories have the history now. An older file only rules out less. Waits for the disk.
+    /// Returns whether all directories have the history now. Waits for the disk.
     pub(crate) fn write(&self, disk: &dyn Disk, directories: &[&Path]) -> bool {
         let _writing = self.writing.lock();
         let known = self.known.lock();

@@ -239,7 +239,7 @@ fn a_log_that_may_have_missed_an_erasure_is_copied_anew() {
 
 #[test]
 fn the_folder_of_a_clone_is_copied_anew_from_the_beginning() {
-    let changes = [(24, &[][..]), (0, &[2]), (24, &[2; 6])];
+    let changes = [(3, &[][..]), (24, &[]), (0, &[2]), (24, &[2; 6])];
     let stops = [Stop::Clean, Stop::Asleep, Stop::LateKill, Stop::EarlyKill];
     for (stop, (start, more)) in stops.into_iter().flat_map(|stop| changes.map(|one| (stop, one))) {
         simulate(async move {
@@ -257,8 +257,9 @@ fn the_folder_of_a_clone_is_copied_anew_from_the_beginning() {
             };
             let machine = restart(machine, stop, fault).await;
             let log = replicated(&machine).await;
-            assert_eq!(log.damaged_from(), Some(Offset(start)), "{stop:?}, {start}");
-            log.truncate_to(Offset(start)).await.unwrap();
+            let start = log.bounds().log_start;
+            assert_eq!(log.damaged_from(), Some(start), "{stop:?}, {start}");
+            log.truncate_to(start).await.unwrap();
             assert_eq!((log.bounds().log_end, log.damaged_from()), (Offset::ZERO, None));
         });
     }

@@ -35,6 +35,8 @@ pub(crate) struct Erasing<'a> {
     log: &'a Arc<Log>,
     _claim: Claim,
     tasks: Arc<[LogErasure]>,
+    /// When the latest of their orders began, as a stamp shows it.
+    began: i64,
     pace: Pace,
     /// The segments before this offset are done.
     from: Offset,
@@ -49,10 +51,11 @@ impl<'a> Erasing<'a> {
         log: &'a Arc<Log>,
         tasks: Arc<[LogErasure]>,
     ) -> Result<Erasing<'a>, StorageError> {
+        let began = store.context.history.stamp().erased;
         let claim = timeout(PATIENCE, store.cleaners.claims.take_over(log)).await;
         let _claim = claim.map_err(|_| StorageError::Busy)?;
         let pace = Pace::default();
-        Ok(Erasing { store, log, _claim, tasks, pace, from: Offset::ZERO, damage: None })
+        Ok(Erasing { store, log, _claim, tasks, began, pace, from: Offset::ZERO, damage: None })
     }
 
     /// Returns when no file in the log's folder holds an erased record, also after a power cut.
@@ -76,7 +79,7 @@ impl<'a> Erasing<'a> {
             return Err(StorageError::Busy);
         }
         if self.damage.is_none() {
-            self.log.store_stamp().await?;
+            self.log.store_stamp(self.began).await?;
         }
         // Its sync also covers the stamp of a log under page-cache durability.
         self.remove_leftovers().await?;

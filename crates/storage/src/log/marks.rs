@@ -11,6 +11,7 @@ use super::{Log, LogState};
 use crate::end_mark::EndMark;
 use crate::error::{IfExists, StorageError};
 use crate::files::Folder;
+use crate::history::Stamp;
 use crate::number_mark::{CompactedEnd, DroppedEnd, MixedEnd, NumberMark, UncheckedEnd};
 use crate::producers::SnapshotTag;
 use crate::segment::Segment;
@@ -107,13 +108,13 @@ impl Log {
         self.folder().sync()
     }
 
-    /// Durably gives the end mark the store's stamp.
-    pub(crate) async fn store_stamp(&self) -> Result<(), StorageError> {
+    /// Durably stamps the log as having been through the erasures up to `erased`.
+    pub(crate) async fn store_stamp(&self, erased: i64) -> Result<(), StorageError> {
         let (waiter, done) = oneshot::channel();
         {
             let mut state = self.state();
             self.check_changeable(&state)?;
-            state.pending.renews_stamp = true;
+            state.pending.erased = Some(erased);
             state.pending.waiters.push(waiter);
             self.queue(&mut state);
         }
@@ -152,7 +153,21 @@ impl Log {
 impl Log {
     /// Gives the folder this mark, with the store's stamp. The next sync of the log covers it.
     pub(crate) fn write_end_mark(&self, mark: EndMark) -> Result<(), StorageError> {
-        let mark = EndMark { stamp: self.context.history.stamp(), ..mark };
+        self.write_stamped(EndMark { stamp: self.stamp_for(mark), ..mark })
+    }
+
+    /// The store's stamp. A log that has batches shows no erasure that it has yet to go through.
+    fn stamp_for(&self, mark: EndMark) -> Stamp {
+        let stamp = self.context.history.stamp();
+        let has_batches = |mark: &EndMark| mark.without_stamp() != EndMark::NEW;
+        let before = self.state().end_mark.filter(has_batches);
+        match before.filter(|_| has_batches(&mark) && !self.pending_erasures().is_empty()) {
+            Some(before) => Stamp { erased: before.stamp.erased, ..stamp },
+            None => stamp,
+        }
+    }
+
+    fn write_stamped(&self, mark: EndMark) -> Result<(), StorageError> {
         let before = self.state().end_mark;
         rename_or_create(&self.folder(), before.map(|before| before.name()), &mark.name())?;
         let mut state = self.state();
@@ -161,14 +176,17 @@ impl Log {
         Ok(())
     }
 
-    /// Gives the end mark the store's stamp. The next sync of the log covers it.
-    pub(crate) fn renew_stamp(&self) -> Result<(), StorageError> {
-        let stamp = self.context.history.stamp();
+    /// Gives the end mark the store's stamp, with the erasures up to `erased`. The next sync of the log covers it.
+    /// An unproven log keeps its stamp, which may be the only sign of that on a full disk.
+    pub(crate) fn renew_stamp(&self, erased: i64) -> Result<(), StorageError> {
         let state = self.state();
         let has_batches = state.segments.iter().any(|segment| segment.size > 0);
         let mark = state.end_mark.or_else(|| has_batches.then(|| EndMark::of(&state)));
+        let Some(mark) = mark.filter(|_| !state.has_unproven_segment) else { return Ok(()) };
         drop(state);
-        mark.filter(|mark| mark.stamp != stamp).map_or(Ok(()), |mark| self.write_end_mark(mark))
+        let run = self.context.history.stamp().run;
+        let stamp = Stamp { run, erased: erased.max(mark.stamp.erased) };
+        if stamp == mark.stamp { Ok(()) } else { self.write_stamped(EndMark { stamp, ..mark }) }
     }
 
     /// Gives a log without segments the end mark of a new one, if the disk has room.

@@ -12,6 +12,7 @@ use millrace_model::Timestamp;
 
 use super::{Log, LogMode, LogState};
 use crate::agenda::{Duty, NEVER};
+use crate::end_mark::EndMark;
 use crate::error::StorageError;
 use crate::names::FileKind;
 use crate::open_files::SegmentNumber;
@@ -147,9 +148,14 @@ impl Log {
         self.remove_deleted_segments(state);
     }
 
-    /// Has the writer remove the segments before the log start, if there are any.
+    /// Has the writer remove the segments before the log start, if there are any. It also stamps a log whose start
+    /// has moved for the first time in this run.
     pub(crate) fn remove_deleted_segments(&self, state: &LogState) {
-        if state.floor(state.log_start) > 0 {
+        let is_of_earlier_run = |mark: EndMark| mark.stamp.run != self.context.history.stamp().run;
+        let has_moved = state.log_start > state.durable_log_start;
+        if state.floor(state.log_start) > 0
+            || (has_moved && state.end_mark.is_some_and(is_of_earlier_run))
+        {
             self.submit(Job::RemoveDeleted(self.arc()));
         }
     }

@@ -98,8 +98,8 @@ pub(crate) struct PendingWork {
     pub(crate) snapshots: Vec<(Offset, Bytes)>,
     /// The matched mark to write. It is dropped if the write fails.
     pub(crate) matched: Option<Matched>,
-    /// The end mark is to get the store's stamp. That is dropped if the write fails.
-    pub(crate) renews_stamp: bool,
+    /// The erasures that the stamp of the end mark is to show. That is dropped if the write fails.
+    pub(crate) erased: Option<i64>,
     pub(crate) waiters: Vec<Waiter>,
 }
 

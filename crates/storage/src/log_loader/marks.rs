@@ -252,6 +252,9 @@ impl LogLoader<'_> {
     ) -> Result<Vec<Offset>, StorageError> {
         let is_newly_mixed = !self.marks.doubled.is_empty() && !self.accepts_loss;
         let has_wrong_stamp = self.has_wrong_stamp(segments)?;
+        if has_wrong_stamp && self.accepts_loss {
+            self.accept_stamp()?;
+        }
         // The mark must also cover a log whose records are all deleted.
         self.store_mixed_end(offsets.end.plus(has_wrong_stamp.into()), has_wrong_stamp)?;
         if !self.needs_marks()? {
@@ -276,8 +279,8 @@ impl LogLoader<'_> {
         let stamp = self.end_mark.map(|mark| mark.stamp).unwrap_or_default();
         let has_batches = segments.iter().any(|segment| segment.size > 0);
         let history = &self.params.directory.context.history;
-        let is_wrong = !history.allows(self.marks.id, stamp, has_batches) && self.needs_marks()?;
-        if is_wrong {
+        let is_wrong = !history.allows(self.marks.id, stamp, has_batches);
+        if is_wrong && !self.accepts_loss {
             log_grouped!(
                 warn,
                 self.folder.path.display(),
@@ -285,6 +288,15 @@ impl LogLoader<'_> {
             );
         }
         Ok(is_wrong)
+    }
+
+    /// Gives the end mark the store's stamp, since an operator has accepted the folder.
+    fn accept_stamp(&mut self) -> Result<(), StorageError> {
+        let Some(before) = self.end_mark else { return Ok(()) };
+        let mark = EndMark { stamp: self.params.directory.context.history.stamp(), ..before };
+        self.folder.rename(&before.name(), &mark.name())?;
+        self.end_mark = Some(mark);
+        self.folder.sync()
     }
 
     /// Replaces doubled marks by a [`MixedEnd`] at `end`, and gives one to a log that `is_outdated`. An operator

@@ -55,6 +55,29 @@ impl Store {
         remembered: BTreeSet<TopicId>,
     ) {
         let Some(began) = self.0.context.history.end_order(order) else { return };
+        self.store_erasures(began, topics, remembered).await;
+    }
+
+    /// Like [`Store::note_erased`], for orders from before this start. The store must have no log of these topics,
+    /// other than those that are about to be replaced.
+    pub async fn note_erased_before(
+        &self,
+        topics: Vec<(TopicId, i32)>,
+        remembered: BTreeSet<TopicId>,
+    ) {
+        // A directory that has failed may return with sound logs.
+        let has_all = self.directories().iter().all(|directory| directory.offline().is_none());
+        if has_all && !topics.is_empty() {
+            self.store_erasures(self.0.context.history.stamp().erased, topics, remembered).await;
+        }
+    }
+
+    async fn store_erasures(
+        &self,
+        began: i64,
+        topics: Vec<(TopicId, i32)>,
+        remembered: BTreeSet<TopicId>,
+    ) {
         let noting = self.0.blocking(move |store| {
             let StoreContext { history, host, .. } = &*store.context;
             history.note_erased(began, &topics, &remembered);

@@ -203,9 +203,7 @@ impl Writer {
             log.write_time_checksum(*base)?;
         }
         work.matched.map_or(Ok(()), |matched| log.write_matched_mark(matched))?;
-        if work.renews_stamp {
-            log.renew_stamp()?;
-        }
+        work.erased.map_or(Ok(()), |erased| log.renew_stamp(erased))?;
         for base in &work.txn_indexes {
             log.write_txn_index(*base, false)?;
         }

@@ -45,6 +45,11 @@ impl Writer {
         let awaits_space = count < deleted.len() && self.stalled.contains_key(&log.number);
         let first = state.segments[count].base;
         drop(state);
+        // The log start has moved, and a copy of the folder must show in which store.
+        match log.renew_stamp(0) {
+            Err(StorageError::NoSpace) => {}
+            renewed => renewed?,
+        }
         if count > 0 {
             self.remove_first(log, count, first)?;
             if log.durable_log_start() < first {
@@ -60,10 +65,6 @@ impl Writer {
         folder.open(&names::file(first, FileKind::Log), OpenMode::Create)?;
         // The first remaining snapshot has the producers of the removed segments.
         folder.sync_files(first, &[FileKind::Snapshot])?;
-        match log.renew_stamp() {
-            Err(StorageError::NoSpace) => {}
-            renewed => renewed?,
-        }
         let is_marked = match start_mark::write(&folder, log.id(), first) {
             // Only the removal can make room. Until the mark follows, a crash looks like damage.
             Err(StorageError::NoSpace) => false,

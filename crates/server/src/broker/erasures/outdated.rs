@@ -43,8 +43,27 @@ pub(super) async fn settle(node: &Node, image: &Image) -> Vec<PartitionId> {
                 "this replica stays as it is, since it may be the last copy; if its disk was away during an erasure or is a snapshot from before one, erase the keys again");
         }
     }
+    note_topics_without_logs(node, image, &replaced).await;
     store.remove_cuts_of(replaced).await;
     deleted
+}
+
+/// A new disk, or a snapshot, does not know earlier erasures. It learns them for the topics whose logs it is
+/// about to copy (ERASE-17).
+async fn note_topics_without_logs(node: &Node, image: &Image, replaced: &BTreeSet<PartitionId>) {
+    if !image.has_snapshot_tags() {
+        return;
+    }
+    let store = &node.broker().store;
+    let is_kept = |id: PartitionId| store.directory_of(id).is_some() && !replaced.contains(&id);
+    let mut topics = Vec::new();
+    for topic in image.erased_topics() {
+        if !image.partitions_of(topic).any(|(id, _)| is_kept(id)) {
+            let count = image.partitions_of(topic).count();
+            topics.push((topic, count.try_into().unwrap_or(i32::MAX)));
+        }
+    }
+    store.note_erased_before(topics, image.erased_topics().collect()).await;
 }
 
 async fn find(node: &Node, image: &Image) -> Vec<(PartitionId, Fate)> {
