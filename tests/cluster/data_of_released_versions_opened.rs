@@ -10,7 +10,7 @@
 //! Format 8 has tags in its producer snapshots, and longer marks of compacted segments.
 //! Format 9 has checksums of its time indexes.
 //! Format 10 has segment marks that vouch for each other.
-//! Format 11 has start marks that name their partition, and the runs and erasures of its directory.
+//! Format 11 has start marks that name their partition, stamps in its end marks, and the history of its directory.
 
 mod tiered;
 
