@@ -2,6 +2,7 @@
 //! and must not be served.
 
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use millrace_testkit::{Cluster, Options, wait};
@@ -22,6 +23,16 @@ fn fill(cluster: &Cluster) {
 fn cut_power(cluster: &mut Cluster) {
     (1..=3).for_each(|id| cluster.pause(id));
     (1..=3).for_each(|id| cluster.kill(id));
+}
+
+fn remove_hidden_files(folder: &Path) {
+    for entry in fs::read_dir(folder).expect("the folder exists").flatten() {
+        if entry.path().is_dir() {
+            remove_hidden_files(&entry.path());
+        } else if entry.file_name().to_string_lossy().starts_with('.') {
+            fs::remove_file(entry.path()).expect("the file exists");
+        }
+    }
 }
 
 fn expect_erased_at_node_1(cluster: &Cluster) {
@@ -80,7 +91,7 @@ fn a_node_goes_back_to_a_snapshot() {
     cluster.resume(1);
     cluster.tool_output(ERASE).expect("a live cluster");
 
-    for is_alone in [true, false] {
+    for (is_alone, has_hidden_files) in [(true, true), (false, true), (true, false)] {
         if is_alone {
             cluster.stop(1)
         } else {
@@ -88,6 +99,9 @@ fn a_node_goes_back_to_a_snapshot() {
         }
         fs::remove_dir_all(&data).expect("the folders exist");
         copy(&snapshot, &data);
+        if !has_hidden_files {
+            remove_hidden_files(&data);
+        }
         if is_alone {
             cluster.restart(1)
         } else {
@@ -117,4 +131,27 @@ fn one_folder_is_put_back() {
     copy(&saved, &folder);
     cluster.start_all();
     expect_erased_at_node_1(&cluster);
+}
+
+/// A sound log that is called unproven would let a node from a snapshot lead alone.
+#[test]
+fn a_folder_that_was_only_away_is_not_accused() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = Cluster::start(&Options::three().nodes(1));
+    cluster.tool_output("topics create orders").expect("a live cluster");
+    produce(&cluster, 0..10);
+    cluster.tool_output(ERASE).expect("a live cluster");
+    let folder = cluster.node(1).partition("orders-0");
+    let away = cluster.folder().join("away");
+    for (from, to) in [(&folder, &away), (&away, &folder)] {
+        cluster.stop(1);
+        fs::rename(from, to).expect("the folder exists");
+        cluster.restart(1);
+    }
+    let read = cluster.tool_output("consume orders --from-beginning --max-messages 9");
+    assert_eq!(read.expect("a live cluster").lines().count(), 9);
+    let said = cluster.node(1).output();
+    assert!(!said.contains("before an erasure"), "{said}");
 }

@@ -46,6 +46,8 @@ struct KnownHistory {
     topics: BTreeMap<TopicId, StoredErasure>,
     /// When each order began that logs have yet to go through.
     orders: BTreeMap<Uuid, i64>,
+    /// Logs that are outdated, unless they were begun anew in this run. Their disks had no room for a mark.
+    outdated: BTreeSet<PartitionId>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -100,7 +102,19 @@ impl History {
         let known = self.known.lock();
         let is_own = known.runs.contains(&stamp.run) || Some(&stamp.run) < known.runs.first();
         let erasure = known.topics.get(&id.topic).filter(|erasure| id.index < erasure.partitions);
-        is_own && !(has_batches && erasure.is_some_and(|erasure| stamp.erased < erasure.began))
+        let is_outdated = erasure.is_some_and(|erasure| stamp.erased < erasure.began)
+            || (known.outdated.contains(&id) && Some(&stamp.erased) < known.runs.last());
+        is_own && !(has_batches && is_outdated)
+    }
+
+    /// Until the store ends, the present log of `id` has a wrong stamp.
+    pub(crate) fn note_outdated(&self, id: PartitionId) {
+        self.known.lock().outdated.insert(id);
+    }
+
+    /// Whether the history has an erasure of this topic.
+    pub(crate) fn has_erasure(&self, topic: TopicId) -> bool {
+        self.known.lock().topics.contains_key(&topic)
     }
 
     /// From now on, stamps show that their logs have met this order.

@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use crate::node::Node;
 use passed::PassedOrders;
+pub(super) use passed::begin_without_orders;
 
 /// The orders that the store has.
 #[derive(Clone, Default)]
@@ -70,9 +71,14 @@ impl Erasures {
     /// At the start, marks the logs that may have missed an erasure. Returns those that the caller must delete
     /// before it shows the placement.
     pub(super) async fn settle_outdated(&self, node: &Node, image: &Image) -> Vec<PartitionId> {
-        let deleted = outdated::settle(node, image).await;
+        let settled = outdated::settle(node, image).await;
+        if !settled.is_durable {
+            self.passed.freeze();
+        } else if !image.has_snapshot_tags() {
+            passed::remove_files(node).await;
+        }
         self.note_passed(node, image).await;
-        deleted
+        settled.deleted
     }
 
     /// Stores the orders that are complete, before a replica follows the image.

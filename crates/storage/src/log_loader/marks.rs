@@ -284,7 +284,7 @@ impl LogLoader<'_> {
             log_grouped!(
                 warn,
                 self.folder.path.display(),
-                "this folder was last written by another broker or in a clone of the cluster, or is from before an erasure; if the partition has no other replica, check its records, and erase the keys again"
+                "this folder is from before an erasure, from another broker or from a clone of the cluster, or its directory has lost .millrace-history; it is copied anew. If the partition has no other replica, check its records, erase the keys again, and restart with an empty file accept-loss in the folder"
             );
         }
         Ok(is_wrong)

@@ -121,15 +121,21 @@ impl Store {
 
     /// The directory in which the store has a log of this partition: awake, dormant, or waiting for space.
     pub fn directory_of(&self, id: PartitionId) -> Option<DirectoryId> {
-        let awake = self.log(id).map(|log| log.directory_id());
-        awake.or_else(|| Some(self.0.closed_folder(id)?.0.id))
+        let awake = || self.log(id).map(|log| log.directory_id());
+        // A log may open between the two looks.
+        awake().or_else(|| Some(self.0.closed_folder(id)?.0.id)).or_else(awake)
+    }
+
+    /// Whether the store has noted an erasure of this topic.
+    pub fn knows_erasure_of(&self, topic: TopicId) -> bool {
+        self.0.context.history.has_erasure(topic)
     }
 
     /// Notes durably that a log may have missed an erasure. It is unproven then: its replica lets another one
     /// lead, and copies the log anew. No replica may use the log yet.
     ///
     /// # Errors
-    /// If its folder cannot get the mark.
+    /// If its folder cannot get the mark. The log is then unproven only until the store ends.
     pub async fn note_outdated(&self, id: PartitionId) -> Result<(), StorageError> {
         let noting = self.0.blocking(move |store| {
             let awake = store.logs.read().get(&id).cloned();
@@ -138,9 +144,12 @@ impl Store {
             }
             let Some((directory, folder)) = store.closed_folder(id) else { return Ok(()) };
             let marked = folder.open(&MixedEnd::WHOLE_LOG.name(id), OpenMode::Create);
-            marked.and_then(|_| folder.sync())?;
+            let marked = marked.and_then(|_| folder.sync());
+            if marked.is_err() {
+                store.context.history.note_outdated(id);
+            }
             store.note_suspect(&directory, id, None);
-            Ok(())
+            marked
         });
         noting.await
     }

@@ -9,10 +9,11 @@ use crate::strays::{StrayLabel, StrayReason};
 
 /// Whether `one` is used rather than `other`. The later epoch wins, since clients and other replicas
 /// have seen its offsets. A log that never had a record was only made while the other's disk was away.
+/// Of two equal logs, an unproven one loses: it may have missed an erasure.
 pub(super) fn wins(one: &Log, other: &Log) -> bool {
     let rank = |log: &Log| {
         let end = log.bounds().log_end;
-        (end > Offset::ZERO, log.last_epoch(), end)
+        (end > Offset::ZERO, log.last_epoch(), end, !log.has_unproven_segment())
     };
     rank(one) > rank(other)
 }

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 
 use millrace_host::log_limited;
 use millrace_metadata::{Image, Partition, UNASSIGNED_DIRECTORY};
-use millrace_model::{BrokerId, PartitionId};
+use millrace_model::{BrokerId, PartitionId, TopicId};
 
-use super::passed;
+use super::passed::{self, MissedTopics};
 use crate::node::Node;
 
 /// What becomes of such a log.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Fate {
     /// A leader has all committed records, and does not count on this log.
     Deleted,
@@ -20,45 +21,63 @@ enum Fate {
     Kept,
 }
 
-/// Settles what becomes of each such log, before the first replica starts. Returns those that the caller
-/// must delete before it shows the placement.
-pub(super) async fn settle(node: &Node, image: &Image) -> Vec<PartitionId> {
+/// What a start has done about such logs.
+pub(super) struct Settled {
+    /// The caller must delete these logs before it shows the placement.
+    pub(super) deleted: Vec<PartitionId>,
+    /// Whether each outdated log has its mark, so that the next start needs no other evidence.
+    pub(super) is_durable: bool,
+}
+
+/// Settles what becomes of each such log, before the first replica starts.
+pub(super) async fn settle(node: &Node, image: &Image) -> Settled {
     let store = &node.broker().store;
-    let mut deleted = Vec::new();
+    let missed = passed::missed_topics(node, image).await;
+    let mut settled = Settled { deleted: Vec::new(), is_durable: true };
     let mut replaced = BTreeSet::new();
-    for (id, fate) in find(node, image).await {
-        // The mark also outlasts a crash before the deletion.
-        let is_marked = !matches!(fate, Fate::Kept) && store.note_outdated(id).await.is_ok();
-        if matches!(fate, Fate::Deleted) {
-            deleted.push(id);
-        }
-        let is_replaced = is_marked || matches!(fate, Fate::Deleted);
-        replaced.extend(is_replaced.then_some(id));
+    for (id, fate) in find(node, image, &missed) {
         let Some(topic) = image.topic(id.topic).map(|topic| &topic.name) else { continue };
-        if is_replaced {
-            log_limited!(warn, topic, %topic, partition = id.index,
-                "this replica may have missed an erasure, so it is copied anew from another one");
-        } else {
+        if fate == Fate::Kept {
             log_limited!(warn, topic, %topic, partition = id.index,
                 "this replica stays as it is, since it may be the last copy; if its disk was away during an erasure or is a snapshot from before one, erase the keys again");
+            continue;
         }
+        log_limited!(warn, topic, %topic, partition = id.index,
+            "this replica may have missed an erasure, so it is copied anew from another one");
+        // The mark also outlasts a crash before the deletion.
+        settled.is_durable &= store.note_outdated(id).await.is_ok();
+        settled.deleted.extend((fate == Fate::Deleted).then_some(id));
+        replaced.insert(id);
     }
-    note_topics_without_logs(node, image, &replaced).await;
+    note_topics_without_logs(node, image, &missed, &replaced).await;
     store.remove_cuts_of(replaced).await;
-    deleted
+    settled
 }
 
 /// A new disk, or a snapshot, does not know earlier erasures. It learns them for the topics whose logs it is
-/// about to copy (ERASE-17).
-async fn note_topics_without_logs(node: &Node, image: &Image, replaced: &BTreeSet<PartitionId>) {
+/// about to copy (ERASE-17). An erasure that it knows stays as it is, since a sound log may only be away.
+async fn note_topics_without_logs(
+    node: &Node,
+    image: &Image,
+    missed: &MissedTopics,
+    replaced: &BTreeSet<PartitionId>,
+) {
     if !image.has_snapshot_tags() {
         return;
     }
     let store = &node.broker().store;
-    let is_kept = |id: PartitionId| store.directory_of(id).is_some() && !replaced.contains(&id);
+    let is_unknown = |topic: &TopicId| {
+        let is_missed = !missed.is_empty() && missed.values().all(|topics| topics.contains(topic));
+        is_missed || !store.knows_erasure_of(*topic)
+    };
+    let is_kept = |(id, partition): (PartitionId, &Partition)| {
+        partition.replicas.contains(&node.id)
+            && store.directory_of(id).is_some()
+            && !replaced.contains(&id)
+    };
     let mut topics = Vec::new();
-    for topic in image.erased_topics() {
-        if !image.partitions_of(topic).any(|(id, _)| is_kept(id)) {
+    for topic in image.erased_topics().filter(is_unknown) {
+        if !image.partitions_of(topic).any(is_kept) {
             let count = image.partitions_of(topic).count();
             topics.push((topic, count.try_into().unwrap_or(i32::MAX)));
         }
@@ -66,8 +85,7 @@ async fn note_topics_without_logs(node: &Node, image: &Image, replaced: &BTreeSe
     store.note_erased_before(topics, image.erased_topics().collect()).await;
 }
 
-async fn find(node: &Node, image: &Image) -> Vec<(PartitionId, Fate)> {
-    let missed = passed::missed_topics(node, image).await;
+fn find(node: &Node, image: &Image, missed: &MissedTopics) -> Vec<(PartitionId, Fate)> {
     let store = &node.broker().store;
     let judge = |(id, partition): (PartitionId, &Partition)| {
         let recorded = partition.directory(node.id)?;

@@ -44,6 +44,11 @@ impl Neighbours {
         Neighbours { lacking, is_unknown }
     }
 
+    /// Whether a directory has the list. It lacks all hidden files otherwise, or no start of this release has used it.
+    pub(super) fn is_listed_in(disk: &dyn Disk, directory: &Path) -> bool {
+        disk.exists(&directory.join(FILE))
+    }
+
     /// Refuses to format `empty` if it may be the mount point of a directory that the node had.
     /// A directory that has failed is not missing.
     pub(super) fn check_is_new(
