@@ -155,3 +155,24 @@ fn a_folder_that_was_only_away_is_not_accused() {
     let said = cluster.node(1).output();
     assert!(!said.contains("before an erasure"), "{said}");
 }
+
+#[test]
+fn a_folder_that_is_moved_to_a_new_disk_is_not_accused() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = Cluster::start(&Options::three());
+    fill(&cluster);
+    cluster.tool_output(ERASE).expect("a live cluster");
+    cut_power(&mut cluster);
+    let old = cluster.node(1).data().display().to_string();
+    let new = cluster.folder().join("new");
+    cluster.node_mut(1).set_property("log.dirs", &format!("{old},{}", new.display()));
+    cluster.node(1).format(cluster.cluster_id());
+    fs::rename(cluster.node(1).partition("orders-0"), new.join("orders-0")).expect("it exists");
+    // The node is still in the ELR when it registers.
+    cluster.start_all();
+    expect_erased_at_node_1(&cluster);
+    let said = cluster.node(1).output();
+    assert!(!said.contains("this replica is damaged"), "{said}");
+}

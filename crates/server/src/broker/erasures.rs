@@ -71,10 +71,10 @@ impl Erasures {
     /// At the start, marks the logs that may have missed an erasure. Returns those that the caller must delete
     /// before it shows the placement.
     pub(super) async fn settle_outdated(&self, node: &Node, image: &Image) -> Vec<PartitionId> {
-        let settled = outdated::settle(node, image).await;
-        if !settled.is_durable {
-            self.passed.freeze();
-        } else if !image.has_snapshot_tags() {
+        let missed = passed::missed_orders(node, image).await;
+        let settled = outdated::settle(node, image, &passed::topics_of(&missed, image)).await;
+        self.passed.withhold(missed, settled.unmarked).await;
+        if !image.has_snapshot_tags() {
             passed::remove_files(node).await;
         }
         self.note_passed(node, image).await;

@@ -284,7 +284,7 @@ impl LogLoader<'_> {
             log_grouped!(
                 warn,
                 self.folder.path.display(),
-                "this folder is from before an erasure, from another broker or from a clone of the cluster, or its directory has lost .millrace-history; it is copied anew. If the partition has no other replica, check its records, erase the keys again, and restart with an empty file accept-loss in the folder"
+                "this folder is from before an erasure, from another broker or from a clone of the cluster, or its directory has lost .millrace-history; it is copied anew. If the partition has no other replica, it stays in use: check its records, and erase the keys again"
             );
         }
         Ok(is_wrong)

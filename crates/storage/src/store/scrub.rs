@@ -262,12 +262,20 @@ impl DirectoryScrub {
         }
     }
 
-    /// Has a dormant log woken if the segment that was just read is damaged.
+    /// Has a dormant log woken if the segment that was just read is damaged. An unproven log wakes when all its
+    /// batches are read, since a wake ends the reading.
     fn report_dormant_damage(&self, inner: &StoreInner) {
-        if let Some((log, (_, base))) = self.inspected.as_ref().zip(self.position.at.as_ref())
-            && log.state().damages.is_in(*base)
-        {
-            inner.note_suspect(&log.directory(), log.id(), Some(*base));
+        let Some((log, (_, base))) = self.inspected.as_ref().zip(self.position.at.as_ref()) else {
+            return;
+        };
+        let state = log.state();
+        let is_damaged = state.damages.is_in(*base);
+        let is_last =
+            state.segments.iter().all(|segment| segment.base <= *base || segment.size == 0);
+        let must_wake = is_damaged || (is_last && state.has_unproven_segment);
+        drop(state);
+        if must_wake {
+            inner.note_suspect(&log.directory(), log.id(), is_damaged.then_some(*base));
         }
     }
 

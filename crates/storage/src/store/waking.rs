@@ -314,9 +314,7 @@ impl StoreInner {
             return Err(StorageError::closed());
         }
         match load(directory, id, &row) {
-            Ok(Some(LoadedLog { mut state, .. }))
-                if state.log_end == row.log_end && !state.has_unproven_segment =>
-            {
+            Ok(Some(LoadedLog { mut state, .. })) if state.log_end == row.log_end => {
                 state.mode = LogMode::Dormant;
                 let log = Log::new(id, row.topic, directory.clone(), open.writer.clone(), state);
                 self.inspected.lock().insert(id, log.weak());

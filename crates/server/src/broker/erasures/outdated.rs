@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use millrace_host::log_limited;
 use millrace_metadata::{Image, Partition, UNASSIGNED_DIRECTORY};
 use millrace_model::{BrokerId, PartitionId, TopicId};
+use millrace_storage::Presence;
 
-use super::passed::{self, MissedTopics};
+use super::passed::MissedTopics;
 use crate::node::Node;
 
 /// What becomes of such a log.
@@ -25,17 +26,16 @@ enum Fate {
 pub(super) struct Settled {
     /// The caller must delete these logs before it shows the placement.
     pub(super) deleted: Vec<PartitionId>,
-    /// Whether each outdated log has its mark, so that the next start needs no other evidence.
-    pub(super) is_durable: bool,
+    /// The outdated logs whose disks had no room for a mark.
+    pub(super) unmarked: Vec<PartitionId>,
 }
 
 /// Settles what becomes of each such log, before the first replica starts.
-pub(super) async fn settle(node: &Node, image: &Image) -> Settled {
+pub(super) async fn settle(node: &Node, image: &Image, missed: &MissedTopics) -> Settled {
     let store = &node.broker().store;
-    let missed = passed::missed_topics(node, image).await;
-    let mut settled = Settled { deleted: Vec::new(), is_durable: true };
+    let mut settled = Settled { deleted: Vec::new(), unmarked: Vec::new() };
     let mut replaced = BTreeSet::new();
-    for (id, fate) in find(node, image, &missed) {
+    for (id, fate) in find(node, image, missed) {
         let Some(topic) = image.topic(id.topic).map(|topic| &topic.name) else { continue };
         if fate == Fate::Kept {
             log_limited!(warn, topic, %topic, partition = id.index,
@@ -45,11 +45,11 @@ pub(super) async fn settle(node: &Node, image: &Image) -> Settled {
         log_limited!(warn, topic, %topic, partition = id.index,
             "this replica may have missed an erasure, so it is copied anew from another one");
         // The mark also outlasts a crash before the deletion.
-        settled.is_durable &= store.note_outdated(id).await.is_ok();
+        settled.unmarked.extend(store.note_outdated(id).await.is_err().then_some(id));
         settled.deleted.extend((fate == Fate::Deleted).then_some(id));
         replaced.insert(id);
     }
-    note_topics_without_logs(node, image, &missed, &replaced).await;
+    note_topics_without_logs(node, image, missed, &replaced).await;
     store.remove_cuts_of(replaced).await;
     settled
 }
@@ -71,8 +71,10 @@ async fn note_topics_without_logs(
         is_missed || !store.knows_erasure_of(*topic)
     };
     let is_kept = |(id, partition): (PartitionId, &Partition)| {
+        // A folder that is missing may be put back.
+        let presence = image.topic(id.topic).map(|topic| store.presence(id, &topic.name, None));
         partition.replicas.contains(&node.id)
-            && store.directory_of(id).is_some()
+            && !matches!(presence, Some(Presence::Empty))
             && !replaced.contains(&id)
     };
     let mut topics = Vec::new();

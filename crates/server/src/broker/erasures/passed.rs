@@ -8,13 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use millrace_host::frame::Format;
 use millrace_host::{Disk, disk, log_limited};
 use millrace_metadata::Image;
 use millrace_model::limits::{MAX_COMPLETE_ERASURES, MAX_PASSED_ERASURES_BYTES};
-use millrace_model::{DirectoryId, TopicId, Uuid};
+use millrace_model::{DirectoryId, PartitionId, TopicId, Uuid};
+use millrace_storage::Store;
 use prost::Message;
 
 use crate::node::Node;
@@ -29,49 +29,84 @@ struct Stored {
     orders: Vec<Vec<u8>>,
 }
 
-/// The orders that the files of all working directories have; `None` before the first write.
-#[derive(Default)]
-pub(super) struct PassedOrders {
-    stored: tokio::sync::Mutex<Option<BTreeSet<Uuid>>>,
-    is_frozen: AtomicBool,
-}
+/// For each working directory, the orders that it has missed.
+pub(super) type MissedOrders = BTreeMap<DirectoryId, BTreeSet<Uuid>>;
 
-/// For each working directory, the topics whose erasures it has missed.
+/// For each working directory, the topics of those orders.
 pub(super) type MissedTopics = BTreeMap<DirectoryId, BTreeSet<TopicId>>;
 
+/// Keeps the files of all working directories current.
+#[derive(Default)]
+pub(super) struct PassedOrders(tokio::sync::Mutex<Progress>);
+
+#[derive(Default)]
+struct Progress {
+    orders: BTreeSet<Uuid>,
+    /// Whether all files have `orders`, but for those that are withheld.
+    is_stored: bool,
+    /// Outdated logs whose disks had no room for a mark, until they are replaced.
+    unmarked: Vec<PartitionId>,
+    /// What the files must lack meanwhile, since nothing else shows those logs to the next start.
+    withheld: MissedOrders,
+}
+
 impl PassedOrders {
-    /// Leaves the files as they are in this run, since they are the only sign that a log is outdated.
-    pub(super) fn freeze(&self) {
-        self.is_frozen.store(true, Ordering::Relaxed);
+    /// Leaves the `missed` orders out of the files until the `unmarked` logs are replaced.
+    pub(super) async fn withhold(&self, missed: MissedOrders, unmarked: Vec<PartitionId>) {
+        let mut progress = self.0.lock().await;
+        progress.withheld = missed;
+        progress.unmarked = unmarked;
     }
 
     /// Durably adds the orders that are complete in `image` or that this broker has reported, and `erased`.
+    /// The next call repeats a write that has failed.
     pub(super) async fn note(&self, node: &Node, image: &Image, erased: Option<Uuid>) {
-        if !image.has_snapshot_tags() || self.is_frozen.load(Ordering::Relaxed) {
+        if !image.has_snapshot_tags() {
             return;
         }
-        let mut stored = self.stored.lock().await;
-        let has = |id: &Uuid| stored.as_ref().is_some_and(|stored| stored.contains(id));
-        if stored.is_some() && expected(node, image).chain(erased).all(|id| has(&id)) {
+        let progress = &mut *self.0.lock().await;
+        progress.unmarked.retain(|id| is_still_outdated(&node.broker().store, *id));
+        if progress.unmarked.is_empty() && !progress.withheld.is_empty() {
+            progress.withheld.clear();
+            progress.is_stored = false;
+        }
+        for order in expected(node, image).chain(erased) {
+            progress.is_stored &= !progress.orders.insert(order);
+        }
+        if progress.is_stored {
             return;
         }
         let current = node.image();
-        let mut orders = stored.clone().unwrap_or_default();
-        orders.extend(expected(node, image).chain(erased));
-        orders.retain(|id| image.erasure(*id).is_some() || current.erasure(*id).is_some());
+        progress.orders.retain(|id| image.erasure(*id).is_some() || current.erasure(*id).is_some());
         let disk = node.host.disk.clone();
         let paths = directories(node);
-        let content = orders.clone();
-        let write_all = move || paths.values().for_each(|path| write(&*disk, path, &content));
-        node.host.tasks.blocking(write_all).await;
-        *stored = Some(orders);
+        let orders = progress.orders.clone();
+        let withheld = progress.withheld.clone();
+        let write_all = move || {
+            let mut is_stored = true;
+            for (id, path) in &paths {
+                is_stored &= match withheld.get(id).filter(|missed| !missed.is_empty()) {
+                    Some(missed) => write(&*disk, path, &(&orders - missed)).is_ok(),
+                    None => write_or_remove(&*disk, path, &orders),
+                };
+            }
+            is_stored
+        };
+        progress.is_stored = node.host.tasks.blocking(write_all).await;
     }
 }
 
-/// Gives a directory that is new, or was restored without its hidden files, a file without any order. Waits for the disk.
+fn is_still_outdated(store: &Store, id: PartitionId) -> bool {
+    match store.log(id) {
+        Some(log) => log.has_unproven_segment(),
+        None => store.directory_of(id).is_some(),
+    }
+}
+
+/// Gives a directory that was restored without its hidden files a file without any order. Waits for the disk.
 pub(in crate::broker) fn begin_without_orders(disk: &dyn Disk, directory: &Path) {
     if !disk.exists(&directory.join(FILE)) {
-        write(disk, directory, &BTreeSet::new());
+        write_or_remove(disk, directory, &BTreeSet::new());
     }
 }
 
@@ -90,28 +125,36 @@ pub(super) async fn remove_files(node: &Node) {
 }
 
 /// Compares the files with the orders of the first image.
-pub(super) async fn missed_topics(node: &Node, image: &Image) -> MissedTopics {
-    if !image.has_snapshot_tags() || expected(node, image).next().is_none() {
-        return MissedTopics::new();
+pub(super) async fn missed_orders(node: &Node, image: &Image) -> MissedOrders {
+    let expected = BTreeSet::from_iter(expected(node, image));
+    if !image.has_snapshot_tags() || expected.is_empty() {
+        return MissedOrders::new();
     }
     let disk = node.host.disk.clone();
     let paths = directories(node);
-    let read_all =
-        move || Vec::from_iter(paths.iter().filter_map(|(id, at)| Some((*id, read(&*disk, at)?))));
-    let mut missed = MissedTopics::new();
-    for (directory, passed) in node.host.tasks.blocking(read_all).await {
-        let topics = missed.entry(directory).or_default();
-        let orders = expected(node, image).filter(|id| !passed.contains(id));
-        for order in orders.filter_map(|id| image.erasure(id)) {
+    let compare = move || {
+        paths
+            .iter()
+            .filter_map(|(id, path)| Some((*id, &expected - &read(&*disk, path)?)))
+            .collect()
+    };
+    node.host.tasks.blocking(compare).await
+}
+
+pub(super) fn topics_of(missed: &MissedOrders, image: &Image) -> MissedTopics {
+    let complete = image.complete_erasures();
+    let mut all = MissedTopics::new();
+    for (directory, orders) in missed {
+        let topics = all.entry(*directory).or_default();
+        for order in orders.iter().filter_map(|id| image.erasure(*id)) {
             topics.extend(order.topics.iter().map(|topic| topic.id));
         }
-        let complete = image.complete_erasures();
         // The directory may also have missed orders that the cluster has forgotten.
-        if complete.len() >= MAX_COMPLETE_ERASURES && !passed.contains(&complete[0].id) {
+        if complete.len() >= MAX_COMPLETE_ERASURES && orders.contains(&complete[0].id) {
             topics.extend(image.erased_topics());
         }
     }
-    missed
+    all
 }
 
 /// The orders for which the cluster expects no more work of this broker.
@@ -137,19 +180,23 @@ fn read(disk: &dyn Disk, directory: &Path) -> Option<BTreeSet<Uuid>> {
     stored.orders.into_iter().map(|id| id.try_into().ok().map(Uuid)).collect()
 }
 
-/// If the disk is full, the file is removed. An older one would make sound logs look outdated.
-fn write(disk: &dyn Disk, directory: &Path, orders: &BTreeSet<Uuid>) {
+fn write(disk: &dyn Disk, directory: &Path, orders: &BTreeSet<Uuid>) -> io::Result<()> {
     if read(disk, directory).as_ref() == Some(orders) {
-        return;
+        return Ok(());
     }
     let stored = Stored { orders: orders.iter().map(|id| id.0.to_vec()).collect() };
-    let path = directory.join(FILE);
-    if let Err(error) = disk::replace_file(disk, &path, FORMAT.encode(&stored.encode_to_vec())) {
-        let removed = remove(disk, directory);
-        let path = path.display();
-        log_limited!(warn, path, %error, is_removed = removed.is_ok(),
-            "cannot write {path}; a snapshot of this disk will not show which erasures it lacks");
-    }
+    disk::replace_file(disk, &directory.join(FILE), FORMAT.encode(&stored.encode_to_vec()))
+}
+
+/// Returns whether the file is written. If the disk is full, it is removed: an older one would make sound
+/// logs look outdated.
+fn write_or_remove(disk: &dyn Disk, directory: &Path, orders: &BTreeSet<Uuid>) -> bool {
+    let Err(error) = write(disk, directory, orders) else { return true };
+    let is_removed = remove(disk, directory).is_ok();
+    let path = directory.display();
+    log_limited!(warn, path, %error, is_removed,
+        "cannot write {FILE} in {path}; until that works, a snapshot of this disk does not show which erasures it lacks");
+    false
 }
 
 fn remove(disk: &dyn Disk, directory: &Path) -> io::Result<()> {

@@ -27,6 +27,8 @@ type Directories = BTreeMap<DirectoryId, PathBuf>;
 pub(super) struct Neighbours {
     /// The directories that the node had, without those that this start has found.
     lacking: Directories,
+    /// All directories that the node had.
+    listed: Vec<DirectoryId>,
     /// Whether the node has run, and none of its directories has the list.
     is_unknown: bool,
 }
@@ -40,13 +42,15 @@ impl Neighbours {
         };
         let is_unknown = lists.is_empty() && formatted.iter().any(|(path, _)| has_run(path));
         let mut lacking = Directories::from_iter(lists.into_iter().flatten());
+        let listed = lacking.keys().copied().collect();
         lacking.retain(|id, _| formatted.iter().all(|(_, found)| *found != Some(*id)));
-        Neighbours { lacking, is_unknown }
+        Neighbours { lacking, listed, is_unknown }
     }
 
-    /// Whether a directory has the list. It lacks all hidden files otherwise, or no start of this release has used it.
-    pub(super) fn is_listed_in(disk: &dyn Disk, directory: &Path) -> bool {
-        disk.exists(&directory.join(FILE))
+    /// Whether the node has used this directory, and it has no list. It was restored without its hidden files,
+    /// or an older release has used it.
+    pub(super) fn lacks_list(&self, disk: &dyn Disk, id: DirectoryId, path: &Path) -> bool {
+        (self.is_unknown || self.listed.contains(&id)) && !disk.exists(&path.join(FILE))
     }
 
     /// Refuses to format `empty` if it may be the mount point of a directory that the node had.

@@ -81,7 +81,7 @@ pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
     let mut log_directories = Vec::new();
     for path in found.usable(config).log_dirs.into_iter().filter(|_| config.is_broker) {
         let (_, id) = read_or_refuse(config, &path, host)?;
-        if !Neighbours::is_listed_in(disk, &path) {
+        if neighbours.lacks_list(disk, id, &path) {
             crate::broker::erasures::begin_without_orders(disk, &path);
         }
         in_use.insert(id, path.clone());
