@@ -321,7 +321,8 @@ async fn a_log_without_the_key_gets_only_a_new_stamp() {
         let folders = ["/a/t-0", "/b/t-0"].map(|path| machine.sim.mount().list(Path::new(path)));
         Vec::from_iter(folders.into_iter().flatten().flatten().map(|entry| entry.name))
     };
-    let (before, used) = (files(), machine.sim.used());
+    let before = files();
+    let used = machine.sim.used();
     machine.order(b"z", 29);
     machine.store.erase(&machine.log).await.unwrap();
     let after = files();
