@@ -67,6 +67,32 @@ fn majority_lost_for_good() {
     assert_eq!(numbers, Vec::from_iter(0..200));
 }
 
+#[test]
+fn a_recovery_beside_a_living_majority_is_refused() {
+    let mut cluster = Cluster::start(&Options::three());
+    cluster.tool_output("topics create orders --replica-assignment 1:2:3").unwrap();
+    cluster.wait_in_sync("orders", MINUTE);
+    produce(&cluster, 0..10);
+    cluster.kill(1);
+    produce(&cluster, 10..20);
+    recover(&cluster, "--yes").unwrap();
+
+    cluster.node_mut(1).start();
+    let ended = cluster.node_mut(1).wait_ended(MINUTE).map(|status| status.code());
+    let said = cluster.node(1).output();
+    assert_eq!(ended, Some(Some(1)), "{said}");
+    assert!(said.contains("controllers [2, 3] still have their metadata"), "{said}");
+    produce(&cluster, 20..30);
+
+    let metadata = cluster.node(1).data().join("__millrace_metadata");
+    fs::rename(metadata, cluster.folder().join("recovered")).unwrap();
+    cluster.restart(1);
+    cluster.wait_in_sync("orders", MINUTE);
+    cluster.wait_voters_caught_up(MINUTE);
+    let read = cluster.tool_output("consume orders --from-beginning --max-messages 30").unwrap();
+    assert_eq!(Vec::from_iter(read.lines()), Vec::from_iter((0..30).map(|n| n.to_string())));
+}
+
 /// Runs the command on node 1. Returns its output, or its errors if it fails.
 fn recover(cluster: &Cluster, option: &str) -> Result<String, String> {
     let mut command = Command::new(cluster.tool("quorum").get_program());

@@ -83,6 +83,9 @@ impl CloneCheck {
     /// Whether the answers so far let the node start, whose metadata has these `voters`. If a directory is a
     /// clone's, this sets the refusal.
     pub(crate) fn allows_start(&self, voters: impl Iterator<Item = RaftId>) -> bool {
+        if self.refusal.lock().is_some() {
+            return false;
+        }
         let voters = Vec::from_iter(voters);
         let heard = self.heard.lock().clone();
         let judge = |known: &KnownRuns| known.origin(self.me.node, &voters, &heard);
@@ -136,7 +139,8 @@ impl CloneCheck {
     }
 }
 
-fn list(nodes: &[BrokerId]) -> String {
+/// The numbers of nodes, for a message.
+pub(crate) fn list(nodes: &[BrokerId]) -> String {
     Vec::from_iter(nodes.iter().map(ToString::to_string)).join(", ")
 }
 

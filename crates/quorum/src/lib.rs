@@ -34,6 +34,7 @@ mod elections;
 mod erasure_reports;
 mod error;
 mod formation;
+mod former_majority;
 mod hello;
 pub mod inspect;
 mod liveness;

@@ -22,7 +22,7 @@ use crate::options::METADATA_FOLDER;
 use crate::repair::Repair;
 use crate::standing::{Stage, Survey};
 use crate::types::{LogId, RaftId, StoredMembership, Vote};
-use crate::{discovery, wire};
+use crate::{discovery, former_majority, wire};
 
 /// The pause between two surveys.
 const INTERVAL: Duration = Duration::from_millis(25);
@@ -96,7 +96,7 @@ pub(crate) async fn run(mut member: Member, mut repair: Option<Repair>) {
     }
 }
 
-/// Whether the answers so far let this node go on. It ends if it has a directory of a clone.
+/// Whether the answers so far let this node go on. It ends if they have led to a refusal.
 pub(crate) async fn passes_clone_check(member: &Member, known: &StoredMembership) -> bool {
     if member.clone_check.allows_start(known.voter_ids()) {
         return true;
@@ -204,7 +204,7 @@ async fn ask_all(
     told: &mut StoredMembership,
 ) -> (Survey, Vec<String>) {
     if is_only_voter(member, own) {
-        return ask_as_only_voter(member).await;
+        return ask_as_only_voter(member, own).await;
     }
     loop {
         match ask_voters(member, newest(own, told)).await {
@@ -289,9 +289,15 @@ async fn ask_voters(
     Ok((survey, uninformed.iter().map(ToString::to_string).collect()))
 }
 
-/// The only voter asks the controllers of its configuration whether it has lost a change of the voters.
-async fn ask_as_only_voter(member: &Member) -> (Survey, Vec<String>) {
-    let (hellos, silent) = discovery::ask_configured(member).await;
+/// The only voter asks the controllers of its configuration whether it has lost a change of the voters,
+/// or was recovered without need.
+async fn ask_as_only_voter(member: &Member, known: &StoredMembership) -> (Survey, Vec<String>) {
+    let ((mut hellos, silent), of_removed) =
+        tokio::join!(discovery::ask_configured(member), former_majority::ask(member, known));
+    hellos.extend(of_removed);
+    if let Some(why) = former_majority::refusal(member, known, &hellos) {
+        *member.clone_check.refusal.lock() = Some(why);
+    }
     let own = member.peers.voter_count.get();
     let knows_me = |hello: &&Hello| hello.members.contains(&member.peers.me);
     if hellos.iter().filter(knows_me).any(|hello| hello.voter_count.outdates(own)) {

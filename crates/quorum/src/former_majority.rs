@@ -1,0 +1,50 @@
+//! Finds that `millrace quorum recover` was run although the majority is not lost: by mistake, or in a clone
+//! whose disk has come here. The other voters would take this node's older metadata, and cut their logs by it.
+
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+use millrace_model::{BrokerId, NodeAddress};
+
+use crate::clone_check::list;
+use crate::hello::{self, Hello};
+use crate::member::Member;
+use crate::options::METADATA_FOLDER;
+use crate::types::{RaftId, StoredMembership};
+
+/// The voters that a recovery has removed from `own`, and that have not joined again.
+fn vacancies(own: &StoredMembership) -> impl Iterator<Item = (BrokerId, &NodeAddress)> {
+    let vacant = own.nodes().filter(|(id, _)| **id == RaftId::vacancy(id.node));
+    vacant.map(|(id, place)| (id.node, place))
+}
+
+/// Asks the removed voters at their last addresses, which the configuration may lack.
+pub(crate) async fn ask(member: &Member, own: &StoredMembership) -> Vec<Hello> {
+    let channels = &member.peers.channels;
+    let asking = vacancies(own)
+        .map(|(_, at)| hello::announce(member, channels.channel_to_address(&at.host, at.port)));
+    join_all(Vec::from_iter(asking)).await.into_iter().flatten().collect()
+}
+
+/// Why this only voter must end, if those who have answered could go on without it.
+pub(crate) fn refusal(member: &Member, own: &StoredMembership, hellos: &[Hello]) -> Option<String> {
+    let removed = BTreeSet::from_iter(vacancies(own).map(|(node, _)| node));
+    let has_former_metadata = |hello: &&Hello| {
+        removed.contains(&hello.id.node)
+            && !hello.is_behind
+            && hello.members.contains(&hello.id)
+            && hello.members.contains(&member.peers.me)
+    };
+    let intact = hellos.iter().filter(has_former_metadata).map(|hello| hello.id.node);
+    let intact = Vec::from_iter(BTreeSet::from_iter(intact));
+    (2 * intact.len() > removed.len() + 1).then(|| {
+        format!(
+            "`millrace quorum recover` has made this node the only voter, but controllers [{}] still \
+             have their metadata and are a majority; move {} away and start this node again, and it \
+             copies theirs. If instead their metadata and their newer records are to be given up, \
+             stop them, and start this node first",
+            list(&intact),
+            member.options.metadata_dir.join(METADATA_FOLDER).display()
+        )
+    })
+}
