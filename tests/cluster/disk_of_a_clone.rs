@@ -168,6 +168,28 @@ fn one_folder_of_it_is_copied_anew() {
 }
 
 #[test]
+fn its_log_starts_delete_nothing() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = cluster_and_clone(Options::three());
+    (1..=3).for_each(|id| cluster.pause(id));
+    (1..=3).for_each(|id| cluster.kill(id));
+    for name in ["log-start-offset-checkpoint", ".millrace-log-starts"] {
+        fs::copy(shelf(&cluster, "clone", 3).join(name), cluster.node(3).data().join(name))
+            .unwrap();
+    }
+    cluster.start_all();
+    cluster.wait_in_sync("orders", MINUTE);
+    wait::until("node 3 to lead", MINUTE, || {
+        let elected = cluster.admin().elect_preferred("orders", &[0]);
+        if cluster.leader_of("orders", 0) == 3 { Ok(()) } else { Err(format!("{elected:?}")) }
+    });
+    let first = cluster.tool_output("consume orders --from-beginning --max-messages 1");
+    assert_eq!(first.unwrap().trim(), "0");
+}
+
+#[test]
 fn its_metadata_alone_ends_the_node() {
     if !Options::three().system.is_millrace() {
         return;

@@ -57,11 +57,11 @@ impl CheckpointContents {
         self.stale.contains(name)
     }
 
-    /// Replaces the files that differ from the entries, durably.
-    pub(crate) fn write(&mut self, folder: &Folder) -> Result<(), StorageError> {
+    /// Replaces the files that differ from the entries, durably. `run` is that of the store.
+    pub(crate) fn write(&mut self, folder: &Folder, run: i64) -> Result<(), StorageError> {
         for (file, is_unwritten) in self.is_unwritten.iter_mut().enumerate() {
             if *is_unwritten {
-                text_files::write_checkpoint(folder, file, &self.entries)?;
+                text_files::write_checkpoint(folder, file, &self.entries, run)?;
                 *is_unwritten = false;
             }
         }

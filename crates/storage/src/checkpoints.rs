@@ -113,7 +113,8 @@ fn lock(directory: &Directory) -> MutexGuard<'_, CheckpointContents> {
 fn flush(directory: &Directory, contents: &mut CheckpointContents) -> Result<(), StorageError> {
     // A log that has fallen asleep loses its entries only when its row is durable.
     directory.flush_table()?;
-    contents.write(&directory.context.folder(&directory.path))?;
+    let context = &directory.context;
+    contents.write(&context.folder(&directory.path), context.history.stamp().run)?;
     directory.table.lock().settle(std::mem::take(&mut contents.woken));
     directory.flush_table()
 }

@@ -11,6 +11,7 @@
 //! The checkpoints know logs by name, and an old log start could delete the records of a new topic of
 //! that name. So each log start is followed by a [`TopicTag`], in white space too. The last leader epoch is
 //! followed by a tag of its partition, since the epochs of another log could truncate the followers of this one.
+//! The first log start also has the store's run behind its topic, since a clone may have deleted more.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,6 +23,7 @@ use millrace_model::{BrokerEpoch, LeaderEpoch, Offset, PartitionId, TopicId, Top
 
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::files::{Folder, read_whole};
+use crate::history::StoredRuns;
 use crate::names::{
     CLEANED, HIGH_WATERMARKS, LOG_STARTS, LOG_STARTS_COPY, LogName, PARTITION_METADATA,
     RECOVERY_POINTS,
@@ -35,8 +37,8 @@ const MAX_IDENTITY_BYTES: u64 = 64 << 10;
 /// and one for each bit.
 const CHECKSUM_CHARS: usize = 1 + 32;
 
-/// Characters of a topic tag: a tab, and one for each bit.
-const TAG_CHARS: usize = 1 + 16;
+/// Bits of a run, which is a time in milliseconds.
+const RUN_BITS: u32 = 48;
 
 /// A hash of a topic id, and perhaps of more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,10 +66,8 @@ impl TopicTag {
 
     /// The tag at the end of a line, if it has one.
     fn at_end_of(line: &str) -> Option<TopicTag> {
-        let space =
-            Some(&line[line.trim_end().len()..]).filter(|space| space.len() == TAG_CHARS)?;
-        let bits = space.bytes().skip(1).rev();
-        Some(TopicTag(bits.fold(0, |tag, bit| tag << 1 | u16::from(bit == b'\t'))))
+        let tag = from_white_space(&line[line.trim_end().len()..], u16::BITS)?;
+        tag.try_into().ok().map(TopicTag)
     }
 }
 
@@ -171,17 +171,19 @@ pub(crate) fn read_checkpoints(
 ) -> Result<(Checkpoints, [bool; CHECKPOINT_FILES]), StorageError> {
     let mut checkpoints = Checkpoints::new();
     let mut is_unwritten = [false; CHECKPOINT_FILES];
+    let runs = StoredRuns::read(folder.disk.as_ref(), &folder.path);
     for ((name, field), is_unwritten) in FILES.into_iter().zip(&mut is_unwritten) {
         let path = folder.path.join(name);
         let mut offsets = match read_text(folder.disk.as_ref(), &path, MAX_CHECKPOINT_BYTES) {
             Ok(None) => continue,
-            Ok(Some(text)) => decode_offsets(&text),
+            Ok(Some(text)) => decode_own_offsets(&text, runs.as_ref()),
             Err(StorageError::Corrupt { why, .. }) => Err(why),
             Err(error) => return Err(error),
         };
         if name == LOG_STARTS && !offsets.as_ref().is_ok_and(Vec::is_empty) {
-            let copied = copied_log_starts(folder)?;
-            *is_unwritten = offsets.is_err() || copied.is_none();
+            let copied = copied_log_starts(folder, runs.as_ref())?;
+            // A new history would not know the run in the file.
+            *is_unwritten = offsets.is_err() || copied.is_none() || runs.is_none();
             if let (Err(why), Some(copied)) = (&offsets, copied) {
                 tracing::error!(file = %path.display(), why, "a checkpoint file is damaged; using its copy");
                 offsets = Ok(copied);
@@ -206,7 +208,10 @@ pub(crate) fn read_checkpoints(
 /// The log starts in the copy of their checkpoint, if it is intact and of the same write. An older copy
 /// could delete the records of a new log with an old name. So the checkpoint must still have the
 /// copy's text or its checksum.
-fn copied_log_starts(folder: &Folder) -> Result<Option<Vec<OffsetLine>>, StorageError> {
+fn copied_log_starts(
+    folder: &Folder,
+    runs: Option<&StoredRuns>,
+) -> Result<Option<Vec<OffsetLine>>, StorageError> {
     let read = |name| {
         let file = folder.open(name, OpenMode::Read).if_exists()?;
         let content = file.map(|file| file.read(|file| read_whole(file, MAX_CHECKPOINT_BYTES)));
@@ -218,21 +223,40 @@ fn copied_log_starts(folder: &Folder) -> Result<Option<Vec<OffsetLine>>, Storage
     let Some(text) = text.filter(|_| original.len() <= copy.len()) else { return Ok(None) };
     let (entries, checksum) = copy.split_at(copy.len().saturating_sub(CHECKSUM_CHARS + 1));
     let is_same_write = original.starts_with(entries) || original.ends_with(checksum);
-    Ok(decode_offsets(text).ok().filter(|_| is_same_write))
+    Ok(decode_own_offsets(text, runs).ok().filter(|_| is_same_write))
 }
 
-/// Replaces the checkpoint file with this number, durably.
+/// Like [`decode_offsets`], but refuses a text from a run that the directory's history lacks.
+fn decode_own_offsets(text: &str, runs: Option<&StoredRuns>) -> Result<Vec<OffsetLine>, String> {
+    let offsets = decode_offsets(text)?;
+    if runs.zip(run_in(text)).is_some_and(|(runs, run)| !runs.allows(run)) {
+        return Err("another broker or a clone of the cluster has written it".to_owned());
+    }
+    Ok(offsets)
+}
+
+/// The run behind the first topic of an offset checkpoint.
+fn run_in(text: &str) -> Option<i64> {
+    let first = text.lines().nth(2).filter(|_| has_checksum(text))?;
+    let behind = first.trim_start_matches(|c: char| !c.is_whitespace());
+    let space = &behind[..behind.len() - behind.trim_start().len()];
+    from_white_space(space, RUN_BITS)?.try_into().ok()
+}
+
+/// Replaces the checkpoint file with this number, durably. `run` is the store's, or 0 if that is not stored.
 pub(crate) fn write_checkpoint(
     folder: &Folder,
     file: usize,
     entries: &Checkpoints,
+    run: i64,
 ) -> Result<(), StorageError> {
     let (name, field) = FILES[file];
     let lines = entries.iter().filter_map(|(log, entry)| {
         let tag = entry.tag_in(name);
         Some((log, (*field(&mut { *entry }))?, tag))
     });
-    let text = encode_offsets(lines.clone());
+    let is_wanted = |run: &u64| name == LOG_STARTS && (1..1 << RUN_BITS).contains(run);
+    let text = encode_offsets(lines.clone(), u64::try_from(run).ok().filter(is_wanted));
     if name == LOG_STARTS && lines.clone().next().is_some() {
         replace(folder.disk.as_ref(), &folder.path.join(LOG_STARTS_COPY), text.clone())?;
     }
@@ -241,13 +265,20 @@ pub(crate) fn write_checkpoint(
 
 /// The checksum of a text, in spaces and tabs.
 pub(crate) fn checksum(text: &str) -> String {
-    in_white_space(crc32c::crc32c(text.as_bytes()), u32::BITS)
+    in_white_space(crc32c::crc32c(text.as_bytes()).into(), u32::BITS)
 }
 
 /// A tab, and then so many bits of a number, the lowest first.
-fn in_white_space(number: u32, bits: u32) -> String {
+fn in_white_space(number: u64, bits: u32) -> String {
     let bits = (0..bits).map(|bit| if number >> bit & 1 == 0 { ' ' } else { '\t' });
     std::iter::once('\t').chain(bits).collect()
+}
+
+/// The number that [`in_white_space`] has written with so many bits.
+fn from_white_space(space: &str, bits: u32) -> Option<u64> {
+    let digits = space.bytes().skip(1).rev();
+    (space.len() == 1 + bits as usize)
+        .then(|| digits.fold(0, |number, bit| number << 1 | u64::from(bit == b'\t')))
 }
 
 /// The content of a text file without its checksum, which must be right if there is one.
@@ -305,10 +336,12 @@ fn decode_entries<const WORDS: usize>(text: &str) -> Result<Vec<([&str; WORDS], 
 
 fn encode_offsets<'a>(
     lines: impl Iterator<Item = (&'a LogName, Offset, Option<TopicTag>)>,
+    mut run: Option<u64>,
 ) -> String {
     encode_entries(lines.map(|((topic, index), offset, tag)| {
         let tag = tag.map(TopicTag::encode);
-        format!("{topic} {index} {offset}{}", tag.unwrap_or_default())
+        let space = run.take().map_or_else(|| " ".to_owned(), |run| in_white_space(run, RUN_BITS));
+        format!("{topic}{space}{index} {offset}{}", tag.unwrap_or_default())
     }))
 }
 
@@ -361,7 +394,7 @@ pub(crate) fn encode_partition_metadata(id: PartitionId) -> String {
 /// The lowest 16 bits of a partition's number. The topic id alone would let the folder of one partition
 /// pass for that of another.
 fn index_tag(index: i32) -> String {
-    in_white_space(index.cast_unsigned(), u16::BITS)
+    in_white_space(index.cast_unsigned().into(), u16::BITS)
 }
 
 /// Like [`decode_partition_metadata`], for the folder of partition `index`. The files of Kafka and of
@@ -439,11 +472,16 @@ mod tests {
         let offsets = [("a.b", 12, 7), ("plain", 0, 60)].map(|(topic, index, offset)| {
             ((TopicName::new(topic).unwrap(), index), Offset(offset), None)
         });
-        let text = encode_offsets(offsets.iter().map(|(name, offset, tag)| (name, *offset, *tag)));
+        let lines = || offsets.iter().map(|(name, offset, tag)| (name, *offset, *tag));
+        let with_run = encode_offsets(lines(), Some(1_800_000_000_123));
+        assert_eq!(run_in(&with_run), Some(1_800_000_000_123));
+        assert_eq!(decode_offsets(&with_run).unwrap(), offsets);
+        let text = encode_offsets(lines(), None);
+        assert_eq!(run_in(&text), None);
         assert_eq!(text.trim_end(), "0\n2\na.b 12 7\nplain 0 60");
         assert_eq!(decode_offsets(&text).unwrap(), offsets);
         assert_eq!(decode_offsets("0\n2\na.b 12 7\nplain 0 60\n").unwrap(), offsets);
-        assert_eq!(encode_offsets([].into_iter()), "0\n0\n");
+        assert_eq!(encode_offsets([].into_iter(), Some(7)), "0\n0\n");
         assert_eq!(decode_offsets("0\n0\n"), Ok(Vec::new()));
     }
 
@@ -490,7 +528,10 @@ mod tests {
         check("0\n0\n", decode_offsets);
         let name = (TopicName::new("t").unwrap(), 0);
         for offset in 0..100 {
-            check(&encode_offsets([(&name, Offset(offset), None)].into_iter()), decode_offsets);
+            check(
+                &encode_offsets([(&name, Offset(offset), None)].into_iter(), None),
+                decode_offsets,
+            );
         }
         let id = "Tt6qvHRxQMuVfnceAfvNnw".parse().unwrap();
         check(
