@@ -49,6 +49,14 @@ fn expect_erased_at_node_1(cluster: &Cluster) {
         assert!(!cluster.node(id).output().contains(" an erasure,"), "node {id}");
         assert!(!cluster.node(id).output().contains("before an erasure"), "node {id}");
     }
+    wait::until("the outdated copy to go", MINUTE, || match findings(cluster) {
+        said if said.contains("a repair replaced") => Err(said),
+        _ => Ok(()),
+    });
+}
+
+fn findings(cluster: &Cluster) -> String {
+    cluster.tool_output("doctor").unwrap_or_else(|said| said)
 }
 
 #[test]
@@ -131,6 +139,50 @@ fn one_folder_is_put_back() {
     copy(&saved, &folder);
     cluster.start_all();
     expect_erased_at_node_1(&cluster);
+}
+
+/// Only node 1 has the newest records. It gives its log up for that of node 2, whose folder has gone back.
+#[test]
+fn with_two_wrong_nodes_the_replaced_copy_stays_and_is_named() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = Cluster::start(&Options::three());
+    fill(&cluster);
+    cluster.tool_output(ERASE).expect("a live cluster");
+    cluster.stop(3);
+    let data = cluster.node(2).data().to_owned();
+    let snapshot = cluster.folder().join("snapshot");
+    cluster.pause(2);
+    copy(&data, &snapshot);
+    cluster.resume(2);
+    produce(&cluster, 10..20);
+    let checkpoint = cluster.node(1).data().join("replication-offset-checkpoint");
+    wait::until("node 1 to store its high watermark", MINUTE, || {
+        let text = fs::read_to_string(&checkpoint).unwrap_or_default();
+        if text.contains("orders 0 20") { Ok(()) } else { Err(text) }
+    });
+    (1..=2).for_each(|id| cluster.pause(id));
+    (1..=2).for_each(|id| cluster.kill(id));
+    fs::remove_dir_all(&data).expect("the folders exist");
+    copy(&snapshot, &data);
+    fs::remove_file(cluster.node(1).data().join(".millrace-history")).expect("the file exists");
+    cluster.start_all();
+
+    let expect_warning = |cluster: &Cluster| {
+        cluster.wait_in_sync("orders", MINUTE);
+        wait::until("doctor to name the loss", MINUTE, || match findings(cluster) {
+            said if said.contains("the leader lacks them") => Ok(()),
+            said => Err(said),
+        });
+    };
+    expect_warning(&cluster);
+    cluster.stop(1);
+    cluster.restart(1);
+    // An erasure completes only behind the removal of old copies that each start makes.
+    cluster.tool_output("topics create other --replica-assignment 1").expect("a live cluster");
+    cluster.tool_output("erase --topic other --key 7 --yes --wait 60").expect("a live cluster");
+    expect_warning(&cluster);
 }
 
 /// A sound log that is called unproven would let a node from a snapshot lead alone.

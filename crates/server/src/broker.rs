@@ -20,6 +20,7 @@ mod logs;
 mod only_voter;
 mod quorum;
 mod reconcile;
+mod replaced_copies;
 mod start;
 mod tiers;
 mod token_expiry;

@@ -110,5 +110,5 @@ pub use store::metrics::{DirectoryMetrics, LogSize, StoreMetrics};
 pub use store::moving::{FutureLog, MoveRefusal};
 pub use store::sleep::SleepRefusal;
 pub use store::{DirectoryState, RecoveryReport, Store};
-pub use strays::{Stray, StrayLabel, StrayReason};
+pub use strays::{Coverage, Stray, StrayLabel, StrayReason};
 pub use txn_index::AbortedTransaction;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use millrace_host::{Disk, Mutex};
 use millrace_model::limits::SET_ASIDE_FOR;
-use millrace_model::{Offset, PartitionId, Timestamp, TopicId, TopicName};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName};
 
 use crate::error::StorageError;
 use crate::files::{Folder, NamedFile};
@@ -50,6 +50,34 @@ pub struct StrayLabel {
     pub since: Timestamp,
     /// The offsets of its records; empty if they are not known.
     pub offsets: Range<Offset>,
+    /// Where the log ended that a repair has given up, until it is compared with the repaired one.
+    pub(crate) former: Option<FormerEnds>,
+}
+
+/// An offset of a log, and the leader epoch of the record before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RecordEnd {
+    pub(crate) offset: Offset,
+    pub(crate) epoch: LeaderEpoch,
+}
+
+/// How far a log reached before its repair.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FormerEnds {
+    pub(crate) committed: RecordEnd,
+    /// After a crash, records up to here may have been committed too.
+    pub(crate) written: RecordEnd,
+}
+
+/// What a repaired log has of the copy that it has replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Coverage {
+    /// Every record, so the copy is spare.
+    All,
+    /// The records that were known as committed.
+    Committed,
+    /// Less than that: the leader's node was wrong too, or was elected uncleanly.
+    LacksCommitted,
 }
 
 /// A folder that is set aside.
@@ -103,13 +131,26 @@ impl StrayReason {
 }
 
 impl StrayLabel {
+    pub(crate) fn new(reason: StrayReason, since: Timestamp, offsets: Range<Offset>) -> StrayLabel {
+        StrayLabel { reason, since, offsets, former: None }
+    }
+
     /// Writes the label into a folder, without a sync.
     pub(crate) fn write(&self, folder: &Folder) -> Result<NamedFile, StorageError> {
+        folder.write(LABEL, self.encode().into())
+    }
+
+    fn encode(&self) -> String {
         let Range { start, end } = self.offsets;
         let reason = self.reason.name();
-        let text = format!("reason={reason}\nsince={}\nfrom={start}\nto={end}", self.since.get());
+        let mut text =
+            format!("reason={reason}\nsince={}\nfrom={start}\nto={end}", self.since.get());
+        if let Some(FormerEnds { committed, written }) = self.former {
+            text += &format!("\ncommitted={} {}", committed.offset, committed.epoch);
+            text += &format!("\nwritten={} {}", written.offset, written.epoch);
+        }
         let checksum = text_files::checksum(&text);
-        folder.write(LABEL, format!("{text}{checksum}\n").into())
+        format!("{text}{checksum}\n")
     }
 
     fn decode(text: &str) -> Option<StrayLabel> {
@@ -119,7 +160,14 @@ impl StrayLabel {
         let name = value("reason=")?;
         let (reason, _) = StrayReason::NAMES.into_iter().find(|(_, known)| *known == name)?;
         let offsets = Offset(number("from=")?)..Offset(number("to=")?);
-        Some(StrayLabel { reason, since: Timestamp(number("since=")?), offsets })
+        let record_end = |key| {
+            let (offset, epoch) = value(key)?.split_once(' ')?;
+            let offset = Offset(offset.parse().ok()?);
+            Some(RecordEnd { offset, epoch: LeaderEpoch(epoch.parse().ok()?) })
+        };
+        let ends = record_end("committed=").zip(record_end("written="));
+        let former = ends.map(|(committed, written)| FormerEnds { committed, written });
+        Some(StrayLabel { reason, since: Timestamp(number("since=")?), offsets, former })
     }
 }
 
@@ -136,11 +184,17 @@ impl Stray {
         self.label.as_ref().is_some_and(|label| label.reason.is_loss())
     }
 
-    /// The partition of a folder that a start has cut from the log in use.
-    pub(crate) fn cut_by_start(&self) -> Option<PartitionId> {
+    /// The partition of a folder that was cut from the log in its directory.
+    pub fn cut_from(&self) -> Option<PartitionId> {
+        use StrayReason::{Cut, Doubtful, Repaired, Torn, Unmarked};
         let is_cut =
-            matches!(self.label.as_ref()?.reason, StrayReason::Unmarked | StrayReason::Torn);
+            matches!(self.label.as_ref()?.reason, Cut | Doubtful | Repaired | Torn | Unmarked);
         Some(PartitionId { topic: self.topic_id?, index: self.index }).filter(|_| is_cut)
+    }
+
+    /// Whether a repair has given these records up, and it is not known yet that the leader has them.
+    pub fn awaits_comparison(&self) -> bool {
+        self.label.as_ref().is_some_and(|label| label.former.is_some())
     }
 
     /// Reads a folder; `None` if it has not the name of a stray. Waits for the disk.
@@ -169,6 +223,14 @@ impl Strays {
             tracing::debug!(%error, "cannot label a stray folder; it stays until it is removed");
         }
         self.add(&*folder.disk, folder.path.clone());
+    }
+
+    /// Gives a folder another label. It keeps the old one if that fails. Waits for the disk.
+    pub(crate) fn relabel(&self, disk: &dyn Disk, path: PathBuf, label: &StrayLabel) {
+        if let Err(error) = text_files::replace(disk, &path.join(LABEL), label.encode()) {
+            tracing::debug!(%error, "cannot change the label of a stray folder");
+        }
+        self.add(disk, path);
     }
 
     /// Removes a folder. Waits for the disk.

@@ -14,9 +14,8 @@ use std::sync::atomic::AtomicU64;
 
 use millrace_host::Mutex;
 use millrace_metadata::{ErasedTopic, Erasure, Image};
-use millrace_model::{ErasureEnd, ImageVersion, PartitionId, Uuid};
+use millrace_model::{ErasureEnd, Uuid};
 use millrace_storage::{ErasureRule, ErasureStage};
-use tokio::sync::watch;
 
 use crate::node::Node;
 use passed::PassedOrders;
@@ -68,22 +67,24 @@ impl Erasures {
         }
     }
 
-    /// At the start, marks the logs that may have missed an erasure. Returns those that the caller must delete
-    /// before it shows the placement.
-    pub(super) async fn settle_outdated(&self, node: &Node, image: &Image) -> Vec<PartitionId> {
+    /// At the start, marks the logs that may have missed an erasure.
+    pub(super) async fn settle_outdated(&self, node: &Node, image: &Image) {
         let missed = passed::missed_orders(node, image).await;
-        let settled = outdated::settle(node, image, &passed::topics_of(&missed, image)).await;
-        self.passed.withhold(missed, settled.unmarked).await;
+        let unmarked = outdated::settle(node, image, &passed::topics_of(&missed, image)).await;
+        self.passed.withhold(missed, unmarked).await;
         if !image.has_snapshot_tags() {
             passed::remove_files(node).await;
         }
-        self.note_passed(node, image).await;
-        settled.deleted
+        self.passed.note(node, image, None).await;
     }
 
-    /// Stores the orders that are complete, before a replica follows the image.
-    pub(super) async fn note_passed(&self, node: &Node, image: &Image) {
-        self.passed.note(node, image, None).await;
+    /// Stores the orders that have become complete since `before`, before a replica follows the image. No other
+    /// image waits for the disks.
+    pub(super) async fn note_passed(&self, node: &Node, before: &Image, image: &Image) {
+        let newest = |image: &Image| image.complete_erasures().last().map(|order| order.id);
+        if newest(before) != newest(image) {
+            self.passed.note(node, image, None).await;
+        }
     }
 
     /// Takes back the orders that are complete in an image, which the replicas follow.
@@ -113,18 +114,6 @@ impl Erasures {
     fn removed(&self, id: Uuid) -> Option<Arc<AtomicU64>> {
         self.open.lock().get(&id).map(|applied| applied.removed.clone())
     }
-}
-
-/// The newest image, once the store has its orders and the replicas follow it.
-async fn reconciled_image(
-    node: &Node,
-    reconciled: &mut watch::Receiver<Option<ImageVersion>>,
-) -> Option<Arc<Image>> {
-    // Until the stray logs are renamed, the node may still be replaying old images.
-    reconciled.wait_for(|version| *version > Some(ImageVersion::default())).await.ok()?;
-    let image = node.image();
-    reconciled.wait_for(|version| *version >= Some(image.version())).await.ok()?;
-    Some(image)
 }
 
 fn rule(order: &Erasure, topic: &ErasedTopic, end: ErasureEnd) -> ErasureRule {

@@ -87,7 +87,7 @@ impl Reconciler {
             if let Some((applied_image, applied_epoch)) = &applied {
                 let delta = Delta::between(applied_image, &image);
                 erasures.begin(&self.node, &image, false);
-                erasures.note_passed(&self.node, &image).await;
+                erasures.note_passed(&self.node, applied_image, &image).await;
                 if !delta.is_empty() || *applied_epoch != own_epoch {
                     self.apply(&delta, &image, own_epoch, &mut derived);
                     self.rename_unusable_strays(&image).await;
@@ -101,9 +101,7 @@ impl Reconciler {
                     return;
                 }
                 mark.update().await;
-                let outdated = erasures.settle_outdated(&self.node, &image).await;
-                let view = cluster_view(&image, own_epoch);
-                self.node.broker().replicas.update(view, Vec::new(), outdated);
+                erasures.settle_outdated(&self.node, &image).await;
                 self.apply(
                     &Delta::between(&Image::default(), &image),
                     &image,
@@ -188,7 +186,7 @@ impl Reconciler {
         }
     }
 
-    /// Outdated logs may have missed an erasure, and so may what a start has cut from them (ERASE-15).
+    /// Outdated logs may have missed an erasure, and so may what was cut from them (ERASE-15).
     fn remove_unerased_cuts(&self, image: &Image, outdated: &[PartitionId]) {
         let is_erased = |id: &PartitionId| image.erased_topics().any(|topic| topic == id.topic);
         let ids = BTreeSet::from_iter(outdated.iter().copied().filter(is_erased));
@@ -283,6 +281,18 @@ impl Reconciler {
         };
         futures::stream::iter(strays).for_each_concurrent(RENAMES_AT_A_TIME, rename).await;
     }
+}
+
+/// The newest image, once the store has its erasures and the replicas follow it.
+pub(super) async fn reconciled_image(
+    node: &Node,
+    reconciled: &mut watch::Receiver<Option<ImageVersion>>,
+) -> Option<Arc<Image>> {
+    // Until the stray logs are renamed, the node may still be replaying old images.
+    reconciled.wait_for(|version| *version > Some(ImageVersion::default())).await.ok()?;
+    let image = node.image();
+    reconciled.wait_for(|version| *version >= Some(image.version())).await.ok()?;
+    Some(image)
 }
 
 /// Applies the dynamic settings of this node and of all brokers, if `delta` changes them.

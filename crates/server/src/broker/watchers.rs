@@ -57,6 +57,7 @@ pub(super) async fn register(resources: &NodeResources, node: &Arc<Node>, report
     let reconciler = Reconciler { node: node.clone(), channels: resources.channels.clone() };
     let reconciling = reconciler.run(session.state(), mark);
     node.host.spawn_essential(&node.host.reconciler, "reconciler", reconciling);
+    node.spawn("replaced copies", super::replaced_copies::run(node.clone()));
     node.spawn("log of changes", log_changes(node.clone()));
     node.spawn("readiness", serve_when_unfenced(node.clone()));
     node.spawn("registration", log_registration_refusals(session.state()));

@@ -1,13 +1,13 @@
 //! Keeps committed records in a folder beside the log, before a truncation or a restart drops them.
 //! The writer takes no part, and goes on with other logs.
 
-use millrace_model::Offset;
+use millrace_model::{LeaderEpoch, Offset};
 
 use super::stray_copy::{Part, StrayCopy};
 use super::{Log, LogMode};
 use crate::directory::Directory;
 use crate::error::StorageError;
-use crate::strays::{Stray, StrayLabel, StrayReason};
+use crate::strays::{Coverage, FormerEnds, RecordEnd, Stray, StrayLabel, StrayReason};
 use crate::writer::{self, Job};
 
 impl Log {
@@ -48,6 +48,28 @@ impl Log {
         self.context.host.tasks.blocking(keep).await
     }
 
+    /// What this log has of a `copy` that its repair has set aside. It must be in sync again.
+    pub fn coverage_of(&self, copy: &Stray) -> Coverage {
+        match copy.label.as_ref().and_then(|label| label.former) {
+            Some(former) if !self.reaches(former.committed) => Coverage::LacksCommitted,
+            Some(former) if self.reaches(former.written) => Coverage::All,
+            _ => Coverage::Committed,
+        }
+    }
+
+    fn record_end(&self, offset: Offset) -> RecordEnd {
+        RecordEnd { offset, epoch: self.epoch_at(offset.plus(-1)) }
+    }
+
+    /// Whether this log has the record before `end`, or has deleted it. A leader that lacked it has used
+    /// the offset again in a later epoch. Compaction can leave an earlier one there.
+    fn reaches(&self, end: RecordEnd) -> bool {
+        let bounds = self.bounds();
+        let is_comparable = end.epoch != LeaderEpoch::NONE && end.offset > bounds.log_start;
+        let is_used_again = is_comparable && self.record_end(end.offset).epoch > end.epoch;
+        end.offset <= bounds.log_end && !is_used_again
+    }
+
     fn keep(
         &self,
         directory: &Directory,
@@ -62,7 +84,11 @@ impl Log {
         let first = parts.first().map(|part| part.base.max(bounds.log_start));
         let Some(first) = first.filter(|first| *first < committed) else { return Ok(None) };
         let since = self.context.host.clock.wall();
-        let label = StrayLabel { reason, since, offsets: first..bounds.log_end };
+        let former = (reason == StrayReason::Repaired).then(|| FormerEnds {
+            committed: self.record_end(self.high_watermark_checkpoint()),
+            written: self.record_end(bounds.log_end),
+        });
+        let label = StrayLabel { reason, since, offsets: first..bounds.log_end, former };
         let is_deleted = || self.state().mode == LogMode::Deleted;
         StrayCopy { name: self.name(), id: self.id, parts, label }
             .make(directory, is_deleted)

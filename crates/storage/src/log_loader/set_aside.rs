@@ -93,7 +93,7 @@ impl LogLoader<'_> {
         }
         let opened = Vec::from_iter(parts.iter().map(|part| part.files.clone()));
         let from = offsets.start;
-        let label = StrayLabel { reason, since: self.now, offsets };
+        let label = StrayLabel::new(reason, self.now, offsets);
         let copy = StrayCopy { name: self.name.clone(), id: self.marks.id, parts, label };
         let made = self.make_with_room(&copy);
         for files in opened {

@@ -156,21 +156,21 @@ impl Store {
 
     /// Removes the deleted and the stray folders of these topics from all working directories, durably.
     ///
-    /// What a start has cut from a log stays if the log in that directory `is_erased`: no order can have passed it by.
+    /// A stray folder stays if the caller `keeps` it in its directory.
     ///
     /// # Errors
     /// [`StorageError::Busy`] while a cancelled move still has its folder.
     pub async fn remove_copies(
         &self,
         topics: Vec<(TopicId, TopicName)>,
-        is_erased: impl Fn(PartitionId, DirectoryId) -> bool + Send + 'static,
+        keeps: impl Fn(&Stray, DirectoryId) -> bool + Send + 'static,
     ) -> Result<(), StorageError> {
         if Planted::ErasureKeepsLeftovers.is_here() {
             return Ok(());
         }
         let removing = self.0.blocking(move |store| {
             store.working_directories().try_for_each(|directory| {
-                store.remove_copies_in(directory, &topics, &is_erased)?;
+                store.remove_copies_in(directory, &topics, &keeps)?;
                 directory.sync_names().inspect_err(|error| directory.fail_if_broken(error))
             })
         });
@@ -197,7 +197,7 @@ impl StoreInner {
         &self,
         directory: &Directory,
         topics: &[(TopicId, TopicName)],
-        is_erased: &impl Fn(PartitionId, DirectoryId) -> bool,
+        keeps: &impl Fn(&Stray, DirectoryId) -> bool,
     ) -> Result<(), StorageError> {
         let disk = self.context.host.disk.as_ref();
         let _naming = directory.strays.naming.lock();
@@ -214,8 +214,8 @@ impl StoreInner {
                 }
                 return Err(StorageError::Busy);
             }
-            let cut_from = directory.strays.known.lock().get(&path).and_then(Stray::cut_by_start);
-            if cut_from.is_some_and(|id| is_erased(id, directory.id)) {
+            let stray = directory.strays.known.lock().get(&path).cloned();
+            if stray.is_some_and(|stray| keeps(&stray, directory.id)) {
                 continue;
             }
             let id = text_files::topic_of_folder(disk, &path).ok().flatten();

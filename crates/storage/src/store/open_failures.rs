@@ -119,7 +119,7 @@ fn set_aside(directory: &Directory, key: &LogName) -> Result<(), StorageError> {
         tracing::warn!(path = %aside.display(), "set aside a partition directory that could not be opened; the broker keeps it for seven days, or until the disk needs the room");
         let since = directory.context.host.clock.wall();
         let offsets = Offset::ZERO..Offset::ZERO;
-        let label = StrayLabel { reason: StrayReason::Repaired, since, offsets };
+        let label = StrayLabel::new(StrayReason::Repaired, since, offsets);
         directory.strays.label(&directory.context.folder(aside), &label);
     }
     Ok(())

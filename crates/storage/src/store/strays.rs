@@ -14,7 +14,7 @@ use super::{Store, StoreInner};
 use crate::directory::Directory;
 use crate::error::StorageError;
 use crate::space;
-use crate::strays::{Stray, StrayLabel, StrayReason};
+use crate::strays::{Coverage, Stray, StrayLabel, StrayReason};
 
 impl Store {
     /// The number of folders that are set aside, and at most `limit` of them. Those with records that
@@ -46,7 +46,7 @@ impl Store {
         };
         let since = self.0.context.host.clock.wall();
         let offsets = Offset::ZERO..Offset::ZERO;
-        let label = StrayLabel { reason, since, offsets };
+        let label = StrayLabel::new(reason, since, offsets);
         let write = move |directory: &Directory, path: PathBuf| {
             directory.strays.label(&directory.context.folder(path), &label);
         };
@@ -59,9 +59,36 @@ impl Store {
         self.with_strays(is_deleted, remove).await;
     }
 
-    /// Removes what starts have cut from the logs of these partitions.
+    /// The folders that [await a comparison](Stray::awaits_comparison). Waits for no disk.
+    pub fn uncompared_strays(&self) -> Vec<Stray> {
+        let mut found = Vec::new();
+        for directory in self.0.working_directories() {
+            let known = directory.strays.known.lock();
+            found.extend(known.values().filter(|stray| stray.awaits_comparison()).cloned());
+        }
+        found
+    }
+
+    /// Stores the result of that comparison. The folder counts as a loss if the log lacks committed records.
+    pub async fn note_coverage(&self, copy: &Stray, coverage: Coverage) {
+        let Some(before) = copy.label.clone() else { return };
+        let is_loss = coverage == Coverage::LacksCommitted;
+        let reason = if is_loss { StrayReason::Cut } else { before.reason };
+        let label = StrayLabel::new(reason, before.since, before.offsets);
+        let write = move |directory: &Directory, path: PathBuf| {
+            directory.strays.relabel(&*directory.context.host.disk, path, &label);
+        };
+        self.with_strays(|stray| stray.path == copy.path, write).await;
+    }
+
+    /// Removes one folder.
+    pub async fn remove_stray(&self, spare: &Stray) {
+        self.with_strays(|stray| stray.path == spare.path, remove).await;
+    }
+
+    /// Removes what was cut from the logs of these partitions.
     pub async fn remove_cuts_of(&self, ids: BTreeSet<PartitionId>) {
-        let is_cut = |stray: &Stray| stray.cut_by_start().is_some_and(|id| ids.contains(&id));
+        let is_cut = |stray: &Stray| stray.cut_from().is_some_and(|id| ids.contains(&id));
         self.with_strays(is_cut, remove).await;
     }
 

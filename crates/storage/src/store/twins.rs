@@ -29,7 +29,7 @@ pub(super) fn set_aside(kept: &Log, other: &Log) -> Result<(), StorageError> {
     tracing::warn!(used = %used.display(), aside = %aside.path.display(), reason = reason.name(), "found a partition in two directories, and set one copy aside; millrace doctor says whether records may be missing");
     let bounds = other.bounds();
     let since = directory.context.host.clock.wall();
-    let label = StrayLabel { reason, since, offsets: bounds.log_start..bounds.log_end };
+    let label = StrayLabel::new(reason, since, bounds.log_start..bounds.log_end);
     directory.strays.label(&aside, &label);
     Ok(())
 }

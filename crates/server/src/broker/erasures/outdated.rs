@@ -14,26 +14,17 @@ use crate::node::Node;
 /// What becomes of such a log.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fate {
-    /// A leader has all committed records, and does not count on this log.
-    Deleted,
-    /// The log is kept until another replica leads, and is then copied anew.
+    /// The log is kept until another replica leads, and is then set aside and copied anew.
     Unproven,
     /// The log may be the last copy, or has only moved.
     Kept,
 }
 
-/// What a start has done about such logs.
-pub(super) struct Settled {
-    /// The caller must delete these logs before it shows the placement.
-    pub(super) deleted: Vec<PartitionId>,
-    /// The outdated logs whose disks had no room for a mark.
-    pub(super) unmarked: Vec<PartitionId>,
-}
-
-/// Settles what becomes of each such log, before the first replica starts.
-pub(super) async fn settle(node: &Node, image: &Image, missed: &MissedTopics) -> Settled {
+/// Settles what becomes of each such log, before the first replica starts. Returns the outdated logs whose
+/// disks had no room for a mark.
+pub(super) async fn settle(node: &Node, image: &Image, missed: &MissedTopics) -> Vec<PartitionId> {
     let store = &node.broker().store;
-    let mut settled = Settled { deleted: Vec::new(), unmarked: Vec::new() };
+    let mut unmarked = Vec::new();
     let mut replaced = BTreeSet::new();
     for (id, fate) in find(node, image, missed) {
         let Some(topic) = image.topic(id.topic).map(|topic| &topic.name) else { continue };
@@ -44,14 +35,24 @@ pub(super) async fn settle(node: &Node, image: &Image, missed: &MissedTopics) ->
         }
         log_limited!(warn, topic, %topic, partition = id.index,
             "this replica may have missed an erasure, so it is copied anew from another one");
-        // The mark also outlasts a crash before the deletion.
-        settled.unmarked.extend(store.note_outdated(id).await.is_err().then_some(id));
-        settled.deleted.extend((fate == Fate::Deleted).then_some(id));
+        unmarked.extend(store.note_outdated(id).await.is_err().then_some(id));
         replaced.insert(id);
     }
     note_topics_without_logs(node, image, missed, &replaced).await;
+    replaced.extend(recorded_where_missed(node, image, missed));
     store.remove_cuts_of(replaced).await;
-    settled
+    unmarked
+}
+
+/// The partitions whose recorded directory has missed an order. It would have removed what was cut from them.
+fn recorded_where_missed(node: &Node, image: &Image, missed: &MissedTopics) -> Vec<PartitionId> {
+    let mut found = Vec::new();
+    for (directory, topics) in missed {
+        let partitions = topics.iter().flat_map(|topic| image.partitions_of(*topic));
+        let there = partitions.filter(|(_, one)| one.directory(node.id) == Some(*directory));
+        found.extend(there.map(|(id, _)| id));
+    }
+    found
 }
 
 /// A new disk, or a snapshot, does not know earlier erasures. It learns them for the topics whose logs it is
@@ -104,11 +105,5 @@ fn find(node: &Node, image: &Image, missed: &MissedTopics) -> Vec<(PartitionId, 
 fn fate(partition: &Partition, me: BrokerId, has_missed: bool) -> Fate {
     let is_member = partition.is_in_isr_or_elr(me);
     let has_other_member = partition.isr_and_elr().any(|member| member != me);
-    if !is_member && partition.leader.is_some() {
-        Fate::Deleted
-    } else if has_other_member && (has_missed || !is_member) {
-        Fate::Unproven
-    } else {
-        Fate::Kept
-    }
+    if has_other_member && (has_missed || !is_member) { Fate::Unproven } else { Fate::Kept }
 }

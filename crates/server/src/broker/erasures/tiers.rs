@@ -12,7 +12,8 @@ use millrace_model::PartitionId;
 use millrace_storage::ErasureRule;
 use millrace_tier::{BatchFilter, Remote, RemoteSegment, TierError, TierRef};
 
-use super::{Erasures, reconciled_image, rule};
+use super::{Erasures, rule};
+use crate::broker::reconcile::reconciled_image;
 use crate::node::Node;
 use millrace_partition::tiers::{Tiers, led_epoch, name_of};
 

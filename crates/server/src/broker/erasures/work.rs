@@ -8,10 +8,11 @@ use std::time::Duration;
 use millrace_host::{Backoff, log_limited};
 use millrace_metadata::{ErasedTopic, Erasure, ErasureReport, Image, UNASSIGNED_DIRECTORY};
 use millrace_model::{DirectoryId, PartitionId, TopicId, TopicName, Uuid};
-use millrace_storage::Presence;
+use millrace_storage::{Presence, Stray};
 use tokio::time::Instant;
 
-use super::{Erasures, reconciled_image};
+use super::Erasures;
+use crate::broker::reconcile::reconciled_image;
 use crate::node::Node;
 
 /// The delay before unfinished work is looked at again.
@@ -68,6 +69,8 @@ impl Work {
                 self.erased.insert(order.id);
             }
         }
+        // This repeats a write that has failed.
+        self.erasures.passed.note(&self.node, image, None).await;
         let mut is_done = self.sweep(image).await;
         for order in open {
             is_done &= self.erased.contains(&order.id) && self.report(image, order).await;
@@ -135,15 +138,15 @@ impl Work {
         // Each order has waited for this broker's replicas, and has removed what was cut from them before.
         let current = self.node.image();
         let me = self.node.id;
-        let was_waited_for = move |id, directory| {
-            current.partition(id).is_some_and(|partition| {
-                partition.directory(me) == Some(directory) && !partition.adding.contains(&me)
+        let keeps = move |stray: &Stray, directory| {
+            stray.cut_from().and_then(|id| current.partition(id)).is_some_and(|partition| {
+                let was_waited_for =
+                    partition.directory(me) == Some(directory) && !partition.adding.contains(&me);
+                was_waited_for || (stray.awaits_comparison() && partition.replicas.contains(&me))
             })
         };
         if newest != self.swept_for
-            && self
-                .remove_copies(image.erased_topic_names().into_iter().collect(), was_waited_for)
-                .await
+            && self.remove_copies(image.erased_topic_names().into_iter().collect(), keeps).await
         {
             self.swept_for = newest;
         }
@@ -153,11 +156,11 @@ impl Work {
     async fn remove_copies(
         &self,
         topics: Vec<(TopicId, TopicName)>,
-        is_erased: impl Fn(PartitionId, DirectoryId) -> bool + Send + 'static,
+        keeps: impl Fn(&Stray, DirectoryId) -> bool + Send + 'static,
     ) -> bool {
         let broker = self.node.broker();
         broker.replicas.wait_for_deletions().await;
-        let Err(error) = broker.store.remove_copies(topics, is_erased).await else { return true };
+        let Err(error) = broker.store.remove_copies(topics, keeps).await else { return true };
         log_limited!(warn, self.node.id, %error,
             "cannot remove the deleted or stray folders of an erased topic yet; if this goes on, check the log directories");
         false
