@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use millrace_testkit::{Cluster, Options, wait};
 
+use crate::one_wrong_node::damage::copy;
+
 const MINUTE: Duration = Duration::from_secs(60);
 
 #[test]
@@ -52,11 +54,7 @@ fn majority_lost_for_good() {
     assert!(done.contains("Controller 1 is now the only voter"), "{done}");
     (1..=3).for_each(|id| cluster.restart(id));
     cluster.wait_in_sync("orders", MINUTE);
-    wait::until("three voters", MINUTE, || match cluster.admin().quorum()? {
-        quorum if quorum.voters.len() == 3 => Ok(()),
-        quorum => Err(format!("{quorum:?}")),
-    });
-    cluster.wait_voters_caught_up(MINUTE);
+    wait_three_voters(&cluster);
     produce(&cluster, 100..150);
     cluster.kill(1);
     produce(&cluster, 150..200);
@@ -77,12 +75,11 @@ fn a_recovery_beside_a_living_majority_is_refused() {
     produce(&cluster, 10..20);
     recover(&cluster, "--yes").unwrap();
 
-    cluster.node_mut(1).start();
-    let ended = cluster.node_mut(1).wait_ended(MINUTE).map(|status| status.code());
-    let said = cluster.node(1).output();
-    assert_eq!(ended, Some(Some(1)), "{said}");
-    assert!(said.contains("controllers [2, 3] still have their metadata"), "{said}");
+    expect_end(&mut cluster, "still have their metadata");
     produce(&cluster, 20..30);
+    cluster.kill(3);
+    expect_end(&mut cluster, "controllers [2] still have their metadata");
+    cluster.restart(3);
 
     let metadata = cluster.node(1).data().join("__millrace_metadata");
     fs::rename(metadata, cluster.folder().join("recovered")).unwrap();
@@ -91,6 +88,56 @@ fn a_recovery_beside_a_living_majority_is_refused() {
     cluster.wait_voters_caught_up(MINUTE);
     let read = cluster.tool_output("consume orders --from-beginning --max-messages 30").unwrap();
     assert_eq!(Vec::from_iter(read.lines()), Vec::from_iter((0..30).map(|n| n.to_string())));
+}
+
+#[test]
+fn a_broker_that_outlives_a_recovery_keeps_the_topics_that_it_forgets() {
+    let mut cluster = Cluster::start(&Options::three());
+    cluster.wait_voters_caught_up(MINUTE);
+    cluster.stop(1);
+    cluster.tool_output("topics create orders --replica-assignment 2:3").unwrap();
+    produce(&cluster, 0..10);
+    cluster.kill(3);
+    cluster.pause(2);
+    recover(&cluster, "--yes").unwrap();
+    let data = cluster.node(1).data().to_owned();
+    let snapshot = cluster.folder().join("snapshot");
+    copy(&data, &snapshot);
+    cluster.restart(1);
+    cluster.resume(2);
+    wait::until("node 2 to set the log aside", MINUTE, || {
+        let entries = fs::read_dir(cluster.node(2).data()).unwrap().flatten();
+        let names = Vec::from_iter(entries.map(|entry| entry.file_name().into_string().unwrap()));
+        let is_kept = |name: &String| name.starts_with("orders-0.") && name.ends_with("-stray");
+        if names.iter().any(is_kept) { Ok(()) } else { Err(format!("{names:?}")) }
+    });
+
+    // Voters that have joined since do not speak against the recovery, but outdate its snapshot.
+    cluster.restart(3);
+    wait_three_voters(&cluster);
+    cluster.kill(1);
+    fs::remove_dir_all(&data).unwrap();
+    copy(&snapshot, &data);
+    expect_end(&mut cluster, "the quorum has grown since");
+    cluster.restart(1);
+    cluster.wait_voters_caught_up(MINUTE);
+}
+
+fn wait_three_voters(cluster: &Cluster) {
+    wait::until("three voters", MINUTE, || match cluster.admin().quorum()? {
+        quorum if quorum.voters.len() == 3 => Ok(()),
+        quorum => Err(format!("{quorum:?}")),
+    });
+    cluster.wait_voters_caught_up(MINUTE);
+}
+
+/// Starts node 1, which must end for this cause.
+fn expect_end(cluster: &mut Cluster, cause: &str) {
+    cluster.node_mut(1).start();
+    let ended = cluster.node_mut(1).wait_ended(MINUTE).map(|status| status.code());
+    let said = cluster.node(1).output();
+    assert_eq!(ended, Some(Some(1)), "{said}");
+    assert!(said.contains(cause), "{said}");
 }
 
 /// Runs the command on node 1. Returns its output, or its errors if it fails.

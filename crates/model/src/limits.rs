@@ -523,6 +523,10 @@ pub const SET_ASIDE_FOR: std::time::Duration = std::time::Duration::from_secs(7 
 /// partition has while one voter is down.
 pub const LEAST_EPOCH_JUMP: u16 = 10_000;
 
+/// The entries of the metadata log that `millrace quorum recover` leaves out: more than the lost voters can have
+/// written without the survivor. Broker epochs follow the index.
+pub const RECOVERY_INDEX_JUMP: u64 = 1_000_000_000;
+
 /// How long a replica waits for room to set records aside. Then it drops them, so that a full disk
 /// does not stop replication.
 pub const SET_ASIDE_SPACE_WAIT: std::time::Duration = std::time::Duration::from_secs(10);

@@ -71,9 +71,14 @@ impl Formation {
         }
     }
 
+    /// A leader without a majority counts as none: the quorum may have been recovered without it.
     fn lacks_leader(&self) -> bool {
         let Member { peers, status, .. } = &self.member;
-        peers.liveness.live_leader().is_none() && status.borrow().leads().is_none()
+        if status.borrow().leads().is_some() {
+            peers.liveness.lacks_majority()
+        } else {
+            peers.liveness.live_leader().is_none()
+        }
     }
 
     /// Returns when this node is part of the quorum, in the role that it should have.

@@ -26,7 +26,7 @@ pub(crate) async fn ask(member: &Member, own: &StoredMembership) -> Vec<Hello> {
     join_all(Vec::from_iter(asking)).await.into_iter().flatten().collect()
 }
 
-/// Why this only voter must end, if those who have answered could go on without it.
+/// Why this only voter must end, if the former quorum could have gone on with those who have answered.
 pub(crate) fn refusal(member: &Member, own: &StoredMembership, hellos: &[Hello]) -> Option<String> {
     let removed = BTreeSet::from_iter(vacancies(own).map(|(node, _)| node));
     let has_former_metadata = |hello: &&Hello| {
@@ -34,15 +34,18 @@ pub(crate) fn refusal(member: &Member, own: &StoredMembership, hellos: &[Hello])
             && !hello.is_behind
             && hello.members.contains(&hello.id)
             && hello.members.contains(&member.peers.me)
+            // A node that has joined since knows only this voter.
+            && hello.voters.len() != 1
     };
     let intact = hellos.iter().filter(has_former_metadata).map(|hello| hello.id.node);
     let intact = Vec::from_iter(BTreeSet::from_iter(intact));
-    (2 * intact.len() > removed.len() + 1).then(|| {
+    let were_majority = !intact.is_empty() && 2 * (intact.len() + 1) > removed.len() + 1;
+    were_majority.then(|| {
         format!(
             "`millrace quorum recover` has made this node the only voter, but controllers [{}] still \
-             have their metadata and are a majority; move {} away and start this node again, and it \
-             copies theirs. If instead their metadata and their newer records are to be given up, \
-             stop them, and start this node first",
+             have their metadata, so the majority was not lost. To keep their metadata and records, \
+             move {} away, and start all controllers; what this node has taken since its recovery is \
+             then given up. To keep that instead, stop them, and start this node first",
             list(&intact),
             member.options.metadata_dir.join(METADATA_FOLDER).display()
         )

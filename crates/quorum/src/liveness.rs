@@ -176,6 +176,12 @@ impl Liveness {
         let since = self.quorum.lock().stepped_aside_at;
         since.is_some_and(|at| self.clock.now() < at + self.times.step_aside_time())
     }
+
+    /// Whether this leader has lately found that no majority answers it.
+    pub(crate) fn lacks_majority(&self) -> bool {
+        let since = self.quorum.lock().stepped_aside_at;
+        since.is_some_and(|at| self.clock.now() < at + 2 * self.times.step_aside_interval())
+    }
 }
 
 // This broker's session with the controller.

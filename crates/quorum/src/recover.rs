@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use millrace_host::{Disk, disk};
 use millrace_metadata::{Batch, Image, decide};
+use millrace_model::limits::RECOVERY_INDEX_JUMP;
 use millrace_model::{BrokerId, ImageVersion, Timestamp};
 
 use crate::checkpoint::{self, Source};
@@ -20,9 +21,6 @@ use crate::options::METADATA_FOLDER;
 use crate::repair::{self, Repair};
 use crate::types::{Membership, RaftId, Snapshot, SnapshotMeta, StoredMembership, Vote, log_id};
 use crate::wire::invalid_data;
-
-/// More entries than the lost voters can have written without the survivor. Broker epochs follow the index.
-const INDEX_JUMP: u64 = 1_000_000_000;
 
 /// The metadata of a stopped controller.
 pub struct Survivor {
@@ -80,7 +78,7 @@ impl Survivor {
     pub fn recover(mut self, disk: &dyn Disk, now: Timestamp) -> io::Result<PathBuf> {
         let voted_in = self.quorum_state.vote().map_or(0, |vote| vote.leader_id().term);
         let term = lost_terms::term_after_recovery(now, voted_in.max(self.state.term));
-        let last = log_id(term, self.state.end + INDEX_JUMP);
+        let last = log_id(term, self.state.end + RECOVERY_INDEX_JUMP);
         let image = self.fenced_image()?.after_lost_majority(ImageVersion(last.index + 1));
         let last_membership = StoredMembership::new(Some(last), self.new_membership()?);
         let meta = SnapshotMeta { last_log_id: Some(last), last_membership };

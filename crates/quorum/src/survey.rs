@@ -295,13 +295,12 @@ async fn ask_as_only_voter(member: &Member, known: &StoredMembership) -> (Survey
     let ((mut hellos, silent), of_removed) =
         tokio::join!(discovery::ask_configured(member), former_majority::ask(member, known));
     hellos.extend(of_removed);
-    if let Some(why) = former_majority::refusal(member, known, &hellos) {
-        *member.clone_check.refusal.lock() = Some(why);
-    }
     let own = member.peers.voter_count.get();
     let knows_me = |hello: &&Hello| hello.members.contains(&member.peers.me);
     if hellos.iter().filter(knows_me).any(|hello| hello.voter_count.outdates(own)) {
         member.standing.note_outdated();
+    } else if let Some(why) = former_majority::refusal(member, known, &hellos) {
+        *member.clone_check.refusal.lock() = Some(why);
     }
     let survey = Survey {
         all_answered: silent.is_empty(),

@@ -1,5 +1,6 @@
 //! The image with which a cluster goes on after it has lost metadata, or may have.
 
+use millrace_model::limits::RECOVERY_INDEX_JUMP;
 use millrace_model::{ImageVersion, LeaderEpoch, PartitionEpoch, ProducerId};
 
 use super::Image;
@@ -19,6 +20,13 @@ impl Image {
         self.version = version;
         self.raise_counters(EPOCH_JUMP, EPOCH_JUMP, PRODUCER_ID_JUMP);
         self
+    }
+
+    /// Whether the quorum was recovered between `before` and this image. What this image lacks may then
+    /// never have been deleted.
+    pub fn is_recovered_since(&self, before: &Image) -> bool {
+        // `before` may be ahead of the survivor's metadata.
+        self.version.get().saturating_sub(before.version.get()) > RECOVERY_INDEX_JUMP / 2
     }
 
     /// Raises the epochs of all partitions, and the first free producer id, by these amounts.

@@ -89,9 +89,9 @@ impl Reconciler {
                 erasures.begin(&self.node, &image, false);
                 erasures.note_passed(&self.node, applied_image, &image).await;
                 if !delta.is_empty() || *applied_epoch != own_epoch {
+                    self.settle_missing_topics(&delta, applied_image, &image).await;
                     self.apply(&delta, &image, own_epoch, &mut derived);
                     self.rename_unusable_strays(&image).await;
-                    self.remove_strays_of_deleted_topics(&delta);
                     applied = Some((image, own_epoch));
                 }
             } else if image.broker(self.node.id).is_some_and(|own| Some(own.epoch) == own_epoch) {
@@ -255,9 +255,13 @@ impl Reconciler {
         !has_failed.load(Ordering::Relaxed)
     }
 
-    fn remove_strays_of_deleted_topics(&self, delta: &Delta) {
+    /// Removes the stray folders of deleted topics. A recovered quorum may only have forgotten a topic or a
+    /// move, so the logs that it does not know are set aside before their replicas would delete them.
+    async fn settle_missing_topics(&self, delta: &Delta, before: &Image, image: &Image) {
         let store = self.node.broker().store.clone();
-        if !delta.topics_deleted.is_empty() && store.strays(0).0 > 0 {
+        if image.is_recovered_since(before) {
+            self.rename_stray_logs(image).await;
+        } else if !delta.topics_deleted.is_empty() && store.strays(0).0 > 0 {
             let topics = delta.topics_deleted.iter().map(|topic| topic.id).collect();
             self.node.host.tasks.spawn(async move { store.remove_strays_of(topics).await });
         }
