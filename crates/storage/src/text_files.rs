@@ -81,7 +81,7 @@ pub(crate) struct LogCheckpoint {
     pub(crate) recovery_point: Option<Offset>,
     /// The log begins here; earlier records were deleted.
     pub(crate) log_start: Option<Offset>,
-    /// The topic whose log start that is; `None` if Kafka or an older release wrote it.
+    /// The topic whose log start that is; `None` if Kafka, an older release or another store wrote it.
     pub(crate) start_tag: Option<TopicTag>,
     pub(crate) high_watermark: Option<Offset>,
     /// The partition and the leader epoch of the record before the high watermark, if they were known.
@@ -182,8 +182,7 @@ pub(crate) fn read_checkpoints(
         };
         if name == LOG_STARTS && !offsets.as_ref().is_ok_and(Vec::is_empty) {
             let copied = copied_log_starts(folder, runs.as_ref())?;
-            // A new history would not know the run in the file.
-            *is_unwritten = offsets.is_err() || copied.is_none() || runs.is_none();
+            *is_unwritten = offsets.is_err() || copied.is_none();
             if let (Err(why), Some(copied)) = (&offsets, copied) {
                 tracing::error!(file = %path.display(), why, "a checkpoint file is damaged; using its copy");
                 offsets = Ok(copied);
@@ -226,11 +225,12 @@ fn copied_log_starts(
     Ok(decode_own_offsets(text, runs).ok().filter(|_| is_same_write))
 }
 
-/// Like [`decode_offsets`], but refuses a text from a run that the directory's history lacks.
+/// Like [`decode_offsets`]. Offsets from a run that the directory's history lacks lose their tags: a clone may
+/// have written them, so they count only where the log does not contradict them.
 fn decode_own_offsets(text: &str, runs: Option<&StoredRuns>) -> Result<Vec<OffsetLine>, String> {
-    let offsets = decode_offsets(text)?;
+    let mut offsets = decode_offsets(text)?;
     if runs.zip(run_in(text)).is_some_and(|(runs, run)| !runs.allows(run)) {
-        return Err("another broker or a clone of the cluster has written it".to_owned());
+        offsets.iter_mut().for_each(|(.., tag)| *tag = None);
     }
     Ok(offsets)
 }

@@ -20,6 +20,7 @@ use crate::{segment, start_mark};
 ///
 /// Only Kafka and older releases write no tag, and they remove all marks. This release then appends at or behind
 /// their log start, and writes no epoch before it. So a log that has either is that of a later topic.
+/// The log start of another store loses its tag, and is judged in the same way.
 pub(super) fn own_log_start(
     folder: &Folder,
     checkpoint: LogCheckpoint,
@@ -34,7 +35,7 @@ pub(super) fn own_log_start(
     if checkpoint.start_tag.is_some() || !is_contradicted {
         return Some(start);
     }
-    log_grouped!(warn, folder.path.display(), "ignoring a stored log start that is older than the records of this log", %start);
+    log_grouped!(warn, folder.path.display(), "ignoring a stored log start that is from before the records of this log, or from a clone of the cluster", %start);
     None
 }
 
