@@ -31,6 +31,9 @@ pub enum StrayReason {
     Duplicate,
     /// The log was damaged or could not be opened, and was given up from these records on.
     Repaired,
+    /// Like [`StrayReason::Repaired`], in a topic that was erased. The copy may have missed an erasure, and stays
+    /// since the leader may lack its last records.
+    Unerased,
     /// The partition has moved to other brokers.
     Reassigned,
     /// The cluster has gone on without this node's metadata, and the records may have been acknowledged.
@@ -74,7 +77,7 @@ pub(crate) struct FormerEnds {
 pub enum Coverage {
     /// Every record, so the copy is spare.
     All,
-    /// The records that were known as committed.
+    /// Nothing shows that it lacks a committed record, but it may lack later ones.
     Committed,
     /// Less than that: the leader's node was wrong too, or was elected uncleanly.
     LacksCommitted,
@@ -107,11 +110,12 @@ pub(crate) struct Strays {
 }
 
 impl StrayReason {
-    const NAMES: [(StrayReason, &str); 8] = [
+    const NAMES: [(StrayReason, &str); 9] = [
         (StrayReason::Cut, "cut"),
         (StrayReason::Diverged, "diverged"),
         (StrayReason::Duplicate, "duplicate"),
         (StrayReason::Repaired, "repaired"),
+        (StrayReason::Unerased, "unerased"),
         (StrayReason::Reassigned, "reassigned"),
         (StrayReason::Doubtful, "doubtful"),
         (StrayReason::Unmarked, "unmarked"),
@@ -186,9 +190,11 @@ impl Stray {
 
     /// The partition of a folder that was cut from the log in its directory.
     pub fn cut_from(&self) -> Option<PartitionId> {
-        use StrayReason::{Cut, Doubtful, Repaired, Torn, Unmarked};
-        let is_cut =
-            matches!(self.label.as_ref()?.reason, Cut | Doubtful | Repaired | Torn | Unmarked);
+        use StrayReason::{Cut, Doubtful, Repaired, Torn, Unerased, Unmarked};
+        let is_cut = matches!(
+            self.label.as_ref()?.reason,
+            Cut | Doubtful | Repaired | Torn | Unerased | Unmarked
+        );
         Some(PartitionId { topic: self.topic_id?, index: self.index }).filter(|_| is_cut)
     }
 

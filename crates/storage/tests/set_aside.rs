@@ -9,8 +9,9 @@ use millrace_host::encryption::DirectoryKeys;
 use millrace_host::{Host, Random};
 use millrace_model::limits::SET_ASIDE_FOR;
 use millrace_model::{BrokerEpoch, LeaderEpoch, Offset, Timestamp};
-use millrace_storage::{Log, StorageError, Store, Stray, StrayReason};
+use millrace_storage::{Coverage, Log, StorageError, Store, Stray, StrayReason};
 
+use crate::contradictions::write;
 use crate::dormant::{A_WHILE, Machine, id};
 use crate::support::*;
 
@@ -103,6 +104,35 @@ fn later_records_do_not_change_the_folder_and_whole_segments_are_not_copied() {
         log.make_durable().await.unwrap();
         assert_eq!(batches_in(&machine, &stray.path), dropped);
     });
+}
+
+#[test]
+fn a_repaired_log_covers_its_copy_only_with_records_of_the_same_epochs() {
+    let cases: [(&[i32], Coverage); 7] = [
+        (&[1, 3, 3], Coverage::All),
+        (&[1, 3, 3, 4], Coverage::All),
+        (&[1, 3], Coverage::Committed),
+        (&[1, 3, 4], Coverage::Committed),
+        (&[1], Coverage::LacksCommitted),
+        (&[1, 4, 4], Coverage::LacksCommitted),
+        (&[1, 1, 1], Coverage::LacksCommitted),
+    ];
+    for (epochs, coverage) in cases {
+        simulate(async move {
+            let machine = Machine::new().await;
+            let log = write(&machine, &[1, 3]).await;
+            log.append_as_follower(Offset(6), Batch::default().stored(6, 3)).unwrap();
+            cut(&log, Offset(0), StrayReason::Repaired).await.unwrap();
+            drop(log);
+            let machine = machine.restart(|_| {}).await;
+            let log = write(&machine, epochs).await;
+            let [copy] = &machine.store.uncompared_strays()[..] else { panic!("{epochs:?}") };
+            assert_eq!(log.coverage_of(copy), coverage, "{epochs:?}");
+            machine.store.note_compared(copy, StrayReason::Cut).await;
+            let machine = machine.crash().await;
+            assert!(machine.store.uncompared_strays().is_empty() && strays(&machine)[0].is_loss());
+        });
+    }
 }
 
 #[test]

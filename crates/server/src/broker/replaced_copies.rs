@@ -9,7 +9,7 @@ use std::time::Duration;
 use millrace_host::log_grouped;
 use millrace_metadata::Image;
 use millrace_model::PartitionId;
-use millrace_storage::{Coverage, Stray};
+use millrace_storage::{Coverage, Stray, StrayReason};
 
 use super::reconcile::reconciled_image;
 use crate::node::Node;
@@ -56,18 +56,24 @@ async fn compare(node: &Node, image: &Image, id: PartitionId, copy: &Stray) -> b
     if log.damaged_from().is_some() || in_sync_in(&node.image()) != Some(epoch) {
         return false;
     }
-    if coverage == Coverage::All && image.erased_topics().any(|topic| topic == id.topic) {
-        // The copy may have missed an erasure (ERASE-15).
-        broker.store.remove_stray(copy).await;
-        return true;
+    // The copy may have missed an erasure (ERASE-16).
+    let is_erased = image.erased_topics().any(|topic| topic == id.topic);
+    match coverage {
+        Coverage::All if is_erased => broker.store.remove_stray(copy).await,
+        Coverage::Committed if is_erased => {
+            broker.store.note_compared(copy, StrayReason::Unerased).await
+        }
+        Coverage::All | Coverage::Committed => {
+            broker.store.note_compared(copy, StrayReason::Repaired).await
+        }
+        Coverage::LacksCommitted => {
+            log_grouped!(
+                warn,
+                copy.path.display(),
+                "the leader lacks committed records that a repair has set aside in this folder; unless an unclean election or an accepted loss explains that, check the leader's disk"
+            );
+            broker.store.note_compared(copy, StrayReason::Cut).await;
+        }
     }
-    if coverage == Coverage::LacksCommitted {
-        log_grouped!(
-            warn,
-            copy.path.display(),
-            "the leader lacks committed records that a repair has set aside in this folder; unless an unclean election or an accepted loss explains that, check the leader's disk"
-        );
-    }
-    broker.store.note_coverage(copy, coverage).await;
     true
 }

@@ -50,9 +50,10 @@ impl Log {
 
     /// What this log has of a `copy` that its repair has set aside. It must be in sync again.
     pub fn coverage_of(&self, copy: &Stray) -> Coverage {
-        match copy.label.as_ref().and_then(|label| label.former) {
-            Some(former) if !self.reaches(former.committed) => Coverage::LacksCommitted,
-            Some(former) if self.reaches(former.written) => Coverage::All,
+        let former = copy.label.as_ref().and_then(|label| label.former);
+        match former.map(|ends| (self.has_record(ends.committed), self.has_record(ends.written))) {
+            Some((Some(false), _)) => Coverage::LacksCommitted,
+            Some((_, Some(true))) => Coverage::All,
             _ => Coverage::Committed,
         }
     }
@@ -61,13 +62,16 @@ impl Log {
         RecordEnd { offset, epoch: self.epoch_at(offset.plus(-1)) }
     }
 
-    /// Whether this log has the record before `end`, or has deleted it. A leader that lacked it has used
-    /// the offset again in a later epoch. Compaction can leave an earlier one there.
-    fn reaches(&self, end: RecordEnd) -> bool {
-        let bounds = self.bounds();
-        let is_comparable = end.epoch != LeaderEpoch::NONE && end.offset > bounds.log_start;
-        let is_used_again = is_comparable && self.record_end(end.offset).epoch > end.epoch;
-        end.offset <= bounds.log_end && !is_used_again
+    /// Whether this log has the record before `end`, or has deleted it; `None` if that cannot be told.
+    fn has_record(&self, end: RecordEnd) -> Option<bool> {
+        let state = self.state();
+        if end.offset > state.log_end || end.offset <= state.log_start {
+            return Some(end.offset <= state.log_end);
+        }
+        let epoch = state.epochs.epoch_at(end.offset.plus(-1));
+        // A log that was copied after a compaction may lack all batches of an epoch.
+        let may_be_compacted = epoch < end.epoch && end.offset <= state.gaps_end;
+        (end.epoch != LeaderEpoch::NONE && !may_be_compacted).then_some(epoch == end.epoch)
     }
 
     fn keep(

@@ -7,14 +7,14 @@ use std::sync::atomic::Ordering;
 
 use millrace_host::{log_grouped, log_limited};
 use millrace_model::limits::{STRAYS_REMOVED_FOR_ROOM, STRAYS_VISITED, STRAYS_VISITED_EVERY};
-use millrace_model::{Offset, PartitionId, TopicId};
+use millrace_model::{DirectoryId, Offset, PartitionId, TopicId};
 use tokio::time::Instant;
 
 use super::{Store, StoreInner};
 use crate::directory::Directory;
 use crate::error::StorageError;
 use crate::space;
-use crate::strays::{Coverage, Stray, StrayLabel, StrayReason};
+use crate::strays::{Stray, StrayLabel, StrayReason};
 
 impl Store {
     /// The number of folders that are set aside, and at most `limit` of them. Those with records that
@@ -69,11 +69,9 @@ impl Store {
         found
     }
 
-    /// Stores the result of that comparison. The folder counts as a loss if the log lacks committed records.
-    pub async fn note_coverage(&self, copy: &Stray, coverage: Coverage) {
+    /// Ends that comparison, and gives the folder this reason.
+    pub async fn note_compared(&self, copy: &Stray, reason: StrayReason) {
         let Some(before) = copy.label.clone() else { return };
-        let is_loss = coverage == Coverage::LacksCommitted;
-        let reason = if is_loss { StrayReason::Cut } else { before.reason };
         let label = StrayLabel::new(reason, before.since, before.offsets);
         let write = move |directory: &Directory, path: PathBuf| {
             directory.strays.relabel(&*directory.context.host.disk, path, &label);
@@ -89,6 +87,17 @@ impl Store {
     /// Removes what was cut from the logs of these partitions.
     pub async fn remove_cuts_of(&self, ids: BTreeSet<PartitionId>) {
         let is_cut = |stray: &Stray| stray.cut_from().is_some_and(|id| ids.contains(&id));
+        self.with_strays(is_cut, remove).await;
+    }
+
+    /// Removes what was cut from the logs of these topics in one directory.
+    pub async fn remove_cuts_in(&self, directory: DirectoryId, topics: &BTreeSet<TopicId>) {
+        let found = self.0.working_directories().find(|working| working.id == directory);
+        let Some(path) = found.map(|found| found.path.clone()) else { return };
+        let is_cut = |stray: &Stray| {
+            stray.path.parent() == Some(&path)
+                && stray.cut_from().is_some_and(|id| topics.contains(&id.topic))
+        };
         self.with_strays(is_cut, remove).await;
     }
 

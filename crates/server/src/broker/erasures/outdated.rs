@@ -39,20 +39,12 @@ pub(super) async fn settle(node: &Node, image: &Image, missed: &MissedTopics) ->
         replaced.insert(id);
     }
     note_topics_without_logs(node, image, missed, &replaced).await;
-    replaced.extend(recorded_where_missed(node, image, missed));
     store.remove_cuts_of(replaced).await;
-    unmarked
-}
-
-/// The partitions whose recorded directory has missed an order. It would have removed what was cut from them.
-fn recorded_where_missed(node: &Node, image: &Image, missed: &MissedTopics) -> Vec<PartitionId> {
-    let mut found = Vec::new();
+    // The missed orders would have removed these.
     for (directory, topics) in missed {
-        let partitions = topics.iter().flat_map(|topic| image.partitions_of(*topic));
-        let there = partitions.filter(|(_, one)| one.directory(node.id) == Some(*directory));
-        found.extend(there.map(|(id, _)| id));
+        store.remove_cuts_in(*directory, topics).await;
     }
-    found
+    unmarked
 }
 
 /// A new disk, or a snapshot, does not know earlier erasures. It learns them for the topics whose logs it is

@@ -140,9 +140,12 @@ impl Work {
         let me = self.node.id;
         let keeps = move |stray: &Stray, directory| {
             stray.cut_from().and_then(|id| current.partition(id)).is_some_and(|partition| {
-                let was_waited_for =
-                    partition.directory(me) == Some(directory) && !partition.adding.contains(&me);
-                was_waited_for || (stray.awaits_comparison() && partition.replicas.contains(&me))
+                let is_replica = partition.replicas.contains(&me);
+                let was_waited_for = is_replica && !partition.adding.contains(&me);
+                // A start removes them from a directory that has missed an order (ERASE-16).
+                let is_erased =
+                    current.has_snapshot_tags() || partition.directory(me) == Some(directory);
+                (was_waited_for && is_erased) || (is_replica && stray.awaits_comparison())
             })
         };
         if newest != self.swept_for

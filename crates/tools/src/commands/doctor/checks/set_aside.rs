@@ -64,6 +64,12 @@ fn explain(reason: &str) -> (Severity, &'static str, &'static str) {
             (Severity::Note, "two directories had the log, and the copy in use continues it", READ)
         }
         "repaired" => (Severity::Note, "a repair replaced this copy", READ),
+        "unerased" => (
+            Severity::Warning,
+            "a repair replaced this copy, which may still have erased keys",
+            "remove the folder, unless a second node was wrong too and you miss its last records; on \
+             that machine, this reads them",
+        ),
         "doubtful" => (
             Severity::Note,
             "the cluster went on without this node, and may have acknowledged some of them",
