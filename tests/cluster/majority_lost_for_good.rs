@@ -81,13 +81,27 @@ fn a_recovery_beside_a_living_majority_is_refused() {
     expect_end(&mut cluster, "controllers [2] still have their metadata");
     cluster.restart(3);
 
-    let metadata = cluster.node(1).data().join("__millrace_metadata");
-    fs::rename(metadata, cluster.folder().join("recovered")).unwrap();
+    let data = cluster.node(1).data().to_owned();
+    let recovered = cluster.folder().join("recovered");
+    copy(&data, &recovered);
+    fs::remove_dir_all(data.join("__millrace_metadata")).unwrap();
     cluster.restart(1);
     cluster.wait_in_sync("orders", MINUTE);
     cluster.wait_voters_caught_up(MINUTE);
     let read = cluster.tool_output("consume orders --from-beginning --max-messages 30").unwrap();
     assert_eq!(Vec::from_iter(read.lines()), Vec::from_iter((0..30).map(|n| n.to_string())));
+
+    // The others forget the directory when the node gets a new disk.
+    cluster.kill(1);
+    cluster.node_mut(1).wipe();
+    cluster.node(1).format(cluster.cluster_id());
+    cluster.restart(1);
+    cluster.wait_in_sync("orders", MINUTE);
+    wait_three_voters(&cluster);
+    cluster.kill(1);
+    fs::remove_dir_all(&data).unwrap();
+    copy(&recovered, &data);
+    expect_end(&mut cluster, "still have their metadata");
 }
 
 #[test]

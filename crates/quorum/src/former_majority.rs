@@ -29,11 +29,11 @@ pub(crate) async fn ask(member: &Member, own: &StoredMembership) -> Vec<Hello> {
 /// Why this only voter must end, if the former quorum could have gone on with those who have answered.
 pub(crate) fn refusal(member: &Member, own: &StoredMembership, hellos: &[Hello]) -> Option<String> {
     let removed = BTreeSet::from_iter(vacancies(own).map(|(node, _)| node));
+    // They need not know this directory: it may be a clone's, of a disk that was replaced since.
     let has_former_metadata = |hello: &&Hello| {
         removed.contains(&hello.id.node)
             && !hello.is_behind
             && hello.members.contains(&hello.id)
-            && hello.members.contains(&member.peers.me)
             // A node that has joined since knows only this voter.
             && hello.voters.len() != 1
     };

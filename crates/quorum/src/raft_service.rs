@@ -1,6 +1,7 @@
 //! The quorum's own calls, as this node answers them.
 
 use bytes::Bytes;
+use millrace_host::log_limited;
 use millrace_model::NodeAddress;
 use millrace_model::limits::MAX_METADATA_SNAPSHOT_BYTES;
 use millrace_rpc::proto::raft;
@@ -72,20 +73,7 @@ impl RaftService {
         }
         let is_voter = status.membership.voter_ids().any(|voter| voter == leader);
         if applied.is_some_and(|applied| sent.iter().any(|id| standing::contradict(*id, applied))) {
-            // A leader that this node does not know as a voter may be one from before a recovery. But an only
-            // voter that has fallen silent may be one that had gone back to that time.
-            let live = self.member.peers.liveness.live_leader();
-            let voters = Vec::from_iter(status.membership.voter_ids());
-            let has_lost_only_voter =
-                matches!(voters[..], [only] if only != status.me && Some(only) != live);
-            if (is_voter || has_lost_only_voter) && self.member.standing.note_contradiction() {
-                tracing::error!(
-                    "the log of controller {} contradicts metadata that this node has applied, since \
-                     a voter with an old disk helped to elect it; restart this node, which then sets \
-                     its metadata aside and copies the leader's",
-                    leader.node
-                );
-            }
+            self.note_contradiction(leader, is_voter);
             return Err(Status::failed_precondition("this node has applied other entries"));
         }
         let caller = Leader { term: vote.leader_id().term, is_stranger: !is_voter };
@@ -93,6 +81,33 @@ impl RaftService {
             return Err(Status::unavailable("this node waits for the other voters"));
         }
         Ok(())
+    }
+
+    /// The log of `leader` contradicts what this node has applied.
+    fn note_contradiction(&self, leader: RaftId, is_voter: bool) {
+        let status = self.member.status.borrow().clone();
+        // A leader that this node does not know as a voter may be one from before a recovery. But an only
+        // voter that has fallen silent may be one that had gone back to that time.
+        let live = self.member.peers.liveness.live_leader();
+        let voters = Vec::from_iter(status.membership.voter_ids());
+        let has_lost_only_voter =
+            matches!(voters[..], [only] if only != status.me && Some(only) != live);
+        let node = leader.node;
+        if !is_voter && !has_lost_only_voter {
+            log_limited!(
+                error,
+                node,
+                "controller {node} leads by other metadata than this node has, and is no voter by it; \
+                 if this node has the disk of a clone of the cluster, give it its own disk or an empty \
+                 one; if the quorum was recovered without that controller, stop it"
+            );
+        } else if self.member.standing.note_contradiction() {
+            tracing::error!(
+                "the log of controller {node} contradicts metadata that this node has applied, since \
+                 a voter with an old disk helped to elect it; restart this node, which then sets \
+                 its metadata aside and copies the leader's"
+            );
+        }
     }
 
     /// Lets the next search ask a calling leader whose address this node does not know.
