@@ -190,11 +190,14 @@ impl Replica {
     async fn set_aside(&self, log: &Log, job: Job) -> Result<(), StorageError> {
         let Some((from, mut reason)) = self.first_to_keep(log, job) else { return Ok(()) };
         let mut committed = log.high_watermark_checkpoint();
-        if from >= committed && matches!(job, Job::Cut(_)) && self.has_missed_a_jump(log, from) {
-            (committed, reason) = (log.bounds().log_end, StrayReason::Doubtful);
-        } else if reason == StrayReason::Repaired {
+        if reason == StrayReason::Repaired {
             // No leader has been compared with this log, and after a crash its high watermark is old.
             committed = log.bounds().log_end;
+        } else if from >= committed
+            && matches!(job, Job::Cut(_))
+            && self.has_missed_a_jump(log, from)
+        {
+            (committed, reason) = (log.bounds().log_end, StrayReason::Doubtful);
         }
         let clock = &self.shared.host.clock;
         let deadline = clock.now() + SET_ASIDE_SPACE_WAIT;

@@ -65,8 +65,13 @@ impl Log {
     /// Whether this log has the record before `end`, or has deleted it; `None` if that cannot be told.
     fn has_record(&self, end: RecordEnd) -> Option<bool> {
         let state = self.state();
-        if end.offset > state.log_end || end.offset <= state.log_start {
-            return Some(end.offset <= state.log_end);
+        if end.offset > state.log_end {
+            return Some(false);
+        }
+        if end.offset <= state.log_start {
+            // A tier may have other records at that offset, unless the epoch goes on behind it.
+            let goes_on = state.epochs.epoch_at(state.log_start) == end.epoch;
+            return (state.settings.tier.is_none() || goes_on).then_some(true);
         }
         let epoch = state.epochs.epoch_at(end.offset.plus(-1));
         // A log that was copied after a compaction may lack all batches of an epoch.
