@@ -83,6 +83,14 @@ fn expect_refusal(cluster: &mut Cluster, id: NodeId, folder: &Path) {
     assert!(said.contains(&cause), "{said}");
 }
 
+fn let_node_3_lead(cluster: &Cluster) {
+    cluster.wait_in_sync("orders", MINUTE);
+    wait::until("node 3 to lead", MINUTE, || {
+        let elected = cluster.admin().elect_preferred("orders", &[0]);
+        if cluster.leader_of("orders", 0) == 3 { Ok(()) } else { Err(format!("{elected:?}")) }
+    });
+}
+
 /// Starts the node on its own disk.
 fn expect_all_records(cluster: &mut Cluster, id: NodeId) {
     cluster.restart(id);
@@ -158,11 +166,7 @@ fn one_folder_of_it_is_copied_anew() {
     cluster.kill(3);
     swap(&cluster.node(3).partition("orders-0"), &shelf(&cluster, "clone", 3).join("orders-0"));
     cluster.restart(3);
-    cluster.wait_in_sync("orders", MINUTE);
-    wait::until("node 3 to lead", MINUTE, || {
-        let elected = cluster.admin().elect_preferred("orders", &[0]);
-        if cluster.leader_of("orders", 0) == 3 { Ok(()) } else { Err(format!("{elected:?}")) }
-    });
+    let_node_3_lead(&cluster);
     cluster.stop(1);
     expect_all_records(&mut cluster, 1);
 }
@@ -173,20 +177,23 @@ fn its_log_starts_delete_nothing() {
         return;
     }
     let mut cluster = cluster_and_clone(Options::three());
-    (1..=3).for_each(|id| cluster.pause(id));
-    (1..=3).for_each(|id| cluster.kill(id));
-    for name in ["log-start-offset-checkpoint", ".millrace-log-starts"] {
-        fs::copy(shelf(&cluster, "clone", 3).join(name), cluster.node(3).data().join(name))
-            .unwrap();
+    let starts = ["log-start-offset-checkpoint", ".millrace-log-starts"];
+    let with_epochs = ["log-start-offset-checkpoint", "orders-0/leader-epoch-checkpoint"];
+    for (names, is_history_damaged) in [(starts, false), (with_epochs, false), (starts, true)] {
+        (1..=3).for_each(|id| cluster.pause(id));
+        (1..=3).for_each(|id| cluster.kill(id));
+        let own = cluster.node(3).data().to_owned();
+        for name in names {
+            fs::copy(shelf(&cluster, "clone", 3).join(name), own.join(name)).unwrap();
+        }
+        if is_history_damaged {
+            fs::write(own.join(".millrace-history"), "damaged").unwrap();
+        }
+        cluster.start_all();
+        let_node_3_lead(&cluster);
+        let first = cluster.tool_output("consume orders --from-beginning --max-messages 1");
+        assert_eq!(first.unwrap().trim(), "0", "{names:?}, {is_history_damaged}");
     }
-    cluster.start_all();
-    cluster.wait_in_sync("orders", MINUTE);
-    wait::until("node 3 to lead", MINUTE, || {
-        let elected = cluster.admin().elect_preferred("orders", &[0]);
-        if cluster.leader_of("orders", 0) == 3 { Ok(()) } else { Err(format!("{elected:?}")) }
-    });
-    let first = cluster.tool_output("consume orders --from-beginning --max-messages 1");
-    assert_eq!(first.unwrap().trim(), "0");
 }
 
 #[test]

@@ -6,6 +6,7 @@ use millrace_model::PartitionId;
 
 use crate::error::StorageError;
 use crate::files::Folder;
+use crate::history::History;
 use crate::names::LogName;
 use crate::text_files::{self, Checkpoints, LogCheckpoint};
 
@@ -26,6 +27,15 @@ impl CheckpointContents {
     pub(crate) fn read(folder: &Folder) -> Result<CheckpointContents, StorageError> {
         let (entries, is_unwritten) = text_files::read_checkpoints(folder)?;
         Ok(CheckpointContents { entries, is_unwritten, ..CheckpointContents::default() })
+    }
+
+    /// Takes the tags from log starts that another store has written, so that no write makes them this store's.
+    pub(crate) fn doubt_foreign_starts(&mut self, history: &History) {
+        for entry in self.entries.values_mut() {
+            if entry.start_run.is_some_and(|run| !history.allows_run(run)) {
+                entry.start_tag = None;
+            }
+        }
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &LogName> {

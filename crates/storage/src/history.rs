@@ -2,7 +2,7 @@
 //!
 //! A partition's folder can agree with itself and with the checkpoints, and still be wrong: it was written in a
 //! clone of the cluster, or is from before an erasure. So the end mark of a log has a [`Stamp`] of the store that
-//! has last changed it. Each log directory has the whole history. A damaged file rules nothing out.
+//! has last changed it. Each log directory has the whole history. A damaged file counts as missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -40,29 +40,14 @@ pub(crate) struct History {
 #[derive(Default)]
 struct KnownHistory {
     current: Stamp,
-    runs: StoredRuns,
+    /// The latest starts. A stamp from before the first of them cannot be judged.
+    runs: BTreeSet<i64>,
     /// The latest erasure of each topic.
     topics: BTreeMap<TopicId, StoredErasure>,
     /// When each order began that logs have yet to go through.
     orders: BTreeMap<Uuid, i64>,
     /// Logs that are outdated, unless they were begun anew in this run. Their disks had no room for a mark.
     outdated: BTreeSet<PartitionId>,
-}
-
-/// The latest starts of a store.
-#[derive(Default)]
-pub(crate) struct StoredRuns(BTreeSet<i64>);
-
-impl StoredRuns {
-    /// Those that one directory knows; `None` if its file is missing or damaged. Waits for the disk.
-    pub(crate) fn read(disk: &dyn Disk, directory: &Path) -> Option<StoredRuns> {
-        Some(StoredRuns(read(disk, directory)?.runs.into_iter().collect()))
-    }
-
-    /// Whether the store may have had this run. One from before the first cannot be judged.
-    pub(crate) fn allows(&self, run: i64) -> bool {
-        self.0.contains(&run) || Some(&run) < self.0.first()
-    }
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -88,19 +73,18 @@ impl History {
     /// Reads the files of these directories, and adds this start to them. Waits for the disk.
     pub(crate) fn begin_run(&self, disk: &dyn Disk, directories: &[&Path], now: Timestamp) {
         let found = Vec::from_iter(directories.iter().filter_map(|path| read(disk, path)));
-        let is_new = !directories.iter().any(|path| disk.exists(&path.join(FILE)));
         let mut known = self.known.lock();
-        known.runs.0.extend(is_new.then_some(BEGINNING));
+        known.runs.extend(found.is_empty().then_some(BEGINNING));
         for stored in found {
-            known.runs.0.extend(stored.runs);
+            known.runs.extend(stored.runs);
             stored.erasures.into_iter().for_each(|erasure| known.add(erasure));
         }
         let erasures = known.topics.values().map(|erasure| erasure.began);
-        let latest = erasures.chain(known.runs.0.last().copied()).max().unwrap_or_default();
+        let latest = erasures.chain(known.runs.last().copied()).max().unwrap_or_default();
         let run = now.get().max(latest.saturating_add(1));
-        known.runs.0.insert(run);
-        while known.runs.0.len() > REMEMBERED_RUNS {
-            known.runs.0.pop_first();
+        known.runs.insert(run);
+        while known.runs.len() > REMEMBERED_RUNS {
+            known.runs.pop_first();
         }
         drop(known);
         let is_stored = self.write(disk, directories);
@@ -112,13 +96,18 @@ impl History {
         self.known.lock().current
     }
 
+    /// Whether this store can have had this run.
+    pub(crate) fn allows_run(&self, run: i64) -> bool {
+        self.known.lock().may_have_had(run)
+    }
+
     /// Whether this store can have left this stamp on the log of `id`.
     pub(crate) fn allows(&self, id: PartitionId, stamp: Stamp, has_batches: bool) -> bool {
         let known = self.known.lock();
         let erasure = known.topics.get(&id.topic).filter(|erasure| id.index < erasure.partitions);
         let is_outdated = erasure.is_some_and(|erasure| stamp.erased < erasure.began)
-            || (known.outdated.contains(&id) && Some(&stamp.erased) < known.runs.0.last());
-        known.runs.allows(stamp.run) && !(has_batches && is_outdated)
+            || (known.outdated.contains(&id) && Some(&stamp.erased) < known.runs.last());
+        known.may_have_had(stamp.run) && !(has_batches && is_outdated)
     }
 
     /// Until the store ends, the present log of `id` has a wrong stamp.
@@ -164,7 +153,7 @@ impl History {
         let _writing = self.writing.lock();
         let known = self.known.lock();
         let stored = StoredHistory {
-            runs: known.runs.0.iter().copied().collect(),
+            runs: known.runs.iter().copied().collect(),
             erasures: known.topics.values().cloned().collect(),
         };
         drop(known);
@@ -181,6 +170,10 @@ impl History {
 }
 
 impl KnownHistory {
+    fn may_have_had(&self, run: i64) -> bool {
+        self.runs.contains(&run) || Some(&run) < self.runs.first()
+    }
+
     fn add(&mut self, erasure: StoredErasure) {
         let Ok(topic) = erasure.topic[..].try_into().map(|id| TopicId(Uuid(id))) else { return };
         if self.topics.get(&topic).is_none_or(|before| before.began < erasure.began) {

@@ -23,7 +23,6 @@ use millrace_model::{BrokerEpoch, LeaderEpoch, Offset, PartitionId, TopicId, Top
 
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::files::{Folder, read_whole};
-use crate::history::StoredRuns;
 use crate::names::{
     CLEANED, HIGH_WATERMARKS, LOG_STARTS, LOG_STARTS_COPY, LogName, PARTITION_METADATA,
     RECOVERY_POINTS,
@@ -74,6 +73,20 @@ impl TopicTag {
 /// A line of an offset checkpoint.
 type OffsetLine = (LogName, Offset, Option<TopicTag>);
 
+/// The content of an offset checkpoint.
+#[derive(Default)]
+struct OffsetFile {
+    lines: Vec<OffsetLine>,
+    /// The run of the store that has written it, if it names one.
+    run: Option<i64>,
+}
+
+impl OffsetFile {
+    fn decode(text: &str) -> Result<OffsetFile, String> {
+        Ok(OffsetFile { lines: decode_offsets(text)?, run: run_in(text) })
+    }
+}
+
 /// The entries of one log in the checkpoint files of its directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogCheckpoint {
@@ -83,6 +96,8 @@ pub(crate) struct LogCheckpoint {
     pub(crate) log_start: Option<Offset>,
     /// The topic whose log start that is; `None` if Kafka, an older release or another store wrote it.
     pub(crate) start_tag: Option<TopicTag>,
+    /// The run that the file named, until the log start is set anew.
+    pub(crate) start_run: Option<i64>,
     pub(crate) high_watermark: Option<Offset>,
     /// The partition and the leader epoch of the record before the high watermark, if they were known.
     pub(crate) high_watermark_tag: Option<TopicTag>,
@@ -98,7 +113,8 @@ type Field = fn(&mut LogCheckpoint) -> &mut Option<Offset>;
 impl LogCheckpoint {
     /// These entries with another log start, of a log of `topic`.
     pub(crate) fn with_start(self, log_start: Option<Offset>, topic: TopicId) -> LogCheckpoint {
-        LogCheckpoint { log_start, start_tag: log_start.map(|_| TopicTag::of(topic)), ..self }
+        let start_tag = log_start.map(|_| TopicTag::of(topic));
+        LogCheckpoint { log_start, start_tag, start_run: None, ..self }
     }
 
     /// The log start, unless it is that of another topic with the same name.
@@ -171,17 +187,16 @@ pub(crate) fn read_checkpoints(
 ) -> Result<(Checkpoints, [bool; CHECKPOINT_FILES]), StorageError> {
     let mut checkpoints = Checkpoints::new();
     let mut is_unwritten = [false; CHECKPOINT_FILES];
-    let runs = StoredRuns::read(folder.disk.as_ref(), &folder.path);
     for ((name, field), is_unwritten) in FILES.into_iter().zip(&mut is_unwritten) {
         let path = folder.path.join(name);
         let mut offsets = match read_text(folder.disk.as_ref(), &path, MAX_CHECKPOINT_BYTES) {
             Ok(None) => continue,
-            Ok(Some(text)) => decode_own_offsets(&text, runs.as_ref()),
+            Ok(Some(text)) => OffsetFile::decode(&text),
             Err(StorageError::Corrupt { why, .. }) => Err(why),
             Err(error) => return Err(error),
         };
-        if name == LOG_STARTS && !offsets.as_ref().is_ok_and(Vec::is_empty) {
-            let copied = copied_log_starts(folder, runs.as_ref())?;
+        if name == LOG_STARTS && !offsets.as_ref().is_ok_and(|file| file.lines.is_empty()) {
+            let copied = copied_log_starts(folder)?;
             *is_unwritten = offsets.is_err() || copied.is_none();
             if let (Err(why), Some(copied)) = (&offsets, copied) {
                 tracing::error!(file = %path.display(), why, "a checkpoint file is damaged; using its copy");
@@ -191,11 +206,12 @@ pub(crate) fn read_checkpoints(
         let offsets = offsets.inspect_err(|why| {
             tracing::error!(file = %path.display(), why, "ignoring a damaged checkpoint file; it will be written again");
         });
-        for (log, offset, tag) in offsets.unwrap_or_default() {
+        let OffsetFile { lines, run } = offsets.unwrap_or_default();
+        for (log, offset, tag) in lines {
             let entry = checkpoints.entry(log).or_default();
             *field(entry) = Some(offset);
             match name {
-                LOG_STARTS => entry.start_tag = tag,
+                LOG_STARTS => (entry.start_tag, entry.start_run) = (tag, run),
                 HIGH_WATERMARKS => entry.high_watermark_tag = tag,
                 _ => {}
             }
@@ -207,10 +223,7 @@ pub(crate) fn read_checkpoints(
 /// The log starts in the copy of their checkpoint, if it is intact and of the same write. An older copy
 /// could delete the records of a new log with an old name. So the checkpoint must still have the
 /// copy's text or its checksum.
-fn copied_log_starts(
-    folder: &Folder,
-    runs: Option<&StoredRuns>,
-) -> Result<Option<Vec<OffsetLine>>, StorageError> {
+fn copied_log_starts(folder: &Folder) -> Result<Option<OffsetFile>, StorageError> {
     let read = |name| {
         let file = folder.open(name, OpenMode::Read).if_exists()?;
         let content = file.map(|file| file.read(|file| read_whole(file, MAX_CHECKPOINT_BYTES)));
@@ -222,17 +235,7 @@ fn copied_log_starts(
     let Some(text) = text.filter(|_| original.len() <= copy.len()) else { return Ok(None) };
     let (entries, checksum) = copy.split_at(copy.len().saturating_sub(CHECKSUM_CHARS + 1));
     let is_same_write = original.starts_with(entries) || original.ends_with(checksum);
-    Ok(decode_own_offsets(text, runs).ok().filter(|_| is_same_write))
-}
-
-/// Like [`decode_offsets`]. Offsets from a run that the directory's history lacks lose their tags: a clone may
-/// have written them, so they count only where the log does not contradict them.
-fn decode_own_offsets(text: &str, runs: Option<&StoredRuns>) -> Result<Vec<OffsetLine>, String> {
-    let mut offsets = decode_offsets(text)?;
-    if runs.zip(run_in(text)).is_some_and(|(runs, run)| !runs.allows(run)) {
-        offsets.iter_mut().for_each(|(.., tag)| *tag = None);
-    }
-    Ok(offsets)
+    Ok(OffsetFile::decode(text).ok().filter(|_| is_same_write))
 }
 
 /// The run behind the first topic of an offset checkpoint.

@@ -32,6 +32,8 @@ pub(super) struct FoundMarks {
     pub(super) matched: Option<Matched>,
     /// The offset of the start mark.
     pub(super) start: Option<Offset>,
+    /// Only the checkpoint of another store gives the log start.
+    pub(super) has_foreign_start: bool,
     unchecked_end: Option<UncheckedEnd>,
     /// A segment should have a mark and has none.
     has_unproven: bool,
@@ -66,6 +68,7 @@ impl FoundMarks {
             matched: Matched::take(names, id),
             start: FirstBase::take(names, id).map(|first| first.0),
             unchecked_end: UncheckedEnd::take(names, id),
+            has_foreign_start: false,
             has_unproven: false,
             lacks_room: false,
             is_adopting: names.remove(ADOPTING),
@@ -274,17 +277,18 @@ impl LogLoader<'_> {
         Ok(suspects)
     }
 
-    /// Whether another store has changed the folder, or it is from before an erasure.
+    /// Whether another store has changed the folder or its log start, or it is from before an erasure.
     fn has_wrong_stamp(&self, segments: &[Segment]) -> Result<bool, StorageError> {
         let stamp = self.end_mark.map(|mark| mark.stamp).unwrap_or_default();
         let has_batches = segments.iter().any(|segment| segment.size > 0);
         let history = &self.params.directory.context.history;
-        let is_wrong = !history.allows(self.marks.id, stamp, has_batches);
+        let is_wrong =
+            self.marks.has_foreign_start || !history.allows(self.marks.id, stamp, has_batches);
         if is_wrong && !self.accepts_loss {
             log_grouped!(
                 warn,
                 self.folder.path.display(),
-                "this folder is from before an erasure, from another broker or from a clone of the cluster, or its directory has lost .millrace-history; it is copied anew. If the partition has no other replica, it stays in use: check its records, and erase the keys again"
+                "this folder is from before an erasure, it or its log start is from another broker or from a clone of the cluster, or its directory has lost .millrace-history; it is copied anew. If the partition has no other replica, it stays in use: check its records, and erase the keys again"
             );
         }
         Ok(is_wrong)

@@ -41,9 +41,13 @@ pub(super) fn own_log_start(
 
 impl LogLoader<'_> {
     /// Moves the log start to the start mark, if a crash has come before the checkpoint. A mark without its
-    /// segment may be from before the log began anew at a lower offset.
+    /// segment may be from before the log began anew at a lower offset. A later start from another store
+    /// must reach no other replica, so it makes the log unproven.
     pub(super) fn follow_start_mark(&mut self, bases: &[Offset], checkpoint: &mut LogCheckpoint) {
         let marked = self.marks.start.filter(|marked| bases.contains(marked));
+        let history = &self.params.directory.context.history;
+        self.marks.has_foreign_start = checkpoint.log_start > marked
+            && checkpoint.start_run.is_some_and(|run| !history.allows_run(run));
         checkpoint.log_start = checkpoint.log_start.max(marked);
         self.log_start = checkpoint.log_start.unwrap_or_default();
     }

@@ -191,6 +191,9 @@ impl Opening {
             shared.history.begin_run(&*shared.host.disk, &paths, shared.host.clock.wall());
         };
         context.host.tasks.blocking(begin_run).await;
+        for found in &locked {
+            found.directory.checkpoints.lock().doubt_foreign_starts(&context.history);
+        }
         let listings = Arc::new(listings);
         // Directories are usually on separate disks, so they are recovered at once.
         let recover =
