@@ -40,7 +40,9 @@ pub(crate) fn refusal(member: &Member, own: &StoredMembership, hellos: &[Hello])
     let intact = hellos.iter().filter(has_former_metadata).map(|hello| hello.id.node);
     let intact = Vec::from_iter(BTreeSet::from_iter(intact));
     let were_majority = !intact.is_empty() && 2 * (intact.len() + 1) > removed.len() + 1;
-    were_majority.then(|| {
+    // The answers may have taken longer than this node's election. Others may be joining it then.
+    let is_settled = member.status.borrow().leads().is_some();
+    (were_majority && !is_settled).then(|| {
         format!(
             "`millrace quorum recover` has made this node the only voter, but controllers [{}] still \
              have their metadata, so the majority was not lost. To keep their metadata and records, \
