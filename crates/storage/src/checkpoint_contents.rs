@@ -38,6 +38,10 @@ impl CheckpointContents {
         }
     }
 
+    pub(crate) fn has_untagged_start(&self) -> bool {
+        self.entries.values().any(|entry| entry.has_untagged_start())
+    }
+
     pub(crate) fn names(&self) -> impl Iterator<Item = &LogName> {
         self.entries.keys()
     }

@@ -159,7 +159,7 @@ pub(crate) fn open(
 ) -> Result<LoadedLog, StorageError> {
     let mut names: BTreeSet<String> = folder.list()?.into_iter().collect();
     let end_mark = EndMark::take(&mut names);
-    let marks = FoundMarks::take(&mut names, id);
+    let mut marks = FoundMarks::take(&mut names, id);
     let deleted = names.iter().filter_map(|name| names::parse_file(name.strip_suffix(".deleted")?));
     let last_deleted = deleted.map(|(base, _)| base).max();
     let has_marks = end_mark.is_some() || marks.prove_own_log();
@@ -169,7 +169,7 @@ pub(crate) fn open(
     let was_here =
         epoch_file.has_checksum || names.contains(names::ADOPTED) || marks.prove_own_log();
     let is_new_here = maybe_kafkas && !was_here;
-    checkpoint.log_start = start::own_log_start(folder, checkpoint, &marks, &epoch_file);
+    checkpoint.log_start = start::own_log_start(folder, checkpoint, &mut marks, &epoch_file);
     let mut loader = LogLoader {
         folder,
         name,

@@ -14,6 +14,7 @@ use crate::seal::{put_back, save};
 use crate::support::*;
 
 const FOLDER: &str = "/data/t-0";
+const LOG_STARTS: &str = "/data/log-start-offset-checkpoint";
 /// `ENOSPC`.
 const NO_SPACE: i32 = 28;
 /// Enough for four segments.
@@ -154,10 +155,37 @@ fn a_log_start_without_a_tag_deletes_no_record_that_this_release_has_appended() 
             let machine = Machine::new().await;
             write(&machine, &EPOCHS).await;
             let of_older_release = format!("0\n1\nt 0 {start}\n").into_bytes();
-            let file = vec![("/data/log-start-offset-checkpoint".to_owned(), of_older_release)];
+            let file = vec![(LOG_STARTS.to_owned(), of_older_release)];
             let machine = restart(machine, stop, |machine| put_back(machine, &file, "")).await;
             let bounds = replicated(&machine).await.bounds();
             assert_eq!((bounds.log_start.0, bounds.log_end.0), (0, 42), "{start}, {stop:?}");
+        });
+    }
+}
+
+#[test]
+fn a_log_start_without_a_tag_needs_the_epoch_file_also_in_an_adopted_log() {
+    for epochs in [None, Some("0\n1\n1 0\n")] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &[1; 14]).await;
+            let run_older_release = |machine: &Machine| {
+                remove_all(machine, FOLDER, ".millrace-");
+                remove_all(machine, FOLDER, ".snapshot");
+                remove_all(machine, FOLDER, "leader-epoch");
+            };
+            let machine = machine.restart(run_older_release).await;
+            let mut files = vec![(LOG_STARTS.to_owned(), b"0\n1\nt 0 30\n".to_vec())];
+            let path = format!("{FOLDER}/leader-epoch-checkpoint");
+            files.extend(epochs.map(|text| (path, text.as_bytes().to_vec())));
+            let fault = |machine: &Machine| {
+                remove_all(machine, FOLDER, "leader-epoch");
+                put_back(machine, &files, "");
+            };
+            let machine = machine.restart(fault).await;
+            // No later start may meet the ignored offset again.
+            assert!(!machine.read(LOG_STARTS).windows(3).any(|text| text == b" 30"), "{epochs:?}");
+            assert_eq!(replicated(&machine).await.bounds().log_start, Offset(0), "{epochs:?}");
         });
     }
 }

@@ -32,8 +32,8 @@ pub(super) struct FoundMarks {
     pub(super) matched: Option<Matched>,
     /// The offset of the start mark.
     pub(super) start: Option<Offset>,
-    /// Only the checkpoint of another store gives the log start.
-    pub(super) has_foreign_start: bool,
+    /// The log start may be that of another store.
+    pub(super) has_doubtful_start: bool,
     unchecked_end: Option<UncheckedEnd>,
     /// A segment should have a mark and has none.
     has_unproven: bool,
@@ -68,7 +68,7 @@ impl FoundMarks {
             matched: Matched::take(names, id),
             start: FirstBase::take(names, id).map(|first| first.0),
             unchecked_end: UncheckedEnd::take(names, id),
-            has_foreign_start: false,
+            has_doubtful_start: false,
             has_unproven: false,
             lacks_room: false,
             is_adopting: names.remove(ADOPTING),
@@ -283,7 +283,7 @@ impl LogLoader<'_> {
         let has_batches = segments.iter().any(|segment| segment.size > 0);
         let history = &self.params.directory.context.history;
         let is_wrong =
-            self.marks.has_foreign_start || !history.allows(self.marks.id, stamp, has_batches);
+            self.marks.has_doubtful_start || !history.allows(self.marks.id, stamp, has_batches);
         if is_wrong && !self.accepts_loss {
             log_grouped!(
                 warn,

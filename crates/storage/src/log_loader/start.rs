@@ -16,38 +16,37 @@ use crate::names::{self, FileKind};
 use crate::text_files::LogCheckpoint;
 use crate::{segment, start_mark};
 
-/// The checkpoint's log start, unless it has no tag and is older than the folder's records.
+/// The checkpoint's log start, unless it has no tag and the folder does not confirm it.
 ///
-/// Only Kafka and older releases write no tag, and they remove all marks. This release then appends at or behind
-/// their log start, and writes no epoch before it. So a log that has either is that of a later topic.
-/// The log start of another store loses its tag, and is judged in the same way.
+/// Only Kafka and older releases write no tag, and they remove all marks. The next start makes marks, and then
+/// gives the log start its tag. So beside marks, one without a tag is from before an interrupted start, or it is
+/// that of a former topic, of another checkpoint file or of another store.
 pub(super) fn own_log_start(
     folder: &Folder,
     checkpoint: LogCheckpoint,
-    marks: &FoundMarks,
+    marks: &mut FoundMarks,
     epoch_file: &EpochFile,
 ) -> Option<Offset> {
     let start = checkpoint.log_start?;
-    let first_epoch = epoch_file.start().filter(|_| epoch_file.has_tag && marks.prove_own_log());
-    // A flipped bit can cost a tag too. The epoch file then still confirms the log start.
-    let is_contradicted =
-        first_epoch.or_else(|| marks.first_appended()).is_some_and(|own| own < start);
-    if checkpoint.start_tag.is_some() || !is_contradicted {
+    if checkpoint.start_tag.is_some() || !marks.prove_own_log() {
         return Some(start);
     }
-    log_grouped!(warn, folder.path.display(), "ignoring a stored log start that is from before the records of this log, or from a clone of the cluster", %start);
+    let was_used = marks.compacted_end.is_some()
+        || marks.first_appended().is_some_and(|appended| appended < start);
+    if epoch_file.start() >= Some(start) && (epoch_file.has_tag || !was_used) {
+        // Both files may be those of a clone. Such a start must reach no other replica.
+        marks.has_doubtful_start = epoch_file.has_tag && marks.start < Some(start);
+        return Some(start);
+    }
+    log_grouped!(warn, folder.path.display(), "ignoring a stored log start that the files of this log do not confirm", %start);
     None
 }
 
 impl LogLoader<'_> {
     /// Moves the log start to the start mark, if a crash has come before the checkpoint. A mark without its
-    /// segment may be from before the log began anew at a lower offset. A later start from another store
-    /// must reach no other replica, so it makes the log unproven.
+    /// segment may be from before the log began anew at a lower offset.
     pub(super) fn follow_start_mark(&mut self, bases: &[Offset], checkpoint: &mut LogCheckpoint) {
         let marked = self.marks.start.filter(|marked| bases.contains(marked));
-        let history = &self.params.directory.context.history;
-        self.marks.has_foreign_start = checkpoint.log_start > marked
-            && checkpoint.start_run.is_some_and(|run| !history.allows_run(run));
         checkpoint.log_start = checkpoint.log_start.max(marked);
         self.log_start = checkpoint.log_start.unwrap_or_default();
     }
