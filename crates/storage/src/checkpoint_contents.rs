@@ -32,14 +32,11 @@ impl CheckpointContents {
     /// Takes the tags from log starts that another store has written, so that no write makes them this store's.
     pub(crate) fn doubt_foreign_starts(&mut self, history: &History) {
         for entry in self.entries.values_mut() {
-            if entry.start_run.is_some_and(|run| !history.allows_run(run)) {
+            entry.start_run = entry.start_run.filter(|run| !history.allows_run(*run));
+            if entry.start_run.is_some() {
                 entry.start_tag = None;
             }
         }
-    }
-
-    pub(crate) fn has_untagged_start(&self) -> bool {
-        self.entries.values().any(|entry| entry.has_untagged_start())
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &LogName> {

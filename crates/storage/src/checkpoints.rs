@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 
 use millrace_host::disk::OpenMode;
-use millrace_model::{Offset, PartitionId, Planted, TopicId};
+use millrace_model::{Offset, PartitionId, Planted};
 
 use crate::agenda::{Duty, NEVER};
 use crate::checkpoint_contents::CheckpointContents;
@@ -135,18 +135,6 @@ fn change(
         contents.set(&name, before);
         directory.mark_high_watermarks_changed();
     })
-}
-
-/// Replaces a log start without a tag by the one with which the log has opened. The next write stores that.
-pub(crate) fn tag_log_start(directory: &Directory, name: &LogName, topic: TopicId, start: Offset) {
-    let mut contents = directory.checkpoints.lock();
-    let entry = contents.get(name).with_start(Some(start).filter(|at| *at > Offset::ZERO), topic);
-    contents.set(name, entry);
-}
-
-/// Stores the entries as they are.
-pub(crate) fn write_entries(directory: &Directory) -> Result<(), StorageError> {
-    flush(directory, &mut lock(directory))
 }
 
 /// Writes that a log is compacted up to `end`, unless it has changed since `generation`.

@@ -159,7 +159,7 @@ pub(crate) fn open(
 ) -> Result<LoadedLog, StorageError> {
     let mut names: BTreeSet<String> = folder.list()?.into_iter().collect();
     let end_mark = EndMark::take(&mut names);
-    let mut marks = FoundMarks::take(&mut names, id);
+    let marks = FoundMarks::take(&mut names, id);
     let deleted = names.iter().filter_map(|name| names::parse_file(name.strip_suffix(".deleted")?));
     let last_deleted = deleted.map(|(base, _)| base).max();
     let has_marks = end_mark.is_some() || marks.prove_own_log();
@@ -169,14 +169,13 @@ pub(crate) fn open(
     let was_here =
         epoch_file.has_checksum || names.contains(names::ADOPTED) || marks.prove_own_log();
     let is_new_here = maybe_kafkas && !was_here;
-    checkpoint.log_start = start::own_log_start(folder, checkpoint, &mut marks, &epoch_file);
     let mut loader = LogLoader {
         folder,
         name,
         params,
         recovery_point: checkpoint.recovery_point.unwrap_or_default(),
         high_watermark: checkpoint.high_watermark.unwrap_or_default(),
-        log_start: checkpoint.log_start.unwrap_or_default(),
+        log_start: Offset::ZERO,
         epoch_file,
         end_mark,
         marks,
@@ -187,6 +186,8 @@ pub(crate) fn open(
         names,
         found: LoadedSegments::default(),
     };
+    loader.check_start(&mut checkpoint)?;
+    loader.log_start = checkpoint.log_start.unwrap_or_default();
     loader.complete_swaps()?;
     let mut bases = names::bases(&loader.names, FileKind::Log);
     let is_orphan =

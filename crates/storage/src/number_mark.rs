@@ -94,6 +94,11 @@ offset_mark! {
     FirstBase = "start"
 }
 
+offset_mark! {
+    /// Kafka or an older release has left this log start in the checkpoint, where it has no tag yet.
+    AdoptedStart = "adopted-start"
+}
+
 impl NumberMark for Matched {
     const KIND: &'static str = "matched";
 

@@ -96,7 +96,7 @@ pub(crate) struct LogCheckpoint {
     pub(crate) log_start: Option<Offset>,
     /// The topic whose log start that is; `None` if Kafka, an older release or another store wrote it.
     pub(crate) start_tag: Option<TopicTag>,
-    /// The run that the file named. It counts only while the store opens.
+    /// The run that the file named. An opening store forgets it if it is its own.
     pub(crate) start_run: Option<i64>,
     pub(crate) high_watermark: Option<Offset>,
     /// The partition and the leader epoch of the record before the high watermark, if they were known.
@@ -115,10 +115,6 @@ impl LogCheckpoint {
     pub(crate) fn with_start(self, log_start: Option<Offset>, topic: TopicId) -> LogCheckpoint {
         let start_tag = log_start.map(|_| TopicTag::of(topic));
         LogCheckpoint { log_start, start_tag, start_run: None, ..self }
-    }
-
-    pub(crate) fn has_untagged_start(self) -> bool {
-        self.log_start.is_some() && self.start_tag.is_none()
     }
 
     /// The log start, unless it is that of another topic with the same name.

@@ -183,11 +183,48 @@ fn a_log_start_without_a_tag_needs_the_epoch_file_also_in_an_adopted_log() {
                 put_back(machine, &files, "");
             };
             let machine = machine.restart(fault).await;
-            // No later start may meet the ignored offset again.
-            assert!(!machine.read(LOG_STARTS).windows(3).any(|text| text == b" 30"), "{epochs:?}");
             assert_eq!(replicated(&machine).await.bounds().log_start, Offset(0), "{epochs:?}");
         });
     }
+}
+
+#[test]
+fn a_log_start_without_a_tag_does_not_move_a_log_without_segments() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &EPOCHS).await;
+        let fault = |machine: &Machine| {
+            for part in [".log", "index", ".snapshot", "segment."] {
+                remove_all(machine, FOLDER, part);
+            }
+            remove_all(machine, "/data", "-checkpoint");
+            put_back(machine, &vec![(LOG_STARTS.to_owned(), b"0\n1\nt 0 42\n".to_vec())], "");
+        };
+        let machine = restart(machine, Stop::LateKill, fault).await;
+        assert_eq!(replicated(&machine).await.bounds().log_start, Offset(0));
+    });
+}
+
+#[test]
+fn the_log_start_of_an_older_release_outlasts_interrupted_starts() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &EPOCHS).await;
+        let starts = vec![(LOG_STARTS.to_owned(), b"0\n1\nt 0 15\n".to_vec())];
+        let run_older_release = |machine: &Machine| {
+            for part in [".millrace-", ".snapshot", "leader-epoch"] {
+                remove_all(machine, FOLDER, part);
+            }
+            put_back(machine, &starts, "");
+        };
+        let mut machine = restart(machine, Stop::LateKill, run_older_release).await;
+        for _ in 0..2 {
+            machine =
+                restart(machine, Stop::EarlyKill, |machine| put_back(machine, &starts, "")).await;
+            let log = replicated(&machine).await;
+            assert_eq!((log.bounds().log_start, log.damaged_from()), (Offset(15), None));
+        }
+    });
 }
 
 #[test]

@@ -9,40 +9,49 @@ use millrace_host::disk::OpenMode;
 use millrace_host::{DiskFile, log_grouped};
 use millrace_model::{LeaderEpoch, Offset};
 
-use super::{EpochFile, FoundMarks, LogLoader, gaps};
+use super::{LogLoader, gaps};
 use crate::error::StorageError;
-use crate::files::Folder;
 use crate::names::{self, FileKind};
+use crate::number_mark::{AdoptedStart, NumberMark};
 use crate::text_files::LogCheckpoint;
 use crate::{segment, start_mark};
 
-/// The checkpoint's log start, unless it has no tag and the folder does not confirm it.
-///
-/// Only Kafka and older releases write no tag, and they remove all marks. The next start makes marks, and then
-/// gives the log start its tag. So beside marks, one without a tag is from before an interrupted start, or it is
-/// that of a former topic, of another checkpoint file or of another store.
-pub(super) fn own_log_start(
-    folder: &Folder,
-    checkpoint: LogCheckpoint,
-    marks: &mut FoundMarks,
-    epoch_file: &EpochFile,
-) -> Option<Offset> {
-    let start = checkpoint.log_start?;
-    if checkpoint.start_tag.is_some() || !marks.prove_own_log() {
-        return Some(start);
-    }
-    let was_used = marks.compacted_end.is_some()
-        || marks.first_appended().is_some_and(|appended| appended < start);
-    if epoch_file.start() >= Some(start) && (epoch_file.has_tag || !was_used) {
-        // Both files may be those of a clone. Such a start must reach no other replica.
-        marks.has_doubtful_start = epoch_file.has_tag && marks.start < Some(start);
-        return Some(start);
-    }
-    log_grouped!(warn, folder.path.display(), "ignoring a stored log start that the files of this log do not confirm", %start);
-    None
-}
-
 impl LogLoader<'_> {
+    /// Drops the checkpoint's log start if it has no tag, and nothing in the folder confirms it.
+    ///
+    /// Only Kafka and older releases write no tag, and they remove all marks. The next start marks their log start
+    /// before anything else. So beside marks, any other one is that of a former topic, of another checkpoint file,
+    /// or of another store.
+    pub(super) fn check_start(
+        &mut self,
+        checkpoint: &mut LogCheckpoint,
+    ) -> Result<(), StorageError> {
+        let untagged = checkpoint.log_start.filter(|_| checkpoint.start_tag.is_none());
+        let Some(start) = untagged.filter(|start| *start > Offset::ZERO) else { return Ok(()) };
+        let adopted = AdoptedStart(start).name(self.marks.id);
+        // The mark is a leftover once the checkpoint has a tag.
+        if self.names.remove(&adopted) {
+            return Ok(());
+        }
+        let has_marks =
+            self.marks.prove_own_log() || self.marks.start.is_some() || self.end_mark.is_some();
+        if !has_marks && checkpoint.start_run.is_none() && !self.needs_marks()? {
+            return match self.folder.open(&adopted, OpenMode::Create) {
+                // The log must open all the same. The other marks find no room either.
+                Err(StorageError::NoSpace) => Ok(()),
+                made => made.and_then(|_| self.folder.sync()),
+            };
+        }
+        if self.epoch_file.has_tag && self.epoch_file.start() >= Some(start) {
+            // Both files may be those of a clone. Such a start must reach no other replica.
+            self.marks.has_doubtful_start = self.marks.start < Some(start);
+        } else {
+            log_grouped!(warn, self.folder.path.display(), "ignoring a stored log start that the files of this log do not confirm", %start);
+            checkpoint.log_start = None;
+        }
+        Ok(())
+    }
+
     /// Moves the log start to the start mark, if a crash has come before the checkpoint. A mark without its
     /// segment may be from before the log began anew at a lower offset.
     pub(super) fn follow_start_mark(&mut self, bases: &[Offset], checkpoint: &mut LogCheckpoint) {

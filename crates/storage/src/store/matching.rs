@@ -135,8 +135,8 @@ fn hand_over(directory: &Directory, id: PartitionId, row: &TableRow) {
     };
     // A log start without a tag stays without one, so that it is compared with the folder.
     let later = if written.start_of(id.topic) > slept.log_start { written } else { slept };
-    let LogCheckpoint { log_start, start_tag, .. } = later;
-    contents.set(&name, LogCheckpoint { log_start, start_tag, ..entry });
+    let LogCheckpoint { log_start, start_tag, start_run, .. } = later;
+    contents.set(&name, LogCheckpoint { log_start, start_tag, start_run, ..entry });
     contents.woken.push(id);
     directory.table.lock().set_state(id, RowState::HandedOver);
 }

@@ -59,7 +59,6 @@ pub(super) async fn all(
     };
     let partitions = directory.context.host.tasks.blocking(awake).await;
     let total = partitions.len();
-    let lacks_tags = directory.checkpoints.lock().has_untagged_start();
     let params = LoadParams::new(directory.clone(), clean.is_some(), total);
     let next = AtomicUsize::new(0);
     let work = Arc::new(Recovery { params, partitions, next, recovered: Mutex::default() });
@@ -77,24 +76,8 @@ pub(super) async fn all(
     directory.has_logs_awaiting_space.store(!recovered.waiting.logs.is_empty(), Ordering::Relaxed);
     let scanned = recovered.logs.iter().any(|(.., log)| log.scanned > 0);
     let all_opened = recovered.failed.is_empty();
-    let finish = move || {
-        sync_recovered(&work.params.directory, scanned, all_opened);
-        if lacks_tags {
-            store_tags(&work.params.directory);
-        }
-    };
-    tasks.blocking(finish).await;
+    tasks.blocking(move || sync_recovered(&work.params.directory, scanned, all_opened)).await;
     (directory, recovered)
-}
-
-/// Stores the tags of log starts before any log gets an epoch file of this release. Beside such a file, the next
-/// start would doubt them. A full disk takes no epoch file either.
-fn store_tags(directory: &Directory) {
-    if !directory.is_offline()
-        && let Err(error) = checkpoints::write_entries(directory)
-    {
-        directory.fail_if_broken(&error);
-    }
 }
 
 /// Syncs the recovered files and marks the directory as intact.
@@ -234,15 +217,7 @@ pub(super) fn report_missing_folder(path: &Path) {
 
 /// Opens a partition directory.
 pub(super) fn open(params: &LoadParams, named: &PartitionDirectory) -> Result<Opened, Failure> {
-    let checkpoint = params.directory.checkpoint_of(&named.key);
-    let opened = open_at(params, named, checkpoint, None)?;
-    // The start of an unproven log may be all that shows it as unproven.
-    if let Some((id, log)) = opened.as_ref().filter(|(_, log)| !log.state.has_unproven_segment)
-        && checkpoint.has_untagged_start()
-    {
-        checkpoints::tag_log_start(&params.directory, &named.key, id.topic, log.state.log_start);
-    }
-    Ok(opened)
+    open_at(params, named, params.directory.checkpoint_of(&named.key), None)
 }
 
 /// Opens a partition directory with these offsets. They hold for the partition `expected` only.
