@@ -197,6 +197,59 @@ fn its_log_starts_delete_nothing() {
 }
 
 #[test]
+fn its_log_start_does_not_outlast_its_folder() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = cluster_and_clone(Options::three());
+    stop_all(&mut cluster);
+    let data = cluster.node(3).data().to_owned();
+    let of_clone = shelf(&cluster, "clone", 3);
+    let starts = "log-start-offset-checkpoint";
+    let epochs = "orders-0/leader-epoch-checkpoint";
+    fs::copy(of_clone.join(starts), data.join(starts)).unwrap();
+    let saved = cluster.folder().join("saved");
+    copy(&data.join("orders-0"), &saved);
+    fs::copy(of_clone.join(epochs), data.join(epochs)).unwrap();
+    cluster.node_mut(3).start();
+    wait::until("node 3 to open its logs", MINUTE, || {
+        let said = cluster.node(3).output();
+        if said.contains("opened the logs") { Ok(()) } else { Err(said) }
+    });
+    cluster.stop(3);
+    fs::remove_dir_all(data.join("orders-0")).unwrap();
+    copy(&saved, &data.join("orders-0"));
+    cluster.start_all();
+    let_node_3_lead(&cluster);
+    let first = cluster.tool_output("consume orders --from-beginning --max-messages 1");
+    assert_eq!(first.unwrap().trim(), "0");
+}
+
+#[test]
+fn a_folder_without_marks_adopts_no_log_start_in_a_finalized_cluster() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = Cluster::start(&Options::three());
+    cluster.tool_output("topics create orders --replica-assignment 3:1:2").unwrap();
+    cluster.wait_in_sync("orders", MINUTE);
+    produce(&cluster, 0..10);
+    cluster.stop(3);
+    for entry in fs::read_dir(cluster.node(3).partition("orders-0")).unwrap().flatten() {
+        let name = entry.file_name().into_string().unwrap();
+        if !name.ends_with(".log") && name != "partition.metadata" {
+            fs::remove_file(entry.path()).unwrap();
+        }
+    }
+    let starts = cluster.node(3).data().join("log-start-offset-checkpoint");
+    fs::write(starts, "0\n1\norders 0 5\n").unwrap();
+    cluster.restart(3);
+    let_node_3_lead(&cluster);
+    let first = cluster.tool_output("consume orders --from-beginning --max-messages 1");
+    assert_eq!(first.unwrap().trim(), "0");
+}
+
+#[test]
 fn its_metadata_alone_ends_the_node() {
     if !Options::three().system.is_millrace() {
         return;

@@ -56,7 +56,7 @@ impl CheckpointKinds {
             // The sync that moves the recovery point does not list the log.
             log.list(&[Duty::RecoveryPoint]);
         }
-        if self.log_starts {
+        if self.log_starts && !state.has_doubtful_start() {
             // Unlike Kafka, we also write a log start that is the base of the first segment, because
             // the files of deleted segments may come back after a crash.
             let start = Some(state.log_start).filter(|start| *start > Offset::ZERO);
@@ -214,7 +214,12 @@ pub(crate) fn adopt(log: &Log, to: &Directory) -> Result<(), StorageError> {
         } else {
             ends.with_high_watermark(committed, log.id(), state.epoch_before(committed))
         };
-        *entry = ends.with_start(Some(state.log_start), log.id().topic);
+        *entry = if state.has_doubtful_start() {
+            let LogCheckpoint { log_start, start_tag, .. } = old;
+            LogCheckpoint { log_start, start_tag, ..ends }
+        } else {
+            ends.with_start(Some(state.log_start), log.id().topic)
+        };
     })
 }
 

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::StreamExt;
 use millrace_config::broker;
-use millrace_host::log_limited;
+use millrace_host::{log_grouped, log_limited};
 use millrace_metadata::{Delta, Image, Partition, Resource};
 use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, PartitionId, Situation, TopicName};
 use millrace_quorum::BrokerStatus;
@@ -101,6 +101,7 @@ impl Reconciler {
                     return;
                 }
                 mark.update().await;
+                self.settle_adopted_starts(&image).await;
                 erasures.settle_outdated(&self.node, &image).await;
                 self.apply(
                     &Delta::between(&Image::default(), &image),
@@ -216,6 +217,29 @@ impl Reconciler {
         // If the metadata does not know a partition, the metadata may be wrong. That folder stays.
         let has_moved = |id| image.partition(id).is_some() && is_stray(&id);
         store.expire_strays_of(StrayReason::Reassigned, has_moved).await;
+    }
+
+    /// Judges the log starts that an older release has left. If none can have run any more, the files have gone
+    /// back, and the other replicas must not delete by them. This runs before the first replica starts.
+    async fn settle_adopted_starts(&self, image: &Image) {
+        let store = &self.node.broker().store;
+        let me = self.node.id;
+        for log in store.logs().iter().filter(|log| log.has_adopted_start()) {
+            let mut members =
+                image.partition(log.id()).into_iter().flat_map(|one| one.isr_and_elr());
+            if image.has_snapshot_tags() && members.any(|member| member != me) {
+                log_grouped!(
+                    warn,
+                    log.id(),
+                    "this log is from before the upgrade of the cluster, so it is copied anew from another replica"
+                );
+                if store.note_outdated(log.id()).await.is_err() {
+                    // The next start must judge it again.
+                    continue;
+                }
+            }
+            log.accept_adopted_start();
+        }
     }
 
     /// Renames the logs that this node may have written in another history, if another replica has all

@@ -92,10 +92,23 @@ impl Log {
         }
     }
 
+    /// Whether the log start is one that Kafka or an older release has left, and is not accepted yet.
+    pub fn has_adopted_start(&self) -> bool {
+        self.state().has_adopted_start
+    }
+
+    /// Lets the next checkpoint store an adopted log start as this store's own, unless the log is unproven.
+    pub fn accept_adopted_start(&self) {
+        self.state().has_adopted_start = false;
+        self.note_change();
+        self.directory().mark_log_starts_changed();
+    }
+
     /// Makes the log unproven until it is copied anew. No replica may use it yet. Waits for the disk.
     pub(crate) fn note_outdated(&self) -> Result<(), StorageError> {
         let mut state = self.state();
-        let end = state.log_end;
+        // An adopted start may be wrong also if it has left no record.
+        let end = state.log_end.plus(state.has_adopted_start.into());
         if state.live_segments()[0].base >= end {
             return Ok(());
         }

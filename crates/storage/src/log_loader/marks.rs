@@ -33,7 +33,9 @@ pub(super) struct FoundMarks {
     /// The offset of the start mark.
     pub(super) start: Option<Offset>,
     /// The log start may be that of another store.
-    pub(super) has_doubtful_start: bool,
+    pub(super) has_foreign_start: bool,
+    /// See [`LogState::has_adopted_start`].
+    pub(super) has_adopted_start: bool,
     unchecked_end: Option<UncheckedEnd>,
     /// A segment should have a mark and has none.
     has_unproven: bool,
@@ -68,7 +70,8 @@ impl FoundMarks {
             matched: Matched::take(names, id),
             start: FirstBase::take(names, id).map(|first| first.0),
             unchecked_end: UncheckedEnd::take(names, id),
-            has_doubtful_start: false,
+            has_foreign_start: false,
+            has_adopted_start: false,
             has_unproven: false,
             lacks_room: false,
             is_adopting: names.remove(ADOPTING),
@@ -80,6 +83,7 @@ impl FoundMarks {
     /// Gives a log what its marks with numbers say. `cleaned` is its entry in the cleaner's checkpoint.
     pub(super) fn copy_numbers_to(&self, state: &mut LogState, cleaned: Option<Offset>) {
         let end = state.log_end;
+        state.has_adopted_start = self.has_adopted_start;
         state.matched_mark = self.matched;
         state.matched = self.matched;
         state.compacted_mark = self.compacted_end.map(|compacted| compacted.0);
@@ -278,7 +282,7 @@ impl LogLoader<'_> {
         let has_batches = segments.iter().any(|segment| segment.size > 0);
         let history = &self.params.directory.context.history;
         let is_wrong =
-            self.marks.has_doubtful_start || !history.allows(self.marks.id, stamp, has_batches);
+            self.marks.has_foreign_start || !history.allows(self.marks.id, stamp, has_batches);
         if is_wrong && !self.accepts_loss {
             log_grouped!(
                 warn,

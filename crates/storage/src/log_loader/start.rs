@@ -31,11 +31,13 @@ impl LogLoader<'_> {
         let adopted = AdoptedStart(start).name(self.marks.id);
         // The mark is a leftover once the checkpoint has a tag.
         if self.names.remove(&adopted) {
+            self.marks.has_adopted_start = true;
             return Ok(());
         }
         let has_marks =
             self.marks.prove_own_log() || self.marks.start.is_some() || self.end_mark.is_some();
         if !has_marks && checkpoint.start_run.is_none() && !self.needs_marks()? {
+            self.marks.has_adopted_start = true;
             return match self.folder.open(&adopted, OpenMode::Create) {
                 // The log must open all the same. The other marks find no room either.
                 Err(StorageError::NoSpace) => Ok(()),
@@ -44,7 +46,7 @@ impl LogLoader<'_> {
         }
         if self.epoch_file.has_tag && self.epoch_file.start() >= Some(start) {
             // Both files may be those of a clone. Such a start must reach no other replica.
-            self.marks.has_doubtful_start = self.marks.start < Some(start);
+            self.marks.has_foreign_start = self.marks.start < Some(start);
         } else {
             log_grouped!(warn, self.folder.path.display(), "ignoring a stored log start that the files of this log do not confirm", %start);
             checkpoint.log_start = None;

@@ -131,7 +131,7 @@ impl Store {
         self.0.context.history.has_erasure(topic)
     }
 
-    /// Notes durably that a log may have missed an erasure. It is unproven then: its replica lets another one
+    /// Notes durably that a log may have missed an erasure, or is from before an upgrade. It is unproven then: its replica lets another one
     /// lead, and copies the log anew. No replica may use the log yet.
     ///
     /// # Errors
