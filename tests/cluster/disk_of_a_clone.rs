@@ -245,6 +245,7 @@ fn a_folder_without_marks_adopts_no_log_start_in_a_finalized_cluster() {
     fs::write(starts, "0\n1\norders 0 5\n").unwrap();
     cluster.restart(3);
     let_node_3_lead(&cluster);
+    assert!(cluster.node(3).output().contains("from before the upgrade of the cluster"));
     let first = cluster.tool_output("consume orders --from-beginning --max-messages 1");
     assert_eq!(first.unwrap().trim(), "0");
 }

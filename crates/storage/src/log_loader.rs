@@ -112,6 +112,8 @@ struct LogLoader<'a> {
     params: &'a LoadParams,
     recovery_point: Offset,
     high_watermark: Offset,
+    /// This release has written the high watermark.
+    has_tagged_end: bool,
     /// The checkpointed log start.
     log_start: Offset,
     epoch_file: EpochFile,
@@ -175,6 +177,7 @@ pub(crate) fn open(
         params,
         recovery_point: checkpoint.recovery_point.unwrap_or_default(),
         high_watermark: checkpoint.high_watermark.unwrap_or_default(),
+        has_tagged_end: checkpoint.high_watermark_tag.is_some(),
         log_start: Offset::ZERO,
         epoch_file,
         end_mark,

@@ -41,6 +41,8 @@ pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
 /// A copy of the log start offsets, which no other file tells.
 pub(crate) const LOG_STARTS_COPY: &str = ".millrace-log-starts";
+/// Marks a folder that had no marks, until it is known whether Kafka or an older release can have run last.
+pub(crate) const UNJUDGED: &str = ".millrace-unjudged.deleted";
 /// In the directory of a tiered partition: a copy of the producer snapshot at the local start.
 pub(crate) const PRODUCERS_COPY: &str = ".millrace-producers";
 /// High watermarks.

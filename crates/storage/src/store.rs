@@ -1,5 +1,6 @@
 //! All log directories of one broker.
 
+mod adopted;
 mod awaiting_space;
 pub(crate) mod dormant;
 mod erasing;

@@ -101,7 +101,7 @@ impl Reconciler {
                     return;
                 }
                 mark.update().await;
-                self.settle_adopted_starts(&image).await;
+                self.judge_adopted_logs(&image).await;
                 erasures.settle_outdated(&self.node, &image).await;
                 self.apply(
                     &Delta::between(&Image::default(), &image),
@@ -219,27 +219,29 @@ impl Reconciler {
         store.expire_strays_of(StrayReason::Reassigned, has_moved).await;
     }
 
-    /// Judges the log starts that an older release has left. If none can have run any more, the files have gone
-    /// back, and the other replicas must not delete by them. This runs before the first replica starts.
-    async fn settle_adopted_starts(&self, image: &Image) {
+    /// Judges the logs whose folders had no marks. If no older release can have run any more, they have gone back
+    /// or lost files, and no other replica may follow them. This runs before the first replica starts.
+    async fn judge_adopted_logs(&self, image: &Image) {
         let store = &self.node.broker().store;
-        let me = self.node.id;
-        for log in store.logs().iter().filter(|log| log.has_adopted_start()) {
-            let mut members =
-                image.partition(log.id()).into_iter().flat_map(|one| one.isr_and_elr());
-            if image.has_snapshot_tags() && members.any(|member| member != me) {
+        let mut judged = Vec::new();
+        for log in store.logs().into_iter().filter(|log| log.is_unjudged()) {
+            let has_other_member = image
+                .partition(log.id())
+                .is_some_and(|found| found.isr_and_elr().any(|member| member != self.node.id));
+            if image.has_snapshot_tags() && has_other_member {
                 log_grouped!(
                     warn,
                     log.id(),
-                    "this log is from before the upgrade of the cluster, so it is copied anew from another replica"
+                    "this log is from before the upgrade of the cluster, or has lost its hidden files; it is copied anew from another replica"
                 );
                 if store.note_outdated(log.id()).await.is_err() {
                     // The next start must judge it again.
                     continue;
                 }
             }
-            log.accept_adopted_start();
+            judged.push(log);
         }
+        store.accept_adopted(judged).await;
     }
 
     /// Renames the logs that this node may have written in another history, if another replica has all

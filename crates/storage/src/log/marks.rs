@@ -92,23 +92,17 @@ impl Log {
         }
     }
 
-    /// Whether the log start is one that Kafka or an older release has left, and is not accepted yet.
-    pub fn has_adopted_start(&self) -> bool {
-        self.state().has_adopted_start
-    }
-
-    /// Lets the next checkpoint store an adopted log start as this store's own, unless the log is unproven.
-    pub fn accept_adopted_start(&self) {
-        self.state().has_adopted_start = false;
-        self.note_change();
-        self.directory().mark_log_starts_changed();
+    /// Whether the folder had no marks, and was not [accepted](crate::Store::accept_adopted) since. Kafka or an
+    /// older release has written it, or it has lost its hidden files.
+    pub fn is_unjudged(&self) -> bool {
+        self.state().is_unjudged
     }
 
     /// Makes the log unproven until it is copied anew. No replica may use it yet. Waits for the disk.
     pub(crate) fn note_outdated(&self) -> Result<(), StorageError> {
         let mut state = self.state();
         // An adopted start may be wrong also if it has left no record.
-        let end = state.log_end.plus(state.has_adopted_start.into());
+        let end = state.log_end.plus(state.is_unjudged.into());
         if state.live_segments()[0].base >= end {
             return Ok(());
         }

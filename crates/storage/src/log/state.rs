@@ -165,8 +165,8 @@ pub(crate) struct LogState {
     pub(crate) has_doubtful_producers: bool,
     /// A segment may be an older one, or that of another log. Such a log is copied anew too.
     pub(crate) has_unproven_segment: bool,
-    /// The log start is one of Kafka or of an older release, and the owner of the store has not accepted it yet.
-    pub(crate) has_adopted_start: bool,
+    /// The folder had no marks, and the owner of the store has not accepted it yet.
+    pub(crate) is_unjudged: bool,
     /// See [`crate::number_mark::MixedEnd`].
     pub(crate) mixed_end: Option<Offset>,
     /// See [`crate::number_mark::UncheckedEnd`].
@@ -254,8 +254,7 @@ impl LogState {
     /// Whether the log start is still one that a start has found, and that may be wrong. No checkpoint takes it
     /// over: with a tag, it would outlast the folder that shows the doubt.
     pub(crate) fn has_doubtful_start(&self) -> bool {
-        (self.has_unproven_segment || self.has_adopted_start)
-            && self.log_start <= self.durable_log_start
+        (self.has_unproven_segment || self.is_unjudged) && self.log_start <= self.durable_log_start
     }
 
     /// Whether a truncation to this offset is the repair for [`LogState::needs_copy`].

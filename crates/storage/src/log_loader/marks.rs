@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use millrace_host::disk::{self, OpenMode};
 use millrace_host::log_grouped;
@@ -12,7 +13,7 @@ use crate::end_mark::EndMark;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::LogState;
-use crate::names::{self, FileKind};
+use crate::names::{self, FileKind, UNJUDGED};
 use crate::number_mark::{CompactedEnd, DroppedEnd, FirstBase, MixedEnd, NumberMark, UncheckedEnd};
 use crate::producers;
 use crate::segment::{self, Segment};
@@ -34,8 +35,10 @@ pub(super) struct FoundMarks {
     pub(super) start: Option<Offset>,
     /// The log start may be that of another store.
     pub(super) has_foreign_start: bool,
-    /// See [`LogState::has_adopted_start`].
+    /// The log start is one that Kafka or an older release has left.
     pub(super) has_adopted_start: bool,
+    /// See [`UNJUDGED`].
+    is_unjudged: bool,
     unchecked_end: Option<UncheckedEnd>,
     /// A segment should have a mark and has none.
     has_unproven: bool,
@@ -72,6 +75,7 @@ impl FoundMarks {
             unchecked_end: UncheckedEnd::take(names, id),
             has_foreign_start: false,
             has_adopted_start: false,
+            is_unjudged: names.remove(UNJUDGED),
             has_unproven: false,
             lacks_room: false,
             is_adopting: names.remove(ADOPTING),
@@ -83,7 +87,7 @@ impl FoundMarks {
     /// Gives a log what its marks with numbers say. `cleaned` is its entry in the cleaner's checkpoint.
     pub(super) fn copy_numbers_to(&self, state: &mut LogState, cleaned: Option<Offset>) {
         let end = state.log_end;
-        state.has_adopted_start = self.has_adopted_start;
+        state.is_unjudged = self.is_unjudged;
         state.matched_mark = self.matched;
         state.matched = self.matched;
         state.compacted_mark = self.compacted_end.map(|compacted| compacted.0);
@@ -253,13 +257,21 @@ impl LogLoader<'_> {
         offsets: Range<Offset>,
     ) -> Result<Vec<Offset>, StorageError> {
         let is_newly_mixed = !self.marks.doubled.is_empty() && !self.accepts_loss;
-        let has_wrong_stamp = self.has_wrong_stamp(segments)?;
+        let is_adopted = !self.needs_marks()?;
+        let is_unknown = is_adopted && self.lacks_witness(segments, &offsets);
+        // From then on no older release can have run.
+        let is_final = self.params.directory.context.tags_snapshots.load(Ordering::Relaxed);
+        if is_unknown && !is_final {
+            create(self.folder, UNJUDGED)?;
+            self.marks.is_unjudged = true;
+        }
+        let has_wrong_stamp = self.has_wrong_stamp(segments)? || (is_unknown && is_final);
         if has_wrong_stamp && self.accepts_loss {
             self.accept_stamp()?;
         }
         // The mark must also cover a log whose records are all deleted.
         self.store_mixed_end(offsets.end.plus(has_wrong_stamp.into()), has_wrong_stamp)?;
-        if !self.needs_marks()? {
+        if is_adopted {
             return self.adopt(segments, offsets.end);
         }
         // Segments before the log start may have lost their marks to their removal.
@@ -274,6 +286,18 @@ impl LogLoader<'_> {
         let mut suspects = self.marks.assign(self.folder, segments, marked)?;
         suspects.extend(resized(segments));
         Ok(suspects)
+    }
+
+    /// Whether a folder without marks has other `offsets` than this store has noted for it, as in the row of a
+    /// log that has slept since an older release. A power cut can leave a new log without marks too.
+    fn lacks_witness(&self, segments: &[Segment], offsets: &Range<Offset>) -> bool {
+        let begins_later = segments.first().is_some_and(|first| first.base > self.log_start);
+        let has_run = self.recovery_point.max(self.high_watermark) > Offset::ZERO
+            || self.epoch_file.start().is_some();
+        let has_other_end = segments.iter().any(|segment| segment.size > 0)
+            && !(self.has_tagged_end && self.high_watermark == offsets.end);
+        let is_unknown = begins_later || self.marks.has_adopted_start || (has_run && has_other_end);
+        is_unknown && !self.marks.is_adopting && !self.accepts_loss
     }
 
     /// Whether another store has changed the folder or its log start, or it is from before an erasure.

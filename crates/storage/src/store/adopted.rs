@@ -1,0 +1,32 @@
+//! Ends the doubt about folders that had no marks. Only the owner of the store knows whether Kafka or an older
+//! release can have written them last.
+
+use std::sync::Arc;
+
+use super::Store;
+use crate::error::IfExists;
+use crate::log::Log;
+use crate::names::UNJUDGED;
+
+impl Store {
+    /// Durably ends [`Log::is_unjudged`] for these logs. The next checkpoint takes their log starts over, unless
+    /// they are unproven. No replica may use them yet.
+    pub async fn accept_adopted(&self, logs: Vec<Arc<Log>>) {
+        if !logs.is_empty() {
+            self.0.blocking(move |_| accept(&logs)).await;
+        }
+    }
+}
+
+fn accept(logs: &[Arc<Log>]) {
+    // All removals come first, so that their syncs share a commit of the journal.
+    let removed = Vec::from_iter(logs.iter().map(|log| log.folder().remove(UNJUDGED).if_exists()));
+    for (log, removed) in logs.iter().zip(removed) {
+        if let Err(error) = removed.and_then(|_| log.folder().sync()) {
+            log.directory().fail_if_broken(&error);
+        }
+        log.state().is_unjudged = false;
+        log.note_change();
+        log.directory().mark_log_starts_changed();
+    }
+}
