@@ -45,6 +45,8 @@ pub(crate) struct StoreContext {
     pub(crate) producer_expiration: Mutex<Duration>,
     /// See [`crate::Store::enable_snapshot_tags`].
     pub(crate) tags_snapshots: AtomicBool,
+    /// The owner has judged the folders without marks, so those that open later need not wait for that.
+    pub(crate) accepts_adopted: AtomicBool,
     pub(crate) next_log: AtomicU64,
     /// Retention deletes records by this clock.
     pub(crate) trusted_clock: Mutex<TrustedClock>,

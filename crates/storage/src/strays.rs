@@ -77,7 +77,9 @@ pub(crate) struct FormerEnds {
 pub enum Coverage {
     /// Every record, so the copy is spare.
     All,
-    /// Nothing shows that it lacks a committed record, but it may lack later ones.
+    /// Nothing shows that it lacks a record, but compaction or a tier hides the copy's last one.
+    Unknown,
+    /// The records that were known as committed, and not the later ones.
     Committed,
     /// Less than that: the leader's node was wrong too, or was elected uncleanly.
     LacksCommitted,

@@ -228,6 +228,32 @@ fn the_log_start_of_an_older_release_outlasts_interrupted_starts() {
 }
 
 #[test]
+fn a_log_that_has_slept_since_an_older_release_is_doubted_only_if_it_differs_from_its_row() {
+    for (start, is_folder_older) in [(0, false), (15, false), (42, false), (0, true)] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &EPOCHS[..13]).await;
+            let older = save(&machine, FOLDER);
+            write(&machine, &EPOCHS[13..]).await.advance_log_start(Offset(start));
+            tokio::time::sleep(A_WHILE).await;
+            let run_older_release = |machine: &Machine| {
+                if is_folder_older {
+                    put_back(machine, &older, ".log");
+                }
+                for part in [".millrace-", ".snapshot"] {
+                    remove_all(machine, FOLDER, part);
+                }
+            };
+            let machine = restart(machine, Stop::Asleep, run_older_release).await;
+            machine.store.accept_adopted(Vec::new()).await;
+            machine.store.enable_snapshot_tags();
+            let is_sound = machine.wake(0).await.is_ok_and(|log| !log.has_unproven_segment());
+            assert_eq!(is_sound, !is_folder_older, "{start}");
+        });
+    }
+}
+
+#[test]
 fn the_start_mark_of_another_log_excuses_no_lost_mark() {
     simulate(async {
         let machine = Machine::new().await;

@@ -58,22 +58,24 @@ async fn compare(node: &Node, image: &Image, id: PartitionId, copy: &Stray) -> b
     }
     // The copy may have missed an erasure (ERASE-16).
     let is_erased = image.erased_topics().any(|topic| topic == id.topic);
-    match coverage {
-        Coverage::All if is_erased => broker.store.remove_stray(copy).await,
-        Coverage::Committed if is_erased => {
-            broker.store.note_compared(copy, StrayReason::Unerased).await
+    let reason = match coverage {
+        Coverage::All if is_erased => {
+            broker.store.remove_stray(copy).await;
+            return true;
         }
-        Coverage::All | Coverage::Committed => {
-            broker.store.note_compared(copy, StrayReason::Repaired).await
-        }
+        Coverage::Unknown | Coverage::Committed if is_erased => StrayReason::Unerased,
+        Coverage::All | Coverage::Unknown => StrayReason::Repaired,
+        // After a crash, the last records may have been committed too.
+        Coverage::Committed => StrayReason::Doubtful,
         Coverage::LacksCommitted => {
             log_grouped!(
                 warn,
                 copy.path.display(),
                 "the leader lacks committed records that a repair has set aside in this folder; unless an unclean election or an accepted loss explains that, check the leader's disk"
             );
-            broker.store.note_compared(copy, StrayReason::Cut).await;
+            StrayReason::Cut
         }
-    }
+    };
+    broker.store.note_compared(copy, reason).await;
     true
 }

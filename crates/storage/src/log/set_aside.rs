@@ -54,7 +54,8 @@ impl Log {
         match former.map(|ends| (self.has_record(ends.committed), self.has_record(ends.written))) {
             Some((Some(false), _)) => Coverage::LacksCommitted,
             Some((_, Some(true))) => Coverage::All,
-            _ => Coverage::Committed,
+            Some((_, Some(false))) => Coverage::Committed,
+            _ => Coverage::Unknown,
         }
     }
 

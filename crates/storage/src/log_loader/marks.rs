@@ -259,9 +259,10 @@ impl LogLoader<'_> {
         let is_newly_mixed = !self.marks.doubled.is_empty() && !self.accepts_loss;
         let is_adopted = !self.needs_marks()?;
         let is_unknown = is_adopted && self.lacks_witness(segments, &offsets);
+        let context = &self.params.directory.context;
         // From then on no older release can have run.
-        let is_final = self.params.directory.context.tags_snapshots.load(Ordering::Relaxed);
-        if is_unknown && !is_final {
+        let is_final = context.tags_snapshots.load(Ordering::Relaxed);
+        if is_unknown && !is_final && !context.accepts_adopted.load(Ordering::Relaxed) {
             create(self.folder, UNJUDGED)?;
             self.marks.is_unjudged = true;
         }
@@ -294,8 +295,9 @@ impl LogLoader<'_> {
         let begins_later = segments.first().is_some_and(|first| first.base > self.log_start);
         let has_run = self.recovery_point.max(self.high_watermark) > Offset::ZERO
             || self.epoch_file.start().is_some();
-        let has_other_end = segments.iter().any(|segment| segment.size > 0)
-            && !(self.has_tagged_end && self.high_watermark == offsets.end);
+        let has_known_end = self.has_tagged_end && self.high_watermark == offsets.end;
+        // A log whose records are all deleted has no epoch, and so no tag.
+        let has_other_end = !offsets.is_empty() && !has_known_end;
         let is_unknown = begins_later || self.marks.has_adopted_start || (has_run && has_other_end);
         is_unknown && !self.marks.is_adopting && !self.accepts_loss
     }

@@ -2,6 +2,7 @@
 //! release can have written them last.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::Store;
 use crate::error::IfExists;
@@ -10,8 +11,10 @@ use crate::names::UNJUDGED;
 
 impl Store {
     /// Durably ends [`Log::is_unjudged`] for these logs. The next checkpoint takes their log starts over, unless
-    /// they are unproven. No replica may use them yet.
+    /// they are unproven. No replica may use them yet. Logs that open later are accepted at once, or are unproven
+    /// after [`Store::enable_snapshot_tags`].
     pub async fn accept_adopted(&self, logs: Vec<Arc<Log>>) {
+        self.0.context.accepts_adopted.store(true, Ordering::Relaxed);
         if !logs.is_empty() {
             self.0.blocking(move |_| accept(&logs)).await;
         }
