@@ -42,6 +42,10 @@ struct KnownHistory {
     current: Stamp,
     /// The latest starts. A stamp from before the first of them cannot be judged.
     runs: BTreeSet<i64>,
+    /// No directory had a readable history at this start.
+    was_missing: bool,
+    /// See [`StoredHistory::marks_adopted_starts`].
+    marks_adopted_starts: bool,
     /// The latest erasure of each topic.
     topics: BTreeMap<TopicId, StoredErasure>,
     /// When each order began that logs have yet to go through.
@@ -56,6 +60,9 @@ struct StoredHistory {
     runs: Vec<i64>,
     #[prost(message, repeated, tag = "2")]
     erasures: Vec<StoredErasure>,
+    /// Each log start that lacks a tag beside marks has a mark of its own. Format 11 made none, and drops this field.
+    #[prost(bool, tag = "3")]
+    marks_adopted_starts: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -74,6 +81,8 @@ impl History {
     pub(crate) fn begin_run(&self, disk: &dyn Disk, directories: &[&Path], now: Timestamp) {
         let found = Vec::from_iter(directories.iter().filter_map(|path| read(disk, path)));
         let mut known = self.known.lock();
+        known.was_missing = found.is_empty();
+        known.marks_adopted_starts = found.iter().all(|stored| stored.marks_adopted_starts);
         known.runs.extend(found.is_empty().then_some(BEGINNING));
         for stored in found {
             known.runs.extend(stored.runs);
@@ -94,6 +103,22 @@ impl History {
     /// The stamp for a log that is changed now.
     pub(crate) fn stamp(&self) -> Stamp {
         self.known.lock().current
+    }
+
+    /// Whether this start has found no history: a format before 11 has run last, or the files are lost.
+    pub(crate) fn was_missing(&self) -> bool {
+        self.known.lock().was_missing
+    }
+
+    /// Whether a build may have run last that gave a log its marks, and its log start neither a mark nor a tag.
+    pub(crate) fn may_have_unmarked_starts(&self) -> bool {
+        let known = self.known.lock();
+        known.was_missing || !known.marks_adopted_starts
+    }
+
+    /// The logs are open, so each adopted log start has its mark. Returns whether the files must be written.
+    pub(crate) fn note_starts_marked(&self) -> bool {
+        !std::mem::replace(&mut self.known.lock().marks_adopted_starts, true)
     }
 
     /// Whether this store can have had this run.
@@ -155,6 +180,7 @@ impl History {
         let stored = StoredHistory {
             runs: known.runs.iter().copied().collect(),
             erasures: known.topics.values().cloned().collect(),
+            marks_adopted_starts: known.marks_adopted_starts,
         };
         drop(known);
         let content = FORMAT.encode(&stored.encode_to_vec());

@@ -152,6 +152,11 @@ impl FoundMarks {
             .is_some_and(|marks| marks.iter().any(|mark| mark.is_as_appended()))
     }
 
+    /// The base of the first segment for which [`FoundMarks::is_as_appended`] holds.
+    pub(super) fn first_appended(&self) -> Option<Offset> {
+        self.of_segments.keys().copied().find(|base| self.is_as_appended(*base))
+    }
+
     /// Gives the segment at `base` a mark. The caller syncs the folder.
     pub(super) fn add(
         &mut self,

@@ -36,7 +36,11 @@ impl LogLoader<'_> {
         }
         let has_marks =
             self.marks.prove_own_log() || self.marks.start.is_some() || self.end_mark.is_some();
-        if !has_marks && checkpoint.start_run.is_none() && !self.needs_marks()? {
+        let has_marks = has_marks || self.needs_marks()?;
+        if checkpoint.start_run.is_none() && (!has_marks || self.may_be_adopted_earlier(start)) {
+            // A history may also be missing since it is lost.
+            let history = &self.params.directory.context.history;
+            self.marks.has_foreign_start = has_marks && history.was_missing();
             self.marks.has_adopted_start = true;
             return match self.folder.open(&adopted, OpenMode::Create) {
                 // The log must open all the same. The other marks find no room either.
@@ -52,6 +56,14 @@ impl LogLoader<'_> {
             checkpoint.log_start = None;
         }
         Ok(())
+    }
+
+    /// Whether an earlier format may have adopted `start`, and was killed before it wrote the tag. It has appended
+    /// at or behind that offset, and has written no epoch before it.
+    fn may_be_adopted_earlier(&self, start: Offset) -> bool {
+        let first_epoch = self.epoch_file.start().filter(|_| self.epoch_file.has_tag);
+        self.params.directory.context.history.may_have_unmarked_starts()
+            && first_epoch.or_else(|| self.marks.first_appended()).is_none_or(|own| own >= start)
     }
 
     /// Moves the log start to the start mark, if a crash has come before the checkpoint. A mark without its

@@ -185,7 +185,8 @@ impl Opening {
                 }
             }
         }
-        let paths = Vec::from_iter(locked.iter().map(|found| found.directory.path.clone()));
+        let all_paths = Vec::from_iter(locked.iter().map(|found| found.directory.path.clone()));
+        let paths = all_paths.clone();
         let shared = context.clone();
         let begin_run = move || {
             let paths = Vec::from_iter(paths.iter().map(PathBuf::as_path));
@@ -203,6 +204,14 @@ impl Opening {
         for recovered in recovering {
             let (directory, recovered) = joined(recovered).await;
             self.add(directory, recovered).await;
+        }
+        if context.history.note_starts_marked() {
+            let shared = context.clone();
+            let write = move || {
+                let paths = Vec::from_iter(all_paths.iter().map(PathBuf::as_path));
+                shared.history.write(&*shared.host.disk, &paths)
+            };
+            context.host.tasks.blocking(write).await;
         }
         Ok(())
     }
