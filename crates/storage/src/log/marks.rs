@@ -12,7 +12,9 @@ use crate::end_mark::EndMark;
 use crate::error::{IfExists, StorageError};
 use crate::files::Folder;
 use crate::history::Stamp;
-use crate::number_mark::{CompactedEnd, DroppedEnd, MixedEnd, NumberMark, UncheckedEnd};
+use crate::number_mark::{
+    AdoptedStart, CompactedEnd, DroppedEnd, MixedEnd, NumberMark, UncheckedEnd,
+};
 use crate::producers::SnapshotTag;
 use crate::segment::Segment;
 use crate::segment_mark::SegmentMark;
@@ -310,6 +312,12 @@ impl Log {
     /// Durably removes the mixed mark of a log whose segments are durably gone.
     pub(crate) fn remove_mixed_mark(&self) -> Result<(), StorageError> {
         let Some(end) = self.state().mixed_end.take() else { return Ok(()) };
+        // The start that the former log had adopted may be wrong.
+        for name in self.folder().list()? {
+            if AdoptedStart::parse(&name, self.id()).is_some() {
+                self.folder().remove(&name)?;
+            }
+        }
         self.folder().remove(&MixedEnd(end).name(self.id))?;
         self.folder().sync()
     }

@@ -117,6 +117,11 @@ impl FoundMarks {
         !self.of_segments.is_empty()
     }
 
+    /// Whether an earlier start has found the log unproven.
+    pub(super) fn is_mixed(&self) -> bool {
+        self.mixed_end.is_some()
+    }
+
     /// Whether the segment at `base` has a mark.
     pub(super) fn has_mark(&self, base: Offset) -> bool {
         self.of_segments.contains_key(&base)

@@ -16,6 +16,15 @@ use crate::number_mark::{AdoptedStart, NumberMark};
 use crate::text_files::LogCheckpoint;
 use crate::{segment, start_mark};
 
+/// What becomes of a log start that has no tag.
+enum UntaggedStart {
+    /// Kafka or an older release has left it.
+    Adopted,
+    /// It may be right. It holds on this node, and reaches no other replica.
+    Unproven,
+    Ignored,
+}
+
 impl LogLoader<'_> {
     /// Drops the checkpoint's log start if it has no tag, and nothing in the folder confirms it.
     ///
@@ -34,36 +43,49 @@ impl LogLoader<'_> {
             self.marks.has_adopted_start = true;
             return Ok(());
         }
-        let has_marks =
-            self.marks.prove_own_log() || self.marks.start.is_some() || self.end_mark.is_some();
-        let has_marks = has_marks || self.needs_marks()?;
-        if checkpoint.start_run.is_none() && (!has_marks || self.may_be_adopted_earlier(start)) {
-            // A history may also be missing since it is lost.
-            let history = &self.params.directory.context.history;
-            self.marks.has_foreign_start = has_marks && history.was_missing();
-            self.marks.has_adopted_start = true;
-            return match self.folder.open(&adopted, OpenMode::Create) {
-                // The log must open all the same. The other marks find no room either.
-                Err(StorageError::NoSpace) => Ok(()),
-                made => made.and_then(|_| self.folder.sync()),
-            };
-        }
-        if self.epoch_file.has_tag && self.epoch_file.start() >= Some(start) {
-            // Both files may be those of a clone. Such a start must reach no other replica.
-            self.marks.has_foreign_start = self.marks.start < Some(start);
-        } else {
-            log_grouped!(warn, self.folder.path.display(), "ignoring a stored log start that the files of this log do not confirm", %start);
-            checkpoint.log_start = None;
+        match self.judge_start(start, checkpoint.start_run.is_some())? {
+            UntaggedStart::Adopted => {
+                self.marks.has_adopted_start = true;
+                match self.folder.open(&adopted, OpenMode::Create) {
+                    // The log must open all the same. The other marks find no room either.
+                    Err(StorageError::NoSpace) => {}
+                    made => made.and_then(|_| self.folder.sync())?,
+                }
+            }
+            UntaggedStart::Unproven => {
+                self.marks.has_foreign_start = self.marks.start < Some(start)
+            }
+            UntaggedStart::Ignored => {
+                log_grouped!(warn, self.folder.path.display(), "ignoring a stored log start that the files of this log do not confirm", %start);
+                checkpoint.log_start = None;
+            }
         }
         Ok(())
     }
 
-    /// Whether an earlier format may have adopted `start`, and was killed before it wrote the tag. It has appended
-    /// at or behind that offset, and has written no epoch before it.
-    fn may_be_adopted_earlier(&self, start: Offset) -> bool {
+    /// Judges a `start` that has neither a tag nor a mark. With `is_foreign`, another store has written it.
+    fn judge_start(&self, start: Offset, is_foreign: bool) -> Result<UntaggedStart, StorageError> {
+        let has_marks =
+            self.marks.start.is_some() || self.end_mark.is_some() || self.marks.prove_own_log();
+        if !is_foreign && !has_marks && !self.needs_marks()? {
+            return Ok(UntaggedStart::Adopted);
+        }
+        let is_confirmed = self.epoch_file.start() >= Some(start);
+        // An earlier format may have adopted the start, and have been killed before it wrote the tag. It has
+        // then appended at or behind that offset, and has written no epoch before it.
         let first_epoch = self.epoch_file.start().filter(|_| self.epoch_file.has_tag);
-        self.params.directory.context.history.may_have_unmarked_starts()
-            && first_epoch.or_else(|| self.marks.first_appended()).is_none_or(|own| own >= start)
+        let first_own = first_epoch.or_else(|| self.marks.first_appended());
+        let is_possible = !is_foreign && first_own.is_none_or(|own| own >= start);
+        let history = &self.params.directory.context.history;
+        let may_be_adopted = is_possible && history.may_have_unmarked_starts();
+        let stays_unproven = is_possible && self.marks.is_mixed();
+        Ok(if may_be_adopted && is_confirmed && !history.was_missing() {
+            UntaggedStart::Adopted
+        } else if may_be_adopted || stays_unproven || (is_confirmed && self.epoch_file.has_tag) {
+            UntaggedStart::Unproven
+        } else {
+            UntaggedStart::Ignored
+        })
     }
 
     /// Moves the log start to the start mark, if a crash has come before the checkpoint. A mark without its
