@@ -236,7 +236,8 @@ fn a_replica_that_lacks_its_first_records_is_no_source() {
     }
     let whole = segments(&cluster, 3, "one");
     remove(&mut cluster, 1, &[("one", 3)]);
-    // The folder becomes one of format 6 whose first segment was deleted on purpose.
+    // The folder becomes one of format 6 whose first segment was deleted on purpose. The broker would copy
+    // it anew, so an operator accepts it.
     cluster.kill(2);
     let folder = cluster.node(2).partition("one-0");
     fs::remove_file(folder.join(format!("{:020}.log", 0))).expect("the segment exists");
@@ -247,6 +248,7 @@ fn a_replica_that_lacks_its_first_records_is_no_source() {
         }
     }
     fs::write(folder.join(format!("{:020}.start", 1)), "").expect("the folder exists");
+    fs::write(folder.join("accept-loss"), "").expect("the folder exists");
     cluster.restart(2);
     cluster.wait_in_sync("one", MINUTE);
     lead(&cluster, "one", [1, 2, 3]);
