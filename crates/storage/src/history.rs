@@ -105,11 +105,6 @@ impl History {
         self.known.lock().current
     }
 
-    /// Whether this start has found no history: a format before 11 has run last, or the files are lost.
-    pub(crate) fn was_missing(&self) -> bool {
-        self.known.lock().was_missing
-    }
-
     /// Whether a build may have run last that gave a log its marks, and its log start neither a mark nor a tag.
     pub(crate) fn may_have_unmarked_starts(&self) -> bool {
         let known = self.known.lock();

@@ -52,11 +52,6 @@ impl EpochFile {
         self.epochs.as_ref()?.entries().first().map(|(_, start)| *start)
     }
 
-    /// Whether the file is as a deletion up to `start` leaves it. One of all records leaves no entry.
-    pub(super) fn fits_start(&self, start: Offset) -> bool {
-        self.epochs.is_some() && self.start().is_none_or(|first| first == start)
-    }
-
     /// Whether the file has entries and no checksum: Kafka wrote it, or it has lost its end.
     pub(super) fn lacks_checksum(&self) -> bool {
         self.start().is_some() && !self.has_checksum

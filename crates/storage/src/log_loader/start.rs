@@ -79,10 +79,8 @@ impl LogLoader<'_> {
         let history = &self.params.directory.context.history;
         let may_be_adopted = is_possible && history.may_have_unmarked_starts();
         let stays_unproven = is_possible && self.marks.is_mixed();
-        // A file without a tag may be that of another log, so it must fit exactly.
-        Ok(if may_be_adopted && self.epoch_file.fits_start(start) && !history.was_missing() {
-            UntaggedStart::Adopted
-        } else if may_be_adopted || stays_unproven || (is_confirmed && self.epoch_file.has_tag) {
+        // No file of this node can tell such a start from a false one, so it never reaches another replica.
+        Ok(if may_be_adopted || stays_unproven || (is_confirmed && self.epoch_file.has_tag) {
             UntaggedStart::Unproven
         } else {
             UntaggedStart::Ignored
