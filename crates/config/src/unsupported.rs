@@ -7,11 +7,12 @@ use crate::sources::Sources;
 use crate::table::{Effect, Property};
 use crate::{Reasons, environment, providers, remote};
 
-/// Prefixes of the settings that guard access in ways that Kafka does not have. A misspelt one
-/// could leave the node open.
-const OWN_SECURITY: [&str; 5] = [
+/// Prefixes of the settings that guard access or records in ways that Kafka does not have. A misspelt one
+/// could leave the node open, or its disks readable.
+const OWN_SECURITY: [&str; 6] = [
     "millrace.audit.",
     "millrace.console.",
+    "millrace.encryption.",
     "millrace.gateway.",
     "millrace.http.",
     "millrace.node.",

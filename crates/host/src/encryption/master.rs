@@ -14,13 +14,16 @@ use crate::{Disk, Random, RwLock};
 /// Longest id of a master key.
 const MAX_ID_BYTES: usize = 64;
 
-/// Keys with their ids; never empty.
+/// Keys with their ids.
 type KeyList = Vec<(String, Key)>;
 
 /// The master keys of a node. Cheap to clone; all clones see a rotation.
 #[derive(Clone)]
 pub struct MasterKeys {
+    /// Never empty.
     keys: Arc<RwLock<KeyList>>,
+    /// Keys that the source has given earlier in this run. They still open what they have sealed.
+    removed: Arc<RwLock<KeyList>>,
     pub(super) random: Random,
 }
 
@@ -47,7 +50,8 @@ impl MasterKeys {
     /// # Errors
     /// With the number of the first wrong line, and never its text.
     pub fn parse(text: &[u8], random: Random) -> Result<MasterKeys, KeyError> {
-        Ok(MasterKeys { keys: Arc::new(RwLock::new(parse_lines(text)?)), random })
+        let keys = Arc::new(RwLock::new(parse_lines(text)?));
+        Ok(MasterKeys { keys, removed: Arc::new(RwLock::new(KeyList::new())), random })
     }
 
     /// Takes these lines as the keys from now on, and returns whether that changed anything.
@@ -57,7 +61,8 @@ impl MasterKeys {
     pub fn replace(&self, text: &[u8]) -> Result<bool, KeyError> {
         let new = parse_lines(text)?;
         let mut keys = self.keys.write();
-        for (id, key) in keys.iter() {
+        let mut removed = self.removed.write();
+        for (id, key) in keys.iter().chain(removed.iter()) {
             if find(&new, id).is_some_and(|found| !found.is_same(key)) {
                 return Err(KeyError(format!(
                     "the key '{id}' has changed; a new key needs a new id"
@@ -65,7 +70,8 @@ impl MasterKeys {
             }
         }
         let is_changed = !keys.iter().map(|(id, _)| id).eq(new.iter().map(|(id, _)| id));
-        *keys = new;
+        removed.extend(std::mem::replace(&mut *keys, new));
+        removed.retain(|(id, _)| find(&keys, id).is_none());
         Ok(is_changed)
     }
 
@@ -77,6 +83,11 @@ impl MasterKeys {
     /// The ids of all keys, the current one first.
     pub fn ids(&self) -> Vec<String> {
         self.keys.read().iter().map(|(id, _)| id.clone()).collect()
+    }
+
+    /// The ids of the keys that the source no longer gives. The next start lacks them.
+    pub fn removed_ids(&self) -> Vec<String> {
+        self.removed.read().iter().map(|(id, _)| id.clone()).collect()
     }
 
     /// The ids as [`MasterKeys::ids`] gives them, each with a number by which nodes compare the key. The
@@ -95,13 +106,14 @@ impl MasterKeys {
         sealed
     }
 
-    /// The bytes that [`MasterKeys::seal`] was given, with any of the keys.
+    /// The bytes that [`MasterKeys::seal`] was given, with any of the keys, also a removed one.
     ///
     /// # Errors
     /// If the key is missing or wrong, or `associated` or `sealed` differ.
     pub fn unseal(&self, associated: &[u8], sealed: &[u8]) -> Result<Vec<u8>, UnsealError> {
         let id = MasterKeys::id_of(sealed).ok_or(UnsealError::Damaged)?;
         let key = find(&self.keys.read(), id).cloned();
+        let key = key.or_else(|| find(&self.removed.read(), id).cloned());
         let key = key.ok_or_else(|| UnsealError::UnknownKey(id.to_owned()))?;
         key.unseal(associated, &sealed[1 + id.len()..])
     }

@@ -79,7 +79,11 @@ fn a_rotation_reaches_all_clones_and_never_changes_the_key_of_an_id() {
     assert_eq!(MasterKeys::id_of(&clone.seal(b"", b"text")), Some("two"));
     assert_eq!(clone.unseal(b"", &old).unwrap(), b"text");
     assert_eq!(keys.replace(format!("two={TWO}").as_bytes()), Ok(true));
-    assert_eq!(clone.unseal(b"", &old), Err(UnsealError::UnknownKey("one".to_owned())));
+    assert_eq!((clone.ids(), clone.removed_ids()), (vec!["two".into()], vec!["one".into()]));
+    assert_eq!(clone.unseal(b"", &old).unwrap(), b"text");
+    assert!(keys.replace(format!("one={TWO}").as_bytes()).is_err());
+    let restarted = parse(&format!("two={TWO}")).unwrap();
+    assert_eq!(restarted.unseal(b"", &old), Err(UnsealError::UnknownKey("one".to_owned())));
 }
 
 #[test]
@@ -166,9 +170,7 @@ fn a_power_cut_at_any_step_of_a_rotation_loses_no_key() {
         assert_eq!(keys.master_id(), if is_done { "two" } else { "one" });
         let after = sealed_by(&keys);
         sim.crash();
-        if is_done {
-            master.replace(format!("two={TWO}").as_bytes()).unwrap();
-        }
+        let master = if is_done { parse(&format!("two={TWO}")).unwrap() } else { master };
         sim.flip_bit(&root.join(KEYS_FILES[seed as usize / 20 % 2]), 30).unwrap();
         let found = DirectoryKeys::read(&*sim.mount(), root, &master).unwrap();
         for sealed in [before, after] {

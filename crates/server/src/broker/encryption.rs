@@ -10,6 +10,8 @@ use millrace_config::{Config, ConfigError, broker, millis_or_zero, refuse};
 use millrace_host::disk::encrypted::EncryptedDisk;
 use millrace_host::encryption::{DirectoryKeys, KeySource, KeysFileError, MasterKeys};
 use millrace_host::{Disk, Host};
+use millrace_metadata::Image;
+use millrace_partition::master_keys_in_use;
 use millrace_storage::{StorageError, encryption};
 
 use super::format::{self, Formatted};
@@ -133,7 +135,11 @@ pub(super) async fn follow_keys(node: Arc<Node>, master: MasterKeys) {
         let disk = node.host.disk.clone();
         let source = source.clone();
         let master = master.clone();
-        let refreshing = move || refresh(&*disk, &source, &master, &paths);
+        let image = node.image();
+        let refreshing = move || {
+            refresh(&*disk, &source, &master, &paths)
+                .or_else(|| removed_key_in_use(&image, &master))
+        };
         let problem = node.host.tasks.blocking(refreshing).await;
         let before = node.lifecycle.key_problem.send_replace(problem.clone());
         match problem {
@@ -142,6 +148,16 @@ pub(super) async fn follow_keys(node: Arc<Node>, master: MasterKeys) {
             _ => {}
         }
     }
+}
+
+/// Warns of a key that a tier needs, and that only this process still has.
+fn removed_key_in_use(image: &Image, master: &MasterKeys) -> Option<String> {
+    let removed = Some(master.removed_ids()).filter(|removed| !removed.is_empty())?;
+    let id = master_keys_in_use(image, &removed).into_iter().next()?;
+    Some(format!(
+        "The master key '{id}' was removed, but a tier still needs it; put it back below the first \
+         line, or do not restart this node until the warning ends."
+    ))
 }
 
 fn offline_directories(node: &Node) -> Vec<PathBuf> {
