@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, ETAG, HOST, USER_AGENT};
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, HOST, RANGE, USER_AGENT};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use http_body_util::BodyExt;
@@ -132,6 +132,7 @@ impl Service {
         if !answer.status().is_success() {
             return Err(Fault::of_refusal(purpose, &answer));
         }
+        cut_to_range(head, &mut answer);
         // Azurite answers so to a range that begins right at the end.
         if answer.status() == StatusCode::PARTIAL_CONTENT && answer.body().is_empty() {
             return Err(Fault::BehindEnd);
@@ -156,6 +157,21 @@ impl HttpService for Service {
             Err(fault) => Err(HttpError::new(HttpErrorKind::Unknown, fault)),
         }
     }
+}
+
+/// HTTP lets a store answer a request for a range with the whole object, but the library refuses that.
+fn cut_to_range(request: &Parts, answer: &mut Response<Bytes>) {
+    let asked = request.headers.get(RANGE).and_then(|range| range.to_str().ok());
+    let asked = asked.and_then(|range| range.strip_prefix("bytes=")?.split_once('-'));
+    let Some((first, last)) = asked.filter(|_| answer.status() == StatusCode::OK) else { return };
+    let size = answer.body().len();
+    let end = last.parse().map_or(size, |last: usize| last.saturating_add(1).min(size));
+    let start = first.parse().map_or(end, |first: usize| first.min(end));
+    let range = format!("bytes {start}-{}/{size}", end.saturating_sub(1));
+    *answer.status_mut() = StatusCode::PARTIAL_CONTENT;
+    *answer.body_mut() = answer.body().slice(start..end);
+    answer.headers_mut().insert(CONTENT_LENGTH, (end - start).into());
+    answer.headers_mut().insert(CONTENT_RANGE, range.parse().expect("it is plain text"));
 }
 
 /// Adds what the library demands of an answer, and this crate never uses. An answer in chunks has no
