@@ -1,7 +1,7 @@
 //! Saves and restores the committed offsets of groups with their metadata, and the start offsets of
 //! share groups. A restored share group gets the finished records behind those again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::{ClientError, ClusterClient, GroupListing};
 use millrace_model::topic_names::GROUP_OFFSETS;
@@ -16,7 +16,7 @@ use millrace_protocol::report::Omissions;
 use millrace_tools::failure::Failure;
 use millrace_tools::share_support;
 
-use crate::manifest::Position;
+use crate::manifest::{Manifest, Position};
 use crate::retry::{cannot, concurrently, retry};
 
 /// The newest version of OffsetCommit and OffsetFetch that names topics.
@@ -63,6 +63,32 @@ pub fn retain(groups: &mut Groups, has_partition: &dyn Fn(&str, i32) -> bool) {
         positions.retain(|position| has_partition(&position.topic, position.partition));
         !positions.is_empty()
     });
+}
+
+/// Gives each share group the log start in those partitions of its topics for which it has no position. They were
+/// added while no worker ran, so all their jobs are due. A new cluster would begin there as the settings say.
+pub fn complete_queues(manifest: &mut Manifest) {
+    for positions in manifest.groups.values_mut().filter(|positions| is_shared(positions)) {
+        let known =
+            BTreeSet::from_iter(positions.iter().map(|one| (one.topic.clone(), one.partition)));
+        for topic in BTreeSet::from_iter(known.iter().map(|(topic, _)| topic)) {
+            let partitions =
+                manifest.topics.get(topic).into_iter().flat_map(|saved| &saved.partitions);
+            for (saved, partition) in partitions.zip(0..) {
+                if !known.contains(&(topic.clone(), partition)) {
+                    let topic = topic.clone();
+                    let offset = saved.start;
+                    positions.push(Position {
+                        topic,
+                        partition,
+                        offset,
+                        metadata: None,
+                        is_shared: true,
+                    });
+                }
+            }
+        }
+    }
 }
 
 /// Commits all positions.
@@ -176,4 +202,27 @@ async fn commit(
         asked.await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::manifest::{Partition, Topic};
+
+    #[test]
+    fn a_queue_begins_at_the_log_start_in_a_partition_that_it_has_not_seen() {
+        let partitions = vec![Partition { start: 4, end: 9, ..Partition::default() }; 2];
+        let topic = Topic { partitions, ..Topic::default() };
+        let position = |is_shared| {
+            vec![Position { topic: "t".into(), partition: 0, offset: 7, metadata: None, is_shared }]
+        };
+        let mut manifest = Manifest {
+            topics: [("t".into(), topic.clone()), ("other".into(), topic)].into(),
+            groups: [("queue".into(), position(true)), ("readers".into(), position(false))].into(),
+            ..Manifest::default()
+        };
+        complete_queues(&mut manifest);
+        let offsets = |id: &str| Vec::from_iter(manifest.groups[id].iter().map(|one| one.offset));
+        assert_eq!((offsets("queue"), offsets("readers")), (vec![7, 4], vec![7]));
+    }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use millrace_client::{ClientError, ClusterClient, Connection, Refresh};
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{ErrorCode, TopicId};
-use millrace_protocol::batch::{BatchHeader, restored};
+use millrace_protocol::batch::{BatchHeader, batches, restored};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use millrace_protocol::messages::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
@@ -22,6 +22,9 @@ const DEBUGGING_CONSUMER_ID: i32 = -2;
 
 /// The newest version of Fetch that has the replica id in its own field.
 const FETCH_VERSION: i16 = 14;
+
+/// The first version of Fetch that has the epoch of the last batch. Kafka has it from 2.7 on.
+const FETCH_VERSION_WITH_EPOCH: i16 = 12;
 
 /// The broker that leads a partition at the time of each request.
 #[derive(Clone, Copy)]
@@ -60,7 +63,7 @@ impl Leader<'_> {
         loop {
             let batches = self.read(end - 1, None, 1).await?;
             if !batches.as_ref().is_some_and(Bytes::is_empty) {
-                return Ok(batches.and_then(|bytes| BatchHeader::parse(&bytes).ok()));
+                return Ok(batches.and_then(|bytes| first_header(&bytes)));
             }
             if !stall.pause(self.cluster).await {
                 let message = Some(format!("the leader sends no batch at offset {}", end - 1));
@@ -122,6 +125,10 @@ impl Leader<'_> {
     ) -> Result<Option<Bytes>, ClientError> {
         let (view, connection) = self.cluster.partition_leader(self.topic, self.index).await?;
         wanted.current_leader_epoch = view.leader_epoch.get();
+        if connection.version_of::<FetchRequest<'_>>(FETCH_VERSION)? < FETCH_VERSION_WITH_EPOCH {
+            // With such a broker, only the end of the log and the checksum of a batch show a truncation.
+            wanted.last_fetched_epoch = -1;
+        }
         let topic = self.topic;
         let topic_id = self.id.0;
         let partitions = vec![wanted];
@@ -207,6 +214,11 @@ pub async fn check_brokers(cluster: &ClusterClient) -> Result<(), ClientError> {
         Ok(())
     })
     .await
+}
+
+/// The header of the first batch, as a backup saves it.
+fn first_header(bytes: &[u8]) -> Option<BatchHeader> {
+    BatchHeader::parse(&batches(bytes).next()?.ok()?.in_current_format().ok()?).ok()
 }
 
 async fn obey_quota(throttle_time_ms: i32) {

@@ -13,6 +13,7 @@
 
 mod access;
 mod archive;
+mod erasures;
 mod groups;
 mod inspect;
 mod inventory;

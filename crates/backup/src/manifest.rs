@@ -82,6 +82,9 @@ pub struct Topic {
     #[serde(with = "sharing")]
     pub inherited: Arc<Inherited>,
     pub partitions: Vec<Partition>,
+    /// The topic's latest erasure when the backup began. Earlier versions did not write this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub erasure: Option<String>,
 }
 
 /// One partition.

@@ -28,7 +28,7 @@ use crate::manifest::{Loss, Manifest};
 use crate::retry::cannot;
 use crate::selection::{Part, Pattern, Selection, or_skip};
 use crate::store::Place;
-use crate::{access, groups, leader, loss, settings};
+use crate::{access, erasures, groups, leader, loss, settings};
 use rename::Rename;
 use topic::Target;
 
@@ -90,12 +90,23 @@ async fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         )?;
     }
     args.rename.iter().for_each(|rename| rename.warn(&manifest));
+    groups::complete_queues(&mut manifest);
     narrow(&mut manifest, args)?;
+    let cluster = &args.bootstrap.cluster("restore")?;
+    let mut erased = Vec::new();
+    if !args.groups_only {
+        erased = Box::pin(later_erasures(cluster, archive, snapshot, &manifest)).await?;
+    }
     rename::apply(&mut manifest, &args.rename)?;
     let began = Timestamp(manifest.began_ms).to_utc();
     args.output
         .line(format!("Snapshot {snapshot} of cluster {}, from {began}.", manifest.cluster_id));
-    let cluster = &args.bootstrap.cluster("restore")?;
+    erased.iter().for_each(|warning| eprintln!("WARN: {warning}."));
+    if !args.groups_only {
+        Box::pin(settings::fit_to_cluster(cluster, &mut manifest))
+            .await
+            .map_err(or_skip("settings"))?;
+    }
     let complete = Box::pin(prepare(args, cluster, archive, &mut manifest)).await?;
     targets(cluster, archive, &manifest).for_each(|target| target.warn());
     if !args.dry_run {
@@ -115,6 +126,7 @@ async fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         &json!({
             "snapshot": snapshot, "topics": topics, "groups": groups, "acls": acls, "bytes": bytes,
             "complete_before": complete, "not_saved": manifest.not_saved, "dry_run": args.dry_run,
+            "erased_since": erased,
         }),
     );
     Ok(())
@@ -125,6 +137,27 @@ impl RestoreArgs {
         let is_whole_cluster = !self.selection.names_topics() && !self.groups_only;
         self.selection.has(part) && (part == Part::Groups || is_whole_cluster)
     }
+}
+
+/// Words the erasures since the snapshot `number` that the newest snapshot knows, or the cluster if it is the saved one.
+async fn later_erasures(
+    cluster: &ClusterClient,
+    archive: &Archive,
+    number: u32,
+    manifest: &Manifest,
+) -> Result<Vec<String>, Failure> {
+    let mut later = erasures::Erasures::new();
+    if let Some(newest) = archive.snapshots().await?.pop().filter(|newest| *newest > number)
+        && let Ok(newest) = archive.manifest_or_damage(newest).await?
+    {
+        later.extend(
+            newest.topics.into_iter().filter_map(|(name, topic)| Some((name, topic.erasure?))),
+        );
+    }
+    if cluster.refresh(Some(&[]), false).await?.cluster_id.as_ref() == Some(&manifest.cluster_id) {
+        later.extend(erasures::of_cluster(cluster).await?);
+    }
+    Ok(erasures::warnings(manifest, &later))
 }
 
 /// Fails if the newest snapshot lacks something that the options ask for and an older one has.
@@ -148,7 +181,8 @@ fn narrow(manifest: &mut Manifest, args: &RestoreArgs) -> Result<(), Failure> {
     let selection = &args.selection;
     selection.check(&Vec::from_iter(manifest.topics.keys().map(String::as_str)), "the snapshot")?;
     manifest.topics.retain(|name, _| selection.has_topic(name));
-    for topic in manifest.topics.values_mut() {
+    for (name, topic) in &mut manifest.topics {
+        settings::drop_retired(name, topic);
         topic.replication_factor = args.replication_factor.unwrap_or(topic.replication_factor);
         for setting in &args.config {
             let malformed = || Failure::new(format!("--config {setting} is not NAME=VALUE"));

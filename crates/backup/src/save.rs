@@ -9,6 +9,7 @@ mod stages;
 mod topics;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ use crate::limits::KEEP_LOST_DAYS;
 use crate::manifest::{Loss, Manifest};
 use crate::selection::{Part, Selection, or_skip};
 use crate::store::Place;
-use crate::{access, groups, inspect, loss, settings};
+use crate::{access, erasures, groups, inspect, loss, settings};
 use journal::{Interrupted, Journal};
 use partition::Run;
 use stages::Stages;
@@ -135,6 +136,8 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
         transaction_wait: Duration::from_millis(args.transaction_wait_ms.into()),
         progress: Progress::bytes("saving", None),
         truncated: RefCell::default(),
+        rewritten: RefCell::default(),
+        erasures: Box::pin(erasures::of_cluster(cluster)).await?,
     };
     let topics = topics::save(cluster, &run, &args.selection, &args.stages, &previous);
     let topics = Box::pin(topics).await;
@@ -143,8 +146,7 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
     }
     manifest.topics = topics?;
     let new_bytes = run.bytes.get();
-    let truncated = run.truncated.take();
-    drop(run);
+    let truncated = Box::pin(truncated_topics(cluster, run, &previous.manifest)).await?;
     groups::retain(&mut manifest.groups, &|topic, index| {
         manifest.topics.get(topic).is_some_and(|saved| (index as usize) < saved.partitions.len())
     });
@@ -168,6 +170,26 @@ async fn save(args: &BackupArgs, archive: &Archive) -> Result<(), Failure> {
         args.output.line(format!("Deleted {deleted} old snapshot(s)."));
     }
     Ok(())
+}
+
+/// The topics with a log that has lost records of the `previous` snapshot. An erasure is no loss, also if it was
+/// ordered during the `run`.
+async fn truncated_topics(
+    cluster: &ClusterClient,
+    run: Run<'_>,
+    previous: &Manifest,
+) -> Result<BTreeSet<String>, Failure> {
+    let mut truncated = run.truncated.take();
+    let rewritten = run.rewritten.take();
+    drop(run);
+    if !rewritten.is_empty() {
+        let latest = erasures::of_cluster(cluster).await?;
+        truncated.extend(rewritten.into_iter().filter(|name| {
+            let noted = previous.topics.get(name).and_then(|topic| topic.erasure.as_ref());
+            !erasures::is_outdated(noted, latest.get(name))
+        }));
+    }
+    Ok(truncated)
 }
 
 /// The newest snapshot that can be read, and its number; 0 if there is none.

@@ -30,6 +30,57 @@ const DELETING: [&str; 5] = [
     "retention.ms",
 ];
 
+/// Settings of topics that Kafka 4 has dropped, each also with `log.` before it as a setting of brokers.
+const RETIRED: [&str; 3] = [
+    "message.downconversion.enable",
+    "message.format.version",
+    "message.timestamp.difference.max.ms",
+];
+
+const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+
+/// Leaves out the settings that only older versions of Kafka have, and names them.
+pub fn drop_retired(name: &str, topic: &mut Topic) {
+    for (key, value) in RETIRED.iter().filter_map(|key| topic.settings.remove_entry(*key)) {
+        eprintln!(
+            "Note: {name} does not get {key}={value}, which only older versions of Kafka have."
+        );
+    }
+}
+
+/// Leaves out the cluster's settings that only older versions of Kafka have, and a `min.insync.replicas` below the
+/// cluster's. Names them.
+pub async fn fit_to_cluster(
+    cluster: &ClusterClient,
+    manifest: &mut Manifest,
+) -> Result<(), Failure> {
+    let (kind, label, _) = KINDS[0];
+    let Some(saved) = manifest.settings.get_mut(label).and_then(|all| all.get_mut("")) else {
+        return Ok(());
+    };
+    for (key, value) in RETIRED.iter().filter_map(|key| saved.remove_entry(&format!("log.{key}"))) {
+        eprintln!(
+            "Note: the cluster does not get {key}={value}, which only older versions of Kafka have."
+        );
+    }
+    let number = |value: &String| value.trim().parse::<i32>().ok();
+    let Some(wanted) = saved.get(MIN_INSYNC_REPLICAS).and_then(number) else { return Ok(()) };
+    // A broker shows the value in force, also if it comes from its file.
+    let Some(broker) = cluster.nodes().first().map(|node| node.id.to_string()) else {
+        return Ok(());
+    };
+    let entries = describe(cluster, kind, &broker).await?;
+    let present = entries.iter().find(|entry| entry.name == MIN_INSYNC_REPLICAS);
+    let present = present.and_then(|entry| number(entry.value.as_ref()?));
+    if let Some(present) = present.filter(|present| *present > wanted) {
+        eprintln!(
+            "Note: the cluster keeps {MIN_INSYNC_REPLICAS}={present}; the backup has {wanted}."
+        );
+        saved.remove(MIN_INSYNC_REPLICAS);
+    }
+    Ok(())
+}
+
 /// All settings of a resource.
 pub async fn describe(
     cluster: &ClusterClient,
@@ -149,7 +200,7 @@ pub fn of_group<'a>(manifest: &'a Manifest, group: &str, key: &str) -> Option<&'
 pub async fn restore(cluster: &ClusterClient, manifest: &Manifest) -> Result<(), Failure> {
     let differing = differing(cluster, manifest).await?;
     if !differing.is_empty() {
-        eprintln!("Note: the cluster gets the backup's {}.", differing.join(", "));
+        Box::pin(note_changes(cluster, manifest, &differing)).await?;
     }
     for (kind, label, _) in KINDS {
         for (name, saved) in manifest.settings.get(label).into_iter().flatten() {
@@ -160,6 +211,24 @@ pub async fn restore(cluster: &ClusterClient, manifest: &Manifest) -> Result<(),
                 alter(cluster, kind, name, &changes).await?;
             }
         }
+    }
+    Ok(())
+}
+
+/// Says both values of each setting of the cluster that is about to change.
+async fn note_changes(
+    cluster: &ClusterClient,
+    manifest: &Manifest,
+    keys: &[&str],
+) -> Result<(), Failure> {
+    let (kind, label, _) = KINDS[0];
+    let broker = cluster.nodes().first().map(|node| node.id.to_string()).unwrap_or_default();
+    let present = describe(cluster, kind, &broker).await?;
+    for key in keys {
+        let value = &manifest.settings[label][""][*key];
+        let before = present.iter().find(|entry| entry.name == *key);
+        let before = before.and_then(|entry| entry.value.as_deref()).unwrap_or("no value");
+        eprintln!("Note: the cluster gets the backup's {key}={value}, in place of {before}.");
     }
     Ok(())
 }

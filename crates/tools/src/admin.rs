@@ -112,3 +112,14 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
         Failure::new(format!("cannot read the JSON of {}: {error}", path.display()))
     })
 }
+
+/// Asks on the terminal. Without a yes it fails with a sentence that begins with `otherwise`.
+pub fn confirm(question: &str, otherwise: &str) -> Result<(), Failure> {
+    eprint!("{question} [y/N] ");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
+        return Ok(());
+    }
+    Err(Failure::new(format!("{otherwise}; answer y, or give --yes.")))
+}

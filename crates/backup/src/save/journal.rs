@@ -13,6 +13,7 @@ use millrace_tools::failure::Failure;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::{Archive, snapshot_of};
+use crate::erasures;
 use crate::inventory::Inventory;
 use crate::limits::{FILE_BYTES, MAX_UNNOTED_BYTES, MAX_UNNOTED_FILES};
 use crate::manifest::{Partition, Topic};
@@ -37,6 +38,9 @@ struct JournalEntry {
     index: i32,
     /// The topic's `delete.retention.ms`, if it was compacted.
     tombstones_ms: Option<i64>,
+    /// See [`Topic::erasure`].
+    #[serde(default)]
+    erasure: Option<String>,
     /// The key of the file before those of `saved`; `None` if `saved` has all files.
     after: Option<String>,
     saved: Partition,
@@ -90,6 +94,7 @@ impl Journal {
             topic_id: topic.id.clone(),
             index,
             tombstones_ms: tombstones_ms(topic),
+            erasure: topic.erasure.clone(),
             after: known.last().map(|file| file.key.clone()),
             saved: Partition {
                 start: *start,
@@ -185,6 +190,14 @@ impl Interrupted {
     /// Whether there is a copy of a partition.
     pub fn has(&self, topic: &Topic, index: i32) -> bool {
         self.steps.contains_key(&(topic.id.clone(), index))
+    }
+
+    /// Whether the copy of a partition may have records that were erased since.
+    pub fn is_outdated(&self, topic: &Topic, index: i32) -> bool {
+        let step = self.steps.get(&(topic.id.clone(), index));
+        step.is_some_and(|step| {
+            erasures::is_outdated(step.erasure.as_ref(), topic.erasure.as_ref())
+        })
     }
 
     /// The copy of a partition, unless compaction may have removed a tombstone for one of its records

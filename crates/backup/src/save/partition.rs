@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::journal::{Interrupted, Journal};
 use crate::archive::{Archive, data_key};
+use crate::erasures::Erasures;
 use crate::leader::Leader;
 use crate::limits::{
     FILE_BYTES, MAX_CATCH_UPS, MAX_NOTED_GAPS, MAX_RESTARTS, REQUEST_BYTES, RETRY_BACKOFF,
@@ -35,9 +36,31 @@ pub struct Run<'a> {
     pub progress: Progress,
     /// The topics with a log that has lost records of the previous snapshot.
     pub truncated: RefCell<BTreeSet<String>>,
+    /// The topics with a log in which the last saved batch has changed. That is a loss unless an erasure explains it.
+    pub rewritten: RefCell<BTreeSet<String>>,
+    /// The erasures when the run began.
+    pub erasures: Erasures,
+}
+
+/// How a log differs from what was saved of it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Difference {
+    /// The log lacks the last saved offset, or has it from another leader.
+    Truncated,
+    /// The last saved batch has another checksum: keys were erased, or the whole cluster was put back.
+    Rewritten,
 }
 
 impl Run<'_> {
+    /// Notes that a log may have lost saved records.
+    pub fn note_difference(&self, leader: Leader<'_>, difference: Difference) {
+        let topics = match difference {
+            Difference::Truncated => &self.truncated,
+            Difference::Rewritten => &self.rewritten,
+        };
+        topics.borrow_mut().insert(leader.topic.to_owned());
+    }
+
     /// Tells the operator why earlier files of a partition are not used.
     pub fn note_anew(&self, leader: Leader<'_>, why: &str) {
         self.progress.suspend(|| eprintln!("Note: saving {leader} from its start, because {why}."));
@@ -100,8 +123,8 @@ pub async fn save(
             is_compacted: topic.is_compacted(),
             noted_files: 0,
         };
-        let continues = log_continues(leader, topic, &copier.saved).await?;
-        if continues && copier.copy_all(topic).await? {
+        let difference = compare(leader, topic, &copier.saved).await?;
+        if difference.is_none() && copier.copy_all(topic).await? {
             copier.close_file().await?;
             return Ok(copier.saved);
         }
@@ -110,8 +133,14 @@ pub async fn save(
         let why = if start > end {
             format!("offsets {end} to {} were deleted before a backup had them", start - 1)
         } else {
-            run.truncated.borrow_mut().insert(leader.topic.to_owned());
-            format!("its log was truncated below offset {end}")
+            let difference = difference.unwrap_or(Difference::Truncated);
+            run.note_difference(leader, difference);
+            match difference {
+                Difference::Truncated => format!("its log was truncated below offset {end}"),
+                Difference::Rewritten => {
+                    format!("its log was truncated or erased below offset {end}")
+                }
+            }
         };
         run.note_anew(leader, &why);
         cut.end = leader.end().await?;
@@ -119,26 +148,27 @@ pub async fn save(
     Err(Failure::new("its records are deleted faster than they are saved; raise its retention"))
 }
 
-/// Whether the log has lost records of `saved`, other than by a deletion at its start.
-pub async fn is_truncated(
+/// How the log may have lost records of `saved`, other than by a deletion at its start.
+pub async fn difference(
     leader: Leader<'_>,
     topic: &Topic,
     saved: &Partition,
-) -> Result<bool, Failure> {
+) -> Result<Option<Difference>, Failure> {
     if saved.end == 0 {
-        return Ok(false);
+        return Ok(None);
     }
-    Ok(!log_continues(leader, topic, saved).await? && leader.start().await? <= saved.end)
+    let Some(difference) = compare(leader, topic, saved).await? else { return Ok(None) };
+    Ok((leader.start().await? <= saved.end).then_some(difference))
 }
 
-/// Like [`is_truncated`], and also true if a compacted log has another last batch. Compaction may be
+/// Whether there is a [`difference`], or a compacted log has another last batch. Compaction may be
 /// the cause, so this is no loss; but so may a cluster that was put back to an earlier state.
 pub async fn has_changed(
     leader: Leader<'_>,
     topic: &Topic,
     saved: &Partition,
 ) -> Result<bool, Failure> {
-    if is_truncated(leader, topic, saved).await? {
+    if difference(leader, topic, saved).await?.is_some() {
         return Ok(true);
     }
     let Some((_, crc)) = saved.last_batch.filter(|_| topic.is_compacted()) else {
@@ -147,19 +177,23 @@ pub async fn has_changed(
     Ok(leader.batch_before(saved.end).await?.is_some_and(|last| last.crc != crc))
 }
 
-/// Whether the log still has what was saved last. Leader epochs show a truncation. Only the
+/// `None` if the log still has what was saved last. Leader epochs show a truncation. Only the
 /// checksum shows that a whole cluster was put back to an earlier state.
-async fn log_continues(
+async fn compare(
     leader: Leader<'_>,
     topic: &Topic,
     saved: &Partition,
-) -> Result<bool, Failure> {
+) -> Result<Option<Difference>, Failure> {
     let Partition { start, end, last_batch, .. } = *saved;
     if start > end || leader.fetch(end, last_batch.map(|(epoch, _)| epoch), 1).await?.is_none() {
-        return Ok(false);
+        return Ok(Some(Difference::Truncated));
     }
-    let Some((_, crc)) = last_batch.filter(|_| !topic.is_compacted()) else { return Ok(true) };
-    Ok(leader.batch_before(end).await?.is_none_or(|last| last.crc == crc))
+    let Some((_, crc)) = last_batch.filter(|_| !topic.is_compacted()) else { return Ok(None) };
+    Ok(leader
+        .batch_before(end)
+        .await?
+        .filter(|last| last.crc != crc)
+        .map(|_| Difference::Rewritten))
 }
 
 impl Copier<'_> {
@@ -226,7 +260,7 @@ impl Copier<'_> {
     /// Buffers the whole batches of an answer that belong to the snapshot.
     fn take(&mut self, batches: &[u8]) -> Result<(), batch::BatchError> {
         for batch in batch::batches(batches) {
-            let bytes = batch?.bytes;
+            let bytes = &*batch?.in_current_format()?;
             let header = check_crc(bytes)?;
             if header.next_offset().get() > self.saved.end && !self.is_complete() {
                 self.buffer.extend_from_slice(bytes);

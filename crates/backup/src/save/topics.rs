@@ -18,7 +18,7 @@ use crate::leader::Leader;
 use crate::manifest::{DataFile, Manifest, Partition, Topic};
 use crate::retry::{cannot, concurrently};
 use crate::selection::Selection;
-use crate::settings;
+use crate::{erasures, settings};
 
 /// The previous snapshot; an empty one if there is none.
 #[derive(Default)]
@@ -37,6 +37,13 @@ impl Previous {
         let before = before.and_then(|before| before.partitions.get(leader.index as usize));
         before.is_some_and(|before| before.fills_a_gap_of(saved))
     }
+}
+
+/// What tells topics apart. Kafka before 2.8 gives all of them the zero id.
+type TopicKey = (TopicId, String);
+
+fn key_of(topic: &TopicMetadata) -> TopicKey {
+    (topic.id, topic.name.clone())
 }
 
 /// A topic to be saved.
@@ -67,7 +74,7 @@ pub async fn save(
     previous: &Previous,
 ) -> Result<BTreeMap<String, Topic>, Failure> {
     let mut saved: BTreeMap<String, Topic> = BTreeMap::new();
-    let mut waiting: BTreeMap<TopicId, Topic> = BTreeMap::new();
+    let mut waiting: BTreeMap<TopicKey, Topic> = BTreeMap::new();
     // The unsaved topics, if nothing was copied since they were listed.
     let mut listed: Option<Vec<Source>> = None;
     for stage in Stage::ALL {
@@ -79,7 +86,7 @@ pub async fn save(
             None => Box::pin(list(cluster, &is_wanted, &mut waiting)).await?,
         };
         let is_due = |Source { metadata, is_deleted }: &Source| {
-            !is_deleted.get() && stage.takes(stages.of(&metadata.name, &waiting[&metadata.id]))
+            !is_deleted.get() && stage.takes(stages.of(&metadata.name, &waiting[&key_of(metadata)]))
         };
         if !sources.iter().any(is_due) {
             listed = Some(sources);
@@ -87,7 +94,7 @@ pub async fn save(
         }
         sources.retain(is_due);
         let topics =
-            sources.iter().filter_map(|source| waiting.remove(&source.metadata.id)).collect();
+            sources.iter().filter_map(|source| waiting.remove(&key_of(&source.metadata))).collect();
         saved.append(&mut Box::pin(save_stage(cluster, run, &sources, topics, previous)).await?);
         cluster.forget_topics();
     }
@@ -98,15 +105,15 @@ pub async fn save(
 async fn list(
     cluster: &ClusterClient,
     is_wanted: TopicChoice<'_>,
-    described: &mut BTreeMap<TopicId, Topic>,
+    described: &mut BTreeMap<TopicKey, Topic>,
 ) -> Result<Vec<Source>, Failure> {
     let found = cluster.find_topics("", is_wanted).await?.into_iter();
     let sources =
         Vec::from_iter(found.map(|metadata| Source { metadata, is_deleted: Cell::new(false) }));
-    let new = sources.iter().filter(|source| !described.contains_key(&source.metadata.id));
+    let new = sources.iter().filter(|source| !described.contains_key(&key_of(&source.metadata)));
     for some in Vec::from_iter(new).chunks(MAX_TOPICS_PER_REQUEST) {
         let topics = Box::pin(describe(cluster, some)).await?;
-        described.extend(some.iter().map(|source| source.metadata.id).zip(topics));
+        described.extend(some.iter().map(|source| key_of(&source.metadata)).zip(topics));
     }
     Ok(sources)
 }
@@ -156,6 +163,7 @@ async fn save_stage(
     for (place, Source { metadata, .. }) in sources.iter().enumerate() {
         let topic = &*metadata.name;
         let id = metadata.id;
+        topics[place].erasure = run.erasures.get(topic).cloned();
         let indexes = metadata.partitions.iter().map(|partition| partition.index);
         leaders.extend(indexes.map(|index| (place, Leader { cluster, topic, id, index })));
     }
@@ -200,6 +208,7 @@ async fn resumed(
         previous.faults.as_ref().is_some_and(|faults| faults.contains_key(&file.key))
     };
     let why = match run.interrupted.of(topic, leader.index, previous.manifest.began_ms, now_ms) {
+        _ if run.interrupted.is_outdated(topic, leader.index) => "keys were erased since",
         None => "it is older than its delete.retention.ms",
         Some(saved) if saved.files.iter().any(is_damaged) => "it builds on a damaged file",
         Some(saved) if partition::has_changed(leader, topic, saved).await? => "the log has changed",
@@ -232,8 +241,10 @@ async fn base(
         }
     }
     // A copy from the start would not notice that the previous snapshot has more.
-    if before.id == topic.id && partition::is_truncated(leader, topic, saved).await? {
-        run.truncated.borrow_mut().insert(leader.topic.to_owned());
+    if before.id == topic.id
+        && let Some(difference) = partition::difference(leader, topic, saved).await?
+    {
+        run.note_difference(leader, difference);
     }
     Ok(resumed)
 }
@@ -248,6 +259,9 @@ fn obstacle(
 ) -> Option<String> {
     if before.id != topic.id {
         return Some("its topic was deleted and made anew".to_owned());
+    }
+    if erasures::is_outdated(before.erasure.as_ref(), topic.erasure.as_ref()) {
+        return Some("keys were erased from its topic".to_owned());
     }
     if let Some((key, why)) = saved.files.iter().find_map(|file| faults.get_key_value(&file.key)) {
         return Some(format!("{key} {why}"));

@@ -67,9 +67,15 @@ fn a_slip_in_the_options_erases_nothing_else() {
     let erase = format!("millrace erase {AT} --yes --topic");
     node.check(&format!("{erase} a-b --key k --key ''"), 1, &["Key #2 is empty"]);
     node.check(&format!("{erase} a-b --key-hex ''"), 1, &["Key #1 is empty"]);
-    let words = ["typo is left out", "Found 1 record in a.b.", "complete: 1 copies"];
-    node.check(&format!("{erase} 'a.b|typo' --key k --key k"), 0, &words);
-    node.check(&format!("{erase} 'a.*' --key k"), 0, &["a-b #1 0 1 0..0", "complete: 1 copies"]);
+    node.check(&format!("{erase} 'a.b|typo' --key k"), 1, &["Nothing was erased: the topic typo"]);
+    let words = ["Found 1 record in a.b.", "complete: 1 copies"];
+    node.check(&format!("{erase} a.b --key k --key k"), 0, &words);
+    node.check(&format!("{erase} a.b --key k --no-search"), 0, &["complete: 0 copies"]);
+    node.check(
+        &format!("{erase} 'a.*' --key k --key other"),
+        0,
+        &["a-b #1 0 1 0..0", "complete: 1 copies"],
+    );
 }
 
 #[tokio::test]
@@ -237,4 +243,49 @@ fn an_offline_replica_is_named_and_no_old_copy_comes_back() {
         nodes[2].expect("cat data/back-0/*.log | wc -c"),
         nodes[0].expect("cat data/back-0/*.log | wc -c")
     );
+}
+
+#[test]
+fn later_backups_lack_an_erased_value_and_an_older_one_names_the_erasure() {
+    let node = Node::start("");
+    node.expect(&format!("millrace topics {AT} --create --topic grades --partitions 1"));
+    produce(&node, "grades", "student-18:other\\n");
+    produce(&node, "grades", "student-17:a-secret\\n");
+    let backup = format!("millrace backup {AT} saved");
+    node.expect(&backup);
+    let erased =
+        node.check(&format!("millrace erase {AT} --yes --topic grades --key student-17"), 0, &[]);
+    let said = node.check(&backup, 0, &["keys were erased from its topic"]);
+    assert!(!said.contains("WARN"), "{said}");
+    let restore = format!("millrace restore {AT} saved --topic grades --rename grades=old");
+    let warning = ["keys were erased from grades after this snapshot", id_in(&erased)];
+    node.check(&format!("{restore} --snapshot 1 --dry-run"), 0, &warning);
+
+    let said = node.check(&format!("{backup} --keep 1"), 0, &["of which 0 are new"]);
+    assert!(!said.contains("WARN"), "{said}");
+    assert!(!node.check(&restore, 0, &["Restored 1 topic(s)"]).contains("WARN"));
+    assert_eq!(leaks(&node), "");
+}
+
+#[test]
+fn a_restore_never_lowers_min_insync_replicas() {
+    let node = Node::start("");
+    let set =
+        format!("millrace configs {AT} --alter --broker-defaults --add-config min.insync.replicas");
+    let shows = |value: &str| {
+        wait::until("the setting", MINUTE, || {
+            let text =
+                node.run(&format!("millrace configs {AT} --describe --all --broker 1")).output;
+            if text.contains(&format!(" min.insync.replicas={value} ")) {
+                Ok(())
+            } else {
+                Err(text)
+            }
+        });
+    };
+    node.expect(&format!("{set}=1 && millrace backup {AT} saved && {set}=2"));
+    shows("2");
+    let note = ["keeps min.insync.replicas=2; the backup has 1"];
+    node.check(&format!("millrace restore {AT} saved"), 0, &note);
+    shows("2");
 }

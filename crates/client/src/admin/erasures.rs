@@ -15,6 +15,7 @@ use millrace_protocol::messages::erase_keys_request::{
 use millrace_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
+use millrace_protocol::{TaggedFields, report};
 
 use crate::{ClientError, ClusterClient, Refresh, RetryPolicy, TopicPartition};
 
@@ -147,16 +148,31 @@ impl ClusterClient {
 
     /// An erasure; `None` if the cluster does not know it, or has forgotten it.
     pub async fn describe_erasure(&self, id: Uuid) -> Result<Option<Erasure>, ClientError> {
-        Ok(self.erasures(id).await?.into_iter().find(|erasure| erasure.id == id))
+        Ok(self
+            .erasures(id, TaggedFields::default())
+            .await?
+            .into_iter()
+            .find(|erasure| erasure.id == id))
     }
 
     /// All erasures that this client may see, the open ones last.
     pub async fn list_erasures(&self) -> Result<Vec<Erasure>, ClientError> {
-        self.erasures(Uuid::ZERO).await
+        self.erasures(Uuid::ZERO, TaggedFields::default()).await
     }
 
-    async fn erasures(&self, erasure_id: Uuid) -> Result<Vec<Erasure>, ClientError> {
-        let request = DescribeErasuresRequest { erasure_id, ..Default::default() };
+    /// The ids, the completion and the topics of the erasures in topics that this client may read, the open ones
+    /// last. The zero id stands for those that the cluster has forgotten. Release 0.3.0 answers as to
+    /// [`ClusterClient::list_erasures`].
+    pub async fn erasures_for_reader(&self) -> Result<Vec<Erasure>, ClientError> {
+        self.erasures(Uuid::ZERO, report::question()).await
+    }
+
+    async fn erasures(
+        &self,
+        erasure_id: Uuid,
+        unknown_tagged_fields: TaggedFields,
+    ) -> Result<Vec<Erasure>, ClientError> {
+        let request = DescribeErasuresRequest { erasure_id, unknown_tagged_fields };
         let attempt = || async {
             let answer = self.call_controller(&request).await?;
             ClientError::check(answer.error_code, answer.error_message)?;

@@ -1,9 +1,15 @@
 //! Splitting a buffer into batches of any magic.
 
+use std::borrow::Cow;
+
 use millrace_model::{Offset, Timestamp};
 
 use super::header::{HEADER_BYTES, LOG_OVERHEAD, MAGIC_AT};
-use super::{BatchError, BatchHeader, RecordSet, check_crc, legacy};
+use super::{
+    BatchBuilder, BatchError, BatchHeader, BatchOptions, MalformedRecords, RecordSet, check_crc,
+    legacy,
+};
+use crate::compression::output_limit;
 
 /// Fewest bytes a size field may count: a message of magic 0 without key and value.
 const MIN_COUNTED_BYTES: i32 = 14;
@@ -128,5 +134,29 @@ impl<'a> RawBatch<'a> {
             2 => RecordSet::of_batch(self.bytes, limit),
             _ => legacy::records(self.bytes, limit).map(RecordSet::of_legacy),
         }
+    }
+
+    /// The batch itself. A message of magic 0 or 1 becomes an uncompressed batch of magic 2, whose records
+    /// keep their offsets, timestamps, keys and values.
+    ///
+    /// # Errors
+    /// If such a message is broken.
+    pub fn in_current_format(&self) -> Result<Cow<'a, [u8]>, BatchError> {
+        if self.magic == 2 {
+            return Ok(Cow::Borrowed(self.bytes));
+        }
+        self.check()?;
+        let records = self.records(output_limit(self.bytes.len()))?;
+        let first = records.iter().next().ok_or(MalformedRecords::InvalidSize)??;
+        let base_offset = first.offset;
+        let mut builder =
+            BatchBuilder::new(BatchOptions { base_offset, ..BatchOptions::default() });
+        for record in records.iter() {
+            let record = record?;
+            let delta = i32::try_from(record.offset.get().wrapping_sub(base_offset.get()));
+            let delta = delta.map_err(|_| MalformedRecords::InvalidSize)?;
+            builder.push_at(delta, record.timestamp, record.key, record.value, &[]);
+        }
+        Ok(Cow::Owned(builder.build()?.into()))
     }
 }

@@ -5,16 +5,21 @@
 //! the first of its partitions; the broker is -1 for tiers without a leader. No hash is shown.
 //!
 //! Needs Delete on all topics of an erasure.
+//!
+//! A backup has only Read, and must know what to save anew. So a request with the tag of a report gets only the ids,
+//! the completion, and the existing topics that the client may read. An entry with the zero id comes first, and has
+//! the topics that were ever erased: the cluster forgets old erasures.
 
 use std::collections::BTreeSet;
 
 use millrace_metadata::{Awaited, Decision, Erasure, Image, Refusal, WaitReason};
 use millrace_model::limits::MAX_AWAITED_PARTITIONS;
-use millrace_model::{BrokerId, Operation, ResourceKind, Timestamp};
+use millrace_model::{BrokerId, Operation, ResourceKind, Timestamp, TopicId};
 use millrace_protocol::messages::describe_erasures_request::DescribeErasuresRequest;
 use millrace_protocol::messages::describe_erasures_response::{
     AwaitedPartition, DescribeErasuresResponse, DescribedErasure, ErasureWait,
 };
+use millrace_protocol::report;
 
 use super::Context;
 use crate::api::common::security_decisions;
@@ -29,6 +34,14 @@ pub async fn handle(
 ) -> Result<DescribeErasuresResponse, Refusal> {
     let newest = |image: &Image| Decision::unchanged(Ok(image.clone()));
     let image = security_decisions::change(context, newest).await?;
+    if report::is_asked(&request.unknown_tagged_fields) {
+        let erasures = for_reader(context, &image).await;
+        return Ok(DescribeErasuresResponse {
+            error_message: None,
+            erasures,
+            ..Default::default()
+        });
+    }
     let id = request.erasure_id;
     let mut orders =
         Vec::from_iter(image.erasures().filter(|order| id.is_zero() || order.id == id));
@@ -49,6 +62,26 @@ pub async fn handle(
 pub fn refuse(_request: &DescribeErasuresRequest, why: Refusal) -> DescribeErasuresResponse {
     let error_code = why.code.code();
     DescribeErasuresResponse { error_code, error_message: why.message, ..Default::default() }
+}
+
+async fn for_reader(context: &Context, image: &Image) -> Vec<DescribedErasure> {
+    let name_of = |id: TopicId| Some(image.topic(id)?.name.as_str());
+    let erased = BTreeSet::from_iter(image.erased_topics().filter_map(name_of));
+    let grants = context.filter(Operation::Read, ResourceKind::Topic, erased.clone()).await;
+    let readable = |name: &str| grants.allows(name).then(|| name.to_owned());
+    let topics = erased.into_iter().filter_map(readable).collect();
+    let mut all = vec![DescribedErasure { completed_time_ms: 0, topics, ..Default::default() }];
+    for order in image.erasures() {
+        let names = order.topics.iter().filter_map(|topic| name_of(topic.id));
+        all.push(DescribedErasure {
+            erasure_id: order.id,
+            completed_time_ms: order.completed_at.unwrap_or(Timestamp::NONE).get(),
+            topics: names.filter_map(readable).collect(),
+            ..Default::default()
+        });
+    }
+    all.retain(|erasure| !erasure.topics.is_empty());
+    all
 }
 
 fn names_of(order: &Erasure) -> impl Iterator<Item = &str> {

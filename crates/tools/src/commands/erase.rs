@@ -2,25 +2,28 @@
 //!
 //! No output repeats a key, since it may end in a log. Keys are named by their place among the options.
 
+mod search;
 mod status;
 mod unstable;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
 use millrace_client::admin::pages::name_of;
-use millrace_client::{ClusterClient, KeyQuery, Producer, ProducerOptions, ProducerRecord};
+use millrace_client::{ClusterClient, Producer, ProducerOptions, ProducerRecord};
 use millrace_model::limits::{MAX_ERASURE_KEYS, MAX_ERASURE_TOPICS};
-use millrace_model::{ErrorCode, Offset, TopicName, Uuid};
+use millrace_model::{TopicName, Uuid};
 use serde_json::json;
 
+use crate::admin::confirm;
 use crate::connect::Bootstrap;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::table::Table;
 use crate::topic_filter::TopicFilter;
+use search::{Findings, KeyRecords};
 use unstable::StableOffsets;
 
 /// How long a new order is waited for, unless `--wait` says it.
@@ -44,8 +47,11 @@ pub struct EraseArgs {
     /// Then write a tombstone wherever the key was, so that consumers' tables drop it; it holds the key
     #[arg(long)]
     tombstone: bool,
+    /// Do not look for the keys first; without a key index that reads each topic once
+    #[arg(long, conflicts_with = "tombstone")]
+    no_search: bool,
     /// Show whether an erasure is complete, or what it waits for; without an id, list all
-    #[arg(long, value_name = "ID", conflicts_with_all = ["topic", "key", "key_hex", "yes", "tombstone"])]
+    #[arg(long, value_name = "ID", conflicts_with_all = ["topic", "key", "key_hex", "yes", "tombstone", "no_search"])]
     #[allow(clippy::option_option, reason = "the option may come without its value")]
     status: Option<Option<Uuid>>,
     /// How long to wait for completion [default: 60, with --status 0]
@@ -56,16 +62,6 @@ pub struct EraseArgs {
     #[command(flatten)]
     output: Output,
 }
-
-/// The records of one key in one partition.
-struct KeyRecords {
-    records: u64,
-    first: Offset,
-    last: Offset,
-}
-
-/// By topic, place of the key, and partition.
-type Findings<'a> = BTreeMap<(&'a str, usize, i32), KeyRecords>;
 
 /// Runs `millrace erase`.
 pub async fn run(args: EraseArgs) -> Result<(), Failure> {
@@ -96,10 +92,13 @@ pub async fn run(args: EraseArgs) -> Result<(), Failure> {
         )));
     }
     let stable = Box::pin(StableOffsets::read(&cluster, &topics)).await?;
-    let findings = search(&cluster, &topics, &keys, &args).await?;
-    print_findings(&topics, &findings, output);
+    let mut findings = Findings::new();
+    if !args.no_search {
+        findings = Box::pin(search::find(&cluster, &topics, &keys, args.tombstone)).await?;
+        print_findings(&topics, &findings, output);
+    }
     if !args.yes {
-        confirm()?;
+        confirm("Erase the keys from all replicas? This cannot be undone.", "Nothing was erased")?;
     }
     let plan = cluster.plan_erasure(&topics, &keys).await?;
     let mut holders = BTreeSet::from_iter(findings.into_keys());
@@ -136,7 +135,8 @@ fn listed_names(pattern: &str) -> Option<Vec<&str>> {
     names.iter().all(|name| TopicName::new(name).is_ok()).then_some(names)
 }
 
-/// The topics that match, without internal ones. In a list of names, a dot matches only itself.
+/// The topics that match, without internal ones. In a list of names, a dot matches only itself, and each
+/// name must match.
 async fn matching_topics(cluster: &ClusterClient, pattern: &str) -> Result<Vec<String>, Failure> {
     let listed = listed_names(pattern);
     let filter = match listed {
@@ -155,10 +155,13 @@ async fn matching_topics(cluster: &ClusterClient, pattern: &str) -> Result<Vec<S
     match internal {
         _ if !names.is_empty() => {
             let is_left = |name: &&str| names.iter().all(|found| found.as_str() != *name);
-            for name in listed.into_iter().flatten().filter(is_left) {
-                eprintln!("WARN: {name} is left out: it is unknown, internal, or hidden from you.");
+            match listed.into_iter().flatten().find(is_left) {
+                Some(name) => Err(Failure::new(format!(
+                    "Nothing was erased: the topic {name} is unknown, internal, or hidden from you; \
+                     `millrace topics list` shows the topics."
+                ))),
+                None => Ok(names),
             }
-            Ok(names)
         }
         Some(name) => {
             Err(Failure::new(format!("Keys cannot be erased from the internal topic {name}.")))
@@ -167,50 +170,6 @@ async fn matching_topics(cluster: &ClusterClient, pattern: &str) -> Result<Vec<S
             "No topic matches {pattern}; `millrace topics list` shows them."
         ))),
     }
-}
-
-/// Looks each key up in each topic. That needs Read, which the erasure itself does not.
-async fn search<'a>(
-    cluster: &ClusterClient,
-    topics: &'a [String],
-    keys: &[Bytes],
-    args: &EraseArgs,
-) -> Result<Findings<'a>, Failure> {
-    let mut findings = Findings::new();
-    for topic in topics {
-        let searching = async {
-            let mut seen = BTreeSet::<&[u8]>::new();
-            for (place, key) in keys.iter().enumerate() {
-                if !seen.insert(key.as_ref()) {
-                    continue;
-                }
-                let mut history = cluster.key_history(&KeyQuery::new(topic, key.clone())).await?;
-                while let Some(page) = history.next_page().await? {
-                    for record in page {
-                        let new =
-                            KeyRecords { records: 0, first: record.offset, last: record.offset };
-                        let found = findings.entry((topic, place, record.partition)).or_insert(new);
-                        found.records += 1;
-                        found.last = record.offset;
-                    }
-                }
-            }
-            Ok::<(), millrace_client::ClientError>(())
-        };
-        match searching.await {
-            Err(error)
-                if error.code() == Some(ErrorCode::TopicAuthorizationFailed) && !args.tombstone =>
-            {
-                eprintln!(
-                    "WARN: the records of {topic} are not shown, since that needs Read on it."
-                );
-            }
-            searched => {
-                searched.map_err(|error| Failure::new(format!("cannot search {topic}: {error}")))?
-            }
-        }
-    }
-    Ok(findings)
 }
 
 fn print_findings(topics: &[String], findings: &Findings<'_>, output: Output) {
@@ -238,16 +197,6 @@ fn print_findings(topics: &[String], findings: &Findings<'_>, output: Output) {
         "Found {total} {noun} in {}. Those of open and aborted transactions are erased too.",
         topics.join(", ")
     ));
-}
-
-fn confirm() -> Result<(), Failure> {
-    eprint!("Erase them from all replicas? This cannot be undone. [y/N] ");
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
-        return Ok(());
-    }
-    Err(Failure::new("Nothing was erased; answer y, or give --yes."))
 }
 
 /// Writes a tombstone to each partition in which a key was found. It lies behind the order's end.

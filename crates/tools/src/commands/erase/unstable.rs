@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use millrace_client::admin::erasures::ErasurePlan;
-use millrace_client::{ClusterClient, Consumer, ConsumerOptions, StartPosition, TopicPartition};
+use millrace_client::{ClusterClient, ConsumerRecord, StartPosition, TopicPartition};
 use millrace_model::Offset;
 use millrace_model::special_timestamps::LATEST;
 
+use super::search::{PartitionRange, places_of};
 use crate::failure::Failure;
 
 /// Last stable offsets from before the look-up, which therefore sees all records below them.
@@ -47,53 +48,27 @@ impl StableOffsets {
         plan: &'a ErasurePlan,
         keys: &[Bytes],
     ) -> Result<BTreeSet<(&'a str, usize, i32)>, Failure> {
+        let places = places_of(keys);
         let mut found = BTreeSet::new();
         for topic in &plan.topics {
             for (index, (_, end)) in (0_i32..).zip(&topic.ends) {
                 let partition = (topic.name.clone(), index);
                 let stable = self.0.get(&partition).copied();
                 let start = stable.map_or(StartPosition::Earliest, StartPosition::At);
-                for place in Box::pin(keys_in(cluster, &partition, start, *end, keys)).await? {
-                    found.insert((topic.name.as_str(), place, index));
-                }
+                let mut note = |record: &ConsumerRecord| {
+                    let place = record.key.as_deref().and_then(|key| places.get(key));
+                    found.extend(place.map(|place| (topic.name.as_str(), *place, index)));
+                };
+                let range = PartitionRange { start, end: *end, read_committed: false };
+                Box::pin(range.read(cluster, &partition, &mut note)).await.map_err(|error| {
+                    Failure::new(format!(
+                        "Nothing was erased: --tombstone must read {}-{index} up to offset {end}: \
+                         {error}. Try again when its replicas are in sync.",
+                        topic.name
+                    ))
+                })?;
             }
         }
         Ok(found)
     }
-}
-
-/// The places of the keys that a partition has from `start` to `end`.
-async fn keys_in(
-    cluster: &ClusterClient,
-    partition: &TopicPartition,
-    start: StartPosition,
-    end: Offset,
-    keys: &[Bytes],
-) -> Result<BTreeSet<usize>, Failure> {
-    let (topic, index) = partition;
-    let clock = &cluster.host().clock;
-    let out_of_range = Some(StartPosition::Earliest);
-    let options = ConsumerOptions { out_of_range, ..ConsumerOptions::default() };
-    let mut consumer = Consumer::new(cluster, options);
-    let mut next = consumer.assign(topic, *index, start).await?;
-    let mut places = BTreeSet::new();
-    let mut deadline = clock.now() + cluster.request_timeout();
-    while next < end {
-        for record in consumer.poll().await? {
-            if record.offset < end {
-                places.extend(keys.iter().position(|key| record.key.as_ref() == Some(key)));
-            }
-        }
-        let reached = consumer.position(topic, *index).map_or(next, |(offset, _)| offset);
-        if reached > next {
-            next = reached;
-            deadline = clock.now() + cluster.request_timeout();
-        } else if clock.now() >= deadline {
-            return Err(Failure::new(format!(
-                "Nothing was erased: --tombstone must read {topic}-{index} up to offset {end}, and \
-                 came to {next}. Try again when its replicas are in sync."
-            )));
-        }
-    }
-    Ok(places)
 }

@@ -14,7 +14,7 @@ use super::journal::Journal;
 use super::layout::{Layout, Move};
 use super::mover::{self, Pace};
 use super::{report, survey};
-use crate::admin::{partition_name, refuse_if};
+use crate::admin::{confirm, partition_name, refuse_if};
 use crate::commands::reassign_partitions::plan::{numbers, plural};
 use crate::connect::Bootstrap;
 use crate::failure::Failure;
@@ -126,11 +126,7 @@ impl Job {
             eprintln!("WARN: {why}");
         }
         if let Some(question) = question.filter(|_| !self.args.yes && !self.args.dry_run) {
-            eprint!("{question} [y/N] ");
-            let mut answer = String::new();
-            std::io::stdin().read_line(&mut answer)?;
-            let is_yes = ["y", "yes"].contains(&answer.trim().to_lowercase().as_str());
-            refuse_if(!is_yes, "Nothing was moved; answer y, or give --yes.")?;
+            confirm(question, "Nothing was moved")?;
         }
         Ok(!self.args.dry_run)
     }
