@@ -12,6 +12,7 @@
 //! Format 10 has segment marks that vouch for each other.
 //! Format 11 has start marks that name their partition, stamps in its end marks, and the history of its directory.
 //! Format 12 names the store's run in its checkpoint of log starts.
+//! Format 13 has a claim to its store, and a spare of its manifest.
 
 mod tiered;
 

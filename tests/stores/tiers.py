@@ -269,7 +269,7 @@ def read_back(cluster: Cluster, writers: list[Writer]) -> int:
 
 def orphans(cluster: Cluster) -> set[str]:
     """The keys that are in the bucket or in the newest manifest of a partition, but not in both."""
-    keys = set(cluster.store.keys(PREFIX))
+    keys = {key for key in cluster.store.keys(PREFIX) if "/owner/" not in key}
     named = {key for key in keys if re.fullmatch(rf"{PREFIX}/[^/]+/identity", key)}
     by_age = sorted((key for key in keys if key.endswith(".manifest")), key=lambda key: list(map(int, re.findall(r"\d+", key)[-2:])))
     newest = {key.rpartition("/")[0]: key for key in by_age}
@@ -283,7 +283,7 @@ def orphans(cluster: Cluster) -> set[str]:
         except FileNotFoundError:
             return {key}
         dump = output_of(BINARY, "dump-log", "--files", copy)
-        named |= {key, *(f"{prefix}/{name}" for name in re.findall(r"\d+-\d+\.(?:log|index|snapshot|attached)", dump))}
+        named |= {key, key.removesuffix(".manifest") + ".spare", *(f"{prefix}/{name}" for name in re.findall(r"\d+-\d+\.(?:log|index|snapshot|attached)", dump))}
     return keys ^ named
 
 
@@ -321,7 +321,7 @@ def prove(folder: Path, store: stores.Store | Folder, size: int, is_encrypted: b
     cluster.say(f"{len(keys)} objects, no orphan; values are found in {len(in_store)} objects and {len(on_disks)} files")
     assert not (in_store or on_disks) if is_encrypted else in_store and on_disks, in_store + on_disks
     cluster.ask(f"topics --delete --topic {TOPIC}")
-    until_none("a deleted topic has no objects", lambda: [key for key in store.keys(PREFIX) if not key.endswith("/identity")], 60, 0.2)
+    until_none("a deleted topic has no objects", lambda: [key for key in store.keys(PREFIX) if not re.search("/identity$|/owner/", key)], 60, 0.2)
     cluster.say("the deleted topic's objects are gone")
 
 

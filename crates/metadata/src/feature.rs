@@ -78,6 +78,10 @@ pub(crate) const VERIFIED_REPLICAS: i16 = 6;
 /// that record at its start, so only the operator or a new cluster raises the level.
 pub(crate) const EPOCH_JUMPS: i16 = 7;
 
+/// The level of [`RECORDS_FEATURE`] at which a store has an owner. An older broker would delete objects
+/// without asking, so only the operator or a new cluster raises it.
+pub(crate) const STORE_OWNERS: i16 = 8;
+
 /// `metadata.version` 4.3-IV0, the highest of the releases without [`KAFKA_4_4_RECORDS`].
 pub(crate) const LEVEL_OF_KAFKA_4_3: i16 = 30;
 
@@ -95,7 +99,7 @@ pub(crate) fn supports(ranges: &[FeatureRange], name: &str, level: i16) -> bool 
 impl FeatureRange {
     /// What this build can run, as a registration carries it.
     pub fn supported() -> Vec<FeatureRange> {
-        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, EPOCH_JUMPS)]);
+        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, STORE_OWNERS)]);
         let ranges = rows.map(|&(name, min, max)| FeatureRange { name: name.to_owned(), min, max });
         let mut ranges = Vec::from_iter(ranges);
         ranges.sort();

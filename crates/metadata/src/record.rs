@@ -9,8 +9,8 @@ mod wire;
 use std::sync::Arc;
 
 use millrace_model::{
-    BrokerEpoch, BrokerId, DirectoryId, ImageVersion, PartitionId, ProducerId, Secret, Tier,
-    TierId, TopicId, TopicName,
+    BrokerEpoch, BrokerId, DirectoryId, ImageVersion, PartitionId, ProducerId, Secret, StoreOwner,
+    Tier, TierId, TopicId, TopicName,
 };
 
 use crate::acl::Acl;
@@ -192,6 +192,10 @@ pub enum TierRecord {
         /// Their folder below the home.
         prefix: String,
     },
+    /// The cluster has a new claim to its store, or has ended an adoption. Needs level 8.
+    Owner(StoreOwner),
+    /// The cluster has no home, no claim and no removed tier any more. Needs level 8.
+    HomeForgotten,
 }
 
 /// A fact about the rights of clients. Not every release can read these records; see

@@ -41,7 +41,7 @@ pub use planted::Planted;
 pub use principal::Principal;
 pub use secret::Secret;
 pub use situation::Situation;
-pub use tier::{ObjectName, Tier, TierSettings};
+pub use tier::{ObjectName, StoreClaim, StoreOwner, Tier, TierSettings};
 pub use time::Timestamp;
 pub use uuid::{DirectoryId, Incarnation, ParseUuidError, TierId, TopicId, Uuid};
 pub use voter::{NodeAddress, Voter};

@@ -72,6 +72,24 @@ impl Tier {
     }
 }
 
+/// A cluster's claim to its store. A copy of the cluster's disks has an old one, or goes on with another token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StoreClaim {
+    /// Rises with each renewal.
+    pub generation: u64,
+    /// A random number. A cluster draws a new one after a start of all its brokers.
+    pub token: u64,
+}
+
+/// What the metadata knows of the cluster's ownership of its store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoreOwner {
+    /// The newest claim. The store gets it after the metadata.
+    pub claim: StoreClaim,
+    /// Whether `millrace tier adopt` has made the claim, and has not moved all pointers yet.
+    pub is_adopting: bool,
+}
+
 /// The settings of a tiered topic that its uploads and its retention obey.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TierSettings {

@@ -198,6 +198,15 @@ fn tier(record: &TierRecord) -> (&'static str, Value) {
                 "key": (tier.key != 0).then(|| format!("{:016x}", tier.key)),
             },
         ),
+        TierRecord::Owner(owner) => (
+            "TierOwner",
+            object! {
+                "generation": i64::try_from(owner.claim.generation).unwrap_or(i64::MAX),
+                "token": format!("{:016x}", owner.claim.token),
+                "isAdopting": owner.is_adopting,
+            },
+        ),
+        TierRecord::HomeForgotten => ("TierHomeForgotten", object! {}),
         TierRecord::Removed { prefix } => ("TierRemoved", object! {"prefix": prefix.as_str()}),
         TierRecord::Forgotten { prefix } => ("TierForgotten", object! {"prefix": prefix.as_str()}),
     }

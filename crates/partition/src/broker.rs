@@ -1,6 +1,7 @@
 //! The parts of a broker that its partitions need.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use millrace_config::Config;
 use millrace_host::Host;
@@ -9,7 +10,11 @@ use millrace_model::BrokerId;
 use millrace_quorum::{ControllerSession, Quorum};
 use millrace_replication::Replicas;
 use millrace_storage::Store;
+use millrace_tier::limits::FRESHNESS_WAIT;
 use tokio::sync::watch;
+
+/// Between two looks at the age of the metadata.
+const FRESHNESS_POLL: Duration = Duration::from_millis(20);
 
 /// This broker, once its logs are open.
 pub struct LocalBroker {
@@ -35,6 +40,19 @@ impl LocalBroker {
     /// The newest metadata that this broker has applied.
     pub(crate) fn image(&self) -> Arc<Image> {
         self.quorum.image()
+    }
+
+    /// An image with all that the controller had decided when this was called; `None` if the controller is silent.
+    pub(crate) async fn fresh_image(&self) -> Option<Arc<Image>> {
+        let clock = &self.host.clock;
+        let began = clock.now();
+        while self.session.get()?.metadata_fresh_at() <= began {
+            if clock.now() >= began + FRESHNESS_WAIT {
+                return None;
+            }
+            tokio::time::sleep(FRESHNESS_POLL).await;
+        }
+        Some(self.image())
     }
 
     pub(crate) fn config(&self) -> Arc<Config> {

@@ -10,8 +10,11 @@ pub(crate) mod time;
 
 use std::sync::Arc;
 
+use millrace_metadata::Refusal;
 use millrace_model::limits::{MAX_CONCURRENT_LOOK_UPS, MAX_WAKES_OF_A_REQUEST};
-use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_model::{ErrorCode, LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_protocol::messages::manage_store_request::ManageStoreRequest;
+use millrace_protocol::messages::manage_store_response::ManageStoreResponse;
 use millrace_protocol::report::TierReport;
 use millrace_replication::{DormantReplica, OffsetsView, Replica};
 use millrace_storage::ProducerInfo;
@@ -100,6 +103,21 @@ impl Partitions {
     /// What this broker tells `millrace doctor` of its store, if it has one.
     pub fn store_report(&self) -> Option<TierReport> {
         Some(self.tiers.as_ref()?.report(&self.node.image(), self.node.id))
+    }
+
+    /// Takes a step of `millrace tier` for an operator.
+    ///
+    /// # Errors
+    /// With a sentence for the operator.
+    pub async fn manage_store(
+        &self,
+        request: ManageStoreRequest,
+    ) -> Result<ManageStoreResponse, Refusal> {
+        let Some(tiers) = &self.tiers else {
+            let why = format!("Broker {} has no store; set millrace.remote.url.", self.node.id);
+            return Err(Refusal::new(ErrorCode::InvalidRequest, why));
+        };
+        tiers.manage(&self.node, request).await
     }
 
     /// The partition with this id, whether it exists or not.

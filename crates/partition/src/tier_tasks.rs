@@ -2,6 +2,7 @@
 //! `millrace-tier`. A node without a store has none of this. "TIER-5" and the like refer to
 //! `crates/tier/TIERS.md`.
 
+mod claim;
 mod deletion;
 mod expiry;
 mod home;
@@ -91,8 +92,9 @@ fn set_limits(remote: &Remote, settings: &Settings) {
     );
 }
 
-/// Lets the broker's replicas read the store.
+/// Lets the broker's replicas read the store. They keep their records until the broker has found it.
 pub fn connect_replicas(node: &LocalBroker, tiers: &Tiers) {
+    node.store.keep_tiered_records(true);
     let source =
         source::StoreSnapshots { remote: tiers.remote.clone(), quorum: node.quorum.clone() };
     node.replicas.set_tier_source(Arc::new(source));
@@ -108,7 +110,7 @@ pub fn all(
     [
         ("limits of the store", Box::pin(follow_limits(node(), tiers()))),
         ("home in the store", Box::pin(home::establish(node(), tiers()))),
-        ("probe of the store", Box::pin(home::probe(node(), tiers()))),
+        ("claim to the store", Box::pin(claim::hold(node(), tiers()))),
         ("uploads", Box::pin(leaderships::run(node(), tiers()))),
         ("deletion of objects", Box::pin(deletion::collect_garbage(node(), tiers()))),
         ("removal of tiers", Box::pin(deletion::empty_removed_tiers(node(), tiers()))),

@@ -1,9 +1,11 @@
 //! This broker's part in tiers, as readers and tasks share it. "TIER-11" and the like refer to
 //! `crates/tier/TIERS.md`. The tasks are in `tier_tasks`.
 
+mod adoption;
 pub(crate) mod agenda;
 pub(crate) mod attachment;
 mod change;
+pub(crate) mod ownership;
 mod report;
 mod rewrite;
 mod sweep;
@@ -17,12 +19,14 @@ use millrace_config::{Settings, broker};
 use millrace_host::{Backoff, Clock, Mutex, Tasks};
 use millrace_metadata::{Image, tier_prefix};
 use millrace_model::{PartitionId, Tier};
+use millrace_tier::limits::{MAX_RENEWAL, MIN_RENEWAL};
 use millrace_tier::{Object, Remote, TierRef, key_tag};
 use tokio::sync::Notify;
 
 use agenda::Agenda;
 pub(crate) use change::Change;
 pub use change::led_epoch;
+use ownership::Ownership;
 use report::Lag;
 pub use report::TierMetrics;
 
@@ -40,6 +44,7 @@ pub struct Tiers {
     pub(crate) garbage: Mutex<Agenda<(Arc<str>, Object)>>,
     /// The partitions whose prefix is to be listed.
     pub(crate) sweeps: Mutex<Agenda<(PartitionId, Arc<str>)>>,
+    pub(crate) ownership: Ownership,
     clock: Clock,
     /// The partitions that have a change under way (TIER-3).
     changing: Mutex<BTreeSet<PartitionId>>,
@@ -53,6 +58,8 @@ pub struct Tiers {
 pub struct Times {
     /// Between two rounds of each task.
     pub interval: Duration,
+    /// Between two renewals of the claim to the store.
+    pub renewal: Duration,
     /// How long garbage stays for its readers.
     pub delete_delay: Duration,
     /// Between two listings of a prefix.
@@ -69,6 +76,7 @@ impl Times {
         let longest: Duration = settings.get(broker::REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS);
         Times {
             interval,
+            renewal: interval.clamp(MIN_RENEWAL, MAX_RENEWAL),
             delete_delay: settings.get(broker::MILLRACE_REMOTE_DELETE_DELAY_MS),
             listing_interval: settings.get(broker::MILLRACE_REMOTE_LISTING_INTERVAL_MS),
             removal_repeat: settings.get(broker::MILLRACE_REMOTE_REMOVAL_REPEAT_MS),
@@ -91,6 +99,7 @@ impl Tiers {
             led_bytes: AtomicU64::new(0),
             garbage: Mutex::default(),
             sweeps: Mutex::default(),
+            ownership: Ownership::default(),
             clock,
             changing: Mutex::default(),
             change_ended: Notify::new(),

@@ -36,6 +36,7 @@ pub mod messages;
 mod reader;
 mod records;
 pub mod report;
+pub mod store_steps;
 mod tagged;
 pub mod values;
 mod wire;

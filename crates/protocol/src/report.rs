@@ -230,13 +230,17 @@ pub enum TierProblem {
     MissingObject = 4,
     /// Such an object fails its checksum.
     DamagedObject = 5,
+    /// Another copy of the cluster has used the store last, or an adoption is unfinished.
+    NotOwner = 6,
 }
 
 impl TierProblemReport {
     /// The problem's kind.
     pub fn problem(&self) -> TierProblem {
-        use TierProblem::{DamagedObject, Denied, MissingObject, Other, Unavailable, WrongBucket};
-        let known = [WrongBucket, Denied, Unavailable, MissingObject, DamagedObject];
+        use TierProblem::{
+            DamagedObject, Denied, MissingObject, NotOwner, Other, Unavailable, WrongBucket,
+        };
+        let known = [WrongBucket, Denied, Unavailable, MissingObject, DamagedObject, NotOwner];
         known.into_iter().find(|kind| *kind as i8 == self.kind).unwrap_or(Other)
     }
 }

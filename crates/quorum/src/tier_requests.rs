@@ -1,7 +1,9 @@
 //! What brokers ask the active controller about tiers.
 
-use millrace_metadata::decide::{self, TierChange};
-use millrace_model::{ErrorCode, LeaderEpoch, ObjectName, Offset, Tier, TierId, Timestamp};
+use millrace_metadata::decide::{self, OwnerChange, TierChange};
+use millrace_model::{
+    ErrorCode, LeaderEpoch, ObjectName, Offset, StoreClaim, Tier, TierId, Timestamp,
+};
 use millrace_rpc::PeerIdentity;
 use millrace_rpc::proto::control as wire;
 use millrace_rpc::proto::control::change_tier_request::Change;
@@ -85,7 +87,28 @@ fn encode(change: TierChange) -> Change {
         }
         TierChange::Home(home) => Change::Home(home),
         TierChange::Forget(prefix) => Change::Forget(prefix),
+        TierChange::Owner(change) => encode_owner(change),
     }
+}
+
+fn encode_owner(change: OwnerChange) -> Change {
+    let encoded = |claim: StoreClaim, lacking_epochs| wire::StoreClaim {
+        generation: claim.generation,
+        token: claim.token,
+        lacking_epochs,
+    };
+    match change {
+        OwnerChange::Renew(claim) => Change::Renew(encoded(claim, 0)),
+        OwnerChange::BeginAdoption { claim, lacking_epochs } => {
+            Change::BeginAdoption(encoded(claim, lacking_epochs))
+        }
+        OwnerChange::EndAdoption(claim) => Change::EndAdoption(encoded(claim, 0)),
+        OwnerChange::ForgetHome => Change::ForgetHome(true),
+    }
+}
+
+fn decode_claim(claim: &wire::StoreClaim) -> StoreClaim {
+    StoreClaim { generation: claim.generation, token: claim.token }
 }
 
 fn decode(change: Change) -> Result<TierChange, Malformed> {
@@ -118,5 +141,14 @@ fn decode(change: Change) -> Result<TierChange, Malformed> {
         },
         Change::Home(home) => TierChange::Home(home),
         Change::Forget(prefix) => TierChange::Forget(prefix),
+        Change::Renew(claim) => TierChange::Owner(OwnerChange::Renew(decode_claim(&claim))),
+        Change::BeginAdoption(claim) => TierChange::Owner(OwnerChange::BeginAdoption {
+            claim: decode_claim(&claim),
+            lacking_epochs: claim.lacking_epochs,
+        }),
+        Change::EndAdoption(claim) => {
+            TierChange::Owner(OwnerChange::EndAdoption(decode_claim(&claim)))
+        }
+        Change::ForgetHome(_) => TierChange::Owner(OwnerChange::ForgetHome),
     })
 }

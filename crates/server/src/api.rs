@@ -93,6 +93,7 @@ pub mod list_offsets;
 pub mod list_partition_reassignments;
 pub mod list_transactions;
 pub mod look_up_key;
+pub mod manage_store;
 pub mod metadata;
 pub mod offset_commit;
 pub mod offset_delete;

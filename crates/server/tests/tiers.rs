@@ -150,7 +150,11 @@ impl Tiered {
         Some((tier.prefix.to_string(), manifest))
     }
 
-    /// Waits until the bucket has the identity, what the manifest names, and nothing else.
+    fn keys_but_claims(&self) -> Vec<String> {
+        self.bucket.content().into_keys().filter(|key| !key.contains("/owner/")).collect()
+    }
+
+    /// Waits until the bucket has the identity, claims, what the manifest names, and nothing else.
     async fn wait_until_tidy(&self) {
         until(|| {
             let Some((prefix, manifest)) = self.manifest() else { return false };
@@ -158,7 +162,7 @@ impl Tiered {
             let mut keys =
                 BTreeSet::from_iter(named.map(|(name, kind)| object_key(&prefix, name, kind)));
             keys.insert(format!("{}/identity", prefix.split('/').next().unwrap()));
-            self.bucket.content().into_keys().eq(keys)
+            self.keys_but_claims().into_iter().eq(keys)
         })
         .await;
     }

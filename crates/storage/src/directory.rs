@@ -47,6 +47,8 @@ pub(crate) struct StoreContext {
     pub(crate) tags_snapshots: AtomicBool,
     /// The owner has judged the folders without marks, so those that open later need not wait for that.
     pub(crate) accepts_adopted: AtomicBool,
+    /// See [`crate::Store::keep_tiered_records`].
+    pub(crate) keeps_tiered: AtomicBool,
     pub(crate) next_log: AtomicU64,
     /// Retention deletes records by this clock.
     pub(crate) trusted_clock: Mutex<TrustedClock>,

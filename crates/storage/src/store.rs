@@ -185,6 +185,12 @@ impl Store {
         self.0.context.tags_snapshots.store(true, Ordering::Relaxed);
     }
 
+    /// Stops or resumes the local retention of tiered logs. Their records may have no other copy while this broker
+    /// cannot find the store that has them (TIER-6).
+    pub fn keep_tiered_records(&self, keeps: bool) {
+        self.0.context.keeps_tiered.store(keeps, Ordering::Relaxed);
+    }
+
     /// What the scrub has read and found.
     pub fn scrubbed(&self) -> ScrubStats {
         self.metrics().scrubbed

@@ -2,6 +2,7 @@
 
 pub mod epochs;
 pub mod garbage;
+pub mod owner;
 pub mod plan;
 pub(crate) mod prefetch;
 pub mod retention;

@@ -41,6 +41,7 @@ pub struct Draft {
     epoch: LeaderEpoch,
     manifest: Manifest,
     pointer: Tier,
+    hides_checksums: bool,
 }
 
 /// A change whose objects are all in the store.
@@ -95,17 +96,47 @@ impl Draft {
             epoch,
             manifest,
             pointer,
+            hides_checksums: false,
         })
     }
 
-    /// Writes the manifest, under the current master key.
+    /// Leaves the checksums of sealed objects out of the manifest. Releases up to 0.3.0 take such objects for damaged.
+    pub fn hide_checksums(&mut self) {
+        self.hides_checksums = true;
+    }
+
+    /// Drops the segments behind the end of the `earlier` pointer, since the leader's log has other records there.
+    ///
+    /// # Errors
+    /// If no segment ends there, or the producers cannot be read or written.
+    pub async fn cut_back_to(&mut self, earlier: Tier, log: &dyn Source) -> Result<(), TierError> {
+        let end = earlier.end;
+        let manifest = &mut self.manifest;
+        let is_within = manifest.segments.iter().any(|one| one.base < end && end < one.end);
+        if is_within && self.pointer.start < end {
+            return Err(TierError::Local(format!("no segment of the tier ends at offset {end}")));
+        }
+        manifest.segments.retain(|segment| segment.end <= end);
+        manifest.epochs.retain(|(_, first)| *first < end);
+        manifest.end = end;
+        manifest.snapshot = None;
+        let start = self.pointer.start.min(end);
+        self.pointer = Tier { start, cleaned: start, end_epoch: earlier.end_epoch, ..self.pointer };
+        if self.manifest.segments.is_empty() { Ok(()) } else { self.upload_snapshot(log).await }
+    }
+
+    /// Writes both copies of the manifest, under the current master key.
     ///
     /// # Errors
     /// If the store fails, or has been exchanged since the draft began.
     pub async fn finish(mut self) -> Result<Prepared, TierError> {
         let name = self.next_name();
         self.manifest.id = name;
+        if self.hides_checksums {
+            self.manifest.hide_checksums();
+        }
         let (content, checksum) = self.manifest.encode(self.remote.0.host.keys.as_ref());
+        self.put_description((name, ObjectKind::Spare), content.clone()).await?;
         self.put_description((name, ObjectKind::Manifest), content).await?;
         self.remote.store().check_identity(&self.before.prefix).await?;
         let Draft { manifest, replaced, pointer, .. } = self;

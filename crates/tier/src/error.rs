@@ -18,6 +18,9 @@ pub enum TierError {
     /// An object is sealed under a master key that this node lacks.
     #[error("{0}")]
     NoKey(String),
+    /// This cluster may not change the store.
+    #[error("{0}")]
+    NotOwner(String),
     /// The local log, a filter or a limit stands in the way.
     #[error("{0}")]
     Local(String),

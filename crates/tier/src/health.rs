@@ -22,6 +22,9 @@ pub(crate) enum Sort {
     List,
     Delete,
     Unseal,
+    ListClaims,
+    WriteClaim,
+    Owner,
 }
 
 /// A failure that no later request has shown to be over.
@@ -69,6 +72,11 @@ impl Health {
         let mut problems = self.of_store.lock();
         problems.retain(|_, problem| now - problem.at <= memory);
         problems.values().cloned().collect()
+    }
+
+    /// Forgets the problems of a store that the cluster has given up.
+    pub fn clear(&self) {
+        self.of_store.lock().clear();
     }
 
     /// The missing and damaged objects. It forgets those for which `still_counts` is false.

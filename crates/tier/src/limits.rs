@@ -47,7 +47,7 @@ pub const MAX_UNREADABLE: usize = 16;
 /// The most objects that wait for their deletion. A later listing finds the others.
 pub const MAX_GARBAGE: usize = 200_000;
 
-/// How many objects are deleted between two checks of the store's `identity`.
+/// How many objects are deleted between two checks of the store's owner.
 pub const MAX_DELETIONS_OF_A_ROUND: usize = 1000;
 
 /// How many partitions a leader looks at before other tasks get its thread.
@@ -64,3 +64,19 @@ pub const MAX_CONCURRENT_SEARCHES: usize = 32;
 
 /// A client that takes none of its cold records for this long is disconnected (TIER-16).
 pub const COLD_STALL_LIMIT: Duration = Duration::from_secs(30);
+
+/// The least time between two renewals of the claim to the store. Within these bounds it is the task interval.
+pub const MIN_RENEWAL: Duration = Duration::from_millis(500);
+
+/// The most time between two renewals.
+pub const MAX_RENEWAL: Duration = Duration::from_secs(30);
+
+/// A cluster takes a store over when it has seen no new claim for the time of so many renewals. If the broker that
+/// renews fails, the next claim comes after two.
+pub const SILENT_RENEWALS: u32 = 3;
+
+/// How long a broker waits for fresh metadata, before it leaves an unknown claim to its next look.
+pub const FRESHNESS_WAIT: Duration = Duration::from_secs(5);
+
+/// How many partitions one request of an adoption examines.
+pub const MAX_ADOPTED_OF_A_REQUEST: usize = 16;

@@ -56,7 +56,7 @@ pub struct RemoteSegment {
     pub index: ObjectName,
     /// The size of the index in the store.
     pub index_bytes: u32,
-    /// The checksum with which the index ends.
+    /// The checksum with which the index ends. It may be 0 if the segment is sealed.
     pub index_checksum: u32,
     /// The content's size of the attached object; 0 if there is none.
     pub attached_bytes: u64,
@@ -72,7 +72,7 @@ pub struct SnapshotRef {
     pub name: ObjectName,
     /// Its size in the store.
     pub bytes: u32,
-    /// The CRC-32C of its content.
+    /// The CRC-32C of its content. It may be 0 if the object is sealed.
     pub checksum: u32,
     pub(crate) seal: Seal,
 }
@@ -147,7 +147,7 @@ impl Manifest {
         &self.segments[self.segments.partition_point(|segment| segment.end <= offset)..]
     }
 
-    /// All objects that the manifest names, and the manifest itself.
+    /// All objects that the manifest names, and both copies of the manifest itself.
     pub fn objects(&self) -> BTreeSet<Object> {
         let mut objects = BTreeSet::new();
         for segment in &self.segments {
@@ -157,8 +157,9 @@ impl Manifest {
             objects.extend((segment.attached_bytes > 0).then_some(attached));
         }
         objects.extend(self.snapshot.as_ref().map(|one| (one.name, ObjectKind::Snapshot)));
-        let itself = (self.id, ObjectKind::Manifest);
-        objects.extend((self.id.epoch != LeaderEpoch::NONE).then_some(itself));
+        if self.id.epoch != LeaderEpoch::NONE {
+            objects.extend([(self.id, ObjectKind::Manifest), (self.id, ObjectKind::Spare)]);
+        }
         objects
     }
 
@@ -284,6 +285,16 @@ impl Manifest {
         codec::put_bytes(&mut out, &sealed);
         let checksum = codec::finish(&mut out);
         (out, checksum)
+    }
+
+    /// Drops the checksums of sealed objects, by which a reader of the store could confirm a guessed record.
+    pub(crate) fn hide_checksums(&mut self) {
+        for segment in self.segments.iter_mut().filter(|segment| segment.is_sealed()) {
+            segment.index_checksum = 0;
+        }
+        if let Some(snapshot) = self.snapshot.as_mut().filter(|one| one.seal.is_sealed()) {
+            snapshot.checksum = 0;
+        }
     }
 
     fn seals_mut(&mut self) -> impl Iterator<Item = &mut Seal> {

@@ -1,8 +1,8 @@
-//! The keys of objects: `HOME/identity`, and `HOME/TOPIC-ID/PARTITION/E-N.KIND`.
+//! The keys of objects: `HOME/identity`, `HOME/owner/GENERATION-TOKEN`, and `HOME/TOPIC-ID/PARTITION/E-N.KIND`.
 
 use std::sync::Arc;
 
-use millrace_model::{BrokerId, LeaderEpoch, ObjectName, PartitionId, Tier};
+use millrace_model::{BrokerId, LeaderEpoch, ObjectName, PartitionId, StoreClaim, Tier};
 
 /// A partition's tier at one moment.
 #[derive(Clone, Debug)]
@@ -28,19 +28,27 @@ pub enum ObjectKind {
     Snapshot,
     /// The list of a tier's remote segments.
     Manifest,
+    /// A second copy of a manifest.
+    Spare,
 }
 
 /// An object below a partition's prefix.
 pub type Object = (ObjectName, ObjectKind);
 
 impl ObjectKind {
-    const ALL: [ObjectKind; 5] = [
+    const ALL: [ObjectKind; 6] = [
         ObjectKind::Part,
         ObjectKind::Index,
         ObjectKind::Attached,
         ObjectKind::Snapshot,
         ObjectKind::Manifest,
+        ObjectKind::Spare,
     ];
+
+    /// Whether this is one of the two copies of a manifest.
+    pub fn is_manifest(self) -> bool {
+        matches!(self, ObjectKind::Manifest | ObjectKind::Spare)
+    }
 
     fn extension(self) -> &'static str {
         match self {
@@ -49,6 +57,7 @@ impl ObjectKind {
             ObjectKind::Attached => "attached",
             ObjectKind::Snapshot => "snapshot",
             ObjectKind::Manifest => "manifest",
+            ObjectKind::Spare => "spare",
         }
     }
 }
@@ -71,6 +80,26 @@ pub fn parse_key(key: &str) -> Option<Object> {
 /// The object that a folder's unfinished file `OBJECT.RANDOM.tmp` was to become. A crash leaves such files.
 pub fn parse_unfinished(key: &str) -> Option<Object> {
     parse_key(key.strip_suffix(".tmp")?.rsplit_once('.')?.0)
+}
+
+/// The folder of the claims. No tier has this name, since each ends with an id.
+pub(crate) fn claims_prefix(home: &str) -> String {
+    format!("{home}/owner/")
+}
+
+/// The last part of a claim's key.
+pub(crate) fn claim_name(claim: StoreClaim) -> String {
+    format!("{}-{:016x}", claim.generation, claim.token)
+}
+
+/// The claim that the last part of `key` names, also as a folder's unfinished file. A claim is recorded before it is
+/// written, so such a file proves as much as a finished one.
+pub(crate) fn parse_claim(key: &str) -> Option<StoreClaim> {
+    let name = key.rsplit('/').next()?.split('.').next()?;
+    let (generation, token) = name.split_once('-')?;
+    let token = u64::from_str_radix(token, 16).ok()?;
+    Some(StoreClaim { generation: generation.parse().ok()?, token })
+        .filter(|claim| claim_name(*claim) == name)
 }
 
 /// The `HOME` that `broker` proposes (TIER-5). `topic_prefix` makes it random. Two brokers never

@@ -1,5 +1,6 @@
 //! Reads tiers through the cache. A fetch only looks into it (`read`); other readers wait (`wait`).
 
+mod adoption;
 mod by_key;
 mod download;
 mod gate;

@@ -60,7 +60,8 @@ impl RemoteSegment {
         let index = SegmentIndex::read(&content).map_err(damaged)?;
         let bytes: u64 = index.blocks.iter().map(|block| u64::from(block.bytes)).sum();
         let last = index.blocks.last().filter(|last| (last.part as usize) < self.parts.len());
-        let fits = codec::checksum_of(&content) == Some(self.index_checksum)
+        // Only this segment's key opens a sealed index.
+        let fits = (self.is_sealed() || codec::checksum_of(&content) == Some(self.index_checksum))
             && last.is_some_and(|last| last.end == self.end)
             && bytes == self.bytes;
         if fits { Ok(index) } else { Err(damaged("the manifest names another index")) }

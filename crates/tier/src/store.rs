@@ -1,5 +1,6 @@
 //! The requests to a store: counted, limited in rate, and noted in the store's health.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,11 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::{Clock, Mutex, TokenBucket};
-use millrace_model::Planted;
+use millrace_model::{Planted, StoreClaim};
 use millrace_objects::{Listing, ObjectError, Objects};
 
 use crate::error::TierError;
 use crate::health::{Health, Sort};
+use crate::names::{claim_name, claims_prefix, parse_claim};
 
 /// A rate may be exceeded by the bytes of this time.
 const BURST: Duration = Duration::from_secs(1);
@@ -33,7 +35,7 @@ pub struct Store {
     pub(crate) fetch_rate: Rate,
 }
 
-/// Counts since the start of the broker. Requests for `identity` are left out.
+/// Counts since the start of the broker. Requests for `identity` and for claims are left out.
 #[derive(Default)]
 pub struct Counters {
     /// Objects that the broker has tried to write.
@@ -126,10 +128,13 @@ impl Store {
         self.noted(Sort::Write, self.objects.put(&key, content).await)
     }
 
-    /// Deletes the `identity` of a `HOME` that the controller did not record, if there is one.
+    /// Deletes the `identity` of a `HOME` that the controller did not record, if there is one. A `HOME` with a
+    /// claim stays: the proposal has won in another copy of the cluster.
     pub async fn withdraw_identity(&self, home: &str) -> Result<(), TierError> {
         let (key, _) = identity_of(home);
-        if self.try_read(&key, 0..MAX_IDENTITY_BYTES).await?.is_none() {
+        if self.try_read(&key, 0..MAX_IDENTITY_BYTES).await?.is_none()
+            || !self.claims(home).await?.is_empty()
+        {
             return Ok(());
         }
         self.noted(Sort::Delete, self.objects.delete(&key).await)
@@ -155,6 +160,36 @@ impl Store {
             self.objects.name(&key)
         );
         self.noted(Sort::Identity, Err(ObjectError::WrongBucket(why)))
+    }
+
+    /// The claims of clusters to `home` (TIER-17). The caller has checked the store's `identity`.
+    pub async fn claims(&self, home: &str) -> Result<BTreeSet<StoreClaim>, TierError> {
+        let listing =
+            self.noted(Sort::ListClaims, self.objects.list(&claims_prefix(home)).await)?;
+        Ok(listing.keys().filter_map(|key| parse_claim(key)).collect())
+    }
+
+    /// Writes a claim that the metadata has recorded, and deletes those before its predecessor. That one stays, so
+    /// that a listing which runs meanwhile finds at least one.
+    pub async fn write_claim(&self, home: &str, claim: StoreClaim) -> Result<(), TierError> {
+        let prefix = claims_prefix(home);
+        let key = prefix.clone() + &claim_name(claim);
+        let written = self.objects.put(&key, Bytes::from_static(b"version=1\n")).await;
+        self.noted(Sort::WriteClaim, written)?;
+        let listing = self.noted(Sort::ListClaims, self.objects.list(&prefix).await)?;
+        let is_old = |found: StoreClaim| found.generation.saturating_add(1) < claim.generation;
+        for key in listing.keys().filter(|key| parse_claim(key).is_some_and(is_old)) {
+            // An old claim does no harm, and the next renewal tries again.
+            if self.objects.delete(key).await.is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes why this cluster may not change the store, or that it may.
+    pub fn note_ownership(&self, obstacle: Option<String>) {
+        self.health.note(Sort::Owner, obstacle.map(TierError::NotOwner).as_ref());
     }
 
     /// Tries a store in which the cluster has no `HOME` yet. It counts as a read, so that a later check

@@ -28,6 +28,7 @@ pub(crate) mod records;
 pub(crate) mod replica_verification;
 pub(crate) mod replicas;
 pub(crate) mod streams_reset;
+pub(crate) mod tier;
 pub mod topics;
 pub(crate) mod transactions;
 pub mod txn;

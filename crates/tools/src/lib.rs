@@ -39,7 +39,8 @@ use crate::commands::{
     acls, api_versions, client_metrics, cluster, configs, consume, consumer_perf, cub,
     delegation_tokens, doctor, e2e_latency, erase, features, get, get_offsets, groups,
     leader_election, log_dirs, moves, produce, producer_perf, queue, quorum, reassign_partitions,
-    records, replica_verification, replicas, streams_reset, topics, transactions, txn, verifiable,
+    records, replica_verification, replicas, streams_reset, tier, topics, transactions, txn,
+    verifiable,
 };
 use crate::failure::Failure;
 
@@ -92,6 +93,8 @@ verbs! {
     Records(records::RecordsArgs) => records::run,
     /// Remove all records of a key from every replica and from the tier
     Erase(erase::EraseArgs) => erase::run,
+    /// Take the store of tiered topics over after a recovery, or give it up
+    Tier(tier::TierArgs) => tier::run,
     /// Print which API versions each broker speaks
     #[command(alias = "broker-api-versions")]
     ApiVersions(api_versions::ApiVersionsArgs) => api_versions::run,

@@ -29,6 +29,11 @@ pub fn leftovers(tiers: &Tiers) -> Vec<String> {
     for (_, id, tier) in ledger.pointers(&tiers.plan) {
         named.extend(Named::of(tiers, image, id, tier).ok().flatten().iter().flat_map(Named::keys));
     }
+    let claims = tiers.bucket.content().into_keys().filter(|key| key.contains("/owner/"));
+    // The newest claim and its predecessor stay, and a renewal may be under way.
+    let generation = |key: &String| key.rsplit(['/', '-']).nth(1)?.parse::<u64>().ok();
+    let newest = image.store_owner().map_or(0, |owner| owner.claim.generation);
+    named.extend(claims.filter(|key| generation(key).is_some_and(|own| own + 2 >= newest)));
     let orphans = tiers.bucket.content().into_keys().filter(|key| !named.contains(key));
     let removed = image.removed_tiers().map(|prefix| format!("{prefix} is still to be emptied"));
     orphans.map(|key| format!("no pointer names {key}")).chain(removed).collect()

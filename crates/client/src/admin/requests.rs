@@ -36,6 +36,7 @@ admin_requests! {
     erase_keys_request::EraseKeysRequest => erase_keys_response::EraseKeysResponse;
     expire_delegation_token_request::ExpireDelegationTokenRequest
         => expire_delegation_token_response::ExpireDelegationTokenResponse;
+    manage_store_request::ManageStoreRequest => manage_store_response::ManageStoreResponse;
     list_config_resources_request::ListConfigResourcesRequest
         => list_config_resources_response::ListConfigResourcesResponse;
     list_partition_reassignments_request::ListPartitionReassignmentsRequest

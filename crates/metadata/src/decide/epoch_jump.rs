@@ -23,14 +23,22 @@ const HIGHEST_EPOCH: i32 = i32::MAX / 2;
 /// a random number of a range. The reply says whether they rose; a cluster below level 7 of
 /// `millrace.records.version` has no record for it.
 pub fn jump_epochs(image: &Image, draw: impl Fn(Range<u64>) -> u64) -> Decision<bool> {
-    let has_room = || image.partitions().all(|(_, row)| row.leader_epoch.get() <= HIGHEST_EPOCH);
-    if !image.has_epoch_jumps() || !has_room() {
-        return Decision::unchanged(false);
-    }
     let mut draft = Draft::of(image);
-    draft.push(Record::EpochJump {
-        leader_epochs: draw(LEADER_EPOCHS).try_into().expect("the range fits"),
-        producer_ids: draw(PRODUCER_IDS).cast_signed(),
-    });
-    draft.finish(true)
+    let has_jumped = draft.jump_epochs(0, draw);
+    draft.finish(has_jumped)
+}
+
+impl Draft {
+    /// Like [`jump_epochs`], with `further` leader epochs on top.
+    pub(super) fn jump_epochs(&mut self, further: i32, draw: impl Fn(Range<u64>) -> u64) -> bool {
+        let highest = HIGHEST_EPOCH.saturating_sub(further);
+        let has_room = || self.image.partitions().all(|(_, row)| row.leader_epoch.get() <= highest);
+        if !self.image.has_epoch_jumps() || further < 0 || highest < 0 || !has_room() {
+            return false;
+        }
+        let drawn: i32 = draw(LEADER_EPOCHS).try_into().expect("the range fits");
+        let producer_ids = draw(PRODUCER_IDS).cast_signed();
+        self.push(Record::EpochJump { leader_epochs: drawn + further, producer_ids });
+        true
+    }
 }

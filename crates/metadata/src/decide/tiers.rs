@@ -12,7 +12,9 @@ use millrace_model::{
     TopicId, Uuid,
 };
 
-use super::{Decision, Draft, Refusal, all_or_nothing, find_partition, internal_topics, refuse};
+use super::{
+    Decision, Draft, OwnerChange, Refusal, all_or_nothing, find_partition, internal_topics, refuse,
+};
 use crate::config::{Resource, ResourceKind, names};
 use crate::feature::FeatureRange;
 use crate::image::{Image, tier_prefix};
@@ -49,6 +51,8 @@ pub enum TierChange {
     Home(String),
     /// The broker has emptied this folder of a removed tier for the last time.
     Forget(String),
+    /// A change of the cluster's claim to the store.
+    Owner(OwnerChange),
 }
 
 /// Decides a change that `broker` asks for.
@@ -69,7 +73,12 @@ pub fn change_tier(
                 }
                 check_leader(image, id, broker, leader_epoch)?;
                 check_manifest(image, &known, leader_epoch, replaces, &to)?;
-                TierRecord::Pointer { id, tier: moved(&known, to)? }
+                let tier = moved(&known, to)?;
+                if image.store_owner().is_some_and(|owner| owner.is_adopting) {
+                    // Only a new leadership begins a log anew that ends before its tier (REPL-23).
+                    draft.change_each(vec![id], |change| change.new_epoch = true);
+                }
+                TierRecord::Pointer { id, tier }
             }
             TierChange::Start { id, leader_epoch, tier, start, epoch_before } => {
                 let known = find_tier(image, id, tier)?;
@@ -81,6 +90,7 @@ pub fn change_tier(
                 let tier = Tier { start, end: known.end.max(start), end_epoch, ..known };
                 TierRecord::Pointer { id, tier }
             }
+            TierChange::Owner(change) => return draft.change_owner(change),
             TierChange::Home(_) if image.tier_home().is_some() => return Ok(()),
             TierChange::Home(ref home) => {
                 check_home(image, home)?;

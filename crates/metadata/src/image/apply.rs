@@ -11,7 +11,7 @@ use super::{Image, Topic};
 use crate::broker::Broker;
 use crate::config::{Resource, ResourceKind};
 use crate::feature::{FeatureRange, RECORDS_FEATURE, SHARED_STATES, supports};
-use crate::record::{Batch, PartitionChange, Record};
+use crate::record::{Batch, PartitionChange, Record, TierRecord};
 
 /// Debug builds check a whole image after each batch only up to this size, since that reads all rows.
 const MAX_VALIDATED_PARTITIONS: usize = 2_000;
@@ -165,6 +165,11 @@ impl Image {
             }
             Record::Security(record) => self.security.write(record)?,
             Record::Tier(_) | Record::Erasure(_) if !self.has_tiers_and_erasure() => {
+                return Err(NOT_ANNOUNCED.to_owned());
+            }
+            Record::Tier(TierRecord::Owner(_) | TierRecord::HomeForgotten)
+                if !self.has_store_owners() =>
+            {
                 return Err(NOT_ANNOUNCED.to_owned());
             }
             Record::Tier(record) => self.tiers.write(record)?,

@@ -46,7 +46,7 @@ pub struct Delta {
     pub tiers: Vec<PartitionId>,
     /// Topics that got a tier, lost it, or have another one.
     pub tiered_topics: Vec<TopicId>,
-    /// Whether the cluster's home in the store, or the list of removed tiers, changed.
+    /// Whether the cluster's home in the store, its claim to it, or the list of removed tiers, changed.
     pub tier_store: bool,
 }
 
@@ -83,6 +83,7 @@ impl Delta {
             tiers: changes(&old.tiers.pointers, &new.tiers.pointers).map(|c| c.id).collect(),
             tiered_topics: changes(&old.tiers.topics, &new.tiers.topics).map(|c| c.id).collect(),
             tier_store: old.tiers.home != new.tiers.home
+                || old.tiers.owner != new.tiers.owner
                 || changes(&old.tiers.removed, &new.tiers.removed).next().is_some(),
             ..Delta::default()
         };

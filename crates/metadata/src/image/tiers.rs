@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use millrace_model::limits::MAX_TIER_TOPIC_BYTES;
-use millrace_model::{PartitionId, Tier, TierId, TopicId, TopicName};
+use millrace_model::{PartitionId, StoreOwner, Tier, TierId, TopicId, TopicName};
 
 use super::Image;
-use crate::feature::{RECORDS_FEATURE, TIERS_AND_ERASURE};
+use crate::feature::{RECORDS_FEATURE, STORE_OWNERS, TIERS_AND_ERASURE};
 use crate::record::TierRecord;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Tiers {
     pub home: Option<Arc<str>>,
+    pub owner: Option<StoreOwner>,
     pub topics: OrdMap<TopicId, TierId>,
     /// Only the pointers that have moved.
     pub pointers: OrdMap<PartitionId, Tier>,
@@ -34,6 +35,16 @@ impl Image {
     /// The folder of this cluster in the store, once a broker has written its identity there.
     pub fn tier_home(&self) -> Option<&str> {
         self.tiers.home.as_deref()
+    }
+
+    /// Whether the cluster claims its store. Once true, it stays true.
+    pub fn has_store_owners(&self) -> bool {
+        self.feature(RECORDS_FEATURE) >= STORE_OWNERS
+    }
+
+    /// The cluster's newest claim to its home in the store.
+    pub fn store_owner(&self) -> Option<StoreOwner> {
+        self.tiers.owner
     }
 
     /// The id of a topic's tier; `None` if the topic has none.
@@ -107,6 +118,14 @@ impl Tiers {
             TierRecord::Forgotten { prefix } => {
                 self.removed.remove(prefix).ok_or_else(|| format!("{prefix} was not removed"))?;
             }
+            TierRecord::Owner(_) if self.home.is_none() => {
+                return Err("the cluster has no home to claim".to_owned());
+            }
+            TierRecord::Owner(owner) => self.owner = Some(*owner),
+            TierRecord::HomeForgotten if !self.topics.is_empty() => {
+                return Err("a topic still has a tier".to_owned());
+            }
+            TierRecord::HomeForgotten => *self = Tiers::default(),
         }
         Ok(())
     }
@@ -146,6 +165,6 @@ impl Tiers {
             self.pointers.iter().map(|(id, tier)| TierRecord::Pointer { id: *id, tier: *tier });
         let removed =
             self.removed.keys().map(|prefix| TierRecord::Removed { prefix: prefix.clone() });
-        home.chain(topics).chain(pointers).chain(removed)
+        home.chain(self.owner.map(TierRecord::Owner)).chain(topics).chain(pointers).chain(removed)
     }
 }

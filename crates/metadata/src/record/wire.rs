@@ -58,6 +58,8 @@ const NAMES: &[&str] = &[
     "ErasureForgotten",
     "ErasedTopic",
     "EpochJump",
+    "TierOwner",
+    "TierHomeForgotten",
 ];
 
 /// The version that every record is written in today.
@@ -314,6 +316,8 @@ impl Record {
             Record::Erasure(ErasureRecord::Forgotten(_)) => 34,
             Record::Erasure(ErasureRecord::Topic(_)) => 35,
             Record::EpochJump { .. } => 36,
+            Record::Tier(TierRecord::Owner(_)) => 37,
+            Record::Tier(TierRecord::HomeForgotten) => 38,
         }
     }
 

@@ -31,7 +31,7 @@ fn records_have_the_bytes_they_always_had() {
 #[test]
 fn every_number_has_a_golden_record() {
     let numbers: Vec<u32> = golden().iter().map(|(r, _)| r.number()).collect();
-    assert_eq!(numbers, (1..=36).collect::<Vec<_>>());
+    assert_eq!(numbers, (1..=38).collect::<Vec<_>>());
 }
 
 fn check_refused(bytes: &[u8], why: &str) {

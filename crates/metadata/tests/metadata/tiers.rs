@@ -5,7 +5,9 @@ use std::time::Duration;
 use millrace_metadata::decide::*;
 use millrace_metadata::feature_names::RECORDS;
 use millrace_metadata::*;
-use millrace_model::{ErrorCode, LeaderEpoch, ObjectName, Offset, Planted, Tier, TopicName};
+use millrace_model::{
+    ErrorCode, LeaderEpoch, ObjectName, Offset, Planted, StoreClaim, StoreOwner, Tier, TopicName,
+};
 
 use crate::brokers::registration;
 use crate::common::*;
@@ -213,4 +215,62 @@ fn the_folder_of_a_tier_fits_a_file_system_whatever_the_name_of_its_topic() {
     let id = pointer(&tiered()).id;
     let prefix = tier_prefix(&TopicName::new(&"x".repeat(249)).unwrap(), id);
     assert!(prefix.len() == 255 && prefix.ends_with(&format!("x-{id}")), "{prefix}");
+}
+
+fn claim(generation: u64, token: u64) -> StoreClaim {
+    StoreClaim { generation, token }
+}
+
+fn change_owner(image: &mut Image, change: OwnerChange) -> Result<(), ErrorCode> {
+    ask(image, 1, &TierChange::Owner(change))
+}
+
+fn with_owners(image: &Image) -> Image {
+    after(image, vec![Record::FeatureLevel { name: RECORDS.into(), level: 8 }])
+}
+
+#[test]
+fn one_renewal_of_each_generation_wins() {
+    let first = OwnerChange::Renew(claim(1, 7));
+    assert_eq!(change_owner(&mut tiered(), first), Err(ErrorCode::UnsupportedVersion));
+    let image = &mut with_owners(&tiered());
+    for _ in 0..2 {
+        change_owner(image, first).unwrap();
+    }
+    for late in [claim(1, 8), claim(3, 7)] {
+        let refused = change_owner(image, OwnerChange::Renew(late));
+        assert_eq!(refused, Err(ErrorCode::InvalidUpdateVersion));
+    }
+    assert_eq!(image.store_owner(), Some(StoreOwner { claim: claim(1, 7), is_adopting: false }));
+}
+
+#[test]
+fn an_adoption_raises_the_epochs_and_each_of_its_moves_begins_a_leadership() {
+    let image = &mut with_owners(&tiered());
+    let epoch = |image: &Image| image.partition(pid(1, 0)).unwrap().leader_epoch.0;
+    let begin = OwnerChange::BeginAdoption { claim: claim(90, 5), lacking_epochs: 500_000 };
+    change_owner(image, begin).unwrap();
+    let jumped = epoch(image);
+    assert!(jumped > 500_000);
+    change_owner(image, begin).unwrap();
+    assert!(change_owner(image, OwnerChange::Renew(claim(91, 5))).is_err());
+    let moved = moving(image, jumped, 1, 0, 10);
+    for _ in 0..2 {
+        ask(image, 1, &moved).unwrap();
+        assert_eq!(epoch(image), jumped + 1);
+    }
+    assert!(change_owner(image, OwnerChange::EndAdoption(claim(90, 6))).is_err());
+    change_owner(image, OwnerChange::EndAdoption(claim(90, 5))).unwrap();
+    change_owner(image, OwnerChange::Renew(claim(91, 5))).unwrap();
+}
+
+#[test]
+fn a_home_is_forgotten_only_without_tiers() {
+    let image = &mut with_owners(&tiered());
+    change_owner(image, OwnerChange::Renew(claim(1, 7))).unwrap();
+    assert_eq!(change_owner(image, OwnerChange::ForgetHome), Err(ErrorCode::InvalidRequest));
+    alter(image, "t", &[DISABLE, DELETE]).unwrap();
+    change_owner(image, OwnerChange::ForgetHome).unwrap();
+    assert_eq!((image.tier_home(), image.store_owner()), (None, None));
+    assert_eq!(image.removed_tiers().count(), 0);
 }

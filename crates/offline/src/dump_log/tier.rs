@@ -20,7 +20,7 @@ impl Dump<'_> {
         let stored = Bytes::from(files::read(path)?);
         let broken = |error: TierError| cannot_read(path, error);
         match object.1 {
-            ObjectKind::Manifest => {
+            ObjectKind::Manifest | ObjectKind::Spare => {
                 self.manifest(&Manifest::decode_without_keys(&stored).map_err(broken)?)
             }
             ObjectKind::Index => {

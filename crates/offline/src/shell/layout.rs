@@ -88,6 +88,7 @@ impl Layout {
                 image.at(&["producerIds", "nextProducerId"]).set(data.get("nextProducerId"))
             }
             "TierHome" => image.at(&["tiers", "home"]).set(data.get("home")),
+            "TierOwner" => image.at(&["tiers", "generation"]).set(data.get("generation")),
             "TopicTier" => image
                 .at(&["topics", "byId", &text("topicId"), "tier", "id"])
                 .set(data.get("tierId")),

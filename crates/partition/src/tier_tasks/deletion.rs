@@ -32,6 +32,7 @@ pub(super) async fn collect_garbage(node: Arc<LocalBroker>, tiers: Arc<Tiers>) {
 async fn round(node: &LocalBroker, tiers: &Tiers, now: Instant) -> Result<(), TierError> {
     let home = node.image().tier_home().map(str::to_owned).ok_or(TierError::Changed)?;
     tiers.remote.store().check_identity(&home).await?;
+    tiers.check_owner(node).await?;
     let limit: usize =
         node.config().settings.get(broker::REMOTE_LOG_MANAGER_EXPIRATION_THREAD_POOL_SIZE);
     let due = tiers.sweeps.lock().take(now, limit);
@@ -40,12 +41,18 @@ async fn round(node: &LocalBroker, tiers: &Tiers, now: Instant) -> Result<(), Ti
     let garbage = tiers.garbage.lock().take(now, MAX_DELETIONS_OF_A_ROUND);
     let keys = garbage.iter().map(|(prefix, (name, kind))| object_key(prefix, *name, *kind));
     let keys = Vec::from_iter(keys);
-    let deleted = tiers.delete_all(node, keys).await;
-    if deleted.is_err() {
-        let mut waiting = tiers.garbage.lock();
-        garbage.into_iter().for_each(|object| waiting.add(object, now));
+    let refused = tiers.delete_each(node, keys.clone()).await;
+    // An object that the store refuses to delete must not hold up the others.
+    let later = now + tiers.times.delete_delay.max(tiers.times.interval);
+    let mut waiting = tiers.garbage.lock();
+    for (object, key) in garbage.into_iter().zip(&keys) {
+        match &refused {
+            Ok(refused) if refused.contains_key(key) => waiting.add(object, later),
+            Ok(_) => {}
+            Err(_) => waiting.add(object, now),
+        }
     }
-    deleted
+    refused.map(drop)
 }
 
 /// Sweeps a prefix, and lists it for its next sweep.

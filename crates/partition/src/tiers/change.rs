@@ -52,10 +52,23 @@ impl Drop for Orphans<'_> {
 }
 
 impl<'a> Change<'a> {
+    /// Begins a change, if the cluster owns the store.
     pub async fn begin(
         node: &LocalBroker,
         tiers: &'a Tiers,
         tier: &TierRef,
+        epoch: LeaderEpoch,
+    ) -> Result<Change<'a>, TierError> {
+        tiers.check_owner(node).await?;
+        Change::begin_from(node, tiers, tier, tier, epoch).await
+    }
+
+    /// Begins to change `tier` into what `source` has. The caller has checked who owns the store.
+    pub(super) async fn begin_from(
+        node: &LocalBroker,
+        tiers: &'a Tiers,
+        tier: &TierRef,
+        source: &TierRef,
         epoch: LeaderEpoch,
     ) -> Result<Change<'a>, TierError> {
         let image = node.image();
@@ -65,7 +78,10 @@ impl<'a> Change<'a> {
             partition_count: topic.partitions,
             settings: Vec::from_iter(configs_of(&image, &Resource::topic(&topic.name)).clone()),
         };
-        let draft = Draft::begin(&tiers.remote, tier, epoch, facts).await?;
+        let mut draft = Draft::begin(&tiers.remote, source, epoch, facts).await?;
+        if image.has_store_owners() {
+            draft.hide_checksums();
+        }
         Ok(Change { draft, epoch, orphans: Orphans { tiers, tier: tier.clone(), may_exist: true } })
     }
 

@@ -138,6 +138,7 @@ fn kind_of(error: &TierError) -> TierProblem {
         TierError::Store(ObjectError::WrongBucket(_)) => TierProblem::WrongBucket,
         TierError::Store(ObjectError::Denied(_)) => TierProblem::Denied,
         TierError::Store(ObjectError::Unavailable(_)) => TierProblem::Unavailable,
+        TierError::NotOwner(_) => TierProblem::NotOwner,
         TierError::Missing(_) => TierProblem::MissingObject,
         TierError::Damaged(_) => TierProblem::DamagedObject,
         _ => TierProblem::Other,

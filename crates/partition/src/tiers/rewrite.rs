@@ -10,8 +10,8 @@ use super::{Change, Tiers, led_epoch, tier_of};
 use crate::broker::LocalBroker;
 
 impl Tiers {
-    /// Filters the remote segments that begin before `below`, once the partition's running change
-    /// has ended. Then it deletes at once all objects that the manifest does not name, and drops the
+    /// Filters the remote segments that begin before `below`, in changes of bounded size between which
+    /// uploads go on. Then it deletes at once all objects that the manifest does not name, and drops the
     /// partition from this broker's cache. It goes on if its caller is dropped.
     ///
     /// # Errors
@@ -26,29 +26,43 @@ impl Tiers {
         let tiers = self.clone();
         let node = node.clone();
         let rewriting = Box::pin(async move {
-            let _turn = tiers.turn(id).await;
-            let rewritten = tiers.rewrite_in_turn(&node, id, below, &filter).await;
+            let rewritten = tiers.rewrite_in_turns(&node, id, below, &filter).await;
             tiers.remote.forget(id);
             rewritten
         });
         self.tasks.run(rewriting).await
     }
 
-    async fn rewrite_in_turn(
+    async fn rewrite_in_turns(
         &self,
         node: &LocalBroker,
         id: PartitionId,
         below: Offset,
         filter: &Arc<dyn BatchFilter>,
     ) -> Result<Rewritten, TierError> {
-        let image = node.image();
-        let epoch = led_epoch(&image, id, node.id).ok_or(TierError::Changed)?;
-        let Some(tier) = tier_of(&image, id) else { return Ok(Rewritten::default()) };
-        let mut change = Change::begin(node, self, &tier, epoch).await?;
-        let attachment = || attachment_for(node, &image, id);
-        let rewritten = change.draft.rewrite(below, filter, &attachment).await?;
-        // Also without a new segment: the commit drops expired ones, and proves the leadership.
-        change.commit(node).await?;
+        let mut rewritten = Rewritten::default();
+        let mut from = Offset::ZERO;
+        let (_turn, tier) = loop {
+            let turn = self.turn(id).await;
+            let image = node.image();
+            let epoch = led_epoch(&image, id, node.id).ok_or(TierError::Changed)?;
+            let Some(tier) = tier_of(&image, id) else { return Ok(rewritten) };
+            let mut change = Change::begin(node, self, &tier, epoch).await?;
+            let attachment = || attachment_for(node, &image, id);
+            let (more, left) = change.draft.rewrite(from..below, filter, &attachment).await?;
+            rewritten.segments += more.segments;
+            rewritten.batches += more.batches;
+            rewritten.records += more.records;
+            // The last commit also drops expired segments, and proves the leadership.
+            if more.segments > 0 || left.is_none() {
+                change.commit(node).await?;
+            }
+            let Some(left) = left else { break (turn, tier) };
+            from = left;
+            drop(turn);
+            // An upload that waits for the turn takes it now.
+            tokio::task::yield_now().await;
+        };
         let listed = self.list(node, id, &tier.prefix).await?;
         let orphans = self.all_orphans(node, id, &tier.prefix, &listed).await?;
         let keys = orphans.into_iter().map(|(name, kind)| object_key(&tier.prefix, name, kind));

@@ -1,6 +1,6 @@
 //! Finds and deletes the objects that no manifest names (TIER-11).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::StreamExt;
@@ -8,8 +8,9 @@ use futures::stream::FuturesUnordered;
 use millrace_config::broker;
 use millrace_host::log_limited;
 use millrace_model::{LeaderEpoch, PartitionId};
+use millrace_objects::Listing;
 use millrace_tier::core::garbage::{self, Findings};
-use millrace_tier::limits::MAX_GARBAGE;
+use millrace_tier::limits::{MAX_DELETIONS_OF_A_ROUND, MAX_GARBAGE};
 use millrace_tier::{Object, TierError, TierRef, object_key, parse_key, parse_unfinished};
 
 use super::{Change, Tiers, led_epoch, name_of, tier_of};
@@ -20,6 +21,12 @@ struct Judged {
     findings: Findings,
     /// The tier and the epoch, if this broker leads the partition.
     led: Option<(TierRef, LeaderEpoch)>,
+}
+
+/// The objects that lie directly below `prefix`, and have names that brokers write.
+pub(super) fn objects_in(listing: &Listing, prefix: &str) -> BTreeSet<Object> {
+    let names = listing.keys().filter_map(|key| key.strip_prefix(prefix));
+    names.filter(|name| !name.contains('/')).filter_map(parse_key).collect()
 }
 
 impl Tiers {
@@ -40,8 +47,9 @@ impl Tiers {
         self.sweeps.lock().add((tier.id, tier.prefix.clone()), due);
     }
 
-    /// Lists a prefix, discards its orphans, and reports its missing objects. Returns false if a
-    /// running change has left some objects undecided. The caller has checked the store's identity.
+    /// Lists a prefix, discards its orphans, and reports its missing objects. A manifest that has lost one of its
+    /// copies is written anew. Returns false if a running change has left some objects undecided.
+    /// The caller has checked the store's identity.
     pub(crate) async fn sweep(
         &self,
         node: &LocalBroker,
@@ -52,14 +60,25 @@ impl Tiers {
         let listed = self.list(node, id, prefix).await?;
         let Judged { findings, led } = self.judge(node, id, prefix, &listed).await?;
         self.discard(prefix, findings.garbage);
-        let Some((tier, _)) = led else { return Ok(true) };
-        if tier.pointer.manifest == before {
-            self.report_missing(node, &tier, &listed, &findings.missing);
+        let Some((tier, epoch)) = led else { return Ok(true) };
+        let (lost_copies, missing): (Vec<_>, Vec<_>) =
+            findings.missing.into_iter().partition(|(_, kind)| kind.is_manifest());
+        let is_listed_manifest = tier.pointer.manifest == before;
+        // A later leader may have deleted the objects of an old pointer.
+        let is_current = async || {
+            node.fresh_image().await.is_some_and(|image| image.tier(id) == Some(tier.pointer))
+        };
+        if is_listed_manifest && (missing.is_empty() || is_current().await) {
+            self.report_missing(node, &tier, &listed, &missing);
         }
-        if findings.undecided.is_empty() {
+        let lacks_copy = is_listed_manifest && !lost_copies.is_empty();
+        if findings.undecided.is_empty() && !lacks_copy {
             return Ok(true);
         }
         let Some(_turn) = self.try_turn(id) else { return Ok(false) };
+        if lacks_copy && node.image().tier(id) == Some(tier.pointer) {
+            Change::begin(node, self, &tier, epoch).await?.commit(node).await?;
+        }
         let orphans = self.all_orphans(node, id, prefix, &listed).await?;
         self.discard(prefix, orphans);
         Ok(true)
@@ -105,8 +124,7 @@ impl Tiers {
         let unfinished = Vec::from_iter(unfinished.cloned());
         drop(image);
         self.delete_all(node, unfinished).await?;
-        let names = listing.keys().filter_map(|key| key.strip_prefix(prefix));
-        Ok(names.filter(|name| !name.contains('/')).filter_map(parse_key).collect())
+        Ok(objects_in(&listing, prefix))
     }
 
     /// The garbage among the `listed` objects. If some are newer than the manifest, it first commits
@@ -167,23 +185,47 @@ impl Tiers {
         }
     }
 
-    /// Deletes objects, several at a time. The caller has checked the store's identity.
+    /// Like [`Tiers::delete_each`]. It fails if any object is left.
     pub(crate) async fn delete_all(
         &self,
         node: &LocalBroker,
         keys: Vec<String>,
     ) -> Result<(), TierError> {
+        self.delete_each(node, keys).await?.into_values().next().map_or(Ok(()), Err)
+    }
+
+    /// Deletes objects, several at a time, and returns those that the store refuses to delete. No other function
+    /// deletes objects of a tier. The caller has checked the store's identity.
+    ///
+    /// # Errors
+    /// If the cluster does not own the store, or the store is unavailable.
+    pub(crate) async fn delete_each(
+        &self,
+        node: &LocalBroker,
+        keys: Vec<String>,
+    ) -> Result<BTreeMap<String, TierError>, TierError> {
         let limit: usize =
             node.config().settings.get(broker::REMOTE_LOG_MANAGER_EXPIRATION_THREAD_POOL_SIZE);
         let store = self.remote.store();
-        let mut running = FuturesUnordered::new();
-        for key in keys {
-            if running.len() >= limit {
-                running.next().await.transpose()?;
+        let mut refused = BTreeMap::new();
+        for some in keys.chunks(MAX_DELETIONS_OF_A_ROUND) {
+            self.check_owner(node).await?;
+            let mut waiting = some.iter();
+            let mut running = FuturesUnordered::new();
+            loop {
+                for key in waiting.by_ref().take(limit.max(1) - running.len()) {
+                    running.push(async move { (key, store.delete(key).await) });
+                }
+                match running.next().await {
+                    None => break,
+                    Some((_, Ok(()))) => {}
+                    Some((_, Err(TierError::Store(error)))) if error.is_retriable() => {
+                        return Err(error.into());
+                    }
+                    Some((key, Err(error))) => _ = refused.insert(key.clone(), error),
+                }
             }
-            running.push(async move { store.delete(&key).await });
         }
-        while running.next().await.transpose()?.is_some() {}
-        Ok(())
+        Ok(refused)
     }
 }

@@ -23,6 +23,7 @@ pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
     let internal = own.get(topic::INTERNAL_SEGMENT_BYTES.name).and_then(|text| text.parse().ok());
     // The metadata accepts this setting only together with a tier.
     let is_tiered: bool = topic::get(settings, own, topic::REMOTE_STORAGE_ENABLE);
+    let is_copy_disabled: bool = topic::get(settings, own, topic::REMOTE_LOG_COPY_DISABLE);
     let limit = |limits: TierLimits| if is_tiered { limits.local } else { limits.total };
     LogSettings {
         tier: None,
@@ -50,7 +51,8 @@ pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
         compression: compression(settings, own),
         key_index: topic::get(settings, own, topic::MILLRACE_KEY_INDEX),
         preallocate: topic::get(settings, own, topic::PREALLOCATE),
-        delete: has_policy("delete"),
+        // With an empty policy the tier keeps all, and local retention still applies.
+        delete: has_policy("delete") || (is_tiered && !is_copy_disabled),
         // A default of the broker may have changed since the tier was enabled.
         compact: has_policy("compact") && !is_tiered,
         retention_ms: limit(TierLimits::ms(settings, own)),

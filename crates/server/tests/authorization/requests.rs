@@ -278,6 +278,7 @@ fn of_cluster(name: (&str, &str), v: i16, id: Uuid) -> Option<Call> {
         ("EraseKeys", "") => call!(EraseKeys v; erasure_id: ERASURE, digests: vec![Uuid::ONE],
             topics[name = TOPIC, topic_id: id, fingerprints: vec![1], ends[]]),
         ("DescribeErasures", "") => call!(DescribeErasures v; erasure_id: ERASURE),
+        ("ManageStore", "") => call!(ManageStore v;),
         ("DescribeErasures", "all") => call!(DescribeErasures v;),
         ("ApiVersions", "") => {
             call!(ApiVersions v; client_software_name = "wire", client_software_version = "1")

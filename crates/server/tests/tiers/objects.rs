@@ -37,6 +37,35 @@ async fn an_orphan_above_the_manifest_of_an_idle_tier_goes_and_a_foreign_object_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manifest_that_has_lost_a_copy_is_written_anew() {
+    let mut tiered = Tiered::filled("millrace.remote.listing.interval.ms=50\n").await;
+    for kind in [ObjectKind::Manifest, ObjectKind::Spare] {
+        tiered.wait_until_tidy().await;
+        let (prefix, manifest) = tiered.manifest().unwrap();
+        tiered.bucket.set_object(&object_key(&prefix, manifest.id, kind), None);
+        until(|| tiered.pointer().manifest > Some(manifest.id)).await;
+    }
+    tiered.wait_until_tidy().await;
+    assert_eq!(tiered.read_from(0).await, every_third(0..27));
+    assert_eq!(tiered.report().problems, []);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn local_retention_applies_with_an_empty_policy_and_behind_a_record_from_the_future() {
+    let settings = [
+        ("cleanup.policy", ""),
+        ("local.retention.bytes", "-2"),
+        ("local.retention.ms", "1"),
+        ("message.timestamp.after.max.ms", "9000000000000"),
+    ];
+    let mut tiered = Tiered::start("", &settings).await;
+    assert_eq!(produce(&mut tiered.wire, "t", tiered.began + 400 * 86_400_000).await, 0);
+    tiered.produce(3..27).await;
+    wait_for_local_start(&tiered.node, 27).await;
+    assert_eq!(tiered.read_from(0).await, every_third(0..27));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_identity_of_a_lost_proposal_goes_however_late_it_arrives() {
     let mut tiered = Tiered::filled("millrace.remote.listing.interval.ms=50\n").await;
     // A further tier gives the broker a home that it might have proposed.
@@ -61,7 +90,7 @@ async fn a_disabled_tier_is_emptied_and_a_new_one_begins_at_the_local_start() {
     set(&tiered.node, &disable).await;
     assert_eq!(tiered.offsets([-2, -5]).await, [24, -1]);
     until(|| tiered.node.broker.node().image().removed_tiers().next().is_none()).await;
-    assert_eq!(tiered.bucket.content().len(), 1, "only the identity is left");
+    assert_eq!(tiered.keys_but_claims().len(), 1, "only the identity is left");
 
     set(&tiered.node, &TIERED).await;
     tiered.produce(27..33).await;

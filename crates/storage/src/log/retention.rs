@@ -6,6 +6,7 @@
 //! moves only to a segment whose producer snapshot is durable.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use millrace_host::log_grouped;
 use millrace_model::Timestamp;
@@ -36,6 +37,11 @@ enum RetentionScan {
 type ReadTimes = Vec<(SegmentNumber, Timestamp)>;
 
 impl Log {
+    /// The time by which records expire: the wall clock, but for a recent jump ahead.
+    pub fn trusted_time(&self) -> Timestamp {
+        self.context.trusted_now()
+    }
+
     /// Deletes segments that are too old at `now`, or beyond the size limit; may wait for the disk.
     /// Returns true if the log start moved. Lists the log for the next time that `duty` is due.
     pub(crate) fn retain(&self, duty: Duty, now: Timestamp) -> Result<bool, StorageError> {
@@ -119,12 +125,16 @@ impl Log {
         Ok(())
     }
 
-    /// The end of those `old` segments that are written, with the snapshot behind them. Closes the
-    /// active one if it is old. The next check looks at the rest again.
+    /// The end of those `old` segments that may go now: they are written, with the snapshot behind them, and
+    /// the broker has found its store. Closes the active one if it is old. The next check looks at the rest again.
     fn limit_to_complete(&self, state: &mut LogState, duty: Duty, old: Range<usize>) -> usize {
         let Range { start, end } = old;
         if end == state.segments.len() {
             self.roll(state);
+        }
+        if self.context.keeps_tiered.load(Ordering::Relaxed) {
+            self.list(&[duty]);
+            return start;
         }
         let incomplete = state.segments[start..end].iter().position(|one| !one.is_complete);
         let Some(count) = incomplete else { return end };
@@ -161,10 +171,13 @@ impl Log {
     }
 
     /// The largest timestamp of a segment. If its batches do not tell, the modification time of its
-    /// file counts (Kafka method `LogSegment.largestTimestamp`).
+    /// file counts (Kafka method `LogSegment.largestTimestamp`). In a tiered log it also counts in place of a
+    /// timestamp from the future, which would keep all later records on the disk (KAFKA-20609).
     pub(crate) fn newest_timestamp(&self, view: &SegmentView) -> Result<Timestamp, StorageError> {
         let newest = self.segment_max_timestamp(view)?.map(|(timestamp, _)| timestamp);
+        let now = self.context.trusted_now();
         let mut state = self.state();
+        let newest = newest.filter(|newest| !state.is_ahead(*newest, now));
         let segment = state.segment_of(&view.files)?;
         if let Some(newest) = newest.filter(|_| !segment.hides_timestamps) {
             return Ok(newest);
@@ -219,6 +232,7 @@ impl LogState {
             }
             let known = segment.max_timestamp.map(|(timestamp, _)| timestamp);
             let known = known.filter(|known| *known >= Timestamp(0) && !segment.hides_timestamps);
+            let known = known.filter(|known| !self.is_ahead(*known, now));
             let read = times.iter().find(|(number, _)| *number == segment.files.number);
             let Some(newest) = known.or_else(|| read.map(|(_, newest)| *newest)) else {
                 return RetentionScan::Unknown(self.view(kept));
@@ -241,6 +255,11 @@ impl LogState {
             kept -= 1;
         }
         RetentionScan::Old(kept, due)
+    }
+
+    /// Whether local retention ignores this timestamp. It deletes only what the tier has.
+    fn is_ahead(&self, timestamp: Timestamp, now: Timestamp) -> bool {
+        self.settings.tier.is_some() && timestamp > now
     }
 
     /// The bytes that count for `retention.bytes`. A damaged file may be larger than its records, and all

@@ -130,6 +130,7 @@ fn context(options: &StoreOptions) -> Arc<StoreContext> {
         producer_expiration: Mutex::new(options.producer_expiration),
         tags_snapshots: AtomicBool::new(false),
         accepts_adopted: AtomicBool::new(false),
+        keeps_tiered: AtomicBool::new(false),
         next_log: AtomicU64::new(0),
         trusted_clock: Mutex::default(),
         writes: AtomicU64::new(0),

@@ -1,5 +1,6 @@
 //! Replaces remote segments by copies that have passed a filter.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use crate::attachment::Attachment;
 use crate::core::prefetch;
 use crate::error::TierError;
 use crate::index::SegmentIndex;
-use crate::limits::MAX_REQUEST_BYTES;
+use crate::limits::{MAX_BYTES_OF_A_CHANGE, MAX_REQUEST_BYTES};
 use crate::manifest::RemoteSegment;
 use crate::names::TierRef;
 use crate::remote::Remote;
@@ -56,19 +57,27 @@ struct Filtered {
 }
 
 impl Draft {
-    /// Filters the segments that begin before `below`. They are read past the cache.
+    /// Filters the first segments that begin within `offsets`, as many as one change takes. They are read past the
+    /// cache. Returns the base of the first segment that is left.
     pub async fn rewrite(
         &mut self,
-        below: Offset,
+        offsets: Range<Offset>,
         filter: &Arc<dyn BatchFilter>,
         attachment: &(dyn Fn() -> Option<Box<dyn Attachment>> + Sync),
-    ) -> Result<Rewritten, TierError> {
+    ) -> Result<(Rewritten, Option<Offset>), TierError> {
         let mut total = Rewritten::default();
-        for place in 0..self.manifest.segments.partition_point(|segment| segment.base < below) {
+        let mut read_bytes = 0;
+        let place_of = |offset| self.manifest.segments.partition_point(|one| one.base < offset);
+        let places = place_of(offsets.start)..place_of(offsets.end);
+        for place in places {
             let segment = &self.manifest.segments[place];
+            if read_bytes >= MAX_BYTES_OF_A_CHANGE {
+                return Ok((total, Some(segment.base)));
+            }
             if !filter.may_change(&self.remote, &self.before, segment).await {
                 continue;
             }
+            read_bytes += segment.bytes;
             let index = self.remote.index(&self.before, segment).await?;
             if !self.is_changed(segment, &index, filter).await? {
                 continue;
@@ -91,7 +100,7 @@ impl Draft {
             self.manifest.segments[place] = RemoteSegment { expires_from, ..copy };
             total.segments += 1;
         }
-        Ok(total)
+        Ok((total, None))
     }
 
     async fn is_changed(

@@ -69,6 +69,11 @@ impl Draft {
             }
             self.upload_segment(source, offsets.clone(), attachment()).await?;
         }
+        self.upload_snapshot(source).await
+    }
+
+    /// Adds the producers at the end of the draft.
+    pub(super) async fn upload_snapshot(&mut self, source: &dyn Source) -> Result<(), TierError> {
         let plain = source.producers(self.manifest.end).await?;
         let name = self.next_name();
         let object = (name, ObjectKind::Snapshot);

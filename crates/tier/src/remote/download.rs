@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_host::log_limited;
 use millrace_model::ObjectName;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::Instant;
@@ -17,7 +18,7 @@ use crate::health::Sort;
 use crate::index::SegmentIndex;
 use crate::limits::{MANIFEST_RESERVATION_BYTES, MAX_DESCRIPTION_BYTES, MEMORY_RETRY};
 use crate::manifest::{Manifest, RemoteSegment};
-use crate::names::{Object, ObjectKind, TierRef, object_key};
+use crate::names::{Object, ObjectKind, TierRef, key_tag, object_key};
 use crate::segment::within;
 use crate::store::count;
 
@@ -198,8 +199,7 @@ impl Remote {
         let whole = 0..MAX_DESCRIPTION_BYTES as u64;
         Ok(match download {
             Download::Manifest(_) => {
-                let content = store.read(&key, whole).await?;
-                vec![self.open_manifest(tier, &key, &content).map(Value::Manifest)]
+                vec![Ok(Value::Manifest(self.download_manifest(tier, name).await?))]
             }
             Download::Index(segment) => {
                 let index = segment.open_index(&tier.prefix, &store.read(&key, whole).await?)?;
@@ -241,6 +241,32 @@ impl Remote {
         })))
     }
 
+    /// The manifest, or its spare if it is missing or damaged (TIER-21).
+    async fn download_manifest(
+        &self,
+        tier: &TierRef,
+        name: ObjectName,
+    ) -> Result<Arc<Manifest>, TierError> {
+        let read = |kind| async move {
+            let key = object_key(&tier.prefix, name, kind);
+            let content = self.0.store.read(&key, 0..MAX_DESCRIPTION_BYTES as u64).await?;
+            self.open_manifest(tier, &key, &content)
+        };
+        let error = match read(ObjectKind::Manifest).await {
+            Err(error) if error.is_of_object() => error,
+            read => return read,
+        };
+        match read(ObjectKind::Spare).await {
+            Ok(manifest) => {
+                let prefix = &*tier.prefix;
+                log_limited!(warn, prefix, prefix, manifest = %name,
+                    "a manifest is missing or damaged; reading its spare");
+                Ok(manifest)
+            }
+            Err(of_spare) => Err(if of_spare.is_of_object() { error } else { of_spare }),
+        }
+    }
+
     fn open_manifest(
         &self,
         tier: &TierRef,
@@ -253,6 +279,12 @@ impl Remote {
         let health = &self.0.store.health;
         let manifest = Manifest::decode(content, key, self.0.host.keys.as_ref());
         match &manifest {
+            // A writer of the store can forge a checksum, but no seal.
+            Ok(manifest)
+                if manifest.master_key.as_deref().map_or(0, key_tag) != tier.pointer.key =>
+            {
+                return Err(TierError::damaged(key, "the pointer names another master key"));
+            }
             Ok(manifest) => health.note_manifest(tier.id, manifest),
             Err(error @ TierError::NoKey(_)) => health.note(Sort::Unseal, Some(error)),
             Err(_) => {}

@@ -121,7 +121,7 @@ impl Remote {
         drop(turn);
         let content = stored.and_then(|stored| {
             let content = snapshot.seal.open(&tier.prefix, object, 0, &stored)?;
-            if crc32c::crc32c(&content) != snapshot.checksum {
+            if !snapshot.seal.is_sealed() && crc32c::crc32c(&content) != snapshot.checksum {
                 return Err(TierError::damaged(&key, "its checksum does not match"));
             }
             Ok(content)

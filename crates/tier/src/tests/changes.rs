@@ -25,7 +25,7 @@ async fn the_pointer_follows_uploads_and_the_log_start() {
 
     bench.tier.pointer = Tier { start: Offset(70), end: Offset(70), ..bench.tier.pointer };
     bench.commit(bench.draft().await).await;
-    assert_eq!(bench.bucket.content().len(), 2, "the identity and an empty manifest");
+    assert_eq!(bench.bucket.content().len(), 3, "the identity, an empty manifest and its spare");
 }
 
 #[tokio::test(start_paused = true)]
@@ -43,7 +43,7 @@ async fn plain_and_sealed_segments_mix_and_a_rotation_writes_only_a_manifest() {
     bench.commit(bench.draft().await).await;
     assert_eq!(
         (bench.bucket.counts().writes, bench.tier.pointer.key),
-        (writes + 1, key_tag("two"))
+        (writes + 2, key_tag("two"))
     );
     bench.restart(Some(SECOND_KEY));
     assert_eq!(bench.read_from(0, 500).await.unwrap(), NUMBERS.between(0..60));
@@ -115,8 +115,8 @@ async fn a_filter_replaces_only_the_segments_that_it_changes() {
     let before = bench.remote.manifest(&bench.tier).await.unwrap();
     let filter: Arc<dyn BatchFilter> = Arc::new(Without(58));
     let mut draft = bench.draft().await;
-    let rewritten = draft.rewrite(Offset(100), &filter, &copies).await.unwrap();
-    assert_eq!(rewritten, Rewritten { segments: 1, batches: 1, records: 2 });
+    let rewritten = draft.rewrite(Offset(0)..Offset(100), &filter, &copies).await.unwrap();
+    assert_eq!(rewritten, (Rewritten { segments: 1, batches: 1, records: 2 }, None));
     bench.commit(draft).await;
 
     assert!(bench.has_text("value-0057") && !bench.has_text("value-0058"));
@@ -130,4 +130,75 @@ async fn a_filter_replaces_only_the_segments_that_it_changes() {
     assert_eq!((read.len(), read[29].record_count), (50, 0));
     let (index, _) = read_segment("home/t/0/", changed, &|key| bench.bucket.object(key)).unwrap();
     assert_eq!(index.aborted, [ABORTED]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_or_damaged_manifest_costs_no_record() {
+    for content in [None, Some(Bytes::from_static(b"damaged"))] {
+        let bench = Bench::filled(Some(FIRST_KEY)).await;
+        let name = bench.tier.pointer.manifest.unwrap();
+        bench
+            .bucket
+            .set_object(&object_key(&bench.tier.prefix, name, ObjectKind::Manifest), content);
+        assert_eq!(bench.read_from(0, 500).await.unwrap(), NUMBERS.between(0..100));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sealed_manifest_shows_no_checksum_of_records() {
+    let mut bench = Bench::filled(Some(FIRST_KEY)).await;
+    let mut draft = bench.draft().await;
+    draft.hide_checksums();
+    bench.commit(draft).await;
+    bench.restart(Some(FIRST_KEY));
+    let manifest = bench.remote.manifest(&bench.tier).await.unwrap();
+    assert!(manifest.segments.iter().all(|segment| segment.index_checksum == 0));
+    assert_eq!(manifest.snapshot.as_ref().unwrap().checksum, 0);
+    assert_eq!(bench.read_from(0, 500).await.unwrap(), NUMBERS.between(0..100));
+    assert_eq!(
+        bench.remote.snapshot(&bench.tier, &manifest).await.unwrap().unwrap(),
+        "producers at 100"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_plain_manifest_does_not_pass_for_a_sealed_one_with_the_same_checksum() {
+    let mut bench = Bench::filled(None).await;
+    bench.restart(Some(FIRST_KEY));
+    bench.tier.pointer.key = key_tag("one");
+    let error = bench.read_from(0, 500).await.unwrap_err();
+    assert!(matches!(&error, TierError::Damaged(why) if why.contains("master key")), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_pointer_finds_the_newest_whole_manifest_and_can_cut_it_back() {
+    let mut bench = Bench::new(SMALL).await;
+    bench.upload(&NUMBERS, &[0, 40]).await;
+    let old = bench.tier.clone();
+    bench.upload(&NUMBERS, &[40, 60]).await;
+    let mut unfinished = bench.draft().await;
+    unfinished.upload(&NUMBERS, &[Offset(60)..Offset(100)], &|| None).await.unwrap();
+    let last_part = unfinished.finish().await.unwrap().manifest.segments[2].parts[0];
+    let mut listed: std::collections::BTreeSet<Object> =
+        bench.bucket.content().keys().filter_map(|key| parse_key(key)).collect();
+    listed.remove(&(last_part, ObjectKind::Part));
+
+    let (newer, manifest) = bench.remote.newer_tier(&old, &listed).await.unwrap().unwrap();
+    assert_eq!(
+        (newer.pointer.manifest, newer.pointer.end),
+        (bench.tier.pointer.manifest, Offset(60))
+    );
+    let header = bench.remote.header_at(&newer, &manifest, Offset(45)).await.unwrap();
+    assert_eq!(header.unwrap().base_offset, Offset(44));
+
+    bench.tier = newer;
+    let mut draft = bench.draft().await;
+    draft.cut_back_to(old.pointer, &NUMBERS).await.unwrap();
+    bench.commit(draft).await;
+    assert_eq!(bench.read_from(0, 500).await.unwrap(), NUMBERS.between(0..40));
+    let manifest = bench.remote.manifest(&bench.tier).await.unwrap();
+    assert_eq!(
+        bench.remote.snapshot(&bench.tier, &manifest).await.unwrap().unwrap(),
+        "producers at 40"
+    );
 }

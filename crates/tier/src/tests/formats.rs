@@ -59,6 +59,9 @@ async fn a_flipped_bit_or_a_cut_in_any_object_is_found() {
         let mut bench = Bench::new(SMALL).await;
         bench.restart(keys);
         bench.upload(&NUMBERS, &[0, 4]).await;
+        let spare =
+            object_key(&bench.tier.prefix, bench.tier.pointer.manifest.unwrap(), ObjectKind::Spare);
+        bench.bucket.set_object(&spare, None);
         for (key, content) in bench.bucket.content().split_off("home/t") {
             for at in 0..content.len() {
                 let mut flipped = content.to_vec();

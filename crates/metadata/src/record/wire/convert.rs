@@ -124,7 +124,7 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<Record> {
             Record::StateChanges(changes.collect::<Decoded<_>>()?)
         }
         26 => decode_list(payload)?,
-        27..=31 => Record::Tier(tiers::record_of(number, payload)?),
+        27..=31 | 37 | 38 => Record::Tier(tiers::record_of(number, payload)?),
         32..=35 => Record::Erasure(erasures::record_of(number, payload)?),
         36 => {
             let super::EpochJump { leader_epochs, producer_ids } = Message::decode(payload)?;

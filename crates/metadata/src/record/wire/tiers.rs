@@ -1,7 +1,8 @@
 //! The encoding of the records of tiers.
 
 use millrace_model::{
-    LeaderEpoch, ObjectName, Offset, PartitionId, Tier, TierId, Timestamp, TopicId,
+    LeaderEpoch, ObjectName, Offset, PartitionId, StoreClaim, StoreOwner, Tier, TierId, Timestamp,
+    TopicId,
 };
 use prost::Message;
 
@@ -55,8 +56,22 @@ struct Pointer {
     key: u64,
 }
 
+#[derive(Clone, PartialEq, Message)]
+struct Owner {
+    #[prost(uint64, tag = "1")]
+    generation: u64,
+    #[prost(fixed64, tag = "2")]
+    token: u64,
+    #[prost(bool, tag = "3")]
+    is_adopting: bool,
+}
+
 pub(super) fn payload_of(record: &TierRecord) -> Vec<u8> {
     match record {
+        &TierRecord::Owner(StoreOwner { claim, is_adopting }) => {
+            Owner { generation: claim.generation, token: claim.token, is_adopting }.encode_to_vec()
+        }
+        TierRecord::HomeForgotten => Vec::new(),
         TierRecord::Home(name)
         | TierRecord::Removed { prefix: name }
         | TierRecord::Forgotten { prefix: name } => Folder { name: name.clone() }.encode_to_vec(),
@@ -94,7 +109,12 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<TierRecord> {
         }
         29 => decode_pointer(&Pointer::decode(payload)?)?,
         30 => TierRecord::Removed { prefix: Folder::decode(payload)?.name },
-        _ => TierRecord::Forgotten { prefix: Folder::decode(payload)?.name },
+        31 => TierRecord::Forgotten { prefix: Folder::decode(payload)?.name },
+        37 => {
+            let Owner { generation, token, is_adopting } = Message::decode(payload)?;
+            TierRecord::Owner(StoreOwner { claim: StoreClaim { generation, token }, is_adopting })
+        }
+        _ => TierRecord::HomeForgotten,
     })
 }
 

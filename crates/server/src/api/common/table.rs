@@ -191,6 +191,7 @@ pub static API_TABLE: &[Api] = &[
     serial!(LookUpKey, look_up_key, Broker, ByResource),
     at_controller!(EraseKeys, erase_keys, ByResource),
     at_controller!(DescribeErasures, describe_erasures, ByResource),
+    serial!(ManageStore, manage_store, Broker, Cluster(Alter)),
 ];
 
 /// The APIs that a kind of listener serves.

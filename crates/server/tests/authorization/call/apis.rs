@@ -77,6 +77,8 @@ apis! {
         describe_log_dirs_response::DescribeLogDirsResponse;
     DescribeProducers: describe_producers_request::DescribeProducersRequest,
         describe_producers_response::DescribeProducersResponse;
+    ManageStore: manage_store_request::ManageStoreRequest,
+        manage_store_response::ManageStoreResponse;
     LookUpKey: look_up_key_request::LookUpKeyRequest, look_up_key_response::LookUpKeyResponse;
     DescribeQuorum: describe_quorum_request::DescribeQuorumRequest,
         describe_quorum_response::DescribeQuorumResponse;

@@ -23,6 +23,7 @@ pub enum Check {
     BrokerUnreachable,
     BrokerFlaps,
     StoreWrong,
+    StoreNotOwned,
     StoreDenied,
     StoreDown,
     UploadsBehind,

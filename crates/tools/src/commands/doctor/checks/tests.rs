@@ -355,6 +355,16 @@ fn a_problem_of_the_store_is_one_finding_and_critical_once_topics_need_it() {
 }
 
 #[test]
+fn a_cluster_that_does_not_own_its_store_is_not_told_to_delete_records() {
+    check("Critical store-not-owned", "does not own its store", |facts| {
+        inherit(facts, keys::TIERED, "true");
+        store_problem(facts, 1, TierProblem::NotOwner, 0);
+        store_problem(facts, 2, TierProblem::MissingObject, 0);
+        lag_uploads(facts, 3, 400_000);
+    });
+}
+
+#[test]
 fn a_lost_object_is_named_with_its_partition() {
     check("Critical tier-damaged", "missing objects of partition t-4: cannot read s3", |facts| {
         (1..=2).for_each(|id| store_problem(facts, id, TierProblem::MissingObject, 0));

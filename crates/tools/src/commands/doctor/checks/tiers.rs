@@ -27,6 +27,12 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     }
     let mut findings = Vec::new();
     let mut explained = BTreeSet::new();
+    if let Some(reported) = by_kind.remove(&TierProblem::NotOwner) {
+        findings.push(not_owned(facts, commands, &reported));
+        explained.extend(reports(facts).map(|(id, _)| id));
+        // The owner has replaced the objects that this cluster's pointers name.
+        by_kind.remove(&TierProblem::MissingObject);
+    }
     for (kind, reported) in &by_kind {
         if matches!(kind, TierProblem::MissingObject | TierProblem::DamagedObject) {
             findings.push(lost_objects(*kind, reported));
@@ -98,6 +104,22 @@ fn failing_store(facts: &Facts, kind: TierProblem, reported: &Reported<'_>) -> F
         finding.effects.extend(filling_disks(facts));
     }
     finding.step(advice, [])
+}
+
+fn not_owned(facts: &Facts, commands: &Commands, reported: &Reported<'_>) -> Finding {
+    let cause = reported[0].1.message.trim_end_matches("; see `millrace doctor`");
+    let is_used = facts.topics.values().any(|topic| topic.is(keys::TIERED, "true"));
+    let problem = format!("this cluster does not own its store: {cause}");
+    let mut finding = Check::StoreNotOwned
+        .found(Severity::critical_if(is_used), problem)
+        .effect("new records stay on the disks, and records in the store may be unreadable");
+    finding.effects.extend(filling_disks(facts));
+    finding
+        .step("if this cluster is a clone for a test, do nothing: the original is not harmed", [])
+        .step(
+            "if it replaces the original, stop the producers of tiered topics and take the store over",
+            [commands.line("tier adopt", "")],
+        )
 }
 
 fn lost_objects(kind: TierProblem, reported: &Reported<'_>) -> Finding {

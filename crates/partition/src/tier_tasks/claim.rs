@@ -1,0 +1,118 @@
+//! Renews the cluster's claim to its store, and notices a rival's (TIER-17 and TIER-18). It also tries the store, so
+//! that the log and `doctor` name a fault before an upload is due, and lets local retention run (TIER-6).
+
+use std::sync::Arc;
+
+use millrace_metadata::Image;
+use millrace_metadata::decide::OwnerChange;
+use millrace_model::{StoreClaim, StoreOwner};
+use millrace_objects::ObjectError;
+use millrace_tier::TierError;
+use millrace_tier::core::owner::{self, Standing};
+
+use crate::broker::LocalBroker;
+use crate::tiers::Tiers;
+use crate::tiers::agenda::Agenda;
+use crate::tiers::ownership::Claims;
+
+const UNFINISHED: &str =
+    "`millrace tier adopt` has not finished; run it again unless it is still running";
+
+struct Holder {
+    node: Arc<LocalBroker>,
+    tiers: Arc<Tiers>,
+    /// The owner in the metadata at the end of the last round.
+    seen: Option<StoreOwner>,
+}
+
+/// Works in rounds. Each broker renews a claim that it finds unchanged, so one of them does it as long as it runs.
+pub(super) async fn hold(node: Arc<LocalBroker>, tiers: Arc<Tiers>) {
+    let mut images = node.quorum.images();
+    let seen = *tiers.ownership.at_start.get_or_init(|| node.image().store_owner());
+    let mut holder = Holder { node: node.clone(), tiers: tiers.clone(), seen };
+    let mut former_home = None;
+    loop {
+        let before = situation(&node.image());
+        let home = &before.0;
+        if std::mem::replace(&mut former_home, home.clone()) != *home {
+            node.store.keep_tiered_records(true);
+            tiers.remote.store().health.clear();
+        }
+        // The store's health keeps the failures.
+        let outcome = match home {
+            Some(home) => holder.round(home).await,
+            None => tiers.remote.store().probe().await,
+        };
+        if matches!(outcome, Err(TierError::Store(ObjectError::WrongBucket(_)))) {
+            node.store.keep_tiered_records(true);
+        }
+        let changed = images.wait_for(|image| situation(image) != before);
+        if matches!(tokio::time::timeout(tiers.times.renewal, changed).await, Ok(Err(_))) {
+            return;
+        }
+    }
+}
+
+/// What calls for a round at once when it changes: the home, the level, and whether an adoption runs.
+fn situation(image: &Image) -> (Option<String>, bool, bool) {
+    let is_adopting = image.store_owner().is_some_and(|owner| owner.is_adopting);
+    (image.tier_home().map(str::to_owned), image.has_store_owners(), is_adopting)
+}
+
+impl Holder {
+    async fn round(&mut self, home: &str) -> Result<(), TierError> {
+        let store = self.tiers.remote.store();
+        store.check_identity(home).await?;
+        let claims = self.tiers.claims(&self.node, home).await?;
+        if let Standing::Rival(rival) = claims.standing {
+            self.yield_to(rival).await;
+            return Ok(());
+        }
+        let is_adopting = claims.owner.is_some_and(|owner| owner.is_adopting);
+        self.node.store.keep_tiered_records(is_adopting);
+        store.note_ownership(is_adopting.then(|| UNFINISHED.to_owned()));
+        let next = self.next_claim(&claims);
+        self.seen = claims.owner;
+        if let Some(claim) = next {
+            self.tiers.make_claim(&self.node, home, OwnerChange::Renew(claim), claim).await?;
+            self.seen = Some(StoreOwner { claim, is_adopting: false });
+        } else if let Some(owner) = claims.owner.filter(|_| claims.standing == Standing::Unclaimed)
+        {
+            store.write_claim(home, owner.claim).await?;
+        }
+        Ok(())
+    }
+
+    /// The claim that this broker should make now.
+    fn next_claim(&self, claims: &Claims) -> Option<StoreClaim> {
+        let draw = || self.node.host.random.u64();
+        let Some(StoreOwner { claim, is_adopting }) = claims.owner else {
+            let makes_claims = self.node.image().has_store_owners();
+            return makes_claims.then(|| StoreClaim { generation: 1, token: draw() });
+        };
+        let generation = claim.generation.checked_add(1).filter(|_| !is_adopting)?;
+        if self.tiers.ownership.is_of_this_run(claims.owner) {
+            (self.seen == claims.owner).then_some(StoreClaim { generation, ..claim })
+        } else {
+            claims.wait.is_zero().then(|| StoreClaim { generation, token: draw() })
+        }
+    }
+
+    /// Reports a rival, unless its claim was this cluster's own and had not reached this broker's image yet.
+    async fn yield_to(&self, rival: StoreClaim) {
+        let Some(image) = self.node.fresh_image().await else { return };
+        let own = image.store_owner().map(|owner| owner.claim);
+        if owner::judge(&[rival].into(), own) != Standing::Rival(rival) {
+            return;
+        }
+        self.node.store.keep_tiered_records(true);
+        // The rival's manifests may name these objects.
+        *self.tiers.garbage.lock() = Agenda::default();
+        let store = self.tiers.remote.store();
+        store.note_ownership(Some(format!(
+            "another copy of this cluster has used {} since these disks were copied from it or put \
+             back, so this one neither uploads nor deletes; see `millrace doctor`",
+            store.url()
+        )));
+    }
+}

@@ -1,0 +1,286 @@
+//! The steps of `millrace tier adopt` and `millrace tier forget` on one broker (TIER-19 and TIER-20).
+
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use millrace_metadata::decide::{OwnerChange, TierChange};
+use millrace_metadata::{Image, Refusal};
+use millrace_model::{ErrorCode, LeaderEpoch, Offset, PartitionId, StoreClaim, Timestamp, TopicId};
+use millrace_protocol::batch::{BatchHeader, batches};
+use millrace_protocol::messages::manage_store_request::ManageStoreRequest;
+use millrace_protocol::messages::manage_store_response::{ManageStoreResponse, SurveyedPartition};
+use millrace_protocol::store_steps::{StoreFinding, StoreStep};
+use millrace_replication::Replica;
+use millrace_tier::core::owner::Standing;
+use millrace_tier::limits::MAX_ADOPTED_OF_A_REQUEST;
+use millrace_tier::{Manifest, Source, TierError, TierRef};
+
+use super::ownership::Claims;
+use super::sweep::objects_in;
+use super::{Change, Tiers, led_epoch, name_of, tier_of};
+use crate::broker::LocalBroker;
+
+/// One request.
+struct Adoption {
+    node: Arc<LocalBroker>,
+    tiers: Arc<Tiers>,
+    request: ManageStoreRequest,
+}
+
+/// A led partition, compared with its objects.
+struct Survey {
+    known: TierRef,
+    epoch: LeaderEpoch,
+    finding: StoreFinding,
+    /// The tier as the store has it, and the leader's replica, if the store has gone on.
+    newer: Option<(TierRef, Arc<Replica>)>,
+    lacking_epochs: i32,
+}
+
+impl Tiers {
+    /// Takes one step for an operator. It goes on if its caller is dropped.
+    ///
+    /// # Errors
+    /// With a sentence for the operator. The step may be repeated.
+    pub(crate) async fn manage(
+        self: &Arc<Self>,
+        node: &Arc<LocalBroker>,
+        request: ManageStoreRequest,
+    ) -> Result<ManageStoreResponse, Refusal> {
+        let adoption = Adoption { node: node.clone(), tiers: self.clone(), request };
+        self.tasks.run(Box::pin(async move { adoption.run().await })).await
+    }
+}
+
+fn invalid(why: impl Into<String>) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, why)
+}
+
+fn refusal_of(error: TierError) -> Refusal {
+    match error {
+        TierError::Changed => Refusal::new(ErrorCode::LeaderNotAvailable, error.to_string()),
+        _ => invalid(error.to_string()),
+    }
+}
+
+fn tiered_partitions(image: &Image, first: TopicId) -> impl Iterator<Item = PartitionId> {
+    let topics = image.tiered_topics().filter(move |(topic, _)| *topic >= first);
+    topics.flat_map(|(topic, _)| image.partitions_of(topic)).map(|(id, _)| id)
+}
+
+impl Adoption {
+    async fn run(&self) -> Result<ManageStoreResponse, Refusal> {
+        let step =
+            StoreStep::of(self.request.step).ok_or_else(|| invalid("The step is unknown."))?;
+        let image = self.node.image();
+        if !image.has_store_owners() {
+            let why = "This needs a finalized upgrade, which ends the way back to older releases; \
+                       run: millrace features upgrade --feature millrace.records.version=8";
+            return Err(Refusal::new(ErrorCode::UnsupportedVersion, why));
+        }
+        let home = image.tier_home().ok_or_else(|| invalid("This cluster has used no store."))?;
+        let count = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
+        let mut answer = ManageStoreResponse {
+            error_message: None,
+            store: format!("{}{home}", self.tiers.remote.store().url()),
+            removed_tiers: count(image.removed_tiers().count()),
+            ..Default::default()
+        };
+        if step == StoreStep::Forget {
+            return self.forget(&image).await.map(|()| answer);
+        }
+        self.tiers.remote.store().check_identity(home).await.map_err(refusal_of)?;
+        let claims = self.tiers.claims(&self.node, home).await.map_err(refusal_of)?;
+        let is_holder =
+            claims.standing == Standing::Owner && self.tiers.ownership.is_of_this_run(claims.owner);
+        let adopting = claims.owner.filter(|owner| owner.is_adopting && is_holder);
+        match (step, adopting) {
+            (StoreStep::Describe, _) => {
+                answer.is_owner = is_holder && adopting.is_none();
+                answer.generation = claims.newest.map_or(0, |claim| claim.generation.cast_signed());
+                let wait_ms = i64::try_from(claims.wait.as_micros().div_ceil(1_000));
+                answer.wait_ms = if is_holder { 0 } else { wait_ms.unwrap_or(i64::MAX) };
+                answer.tiered_partitions =
+                    count(tiered_partitions(&image, TopicId::default()).count());
+            }
+            (StoreStep::Begin, _) if is_holder || claims.wait.is_zero() => {
+                self.begin(home, &claims).await.map_err(refusal_of)?;
+            }
+            (StoreStep::Begin, _) => return Err(invalid("Another cluster still uses the store.")),
+            (StoreStep::Survey, _) | (StoreStep::Move, Some(_)) => {
+                answer.partitions = self.next_partitions(&image, step).await?;
+            }
+            (StoreStep::End, Some(owner)) => {
+                self.ask(OwnerChange::EndAdoption(owner.claim)).await?
+            }
+            (StoreStep::End, None) if is_holder => {}
+            // This broker's image may not have the beginning of the adoption yet.
+            _ => return Err(refusal_of(TierError::Changed)),
+        }
+        Ok(answer)
+    }
+
+    async fn forget(&self, image: &Image) -> Result<(), Refusal> {
+        if let Some(topic) = image.tiered_topics().find_map(|(topic, _)| image.topic(topic)) {
+            return Err(invalid(format!(
+                "The topic {} has a tier in this store; delete the topic or its tier first.",
+                topic.name
+            )));
+        }
+        self.ask(OwnerChange::ForgetHome).await
+    }
+
+    async fn ask(&self, change: OwnerChange) -> Result<(), Refusal> {
+        match self.node.quorum.change_tier(TierChange::Owner(change)).await {
+            Ok(answer) => Ok(answer?),
+            Err(error) => Err(Refusal::new(ErrorCode::RequestTimedOut, error.to_string())),
+        }
+    }
+
+    async fn begin(&self, home: &str, claims: &Claims) -> Result<(), TierError> {
+        let newest = claims.newest.max(claims.owner.map(|owner| owner.claim));
+        let generation = newest.map_or(0, |claim| claim.generation).saturating_add(1);
+        let claim = StoreClaim { generation, token: self.node.host.random.u64() };
+        let change =
+            OwnerChange::BeginAdoption { claim, lacking_epochs: self.request.lacking_epochs };
+        self.tiers.make_claim(&self.node, home, change, claim).await?;
+        tracing::warn!(home, generation, "an operator has this cluster take its store over");
+        Ok(())
+    }
+
+    /// Examines the next partitions that this broker leads, and moves their pointers if the `step` says so.
+    async fn next_partitions(
+        &self,
+        image: &Image,
+        step: StoreStep,
+    ) -> Result<Vec<SurveyedPartition>, Refusal> {
+        let topic = TopicId(self.request.after_topic_id);
+        let after = PartitionId { topic, index: self.request.after_partition };
+        let is_led =
+            |id: &PartitionId| *id > after && led_epoch(image, *id, self.node.id).is_some();
+        let mut work = Vec::new();
+        for id in tiered_partitions(image, topic).filter(is_led).take(MAX_ADOPTED_OF_A_REQUEST) {
+            work.push(Box::pin(async move {
+                self.examine(id, step).await.map_err(|error| match error {
+                    TierError::Changed => refusal_of(error),
+                    _ => invalid(format!("{}: {error}", name_of(image, id))),
+                })
+            }));
+        }
+        try_join_all(work).await
+    }
+
+    async fn examine(
+        &self,
+        id: PartitionId,
+        step: StoreStep,
+    ) -> Result<SurveyedPartition, TierError> {
+        let _turn = self.tiers.turn(id).await;
+        let survey = self.survey(id).await?;
+        if step == StoreStep::Move {
+            Box::pin(self.move_pointer(&survey)).await?;
+        }
+        let known_end = survey.known.pointer.end;
+        let image = self.node.image();
+        Ok(SurveyedPartition {
+            topic: image.topic(id.topic).ok_or(TierError::Changed)?.name.to_string(),
+            topic_id: id.topic.0,
+            partition_index: id.index,
+            finding: survey.finding as i8,
+            known_end: known_end.get(),
+            store_end: survey.newer.map_or(known_end, |(newer, _)| newer.pointer.end).get(),
+            lacking_epochs: survey.lacking_epochs,
+            ..Default::default()
+        })
+    }
+
+    async fn survey(&self, id: PartitionId) -> Result<Survey, TierError> {
+        let remote = &self.tiers.remote;
+        let image = self.node.image();
+        let epoch = led_epoch(&image, id, self.node.id).ok_or(TierError::Changed)?;
+        let known = tier_of(&image, id).ok_or(TierError::Changed)?;
+        let listed = objects_in(&remote.store().list(&known.prefix).await?, &known.prefix);
+        let ahead =
+            listed.last().map_or(0, |(name, _)| name.epoch.get().saturating_sub(epoch.get()));
+        let lacking_epochs = ahead.max(0);
+        let Some((newer, manifest)) = remote.newer_tier(&known, &listed).await? else {
+            let mut manifests = listed.iter().filter(|(_, kind)| kind.is_manifest());
+            let has_manifest = manifests.any(|(name, _)| Some(*name) == known.pointer.manifest);
+            let is_lost = !has_manifest && !known.pointer.is_empty();
+            let finding = if is_lost { StoreFinding::Lost } else { StoreFinding::Current };
+            return Ok(Survey { known, epoch, finding, newer: None, lacking_epochs });
+        };
+        let replica = self.node.replicas.awake(id).await.ok_or(TierError::Changed)?;
+        replica.offsets(Some(epoch), false).map_err(|_| TierError::Changed)?;
+        let has_diverged =
+            self.has_diverged(&replica, known.pointer.end, &newer, &manifest).await?;
+        let finding = if has_diverged { StoreFinding::Diverged } else { StoreFinding::Newer };
+        Ok(Survey { known, epoch, finding, newer: Some((newer, replica)), lacking_epochs })
+    }
+
+    /// Whether the log has other records than the `newer` tier, behind `known_end`. Logs never meet again once they
+    /// differ, so the last common offset tells.
+    async fn has_diverged(
+        &self,
+        replica: &Replica,
+        known_end: Offset,
+        newer: &TierRef,
+        manifest: &Manifest,
+    ) -> Result<bool, TierError> {
+        let log = replica.log();
+        let bounds = log.bounds();
+        let last = bounds.log_end.min(manifest.end).plus(-1);
+        if last < known_end.max(bounds.log_start) {
+            return Ok(false);
+        }
+        let stored = self.tiers.remote.header_at(newer, manifest, last).await?;
+        let reads = Source::batches(log, last..bounds.log_end, &self.tiers.tasks).await?;
+        let own = reads.first().and_then(|read| batches(read).next()?.ok()?.header().ok());
+        let own = own.ok_or(TierError::Changed)?;
+        // A producer may have written while the store was asked.
+        if bounds.log_end < manifest.end && log.bounds().log_end != bounds.log_end {
+            return Ok(true);
+        }
+        Ok(match stored {
+            Some(stored) => !is_same_batch(&own, &stored),
+            // The store's copy has expired. Only a record that was written since is younger than all that is left.
+            None => {
+                let newest = manifest.segments.iter().map(|segment| segment.max_timestamp).max();
+                own.max_timestamp > newest.unwrap_or(Timestamp(i64::MAX))
+            }
+        })
+    }
+
+    async fn move_pointer(&self, survey: &Survey) -> Result<(), TierError> {
+        let Survey { known, epoch, finding, newer: Some((newer, replica)), .. } = survey else {
+            return Ok(());
+        };
+        let has_diverged = *finding == StoreFinding::Diverged;
+        if has_diverged && !self.request.drops_diverged {
+            let why =
+                "it has taken records meanwhile; stop its producers, and run the command again";
+            return Err(TierError::Local(why.to_owned()));
+        }
+        let log_end = replica.log().bounds().log_end;
+        let mut change = Change::begin_from(&self.node, &self.tiers, known, newer, *epoch).await?;
+        if has_diverged {
+            change.draft.cut_back_to(known.pointer, replica.log()).await?;
+        } else if log_end < newer.pointer.end && replica.log().bounds().log_end != log_end {
+            return Err(TierError::Changed);
+        }
+        change.commit(&self.node).await?;
+        let partition = name_of(&self.node.image(), known.id);
+        let end = newer.pointer.end;
+        tracing::info!(partition, %end, has_diverged, "adopted the newest manifest of a tier");
+        Ok(())
+    }
+}
+
+/// An erasure removes records from a batch, and keeps the rest of its header.
+fn is_same_batch(one: &BatchHeader, other: &BatchHeader) -> bool {
+    let identity = |header: &BatchHeader| {
+        (header.base_offset, header.next_offset(), header.leader_epoch, header.max_timestamp)
+    };
+    identity(one) == identity(other)
+        && (one.crc == other.crc || one.record_count != other.record_count)
+}

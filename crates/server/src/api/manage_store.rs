@@ -1,0 +1,33 @@
+//! ManageStore (key 10003, Millrace's own), version 0.
+//!
+//! Takes one step of `millrace tier adopt` or `millrace tier forget`; `protocol/src/store_steps.rs` has the
+//! numbers. Needs Alter on the cluster.
+//!
+//! - Describe gives `IsOwner`, the `Generation` of the newest claim in the store, the number of
+//!   `TieredPartitions`, and in `WaitMs` for how much longer that claim must stand before Begin is granted.
+//! - Survey and Move give the next `Partitions` that this broker leads, behind `AfterTopicId` and `AfterPartition`.
+//!   The last answer has none. Move refuses a partition that has diverged, unless `DropsDiverged` is set.
+//! - Begin takes the largest `LackingEpochs` of all surveyed partitions.
+//!
+//! Each step may be repeated. LEADER_NOT_AVAILABLE asks for that.
+
+use millrace_metadata::Refusal;
+use millrace_protocol::messages::manage_store_request::ManageStoreRequest;
+use millrace_protocol::messages::manage_store_response::ManageStoreResponse;
+
+use super::Context;
+
+/// The versions that are served.
+pub const VERSIONS: (i16, i16) = (0, 0);
+
+/// Takes the step.
+pub async fn handle(context: &Context, request: ManageStoreRequest) -> ManageStoreResponse {
+    let answer = context.node.broker().partitions.manage_store(request.clone()).await;
+    answer.unwrap_or_else(|why| refuse(&request, why))
+}
+
+/// The response to a request that failed.
+pub fn refuse(_request: &ManageStoreRequest, why: Refusal) -> ManageStoreResponse {
+    let error_code = why.code.code();
+    ManageStoreResponse { error_code, error_message: why.message, ..Default::default() }
+}

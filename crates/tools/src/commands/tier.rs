@@ -1,0 +1,244 @@
+//! `millrace tier`: brings a cluster that was put back to the newest objects of its store, or has it give a store up.
+//!
+//! The brokers do the work, since they have the store's keys and the logs. This command orders their steps.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use millrace_client::{ClientError, ClusterClient, TopicPartition};
+use millrace_model::BrokerId;
+use millrace_protocol::messages::manage_store_request::ManageStoreRequest;
+use millrace_protocol::messages::manage_store_response::{ManageStoreResponse, SurveyedPartition};
+use millrace_protocol::store_steps::{StoreFinding, StoreStep};
+use serde_json::json;
+
+use crate::admin::{confirm, refuse_if};
+use crate::connect::Bootstrap;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::table::Table;
+
+/// The longest pause between two looks at the claim of another cluster.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// Look after the store of tiered topics.
+#[derive(Args, Debug)]
+pub struct TierArgs {
+    #[command(subcommand)]
+    verb: Verb,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Subcommand, Debug)]
+enum Verb {
+    /// Make this cluster the owner of its store, and go on from the newest objects there
+    Adopt(AdoptArgs),
+    /// Give up a store in which no topic has a tier, so that the next tier may lie in another one
+    Forget(ForgetArgs),
+}
+
+#[derive(Args, Debug)]
+struct AdoptArgs {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// Where this cluster has since written other records at the same offsets, delete those of the store
+    #[arg(long)]
+    drop_diverged: bool,
+    /// Only show what would change
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    yes: bool,
+}
+
+#[derive(Args, Debug)]
+struct ForgetArgs {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// Do not ask
+    #[arg(short, long)]
+    yes: bool,
+}
+
+type Surveyed = BTreeMap<TopicPartition, SurveyedPartition>;
+
+/// Runs `millrace tier`.
+pub async fn run(args: TierArgs) -> Result<(), Failure> {
+    match args.verb {
+        Verb::Adopt(adopting) => Box::pin(adopt(&adopting, args.output)).await,
+        Verb::Forget(forgetting) => Box::pin(forget(&forgetting, args.output)).await,
+    }
+}
+
+async fn adopt(args: &AdoptArgs, output: Output) -> Result<(), Failure> {
+    let cluster = &args.bootstrap.cluster("tier")?;
+    let first = first_broker(cluster).await?;
+    let store = wait_for_silence(cluster, first).await?;
+    let surveyed = visit_all(cluster, &store, request(StoreStep::Survey)).await?;
+    print_survey(&surveyed, output);
+    let count = |wanted| surveyed.values().filter(|one| one.finding == wanted as i8).count();
+    let diverged = count(StoreFinding::Diverged);
+    let moved = count(StoreFinding::Newer) + diverged;
+    if store.is_owner && moved == 0 {
+        let text = format!("This cluster owns {}, and has its newest objects.", store.store);
+        output.print(text, &json!({"store": store.store, "adopted": 0}));
+        return Ok(());
+    }
+    refuse_if(
+        diverged > 0 && !args.drop_diverged,
+        "Nothing was changed: in the partitions that have diverged, this cluster has other records \
+         than the store from KNOWN-END on. Copy the store if you need its records, and give \
+         --drop-diverged to delete them.",
+    )?;
+    if args.dry_run {
+        return Ok(());
+    }
+    if !args.yes {
+        let question = format!(
+            "Stop all producers of tiered topics first. Take {} over? No other copy of this cluster \
+             can use it afterwards.",
+            store.store
+        );
+        confirm(&question, "Nothing was changed")?;
+    }
+    let lacking_epochs = surveyed.values().map(|one| one.lacking_epochs).max().unwrap_or_default();
+    ask(cluster, first, &ManageStoreRequest { lacking_epochs, ..request(StoreStep::Begin) })
+        .await?;
+    let moving =
+        ManageStoreRequest { drops_diverged: args.drop_diverged, ..request(StoreStep::Move) };
+    let finishing = async {
+        visit_all(cluster, &store, moving).await?;
+        ask(cluster, first, &request(StoreStep::End)).await
+    };
+    finishing.await.map_err(|why| {
+        Failure::new(format!("{why}\nNothing is uploaded until this command has run to its end."))
+    })?;
+    let text =
+        format!("This cluster owns {} now. Partitions that were adopted: {moved}.", store.store);
+    output.print(text, &json!({"store": store.store, "adopted": moved}));
+    Ok(())
+}
+
+async fn forget(args: &ForgetArgs, output: Output) -> Result<(), Failure> {
+    let cluster = &args.bootstrap.cluster("tier")?;
+    let first = first_broker(cluster).await?;
+    if !args.yes {
+        confirm("Give the store up? Objects that are left there stay.", "Nothing was changed")?;
+    }
+    let ManageStoreResponse { store, removed_tiers, .. } =
+        ask(cluster, first, &request(StoreStep::Forget)).await?;
+    let mut text = "The cluster has forgotten its store. The next tiered topic uses the one in \
+                    millrace.remote.url."
+        .to_owned();
+    if removed_tiers > 0 {
+        text += &format!(
+            " {removed_tiers} removed tier(s) may have left objects; delete them yourself."
+        );
+    }
+    output.print(text, &json!({"store": store, "removedTiers": removed_tiers}));
+    Ok(())
+}
+
+fn request(step: StoreStep) -> ManageStoreRequest {
+    ManageStoreRequest { step: step as i8, ..Default::default() }
+}
+
+async fn first_broker(cluster: &ClusterClient) -> Result<BrokerId, Failure> {
+    cluster.refresh(Some(&[]), false).await?;
+    let first = cluster.nodes().iter().map(|node| node.id).min();
+    first.ok_or_else(|| Failure::new("No broker runs; start the cluster first."))
+}
+
+async fn ask(
+    cluster: &ClusterClient,
+    broker: BrokerId,
+    request: &ManageStoreRequest,
+) -> Result<ManageStoreResponse, Failure> {
+    let attempt = || async {
+        let answer = cluster.broker(broker).await?.call(request, cluster.request_timeout()).await?;
+        ClientError::check(answer.error_code, answer.error_message.clone())?;
+        Ok(answer)
+    };
+    Ok(cluster.retry(&format!("broker {broker}"), attempt).await?)
+}
+
+/// Describes the store once no other cluster has renewed its claim for long enough.
+async fn wait_for_silence(
+    cluster: &ClusterClient,
+    broker: BrokerId,
+) -> Result<ManageStoreResponse, Failure> {
+    let mut store = ask(cluster, broker, &request(StoreStep::Describe)).await?;
+    let generation = store.generation;
+    if store.wait_ms > 0 {
+        let seconds = store.wait_ms.unsigned_abs().div_ceil(1_000);
+        eprintln!("Waiting {seconds} s to see whether another cluster uses the store.");
+    }
+    let mut has_moved = false;
+    while store.wait_ms > 0 {
+        // This cluster's own first claim after its start shows as a move too, but only for a moment.
+        refuse_if(
+            has_moved,
+            "Nothing was changed: another copy of this cluster is running, and uses the store. If \
+             this one is a clone, leave the store to the original. Otherwise stop the other first.",
+        )?;
+        has_moved = store.generation != generation;
+        tokio::time::sleep(Duration::from_millis(store.wait_ms.unsigned_abs()).min(LOOK)).await;
+        store = ask(cluster, broker, &request(StoreStep::Describe)).await?;
+    }
+    Ok(store)
+}
+
+/// Has each broker take a step for all tiered partitions that it leads. Fails unless that covers all of them.
+async fn visit_all(
+    cluster: &ClusterClient,
+    store: &ManageStoreResponse,
+    step: ManageStoreRequest,
+) -> Result<Surveyed, Failure> {
+    let mut surveyed = Surveyed::new();
+    for node in cluster.nodes() {
+        let mut next = step.clone();
+        loop {
+            let page = ask(cluster, node.id, &next).await?.partitions;
+            let Some(last) = page.last() else { break };
+            next.after_topic_id = last.topic_id;
+            next.after_partition = last.partition_index;
+            for one in page {
+                surveyed.insert((one.topic.clone(), one.partition_index), one);
+            }
+        }
+    }
+    match usize::try_from(store.tiered_partitions).unwrap_or(0).saturating_sub(surveyed.len()) {
+        0 => Ok(surveyed),
+        lacking => Err(Failure::new(format!(
+            "{lacking} tiered partition(s) have no leader, or have just got another one; see \
+             `millrace doctor`, and run the command again."
+        ))),
+    }
+}
+
+fn print_survey(surveyed: &Surveyed, output: Output) {
+    let mut table = Table::new(&["TOPIC", "PARTITION", "KNOWN-END", "STORE-END", "THE STORE"]);
+    let mut rows = 0;
+    for ((topic, index), one) in surveyed {
+        let (name, words) = match StoreFinding::of(one.finding) {
+            Some(StoreFinding::Newer) => ("newer", "has gone on"),
+            Some(StoreFinding::Diverged) => ("diverged", "has diverged"),
+            Some(StoreFinding::Lost) => ("lost", "has no manifest; these records stay unreadable"),
+            Some(StoreFinding::Current) | None => continue,
+        };
+        rows += 1;
+        let known_end = one.known_end.to_string();
+        let store_end = one.store_end.to_string();
+        table.row([topic.clone(), index.to_string(), known_end, store_end, words.to_owned()]);
+        output.json(&json!({
+            "topic": topic, "partition": index, "knownEnd": one.known_end,
+            "storeEnd": one.store_end, "finding": name,
+        }));
+    }
+    if rows > 0 {
+        table.spaced(&[]).lines().for_each(|line| output.line(line.trim_end()));
+    }
+}

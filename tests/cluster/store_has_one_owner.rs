@@ -1,0 +1,226 @@
+//! Snapshots of a cluster with a tiered topic run as a clone beside it, or are put back. Also brokers with the wrong
+//! store, and a cluster that changes to another one.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use millrace_testkit::{Cluster, Options, wait};
+use tempfile::TempDir;
+
+use crate::majority_lost_for_good::produce;
+use crate::one_wrong_node::damage::copy;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// A cluster whose topic `orders` leaves the disks at once, and a folder for its store and its snapshots.
+struct Site {
+    cluster: Cluster,
+    place: TempDir,
+}
+
+fn url(folder: &Path) -> String {
+    format!("file://{}", folder.display())
+}
+
+fn options(nodes: usize, store: &Path) -> Options {
+    Options::three()
+        .nodes(nodes)
+        .with("remote.log.storage.system.enable", "true")
+        .with("millrace.remote.url", &url(store))
+        .with("remote.log.manager.task.interval.ms", "100")
+        .with("millrace.remote.delete.delay.ms", "100")
+        .with("millrace.remote.listing.interval.ms", "200")
+        .with("log.initial.task.delay.ms", "0")
+        .with("log.retention.check.interval.ms", "100")
+}
+
+fn create(cluster: &Cluster, replicas: &str) {
+    let settings = "--config remote.storage.enable=true --config local.retention.ms=1";
+    let create = format!("topics create orders --replica-assignment {replicas} {settings}");
+    cluster.tool_output(&create).expect("the topic is new");
+    cluster.wait_in_sync("orders", MINUTE);
+}
+
+/// Waits until a command prints these words, whatever its status.
+fn wait_said(cluster: &Cluster, line: &str, words: &str) {
+    wait::until(words, MINUTE, || {
+        let (Ok(text) | Err(text)) = cluster.tool_output(line);
+        if text.contains(words) { Ok(()) } else { Err(text) }
+    });
+}
+
+/// Writes records, and waits until the leader's log begins at `end`.
+fn upload(cluster: &Cluster, numbers: Range<u32>, end: u32) {
+    produce(cluster, numbers);
+    let line = "get-offsets --topic orders --time earliest-local";
+    wait_said(cluster, line, &format!("orders:0:{end}\n"));
+}
+
+fn expect_numbers(cluster: &Cluster, numbers: impl Iterator<Item = u32>) {
+    let expected = Vec::from_iter(numbers.map(|number| number.to_string()));
+    let count = expected.len();
+    let line = format!("consume orders --partition 0 --offset 0 --max-messages {count}");
+    let read = cluster.tool_output(&line).expect("the topic is readable");
+    assert_eq!(Vec::from_iter(read.lines()), expected);
+}
+
+/// The content of the files below a folder, but for the claims.
+fn objects(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut found = BTreeMap::new();
+    for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
+        if !path.is_dir() {
+            found.extend(fs::read(&path).ok().map(|content| (path, content)));
+        } else if !path.ends_with("owner") {
+            found.extend(objects(&path));
+        }
+    }
+    found
+}
+
+impl Site {
+    /// The cluster has the records 0 to 19 in its tier. Its snapshots are from when it had 0 to 9.
+    fn start(nodes: usize, replicas: &str) -> Site {
+        let place = tempfile::tempdir().expect("a temporary folder can be made");
+        let cluster = Cluster::start(&options(nodes, &place.path().join("store")));
+        let mut site = Site { cluster, place };
+        create(&site.cluster, replicas);
+        upload(&site.cluster, 0..10, 10);
+        site.stop();
+        for id in site.cluster.ids() {
+            copy(site.cluster.node(id).data(), &site.snapshot(id));
+        }
+        site.cluster.start_all();
+        site.cluster.wait_in_sync("orders", MINUTE);
+        upload(&site.cluster, 10..20, 20);
+        wait::until("the replaced manifests to go", MINUTE, || {
+            let mut names = Vec::from_iter(objects(&site.store()).into_keys());
+            names.retain(|name| {
+                name.extension().is_some_and(|kind| kind != "log" && kind != "index")
+            });
+            if names.len() == 3 { Ok(()) } else { Err(format!("{names:?}")) }
+        });
+        site
+    }
+
+    fn store(&self) -> PathBuf {
+        self.place.path().join("store")
+    }
+
+    fn snapshot(&self, id: i32) -> PathBuf {
+        self.place.path().join(format!("snapshot-{id}"))
+    }
+
+    fn stop(&mut self) {
+        self.cluster.wait_voters_caught_up(MINUTE);
+        self.cluster.ids().into_iter().rev().for_each(|id| self.cluster.stop(id));
+    }
+
+    fn put_back(&mut self) {
+        self.stop();
+        for id in self.cluster.ids() {
+            fs::remove_dir_all(self.cluster.node(id).data()).expect("the node has data");
+            copy(&self.snapshot(id), self.cluster.node(id).data());
+        }
+        self.cluster.start_all();
+        self.cluster.wait_in_sync("orders", MINUTE);
+        wait_said(&self.cluster, "doctor", "this cluster does not own its store");
+    }
+}
+
+#[test]
+fn a_clone_changes_no_object_and_cannot_take_a_store_that_is_in_use() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let site = Site::start(1, "1");
+    let before = objects(&site.store());
+    let mut clone = Cluster::around_data(&options(1, &site.store()), site.cluster.cluster_id());
+    copy(&site.snapshot(1), clone.node(1).data());
+    clone.start_all();
+    clone.wait_in_sync("orders", MINUTE);
+    produce(&clone, 100..110);
+    wait_said(&clone, "doctor", "this cluster does not own its store");
+    clone.tool_output("topics delete orders").expect("the topic exists");
+    let refusal = clone.tool_output("tier adopt --yes").expect_err("the original runs");
+    assert!(refusal.contains("another copy of this cluster is running"), "{refusal}");
+    assert!(objects(&site.store()) == before);
+    upload(&site.cluster, 20..30, 30);
+    expect_numbers(&site.cluster, 0..30);
+}
+
+#[test]
+fn a_cluster_that_is_put_back_adopts_the_newest_objects() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut site = Site::start(3, "1:2:3");
+    site.put_back();
+    let said = site.cluster.tool_output("tier adopt --yes").expect("the other copy has stopped");
+    assert!(said.contains("has gone on") && said.contains("adopted: 1"), "{said}");
+    site.cluster.wait_in_sync("orders", MINUTE);
+    upload(&site.cluster, 20..30, 30);
+    let said = site.cluster.tool_output("tier adopt").expect("there is nothing to ask");
+    assert!(said.contains("has its newest objects"), "{said}");
+    site.cluster.kill(site.cluster.leader_of("orders", 0));
+    expect_numbers(&site.cluster, 0..30);
+}
+
+#[test]
+fn records_that_were_written_after_the_disks_went_back_are_never_replaced() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut site = Site::start(1, "1");
+    site.put_back();
+    produce(&site.cluster, 100..105);
+    let before = objects(&site.store());
+    let refusal = site.cluster.tool_output("tier adopt --yes").expect_err("the histories differ");
+    assert!(refusal.contains("has diverged") && refusal.contains("--drop-diverged"), "{refusal}");
+    assert!(objects(&site.store()) == before);
+    site.cluster.tool_output("tier adopt --yes --drop-diverged").expect("the operator has chosen");
+    site.cluster.wait_in_sync("orders", MINUTE);
+    upload(&site.cluster, 105..110, 20);
+    expect_numbers(&site.cluster, (0..10).chain(100..110));
+}
+
+#[test]
+fn followers_that_cannot_find_the_store_keep_their_records() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let place = tempfile::tempdir().expect("a temporary folder can be made");
+    let mut cluster = Cluster::format(&options(3, &place.path().join("shared")));
+    cluster.node_mut(1).set_property("millrace.remote.url", &url(&place.path().join("own")));
+    cluster.start_all();
+    create(&cluster, "1:2:3");
+    upload(&cluster, 0..10, 10);
+    // The followers have had a round of local retention since the first upload.
+    upload(&cluster, 10..20, 20);
+    wait_said(&cluster, "doctor", "the store of brokers 2, 3");
+    cluster.kill(1);
+    expect_numbers(&cluster, 0..20);
+}
+
+#[test]
+fn a_cluster_without_tiers_changes_to_another_store() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let place = tempfile::tempdir().expect("a temporary folder can be made");
+    let mut cluster = Cluster::start(&options(1, &place.path().join("trial")));
+    create(&cluster, "1");
+    upload(&cluster, 0..10, 10);
+    let refusal = cluster.tool_output("tier forget --yes").expect_err("a topic has a tier");
+    assert!(refusal.contains("The topic orders has a tier"), "{refusal}");
+    cluster.tool_output("topics delete orders").expect("the topic exists");
+    cluster.stop(1);
+    cluster.node_mut(1).set_property("millrace.remote.url", &url(&place.path().join("real")));
+    cluster.start_all();
+    cluster.tool_output("tier forget --yes").expect("no topic has a tier");
+    create(&cluster, "1");
+    upload(&cluster, 10..20, 10);
+    expect_numbers(&cluster, 10..20);
+}
