@@ -208,9 +208,11 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
     /// The time for the shard's decisions.
     fn now(&self) -> Now {
         let steady = self.clock.now().saturating_duration_since(self.started_at);
+        let wall = self.clock.wall();
         Now {
             steady: Timestamp(i64::try_from(steady.as_millis()).unwrap_or(i64::MAX)),
-            wall: self.clock.wall(),
+            wall,
+            trusted: self.log.trusted_time().unwrap_or(wall),
         }
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use millrace_host::Tasks;
-use millrace_model::{LeaderEpoch, Offset};
+use millrace_model::{LeaderEpoch, Offset, Timestamp};
 use millrace_protocol::batch::{Origin, UnvalidatedBatch};
 use millrace_replication::{
     Acks, AppendFailure, FetchIsolation, ReadFailure, ReadRequest, Replica, Waiter,
@@ -76,6 +76,11 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     /// If the log refuses the marker. Nothing is appended.
     fn end_transaction(&self, marker: Marker) -> Result<Option<Offset>, AppendFailure>;
 
+    /// The time by which the broker's logs expire; `None` if the log knows no other than the wall clock's.
+    fn trusted_time(&self) -> Option<Timestamp> {
+        None
+    }
+
     /// The largest batch the log takes.
     fn max_batch_bytes(&self) -> usize;
 
@@ -115,6 +120,10 @@ impl ReplicaLog {
 }
 
 impl CoordinatorLog for ReplicaLog {
+    fn trusted_time(&self) -> Option<Timestamp> {
+        self.replica.open_log().map(|log| log.trusted_time())
+    }
+
     fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }

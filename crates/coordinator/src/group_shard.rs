@@ -36,7 +36,13 @@ impl Shard for GroupShard {
         let mut shard = Decision {
             replicated: &self.replicated,
             soft: &mut self.soft,
-            context: Context { now: now.steady, wall: now.wall, topics, settings },
+            context: Context {
+                now: now.steady,
+                wall: now.wall,
+                trusted: now.trusted,
+                topics,
+                settings,
+            },
             effects: Effects::default(),
         };
         match input {

@@ -107,6 +107,15 @@ pub struct Now {
     pub steady: Timestamp,
     /// The wall clock's time, for records, which may be read years later.
     pub wall: Timestamp,
+    /// The wall clock's time, but for a recent jump ahead. Whatever is deleted for its age is judged by this.
+    pub trusted: Timestamp,
+}
+
+impl Now {
+    /// The time of a node whose wall clock has not jumped.
+    pub fn of(steady: Timestamp, wall: Timestamp) -> Now {
+        Now { steady, wall, trusted: wall }
+    }
 }
 
 /// Where a record is in the log.

@@ -204,7 +204,7 @@ mod tests {
     /// The work at the shard's next deadline.
     fn look(shard: &mut ShareStateShard) -> Vec<Delivery<Response, Reminder>> {
         let due = shard.next_deadline().expect("a dead letter waits");
-        shard.remind(Now { steady: due, wall: due }).take_deliveries()
+        shard.remind(Now::of(due, due)).take_deliveries()
     }
 
     #[test]

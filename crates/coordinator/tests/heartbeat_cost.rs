@@ -86,7 +86,7 @@ impl Broker {
         let reply_to = ReplyTo(1);
         let view = ClusterView { topics: &self.topics, settings: &self.settings };
         let input = Input::Request { reply_to, request };
-        let now = Now { steady: Timestamp(self.now), wall: Timestamp(self.now) };
+        let now = Now::of(Timestamp(self.now), Timestamp(self.now));
         let effects = self.groups.handle(input, now, view);
         for record in effects.records {
             let origin = RecordOrigin { offset: Offset(self.appended), producer: None };

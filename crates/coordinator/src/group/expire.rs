@@ -229,7 +229,7 @@ fn delete_orphaned_offsets(shard: &Decision<'_>, id: &str, slice: &mut SweepSlic
     let known = &shard.replicated.offsets;
     let context = shard.context;
     let is_orphaned = |committed: &CommittedOffset| {
-        let age_ms = context.wall.get().saturating_sub(committed.committed_at.get());
+        let age_ms = context.trusted.get().saturating_sub(committed.committed_at.get());
         age_ms >= context.settings.offsets_retention_check_interval_ms
             && !committed.topic_id.0.is_zero()
             && context.topics.name_of(committed.topic_id).is_none()
@@ -294,13 +294,13 @@ pub(crate) enum ExpirationBase {
 impl ExpirationBase {
     fn is_expired(self, committed: &CommittedOffset, context: Context<'_>) -> bool {
         if let Some(expires) = committed.expires_at {
-            return context.wall >= expires;
+            return context.trusted >= expires;
         }
         let from = match self {
             ExpirationBase::GroupEmptySince(since) => since,
             ExpirationBase::CommitTime => committed.committed_at,
         };
-        let age_ms = context.wall.get().saturating_sub(from.get());
+        let age_ms = context.trusted.get().saturating_sub(from.get());
         age_ms >= context.settings.offsets_retention_ms
     }
 }

@@ -56,6 +56,8 @@ pub(crate) struct Context<'a> {
     pub now: Timestamp,
     /// The wall clock: timestamps in records.
     pub wall: Timestamp,
+    /// The trusted clock: expiry of offsets.
+    pub trusted: Timestamp,
     pub topics: &'a dyn Topics,
     pub settings: &'a Settings,
 }

@@ -20,12 +20,14 @@ pub(super) fn deadline(
     if Planted::NoTransactionTimeout.is_here() && transaction.state == State::Ongoing {
         return None;
     }
-    let (since, limit_ms) = match transaction.state {
-        State::Ongoing => (transaction.started, transaction.timeout_ms),
+    let (since, until, limit_ms) = match transaction.state {
+        State::Ongoing => (transaction.started, now.wall, transaction.timeout_ms),
         State::Prepare(_) => return transaction.partitions.is_empty().then_some(now.steady),
-        State::Empty | State::Complete(_) => (transaction.updated, settings.id_expiration_ms),
+        State::Empty | State::Complete(_) => {
+            (transaction.updated, now.trusted, settings.id_expiration_ms)
+        }
     };
-    let passed_ms = now.wall.get().saturating_sub(since.get()).max(0);
+    let passed_ms = until.get().saturating_sub(since.get()).max(0);
     Some(Timestamp(now.steady.get() + i64::from(limit_ms).saturating_sub(passed_ms).max(0)))
 }
 

@@ -126,7 +126,7 @@ impl Bench {
 
     fn give(&mut self, input: Input<Request, group::Event>) -> Vec<Event> {
         let view = ClusterView { topics: &self.topics, settings: &self.settings };
-        let now = Now { steady: self.now, wall: Timestamp(self.now.get() + self.wall_ahead_ms) };
+        let now = Now::of(self.now, Timestamp(self.now.get() + self.wall_ahead_ms));
         let effects = self.shard.handle(input, now, view);
         let events = self.append(effects);
         if self.validates {

@@ -151,7 +151,7 @@ impl Bench {
     }
 
     fn decide(&mut self, input: Input<Request, crate::group::Event>) {
-        let now = Now { steady: Timestamp(self.now), wall: Timestamp(self.now + self.wall_ahead) };
+        let now = Now::of(Timestamp(self.now), Timestamp(self.now + self.wall_ahead));
         let view = ClusterView { topics: &self.topics, settings: &self.settings };
         let effects = self.groups.handle(input, now, view);
         self.carry_out(effects);

@@ -110,7 +110,7 @@ impl Bench {
     }
 
     fn input(&mut self, input: Input<Request, Confirmed>) {
-        let now = Now { steady: Timestamp(self.steady), wall: Timestamp(self.wall) };
+        let now = Now::of(Timestamp(self.steady), Timestamp(self.wall));
         let mut effects = self.shard.handle(input, now, SETTINGS);
         let deliveries = effects.take_deliveries();
         if !effects.records.is_empty() && std::mem::take(&mut self.refuses) {
