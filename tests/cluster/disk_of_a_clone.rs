@@ -265,3 +265,30 @@ fn its_metadata_alone_ends_the_node() {
     swap(&own, &of_clone);
     expect_all_records(&mut cluster, 3);
 }
+
+#[test]
+fn nodes_that_are_restored_one_after_the_other_are_no_clones() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = Cluster::start(&Options::three());
+    cluster.tool_output("topics create orders --replica-assignment 1:2:3").expect("a live cluster");
+    let heal = |cluster: &mut Cluster, id| {
+        cluster.restart(id);
+        cluster.wait_in_sync("orders", MINUTE);
+        cluster.wait_voters_caught_up(MINUTE);
+    };
+    cluster.wait_in_sync("orders", MINUTE);
+    for id in [2, 3, 1] {
+        cluster.stop(id);
+        copy(cluster.node(id).data(), &shelf(&cluster, "snapshot", id));
+        heal(&mut cluster, id);
+        produce(&cluster, 0..10);
+    }
+    for id in [2, 3, 1] {
+        cluster.stop(id);
+        swap(cluster.node(id).data(), &shelf(&cluster, "snapshot", id));
+        heal(&mut cluster, id);
+    }
+    assert!(!cluster.node(1).output().contains("clone"), "{}", cluster.node(1).output());
+}

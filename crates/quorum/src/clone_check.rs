@@ -12,7 +12,7 @@ use millrace_model::limits::{MAX_RUNS_FILE_BYTES, REMEMBERED_RUNS};
 use tokio::sync::watch;
 
 use crate::options::{METADATA_FOLDER, QuorumOptions};
-use crate::runs::{KnownRuns, Origin};
+use crate::runs::{self, KnownRuns, Origin};
 use crate::types::RaftId;
 
 const FILE: &str = ".millrace-runs";
@@ -25,7 +25,7 @@ pub(crate) struct CloneCheck {
     /// What each directory held at the start. The metadata directory comes first.
     found: Vec<(PathBuf, KnownRuns)>,
     /// This controller's runs with the present one; empty if that could not be stored.
-    pub(crate) own: Vec<u64>,
+    own: Mutex<Vec<u64>>,
     /// The latest list of each controller that was heard in this run.
     heard: Mutex<KnownRuns>,
     /// Whether this node may use its logs.
@@ -56,11 +56,33 @@ impl CloneCheck {
         Arc::new(CloneCheck {
             me,
             found,
-            own,
+            own: Mutex::new(own),
             heard: Mutex::default(),
             has_passed: watch::Sender::new(has_passed),
             refusal: Mutex::default(),
         })
+    }
+
+    /// This controller's runs. The present one is the last.
+    pub(crate) fn own_runs(&self) -> Vec<u64> {
+        self.own.lock().clone()
+    }
+
+    /// The runs of a `voter` that this node knows. The caller has checked that the node is trusted, or they could
+    /// be those of a clone.
+    pub(crate) fn runs_of(&self, voter: RaftId) -> Vec<u64> {
+        let mut runs = self.heard.lock().0.get(&voter).cloned().unwrap_or_default();
+        runs::recall(&mut runs, self.found[0].1.0.get(&voter).map_or(&[], Vec::as_slice));
+        runs
+    }
+
+    /// Takes this controller's runs as a trusted voter knows them. Otherwise a controller from a snapshot would
+    /// deny its later runs for ever, and accuse the snapshots of the other nodes.
+    pub(crate) fn recall_own(&self, runs: &[u64]) {
+        let mut own = self.own.lock();
+        if !own.is_empty() {
+            runs::recall(&mut own, runs);
+        }
     }
 
     /// Takes the list that a voter has sent.
@@ -127,8 +149,9 @@ impl CloneCheck {
         let mut known = self.found[0].1.clone();
         known.0.extend(self.heard.lock().0.clone());
         known.0.retain(|id, runs| (*id == self.me || voters.contains(id)) && !runs.is_empty());
-        if !self.own.is_empty() {
-            known.0.insert(self.me, self.own.clone());
+        let own = self.own_runs();
+        if !own.is_empty() {
+            known.0.insert(self.me, own);
         }
         for (path, _) in &self.found {
             let is_there = path.ends_with(METADATA_FOLDER) || disk.exists(&path.join(IDENTITY));

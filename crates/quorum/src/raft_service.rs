@@ -219,7 +219,8 @@ impl Service for RaftService {
             last_log_id: request.last.as_ref().map(wire::decode_log_id),
             leadership_transfer: request.leadership_transfer,
         };
-        self.check_not_replaced(rpc.vote.leader_id().voted_for)?;
+        let caller = rpc.vote.leader_id().voted_for;
+        self.check_not_replaced(caller)?;
         let is_survey = request.pre_vote && rpc.vote.leader_id().term == 0;
         if is_survey && self.member.standing.has_lost_metadata() {
             return Err(Status::data_loss("this node has lost metadata"));
@@ -240,11 +241,14 @@ impl Service for RaftService {
         let known = request.known_membership.as_ref().map(wire::decode_log_id);
         let own = self.member.status.borrow().membership.clone();
         let is_news = is_survey && *own.log_id() > known;
+        let check = &self.member.clone_check;
+        let is_witness = is_survey && self.member.standing.is_trusted();
         Ok(Response::new(raft::VoteReply {
             membership: is_news.then(|| wire::encode_stored_membership(&own)),
             vote: Some(wire::encode_vote(&answer.vote)),
             granted: answer.vote_granted,
-            runs: if is_survey { self.member.clone_check.own.clone() } else { Vec::new() },
+            runs: if is_survey { check.own_runs() } else { Vec::new() },
+            runs_of_caller: if is_witness { check.runs_of(caller) } else { Vec::new() },
             last: answer.last_log_id.as_ref().map(wire::encode_log_id),
         }))
     }

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use millrace_host::frame::Format;
 use millrace_model::BrokerId;
+use millrace_model::limits::REMEMBERED_RUNS;
 use millrace_rpc::proto::raft;
 use prost::Message;
 
@@ -95,6 +96,18 @@ impl KnownRuns {
     }
 }
 
+/// Adds those of the `remembered` runs that a list lacks. Its last run stays the last.
+pub(crate) fn recall(runs: &mut Vec<u64>, remembered: &[u64]) {
+    let remembered = &remembered[remembered.len().saturating_sub(REMEMBERED_RUNS)..];
+    // Runs before the first common one have dropped out of a full list.
+    let common = remembered.iter().position(|run| runs.contains(run)).unwrap_or_default();
+    let forgotten =
+        Vec::from_iter(remembered[common..].iter().copied().filter(|run| !runs.contains(run)));
+    let last = runs.pop();
+    runs.extend(forgotten.into_iter().chain(last));
+    runs.drain(..runs.len().saturating_sub(REMEMBERED_RUNS));
+}
+
 /// `own` ends with the run that has answered.
 fn testimony(copy: &[u64], own: &[u64]) -> Testimony {
     if copy.last().is_some_and(|last| own.contains(last)) {
@@ -131,6 +144,14 @@ mod tests {
         assert_eq!(origin(&[(1, &[10, 12]), (2, &[20, 21, 22])]), Origin::Own);
         assert_eq!(origin(&[(1, &[10, 12]), (2, &[])]), Origin::Own);
         assert_eq!(origin(&[(1, &[10, 12])]), Origin::Disputed(vec![BrokerId(1)]));
+    }
+
+    #[test]
+    fn controllers_that_recall_their_forgotten_runs_accuse_no_later_snapshot() {
+        let mut first = vec![10, 12];
+        recall(&mut first, &[9, 10, 11]);
+        assert_eq!(first, [10, 11, 12]);
+        assert_eq!(origin(&[(1, &first), (2, &[20, 22])]), Origin::Own);
     }
 
     #[test]
