@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::disk::sim::{DiskFault, DiskOperation, SimDisk};
+use millrace_host::frame::Format;
 use millrace_model::Offset;
 use millrace_storage::{Log, LogSettings, Stray};
 
@@ -186,6 +187,33 @@ fn a_log_start_without_a_tag_needs_the_epoch_file_also_in_an_adopted_log() {
             assert_eq!(replicated(&machine).await.bounds().log_start, Offset(0), "{epochs:?}");
         });
     }
+}
+
+#[test]
+fn an_old_checkpoint_and_an_emptied_epoch_file_prove_no_log_start_after_format_11() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &EPOCHS).await;
+        let run_older_release = |machine: &Machine| {
+            for part in [".millrace-", ".snapshot", "leader-epoch"] {
+                remove_all(machine, FOLDER, part);
+            }
+        };
+        let machine = machine.restart(run_older_release).await;
+        let fault = |machine: &Machine| {
+            let format = Format(*b"HIST");
+            let mut files = save(machine, "/data");
+            files.retain(|(path, _)| path.ends_with(".millrace-history"));
+            // Format 11 lacks the last field.
+            let history = format.content_of(&files[0].1).unwrap().strip_suffix(&[0x18, 1]).unwrap();
+            files[0].1 = format.encode(history).to_vec();
+            files.push((LOG_STARTS.to_owned(), b"0\n1\nt 0 30\n".to_vec()));
+            files.push((format!("{FOLDER}/leader-epoch-checkpoint"), b"0\n0\n".to_vec()));
+            put_back(machine, &files, "");
+        };
+        let machine = machine.restart(fault).await;
+        assert!(replicated(&machine).await.has_unproven_segment());
+    });
 }
 
 #[test]
