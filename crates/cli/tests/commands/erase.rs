@@ -68,6 +68,7 @@ fn a_slip_in_the_options_erases_nothing_else() {
     node.check(&format!("{erase} a-b --key k --key ''"), 1, &["Key #2 is empty"]);
     node.check(&format!("{erase} a-b --key-hex ''"), 1, &["Key #1 is empty"]);
     node.check(&format!("{erase} 'a.b|typo' --key k"), 1, &["Nothing was erased: the topic typo"]);
+    node.check(&format!("{erase} '(a.b|typo)' --key k"), 1, &["the topic typo"]);
     let words = ["Found 1 record in a.b.", "complete: 1 copies"];
     node.check(&format!("{erase} a.b --key k --key k"), 0, &words);
     node.check(&format!("{erase} a.b --key k --no-search"), 0, &["complete: 0 copies"]);

@@ -125,9 +125,10 @@ fn commands_work_with_the_versions_of_kafka_2_1_or_say_what_is_missing() {
     check("groups --list --state Empty", 1, &["too old for StatesFilter"]);
     check("reassign-partitions --list", 1, &["does not support ListPartitionReassignments"]);
     check("topics --create --topic u --partitions 1 --replication-factor 1", 0, &[]);
-    check("backup saved", 0, &["2 topic(s), 1 group(s)"]);
+    let backup = "backup saved --skip settings --skip quotas";
+    check(backup, 0, &["2 topic(s), 1 group(s)"]);
     check("produce --topic t", 0, &[]);
-    assert!(!check("backup saved", 0, &["Saved snapshot 2"]).contains("from its start"));
+    assert!(!check(backup, 0, &["Saved snapshot 2"]).contains("from its start"));
     check("topics --delete --topic t", 0, &[]);
     assert_eq!(Vec::from_iter(too_new.try_iter()), []);
 }

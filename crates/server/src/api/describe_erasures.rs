@@ -7,14 +7,14 @@
 //! Needs Delete on all topics of an erasure.
 //!
 //! A backup has only Read, and must know what to save anew. So a request with the tag of a report gets only the ids,
-//! the completion, and the existing topics that the client may read. An entry with the zero id comes first, and has
+//! the completion, and the topics that the client may read. An entry with the zero id comes first, and has
 //! the topics that were ever erased: the cluster forgets old erasures.
 
 use std::collections::BTreeSet;
 
 use millrace_metadata::{Awaited, Decision, Erasure, Image, Refusal, WaitReason};
 use millrace_model::limits::MAX_AWAITED_PARTITIONS;
-use millrace_model::{BrokerId, Operation, ResourceKind, Timestamp, TopicId};
+use millrace_model::{BrokerId, Operation, ResourceKind, Timestamp};
 use millrace_protocol::messages::describe_erasures_request::DescribeErasuresRequest;
 use millrace_protocol::messages::describe_erasures_response::{
     AwaitedPartition, DescribeErasuresResponse, DescribedErasure, ErasureWait,
@@ -65,18 +65,19 @@ pub fn refuse(_request: &DescribeErasuresRequest, why: Refusal) -> DescribeErasu
 }
 
 async fn for_reader(context: &Context, image: &Image) -> Vec<DescribedErasure> {
-    let name_of = |id: TopicId| Some(image.topic(id)?.name.as_str());
-    let erased = BTreeSet::from_iter(image.erased_topics().filter_map(name_of));
-    let grants = context.filter(Operation::Read, ResourceKind::Topic, erased.clone()).await;
+    let erased = image.erased_topics().filter_map(|id| Some(image.topic(id)?.name.as_str()));
+    let erased = BTreeSet::from_iter(erased);
+    let named = image.erasures().flat_map(|order| names_of(order));
+    let names = BTreeSet::from_iter(named.chain(erased.iter().copied()));
+    let grants = context.filter(Operation::Read, ResourceKind::Topic, names).await;
     let readable = |name: &str| grants.allows(name).then(|| name.to_owned());
     let topics = erased.into_iter().filter_map(readable).collect();
     let mut all = vec![DescribedErasure { completed_time_ms: 0, topics, ..Default::default() }];
     for order in image.erasures() {
-        let names = order.topics.iter().filter_map(|topic| name_of(topic.id));
         all.push(DescribedErasure {
             erasure_id: order.id,
             completed_time_ms: order.completed_at.unwrap_or(Timestamp::NONE).get(),
-            topics: names.filter_map(readable).collect(),
+            topics: names_of(order).filter_map(readable).collect(),
             ..Default::default()
         });
     }

@@ -131,7 +131,8 @@ fn from_hex(text: &str) -> Result<Bytes, String> {
 
 /// The names in a pattern that is only a list of names.
 fn listed_names(pattern: &str) -> Option<Vec<&str>> {
-    let names = Vec::from_iter(pattern.split(['|', ',']).map(str::trim));
+    let list = pattern.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')).unwrap_or(pattern);
+    let names = Vec::from_iter(list.split(['|', ',']).map(str::trim));
     names.iter().all(|name| TopicName::new(name).is_ok()).then_some(names)
 }
 
