@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use millrace_testkit::{Cluster, Options, wait};
+use millrace_tests::load::client;
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use tempfile::TempDir;
 
 use crate::majority_lost_for_good::produce;
@@ -163,7 +165,7 @@ fn a_cluster_that_is_put_back_adopts_the_newest_objects() {
     site.cluster.wait_in_sync("orders", MINUTE);
     upload(&site.cluster, 20..30, 30);
     let said = site.cluster.tool_output("tier adopt").expect("there is nothing to ask");
-    assert!(said.contains("has its newest objects"), "{said}");
+    assert!(said.contains("nothing to adopt"), "{said}");
     site.cluster.kill(site.cluster.leader_of("orders", 0));
     expect_numbers(&site.cluster, 0..30);
 }
@@ -223,4 +225,59 @@ fn a_cluster_without_tiers_changes_to_another_store() {
     create(&cluster, "1");
     upload(&cluster, 10..20, 10);
     expect_numbers(&cluster, 10..20);
+}
+
+#[test]
+fn a_transaction_that_times_out_after_the_disks_went_back_is_no_other_history() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let place = tempfile::tempdir().expect("a temporary folder can be made");
+    let options =
+        options(1, &place.path().join("store")).with("transaction.state.log.num.partitions", "1");
+    let mut site = Site { cluster: Cluster::start(&options), place };
+    create(&site.cluster, "1");
+    upload(&site.cluster, 0..10, 10);
+    let mut settings = client(&site.cluster.bootstrap());
+    let producer: BaseProducer =
+        settings.set("transactional.id", "open").create().expect("it is valid");
+    producer.init_transactions(MINUTE).expect("the coordinator answers");
+    producer.begin_transaction().expect("none is open");
+    producer.send(BaseRecord::<str, str>::to("orders").payload("10")).expect("there is room");
+    producer.flush(MINUTE).expect("the leader answers");
+    site.stop();
+    copy(site.cluster.node(1).data(), &site.snapshot(1));
+    site.cluster.start_all();
+    producer.commit_transaction(MINUTE).expect("the transaction is still open");
+    upload(&site.cluster, 11..20, 21);
+
+    site.put_back();
+    // A new producer with this id has the coordinator abort the transaction, as a timeout does.
+    let successor: BaseProducer = settings.create().expect("it is valid");
+    successor.init_transactions(MINUTE).expect("the coordinator answers");
+    wait_said(&site.cluster, "get-offsets --topic orders", "orders:0:12\n");
+    site.cluster.tool_output("tier adopt --yes").expect("no producer has written");
+    expect_numbers(&site.cluster, 0..20);
+}
+
+#[test]
+fn a_leader_that_lacks_a_segment_gives_way_to_one_that_can_upload_it() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let place = tempfile::tempdir().expect("a temporary folder can be made");
+    let cluster = Cluster::start(&options(3, place.path()));
+    let settings = "--config internal.segment.bytes=1024 --config index.interval.bytes=100";
+    let create = format!("topics create orders --replica-assignment 1:2:3 {settings}");
+    cluster.tool_output(&create).expect("the topic is new");
+    cluster.wait_in_sync("orders", MINUTE);
+    (0..8).for_each(|round| produce(&cluster, round * 20..round * 20 + 20));
+    let folder = cluster.node(1).partition("orders-0");
+    for kind in ["log", "index", "timeindex"] {
+        fs::remove_file(folder.join(format!("{:020}.{kind}", 0))).expect("the segment is closed");
+    }
+    let enable = "--add-config remote.storage.enable=true,local.retention.ms=1";
+    cluster.tool_output(&format!("configs --alter --topic orders {enable}")).expect("it is valid");
+    upload(&cluster, 160..170, 170);
+    expect_numbers(&cluster, 0..170);
 }

@@ -86,6 +86,8 @@ pub struct StoreClaim {
 pub struct StoreOwner {
     /// The newest claim. The store gets it after the metadata.
     pub claim: StoreClaim,
+    /// After how many milliseconds the broker that made the claim renews it.
+    pub renewal_ms: u32,
     /// Whether `millrace tier adopt` has made the claim, and has not moved all pointers yet.
     pub is_adopting: bool,
 }

@@ -203,6 +203,7 @@ fn tier(record: &TierRecord) -> (&'static str, Value) {
             object! {
                 "generation": i64::try_from(owner.claim.generation).unwrap_or(i64::MAX),
                 "token": format!("{:016x}", owner.claim.token),
+                "renewalMs": owner.renewal_ms,
                 "isAdopting": owner.is_adopting,
             },
         ),

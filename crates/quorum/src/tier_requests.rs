@@ -92,17 +92,19 @@ fn encode(change: TierChange) -> Change {
 }
 
 fn encode_owner(change: OwnerChange) -> Change {
-    let encoded = |claim: StoreClaim, lacking_epochs| wire::StoreClaim {
-        generation: claim.generation,
-        token: claim.token,
-        lacking_epochs,
+    let encoded = |StoreClaim { generation, token }| wire::StoreClaim {
+        generation,
+        token,
+        ..Default::default()
     };
     match change {
-        OwnerChange::Renew(claim) => Change::Renew(encoded(claim, 0)),
-        OwnerChange::BeginAdoption { claim, lacking_epochs } => {
-            Change::BeginAdoption(encoded(claim, lacking_epochs))
+        OwnerChange::Renew { claim, renewal_ms } => {
+            Change::Renew(wire::StoreClaim { renewal_ms, ..encoded(claim) })
         }
-        OwnerChange::EndAdoption(claim) => Change::EndAdoption(encoded(claim, 0)),
+        OwnerChange::BeginAdoption { claim, lacking_epochs } => {
+            Change::BeginAdoption(wire::StoreClaim { lacking_epochs, ..encoded(claim) })
+        }
+        OwnerChange::EndAdoption(claim) => Change::EndAdoption(encoded(claim)),
         OwnerChange::ForgetHome => Change::ForgetHome(true),
     }
 }
@@ -141,7 +143,10 @@ fn decode(change: Change) -> Result<TierChange, Malformed> {
         },
         Change::Home(home) => TierChange::Home(home),
         Change::Forget(prefix) => TierChange::Forget(prefix),
-        Change::Renew(claim) => TierChange::Owner(OwnerChange::Renew(decode_claim(&claim))),
+        Change::Renew(claim) => TierChange::Owner(OwnerChange::Renew {
+            claim: decode_claim(&claim),
+            renewal_ms: claim.renewal_ms,
+        }),
         Change::BeginAdoption(claim) => TierChange::Owner(OwnerChange::BeginAdoption {
             claim: decode_claim(&claim),
             lacking_epochs: claim.lacking_epochs,

@@ -429,6 +429,24 @@ impl Log {
         self.verify_segment(&files)
     }
 
+    /// Soon records the segments whose file is gone as damaged. A read has missed a file, which may be a mere index.
+    pub(crate) fn look_for_missing_segments(&self) {
+        let log = self.arc();
+        let tasks = self.context.host.tasks.clone();
+        let looking = move || {
+            let state = log.state();
+            let sound = state.live_segments().iter().filter(|one| !state.damages.is_in(one.base));
+            let files = Vec::from_iter(sound.map(|segment| segment.files.clone()));
+            drop(state);
+            let disk = &log.context.host.disk;
+            for files in files.iter().filter(|files| !disk.exists(&files.path(FileKind::Log))) {
+                // A disk that fails takes the directory offline. Reads meet all other errors again.
+                let _ = log.verify_segment(files);
+            }
+        };
+        self.context.host.tasks.spawn(async move { tasks.blocking(looking).await });
+    }
+
     /// Verifies the segments that did not end at the next one when the log was opened.
     pub(crate) fn verify_suspects(&self, bases: &[Offset]) {
         for base in bases {

@@ -180,7 +180,7 @@ impl Store {
         let is_old = |found: StoreClaim| found.generation.saturating_add(1) < claim.generation;
         for key in listing.keys().filter(|key| parse_claim(key).is_some_and(is_old)) {
             // An old claim does no harm, and the next renewal tries again.
-            if self.objects.delete(key).await.is_err() {
+            if self.objects.delete(key).await.is_err_and(|error| error.is_retriable()) {
                 break;
             }
         }

@@ -11,7 +11,7 @@ use super::size_limits::check_new_partitions;
 use super::{Decision, Draft, Refusal, refuse};
 use crate::config::Resource;
 use crate::image::Image;
-use crate::partition::SharedState;
+use crate::partition::{Partition, SharedState};
 use crate::record::{Record, UnknownFields};
 
 /// How many partitions one request may create.
@@ -247,6 +247,11 @@ impl Draft {
     pub(super) fn add_partitions(&mut self, topic: TopicId, first: i32, placed: &[Vec<BrokerId>]) {
         let name = &self.image.topic(topic).expect("it was created before").name;
         let durability = self.image.configured_durability(name);
+        // Before an adoption, the store may have had these partitions. No name of an object may repeat (TIER-19).
+        let sibling = self.image.partition(PartitionId { topic, index: 0 });
+        let sibling = sibling
+            .filter(|_| self.image.tier_id(topic).is_some() && self.image.has_store_owners());
+        let first_epoch = sibling.map(|sibling| sibling.leader_epoch);
         for (index, replicas) in (first..).zip(placed) {
             let isr: Vec<_> =
                 replicas.iter().copied().filter(|b| self.image.is_active(*b)).collect();
@@ -258,10 +263,9 @@ impl Draft {
                 durability,
                 ..SharedState::default()
             };
-            self.push(Record::Partition {
-                id: PartitionId { topic, index },
-                partition: state.into(),
-            });
+            let mut partition = Partition::from(state);
+            partition.leader_epoch = first_epoch.unwrap_or(partition.leader_epoch);
+            self.push(Record::Partition { id: PartitionId { topic, index }, partition });
         }
     }
 

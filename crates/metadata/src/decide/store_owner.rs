@@ -14,7 +14,12 @@ use crate::record::{Record, TierRecord};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OwnerChange {
     /// The broker has found no claim of another cluster. This claim follows the recorded one.
-    Renew(StoreClaim),
+    Renew {
+        /// The new claim.
+        claim: StoreClaim,
+        /// See [`StoreOwner::renewal_ms`].
+        renewal_ms: u32,
+    },
     /// An operator takes the store over, with a claim above all that the store has.
     BeginAdoption {
         /// The new claim.
@@ -38,21 +43,22 @@ impl Draft {
         let known = self.image.store_owner();
         let generation = known.map_or(0, |known| known.claim.generation);
         let is_adopting = known.is_some_and(|known| known.is_adopting);
+        let renewal_ms = known.map_or(0, |known| known.renewal_ms);
         let is_recorded = |claim: StoreClaim| known.is_some_and(|known| known.claim == claim);
         let owner = match change {
             OwnerChange::ForgetHome => return self.forget_home(),
             _ if self.image.tier_home().is_none() => {
                 return refuse(ErrorCode::InvalidRequest, "The cluster has no home in a store.");
             }
-            OwnerChange::Renew(claim) | OwnerChange::BeginAdoption { claim, .. }
+            OwnerChange::Renew { claim, .. } | OwnerChange::BeginAdoption { claim, .. }
                 if is_recorded(claim) =>
             {
                 return Ok(());
             }
-            OwnerChange::Renew(claim)
+            OwnerChange::Renew { claim, renewal_ms }
                 if !is_adopting && generation.checked_add(1) == Some(claim.generation) =>
             {
-                StoreOwner { claim, is_adopting: false }
+                StoreOwner { claim, renewal_ms, is_adopting: false }
             }
             OwnerChange::BeginAdoption { claim, lacking_epochs }
                 if claim.generation > generation =>
@@ -63,10 +69,10 @@ impl Draft {
                 if !self.jump_epochs(lacking_epochs, draw) {
                     return refuse(ErrorCode::InvalidRequest, "Leader epochs cannot rise so far.");
                 }
-                StoreOwner { claim, is_adopting: true }
+                StoreOwner { claim, renewal_ms, is_adopting: true }
             }
             OwnerChange::EndAdoption(claim) if is_recorded(claim) => {
-                StoreOwner { claim, is_adopting: false }
+                StoreOwner { claim, renewal_ms, is_adopting: false }
             }
             _ => return refuse(ErrorCode::InvalidUpdateVersion, "The cluster has another claim."),
         };

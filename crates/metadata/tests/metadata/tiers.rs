@@ -221,6 +221,10 @@ fn claim(generation: u64, token: u64) -> StoreClaim {
     StoreClaim { generation, token }
 }
 
+fn renewal(claim: StoreClaim) -> OwnerChange {
+    OwnerChange::Renew { claim, renewal_ms: 500 }
+}
+
 fn change_owner(image: &mut Image, change: OwnerChange) -> Result<(), ErrorCode> {
     ask(image, 1, &TierChange::Owner(change))
 }
@@ -231,17 +235,20 @@ fn with_owners(image: &Image) -> Image {
 
 #[test]
 fn one_renewal_of_each_generation_wins() {
-    let first = OwnerChange::Renew(claim(1, 7));
+    let first = renewal(claim(1, 7));
     assert_eq!(change_owner(&mut tiered(), first), Err(ErrorCode::UnsupportedVersion));
     let image = &mut with_owners(&tiered());
     for _ in 0..2 {
         change_owner(image, first).unwrap();
     }
     for late in [claim(1, 8), claim(3, 7)] {
-        let refused = change_owner(image, OwnerChange::Renew(late));
+        let refused = change_owner(image, renewal(late));
         assert_eq!(refused, Err(ErrorCode::InvalidUpdateVersion));
     }
-    assert_eq!(image.store_owner(), Some(StoreOwner { claim: claim(1, 7), is_adopting: false }));
+    assert_eq!(
+        image.store_owner(),
+        Some(StoreOwner { claim: claim(1, 7), renewal_ms: 500, is_adopting: false })
+    );
 }
 
 #[test]
@@ -253,7 +260,7 @@ fn an_adoption_raises_the_epochs_and_each_of_its_moves_begins_a_leadership() {
     let jumped = epoch(image);
     assert!(jumped > 500_000);
     change_owner(image, begin).unwrap();
-    assert!(change_owner(image, OwnerChange::Renew(claim(91, 5))).is_err());
+    assert!(change_owner(image, renewal(claim(91, 5))).is_err());
     let moved = moving(image, jumped, 1, 0, 10);
     for _ in 0..2 {
         ask(image, 1, &moved).unwrap();
@@ -261,13 +268,18 @@ fn an_adoption_raises_the_epochs_and_each_of_its_moves_begins_a_leadership() {
     }
     assert!(change_owner(image, OwnerChange::EndAdoption(claim(90, 6))).is_err());
     change_owner(image, OwnerChange::EndAdoption(claim(90, 5))).unwrap();
-    change_owner(image, OwnerChange::Renew(claim(91, 5))).unwrap();
+    change_owner(image, renewal(claim(91, 5))).unwrap();
+
+    let more = [MorePartitions { topic: "t".into(), count: 3, assignments: None }];
+    commit(image, |image| create_partitions(image, &more, false, &mut || 1)).remove(0).unwrap();
+    let added = image.partition(pid(1, 2)).unwrap().leader_epoch.0;
+    assert!(added >= jumped, "the lost history may have had this partition");
 }
 
 #[test]
 fn a_home_is_forgotten_only_without_tiers() {
     let image = &mut with_owners(&tiered());
-    change_owner(image, OwnerChange::Renew(claim(1, 7))).unwrap();
+    change_owner(image, renewal(claim(1, 7))).unwrap();
     assert_eq!(change_owner(image, OwnerChange::ForgetHome), Err(ErrorCode::InvalidRequest));
     alter(image, "t", &[DISABLE, DELETE]).unwrap();
     change_owner(image, OwnerChange::ForgetHome).unwrap();

@@ -73,12 +73,16 @@ impl Holder {
         store.note_ownership(is_adopting.then(|| UNFINISHED.to_owned()));
         let next = self.next_claim(&claims);
         self.seen = claims.owner;
-        if let Some(claim) = next {
-            self.tiers.make_claim(&self.node, home, OwnerChange::Renew(claim), claim).await?;
-            self.seen = Some(StoreOwner { claim, is_adopting: false });
-        } else if let Some(owner) = claims.owner.filter(|_| claims.standing == Standing::Unclaimed)
-        {
+        let unwritten = claims.owner.filter(|owner| claims.newest != Some(owner.claim));
+        if let Some(owner) = unwritten {
+            // Without this, a cluster that cannot write would count past the claims of its rival.
             store.write_claim(home, owner.claim).await?;
+        } else if let Some(claim) = next {
+            let renewal_ms =
+                u32::try_from(self.tiers.times.renewal.as_millis()).unwrap_or(u32::MAX);
+            let renewal = OwnerChange::Renew { claim, renewal_ms };
+            self.tiers.make_claim(&self.node, home, renewal, claim).await?;
+            self.seen = Some(StoreOwner { claim, renewal_ms, is_adopting: false });
         }
         Ok(())
     }
@@ -86,7 +90,7 @@ impl Holder {
     /// The claim that this broker should make now.
     fn next_claim(&self, claims: &Claims) -> Option<StoreClaim> {
         let draw = || self.node.host.random.u64();
-        let Some(StoreOwner { claim, is_adopting }) = claims.owner else {
+        let Some(StoreOwner { claim, is_adopting, .. }) = claims.owner else {
             let makes_claims = self.node.image().has_store_owners();
             return makes_claims.then(|| StoreClaim { generation: 1, token: draw() });
         };

@@ -11,6 +11,7 @@ use millrace_protocol::messages::manage_store_request::ManageStoreRequest;
 use millrace_protocol::messages::manage_store_response::{ManageStoreResponse, SurveyedPartition};
 use millrace_protocol::store_steps::{StoreFinding, StoreStep};
 use millrace_replication::Replica;
+use millrace_storage::Bounds;
 use millrace_tier::core::owner::Standing;
 use millrace_tier::limits::MAX_ADOPTED_OF_A_REQUEST;
 use millrace_tier::{Manifest, Source, TierError, TierRef};
@@ -228,27 +229,32 @@ impl Adoption {
         manifest: &Manifest,
     ) -> Result<bool, TierError> {
         let log = replica.log();
-        let bounds = log.bounds();
-        let last = bounds.log_end.min(manifest.end).plus(-1);
-        if last < known_end.max(bounds.log_start) {
-            return Ok(false);
-        }
-        let stored = self.tiers.remote.header_at(newer, manifest, last).await?;
-        let reads = Source::batches(log, last..bounds.log_end, &self.tiers.tasks).await?;
-        let own = reads.first().and_then(|read| batches(read).next()?.ok()?.header().ok());
-        let own = own.ok_or(TierError::Changed)?;
-        // A producer may have written while the store was asked.
-        if bounds.log_end < manifest.end && log.bounds().log_end != bounds.log_end {
-            return Ok(true);
-        }
-        Ok(match stored {
-            Some(stored) => !is_same_batch(&own, &stored),
-            // The store's copy has expired. Only a record that was written since is younger than all that is left.
-            None => {
-                let newest = manifest.segments.iter().map(|segment| segment.max_timestamp).max();
-                own.max_timestamp > newest.unwrap_or(Timestamp(i64::MAX))
+        let Bounds { log_start, log_end, .. } = log.bounds();
+        let ends_early = log_end < manifest.end;
+        let mut has_diverged = false;
+        let mut last = log_end.min(manifest.end).plus(-1);
+        while last >= known_end.max(log_start) {
+            let reads = Source::batches(log, last..log_end, &self.tiers.tasks).await?;
+            let own = reads.first().and_then(|read| batches(read).next()?.ok()?.header().ok());
+            let own = own.ok_or(TierError::Changed)?;
+            // Coordinators end the transactions that were open on the disks. The tier knows their true outcome.
+            if ends_early && own.is_control() {
+                last = last.plus(-1);
+                continue;
             }
-        })
+            has_diverged = match self.tiers.remote.header_at(newer, manifest, last).await? {
+                Some(stored) => !is_same_batch(&own, &stored),
+                // The store's copy has expired. Only a record that was written since is younger than all that is left.
+                None => {
+                    let newest = manifest.segments.iter().map(|one| one.max_timestamp).max();
+                    own.max_timestamp > newest.unwrap_or(Timestamp(i64::MAX))
+                }
+            };
+            break;
+        }
+        // A producer may have written while the store was asked.
+        let has_grown = ends_early && log.bounds().log_end != log_end;
+        if has_grown && !has_diverged { Err(TierError::Changed) } else { Ok(has_diverged) }
     }
 
     async fn move_pointer(&self, survey: &Survey) -> Result<(), TierError> {

@@ -55,8 +55,10 @@ impl Tiers {
         *seen = Some((newest, since));
         drop(seen);
         let silence = began.saturating_duration_since(since);
-        let wait = (self.times.renewal * SILENT_RENEWALS).saturating_sub(silence);
         let owner = node.image().store_owner();
+        // The original may renew less often than this copy of it would.
+        let recorded = Duration::from_millis(owner.map_or(0, |owner| owner.renewal_ms.into()));
+        let wait = (self.times.renewal.max(recorded) * SILENT_RENEWALS).saturating_sub(silence);
         let standing = owner::judge(&listed, owner.map(|owner| owner.claim));
         Ok(Claims { standing, owner, newest, wait })
     }

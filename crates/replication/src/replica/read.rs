@@ -127,6 +127,14 @@ impl Replica {
             cold: None,
             diverging: None,
         };
+        // If the metadata has gone back, the store has what lies between the tier and the log (TIER-17).
+        let may_be_uploaded = |tier: &Tier| {
+            (tier.end..inner.core.bounds().log_start).contains(&request.from)
+                && self.log().keeps_tiered_records()
+        };
+        if inner.core.tier().is_some_and(may_be_uploaded) {
+            return Err(ReadFailure::NotLeader);
+        }
         if request.from < result.log_start && inner.core.tier().is_some() {
             let ReadResult { log_start, .. } = result;
             let log_end = inner.core.bounds().log_end.max(log_start);

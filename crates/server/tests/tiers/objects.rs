@@ -60,6 +60,7 @@ async fn local_retention_applies_with_an_empty_policy_and_behind_a_record_from_t
     ];
     let mut tiered = Tiered::start("", &settings).await;
     assert_eq!(produce(&mut tiered.wire, "t", tiered.began + 400 * 86_400_000).await, 0);
+    wait_for_local_start(&tiered.node, 3).await;
     tiered.produce(3..27).await;
     wait_for_local_start(&tiered.node, 27).await;
     assert_eq!(tiered.read_from(0).await, every_third(0..27));

@@ -386,6 +386,9 @@ impl Log {
         if !matches!(error, StorageError::Io { .. }) {
             return error;
         }
+        if error.is_missing_file() {
+            self.look_for_missing_segments();
+        }
         if error.is_missing_file() || !error.is_disk_failure() {
             return StorageError::corrupt(&self.path(), error.to_string());
         }

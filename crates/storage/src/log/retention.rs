@@ -42,6 +42,11 @@ impl Log {
         self.context.trusted_now()
     }
 
+    /// See [`crate::Store::keep_tiered_records`].
+    pub fn keeps_tiered_records(&self) -> bool {
+        self.context.keeps_tiered.load(Ordering::Relaxed)
+    }
+
     /// Deletes segments that are too old at `now`, or beyond the size limit; may wait for the disk.
     /// Returns true if the log start moved. Lists the log for the next time that `duty` is due.
     pub(crate) fn retain(&self, duty: Duty, now: Timestamp) -> Result<bool, StorageError> {
@@ -55,10 +60,10 @@ impl Log {
             let first = state.floor(state.log_start);
             match state.find_expired(&times, now) {
                 RetentionScan::Old(kept, due) if kept == first => {
-                    if state.closing_time() <= now {
+                    if state.closing_time(now) <= now {
                         self.roll(&mut state);
                     }
-                    self.list_at(duty, due.min(state.closing_time()));
+                    self.list_at(duty, due.min(state.closing_time(now)));
                     // The files of removed segments may have come back after a crash.
                     self.remove_deleted_segments(&state);
                     return Ok(false);
@@ -132,7 +137,7 @@ impl Log {
         if end == state.segments.len() {
             self.roll(state);
         }
-        if self.context.keeps_tiered.load(Ordering::Relaxed) {
+        if self.keeps_tiered_records() {
             self.list(&[duty]);
             return start;
         }

@@ -231,13 +231,14 @@ impl LogState {
     }
 
     /// When the active segment must be closed so that its records are uploaded, if no batch comes.
-    pub(crate) fn closing_time(&self) -> Timestamp {
+    pub(crate) fn closing_time(&self, now: Timestamp) -> Timestamp {
         let active = self.active();
         if active.size == 0 || self.log_start == self.log_end {
             return NEVER;
         }
         let newest = active.max_timestamp.map(|(timestamp, _)| timestamp);
-        let newest = newest.filter(|newest| *newest >= Timestamp(0)).unwrap_or(active.created);
+        let newest =
+            newest.filter(|newest| (Timestamp(0)..=now).contains(newest)).unwrap_or(active.created);
         self.settings.closing_time(self.log_end, newest)
     }
 }

@@ -134,7 +134,7 @@ impl StoreInner {
         let uploaded = settings.tier.as_ref().map(|tier| tier.end);
         let first_dirty = uploaded.unwrap_or_else(|| state.first_dirty(cleaned));
         let first_end = state.segments.get(1).map_or(state.log_end, |second| second.base);
-        let closing = state.closing_time();
+        let closing = state.closing_time(self.context.host.clock.wall());
         let is_dirty = state.complete_segments(first_dirty).next().is_some();
         // A wake drops epochs without records, as a start does.
         let mut epochs = state.epochs.clone();

@@ -8,6 +8,7 @@ use millrace_protocol::batch::{BatchHeader, batches};
 
 use super::Remote;
 use crate::codec;
+use crate::core::epochs::epoch_at;
 use crate::error::TierError;
 use crate::limits::MAX_DESCRIPTION_BYTES;
 use crate::manifest::Manifest;
@@ -38,7 +39,7 @@ impl Remote {
                 Err(error) if error.is_of_object() => continue,
                 read => read?,
             };
-            if manifest.id != *name || manifest.end < known.pointer.end {
+            if manifest.id != *name || !continues(&manifest, known.pointer) {
                 continue;
             }
             let is_whole =
@@ -69,6 +70,13 @@ impl Remote {
         let mut headers = batches(&block).filter_map(|batch| batch.ok()?.header().ok());
         Ok(headers.find(|header| header.next_offset() > offset))
     }
+}
+
+/// Whether `manifest` reaches the end of the `known` pointer, and has no record of another leader there.
+fn continues(manifest: &Manifest, known: Tier) -> bool {
+    let epoch = epoch_at(&manifest.epochs, known.end.plus(-1));
+    let is_comparable = !known.is_empty() && ![epoch, known.end_epoch].contains(&LeaderEpoch::NONE);
+    manifest.end >= known.end && (!is_comparable || epoch == known.end_epoch)
 }
 
 /// A pointer that names `manifest`. A draft that begins with it works out the fields that stay as `known` has them.

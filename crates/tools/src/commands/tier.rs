@@ -83,9 +83,9 @@ async fn adopt(args: &AdoptArgs, output: Output) -> Result<(), Failure> {
     let diverged = count(StoreFinding::Diverged);
     let moved = count(StoreFinding::Newer) + diverged;
     if store.is_owner && moved == 0 {
-        let text = format!("This cluster owns {}, and has its newest objects.", store.store);
+        let text = format!("This cluster owns {}, and there is nothing to adopt.", store.store);
         output.print(text, &json!({"store": store.store, "adopted": 0}));
-        return Ok(());
+        return refuse_lost(count(StoreFinding::Lost));
     }
     refuse_if(
         diverged > 0 && !args.drop_diverged,
@@ -104,6 +104,7 @@ async fn adopt(args: &AdoptArgs, output: Output) -> Result<(), Failure> {
         );
         confirm(&question, "Nothing was changed")?;
     }
+    let erasures = cluster.list_erasures().await?;
     let lacking_epochs = surveyed.values().map(|one| one.lacking_epochs).max().unwrap_or_default();
     ask(cluster, first, &ManageStoreRequest { lacking_epochs, ..request(StoreStep::Begin) })
         .await?;
@@ -119,7 +120,21 @@ async fn adopt(args: &AdoptArgs, output: Output) -> Result<(), Failure> {
     let text =
         format!("This cluster owns {} now. Partitions that were adopted: {moved}.", store.store);
     output.print(text, &json!({"store": store.store, "adopted": moved}));
-    Ok(())
+    for erasure in erasures.iter().filter(|erasure| erasure.completed_at.is_none()) {
+        eprintln!(
+            "WARN: erasure {} does not cover the records that were adopted; erase its keys again.",
+            erasure.id
+        );
+    }
+    refuse_lost(count(StoreFinding::Lost))
+}
+
+fn refuse_lost(count: usize) -> Result<(), Failure> {
+    let why = format!(
+        "The store has no manifest for {count} partition(s). If it was moved, copy the old one's \
+         objects again; else delete those topics or their old records."
+    );
+    refuse_if(count > 0, why)
 }
 
 async fn forget(args: &ForgetArgs, output: Output) -> Result<(), Failure> {

@@ -64,12 +64,15 @@ struct Owner {
     token: u64,
     #[prost(bool, tag = "3")]
     is_adopting: bool,
+    #[prost(uint32, tag = "4")]
+    renewal_ms: u32,
 }
 
 pub(super) fn payload_of(record: &TierRecord) -> Vec<u8> {
     match record {
-        &TierRecord::Owner(StoreOwner { claim, is_adopting }) => {
-            Owner { generation: claim.generation, token: claim.token, is_adopting }.encode_to_vec()
+        &TierRecord::Owner(StoreOwner { claim, renewal_ms, is_adopting }) => {
+            Owner { generation: claim.generation, token: claim.token, is_adopting, renewal_ms }
+                .encode_to_vec()
         }
         TierRecord::HomeForgotten => Vec::new(),
         TierRecord::Home(name)
@@ -111,8 +114,12 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<TierRecord> {
         30 => TierRecord::Removed { prefix: Folder::decode(payload)?.name },
         31 => TierRecord::Forgotten { prefix: Folder::decode(payload)?.name },
         37 => {
-            let Owner { generation, token, is_adopting } = Message::decode(payload)?;
-            TierRecord::Owner(StoreOwner { claim: StoreClaim { generation, token }, is_adopting })
+            let Owner { generation, token, is_adopting, renewal_ms } = Message::decode(payload)?;
+            TierRecord::Owner(StoreOwner {
+                claim: StoreClaim { generation, token },
+                renewal_ms,
+                is_adopting,
+            })
         }
         _ => TierRecord::HomeForgotten,
     })

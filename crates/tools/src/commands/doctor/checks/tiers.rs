@@ -114,12 +114,9 @@ fn not_owned(facts: &Facts, commands: &Commands, reported: &Reported<'_>) -> Fin
         .found(Severity::critical_if(is_used), problem)
         .effect("new records stay on the disks, and records in the store may be unreadable");
     finding.effects.extend(filling_disks(facts));
-    finding
-        .step("if this cluster is a clone for a test, do nothing: the original is not harmed", [])
-        .step(
-            "if it replaces the original, stop the producers of tiered topics and take the store over",
-            [commands.line("tier adopt", "")],
-        )
+    let advice = "if this cluster replaces the original, or has begun to, stop the producers of tiered \
+                  topics and take the store over. A clone for a test must not do that";
+    finding.step(advice, [commands.line("tier adopt", "")])
 }
 
 fn lost_objects(kind: TierProblem, reported: &Reported<'_>) -> Finding {
@@ -135,7 +132,8 @@ fn lost_objects(kind: TierProblem, reported: &Reported<'_>) -> Finding {
         .effect("consumers stop at those records, unless a broker still has them on its disk")
         .step(
             "restore the objects from the bucket's versions; the brokers' logs name them. Remove \
-             any lifecycle rule that deletes or archives objects",
+             any lifecycle rule that deletes or archives objects. If you have changed to another \
+             store, copy the old one's objects again",
             [],
         )
         .step(
