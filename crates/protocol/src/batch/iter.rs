@@ -137,7 +137,7 @@ impl<'a> RawBatch<'a> {
     }
 
     /// The batch itself. A message of magic 0 or 1 becomes an uncompressed batch of magic 2, whose records
-    /// keep their offsets, timestamps, keys and values.
+    /// keep their offsets, timestamps, timestamp type, keys and values.
     ///
     /// # Errors
     /// If such a message is broken.
@@ -149,8 +149,12 @@ impl<'a> RawBatch<'a> {
         let records = self.records(output_limit(self.bytes.len()))?;
         let first = records.iter().next().ok_or(MalformedRecords::InvalidSize)??;
         let base_offset = first.offset;
-        let mut builder =
-            BatchBuilder::new(BatchOptions { base_offset, ..BatchOptions::default() });
+        let mut builder = BatchBuilder::new(BatchOptions {
+            base_offset,
+            timestamp_type: legacy::timestamp_type(self.bytes)?,
+            append_time: self.max_timestamp()?,
+            ..BatchOptions::default()
+        });
         for record in records.iter() {
             let record = record?;
             let delta = i32::try_from(record.offset.get().wrapping_sub(base_offset.get()));

@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use millrace_model::{Offset, Sequence, Timestamp};
 
 use super::header::LOG_OVERHEAD;
-use super::{BatchError, MalformedRecords, Record, batches};
+use super::{BatchError, MalformedRecords, Record, TimestampType, batches};
 use crate::compression::{Compression, decompress_bounded, repaired_lz4};
 use crate::{DecodeError, Reader};
 
@@ -53,6 +53,13 @@ pub(super) fn check(message: &[u8]) -> Result<(), BatchError> {
 /// The timestamp of one message.
 pub(super) fn timestamp(message: &[u8]) -> Result<Timestamp, BatchError> {
     Ok(parse(message)?.record.timestamp)
+}
+
+/// The origin of the timestamps of one message. Magic 0 has none, which counts as create time.
+pub(super) fn timestamp_type(message: &[u8]) -> Result<TimestampType, BatchError> {
+    let Message { magic, attributes, .. } = parse(message)?;
+    let is_append_time = magic == 1 && attributes & LOG_APPEND_TIME != 0;
+    Ok(if is_append_time { TimestampType::LogAppendTime } else { TimestampType::CreateTime })
 }
 
 /// The records of one message.
