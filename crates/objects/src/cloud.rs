@@ -9,6 +9,7 @@ mod fault;
 mod options;
 mod transport;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use bytes::Bytes;
 use millrace_host::{Backoff, Host};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
-use object_store::{GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{GetOptions, GetRange, ListResult, ObjectStore, ObjectStoreExt, PutMode};
 
 use crate::limits::{MAX_BACKOFF, MAX_OBJECTS, MIN_BACKOFF};
 use crate::{Listed, Listing, ObjectError, Objects, StoreSettings, key};
@@ -124,24 +125,24 @@ impl Cloud {
         }
     }
 
-    async fn list_pages(&self, prefix: &str) -> Result<Listing, ObjectError> {
+    /// Hands each page of a listing to `take`.
+    async fn list_pages(
+        &self,
+        prefix: &str,
+        mut options: PaginatedListOptions,
+        take: &mut (dyn FnMut(ListResult) + Send),
+    ) -> Result<(), ObjectError> {
         key::check_prefix(prefix)?;
         let whole = format!("{}{prefix}", self.prefix);
         let whole = (!whole.is_empty()).then_some(whole.as_str());
-        let mut listing = Listing::new();
-        let mut options = PaginatedListOptions::default();
         let mut count = 0;
         while count < MAX_OBJECTS {
             let page = self.repeat(|| self.client.list_paginated(whole, options.clone())).await?;
-            count += page.result.objects.len().max(1);
-            listing.extend(page.result.objects.into_iter().filter_map(|object| {
-                let key = object.location.as_ref().strip_prefix(&self.prefix)?;
-                let listed = Listed { bytes: object.size, stamp: object.e_tag };
-                key.starts_with(prefix).then(|| (key.to_owned(), listed))
-            }));
+            count += (page.result.objects.len() + page.result.common_prefixes.len()).max(1);
+            take(page.result);
             options.page_token = page.page_token.filter(|token| !token.is_empty());
             if options.page_token.is_none() {
-                return Ok(listing);
+                return Ok(());
             }
         }
         Err(ObjectError::invalid(format!("it has more than {MAX_OBJECTS} objects")))
@@ -177,7 +178,26 @@ impl Objects for Cloud {
     }
 
     async fn list(&self, prefix: &str) -> Result<Listing, ObjectError> {
-        self.list_pages(prefix).await.map_err(|error| error.during("list", &self.name(prefix)))
+        let mut listing = Listing::new();
+        let mut take = |page: ListResult| {
+            listing.extend(page.objects.into_iter().filter_map(|object| {
+                let key = object.location.as_ref().strip_prefix(&self.prefix)?;
+                let listed = Listed { bytes: object.size, stamp: object.e_tag };
+                key.starts_with(prefix).then(|| (key.to_owned(), listed))
+            }));
+        };
+        let listed = self.list_pages(prefix, PaginatedListOptions::default(), &mut take).await;
+        listed.map(|()| listing).map_err(|error| error.during("list", &self.name(prefix)))
+    }
+
+    async fn folders(&self, prefix: &str) -> Result<BTreeSet<String>, ObjectError> {
+        let mut names = BTreeSet::new();
+        let mut take = |page: ListResult| {
+            names.extend(page.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned));
+        };
+        let options = PaginatedListOptions { delimiter: Some("/".into()), ..Default::default() };
+        let listed = self.list_pages(prefix, options, &mut take).await;
+        listed.map(|()| names).map_err(|error| error.during("list", &self.name(prefix)))
     }
 
     async fn delete(&self, key: &str) -> Result<(), ObjectError> {

@@ -3,6 +3,7 @@
 //! A file is written under a name of its own, synced and renamed, so a reader sees it whole or not at
 //! all. A crash may leave such a file behind; it is listed, so that its owner can delete it.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -101,6 +102,17 @@ impl Objects for Folder {
         let work = move |disk: &dyn Disk, path: &Path| {
             let mut listing = Listing::new();
             list(disk, path, &owned, &mut listing).map(|()| listing)
+        };
+        self.run("list", prefix, key::check_prefix(prefix), work).await
+    }
+
+    async fn folders(&self, prefix: &str) -> Result<BTreeSet<String>, ObjectError> {
+        let work = |disk: &dyn Disk, path: &Path| match disk.list(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(BTreeSet::new()),
+            entries => {
+                let folders = entries?.into_iter().filter(|entry| entry.is_directory);
+                Ok(folders.map(|entry| entry.name).collect())
+            }
         };
         self.run("list", prefix, key::check_prefix(prefix), work).await
     }

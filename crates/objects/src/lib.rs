@@ -15,7 +15,7 @@ mod open;
 mod settings;
 pub mod sim;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use async_trait::async_trait;
@@ -49,6 +49,13 @@ pub trait Objects: Send + Sync + 'static {
 
     /// The objects at any depth below `prefix`, which is empty or ends with `/`.
     async fn list(&self, prefix: &str) -> Result<Listing, ObjectError>;
+
+    /// The names of the folders directly below `prefix`, which is empty or ends with `/`. A folder may be empty.
+    async fn folders(&self, prefix: &str) -> Result<BTreeSet<String>, ObjectError> {
+        let listing = self.list(prefix).await?;
+        let folder = |key: &String| Some(key.strip_prefix(prefix)?.split_once('/')?.0.to_owned());
+        Ok(listing.keys().filter_map(folder).collect())
+    }
 
     /// Deletes an object. It succeeds if there is none.
     async fn delete(&self, key: &str) -> Result<(), ObjectError>;

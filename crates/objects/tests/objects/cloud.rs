@@ -128,6 +128,16 @@ async fn a_server_without_proper_tls_is_not_asked_again() {
 }
 
 #[tokio::test]
+async fn a_whole_object_is_accepted_as_the_answer_to_a_range() {
+    let mock = Mock::start(|_, _| (200, "0123456789".to_owned()));
+    let store = s3(&mock, "", 0);
+    for (range, expected) in [(2..5, "234"), (0..99, "0123456789"), (8..99, "89"), (10..11, "")] {
+        assert_eq!(store.get_range("k", range).await.unwrap(), expected);
+    }
+    assert!(mock.heads()[0].contains("range: bytes=2-4"));
+}
+
+#[tokio::test]
 async fn connections_are_kept() {
     let mock = Mock::start(|_, _| (200, "abc".to_owned()));
     let store = s3(&mock, "", 0);

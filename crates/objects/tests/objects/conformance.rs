@@ -76,6 +76,9 @@ async fn listings_are_whole(store: &dyn Objects) -> Result<(), ObjectError> {
         assert!(listing.iter().all(|(key, listed)| listed.bytes == key.len() as u64));
         assert!(listing.values().all(|listed| listed.stamp.is_some()));
     }
+    assert!(store.folders("").await?.is_superset(&["p".to_owned(), "pp".to_owned()].into()));
+    assert_eq!(Vec::from_iter(store.folders("p/").await?), ["q"]);
+    assert!(store.folders("p/q/r/").await?.is_empty() && store.folders("x/").await?.is_empty());
     join_all(keys.map(|key| store.delete(key))).await.into_iter().collect()
 }
 
