@@ -165,6 +165,12 @@ groups:
 
   - name: millrace-security
     rules:
+      - alert: MillraceErasureOpen
+        expr: max by (cluster) (millrace_oldest_open_erasure_seconds) > 6 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: 'An erasure has been open for over six hours, so some copies of its records remain.'
+          action: '`millrace doctor` names it, and `millrace erase --status ID` says what it waits for.'
       - alert: MillraceCertificateExpiring
         expr: millrace_certificate_remaining_seconds < 30 * 86400
         labels: {severity: warning}

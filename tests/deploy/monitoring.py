@@ -47,6 +47,7 @@ CASES: dict[str, list[tuple[str, str, str]]] = {
     "UploadsBehind": [("tier_copy_lag_seconds", "600", "0+60"), ("tier_store_usable", "1", "1")],
     "UploadsBehind ": [("tier_copy_lag_bytes", "20000000000", "10000000000+1000000")],
     "TierDamaged": [("tier_unreadable_objects", "0", "1")],
+    "ErasureOpen": [("oldest_open_erasure_seconds", "600", "30000")],
     "CertificateExpiring": [("certificate_remaining_seconds", "2700000", "2500000")],
     "CertificateExpiring CertificateAboutToExpire": [("certificate_remaining_seconds", "2700000", "250000")],
     "CertificateRefused": [("tls_stores_refused", "0", "1")],

@@ -59,7 +59,7 @@ pub use delete_topics::delete_topics;
 pub use directories::assign_directories;
 pub use elect::{ElectionKind, ElectionOutcome, elect};
 pub use epoch_jump::jump_epochs;
-pub use erasures::{order_erasure, report_erasure};
+pub use erasures::{cancel_erasure, order_erasure, report_erasure};
 pub use features::{FeatureUpdate, UpgradeKind, update_features};
 pub use fence::fence;
 pub use heartbeat::{Heartbeat, HeartbeatReply, heartbeat};

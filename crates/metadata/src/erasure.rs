@@ -16,8 +16,10 @@ pub struct Erasure {
     pub principal: String,
     /// When the controller took the order.
     pub ordered_at: Timestamp,
-    /// When the last report came; `None` while the order is open.
+    /// When the last report came, or the order was cancelled; `None` while it is open.
     pub completed_at: Option<Timestamp>,
+    /// Whether an operator has ended the order before all reports came. Needs `millrace.records.version` 8.
+    pub is_cancelled: bool,
     /// The topics. They stay here when a topic is deleted.
     pub topics: Arc<[ErasedTopic]>,
     /// The number of keys.

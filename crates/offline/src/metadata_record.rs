@@ -155,6 +155,7 @@ fn erasure(record: &ErasureRecord) -> (&'static str, Value) {
                 "principal": order.principal.as_str(),
                 "orderedAt": order.ordered_at.get(),
                 "completedAt": order.completed_at.map(|at| at.get()),
+                "cancelled": order.is_cancelled,
                 "topics": topics.join(",").as_str(),
                 "keys": order.keys,
                 "records": count(order.records),

@@ -24,6 +24,9 @@ const KEYS_TAG: u32 = 10_020;
 /// The tag of the [`SetAsideReport`] beside a [`NodeReport`]. Only a broker with such folders sends it.
 const SET_ASIDE_TAG: u32 = 10_050;
 
+/// The tag of the [`OpenErasureReport`]s beside a [`NodeReport`]. Only a node that knows an open erasure sends it.
+const ERASURES_TAG: u32 = 10_060;
+
 macro_rules! reports {
     ($($(#[$doc:meta])* $name:ident { $($(#[$about:meta])* $field:ident: $type:ty,)* })*) => {$(
         $(#[$doc])*
@@ -82,6 +85,14 @@ reports! {
         broker: i32,
         /// How often the answering node has seen that within `RECENT_FENCINGS_WITHIN`.
         count: u32,
+    }
+
+    /// An erasure that is not complete.
+    OpenErasureReport {
+        /// The order's id, as commands take it.
+        id: String,
+        /// When it was ordered, in milliseconds since 1970.
+        ordered_ms: i64,
     }
 
     /// A log directory.
@@ -313,6 +324,13 @@ pub fn add_keys(fields: &mut TaggedFields, keys: &KeysReport) {
     push(fields, KEYS_TAG, keys);
 }
 
+/// Adds the open erasures to the tagged fields that hold a [`NodeReport`]. They come last.
+pub fn add_erasures(fields: &mut TaggedFields, open: Vec<OpenErasureReport>) {
+    if !open.is_empty() {
+        push(fields, ERASURES_TAG, &open);
+    }
+}
+
 fn push(fields: &mut TaggedFields, tag: u32, report: &impl WriteWire) {
     let mut writer = Writer::new();
     if report.write(&mut writer, 0, true).is_ok() {
@@ -343,6 +361,11 @@ pub fn read_tier(fields: &TaggedFields) -> Option<TierReport> {
 /// The report of the master keys in the tagged fields of a response, if it is there and well-formed.
 pub fn read_keys(fields: &TaggedFields) -> Option<KeysReport> {
     read_tag(fields, KEYS_TAG)
+}
+
+/// The open erasures in the tagged fields of a response; none if the report is missing.
+pub fn read_erasures(fields: &TaggedFields) -> Vec<OpenErasureReport> {
+    read_tag(fields, ERASURES_TAG).unwrap_or_default()
 }
 
 fn read_tag<'a, T: ReadWire<'a>>(fields: &'a TaggedFields, wanted: u32) -> Option<T> {

@@ -290,3 +290,62 @@ fn a_restore_never_lowers_min_insync_replicas() {
     node.check(&format!("millrace restore {AT} saved"), 0, &note);
     shows("2");
 }
+
+#[test]
+fn an_erasure_that_cannot_finish_is_reported_and_can_be_cancelled() {
+    let mut nodes = Node::cluster::<3>("");
+    nodes[0].expect(&format!("millrace topics {AT} --create --topic t --replica-assignment 1:3"));
+    produce(&nodes[0], "t", "a:1\\nstudent-17:a-secret\\n");
+    nodes[2].process.terminate(MINUTE);
+    wait_described(&nodes[0], "t", "Isr: 1\t", 1);
+    let erase = format!("millrace erase {AT} --topic t --key student-17 --yes");
+    let printed = nodes[0].check(&format!("{erase} --wait 0"), 0, &[]);
+    let id = id_in(&printed);
+    wait::until("doctor to name the erasure", MINUTE, || {
+        let said = nodes[0].run(&format!("millrace doctor {AT} --max-delay 1")).output;
+        if said.contains(&format!("erasure {id} has been open")) { Ok(()) } else { Err(said) }
+    });
+    let cancel = format!("millrace erase {AT} --cancel {id}");
+    nodes[0].check(&format!("echo n | {cancel}"), 1, &["Nothing was changed"]);
+    nodes[0].check(&format!("{cancel} --yes"), 0, &["Cancelled erasure"]);
+    nodes[0].check(&format!("millrace erase {AT} --status {id} --wait 50"), 1, &["was cancelled"]);
+    nodes[0].check(&format!("millrace erase {AT} --status"), 0, &[&format!("{id} cancelled")]);
+
+    start_again(&mut nodes[2]);
+    wait_described(&nodes[0], "t", "Isr: 1,3\t", 1);
+    let printed = nodes[0].check(&format!("{erase} --wait 50"), 0, &["is complete"]);
+    assert_eq!(nodes.iter().map(leaks).collect::<String>(), "");
+    let late = format!("millrace erase {AT} --yes --cancel {}", id_in(&printed));
+    nodes[0].check(&late, 1, &["is complete already"]);
+}
+
+#[test]
+fn dead_letters_of_an_erased_key_go_too() {
+    let node = Node::start(super::queues::ALONE);
+    let reject = |queue: &str, count: usize| {
+        node.expect(&format!(
+            "millrace console-share-consumer {AT} {queue} --group {queue} --max-messages {count} --reject"
+        ));
+        let read =
+            format!("millrace consume {AT} dlq.{queue} --from-beginning --max-messages {count}");
+        node.expect(&read);
+    };
+    for (queue, lines) in [("jobs", "student-17:a-secret\\nb:1\\n"), ("mail", "b:2\\nc:3\\n")] {
+        node.expect(&format!("millrace queue create {AT} {queue} --partitions 1"));
+        produce(&node, queue, lines);
+        reject(queue, 2);
+    }
+    assert!(leaks(&node).contains("dlq.jobs"));
+    let erase = format!("millrace erase {AT} --yes --topic jobs --key");
+    let words =
+        ["Found 1 dead letter(s) of these keys in dlq.jobs", "for the dead letters in dlq.jobs"];
+    node.check(&format!("{erase} student-17"), 0, &words);
+    assert_eq!(leaks(&node), "");
+
+    // Records of other topics stay, also in the same dead-letter topic.
+    produce(&node, "dlq.jobs", "b:foreign\\n");
+    node.check(&format!("{erase} b"), 1, &["the dead letters of key #1 stay in dlq.jobs"]);
+    let first = format!("millrace consume {AT} --from-beginning --max-messages 2");
+    node.check(&format!("{first} dlq.jobs"), 0, &["1 foreign"]);
+    node.check(&format!("{first} dlq.mail"), 0, &["2 3"]);
+}

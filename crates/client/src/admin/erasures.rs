@@ -53,8 +53,10 @@ pub struct Erasure {
     pub principal: String,
     /// When the order was given.
     pub ordered_at: Timestamp,
-    /// When the order was complete; `None` while it is open.
+    /// When the order was complete; `None` while it is open, and if it was cancelled.
     pub completed_at: Option<Timestamp>,
+    /// When the order was cancelled.
+    pub cancelled_at: Option<Timestamp>,
     /// The names of its topics.
     pub topics: Vec<String>,
     /// The number of keys.
@@ -135,12 +137,22 @@ impl ClusterClient {
             topics: topics.collect(),
             ..Default::default()
         };
+        self.send_erasure(&request).await
+    }
+
+    /// Ends an open erasure. What it has removed stays removed.
+    pub async fn cancel_erasure(&self, erasure_id: Uuid) -> Result<(), ClientError> {
+        self.send_erasure(&EraseKeysRequest { erasure_id, cancels: true, ..Default::default() })
+            .await
+    }
+
+    async fn send_erasure(&self, request: &EraseKeysRequest) -> Result<(), ClientError> {
         let is_retriable = |error: &ClientError| {
             error.is_retriable() && error.code() != Some(ErrorCode::UnknownTopicId)
         };
         let policy = RetryPolicy { is_retriable, ..self.retry_policy("the controller") };
         let attempt = || async {
-            let answer = self.call_controller(&request).await?;
+            let answer = self.call_controller(request).await?;
             ClientError::check(answer.error_code, answer.error_message)
         };
         self.retry_with(&policy, attempt).await
@@ -219,6 +231,8 @@ fn erasure_of(described: DescribedErasure) -> Erasure {
         ordered_at: Timestamp(described.ordered_time_ms),
         completed_at: (described.completed_time_ms >= 0)
             .then_some(Timestamp(described.completed_time_ms)),
+        cancelled_at: (described.cancelled_time_ms >= 0)
+            .then_some(Timestamp(described.cancelled_time_ms)),
         topics: described.topics,
         keys: described.keys,
         records: described.records,

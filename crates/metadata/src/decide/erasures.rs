@@ -1,4 +1,4 @@
-//! The life of an erasure: its order, the reports of brokers, and its completion.
+//! The life of an erasure: its order, the reports of brokers, and its completion or cancellation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use millrace_model::limits::{
     MAX_COMPLETE_ERASURES, MAX_ERASURE_KEYS, MAX_ERASURE_PARTITIONS, MAX_ERASURE_TOPICS,
     MAX_OPEN_ERASURES,
 };
-use millrace_model::{ErrorCode, PartitionId, Timestamp};
+use millrace_model::{ErrorCode, PartitionId, Timestamp, Uuid};
 
 use super::{Decision, Draft, Refusal, all_or_nothing, internal_topics, refuse};
 use crate::erasure::{ErasedTopic, Erasure, ErasureRecord, ErasureReport};
@@ -31,7 +31,7 @@ pub fn order_erasure(image: &Image, order: &Erasure) -> Decision<Result<bool, Re
         order.topics.iter().try_for_each(|topic| check_topic(image, topic))?;
         if image.open_erasures().len() >= MAX_OPEN_ERASURES {
             let why = format!(
-                "{MAX_OPEN_ERASURES} erasures are open; `millrace erase --status` says what they wait for."
+                "{MAX_OPEN_ERASURES} erasures are open; `millrace erase --status` says what they wait for, and --cancel ends one."
             );
             return refuse(ErrorCode::PolicyViolation, why);
         }
@@ -61,13 +61,43 @@ pub fn report_erasure(image: &Image, report: &ErasureReport, now: Timestamp) -> 
     }
     let order = draft.image.erasure(report.id).expect("a report removes no order").clone();
     if draft.image.erasure_waits(&order).is_empty() {
-        let complete = image.complete_erasures();
-        for oldest in &complete[..(complete.len() + 1).saturating_sub(MAX_COMPLETE_ERASURES)] {
-            draft.push(Record::Erasure(ErasureRecord::Forgotten(oldest.id)));
-        }
-        draft.push(Record::Erasure(ErasureRecord::Order(Arc::new(order.completed(now)))));
+        draft.end_erasure(order.completed(now));
     }
     draft.finish(())
+}
+
+/// Ends an open order without its missing reports. The reply is false if it was cancelled before.
+///
+/// Codes: INVALID_REQUEST if the order is unknown or complete; UNSUPPORTED_VERSION below level 8.
+pub fn cancel_erasure(image: &Image, id: Uuid, now: Timestamp) -> Decision<Result<bool, Refusal>> {
+    all_or_nothing(image, |draft| match image.erasure(id) {
+        None => refuse(ErrorCode::InvalidRequest, format!("The cluster knows no erasure {id}.")),
+        Some(order) if order.is_cancelled => Ok(false),
+        Some(order) if order.completed_at.is_some() => {
+            refuse(ErrorCode::InvalidRequest, format!("Erasure {id} is complete already."))
+        }
+        // An older release would report it as complete.
+        Some(_) if !image.has_store_owners() => refuse(
+            ErrorCode::UnsupportedVersion,
+            "This needs a finalized upgrade, which ends the way back to older releases; run: \
+             millrace features upgrade --feature millrace.records.version=8",
+        ),
+        Some(order) => {
+            draft.end_erasure(Erasure { is_cancelled: true, ..order.completed(now) });
+            Ok(true)
+        }
+    })
+}
+
+impl Draft {
+    fn end_erasure(&mut self, ended: Erasure) {
+        let complete = self.image.complete_erasures();
+        let excess = (complete.len() + 1).saturating_sub(MAX_COMPLETE_ERASURES);
+        for oldest in Vec::from_iter(complete[..excess].iter().map(|order| order.id)) {
+            self.push(Record::Erasure(ErasureRecord::Forgotten(oldest)));
+        }
+        self.push(Record::Erasure(ErasureRecord::Order(Arc::new(ended))));
+    }
 }
 
 fn check_size(order: &Erasure) -> Result<(), Refusal> {

@@ -66,7 +66,12 @@ impl Image {
         &self.erasures.open
     }
 
-    /// The complete erasures that the cluster remembers, in the order of their completion.
+    /// The last erasure that became complete without being cancelled.
+    pub fn newest_fulfilled_erasure(&self) -> Option<Uuid> {
+        self.complete_erasures().iter().rfind(|order| !order.is_cancelled).map(|order| order.id)
+    }
+
+    /// The complete or cancelled erasures that the cluster remembers, in the order of their ends.
     pub fn complete_erasures(&self) -> &[Arc<Erasure>] {
         &self.erasures.complete
     }

@@ -1,7 +1,8 @@
 //! The life of an erasure: what an order must be, whom it waits for, and what remains of it.
 
 use millrace_metadata::decide::{
-    Reassignment, delete_topics, fence, order_erasure, reassign, report_erasure, unregister_broker,
+    Reassignment, cancel_erasure, delete_topics, fence, order_erasure, reassign, report_erasure,
+    unregister_broker,
 };
 use millrace_metadata::{
     ErasedTopic, Erasure, ErasureReport, Image, Record, TierRecord, WaitReason,
@@ -33,6 +34,7 @@ fn order(number: u128) -> Erasure {
         principal: "User:a".into(),
         ordered_at: Timestamp(1),
         completed_at: None,
+        is_cancelled: false,
         topics: [erased_topic()].into(),
         keys: 1,
         records: 0,
@@ -175,4 +177,25 @@ fn open_and_complete_orders_have_limits() {
     }
     let refused = commit(&mut image, |image| order_erasure(image, &order(1)));
     assert_eq!(refused.unwrap_err().code, ErrorCode::PolicyViolation);
+}
+
+#[test]
+fn only_an_open_order_is_cancelled_and_no_report_completes_it_then() {
+    let cancel = |image: &mut Image| {
+        let decided = commit(image, |image| cancel_erasure(image, uuid(1), Timestamp(5)));
+        decided.map_err(|why| why.code)
+    };
+    assert_eq!(cancel(&mut ordered(image())), Err(ErrorCode::UnsupportedVersion));
+    let level = Record::FeatureLevel { name: "millrace.records.version".into(), level: 8 };
+    let finalized = after(&image(), vec![level]);
+    assert_eq!(cancel(&mut finalized.clone()), Err(ErrorCode::InvalidRequest));
+    let mut complete = ordered(finalized.clone());
+    (1..=3).for_each(|broker| report(&mut complete, broker));
+    assert_eq!(cancel(&mut complete), Err(ErrorCode::InvalidRequest));
+
+    let mut image = ordered(finalized);
+    assert_eq!([cancel(&mut image), cancel(&mut image)], [Ok(true), Ok(false)]);
+    (1..=3).for_each(|broker| report(&mut image, broker));
+    assert!(image.open_erasures().is_empty() && image.erasure(uuid(1)).unwrap().is_cancelled);
+    assert_eq!(image.newest_fulfilled_erasure(), None);
 }

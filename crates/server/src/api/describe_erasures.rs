@@ -3,6 +3,7 @@
 //! Describes the erasure with an id, or with the zero id all that the client may see. An unknown id
 //! gives an empty list. `Waits` has an entry for each broker and reason that keeps an order open, with
 //! the first of its partitions; the broker is -1 for tiers without a leader. No hash is shown.
+//! A cancelled order has a `CancelledTimeMs` and no `CompletedTimeMs`, so no older client takes it for complete.
 //!
 //! Needs Delete on all topics of an erasure.
 //!
@@ -97,11 +98,13 @@ fn describe(image: &Image, order: &Erasure) -> DescribedErasure {
     }
     let groups =
         waits.chunk_by(|one, other| (one.broker, one.reason) == (other.broker, other.reason));
+    let end_if = |applies: bool| order.completed_at.filter(|_| applies).unwrap_or(Timestamp::NONE);
     DescribedErasure {
         erasure_id: order.id,
         principal: order.principal.clone(),
         ordered_time_ms: order.ordered_at.get(),
-        completed_time_ms: order.completed_at.unwrap_or(Timestamp::NONE).get(),
+        completed_time_ms: end_if(!order.is_cancelled).get(),
+        cancelled_time_ms: end_if(order.is_cancelled).get(),
         topics: names_of(order).map(str::to_owned).collect(),
         keys: i32::try_from(order.keys).unwrap_or(i32::MAX),
         records: i64::try_from(order.records).unwrap_or(i64::MAX),

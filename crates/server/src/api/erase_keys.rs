@@ -6,14 +6,16 @@
 //!
 //! The answer says that the order is stored; DescribeErasures says when it is complete. A request may
 //! be repeated. Needs Delete on all its topics.
+//!
+//! With `Cancels`, the request has only the id, and ends that order.
 
 use std::sync::Arc;
 
-use millrace_metadata::decide::order_erasure;
-use millrace_metadata::{ErasedTopic, Erasure, Refusal};
+use millrace_metadata::decide::{cancel_erasure, order_erasure};
+use millrace_metadata::{Decision, ErasedTopic, Erasure, Image, Refusal};
 use millrace_model::{
     ErasedKeys, ErasureEnd, ErrorCode, LeaderEpoch, Offset, Operation, ResourceKind, TopicId,
-    TopicName,
+    TopicName, Uuid,
 };
 use millrace_protocol::messages::erase_keys_request::{
     EraseKeysEnd, EraseKeysRequest, EraseKeysTopic,
@@ -31,13 +33,11 @@ pub async fn handle(
     context: &Context,
     request: &EraseKeysRequest,
 ) -> Result<EraseKeysResponse, Refusal> {
-    let names = Vec::from_iter(request.topics.iter().map(|topic| topic.name.as_str()));
-    let grants =
-        context.authorize_each(Operation::Delete, ResourceKind::Topic, names.clone()).await;
-    for name in &names {
-        let denied = |code| Refusal::new(code, format!("Erasing needs Delete on topic {name}."));
-        grants.get(name).map_err(denied)?;
+    if request.cancels {
+        return cancel(context, request.erasure_id).await;
     }
+    let names = Vec::from_iter(request.topics.iter().map(|topic| topic.name.as_str()));
+    authorize(context, &names).await?;
     let order = order_of(context, request)?;
     let id = order.id;
     let keys = order.keys;
@@ -48,6 +48,32 @@ pub async fn handle(
         }
         let principal = context.caller.principal.as_str();
         tracing::info!(erasure = %id, ?principal, keys, "an erasure was ordered");
+    }
+    Ok(EraseKeysResponse { error_message: None, ..Default::default() })
+}
+
+async fn authorize(context: &Context, names: &[&str]) -> Result<(), Refusal> {
+    let grants =
+        context.authorize_each(Operation::Delete, ResourceKind::Topic, names.to_vec()).await;
+    names.iter().try_for_each(|name| {
+        let denied = |code| Refusal::new(code, format!("Erasing needs Delete on topic {name}."));
+        grants.get(name).map(drop).map_err(denied)
+    })
+}
+
+async fn cancel(context: &Context, id: Uuid) -> Result<EraseKeysResponse, Refusal> {
+    let find = move |image: &Image| Decision::unchanged(Ok(image.erasure(id).cloned()));
+    let order = security_decisions::change(context, find).await?.ok_or_else(|| {
+        Refusal::new(ErrorCode::InvalidRequest, format!("The cluster knows no erasure {id}."))
+    })?;
+    let names = Vec::from_iter(order.topics.iter().map(|topic| topic.name.as_str()));
+    authorize(context, &names).await?;
+    let now = context.node.host.clock.wall();
+    if security_decisions::change(context, move |image| cancel_erasure(image, id, now)).await? {
+        for name in names {
+            let what = format!("cancelled erasure {id}");
+            context.audit_change(Operation::Delete, ResourceKind::Topic, name, what);
+        }
     }
     Ok(EraseKeysResponse { error_message: None, ..Default::default() })
 }
@@ -71,6 +97,7 @@ fn order_of(context: &Context, request: &EraseKeysRequest) -> Result<Erasure, Re
         principal: context.caller.principal.as_str().to_owned(),
         ordered_at: context.node.host.clock.wall(),
         completed_at: None,
+        is_cancelled: false,
         topics: topics.collect::<Result<_, _>>()?,
         keys: u32::try_from(digests.len()).unwrap_or(u32::MAX),
         records: 0,

@@ -81,8 +81,7 @@ impl Erasures {
     /// Stores the orders that have become complete since `before`, before a replica follows the image. No other
     /// image waits for the disks.
     pub(super) async fn note_passed(&self, node: &Node, before: &Image, image: &Image) {
-        let newest = |image: &Image| image.complete_erasures().last().map(|order| order.id);
-        if newest(before) != newest(image) {
+        if before.newest_fulfilled_erasure() != image.newest_fulfilled_erasure() {
             self.passed.note(node, image, None).await;
         }
     }
@@ -99,7 +98,11 @@ impl Erasures {
                 }
             }
             broker.store.end_erasure(id);
-            tracing::info!(erasure = %id, "an erasure is complete");
+            if image.erasure(id).is_some_and(|ended| ended.is_cancelled) {
+                tracing::warn!(erasure = %id, "an erasure was cancelled; some copies may remain");
+            } else {
+                tracing::info!(erasure = %id, "an erasure is complete");
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! No output repeats a key, since it may end in a log. Keys are named by their place among the options.
 
+mod letters;
 mod search;
 mod status;
 mod unstable;
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use millrace_client::admin::erasures::ErasurePlan;
 use millrace_client::admin::pages::name_of;
 use millrace_client::{ClusterClient, Producer, ProducerOptions, ProducerRecord};
 use millrace_model::limits::{MAX_ERASURE_KEYS, MAX_ERASURE_TOPICS};
@@ -23,6 +25,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::table::Table;
 use crate::topic_filter::TopicFilter;
+use letters::DeadLetters;
 use search::{Findings, KeyRecords};
 use unstable::StableOffsets;
 
@@ -33,7 +36,7 @@ const DEFAULT_WAIT_SECONDS: u32 = 60;
 #[derive(Args, Debug)]
 pub struct EraseArgs {
     /// The topics, as names between `|`, or else as a regular expression over whole names
-    #[arg(long, value_name = "REGEX", required_unless_present = "status")]
+    #[arg(long, value_name = "REGEX", required_unless_present_any = ["status", "cancel"])]
     topic: Option<String>,
     /// A key to erase; may be repeated
     #[arg(long, allow_hyphen_values = true)]
@@ -54,6 +57,9 @@ pub struct EraseArgs {
     #[arg(long, value_name = "ID", conflicts_with_all = ["topic", "key", "key_hex", "yes", "tombstone", "no_search"])]
     #[allow(clippy::option_option, reason = "the option may come without its value")]
     status: Option<Option<Uuid>>,
+    /// End an erasure that cannot finish; what it has removed stays removed
+    #[arg(long, value_name = "ID", allow_hyphen_values = true, conflicts_with_all = ["topic", "key", "key_hex", "tombstone", "no_search", "status", "wait"])]
+    cancel: Option<Uuid>,
     /// How long to wait for completion [default: 60, with --status 0]
     #[arg(long, value_name = "SECONDS")]
     wait: Option<u32>,
@@ -67,6 +73,9 @@ pub struct EraseArgs {
 pub async fn run(args: EraseArgs) -> Result<(), Failure> {
     let output = args.output;
     let seconds = |default| Duration::from_secs(args.wait.unwrap_or(default).into());
+    if let Some(id) = args.cancel {
+        return cancel(&args, id).await;
+    }
     let texts = args.key.iter().map(|key| Bytes::from(key.clone()));
     let keys = Vec::from_iter(texts.chain(args.key_hex.iter().cloned()));
     if args.status.is_none() && keys.is_empty() {
@@ -91,35 +100,81 @@ pub async fn run(args: EraseArgs) -> Result<(), Failure> {
             keys.len()
         )));
     }
-    let stable = Box::pin(StableOffsets::read(&cluster, &topics)).await?;
+    Box::pin(erase(&cluster, &args, &topics, &keys, seconds(DEFAULT_WAIT_SECONDS))).await
+}
+
+async fn erase(
+    cluster: &ClusterClient,
+    args: &EraseArgs,
+    topics: &[String],
+    keys: &[Bytes],
+    wait: Duration,
+) -> Result<(), Failure> {
+    let output = args.output;
+    let stable = Box::pin(StableOffsets::read(cluster, topics)).await?;
+    let mut letters = Box::pin(DeadLetters::of(cluster, topics, keys)).await?;
     let mut findings = Findings::new();
     if !args.no_search {
-        findings = Box::pin(search::find(&cluster, &topics, &keys, args.tombstone)).await?;
-        print_findings(&topics, &findings, output);
+        findings = Box::pin(search::find(cluster, topics, keys, args.tombstone)).await?;
+        print_findings(topics, &findings, output);
     }
+    Box::pin(letters.search()).await;
+    letters.print(output);
     if !args.yes {
         confirm("Erase the keys from all replicas? This cannot be undone.", "Nothing was erased")?;
     }
-    let plan = cluster.plan_erasure(&topics, &keys).await?;
+    let plan = cluster.plan_erasure(topics, keys).await?;
     let mut holders = BTreeSet::from_iter(findings.into_keys());
     if args.tombstone {
-        holders.extend(stable.keys_behind(&cluster, &plan, &keys).await?);
+        holders.extend(stable.keys_behind(cluster, &plan, keys).await?);
     }
+    order(cluster, &plan, "", output).await?;
+    if args.tombstone {
+        write_tombstones(cluster, keys, &holders, output).await?;
+    }
+    let outcome = wait_for(cluster, plan.id, wait, output).await;
+    // No further dead letter can copy the records now.
+    Box::pin(letters.search()).await;
+    Box::pin(letters.erase(wait, output)).await.and(outcome)
+}
+
+/// Gives an order, and prints its id and its `purpose`.
+async fn order(
+    cluster: &ClusterClient,
+    plan: &ErasurePlan,
+    purpose: &str,
+    output: Output,
+) -> Result<(), Failure> {
     let id = plan.id;
-    cluster.order_erasure(&plan).await.map_err(|error| match error.is_temporary() {
+    cluster.order_erasure(plan).await.map_err(|error| match error.is_temporary() {
         true => {
             Failure::new(format!("{error}; `millrace erase --status {id}` says if it is ordered"))
         }
         false => error.into(),
     })?;
-    output.print(format!("Ordered erasure {id}."), &json!({"ordered": id.to_string()}));
-    if args.tombstone {
-        write_tombstones(&cluster, &keys, &holders, output).await?;
+    output.print(format!("Ordered erasure {id}{purpose}."), &json!({"ordered": id.to_string()}));
+    Ok(())
+}
+
+async fn wait_for(
+    cluster: &ClusterClient,
+    id: Uuid,
+    wait: Duration,
+    output: Output,
+) -> Result<(), Failure> {
+    if wait.is_zero() { Ok(()) } else { status::show(cluster, id, wait, output).await }
+}
+
+async fn cancel(args: &EraseArgs, id: Uuid) -> Result<(), Failure> {
+    let cluster = args.bootstrap.cluster("erase")?;
+    if !args.yes {
+        let question = format!("Cancel erasure {id}? {}", status::AFTER_CANCELLING);
+        confirm(&question, "Nothing was changed")?;
     }
-    match seconds(DEFAULT_WAIT_SECONDS) {
-        Duration::ZERO => Ok(()),
-        wait => status::show(&cluster, id, wait, output).await,
-    }
+    cluster.cancel_erasure(id).await?;
+    let text = format!("Cancelled erasure {id}. {}", status::AFTER_CANCELLING);
+    args.output.print(text, &json!({"cancelled": id.to_string()}));
+    Ok(())
 }
 
 fn from_hex(text: &str) -> Result<Bytes, String> {

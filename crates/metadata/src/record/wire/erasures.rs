@@ -33,6 +33,8 @@ struct Order {
     brokers: Vec<i32>,
     #[prost(message, repeated, tag = "9")]
     tiers: Vec<Partition>,
+    #[prost(bool, tag = "10")]
+    is_cancelled: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -68,6 +70,7 @@ pub(super) fn payload_of(record: &ErasureRecord) -> Vec<u8> {
             principal: order.principal.clone(),
             ordered_at: order.ordered_at.get(),
             completed_at: order.completed_at.map(Timestamp::get),
+            is_cancelled: order.is_cancelled,
             topics: order.topics.iter().map(topic_message).collect(),
             keys: order.keys,
             records: order.records,
@@ -103,6 +106,7 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<ErasureRecord> {
             principal: message.principal.clone(),
             ordered_at: Timestamp(message.ordered_at),
             completed_at: message.completed_at.map(Timestamp),
+            is_cancelled: message.is_cancelled,
             topics: message.topics.iter().map(decode_topic).collect::<Decoded<_>>()?,
             keys: message.keys,
             records,

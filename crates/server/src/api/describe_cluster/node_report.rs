@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use millrace_model::limits::MAX_STRAYS_REPORTED;
 use millrace_protocol::TaggedFields;
 use millrace_protocol::report::{self, DirectoryReport, FencingReport, KeysReport, NodeReport};
-use millrace_protocol::report::{SetAsideReport, StrayReport};
+use millrace_protocol::report::{OpenErasureReport, SetAsideReport, StrayReport};
 use millrace_storage::{DirectoryHealth, Store, Stray};
 
 use crate::node::Node;
@@ -28,6 +28,12 @@ pub fn fields(node: &Node) -> TaggedFields {
         let folders = shown.iter().map(stray).collect();
         report::add_set_aside(&mut fields, &SetAsideReport { count: capped(count), folders });
     }
+    let image = node.image();
+    let open = image.open_erasures().iter().map(|order| OpenErasureReport {
+        id: order.id.to_string(),
+        ordered_ms: order.ordered_at.get(),
+    });
+    report::add_erasures(&mut fields, open.collect());
     fields
 }
 

@@ -150,7 +150,10 @@ pub(super) fn topics_of(missed: &MissedOrders, image: &Image) -> MissedTopics {
             topics.extend(order.topics.iter().map(|topic| topic.id));
         }
         // The directory may also have missed orders that the cluster has forgotten.
-        if complete.len() >= MAX_COMPLETE_ERASURES && orders.contains(&complete[0].id) {
+        let oldest = complete.iter().find(|order| !order.is_cancelled);
+        if complete.len() >= MAX_COMPLETE_ERASURES
+            && oldest.is_some_and(|one| orders.contains(&one.id))
+        {
             topics.extend(image.erased_topics());
         }
     }
@@ -159,7 +162,7 @@ pub(super) fn topics_of(missed: &MissedOrders, image: &Image) -> MissedTopics {
 
 /// The orders for which the cluster expects no more work of this broker.
 fn expected(node: &Node, image: &Image) -> impl Iterator<Item = Uuid> {
-    let done = image.erasures();
+    let done = image.erasures().filter(|order| !order.is_cancelled);
     done.filter(|order| order.completed_at.is_some() || order.brokers.contains(&node.id))
         .map(|order| order.id)
 }

@@ -134,7 +134,7 @@ impl Work {
     /// A broker that was offline and without a replica is not waited for. It removes its old copies
     /// when it learns that an order is complete, and at each start.
     async fn sweep(&mut self, image: &Image) -> bool {
-        let newest = image.complete_erasures().last().map(|order| order.id);
+        let newest = image.newest_fulfilled_erasure();
         // Each order has waited for this broker's replicas, and has removed what was cut from them before.
         let current = self.node.image();
         let me = self.node.id;

@@ -20,6 +20,10 @@ pub(super) fn write(node: &Node, health: &PartitionHealth, page: &mut Page) {
     page.set(catalog::PARTITIONS, image.partition_count());
     page.set(catalog::OFFLINE_PARTITIONS, health.offline);
     page.set(catalog::IMBALANCED_PARTITIONS, imbalanced);
+    let now = node.host.clock.wall().get();
+    let oldest = image.open_erasures().first().map(|order| now - order.ordered_at.get());
+    page.set(catalog::OPEN_ERASURES, image.open_erasures().len());
+    page.set(catalog::OLDEST_OPEN_ERASURE_SECONDS, oldest.unwrap_or(0).max(0) / 1_000);
     page.set(catalog::IMAGE_VERSION, image.version().get());
     let records = (feature_names::RECORDS, image.feature(feature_names::RECORDS));
     for (feature, level) in image.features().chain([records]) {

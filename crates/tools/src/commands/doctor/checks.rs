@@ -1,6 +1,7 @@
 //! Pure functions from the facts of a cluster to findings.
 
 pub mod causes;
+mod erasures;
 mod faults;
 mod groups;
 mod leaders;
@@ -22,6 +23,7 @@ use super::finding::Finding;
 use super::wording::Commands;
 
 const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
+    erasures::check,
     faults::check,
     groups::behind,
     groups::dead_letters,

@@ -7,8 +7,8 @@ use millrace_client::admin::configs::ConfigEntry;
 use millrace_client::{TopicPartition, TransactionDescription};
 use millrace_model::{BrokerId, Offset, ProducerId, Timestamp};
 use millrace_protocol::report::{
-    DirectoryReport, FencingReport, KeysReport, NodeReport, RebalanceReport, SetAsideReport,
-    TierReport,
+    DirectoryReport, FencingReport, KeysReport, NodeReport, OpenErasureReport, RebalanceReport,
+    SetAsideReport, TierReport,
 };
 
 /// The names of the settings that are gathered.
@@ -76,6 +76,8 @@ pub struct Broker {
     pub keys: Option<KeysReport>,
     /// The folders with records that it has set aside.
     pub set_aside: SetAsideReport,
+    /// The open erasures that it knows.
+    pub erasures: Vec<OpenErasureReport>,
     pub clock: Option<Clock>,
     pub directories: BTreeMap<String, Directory>,
     /// The highest level of each feature that the broker supports.

@@ -39,6 +39,7 @@ pub enum Check {
     WeakQuorum,
     Certificate,
     MasterKey,
+    OpenErasure,
     Clock,
     LongTransaction,
     GroupRebalances,

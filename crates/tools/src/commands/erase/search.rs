@@ -51,7 +51,7 @@ pub async fn find<'a>(
         let searched = if places.len() == 1 || Box::pin(has_index(cluster, topic)).await {
             Box::pin(look_up(cluster, topic, &places, &mut note)).await
         } else {
-            Box::pin(read_topic(cluster, topic, &mut note)).await
+            Box::pin(read_topic(cluster, topic, &mut BTreeMap::new(), &mut note)).await
         };
         match searched {
             Ok(()) => {}
@@ -94,9 +94,11 @@ async fn look_up(
     Ok(())
 }
 
-async fn read_topic(
+/// Reads the committed records of each partition from its offset in `read_to` on, and moves that to the end.
+pub async fn read_topic(
     cluster: &ClusterClient,
     topic: &str,
+    read_to: &mut BTreeMap<i32, Offset>,
     note: &mut dyn FnMut(&ConsumerRecord),
 ) -> Result<(), ClientError> {
     let partitions = cluster.fetch_topic(topic, false).await?.partitions;
@@ -106,9 +108,11 @@ async fn read_topic(
         let (end, _) = stable
             .get(partition)
             .ok_or(ClientError::Broker { code: ErrorCode::LeaderNotAvailable, message: None })?;
-        let range =
-            PartitionRange { start: StartPosition::Earliest, end: *end, read_committed: true };
+        let from = read_to.get(&partition.1).copied();
+        let start = from.map_or(StartPosition::Earliest, StartPosition::At);
+        let range = PartitionRange { start, end: *end, read_committed: true };
         Box::pin(range.read(cluster, partition, note)).await?;
+        read_to.insert(partition.1, *end);
     }
     Ok(())
 }

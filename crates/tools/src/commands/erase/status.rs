@@ -15,7 +15,11 @@ use crate::table::Table;
 /// The pauses between two looks at an open erasure.
 const LOOKS: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_millis(500));
 
-/// Prints an erasure once it is complete or `wait` has passed. Fails unless it is complete.
+/// What a cancelled erasure leaves.
+pub const AFTER_CANCELLING: &str = "What it has removed stays removed. Replicas and tiers that it \
+                                    has not reached serve the records again, until you erase the keys anew.";
+
+/// Prints an erasure once it has ended or `wait` has passed. Fails unless it is complete.
 pub async fn show(
     cluster: &ClusterClient,
     id: Uuid,
@@ -30,7 +34,7 @@ pub async fn show(
             Failure::new(format!("The cluster knows no erasure {id}; --status alone lists them."))
         })?;
         let is_complete = erasure.completed_at.is_some();
-        if is_complete || clock.now() >= deadline {
+        if is_complete || erasure.cancelled_at.is_some() || clock.now() >= deadline {
             output.print(text(&erasure), &document(&erasure));
             return if is_complete { Ok(()) } else { Err(Failure::silent(1)) };
         }
@@ -44,7 +48,11 @@ pub async fn list(cluster: &ClusterClient, output: Output) -> Result<(), Failure
     for erasure in cluster.list_erasures().await? {
         table.row([
             erasure.id.to_string(),
-            if erasure.completed_at.is_some() { "complete" } else { "open" }.to_owned(),
+            match (erasure.completed_at, erasure.cancelled_at) {
+                (Some(_), _) => "complete".to_owned(),
+                (None, Some(_)) => "cancelled".to_owned(),
+                (None, None) => "open".to_owned(),
+            },
             erasure.ordered_at.to_utc().to_string(),
             erasure.principal.escape_debug().to_string(),
             erasure.keys.to_string(),
@@ -61,6 +69,9 @@ fn text(erasure: &Erasure) -> String {
     let Erasure { id, records, waits_for, .. } = erasure;
     if erasure.completed_at.is_some() {
         return format!("Erasure {id} is complete: {records} copies of records were removed.");
+    }
+    if erasure.cancelled_at.is_some() {
+        return format!("Erasure {id} was cancelled. {AFTER_CANCELLING}");
     }
     let mut lines = vec![format!("Erasure {id} is not complete. It waits for:")];
     lines.extend(waits_for.iter().map(|wait| format!("  {}", line(wait))));
@@ -118,6 +129,7 @@ fn document(erasure: &Erasure) -> Value {
     json!({
         "id": erasure.id.to_string(), "principal": erasure.principal,
         "orderedAt": erasure.ordered_at.get(), "completedAt": erasure.completed_at.map(|at| at.get()),
+        "cancelledAt": erasure.cancelled_at.map(|at| at.get()),
         "topics": erasure.topics, "keys": erasure.keys, "copies": erasure.records,
         "waitsFor": Vec::from_iter(erasure.waits_for.iter().map(wait)),
     })

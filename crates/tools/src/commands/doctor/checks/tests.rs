@@ -3,8 +3,8 @@
 use millrace_client::admin::configs::ConfigEntry;
 use millrace_model::BrokerId;
 use millrace_protocol::report::{
-    FencingReport, KeysReport, NodeReport, RebalanceReport, TierProblem, TierProblemReport,
-    TierReport,
+    FencingReport, KeysReport, NodeReport, OpenErasureReport, RebalanceReport, TierProblem,
+    TierProblemReport, TierReport,
 };
 
 use crate::admin::join;
@@ -362,6 +362,17 @@ fn a_cluster_that_does_not_own_its_store_is_not_told_to_delete_records() {
         store_problem(facts, 2, TierProblem::MissingObject, 0);
         lag_uploads(facts, 3, 400_000);
     });
+}
+
+#[test]
+fn an_erasure_that_stays_open_is_named_once() {
+    let open = |facts: &mut Facts, ordered_ms| {
+        let report = OpenErasureReport { id: "abc".into(), ordered_ms };
+        (1..=2).for_each(|id| broker(facts, id).erasures.push(report.clone()));
+        facts.now = millrace_model::Timestamp(300_000);
+    };
+    check("", "", |facts| open(facts, 1));
+    check("Warning open-erasure", "erase -b --cancel=abc", |facts| open(facts, 0));
 }
 
 #[test]

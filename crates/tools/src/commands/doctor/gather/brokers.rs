@@ -151,6 +151,7 @@ fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>)
         tier,
         keys: report::read_keys(&cluster.unknown_tagged_fields),
         set_aside: report::read_set_aside(&cluster.unknown_tagged_fields),
+        erasures: report::read_erasures(&cluster.unknown_tagged_fields),
         clock: *clock,
         directories,
         features,
