@@ -136,6 +136,25 @@ impl Queue {
         self.progress.keys().map(|(topic, _)| topic.as_str()).collect()
     }
 
+    /// Adds the partitions that no worker has seen yet. The group will read them from their start.
+    async fn add_unseen_partitions(&mut self) {
+        for topic in Vec::from_iter(self.topics().into_iter().map(str::to_owned)) {
+            let Ok(found) = self.cluster.fetch_topic(&topic, false).await else { continue };
+            for partition in found.partitions {
+                let name = (topic.clone(), partition.index);
+                if self.progress.contains_key(&name) {
+                    continue;
+                }
+                let start = self.cluster.list_offset(&topic, partition.index, EARLIEST).await.ok();
+                let end = self.cluster.list_offset(&topic, partition.index, LATEST).await.ok();
+                let lag = start.zip(end).map(|(start, end)| end.get() - start.get());
+                let start = start.unwrap_or(Offset::ZERO);
+                let leader_epoch = partition.leader_epoch;
+                self.progress.insert(name, ShareProgress { start, leader_epoch, lag });
+            }
+        }
+    }
+
     /// The offsets of each partition of the dead-letter topic that no redrive has handled.
     async fn waiting_letters(
         &self,
@@ -156,7 +175,8 @@ impl Queue {
 }
 
 async fn describe(named: &Named, output: Output) -> Result<(), Failure> {
-    let queue = Queue::find(named).await?;
+    let mut queue = Queue::find(named).await?;
+    Box::pin(queue.add_unseen_partitions()).await;
     let letter_topic = queue.setting(keys::DEAD_LETTER_TOPIC);
     let mut letters = None;
     if let Some(topic) = letter_topic {
