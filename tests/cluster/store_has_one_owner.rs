@@ -281,3 +281,29 @@ fn a_leader_that_lacks_a_segment_gives_way_to_one_that_can_upload_it() {
     upload(&cluster, 160..170, 170);
     expect_numbers(&cluster, 0..170);
 }
+
+#[test]
+fn a_new_cluster_attaches_the_topics_of_one_that_is_gone() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut site = Site::start(1, "1");
+    let mut new = Cluster::start(&options(3, &site.store()));
+    let attach = "tier attach --replication-factor 3 --yes";
+    let refusal = new.tool_output(attach).expect_err("the old cluster runs");
+    assert!(refusal.contains("the cluster that wrote these objects is running"), "{refusal}");
+    site.stop();
+    new.tool_output("topics create orders").expect("the topic is new");
+    let refusal = new.tool_output(attach).expect_err("the name is taken");
+    assert!(refusal.contains("other topics with the names orders"), "{refusal}");
+    new.tool_output("topics delete orders").expect("the topic exists");
+    wait_said(&new, attach, "Attached orders");
+    new.wait_in_sync("orders", MINUTE);
+    upload(&new, 20..30, 30);
+    wait_said(&new, attach, "has no topic that this cluster lacks");
+
+    site.cluster.start_all();
+    wait_said(&site.cluster, "doctor", "this cluster does not own its store");
+    new.kill(new.leader_of("orders", 0));
+    expect_numbers(&new, 0..30);
+}

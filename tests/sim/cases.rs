@@ -41,6 +41,7 @@ const CASES: &[Case] = &[
     ("erasure_seeds", erasure_seeds),
     ("tier_seeds", tier_seeds),
     ("wrong_node_seeds", wrong_node_seeds),
+    ("clone_seeds", clone_seeds),
 ];
 
 const ORDINARY: Recipe = Recipe::basic(Kind::Ordinary);
@@ -97,6 +98,9 @@ const TIERS: u64 = 8;
 
 /// The number of seeds with a wrong node that are the same every time, and of new ones.
 const WRONG_NODE: [u64; 2] = [40, 20];
+
+/// The same for seeds with clones.
+const CLONES: [u64; 2] = [16, 8];
 
 /// Runs the cases whose names contain `filter`.
 pub fn run(filter: Option<&str>) -> ExitCode {
@@ -263,6 +267,14 @@ fn wrong_node_seeds() -> Result<String, String> {
     let recipe = Recipe::any(Kind::WrongNode);
     expect_counts(&repeat(recipe.plan(1))?, &["damages", "stops", "fetches"], 1)?;
     let [fixed, fresh] = WRONG_NODE;
+    sound(recipe.plans(1, fixed).chain(recipe.plans(first_drawn_seed(), fresh)))
+}
+
+/// Seeds with clones. One gives the same run twice, in which a clone takes records and the tier is read.
+fn clone_seeds() -> Result<String, String> {
+    let recipe = Recipe::any(Kind::Clones);
+    expect_counts(&repeat(recipe.plan(1))?, &["writes to a clone", "manifests", "fetches"], 1)?;
+    let [fixed, fresh] = CLONES;
     sound(recipe.plans(1, fixed).chain(recipe.plans(first_drawn_seed(), fresh)))
 }
 

@@ -4,6 +4,7 @@ mod book;
 mod bucket;
 mod cases;
 mod child;
+mod clones;
 mod cluster;
 mod drill;
 mod encryption;

@@ -23,6 +23,8 @@ pub enum Kind {
     Erasure,
     /// The files of one node are damaged.
     WrongNode,
+    /// Copies of a cluster share its store.
+    Clones,
 }
 
 /// Something that a run may have.
@@ -59,7 +61,7 @@ pub enum Feature {
     Resets,
 }
 
-const KINDS: [(Kind, &str); 7] = [
+const KINDS: [(Kind, &str); 8] = [
     (Kind::Ordinary, "ordinary"),
     (Kind::Short, "short"),
     (Kind::Transactions, "transactions"),
@@ -67,6 +69,7 @@ const KINDS: [(Kind, &str); 7] = [
     (Kind::Tiers, "tiers"),
     (Kind::Erasure, "erasure"),
     (Kind::WrongNode, "wrong-node"),
+    (Kind::Clones, "clones"),
 ];
 
 /// A seed draws in this order. So a feature that is added at the end leaves the other draws as they are.
@@ -120,6 +123,8 @@ impl Kind {
             | (Feature::Churn, Kind::Churn)
             | (Feature::Tiers, Kind::Tiers)
             | (Feature::Streams | Feature::Queues, Kind::Short) => ALWAYS,
+            (Feature::Dormancy | Feature::ManyCores | Feature::SmallFilesRot, Kind::Clones) => 33,
+            (_, Kind::Clones) => NEVER,
             (Feature::Pipelines, _) => 40,
             (Feature::Moves, Kind::Ordinary | Kind::Short) => 30,
             (Feature::BitsFlip, Kind::Tiers) => NEVER,

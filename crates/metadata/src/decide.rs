@@ -6,6 +6,7 @@
 
 mod acls;
 mod alter_partitions;
+mod attach;
 mod balance;
 mod bootstrap;
 mod change;
@@ -48,6 +49,7 @@ use change::Change;
 
 pub use acls::{create_acls, delete_acls};
 pub use alter_partitions::{IsrChange, IsrMember, IsrRequest, PartitionState, alter_partitions};
+pub use attach::StoredTopic;
 pub use balance::{balance, restore_leaders};
 pub use bootstrap::bootstrap;
 pub use claim::{Claim, claim_leaderships};

@@ -100,6 +100,14 @@ planted! {
     CountedTwice,
     /// A leader deletes unnamed objects that are newer than its manifest.
     SweepsNewer,
+    /// A broker uploads and deletes whether or not its cluster owns the store.
+    OwnerNotChecked,
+    /// An attached topic counts its objects anew, in the last leader epoch of the cluster that is gone.
+    NamesRepeat,
+    /// A reader does not take the spare of a lost manifest.
+    SpareNotRead,
+    /// Local retention runs on a broker that has not found the store.
+    TrimsWithoutStore,
     /// An encrypted segment takes appends after a truncation or a start.
     KeystreamReused,
     /// A voter does not keep its vote.

@@ -3,6 +3,7 @@
 
 mod adoption;
 pub(crate) mod agenda;
+mod attaching;
 pub(crate) mod attachment;
 mod change;
 pub(crate) mod ownership;

@@ -1,6 +1,6 @@
 //! The numbers in the messages of ManageStore, which is Millrace's own API. They never change.
 
-/// What a request asks for. An adoption takes the first five in this order.
+/// What a request asks for. An adoption takes the first five in this order, and `tier attach` the last four.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreStep {
     /// Says who owns the store. It changes nothing.
@@ -15,6 +15,14 @@ pub enum StoreStep {
     End = 4,
     /// Gives up a store in which no topic has a tier.
     Forget = 5,
+    /// Lists the homes in the store, or says who uses one of them. It changes nothing.
+    Inspect = 6,
+    /// Describes the next tiers in a home that no topic has. It changes nothing.
+    Find = 7,
+    /// Makes a home the cluster's.
+    Enter = 8,
+    /// Makes a topic from one of those tiers.
+    Attach = 9,
 }
 
 /// How a partition's objects stand to its pointer.
@@ -33,8 +41,9 @@ pub enum StoreFinding {
 impl StoreStep {
     /// The step with this number.
     pub fn of(number: i8) -> Option<StoreStep> {
-        use StoreStep::{Begin, Describe, End, Forget, Move, Survey};
-        [Describe, Survey, Begin, Move, End, Forget].into_iter().find(|step| *step as i8 == number)
+        use StoreStep::{Attach, Begin, Describe, End, Enter, Find, Forget, Inspect, Move, Survey};
+        let all = [Describe, Survey, Begin, Move, End, Forget, Inspect, Find, Enter, Attach];
+        all.into_iter().find(|step| *step as i8 == number)
     }
 }
 

@@ -1,6 +1,6 @@
 //! What brokers ask the active controller about tiers.
 
-use millrace_metadata::decide::{self, OwnerChange, TierChange};
+use millrace_metadata::decide::{self, OwnerChange, StoredTopic, TierChange};
 use millrace_model::{
     ErrorCode, LeaderEpoch, ObjectName, Offset, StoreClaim, Tier, TierId, Timestamp,
 };
@@ -56,24 +56,38 @@ impl ControllerRequest for wire::ChangeTierRequest {
     }
 }
 
+fn encode_name(name: ObjectName) -> wire::ObjectName {
+    wire::ObjectName { epoch: name.epoch.get(), number: name.number }
+}
+
+fn encode_pointer(to: &Tier) -> wire::TierMove {
+    wire::TierMove {
+        tier: encode_uuid(to.id.0),
+        manifest: to.manifest.map(encode_name),
+        checksum: to.checksum,
+        start: to.start.get(),
+        end: to.end.get(),
+        end_epoch: to.end_epoch.get(),
+        cleaned: to.cleaned.get(),
+        bytes: to.bytes,
+        expires_from: to.expires_from.get(),
+        key: to.key,
+        ..Default::default()
+    }
+}
+
+fn encode_claim(StoreClaim { generation, token }: StoreClaim) -> wire::StoreClaim {
+    wire::StoreClaim { generation, token, ..Default::default() }
+}
+
 fn encode(change: TierChange) -> Change {
-    let name = |name: ObjectName| wire::ObjectName { epoch: name.epoch.get(), number: name.number };
     match change {
         TierChange::Move { id, leader_epoch, replaces, to } => Change::Pointer(wire::TierMove {
             topic: encode_uuid(id.topic.0),
             partition: id.index,
             leader_epoch: leader_epoch.get(),
-            tier: encode_uuid(to.id.0),
-            replaces: replaces.map(name),
-            manifest: to.manifest.map(name),
-            checksum: to.checksum,
-            start: to.start.get(),
-            end: to.end.get(),
-            end_epoch: to.end_epoch.get(),
-            cleaned: to.cleaned.get(),
-            bytes: to.bytes,
-            expires_from: to.expires_from.get(),
-            key: to.key,
+            replaces: replaces.map(encode_name),
+            ..encode_pointer(&to)
         }),
         TierChange::Start { id, leader_epoch, tier, start, epoch_before } => {
             Change::Start(wire::TierStart {
@@ -88,23 +102,33 @@ fn encode(change: TierChange) -> Change {
         TierChange::Home(home) => Change::Home(home),
         TierChange::Forget(prefix) => Change::Forget(prefix),
         TierChange::Owner(change) => encode_owner(change),
+        TierChange::Enter { home, claim } => {
+            Change::Enter(wire::EnterHome { home, claim: Some(encode_claim(claim)) })
+        }
+        TierChange::Attach(stored) => {
+            let setting = |(name, value)| wire::StoredSetting { name, value };
+            Change::Attach(wire::StoredTopic {
+                home: stored.home,
+                name: stored.name,
+                replication_factor: stored.replication_factor.into(),
+                settings: stored.settings.into_iter().map(setting).collect(),
+                pointers: stored.pointers.iter().map(encode_pointer).collect(),
+                leader_epoch: stored.leader_epoch.get(),
+                seed: stored.seed,
+            })
+        }
     }
 }
 
 fn encode_owner(change: OwnerChange) -> Change {
-    let encoded = |StoreClaim { generation, token }| wire::StoreClaim {
-        generation,
-        token,
-        ..Default::default()
-    };
     match change {
         OwnerChange::Renew { claim, renewal_ms } => {
-            Change::Renew(wire::StoreClaim { renewal_ms, ..encoded(claim) })
+            Change::Renew(wire::StoreClaim { renewal_ms, ..encode_claim(claim) })
         }
         OwnerChange::BeginAdoption { claim, lacking_epochs } => {
-            Change::BeginAdoption(wire::StoreClaim { lacking_epochs, ..encoded(claim) })
+            Change::BeginAdoption(wire::StoreClaim { lacking_epochs, ..encode_claim(claim) })
         }
-        OwnerChange::EndAdoption(claim) => Change::EndAdoption(encoded(claim)),
+        OwnerChange::EndAdoption(claim) => Change::EndAdoption(encode_claim(claim)),
         OwnerChange::ForgetHome => Change::ForgetHome(true),
     }
 }
@@ -113,26 +137,45 @@ fn decode_claim(claim: &wire::StoreClaim) -> StoreClaim {
     StoreClaim { generation: claim.generation, token: claim.token }
 }
 
+fn decode_name(name: wire::ObjectName) -> ObjectName {
+    ObjectName { epoch: LeaderEpoch(name.epoch), number: name.number }
+}
+
+fn decode_pointer(to: &wire::TierMove) -> Result<Tier, Malformed> {
+    Ok(Tier {
+        id: TierId(decode_uuid(&to.tier)?),
+        manifest: to.manifest.map(decode_name),
+        checksum: to.checksum,
+        start: Offset(to.start),
+        end: Offset(to.end),
+        end_epoch: LeaderEpoch(to.end_epoch),
+        cleaned: Offset(to.cleaned),
+        bytes: to.bytes,
+        expires_from: Timestamp(to.expires_from),
+        key: to.key,
+    })
+}
+
+fn decode_stored(stored: wire::StoredTopic) -> Result<StoredTopic, Malformed> {
+    let replicas = stored.replication_factor.try_into();
+    Ok(StoredTopic {
+        home: stored.home,
+        name: stored.name,
+        replication_factor: replicas.map_err(|_| Malformed("replication factor"))?,
+        settings: stored.settings.into_iter().map(|one| (one.name, one.value)).collect(),
+        pointers: stored.pointers.iter().map(decode_pointer).collect::<Result<_, _>>()?,
+        leader_epoch: LeaderEpoch(stored.leader_epoch),
+        seed: stored.seed,
+    })
+}
+
 fn decode(change: Change) -> Result<TierChange, Malformed> {
-    let name =
-        |name: wire::ObjectName| ObjectName { epoch: LeaderEpoch(name.epoch), number: name.number };
     Ok(match change {
         Change::Pointer(to) => TierChange::Move {
             id: decode_partition(&to.topic, to.partition)?,
             leader_epoch: LeaderEpoch(to.leader_epoch),
-            replaces: to.replaces.map(name),
-            to: Tier {
-                id: TierId(decode_uuid(&to.tier)?),
-                manifest: to.manifest.map(name),
-                checksum: to.checksum,
-                start: Offset(to.start),
-                end: Offset(to.end),
-                end_epoch: LeaderEpoch(to.end_epoch),
-                cleaned: Offset(to.cleaned),
-                bytes: to.bytes,
-                expires_from: Timestamp(to.expires_from),
-                key: to.key,
-            },
+            replaces: to.replaces.map(decode_name),
+            to: decode_pointer(&to)?,
         },
         Change::Start(to) => TierChange::Start {
             id: decode_partition(&to.topic, to.partition)?,
@@ -154,6 +197,11 @@ fn decode(change: Change) -> Result<TierChange, Malformed> {
         Change::EndAdoption(claim) => {
             TierChange::Owner(OwnerChange::EndAdoption(decode_claim(&claim)))
         }
+        Change::Enter(enter) => TierChange::Enter {
+            claim: decode_claim(&enter.claim.ok_or(Malformed("claim"))?),
+            home: enter.home,
+        },
+        Change::Attach(stored) => TierChange::Attach(Box::new(decode_stored(stored)?)),
         Change::ForgetHome(_) => TierChange::Owner(OwnerChange::ForgetHome),
     })
 }

@@ -77,6 +77,8 @@ pub(crate) struct LockedReplica {
     durables: OffsetWaiters,
     /// The leader epoch and the end of the newest batch that was acknowledged with acks=1.
     acknowledged_alone: Option<(LeaderEpoch, Offset)>,
+    /// See [`Replica::refuse_appends_in`].
+    closed_epoch: Option<LeaderEpoch>,
     watchers: Vec<Weak<Wakeup>>,
     /// The connection to the leader that it follows.
     connection: Option<Arc<LeaderConnection>>,
@@ -173,6 +175,7 @@ impl Replica {
             commits: OffsetWaiters::default(),
             durables: OffsetWaiters::default(),
             acknowledged_alone: None,
+            closed_epoch: None,
             watchers: Vec::new(),
             connection: None,
             failed_joins: 0,

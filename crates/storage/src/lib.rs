@@ -99,7 +99,10 @@ pub use keys::search::{KeyRecord, KeySearch, LookUpBudget};
 pub use log::{Appended, Bounds, History, LocalSegment, Log, TimestampLookup};
 pub use log::{LogSearch, look_up};
 pub use meta::MetaProperties;
-pub use producers::{Joined, Marker, MarkerSource, PreviousBatch, ProducerInfo, RememberedBatch};
+pub use producers::{
+    Joined, Marker, MarkerSource, PreviousBatch, ProducerInfo, RememberedBatch,
+    snapshot_without_producers,
+};
 pub use read_plan::{FileRange, ReadPlan};
 pub use settings::{
     CleanerOptions, LogDirectory, LogSettings, StoreEvents, StoreOptions, TimestampType,

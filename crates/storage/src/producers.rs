@@ -32,6 +32,7 @@ pub(crate) use admission::Admissions;
 pub use admission::{Joined, Marker, MarkerSource};
 pub use remembered::RememberedBatch;
 pub(crate) use replay::{Checks, DamagedSegment, TxnIndexBuilder};
+pub use snapshot::snapshot_without_producers;
 pub(crate) use snapshot::{MAX_SNAPSHOT_BYTES, SnapshotTag, decode, decode_for, encode};
 
 /// A batch that was appended.

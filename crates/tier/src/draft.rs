@@ -15,7 +15,7 @@ use millrace_model::{LeaderEpoch, ObjectName, Tier, Timestamp};
 use crate::core::epochs;
 use crate::error::TierError;
 use crate::limits::MAX_DESCRIPTION_BYTES;
-use crate::manifest::Manifest;
+use crate::manifest::{Manifest, PROGRESS};
 use crate::names::{Object, ObjectKind, TierRef, key_tag, object_key};
 use crate::remote::Remote;
 use crate::seal::Seal;
@@ -84,6 +84,8 @@ impl Draft {
         };
         if !tier.pointer.is_empty() {
             manifest.segments = replaced.segments_from(start).to_vec();
+            let progress = replaced.settings.iter().filter(|(name, _)| name.starts_with(PROGRESS));
+            manifest.settings.extend(progress.cloned());
             manifest.epochs.clone_from(&replaced.epochs);
             manifest.snapshot.clone_from(&replaced.snapshot);
             epochs::trim(&mut manifest.epochs, start);

@@ -152,7 +152,10 @@ impl Health {
         drop(problems);
         let kind =
             if let TierError::Store(error) = error { Some(discriminant(error)) } else { None };
-        log_limited!(warn, format!("{sort:?} {kind:?}"), %error,
-            "cannot use the store of tiered topics; local records stay until it has them");
+        let effect = match sort {
+            Sort::Delete => "cannot delete an object of a tier; trying again later",
+            _ => "cannot use the store of tiered topics; local records stay until it has them",
+        };
+        log_limited!(warn, format!("{sort:?} {kind:?}"), %error, "{effect}");
     }
 }

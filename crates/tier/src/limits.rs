@@ -78,5 +78,8 @@ pub const SILENT_RENEWALS: u32 = 3;
 /// How long a broker waits for fresh metadata, before it leaves an unknown claim to its next look.
 pub const FRESHNESS_WAIT: Duration = Duration::from_secs(5);
 
-/// How many partitions one request of an adoption examines.
+/// How far the first leader epoch of an attached topic lies above those of its objects.
+pub const ATTACHED_EPOCH_GAP: i32 = 1000;
+
+/// How many partitions or folders one request of `millrace tier` examines at a time.
 pub const MAX_ADOPTED_OF_A_REQUEST: usize = 16;

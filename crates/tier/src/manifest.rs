@@ -14,6 +14,9 @@ use crate::seal::Seal;
 const MARK: &[u8; 4] = b"MRTM";
 const KEY_BYTES: usize = 32;
 
+/// Begins the name of an entry among a manifest's settings that says how far a rewriting has come.
+pub(crate) const PROGRESS: &str = "millrace.rewritten.";
+
 /// The remote segments of a partition.
 #[derive(Clone, Debug)]
 pub struct Manifest {
@@ -25,7 +28,7 @@ pub struct Manifest {
     pub partition: i32,
     /// How many partitions the topic had.
     pub partition_count: i32,
-    /// The topic's own settings.
+    /// The topic's own settings, and the progress of rewritings.
     pub settings: Vec<(String, String)>,
     /// The offset behind the last uploaded record.
     pub end: Offset,
@@ -140,6 +143,11 @@ impl Manifest {
             snapshot: None,
             master_key: None,
         }
+    }
+
+    /// The topic's own settings.
+    pub fn topic_settings(&self) -> impl Iterator<Item = &(String, String)> {
+        self.settings.iter().filter(|(name, _)| !name.starts_with(PROGRESS))
     }
 
     /// The segments that end behind `offset`.

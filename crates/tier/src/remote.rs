@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use millrace_host::{Host, Mutex};
-use millrace_model::{LeaderEpoch, ObjectName, PartitionId};
+use millrace_model::{LeaderEpoch, ObjectName, PartitionId, Planted};
 use millrace_objects::Objects;
 
 use crate::cache::{Cache, Item, State, Value};
@@ -124,7 +124,11 @@ impl Remote {
 
     /// A name that no object of this leadership has had, and that lies above the tier's manifest.
     pub(crate) fn next_name(&self, tier: &TierRef, epoch: LeaderEpoch) -> ObjectName {
-        if let Some(manifest) = tier.pointer.manifest.filter(|manifest| manifest.epoch == epoch) {
+        let mut manifest = tier.pointer.manifest.filter(|manifest| manifest.epoch == epoch);
+        if Planted::NamesRepeat.is_here() {
+            manifest = None;
+        }
+        if let Some(manifest) = manifest {
             self.0.next_number.fetch_max(manifest.number + 1, Ordering::Relaxed);
         }
         ObjectName { epoch, number: self.0.next_number.fetch_add(1, Ordering::Relaxed) }

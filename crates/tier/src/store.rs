@@ -18,8 +18,11 @@ use crate::names::{claim_name, claims_prefix, parse_claim};
 /// A rate may be exceeded by the bytes of this time.
 const BURST: Duration = Duration::from_secs(1);
 
-/// More of an `identity` is not read.
+/// More of an `identity` or of a claim is not read.
 const MAX_IDENTITY_BYTES: u64 = 1024;
+
+/// Begins the line of a claim that says after how many milliseconds the next one comes.
+const RENEWAL_LINE: &str = "renewal.ms=";
 
 /// What is listed to try a store. No broker writes there.
 const PROBED_PREFIX: &str = "probe/";
@@ -171,10 +174,16 @@ impl Store {
 
     /// Writes a claim that the metadata has recorded, and deletes those before its predecessor. That one stays, so
     /// that a listing which runs meanwhile finds at least one.
-    pub async fn write_claim(&self, home: &str, claim: StoreClaim) -> Result<(), TierError> {
+    pub async fn write_claim(
+        &self,
+        home: &str,
+        claim: StoreClaim,
+        renewal: Duration,
+    ) -> Result<(), TierError> {
         let prefix = claims_prefix(home);
         let key = prefix.clone() + &claim_name(claim);
-        let written = self.objects.put(&key, Bytes::from_static(b"version=1\n")).await;
+        let content = format!("version=1\n{RENEWAL_LINE}{}\n", renewal.as_millis());
+        let written = self.objects.put(&key, content.into()).await;
         self.noted(Sort::WriteClaim, written)?;
         let listing = self.noted(Sort::ListClaims, self.objects.list(&prefix).await)?;
         let is_old = |found: StoreClaim| found.generation.saturating_add(1) < claim.generation;
@@ -185,6 +194,30 @@ impl Store {
             }
         }
         Ok(())
+    }
+
+    /// How soon the maker of a claim renews it; `None` if the claim is gone, or does not say.
+    pub async fn renewal_of(
+        &self,
+        home: &str,
+        claim: StoreClaim,
+    ) -> Result<Option<Duration>, TierError> {
+        let key = claims_prefix(home) + &claim_name(claim);
+        let content = self.try_read(&key, 0..MAX_IDENTITY_BYTES).await?.unwrap_or_default();
+        let text = String::from_utf8_lossy(&content);
+        let millis = text.lines().find_map(|line| line.strip_prefix(RENEWAL_LINE)?.parse().ok());
+        Ok(millis.map(Duration::from_millis))
+    }
+
+    /// Whether `home` is the folder of some cluster. Unlike a failed check, a `false` is no problem of the store.
+    pub async fn has_identity(&self, home: &str) -> Result<bool, TierError> {
+        let (key, content) = identity_of(home);
+        Ok(self.try_read(&key, 0..MAX_IDENTITY_BYTES).await? == Some(content))
+    }
+
+    /// The names of the folders directly below `prefix`.
+    pub async fn folders(&self, prefix: &str) -> Result<BTreeSet<String>, TierError> {
+        Ok(self.objects.folders(prefix).await?)
     }
 
     /// Notes why this cluster may not change the store, or that it may.

@@ -93,7 +93,7 @@ verbs! {
     Records(records::RecordsArgs) => records::run,
     /// Remove all records of a key from every replica and from the tier
     Erase(erase::EraseArgs) => erase::run,
-    /// Take the store of tiered topics over after a recovery, or give it up
+    /// Take the store of tiered topics over after a recovery, attach topics from it, or give it up
     Tier(tier::TierArgs) => tier::run,
     /// Print which API versions each broker speaks
     #[command(alias = "broker-api-versions")]

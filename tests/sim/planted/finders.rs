@@ -39,6 +39,8 @@ pub enum Place {
     Transactions,
     /// Seeds with a wrong node.
     WrongNode,
+    /// Seeds with clones.
+    Clones,
     /// Ordinary seeds in which the metadata has snapshots.
     Snapshots,
 }
@@ -58,6 +60,7 @@ impl Place {
             Place::Erasure => (Recipe::any(Kind::Erasure), 60),
             Place::Transactions => (Recipe::basic(Kind::Transactions), 1_500),
             Place::WrongNode => (Recipe::any(Kind::WrongNode), 400),
+            Place::Clones => (Recipe::any(Kind::Clones), 200),
             Place::Snapshots => (Recipe::basic(Kind::Ordinary).with(&[Feature::SmallFilesRot]), 40),
         };
         recipe.plans(1, count).collect()
@@ -75,7 +78,7 @@ const SKIPPED: &str = "a fetch skipped a live record";
 pub fn of(bug: Planted) -> Finder {
     use Finder::{Case, Soak, UnitTest};
     use Place::{
-        Churn, Dormant, Drill, Encrypted, Erasure, Ordinary, Scenario, Snapshots, Tiers,
+        Churn, Clones, Dormant, Drill, Encrypted, Erasure, Ordinary, Scenario, Snapshots, Tiers,
         Transactions, WrongNode,
     };
     #[allow(clippy::enum_glob_use, reason = "the table names every variant")]
@@ -120,6 +123,10 @@ pub fn of(bug: Planted) -> Finder {
         TierDoesNotWin => Case(Tiers, "a later leader replaced"),
         RestartWithoutSnapshot => Case(Tiers, "a replica has forgotten a producer"),
         GarbageKept => Case(Tiers, "nothing leaks"),
+        OwnerNotChecked => Case(Clones, "only the owner changes the store"),
+        NamesRepeat => Case(Clones, "no object is written twice"),
+        SpareNotRead => Case(Clones, "no acknowledged record is hidden"),
+        TrimsWithoutStore => Case(Clones, "a broker without the store keeps its records"),
         CountedTwice => Case(Tiers, "nothing expires early"),
         ErasureSkipsActive | ErasureKeepsLeftovers | ErasureForgetsOffline => {
             Case(Erasure, "a disk holds an erased record")

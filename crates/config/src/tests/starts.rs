@@ -118,3 +118,10 @@ fn a_start_ends_with_all_the_settings_that_it_cannot_obey() {
     assert!(why.contains(settings), "{why}");
     assert!(!why.contains('\n'), "{why}");
 }
+
+#[test]
+fn a_misspelt_encryption_setting_ends_the_start() {
+    let mounted = format!("{BASE}{LISTENERS}millrace.encryption.keyfile=/keys\n");
+    let why = ended(&[], Some(&mounted));
+    assert!(why.contains("millrace.encryption.keyfile"), "{why}");
+}

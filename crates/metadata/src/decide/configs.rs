@@ -47,7 +47,7 @@ pub trait ConfigRules {
     fn validate(&self, resource: &Resource, settings: &Settings) -> Result<(), Refusal>;
 }
 
-/// Rules that allow everything, for tests.
+/// Rules that allow everything: for settings that were checked before, and for tests.
 #[derive(Clone, Copy, Debug)]
 pub struct AnyConfig;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_model::{BrokerId, ErrorCode, PartitionId, TopicId, TopicName, Uuid};
+use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, PartitionId, TopicId, TopicName, Uuid};
 
 use super::configs::{ConfigRules, NewTopicRules};
 use super::internal_topics;
@@ -80,8 +80,11 @@ pub fn create_topics(
     let rules = NewTopicRules::new(rules);
     let is_large = topics.len() >= TOPICS_WITH_NEIGHBOURING_IDS;
     let neighbour = is_large.then(|| Uuid::from_random(|| random_bits(random)));
-    let results =
-        topics.iter().map(|topic| draft.create_topic(&rules, topic, defaults, neighbour, random));
+    let results = topics.iter().map(|topic| {
+        let created = draft.create_topic(&rules, topic, defaults, neighbour, None, random)?;
+        draft.follow_tier_settings(&Resource::topic(&created.name));
+        Ok(created)
+    });
     let results = results.collect();
     draft.finish(results).dry_run_if(validate_only)
 }
@@ -99,13 +102,14 @@ fn partition_count(topic: &NewTopic, defaults: TopicDefaults) -> usize {
 }
 
 impl Draft {
-    /// Adds no record unless it succeeds.
-    fn create_topic(
+    /// Adds no record unless it succeeds. The topic has no tier yet.
+    pub(super) fn create_topic(
         &mut self,
         rules: &dyn ConfigRules,
         topic: &NewTopic,
         defaults: TopicDefaults,
         neighbour: Option<Uuid>,
+        first_epoch: Option<LeaderEpoch>,
         random: Random<'_>,
     ) -> Result<CreatedTopic, Refusal> {
         let name = self.check_name(&topic.name)?;
@@ -121,8 +125,7 @@ impl Draft {
         }
         self.push(Record::Topic { id, name: name.clone(), unknown: UnknownFields::default() });
         self.extend(settings);
-        self.add_partitions(id, 0, &assignments);
-        self.follow_tier_settings(&Resource::topic(&name));
+        self.add_partitions_in(id, 0, &assignments, first_epoch);
         let factor = assignments.first().map_or(0, Vec::len);
         let replication_factor = i16::try_from(factor).unwrap_or(i16::MAX);
         Ok(CreatedTopic { id, name, partitions: assignments.len() as i32, replication_factor })
@@ -245,13 +248,22 @@ impl Draft {
     /// Adds partitions to a topic, numbered from `first`. The logs are empty, so every replica on an
     /// active broker starts in the ISR.
     pub(super) fn add_partitions(&mut self, topic: TopicId, first: i32, placed: &[Vec<BrokerId>]) {
-        let name = &self.image.topic(topic).expect("it was created before").name;
-        let durability = self.image.configured_durability(name);
         // Before an adoption, the store may have had these partitions. No name of an object may repeat (TIER-19).
         let sibling = self.image.partition(PartitionId { topic, index: 0 });
         let sibling = sibling
             .filter(|_| self.image.tier_id(topic).is_some() && self.image.has_store_owners());
-        let first_epoch = sibling.map(|sibling| sibling.leader_epoch);
+        self.add_partitions_in(topic, first, placed, sibling.map(|sibling| sibling.leader_epoch));
+    }
+
+    fn add_partitions_in(
+        &mut self,
+        topic: TopicId,
+        first: i32,
+        placed: &[Vec<BrokerId>],
+        first_epoch: Option<LeaderEpoch>,
+    ) {
+        let name = &self.image.topic(topic).expect("it was created before").name;
+        let durability = self.image.configured_durability(name);
         for (index, replicas) in (first..).zip(placed) {
             let isr: Vec<_> =
                 replicas.iter().copied().filter(|b| self.image.is_active(*b)).collect();

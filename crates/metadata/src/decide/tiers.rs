@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 
 use millrace_model::limits::MAX_TIER_HOME_BYTES;
 use millrace_model::{
-    BrokerId, ErrorCode, LeaderEpoch, ObjectName, Offset, PartitionId, Planted, Tier, TierId,
-    TopicId, Uuid,
+    BrokerId, ErrorCode, LeaderEpoch, ObjectName, Offset, PartitionId, Planted, StoreClaim, Tier,
+    TierId, TopicId, Uuid,
 };
 
 use super::{
-    Decision, Draft, OwnerChange, Refusal, all_or_nothing, find_partition, internal_topics, refuse,
+    Decision, Draft, OwnerChange, Refusal, StoredTopic, all_or_nothing, find_partition,
+    internal_topics, refuse,
 };
 use crate::config::{Resource, ResourceKind, names};
 use crate::feature::FeatureRange;
@@ -53,6 +54,15 @@ pub enum TierChange {
     Forget(String),
     /// A change of the cluster's claim to the store.
     Owner(OwnerChange),
+    /// An operator has a cluster without tiers take over the folder of a cluster that is gone.
+    Enter {
+        /// The folder.
+        home: String,
+        /// A claim above all that the folder has.
+        claim: StoreClaim,
+    },
+    /// An operator makes a topic from objects in the cluster's folder.
+    Attach(Box<StoredTopic>),
 }
 
 /// Decides a change that `broker` asks for.
@@ -91,6 +101,8 @@ pub fn change_tier(
                 TierRecord::Pointer { id, tier }
             }
             TierChange::Owner(change) => return draft.change_owner(change),
+            TierChange::Enter { ref home, claim } => return draft.enter_home(home, claim),
+            TierChange::Attach(ref stored) => return draft.attach(stored),
             TierChange::Home(_) if image.tier_home().is_some() => return Ok(()),
             TierChange::Home(ref home) => {
                 check_home(image, home)?;
@@ -167,7 +179,7 @@ fn moved(known: &Tier, to: Tier) -> Result<Tier, Refusal> {
     refuse(ErrorCode::InvalidRequest, "The end of a tier cannot go back, or lie before its start.")
 }
 
-fn check_home(image: &Image, home: &str) -> Result<(), Refusal> {
+pub(super) fn check_home(image: &Image, home: &str) -> Result<(), Refusal> {
     if !image.has_tiers_and_erasure() {
         return refuse(ErrorCode::UnsupportedVersion, "No topic has had a tier yet.");
     }

@@ -286,3 +286,32 @@ fn a_home_is_forgotten_only_without_tiers() {
     assert_eq!((image.tier_home(), image.store_owner()), (None, None));
     assert_eq!(image.removed_tiers().count(), 0);
 }
+
+#[test]
+fn a_stored_topic_is_made_with_its_pointers_and_only_in_the_home_of_its_cluster() {
+    let image = &mut with_owners(&tiered());
+    let enter = TierChange::Enter { home: "gone".into(), claim: claim(41, 7) };
+    assert_eq!(ask(image, 1, &enter), Err(ErrorCode::InvalidRequest), "a topic has a tier");
+    alter(image, "t", &[DISABLE, DELETE]).unwrap();
+    let empty = Tier::new(TierId(uuid(99)));
+    let manifest = Some(ObjectName { epoch: LeaderEpoch(8), number: 1 });
+    let filled = Tier { manifest, end: Offset(70), ..empty };
+    let stored = millrace_metadata::decide::StoredTopic {
+        home: "gone".into(),
+        name: "old".into(),
+        replication_factor: 2,
+        settings: vec![("remote.storage.enable".into(), "true".into())],
+        pointers: vec![empty, filled],
+        leader_epoch: LeaderEpoch(9),
+        seed: 1,
+    };
+    let attach = TierChange::Attach(Box::new(stored));
+    assert_eq!(ask(image, 1, &attach), Err(ErrorCode::InvalidRequest), "another home");
+    for change in [&enter, &enter, &attach, &attach] {
+        ask(image, 1, change).unwrap();
+    }
+    let topic = image.topic_named("old").unwrap().id;
+    let ids = [0, 1].map(|index| PartitionId { topic, index });
+    assert_eq!(ids.map(|id| image.tier(id)), [Some(empty), Some(filled)]);
+    assert_eq!(ids.map(|id| image.partition(id).unwrap().leader_epoch.0), [9, 9]);
+}

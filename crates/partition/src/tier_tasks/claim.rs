@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use millrace_metadata::Image;
-use millrace_metadata::decide::OwnerChange;
+use millrace_metadata::decide::{OwnerChange, TierChange};
 use millrace_model::{StoreClaim, StoreOwner};
 use millrace_objects::ObjectError;
 use millrace_tier::TierError;
@@ -76,11 +76,11 @@ impl Holder {
         let unwritten = claims.owner.filter(|owner| claims.newest != Some(owner.claim));
         if let Some(owner) = unwritten {
             // Without this, a cluster that cannot write would count past the claims of its rival.
-            store.write_claim(home, owner.claim).await?;
+            store.write_claim(home, owner.claim, self.tiers.times.renewal).await?;
         } else if let Some(claim) = next {
             let renewal_ms =
                 u32::try_from(self.tiers.times.renewal.as_millis()).unwrap_or(u32::MAX);
-            let renewal = OwnerChange::Renew { claim, renewal_ms };
+            let renewal = TierChange::Owner(OwnerChange::Renew { claim, renewal_ms });
             self.tiers.make_claim(&self.node, home, renewal, claim).await?;
             self.seen = Some(StoreOwner { claim, renewal_ms, is_adopting: false });
         }

@@ -21,11 +21,11 @@ use super::sweep::objects_in;
 use super::{Change, Tiers, led_epoch, name_of, tier_of};
 use crate::broker::LocalBroker;
 
-/// One request.
-struct Adoption {
-    node: Arc<LocalBroker>,
-    tiers: Arc<Tiers>,
-    request: ManageStoreRequest,
+/// One request of an operator.
+pub(super) struct StoreOrder {
+    pub node: Arc<LocalBroker>,
+    pub tiers: Arc<Tiers>,
+    pub request: ManageStoreRequest,
 }
 
 /// A led partition, compared with its objects.
@@ -33,8 +33,8 @@ struct Survey {
     known: TierRef,
     epoch: LeaderEpoch,
     finding: StoreFinding,
-    /// The tier as the store has it, and the leader's replica, if the store has gone on.
-    newer: Option<(TierRef, Arc<Replica>)>,
+    /// The tier as the store has it, the leader's replica, and its log end at the comparison, if the store has gone on.
+    newer: Option<(TierRef, Arc<Replica>, Offset)>,
     lacking_epochs: i32,
 }
 
@@ -48,16 +48,16 @@ impl Tiers {
         node: &Arc<LocalBroker>,
         request: ManageStoreRequest,
     ) -> Result<ManageStoreResponse, Refusal> {
-        let adoption = Adoption { node: node.clone(), tiers: self.clone(), request };
-        self.tasks.run(Box::pin(async move { adoption.run().await })).await
+        let order = StoreOrder { node: node.clone(), tiers: self.clone(), request };
+        self.tasks.run(Box::pin(async move { order.run().await })).await
     }
 }
 
-fn invalid(why: impl Into<String>) -> Refusal {
+pub(super) fn invalid(why: impl Into<String>) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, why)
 }
 
-fn refusal_of(error: TierError) -> Refusal {
+pub(super) fn refusal_of(error: TierError) -> Refusal {
     match error {
         TierError::Changed => Refusal::new(ErrorCode::LeaderNotAvailable, error.to_string()),
         _ => invalid(error.to_string()),
@@ -69,7 +69,7 @@ fn tiered_partitions(image: &Image, first: TopicId) -> impl Iterator<Item = Part
     topics.flat_map(|(topic, _)| image.partitions_of(topic)).map(|(id, _)| id)
 }
 
-impl Adoption {
+impl StoreOrder {
     async fn run(&self) -> Result<ManageStoreResponse, Refusal> {
         let step =
             StoreStep::of(self.request.step).ok_or_else(|| invalid("The step is unknown."))?;
@@ -78,6 +78,13 @@ impl Adoption {
             let why = "This needs a finalized upgrade, which ends the way back to older releases; \
                        run: millrace features upgrade --feature millrace.records.version=8";
             return Err(Refusal::new(ErrorCode::UnsupportedVersion, why));
+        }
+        match step {
+            StoreStep::Inspect => return Box::pin(self.inspect()).await,
+            StoreStep::Find => return Box::pin(self.find()).await,
+            StoreStep::Enter => return Box::pin(self.enter()).await,
+            StoreStep::Attach => return Box::pin(self.attach()).await,
+            _ => {}
         }
         let home = image.tier_home().ok_or_else(|| invalid("This cluster has used no store."))?;
         let count = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
@@ -144,7 +151,7 @@ impl Adoption {
         let claim = StoreClaim { generation, token: self.node.host.random.u64() };
         let change =
             OwnerChange::BeginAdoption { claim, lacking_epochs: self.request.lacking_epochs };
-        self.tiers.make_claim(&self.node, home, change, claim).await?;
+        self.tiers.make_claim(&self.node, home, TierChange::Owner(change), claim).await?;
         tracing::warn!(home, generation, "an operator has this cluster take its store over");
         Ok(())
     }
@@ -189,7 +196,7 @@ impl Adoption {
             partition_index: id.index,
             finding: survey.finding as i8,
             known_end: known_end.get(),
-            store_end: survey.newer.map_or(known_end, |(newer, _)| newer.pointer.end).get(),
+            store_end: survey.newer.map_or(known_end, |(newer, ..)| newer.pointer.end).get(),
             lacking_epochs: survey.lacking_epochs,
             ..Default::default()
         })
@@ -213,10 +220,11 @@ impl Adoption {
         };
         let replica = self.node.replicas.awake(id).await.ok_or(TierError::Changed)?;
         replica.offsets(Some(epoch), false).map_err(|_| TierError::Changed)?;
+        let log_end = replica.log().bounds().log_end;
         let has_diverged =
             self.has_diverged(&replica, known.pointer.end, &newer, &manifest).await?;
         let finding = if has_diverged { StoreFinding::Diverged } else { StoreFinding::Newer };
-        Ok(Survey { known, epoch, finding, newer: Some((newer, replica)), lacking_epochs })
+        Ok(Survey { known, epoch, finding, newer: Some((newer, replica, log_end)), lacking_epochs })
     }
 
     /// Whether the log has other records than the `newer` tier, behind `known_end`. Logs never meet again once they
@@ -258,7 +266,8 @@ impl Adoption {
     }
 
     async fn move_pointer(&self, survey: &Survey) -> Result<(), TierError> {
-        let Survey { known, epoch, finding, newer: Some((newer, replica)), .. } = survey else {
+        let Survey { known, epoch, finding, newer: Some((newer, replica, log_end)), .. } = survey
+        else {
             return Ok(());
         };
         let has_diverged = *finding == StoreFinding::Diverged;
@@ -267,14 +276,21 @@ impl Adoption {
                 "it has taken records meanwhile; stop its producers, and run the command again";
             return Err(TierError::Local(why.to_owned()));
         }
-        let log_end = replica.log().bounds().log_end;
         let mut change = Change::begin_from(&self.node, &self.tiers, known, newer, *epoch).await?;
         if has_diverged {
             change.draft.cut_back_to(known.pointer, replica.log()).await?;
-        } else if log_end < newer.pointer.end && replica.log().bounds().log_end != log_end {
-            return Err(TierError::Changed);
         }
-        change.commit(&self.node).await?;
+        let is_replaced = !has_diverged && *log_end < newer.pointer.end;
+        if is_replaced {
+            // The coordinators have gone back, and give the producer epochs of the tier out again.
+            change.draft.forget_producers().await?;
+        }
+        // The next leadership begins such a log anew, so it must take no record that was not compared.
+        replica.refuse_appends_in(is_replaced.then_some(*epoch));
+        let has_grown = is_replaced && replica.log().bounds().log_end != *log_end;
+        let moved =
+            if has_grown { Err(TierError::Changed) } else { change.commit(&self.node).await };
+        moved.inspect_err(|_| replica.refuse_appends_in(None))?;
         let partition = name_of(&self.node.image(), known.id);
         let end = newer.pointer.end;
         tracing::info!(partition, %end, has_diverged, "adopted the newest manifest of a tier");

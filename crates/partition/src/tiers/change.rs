@@ -82,6 +82,7 @@ impl<'a> Change<'a> {
         if image.has_store_owners() {
             draft.hide_checksums();
         }
+        draft.drop_progress(|task| image.open_erasures().iter().all(|order| order.id != task));
         Ok(Change { draft, epoch, orphans: Orphans { tiers, tier: tier.clone(), may_exist: true } })
     }
 

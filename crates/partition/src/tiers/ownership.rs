@@ -4,8 +4,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use millrace_host::Mutex;
-use millrace_metadata::decide::{OwnerChange, TierChange};
-use millrace_model::{StoreClaim, StoreOwner};
+use millrace_metadata::decide::TierChange;
+use millrace_model::{Planted, StoreClaim, StoreOwner};
 use millrace_tier::TierError;
 use millrace_tier::core::owner::{self, Standing};
 use millrace_tier::limits::{FRESHNESS_WAIT, SILENT_RENEWALS};
@@ -68,6 +68,9 @@ impl Tiers {
     /// # Errors
     /// [`TierError::Changed`] if it may not. The task that holds the claim tells the operator of a lasting cause.
     pub(crate) async fn check_owner(&self, node: &LocalBroker) -> Result<(), TierError> {
+        if Planted::OwnerNotChecked.is_here() {
+            return Ok(());
+        }
         let image = node.image();
         let may_change = |owner: Option<StoreOwner>| {
             self.ownership.is_of_this_run(owner) && owner.is_some_and(|owner| !owner.is_adopting)
@@ -89,17 +92,19 @@ impl Tiers {
         &self,
         node: &LocalBroker,
         home: &str,
-        change: OwnerChange,
+        change: TierChange,
         claim: StoreClaim,
     ) -> Result<(), TierError> {
-        if !matches!(node.quorum.change_tier(TierChange::Owner(change)).await, Ok(Ok(()))) {
+        if !matches!(node.quorum.change_tier(change).await, Ok(Ok(()))) {
             return Err(TierError::Changed);
         }
         // A broker takes a claim that its image lacks for a rival's.
         let mut images = node.quorum.images();
-        let is_applied = |owner: StoreOwner| owner.claim.generation >= claim.generation;
-        let applied = images.wait_for(|image| image.store_owner().is_some_and(is_applied));
+        let applied = images.wait_for(|image| {
+            let generation = image.store_owner().map(|owner| owner.claim.generation);
+            image.tier_home() == Some(home) && generation >= Some(claim.generation)
+        });
         let _ = tokio::time::timeout(FRESHNESS_WAIT, applied).await;
-        self.remote.store().write_claim(home, claim).await
+        self.remote.store().write_claim(home, claim, self.times.renewal).await
     }
 }

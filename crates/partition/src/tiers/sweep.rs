@@ -219,10 +219,13 @@ impl Tiers {
                 match running.next().await {
                     None => break,
                     Some((_, Ok(()))) => {}
-                    Some((_, Err(TierError::Store(error)))) if error.is_retriable() => {
-                        return Err(error.into());
+                    Some((key, Err(error))) => {
+                        // A store that still answers has a fault in this object alone.
+                        if matches!(&error, TierError::Store(cause) if cause.is_retriable()) {
+                            store.check_identity(key).await?;
+                        }
+                        refused.insert(key.clone(), error);
                     }
-                    Some((key, Err(error))) => _ = refused.insert(key.clone(), error),
                 }
             }
         }

@@ -85,6 +85,11 @@ impl Replica {
         })
     }
 
+    /// Refuses all appends in a leader epoch whose log the next leadership may replace (TIER-20). `None` ends that.
+    pub fn refuse_appends_in(&self, epoch: Option<LeaderEpoch>) {
+        self.lock().closed_epoch = epoch;
+    }
+
     fn append_when(
         self: &Arc<Self>,
         only_in: Option<LeaderEpoch>,
@@ -136,7 +141,7 @@ impl Replica {
             Acks::All => self.is_isolated(inner),
             Acks::Leader | Acks::None => self.may_have_successor(inner),
         };
-        if refuses {
+        if refuses || inner.closed_epoch == Some(epoch) {
             return Err(AppendFailure::NotLeader);
         }
         let (isr, min) = inner.core.isr_and_min();

@@ -1,6 +1,6 @@
 //! ManageStore (key 10003, Millrace's own), version 0.
 //!
-//! Takes one step of `millrace tier adopt` or `millrace tier forget`; `protocol/src/store_steps.rs` has the
+//! Takes one step of `millrace tier`; `protocol/src/store_steps.rs` has the
 //! numbers. Needs Alter on the cluster.
 //!
 //! - Describe gives `IsOwner`, the `Generation` of the newest claim in the store, the number of
@@ -8,12 +8,18 @@
 //! - Survey and Move give the next `Partitions` that this broker leads, behind `AfterTopicId` and `AfterPartition`.
 //!   The last answer has none. Move refuses a partition that has diverged, unless `DropsDiverged` is set.
 //! - Begin takes the largest `LackingEpochs` of all surveyed partitions.
+//! - Inspect gives the `Homes` of the store if `Home` is empty. Else it gives `IsOwner`, the newest `Generation` there,
+//!   and in `WaitMs` for how long the client must see that generation stand before it sends Enter with it.
+//! - Find gives the next `Topics` of `Home` behind `Folder`. One that cannot be read has a `Problem`.
+//! - Attach makes the topic of `Folder` with these `Settings`, and gives its `Bytes` and `MissingObjects`.
 //!
 //! Each step may be repeated. LEADER_NOT_AVAILABLE asks for that.
 
 use millrace_metadata::Refusal;
+use millrace_model::Operation;
 use millrace_protocol::messages::manage_store_request::ManageStoreRequest;
 use millrace_protocol::messages::manage_store_response::ManageStoreResponse;
+use millrace_protocol::store_steps::StoreStep;
 
 use super::Context;
 
@@ -23,6 +29,16 @@ pub const VERSIONS: (i16, i16) = (0, 0);
 /// Takes the step.
 pub async fn handle(context: &Context, request: ManageStoreRequest) -> ManageStoreResponse {
     let answer = context.node.broker().partitions.manage_store(request.clone()).await;
+    let change = match StoreStep::of(request.step) {
+        Some(StoreStep::Begin) => Some("took the store over".to_owned()),
+        Some(StoreStep::Forget) => Some("gave the store up".to_owned()),
+        Some(StoreStep::Enter) => Some(format!("took the folder {:?} of the store", request.home)),
+        Some(StoreStep::Attach) => Some(format!("attached the tier {:?}", request.folder)),
+        _ => None,
+    };
+    if let Some(change) = change.filter(|_| answer.is_ok()) {
+        context.audit_cluster_change(Operation::Alter, change);
+    }
     answer.unwrap_or_else(|why| refuse(&request, why))
 }
 

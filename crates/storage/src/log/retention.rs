@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use millrace_host::log_grouped;
-use millrace_model::Timestamp;
+use millrace_model::{Planted, Timestamp};
 
 use super::{Log, LogMode, LogState};
 use crate::agenda::{Duty, NEVER};
@@ -44,6 +44,9 @@ impl Log {
 
     /// See [`crate::Store::keep_tiered_records`].
     pub fn keeps_tiered_records(&self) -> bool {
+        if Planted::TrimsWithoutStore.is_here() {
+            return false;
+        }
         self.context.keeps_tiered.load(Ordering::Relaxed)
     }
 

@@ -75,6 +75,11 @@ impl SnapshotTag {
     }
 }
 
+/// The snapshot of a log that knows no producer.
+pub fn snapshot_without_producers() -> Bytes {
+    encode(&ProducerStates::default())
+}
+
 /// The content of a snapshot file, without a tag.
 pub(crate) fn encode(producers: &ProducerStates) -> Bytes {
     let counts = producers.by_id.values().map(|producer| older(producer).len());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use millrace_model::Offset;
+use millrace_model::{Offset, Uuid};
 use millrace_protocol::batch::emptied;
 
 use super::Draft;
@@ -15,7 +15,7 @@ use crate::core::prefetch;
 use crate::error::TierError;
 use crate::index::SegmentIndex;
 use crate::limits::{MAX_BYTES_OF_A_CHANGE, MAX_REQUEST_BYTES};
-use crate::manifest::RemoteSegment;
+use crate::manifest::{PROGRESS, RemoteSegment};
 use crate::names::TierRef;
 use crate::remote::Remote;
 
@@ -57,6 +57,25 @@ struct Filtered {
 }
 
 impl Draft {
+    /// The segments that begin before this offset have passed the filter of the rewriting `task`.
+    pub fn progress(&self, task: Uuid) -> Offset {
+        let wanted = format!("{PROGRESS}{task}");
+        let entry = self.manifest.settings.iter().find(|(name, _)| *name == wanted);
+        entry.and_then(|(_, offset)| offset.parse().ok()).map_or(Offset::ZERO, Offset)
+    }
+
+    /// Has the manifest keep the [`Draft::progress`] of a rewriting, for the next leader too.
+    pub fn note_progress(&mut self, task: Uuid, offset: Offset) {
+        self.drop_progress(|other| other == task);
+        self.manifest.settings.push((format!("{PROGRESS}{task}"), offset.to_string()));
+    }
+
+    /// Drops the progress of the rewritings that have ended.
+    pub fn drop_progress(&mut self, has_ended: impl Fn(Uuid) -> bool) {
+        let task_of = |name: &str| name.strip_prefix(PROGRESS)?.parse().ok();
+        self.manifest.settings.retain(|(name, _)| !task_of(name).is_some_and(&has_ended));
+    }
+
     /// Filters the first segments that begin within `offsets`, as many as one change takes. They are read past the
     /// cache. Returns the base of the first segment that is left.
     pub async fn rewrite(

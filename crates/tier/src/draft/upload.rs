@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_host::Tasks;
 use millrace_model::Offset;
-use millrace_storage::{AbortedTransaction, Log, ReadError};
+use millrace_storage::{AbortedTransaction, Log, ReadError, snapshot_without_producers};
 
 use super::Draft;
 use super::writer::{SegmentWriter, split};
@@ -75,13 +75,28 @@ impl Draft {
     /// Adds the producers at the end of the draft.
     pub(super) async fn upload_snapshot(&mut self, source: &dyn Source) -> Result<(), TierError> {
         let plain = source.producers(self.manifest.end).await?;
+        self.put_snapshot(&plain).await
+    }
+
+    /// Drops the state of the producers, whose epochs and transactions no coordinator knows (TIER-20, TIER-22).
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn forget_producers(&mut self) -> Result<(), TierError> {
+        if self.manifest.segments.is_empty() {
+            return Ok(());
+        }
+        self.put_snapshot(&snapshot_without_producers()).await
+    }
+
+    async fn put_snapshot(&mut self, plain: &[u8]) -> Result<(), TierError> {
         let name = self.next_name();
         let object = (name, ObjectKind::Snapshot);
         let seal = self.new_seal();
         let mut content = Vec::new();
-        seal.write(&self.remote.0.host.random, object, 0, &plain, &mut content);
+        seal.write(&self.remote.0.host.random, object, 0, plain, &mut content);
         let bytes = self.put_description(object, content).await?;
-        let checksum = crc32c::crc32c(&plain);
+        let checksum = crc32c::crc32c(plain);
         self.manifest.snapshot = Some(SnapshotRef { name, bytes, checksum, seal });
         Ok(())
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use millrace_model::limits::MAX_TIER_TOPIC_BYTES;
 use millrace_model::{LeaderEpoch, Offset, Tier};
 use millrace_protocol::batch::{BatchHeader, batches};
 
@@ -39,7 +40,14 @@ impl Remote {
                 Err(error) if error.is_of_object() => continue,
                 read => read?,
             };
-            if manifest.id != *name || !continues(&manifest, known.pointer) {
+            // A writer of the store can forge a plain manifest, but no seal.
+            let must_be_sealed = known.pointer.key != 0 && self.0.host.keys.is_some();
+            let lacks_seal = manifest.master_key.is_none() && !manifest.segments.is_empty();
+            if manifest.id != *name
+                || !lies_below(&manifest, &known.prefix)
+                || !continues(&manifest, known.pointer)
+                || (must_be_sealed && lacks_seal)
+            {
                 continue;
             }
             let is_whole =
@@ -70,6 +78,12 @@ impl Remote {
         let mut headers = batches(&block).filter_map(|batch| batch.ok()?.header().ok());
         Ok(headers.find(|header| header.next_offset() > offset))
     }
+}
+
+/// Whether `manifest` is of the topic and the partition that `prefix` names.
+fn lies_below(manifest: &Manifest, prefix: &str) -> bool {
+    prefix.contains(&format!("/{:.MAX_TIER_TOPIC_BYTES$}-", manifest.topic))
+        && prefix.ends_with(&format!("/{}/", manifest.partition))
 }
 
 /// Whether `manifest` reaches the end of the `known` pointer, and has no record of another leader there.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_host::log_limited;
-use millrace_model::ObjectName;
+use millrace_model::{ObjectName, Planted};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::Instant;
 
@@ -256,6 +256,9 @@ impl Remote {
             Err(error) if error.is_of_object() => error,
             read => return read,
         };
+        if Planted::SpareNotRead.is_here() {
+            return Err(error);
+        }
         match read(ObjectKind::Spare).await {
             Ok(manifest) => {
                 let prefix = &*tier.prefix;

@@ -202,3 +202,20 @@ async fn an_old_pointer_finds_the_newest_whole_manifest_and_can_cut_it_back() {
         "producers at 40"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_progress_of_a_rewriting_outlasts_other_changes_until_it_is_dropped() {
+    let task = millrace_model::Uuid::ONE;
+    let mut bench = Bench::filled(None).await;
+    let mut draft = bench.draft().await;
+    assert_eq!(draft.progress(task), Offset(0));
+    [10, 40].into_iter().for_each(|offset| draft.note_progress(task, Offset(offset)));
+    bench.commit(draft).await;
+    let other = bench.draft().await;
+    bench.commit(other).await;
+    assert_eq!(bench.remote.manifest(&bench.tier).await.unwrap().topic_settings().count(), 0);
+    let mut draft = bench.draft().await;
+    assert_eq!(draft.progress(task), Offset(40));
+    draft.drop_progress(|_| true);
+    assert_eq!(draft.progress(task), Offset(0));
+}

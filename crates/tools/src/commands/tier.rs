@@ -1,6 +1,9 @@
-//! `millrace tier`: brings a cluster that was put back to the newest objects of its store, or has it give a store up.
+//! `millrace tier`: brings a cluster that was put back to the newest objects of its store, attaches the topics of a
+//! cluster that is gone, or gives a store up.
 //!
 //! The brokers do the work, since they have the store's keys and the logs. This command orders their steps.
+
+mod attach;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,6 +25,9 @@ use crate::table::Table;
 /// The longest pause between two looks at the claim of another cluster.
 const LOOK: Duration = Duration::from_secs(1);
 
+/// How long a broker may take to attach one topic. It reads and writes some objects of each partition.
+const ATTACHING: Duration = Duration::from_secs(1800);
+
 /// Look after the store of tiered topics.
 #[derive(Args, Debug)]
 pub struct TierArgs {
@@ -35,6 +41,8 @@ pub struct TierArgs {
 enum Verb {
     /// Make this cluster the owner of its store, and go on from the newest objects there
     Adopt(AdoptArgs),
+    /// Make topics from the objects of a cluster that is gone
+    Attach(attach::AttachArgs),
     /// Give up a store in which no topic has a tier, so that the next tier may lie in another one
     Forget(ForgetArgs),
 }
@@ -69,6 +77,7 @@ type Surveyed = BTreeMap<TopicPartition, SurveyedPartition>;
 pub async fn run(args: TierArgs) -> Result<(), Failure> {
     match args.verb {
         Verb::Adopt(adopting) => Box::pin(adopt(&adopting, args.output)).await,
+        Verb::Attach(attaching) => Box::pin(attach::run(&attaching, args.output)).await,
         Verb::Forget(forgetting) => Box::pin(forget(&forgetting, args.output)).await,
     }
 }
@@ -120,7 +129,7 @@ async fn adopt(args: &AdoptArgs, output: Output) -> Result<(), Failure> {
     let text =
         format!("This cluster owns {} now. Partitions that were adopted: {moved}.", store.store);
     output.print(text, &json!({"store": store.store, "adopted": moved}));
-    for erasure in erasures.iter().filter(|erasure| erasure.completed_at.is_none()) {
+    for erasure in erasures.iter().filter(|one| one.completed_at.or(one.cancelled_at).is_none()) {
         eprintln!(
             "WARN: erasure {} does not cover the records that were adopted; erase its keys again.",
             erasure.id
@@ -172,8 +181,10 @@ async fn ask(
     broker: BrokerId,
     request: &ManageStoreRequest,
 ) -> Result<ManageStoreResponse, Failure> {
+    let is_long = request.step == StoreStep::Attach as i8;
+    let limit = if is_long { ATTACHING } else { cluster.request_timeout() };
     let attempt = || async {
-        let answer = cluster.broker(broker).await?.call(request, cluster.request_timeout()).await?;
+        let answer = cluster.broker(broker).await?.call(request, limit).await?;
         ClientError::check(answer.error_code, answer.error_message.clone())?;
         Ok(answer)
     };

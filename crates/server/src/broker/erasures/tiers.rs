@@ -77,7 +77,7 @@ async fn rewrite(node: &Arc<Node>, tiers: &Arc<Tiers>, id: PartitionId, rule: Er
     drop(newest);
     let below = rule.end.offset;
     let records = match tiers
-        .rewrite(node.broker().partitions.broker(), id, below, Arc::new(Filter(rule)))
+        .rewrite(node.broker().partitions.broker(), id, order, below, Arc::new(Filter(rule)))
         .await
     {
         Ok(rewritten) => rewritten.records,
