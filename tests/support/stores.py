@@ -30,8 +30,8 @@ class Store:
     options: dict[str, str]
     # The same as variables for `millrace backup`.
     variables: dict[str, str]
-    # Sends a signed request: a method, a path and a query.
-    ask: Callable[[str, str, dict[str, str]], Answer]
+    # Sends a signed request: a method, a path, a query, and for S3 perhaps a body.
+    ask: Callable[..., Answer]
 
     def properties(self, prefix: str) -> dict[str, str]:
         """The settings that give a broker this store."""
@@ -51,6 +51,15 @@ class Store:
 
     def read(self, key: str) -> bytes:
         return self.get(f"/{BUCKET}/{key}", {})
+
+    def write(self, key: str, content: bytes) -> None:
+        """Only for S3."""
+        status, _ = self.ask("PUT", f"/{BUCKET}/{key}", {}, content)
+        assert status == 200, f"the store answers {status} for {key}"
+
+    def delete(self, key: str) -> None:
+        status, _ = self.ask("DELETE", f"/{BUCKET}/{key}", {})
+        assert status in (202, 204), f"the store answers {status} for {key}"
 
     def get(self, path: str, query: dict[str, str]) -> bytes:
         status, body = self.ask("GET", path, query)
