@@ -6,6 +6,7 @@ mod arrows;
 mod circles;
 mod layers;
 mod manual;
+mod places;
 mod reader;
 mod rules;
 mod seams;
@@ -121,6 +122,11 @@ fn links_lead_somewhere_and_the_index_has_every_page() {
 #[test]
 fn cited_rules_are_defined() {
     expect_none(rules::undefined(&Tree::of_this_workspace()));
+}
+
+#[test]
+fn each_place_of_records_names_its_tests() {
+    expect_none(places::unproven(&Tree::of_this_workspace()));
 }
 
 #[test]
@@ -303,6 +309,20 @@ mod the_rules_themselves {
         assert_eq!(found("//! As REPL-2 says, 7 times (REPL-10, TIER-3 and KIP-4).\n"), 0);
         assert_eq!(found("//! REPL-3 to REPL-10, and TIER-2.\n"), 2);
         assert_eq!(found("//! It has no list (rule\n//! 2).\n"), 1);
+    }
+
+    #[test]
+    fn an_empty_cell_and_a_missing_test_are_found() {
+        let found = |row: &str| {
+            let map = format!("{}\n\n| place | a | b |\n|---|---|---|\n{row}\n", places::HEADING);
+            let code = "#[test]\nfn it_holds() {}\nfn helper() {}\n";
+            places::unproven(&Tree::of_texts(&[(places::MAP, map.as_str()), ("tests/a.rs", code)]))
+                .len()
+        };
+        assert_eq!(found("| log | `retention.ms`: `it_holds` | only in memory |"), 0);
+        assert_eq!(found("| log | `it_holds`, `is_gone` | `helper` |"), 2);
+        assert_eq!(found("| log | |"), 2);
+        assert_eq!(places::unproven(&tree(places::MAP, "no table")).len(), 1);
     }
 
     #[test]

@@ -13,6 +13,7 @@ mod commands {
     mod old_broker;
     mod own_name;
     mod patterns;
+    mod places;
     mod policy_service;
     mod queues;
     mod restarts;

@@ -33,6 +33,7 @@ use millrace_protocol::messages::sync_group_request::{
 };
 use millrace_protocol::messages::sync_group_response::SyncGroupResponse;
 
+use crate::share_groups::worker::pause;
 use crate::support::node::TestNode;
 use crate::support::wire::Wire;
 use crate::topics::create;
@@ -382,4 +383,24 @@ async fn too_few_brokers_give_no_coordinator() {
     }
     let (offset, _, error) = fetch_one(&mut wire, 8, "g", "t", Uuid::ZERO, 0).await;
     assert_eq!((offset, error), (-1, ErrorCode::NotCoordinator));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_jump_of_the_wall_clock_expires_no_offset() {
+    let node = TestNode::start(&format!("{ALONE}offsets.retention.check.interval.ms=20\n")).await;
+    let mut wire = node.connect().await;
+    let id = create(&mut wire, "t", 2).await;
+    find(&mut wire, "g").await;
+    assert_eq!(commit(&mut wire, 8, &commit_of("g", "t", id, &[(0, 7)])).await, [ErrorCode::None]);
+    // The end of this offset shows that the coordinator has checked the group.
+    let brief =
+        OffsetCommitRequest { retention_time_ms: 1_000, ..commit_of("g", "t", id, &[(1, 9)]) };
+    assert_eq!(commit(&mut wire, 4, &brief).await, [ErrorCode::None]);
+
+    node.set_clock_ahead(8 * 86_400_000);
+    let began = std::time::Instant::now();
+    while fetch_one(&mut wire, 8, "g", "t", id, 1).await.0 != -1 {
+        pause(began, "committed").await;
+    }
+    assert_eq!(fetch_one(&mut wire, 8, "g", "t", id, 0).await.0, 7);
 }

@@ -122,6 +122,10 @@ impl Machine {
 
     /// The files that hold the secret.
     fn leaks(&self) -> Vec<PathBuf> {
+        self.files_with(SECRET)
+    }
+
+    fn files_with(&self, bytes: &[u8]) -> Vec<PathBuf> {
         let disk = self.sim.mount();
         let mut folders = vec![PathBuf::from("/a"), PathBuf::from("/b")];
         let mut found = Vec::new();
@@ -135,7 +139,7 @@ impl Machine {
                 let file = disk.open(&path, OpenMode::Read).unwrap();
                 let mut content = vec![0; file.len().unwrap() as usize];
                 file.read_at(&mut content, 0).unwrap();
-                found.extend(content.windows(SECRET.len()).any(|at| at == SECRET).then_some(path));
+                found.extend(content.windows(bytes.len()).any(|at| at == bytes).then_some(path));
             }
         }
         found
@@ -328,4 +332,26 @@ async fn a_log_without_the_key_gets_only_a_new_stamp() {
     let after = files();
     assert!(after[0].starts_with(".millrace-end.") && after[0] != before[0], "{after:?}");
     assert_eq!((&after[1..], machine.sim.used()), (&before[1..], used));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_key_index_keeps_the_hash_of_an_erased_key() {
+    let machine = Machine::start(&SimDisk::new(1)).await;
+    let settings = LogSettings { key_index: true, ..(*machine.log.settings()).clone() };
+    machine.log.reconfigure(settings);
+    let indexes_with = |key: &[u8]| {
+        let fingerprint = key_fingerprint(machine.log.id().topic.0, key);
+        machine.files_with(&fingerprint.to_be_bytes()[..4]).len()
+    };
+    machine.plain(WRITTEN).await;
+    // The paused clock moves only once the indexer is idle.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(indexes_with(KEY) > 0);
+
+    machine.order(KEY, 29);
+    machine.store.erase(&machine.log).await.unwrap();
+    assert_eq!(indexes_with(KEY), 0);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(indexes_with(KEY), 0);
+    assert!(indexes_with(b"a") > 0, "the index is made anew");
 }

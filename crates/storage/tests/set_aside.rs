@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_host::disk::read_file;
 use millrace_host::disk::sim::SimDisk;
 use millrace_host::encryption::DirectoryKeys;
 use millrace_host::{Host, Random};
@@ -279,5 +280,26 @@ fn of_two_copies_the_loser_expires_only_if_the_winner_has_its_records() {
         assert_eq!(choice([(0, 20), (2, 0)]).await, (60, StrayReason::Duplicate));
         assert_eq!(choice([(0, 20), (2, 2)]).await, (6, StrayReason::Diverged));
         assert_eq!(choice([(0, 2), (2, 20)]).await, (60, StrayReason::Diverged));
+    });
+}
+
+#[test]
+fn records_that_are_set_aside_stay_encrypted() {
+    simulate(async {
+        for encrypts in [false, true] {
+            let machine = machine(1, encrypts).await;
+            let log = machine.write(0, 20).await;
+            cut(&log, Offset(21), StrayReason::Cut).await.unwrap();
+            let folder = strays(&machine).remove(0).path;
+            let mut names = machine.names(folder.to_str().unwrap());
+            names.retain(|name| name.ends_with(".log"));
+            assert!(!names.is_empty());
+            for path in names.iter().map(|name| folder.join(name)) {
+                let plain = machine.read(path.to_str().unwrap());
+                let stored = read_file(&*machine.sim.mount(), &path, u64::MAX).unwrap();
+                let is_readable = stored.windows(32).any(|bytes| plain.starts_with(bytes));
+                assert_eq!(is_readable, !encrypts && !plain.is_empty(), "{path:?}");
+            }
+        }
     });
 }

@@ -2,10 +2,12 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use millrace_config::Config;
-use millrace_host::Disk;
 use millrace_host::disk::RealDisk;
+use millrace_host::{Clock, Disk};
+use millrace_model::Timestamp;
 use millrace_objects::sim::SimBucket;
 use millrace_replication::Role;
 use millrace_server::{Broker, Host, Tasks};
@@ -22,6 +24,7 @@ pub struct TestNode {
     config: Config,
     disk: Arc<dyn Disk>,
     bucket: Option<SimBucket>,
+    wall_ahead_ms: Arc<AtomicI64>,
     // The directory is removed when the node is dropped.
     directory: TempDir,
 }
@@ -88,14 +91,25 @@ impl TestNode {
         // The control thread of a real node is watched too, which gives it a metric.
         let control = Tasks::on_watched(Handle::current(), Arc::default());
         let reconciler = reconciler.unwrap_or_else(|| control.clone());
-        let host = Host { disk: disk.clone(), reconciler, ..Host::real(tasks, control) };
+        let wall_ahead_ms = Arc::new(AtomicI64::new(0));
+        let ahead_ms = wall_ahead_ms.clone();
+        let real = Clock::real();
+        let clock = Clock::with_wall_clock(move || {
+            Timestamp(real.wall().get() + ahead_ms.load(Ordering::Relaxed))
+        });
+        let host = Host { disk: disk.clone(), clock, reconciler, ..Host::real(tasks, control) };
         let starting = match bucket.as_ref().map(|bucket| bucket.store(&host)) {
             Some(store) => Broker::start_with_store(config.clone(), host, store),
             None => Broker::start(config.clone(), host),
         };
         let broker = starting.await.unwrap();
         broker.ready().await.unwrap();
-        TestNode { broker, config, disk, bucket, directory }
+        TestNode { broker, config, disk, bucket, wall_ahead_ms, directory }
+    }
+
+    /// Sets the node's wall clock ahead of the machine's, until the node stops.
+    pub fn set_clock_ahead(&self, ahead_ms: i64) {
+        self.wall_ahead_ms.store(ahead_ms, Ordering::Relaxed);
     }
 
     /// The directory of the node's logs.

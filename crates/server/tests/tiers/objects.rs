@@ -4,6 +4,7 @@ use bytes::Bytes;
 use millrace_model::ObjectName;
 
 use super::*;
+use crate::records::delete;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failures_and_lost_answers_leave_no_orphans() {
@@ -119,4 +120,48 @@ async fn a_rotation_reaches_the_manifest_of_an_idle_tier() {
     let mut tiered = tiered.restart().await;
     assert_eq!(tiered.read_from(0).await, every_third(0..27));
     tiered.wait_until_tidy().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_with_a_master_key_uploads_no_checksum_of_plain_records() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "one=AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n").unwrap();
+    let properties = format!("millrace.encryption.key.file={}\n", file.path().display());
+    let tiered = Tiered::filled(&properties).await;
+    tiered.wait_until_tidy().await;
+    let (_, manifest) = tiered.manifest().unwrap();
+    let checksums = manifest.segments.iter().map(|segment| segment.index_checksum);
+    assert_eq!(Vec::from_iter(checksums), [0; 4]);
+    assert_eq!(manifest.snapshot.unwrap().checksum, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_object_that_cannot_be_deleted_holds_up_no_other_deletion() {
+    let store = tempfile::TempDir::new().unwrap();
+    let quick = QUICK.replace("/unused", &store.path().display().to_string());
+    let one_at_a_time = "remote.log.manager.expiration.thread.pool.size=1\n";
+    let node = TestNode::start(&format!("{quick}{one_at_a_time}")).await;
+    let mut wire = node.connect().await;
+    create_with(&mut wire, "t", &TIERED).await;
+    let now = node.broker.node().host.clock.wall().get();
+    for _ in 0..9 {
+        produce(&mut wire, "t", now).await;
+    }
+    wait_for_local_start(&node, 24).await;
+    let prefix = tier_of(&node.broker.node().image(), id_of(&node)).unwrap().prefix;
+    let parts = || {
+        let entries = std::fs::read_dir(store.path().join(&*prefix)).unwrap().flatten();
+        let objects =
+            entries.filter_map(|entry| millrace_tier::parse_key(entry.file_name().to_str()?));
+        BTreeSet::from_iter(objects.filter(|(_, kind)| *kind == ObjectKind::Part))
+    };
+
+    // The store refuses to delete a folder that has the name of the first part.
+    let (name, kind) = parts().pop_first().unwrap();
+    let held = store.path().join(object_key(&prefix, name, kind));
+    std::fs::remove_file(&held).unwrap();
+    std::fs::create_dir_all(held.join("content")).unwrap();
+    assert!(parts().len() >= 4);
+    assert_eq!(delete(&mut wire, 2, "t", 24).await, (0, 24));
+    until(|| parts().into_iter().eq([(name, kind)])).await;
 }
