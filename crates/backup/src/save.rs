@@ -239,6 +239,12 @@ fn report(args: &BackupArgs, snapshot: u32, manifest: &Manifest, new_bytes: u64,
         };
         eprintln!("WARN: snapshot {snapshot} lacks {loss}; --keep spares that one {until}.");
     }
+    if !losses.is_empty() && manifest.topics.values().any(|topic| topic.erasure.is_some()) {
+        eprintln!(
+            "WARN: a spared snapshot keeps the records that were erased after it; a backup with \
+             --accept-loss lets it go."
+        );
+    }
     let topics = manifest.topics.len();
     let groups = manifest.groups.len();
     let acls = manifest.acls.len();
