@@ -349,3 +349,30 @@ fn dead_letters_of_an_erased_key_go_too() {
     node.check(&format!("{first} dlq.jobs"), 0, &["1 foreign"]);
     node.check(&format!("{first} dlq.mail"), 0, &["2 3"]);
 }
+
+#[tokio::test]
+async fn a_dead_letter_behind_an_open_transaction_is_erased() {
+    let node = Node::start(&format!(
+        "{}transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
+         transaction.state.log.num.partitions=1\n",
+        super::queues::ALONE
+    ));
+    node.expect(&format!("millrace queue create {AT} jobs --partitions 1"));
+    let server = format!("127.0.0.1:{}", node.client_port);
+    let cluster = ClusterClient::new(&this_host(), &server, "test", MINUTE).unwrap();
+    let open =
+        Producer::transactional(&cluster, ProducerOptions::default(), "x", MINUTE).await.unwrap();
+    let record = ProducerRecord { value: Some("2".into()), ..Default::default() };
+    open.send_and_wait("dlq.jobs", record).await.unwrap();
+    produce(&node, "jobs", "student-17:a-secret\\n");
+    node.expect(&format!(
+        "millrace console-share-consumer {AT} jobs --group jobs --max-messages 1 --reject && \
+         millrace consume {AT} dlq.jobs --from-beginning --max-messages 2"
+    ));
+    let erase = format!("millrace erase {AT} --yes --topic jobs --key student-17 --wait 0");
+    node.check(&erase, 0, &["for the dead letters in dlq.jobs"]);
+    open.commit_transaction().await.unwrap();
+    wait::until("both erasures", MINUTE, || {
+        Some(leaks(&node)).filter(|found| !found.is_empty()).map_or(Ok(()), Err)
+    });
+}

@@ -129,13 +129,15 @@ async fn erase(
         holders.extend(stable.keys_behind(cluster, &plan, keys).await?);
     }
     order(cluster, &plan, "", output).await?;
+    Box::pin(letters.order(output)).await;
     if args.tombstone {
         write_tombstones(cluster, keys, &holders, output).await?;
     }
     let outcome = wait_for(cluster, plan.id, wait, output).await;
     // No further dead letter can copy the records now.
     Box::pin(letters.search()).await;
-    Box::pin(letters.erase(wait, output)).await.and(outcome)
+    Box::pin(letters.order(output)).await;
+    Box::pin(letters.finish(wait, output)).await.and(outcome)
 }
 
 /// Gives an order, and prints its id and its `purpose`.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_client::admin::pages::name_of;
 use millrace_client::{ClientError, ClusterClient, ConsumerRecord};
-use millrace_model::{Offset, Uuid};
+use millrace_model::{ErrorCode, Offset, Uuid};
 use serde_json::json;
 
 use super::search::{Places, places_of, read_topic};
@@ -29,13 +29,15 @@ pub struct DeadLetters<'a> {
     keys: &'a [Bytes],
     places: Places<'a>,
     topics: BTreeMap<String, Letters>,
+    /// The erasures that were ordered for them.
+    orders: Vec<Uuid>,
 }
 
 /// What one dead-letter topic has. Keys are named by their places.
 #[derive(Default)]
 struct Letters {
     read_to: BTreeMap<i32, Offset>,
-    /// How many copies of records of the erased topics each key has.
+    /// How many copies of records of the erased topics each key has, beside those that an order covers.
     copies: BTreeMap<usize, u64>,
     /// The keys that other records have too.
     shared: BTreeSet<usize>,
@@ -51,18 +53,30 @@ impl<'a> DeadLetters<'a> {
         keys: &'a [Bytes],
     ) -> Result<DeadLetters<'a>, Failure> {
         let prefix = broker_setting(cluster, DEAD_LETTER_PREFIX).await;
-        let mut pages = cluster.topic_pages(prefix.as_deref().unwrap_or(USUAL_PREFIX));
+        let mut pages = cluster.topic_pages(prefix.as_deref().unwrap_or_default());
         let mut topics = BTreeMap::new();
         while let Some(page) = pages.next_page().await? {
             let ordinary = page.iter().filter(|topic| !topic.is_internal);
             let mut names = Vec::from_iter(ordinary.map(|topic| name_of(topic).to_owned()));
             names.retain(|name| !sources.contains(name));
-            // A topic whose setting is hidden is searched too.
-            let takes = cluster.topic_setting(&names, TAKES_DEAD_LETTERS).await.unwrap_or_default();
-            names.retain(|name| takes.get(name).is_none_or(|one| one.eq_ignore_ascii_case("true")));
+            let takes = settings_of(cluster, &names).await?;
+            // A topic whose setting is hidden is searched if its name fits.
+            let prefix =
+                prefix.as_deref().filter(|prefix| !prefix.is_empty()).unwrap_or(USUAL_PREFIX);
+            names.retain(|name| match takes.get(name) {
+                Some(value) => value.trim().eq_ignore_ascii_case("true"),
+                None => name.starts_with(prefix),
+            });
             topics.extend(names.into_iter().map(|name| (name, Letters::default())));
         }
-        Ok(DeadLetters { cluster, sources, keys, places: places_of(keys), topics })
+        Ok(DeadLetters {
+            cluster,
+            sources,
+            keys,
+            places: places_of(keys),
+            topics,
+            orders: Vec::new(),
+        })
     }
 
     /// Reads what the topics have got since the last call.
@@ -77,7 +91,8 @@ impl<'a> DeadLetters<'a> {
                     shared.insert(*place);
                 }
             };
-            *failure = Box::pin(read_topic(self.cluster, topic, read_to, &mut note)).await.err();
+            *failure =
+                Box::pin(read_topic(self.cluster, topic, false, read_to, &mut note)).await.err();
         }
     }
 
@@ -92,47 +107,82 @@ impl<'a> DeadLetters<'a> {
         }
     }
 
-    /// Orders one erasure for each topic with copies, and names what stays. A copy that stays fails the command.
-    pub async fn erase(&self, wait: Duration, output: Output) -> Result<(), Failure> {
-        let mut outcome = Ok(());
+    /// Orders one erasure for each topic with new copies. A failure here fails the command at its end.
+    pub async fn order(&mut self, output: Output) {
+        for (topic, Letters { copies, shared, .. }) in &mut self.topics {
+            let own = copies.extract_if(.., |place, _| !shared.contains(place));
+            let keys = Vec::from_iter(own.map(|(place, _)| self.keys[place].clone()));
+            if keys.is_empty() {
+                continue;
+            }
+            match Box::pin(order_in(self.cluster, topic, &keys, output)).await {
+                Ok(id) => self.orders.push(id),
+                Err(why) => {
+                    failure::defer(format!("the dead letters in {topic} stay: {why}"), || {})
+                }
+            }
+        }
+    }
+
+    /// Names the copies that may stay, and waits for the orders.
+    pub async fn finish(&self, wait: Duration, output: Output) -> Result<(), Failure> {
         for (topic, letters) in &self.topics {
             if let Some(error) = &letters.failure {
-                eprintln!(
-                    "WARN: dead letters in {topic} may keep the keys; it cannot be read: {error}"
+                let why = format!(
+                    "dead letters in {topic} may keep the keys; it cannot be read: {error}"
                 );
                 output.json(&json!({"deadLetterTopic": topic, "notSearched": error.to_string()}));
+                if is_denied(error) { eprintln!("WARN: {why}") } else { failure::defer(why, || {}) }
             }
-            let (left, own): (Vec<usize>, Vec<usize>) =
-                letters.copies.keys().partition(|place| letters.shared.contains(place));
-            if !left.is_empty() {
-                let places = join(left.iter().map(|place| format!("#{}", place + 1)), ", ");
+            if !letters.copies.is_empty() {
+                let places =
+                    join(letters.copies.keys().map(|place| format!("#{}", place + 1)), ", ");
                 let why = format!(
                     "the dead letters of key {places} stay in {topic}, since records of other topics \
                      have that key there too; --topic {topic} erases all of them"
                 );
                 failure::defer(why, || {});
             }
-            if own.is_empty() {
-                continue;
-            }
-            let keys = Vec::from_iter(own.iter().map(|place| self.keys[*place].clone()));
-            match Box::pin(self.order(topic, &keys, output)).await {
-                Ok(id) => {
-                    outcome = super::wait_for(self.cluster, id, wait, output).await.and(outcome)
-                }
-                Err(why) => {
-                    failure::defer(format!("the dead letters in {topic} stay: {why}"), || {})
-                }
-            }
+        }
+        let mut outcome = Ok(());
+        for id in &self.orders {
+            outcome = super::wait_for(self.cluster, *id, wait, output).await.and(outcome);
         }
         outcome
     }
+}
 
-    async fn order(&self, topic: &str, keys: &[Bytes], output: Output) -> Result<Uuid, Failure> {
-        let plan = self.cluster.plan_erasure(&[topic.to_owned()], keys).await?;
-        let purpose = format!(" for the dead letters in {topic}");
-        super::order(self.cluster, &plan, &purpose, output).await.map(|()| plan.id)
+async fn order_in(
+    cluster: &ClusterClient,
+    topic: &str,
+    keys: &[Bytes],
+    output: Output,
+) -> Result<Uuid, Failure> {
+    let plan = cluster.plan_erasure(&[topic.to_owned()], keys).await?;
+    let purpose = format!(" for the dead letters in {topic}");
+    super::order(cluster, &plan, &purpose, output).await.map(|()| plan.id)
+}
+
+fn is_denied(error: &ClientError) -> bool {
+    error.code() == Some(ErrorCode::TopicAuthorizationFailed)
+}
+
+/// The value of [`TAKES_DEAD_LETTERS`] of those topics whose settings this client may see.
+async fn settings_of(
+    cluster: &ClusterClient,
+    names: &[String],
+) -> Result<BTreeMap<String, String>, ClientError> {
+    match cluster.topic_setting(names, TAKES_DEAD_LETTERS).await {
+        // One topic is hidden, or has just been deleted.
+        Err(ClientError::Broker { .. }) => {}
+        settings => return settings,
     }
+    let names = Vec::from_iter(names.iter().map(String::as_str));
+    let visible = cluster.try_describe_topic_configs(&names).await.into_iter();
+    let values = visible.filter_map(|(topic, entries)| {
+        Some((topic, entries.iter().find(|entry| entry.name == TAKES_DEAD_LETTERS)?.value.clone()?))
+    });
+    Ok(values.collect())
 }
 
 fn is_copy_of(sources: &[String], record: &ConsumerRecord) -> bool {

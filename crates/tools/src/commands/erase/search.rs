@@ -51,7 +51,7 @@ pub async fn find<'a>(
         let searched = if places.len() == 1 || Box::pin(has_index(cluster, topic)).await {
             Box::pin(look_up(cluster, topic, &places, &mut note)).await
         } else {
-            Box::pin(read_topic(cluster, topic, &mut BTreeMap::new(), &mut note)).await
+            Box::pin(read_topic(cluster, topic, true, &mut BTreeMap::new(), &mut note)).await
         };
         match searched {
             Ok(()) => {}
@@ -94,23 +94,24 @@ async fn look_up(
     Ok(())
 }
 
-/// Reads the committed records of each partition from its offset in `read_to` on, and moves that to the end.
+/// Reads the records of each partition from its offset in `read_to` on, and moves that to the end.
 pub async fn read_topic(
     cluster: &ClusterClient,
     topic: &str,
+    read_committed: bool,
     read_to: &mut BTreeMap<i32, Offset>,
     note: &mut dyn FnMut(&ConsumerRecord),
 ) -> Result<(), ClientError> {
     let partitions = cluster.fetch_topic(topic, false).await?.partitions;
     let partitions = Vec::from_iter(partitions.iter().map(|one| (topic.to_owned(), one.index)));
-    let stable = cluster.list_offsets(&partitions, LATEST, true).await;
+    let ends = cluster.list_offsets(&partitions, LATEST, read_committed).await;
     for partition in &partitions {
-        let (end, _) = stable
+        let (end, _) = ends
             .get(partition)
             .ok_or(ClientError::Broker { code: ErrorCode::LeaderNotAvailable, message: None })?;
         let from = read_to.get(&partition.1).copied();
         let start = from.map_or(StartPosition::Earliest, StartPosition::At);
-        let range = PartitionRange { start, end: *end, read_committed: true };
+        let range = PartitionRange { start, end: *end, read_committed };
         Box::pin(range.read(cluster, partition, note)).await?;
         read_to.insert(partition.1, *end);
     }
