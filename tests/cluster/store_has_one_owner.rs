@@ -307,3 +307,72 @@ fn a_new_cluster_attaches_the_topics_of_one_that_is_gone() {
     new.kill(new.leader_of("orders", 0));
     expect_numbers(&new, 0..30);
 }
+
+#[test]
+fn one_missing_object_costs_an_adoption_no_other() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut site = Site::start(1, "1");
+    let earlier = objects(&site.store());
+    upload(&site.cluster, 20..30, 30);
+    let is_new_part = |path: &PathBuf| {
+        path.extension().is_some_and(|kind| kind == "log") && !earlier.contains_key(path)
+    };
+    let lost = objects(&site.store()).into_keys().find(is_new_part).expect("it was uploaded");
+    upload(&site.cluster, 30..40, 40);
+    site.put_back();
+    fs::remove_file(lost).expect("the store has it");
+    // A store keeps replaced manifests for some minutes.
+    for (path, content) in earlier {
+        fs::write(path, content).expect("the folder is ours");
+    }
+    let said = site.cluster.tool_output("tier adopt --yes").expect_err("an object is missing");
+    assert!(said.contains("lacks 1 object(s) of orders-0"), "{said}");
+    wait_said(&site.cluster, "get-offsets --topic orders", "orders:0:40\n");
+    wait_said(&site.cluster, "consume orders --partition 0 --offset 39 --max-messages 1", "39\n");
+}
+
+#[test]
+fn records_whose_offsets_have_expired_in_the_store_go_only_with_consent() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut site = Site::start(1, "1");
+    let retention = "configs --alter --topic orders --add-config retention.ms=1";
+    site.cluster.tool_output(retention).expect("it is valid");
+    wait::until("all records to expire", MINUTE, || {
+        let mut names = objects(&site.store()).into_keys();
+        let part = names.find(|name| name.extension().is_some_and(|kind| kind == "log"));
+        part.map_or(Ok(()), |part| Err(format!("{part:?}")))
+    });
+    site.put_back();
+    produce(&site.cluster, 100..105);
+    let refusal =
+        site.cluster.tool_output("tier adopt --yes").expect_err("nothing proves them old");
+    assert!(
+        refusal.contains("cannot be compared") && refusal.contains("--drop-uncompared"),
+        "{refusal}"
+    );
+    site.cluster
+        .tool_output("tier adopt --yes --drop-uncompared")
+        .expect("the operator has chosen");
+    wait_said(&site.cluster, "get-offsets --topic orders --time earliest", "orders:0:20\n");
+}
+
+#[test]
+fn a_cluster_with_a_master_key_attaches_a_plain_tier_only_with_consent() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut site = Site::start(1, "1");
+    site.stop();
+    let keys = site.place.path().join("keys");
+    fs::write(&keys, "one=AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n").expect("it is ours");
+    let keys = keys.display().to_string();
+    let new =
+        Cluster::start(&options(1, &site.store()).with("millrace.encryption.key.file", &keys));
+    wait_said(&new, "tier attach --yes", "give --allow-plain");
+    new.tool_output("tier attach --yes --allow-plain").expect("the operator has chosen");
+    expect_numbers(&new, 0..20);
+}

@@ -36,6 +36,8 @@ pub enum StoreFinding {
     Diverged = 2,
     /// The store has neither the pointer's manifest nor a newer one.
     Lost = 3,
+    /// The store has a newer manifest, in which the last records of the leader's log have expired.
+    Uncompared = 4,
 }
 
 impl StoreStep {
@@ -50,7 +52,9 @@ impl StoreStep {
 impl StoreFinding {
     /// The finding with this number.
     pub fn of(number: i8) -> Option<StoreFinding> {
-        use StoreFinding::{Current, Diverged, Lost, Newer};
-        [Current, Newer, Diverged, Lost].into_iter().find(|finding| *finding as i8 == number)
+        use StoreFinding::{Current, Diverged, Lost, Newer, Uncompared};
+        [Current, Newer, Diverged, Lost, Uncompared]
+            .into_iter()
+            .find(|finding| *finding as i8 == number)
     }
 }

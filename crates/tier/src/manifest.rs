@@ -171,6 +171,11 @@ impl Manifest {
         objects
     }
 
+    /// How many of its objects a listing lacks. The copies of the manifest itself do not count.
+    pub fn missing_among(&self, listed: &BTreeSet<Object>) -> usize {
+        self.objects().difference(listed).filter(|(_, kind)| !kind.is_manifest()).count()
+    }
+
     /// Reads the object `key`, and unseals the keys of its segments.
     ///
     /// # Errors

@@ -6,7 +6,8 @@ use millrace_metadata::decide::*;
 use millrace_metadata::feature_names::RECORDS;
 use millrace_metadata::*;
 use millrace_model::{
-    ErrorCode, LeaderEpoch, ObjectName, Offset, Planted, StoreClaim, StoreOwner, Tier, TopicName,
+    ErrorCode, LeaderEpoch, ObjectName, Offset, PartitionId, Planted, StoreClaim, StoreOwner, Tier,
+    TierId, TopicName,
 };
 
 use crate::brokers::registration;

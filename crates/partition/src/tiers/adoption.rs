@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use futures::future::try_join_all;
+use futures::future::join_all;
 use millrace_metadata::decide::{OwnerChange, TierChange};
 use millrace_metadata::{Image, Refusal};
-use millrace_model::{ErrorCode, LeaderEpoch, Offset, PartitionId, StoreClaim, Timestamp, TopicId};
+use millrace_model::{ErrorCode, LeaderEpoch, Offset, PartitionId, StoreClaim, TopicId};
 use millrace_protocol::batch::{BatchHeader, batches};
 use millrace_protocol::messages::manage_store_request::ManageStoreRequest;
 use millrace_protocol::messages::manage_store_response::{ManageStoreResponse, SurveyedPartition};
@@ -36,6 +36,7 @@ struct Survey {
     /// The tier as the store has it, the leader's replica, and its log end at the comparison, if the store has gone on.
     newer: Option<(TierRef, Arc<Replica>, Offset)>,
     lacking_epochs: i32,
+    missing_objects: usize,
 }
 
 impl Tiers {
@@ -175,7 +176,8 @@ impl StoreOrder {
                 })
             }));
         }
-        try_join_all(work).await
+        // Each step runs to its end, since one that is dropped could leave its replica closed.
+        join_all(work).await.into_iter().collect()
     }
 
     async fn examine(
@@ -198,6 +200,7 @@ impl StoreOrder {
             known_end: known_end.get(),
             store_end: survey.newer.map_or(known_end, |(newer, ..)| newer.pointer.end).get(),
             lacking_epochs: survey.lacking_epochs,
+            missing_objects: survey.missing_objects as i64,
             ..Default::default()
         })
     }
@@ -216,30 +219,53 @@ impl StoreOrder {
             let has_manifest = manifests.any(|(name, _)| Some(*name) == known.pointer.manifest);
             let is_lost = !has_manifest && !known.pointer.is_empty();
             let finding = if is_lost { StoreFinding::Lost } else { StoreFinding::Current };
-            return Ok(Survey { known, epoch, finding, newer: None, lacking_epochs });
+            return Ok(Survey {
+                known,
+                epoch,
+                finding,
+                newer: None,
+                lacking_epochs,
+                missing_objects: 0,
+            });
         };
+        if known.pointer.key != 0 || known.pointer.is_empty() {
+            self.check_seal(&newer)?;
+        }
         let replica = self.node.replicas.awake(id).await.ok_or(TierError::Changed)?;
         replica.offsets(Some(epoch), false).map_err(|_| TierError::Changed)?;
         let log_end = replica.log().bounds().log_end;
-        let has_diverged =
-            self.has_diverged(&replica, known.pointer.end, &newer, &manifest).await?;
-        let finding = if has_diverged { StoreFinding::Diverged } else { StoreFinding::Newer };
-        Ok(Survey { known, epoch, finding, newer: Some((newer, replica, log_end)), lacking_epochs })
+        let finding = self.compare(&replica, known.pointer.end, &newer, &manifest).await?;
+        let missing_objects = manifest.missing_among(&listed);
+        let newer = Some((newer, replica, log_end));
+        Ok(Survey { known, epoch, finding, newer, lacking_epochs, missing_objects })
+    }
+
+    /// Refuses a plain tier on a node with master keys. A writer of the store can forge that, but no seal.
+    pub(super) fn check_seal(&self, tier: &TierRef) -> Result<(), TierError> {
+        let is_plain = tier.pointer.key == 0 && !tier.pointer.is_empty();
+        if !is_plain || self.node.host.keys.is_none() || self.request.allows_plain {
+            return Ok(());
+        }
+        Err(TierError::Local(format!(
+            "the newest manifest in {} is not encrypted, so any writer of the store may have made it; \
+             give --allow-plain if it was written without a master key",
+            tier.prefix
+        )))
     }
 
     /// Whether the log has other records than the `newer` tier, behind `known_end`. Logs never meet again once they
     /// differ, so the last common offset tells.
-    async fn has_diverged(
+    async fn compare(
         &self,
         replica: &Replica,
         known_end: Offset,
         newer: &TierRef,
         manifest: &Manifest,
-    ) -> Result<bool, TierError> {
+    ) -> Result<StoreFinding, TierError> {
         let log = replica.log();
         let Bounds { log_start, log_end, .. } = log.bounds();
         let ends_early = log_end < manifest.end;
-        let mut has_diverged = false;
+        let mut finding = StoreFinding::Newer;
         let mut last = log_end.min(manifest.end).plus(-1);
         while last >= known_end.max(log_start) {
             let reads = Source::batches(log, last..log_end, &self.tiers.tasks).await?;
@@ -250,19 +276,25 @@ impl StoreOrder {
                 last = last.plus(-1);
                 continue;
             }
-            has_diverged = match self.tiers.remote.header_at(newer, manifest, last).await? {
-                Some(stored) => !is_same_batch(&own, &stored),
+            let newest = manifest.segments.iter().map(|one| one.max_timestamp).max();
+            finding = match self.tiers.remote.header_at(newer, manifest, last).await? {
+                Some(stored) if is_same_batch(&own, &stored) => StoreFinding::Newer,
+                Some(_) => StoreFinding::Diverged,
                 // The store's copy has expired. Only a record that was written since is younger than all that is left.
-                None => {
-                    let newest = manifest.segments.iter().map(|one| one.max_timestamp).max();
-                    own.max_timestamp > newest.unwrap_or(Timestamp(i64::MAX))
+                None if newest.is_some_and(|newest| own.max_timestamp > newest) => {
+                    StoreFinding::Diverged
                 }
+                None => StoreFinding::Uncompared,
             };
             break;
         }
         // A producer may have written while the store was asked.
         let has_grown = ends_early && log.bounds().log_end != log_end;
-        if has_grown && !has_diverged { Err(TierError::Changed) } else { Ok(has_diverged) }
+        if has_grown && finding != StoreFinding::Diverged {
+            Err(TierError::Changed)
+        } else {
+            Ok(finding)
+        }
     }
 
     async fn move_pointer(&self, survey: &Survey) -> Result<(), TierError> {
@@ -271,7 +303,9 @@ impl StoreOrder {
             return Ok(());
         };
         let has_diverged = *finding == StoreFinding::Diverged;
-        if has_diverged && !self.request.drops_diverged {
+        if (has_diverged && !self.request.drops_diverged)
+            || (*finding == StoreFinding::Uncompared && !self.request.drops_uncompared)
+        {
             let why =
                 "it has taken records meanwhile; stop its producers, and run the command again";
             return Err(TierError::Local(why.to_owned()));

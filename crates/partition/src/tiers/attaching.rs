@@ -197,13 +197,11 @@ impl StoreOrder {
                  versions, or move that folder out of the store"
             ))
         })?;
-        let named = manifest.objects();
-        let missing = named.difference(&listed).filter(|(_, kind)| !kind.is_manifest());
         Ok(Some(StoredPartition {
             tier,
             topic: facts_of(&manifest),
             last_epoch: last.epoch,
-            missing_objects: missing.count(),
+            missing_objects: manifest.missing_among(&listed),
         }))
     }
 
@@ -239,6 +237,7 @@ impl StoreOrder {
             return Ok(answer);
         }
         let partitions = self.read_partitions(folder).await.map_err(refusal_of)?;
+        partitions.iter().try_for_each(|one| self.check_seal(&one.tier)).map_err(refusal_of)?;
         let (mut stored, count) = self.check_topic(&partitions)?;
         let facts = TopicFacts {
             name: stored.name.clone(),

@@ -6,7 +6,8 @@
 //! - Describe gives `IsOwner`, the `Generation` of the newest claim in the store, the number of
 //!   `TieredPartitions`, and in `WaitMs` for how much longer that claim must stand before Begin is granted.
 //! - Survey and Move give the next `Partitions` that this broker leads, behind `AfterTopicId` and `AfterPartition`.
-//!   The last answer has none. Move refuses a partition that has diverged, unless `DropsDiverged` is set.
+//!   The last answer has none. Move refuses a partition that has diverged, unless `DropsDiverged` is set;
+//!   the same holds for `DropsUncompared`. Without `AllowsPlain`, a broker with master keys takes no new plain manifest.
 //! - Begin takes the largest `LackingEpochs` of all surveyed partitions.
 //! - Inspect gives the `Homes` of the store if `Home` is empty. Else it gives `IsOwner`, the newest `Generation` there,
 //!   and in `WaitMs` for how long the client must see that generation stand before it sends Enter with it.

@@ -17,7 +17,7 @@ use crate::names::{Object, TierRef, key_tag, object_key};
 
 impl Remote {
     /// The tier as the newest manifest among the `listed` objects describes it, if that is newer than the one of
-    /// `known`. A manifest whose objects are all there comes first. Its log start does not lie before the known one.
+    /// `known`. If that manifest lacks objects, an older one with all its objects and the same end comes first. The log start does not lie before the known one.
     ///
     /// # Errors
     /// If the store fails, or this node lacks a master key.
@@ -28,7 +28,7 @@ impl Remote {
     ) -> Result<Option<(TierRef, Arc<Manifest>)>, TierError> {
         let is_newer =
             |(name, kind): &&Object| kind.is_manifest() && Some(*name) > known.pointer.manifest;
-        let mut newest = None;
+        let mut newest: Option<(TierRef, Arc<Manifest>)> = None;
         for (name, kind) in listed.iter().rev().filter(is_newer) {
             let key = object_key(&known.prefix, *name, *kind);
             let content = self.0.store.read(&key, 0..MAX_DESCRIPTION_BYTES as u64).await;
@@ -40,18 +40,16 @@ impl Remote {
                 Err(error) if error.is_of_object() => continue,
                 read => read?,
             };
-            // A writer of the store can forge a plain manifest, but no seal.
-            let must_be_sealed = known.pointer.key != 0 && self.0.host.keys.is_some();
-            let lacks_seal = manifest.master_key.is_none() && !manifest.segments.is_empty();
             if manifest.id != *name
                 || !lies_below(&manifest, &known.prefix)
                 || !continues(&manifest, known.pointer)
-                || (must_be_sealed && lacks_seal)
             {
                 continue;
             }
-            let is_whole =
-                manifest.objects().difference(listed).all(|(_, kind)| kind.is_manifest());
+            if newest.as_ref().is_some_and(|(_, newest)| manifest.end < newest.end) {
+                break;
+            }
+            let is_whole = manifest.missing_among(listed) == 0;
             if is_whole || newest.is_none() {
                 let pointer = pointer_to(&manifest, checksum, known.pointer);
                 newest = Some((TierRef { pointer, ..known.clone() }, Arc::new(manifest)));

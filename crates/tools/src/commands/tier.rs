@@ -18,7 +18,7 @@ use serde_json::json;
 
 use crate::admin::{confirm, refuse_if};
 use crate::connect::Bootstrap;
-use crate::failure::Failure;
+use crate::failure::{self, Failure};
 use crate::output::Output;
 use crate::table::Table;
 
@@ -54,6 +54,12 @@ struct AdoptArgs {
     /// Where this cluster has since written other records at the same offsets, delete those of the store
     #[arg(long)]
     drop_diverged: bool,
+    /// Where this cluster's last records have expired in the store and cannot be compared, delete them here too
+    #[arg(long)]
+    drop_uncompared: bool,
+    /// On brokers with a master key, take tiers that were written without one
+    #[arg(long)]
+    allow_plain: bool,
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,
@@ -86,21 +92,27 @@ async fn adopt(args: &AdoptArgs, output: Output) -> Result<(), Failure> {
     let cluster = &args.bootstrap.cluster("tier")?;
     let first = first_broker(cluster).await?;
     let store = wait_for_silence(cluster, first).await?;
-    let surveyed = visit_all(cluster, &store, request(StoreStep::Survey)).await?;
+    let surveyed = visit_all(cluster, &store, args.step(StoreStep::Survey)).await?;
     print_survey(&surveyed, output);
     let count = |wanted| surveyed.values().filter(|one| one.finding == wanted as i8).count();
-    let diverged = count(StoreFinding::Diverged);
-    let moved = count(StoreFinding::Newer) + diverged;
+    let moved = [StoreFinding::Newer, StoreFinding::Diverged, StoreFinding::Uncompared].map(count);
+    let moved: usize = moved.iter().sum();
     if store.is_owner && moved == 0 {
         let text = format!("This cluster owns {}, and there is nothing to adopt.", store.store);
         output.print(text, &json!({"store": store.store, "adopted": 0}));
-        return refuse_lost(count(StoreFinding::Lost));
+        return refuse_lost(&surveyed);
     }
     refuse_if(
-        diverged > 0 && !args.drop_diverged,
+        count(StoreFinding::Diverged) > 0 && !args.drop_diverged,
         "Nothing was changed: in the partitions that have diverged, this cluster has other records \
          than the store from KNOWN-END on. Copy the store if you need its records, and give \
          --drop-diverged to delete them.",
+    )?;
+    refuse_if(
+        count(StoreFinding::Uncompared) > 0 && !args.drop_uncompared,
+        "Nothing was changed: in the partitions that cannot be compared, this cluster has records \
+         from KNOWN-END on whose offsets have expired in the store. If producers wrote them after \
+         the disks were put back, save them first. Give --drop-uncompared to delete them.",
     )?;
     if args.dry_run {
         return Ok(());
@@ -117,10 +129,8 @@ async fn adopt(args: &AdoptArgs, output: Output) -> Result<(), Failure> {
     let lacking_epochs = surveyed.values().map(|one| one.lacking_epochs).max().unwrap_or_default();
     ask(cluster, first, &ManageStoreRequest { lacking_epochs, ..request(StoreStep::Begin) })
         .await?;
-    let moving =
-        ManageStoreRequest { drops_diverged: args.drop_diverged, ..request(StoreStep::Move) };
     let finishing = async {
-        visit_all(cluster, &store, moving).await?;
+        visit_all(cluster, &store, args.step(StoreStep::Move)).await?;
         ask(cluster, first, &request(StoreStep::End)).await
     };
     finishing.await.map_err(|why| {
@@ -135,15 +145,39 @@ async fn adopt(args: &AdoptArgs, output: Output) -> Result<(), Failure> {
             erasure.id
         );
     }
-    refuse_lost(count(StoreFinding::Lost))
+    refuse_lost(&surveyed)
 }
 
-fn refuse_lost(count: usize) -> Result<(), Failure> {
+impl AdoptArgs {
+    fn step(&self, step: StoreStep) -> ManageStoreRequest {
+        ManageStoreRequest {
+            drops_diverged: self.drop_diverged,
+            drops_uncompared: self.drop_uncompared,
+            allows_plain: self.allow_plain,
+            ..request(step)
+        }
+    }
+}
+
+fn refuse_lost(surveyed: &Surveyed) -> Result<(), Failure> {
+    for ((topic, index), one) in surveyed.iter().filter(|(_, one)| one.missing_objects > 0) {
+        report_missing(one.missing_objects, &format!("{topic}-{index}"));
+    }
+    let count = surveyed.values().filter(|one| one.finding == StoreFinding::Lost as i8).count();
     let why = format!(
         "The store has no manifest for {count} partition(s). If it was moved, copy the old one's \
          objects again; else delete those topics or their old records."
     );
     refuse_if(count > 0, why)
+}
+
+/// Has the command fail at its end.
+fn report_missing(objects: i64, owner: &str) {
+    let why = format!(
+        "the store lacks {objects} object(s) of {owner}, so consumers stop there; restore them from \
+         the bucket's versions"
+    );
+    failure::defer(why, || {});
 }
 
 async fn forget(args: &ForgetArgs, output: Output) -> Result<(), Failure> {
@@ -252,6 +286,7 @@ fn print_survey(surveyed: &Surveyed, output: Output) {
         let (name, words) = match StoreFinding::of(one.finding) {
             Some(StoreFinding::Newer) => ("newer", "has gone on"),
             Some(StoreFinding::Diverged) => ("diverged", "has diverged"),
+            Some(StoreFinding::Uncompared) => ("uncompared", "cannot be compared"),
             Some(StoreFinding::Lost) => ("lost", "has no manifest; these records stay unreadable"),
             Some(StoreFinding::Current) | None => continue,
         };

@@ -11,7 +11,7 @@ use millrace_protocol::messages::manage_store_response::{FoundTopic, ManageStore
 use millrace_protocol::store_steps::StoreStep;
 use serde_json::json;
 
-use super::{LOOK, ask, first_broker, request};
+use super::{LOOK, ask, first_broker, report_missing, request};
 use crate::admin::{confirm, join, refuse_if};
 use crate::connect::Bootstrap;
 use crate::failure::{self, Failure};
@@ -35,6 +35,9 @@ pub struct AttachArgs {
     /// A setting for all attached topics, over the one that they had; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting_of)]
     config: Vec<(String, String)>,
+    /// On brokers with a master key, take tiers that were written without one
+    #[arg(long)]
+    allow_plain: bool,
     /// Only show the topics
     #[arg(long)]
     dry_run: bool,
@@ -169,6 +172,7 @@ impl Site {
         let setting = |(name, value)| WantedSetting { name, value, ..Default::default() };
         let attaching = ManageStoreRequest {
             folder: topic.folder.clone(),
+            allows_plain: args.allow_plain,
             replication_factor: args.replication_factor.unwrap_or(-1),
             settings: settings.into_iter().map(setting).collect(),
             ..request(StoreStep::Attach)
@@ -185,11 +189,7 @@ impl Site {
             &json!({"attached": name, "bytes": bytes, "missingObjects": missing_objects}),
         );
         if missing_objects > 0 {
-            let why = format!(
-                "the store lacks {missing_objects} object(s) of {name}, so consumers stop there; see \
-                 `millrace doctor`"
-            );
-            failure::defer(why, || {});
+            report_missing(missing_objects, name);
         }
         Ok(())
     }
