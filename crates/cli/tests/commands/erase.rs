@@ -348,6 +348,16 @@ fn dead_letters_of_an_erased_key_go_too() {
     let first = format!("millrace consume {AT} --from-beginning --max-messages 2");
     node.check(&format!("{first} dlq.jobs"), 0, &["1 foreign"]);
     node.check(&format!("{first} dlq.mail"), 0, &["2 3"]);
+
+    // So does one that comes while the command asks.
+    let answer = format!(
+        "until grep -qs y/N asked; do sleep 0.05; done; printf 'c\\tlate\\n' | \
+         millrace produce {AT} dlq.mail --property parse.key=true >&2; echo y"
+    );
+    let asking = format!("({answer}) | millrace erase {AT} --topic mail --key c 2>asked");
+    node.check(&asking, 1, &["Found 1 dead letter(s)"]);
+    let all = format!("millrace consume {AT} dlq.mail --from-beginning --max-messages 3");
+    node.check(&all, 0, &["2 3 late"]);
 }
 
 #[tokio::test]

@@ -22,15 +22,23 @@ const SOURCE_HEADER: &str = "__dlq.errors.topic";
 /// The default of [`DEAD_LETTER_PREFIX`].
 const USUAL_PREFIX: &str = "dlq.";
 
+/// How often an order is planned for one topic while further letters arrive.
+const MAX_ROUNDS: usize = 4;
+
 /// The dead letters with the keys of one erasure.
 pub struct DeadLetters<'a> {
+    wanted: Wanted<'a>,
+    topics: BTreeMap<String, Letters>,
+    /// The erasures that were ordered for them.
+    orders: Vec<Uuid>,
+}
+
+/// The erased topics and keys.
+struct Wanted<'a> {
     cluster: &'a ClusterClient,
     sources: &'a [String],
     keys: &'a [Bytes],
     places: Places<'a>,
-    topics: BTreeMap<String, Letters>,
-    /// The erasures that were ordered for them.
-    orders: Vec<Uuid>,
 }
 
 /// What one dead-letter topic has. Keys are named by their places.
@@ -69,30 +77,14 @@ impl<'a> DeadLetters<'a> {
             });
             topics.extend(names.into_iter().map(|name| (name, Letters::default())));
         }
-        Ok(DeadLetters {
-            cluster,
-            sources,
-            keys,
-            places: places_of(keys),
-            topics,
-            orders: Vec::new(),
-        })
+        let wanted = Wanted { cluster, sources, keys, places: places_of(keys) };
+        Ok(DeadLetters { wanted, topics, orders: Vec::new() })
     }
 
     /// Reads what the topics have got since the last call.
     pub async fn search(&mut self) {
-        for (topic, Letters { read_to, copies, shared, failure }) in &mut self.topics {
-            let mut note = |record: &ConsumerRecord| {
-                let place = record.key.as_deref().and_then(|key| self.places.get(key));
-                let Some(place) = place else { return };
-                if is_copy_of(self.sources, record) {
-                    *copies.entry(*place).or_default() += 1;
-                } else {
-                    shared.insert(*place);
-                }
-            };
-            *failure =
-                Box::pin(read_topic(self.cluster, topic, false, read_to, &mut note)).await.err();
+        for (topic, letters) in &mut self.topics {
+            Box::pin(self.wanted.search(topic, letters)).await;
         }
     }
 
@@ -109,16 +101,13 @@ impl<'a> DeadLetters<'a> {
 
     /// Orders one erasure for each topic with new copies. A failure here fails the command at its end.
     pub async fn order(&mut self, output: Output) {
-        for (topic, Letters { copies, shared, .. }) in &mut self.topics {
-            let own = copies.extract_if(.., |place, _| !shared.contains(place));
-            let keys = Vec::from_iter(own.map(|(place, _)| self.keys[place].clone()));
-            if keys.is_empty() {
-                continue;
-            }
-            match Box::pin(order_in(self.cluster, topic, &keys, output)).await {
-                Ok(id) => self.orders.push(id),
-                Err(why) => {
-                    failure::defer(format!("the dead letters in {topic} stay: {why}"), || {})
+        for (topic, letters) in &mut self.topics {
+            for _ in 0..MAX_ROUNDS {
+                match Box::pin(self.wanted.order(topic, letters, output)).await {
+                    Ok(id) => self.orders.extend(id),
+                    Err(why) => {
+                        failure::defer(format!("the dead letters in {topic} stay: {why}"), || {})
+                    }
                 }
             }
         }
@@ -134,33 +123,66 @@ impl<'a> DeadLetters<'a> {
                 output.json(&json!({"deadLetterTopic": topic, "notSearched": error.to_string()}));
                 if is_denied(error) { eprintln!("WARN: {why}") } else { failure::defer(why, || {}) }
             }
-            if !letters.copies.is_empty() {
+            if !letters.copies.is_empty() && letters.failure.is_none() {
                 let places =
                     join(letters.copies.keys().map(|place| format!("#{}", place + 1)), ", ");
                 let why = format!(
                     "the dead letters of key {places} stay in {topic}, since records of other topics \
-                     have that key there too; --topic {topic} erases all of them"
+                     have that key there too, or further letters keep coming; --topic {topic} erases all of them"
                 );
                 failure::defer(why, || {});
             }
         }
         let mut outcome = Ok(());
         for id in &self.orders {
-            outcome = super::wait_for(self.cluster, *id, wait, output).await.and(outcome);
+            outcome = super::wait_for(self.wanted.cluster, *id, wait, output).await.and(outcome);
         }
         outcome
     }
 }
 
-async fn order_in(
-    cluster: &ClusterClient,
-    topic: &str,
-    keys: &[Bytes],
-    output: Output,
-) -> Result<Uuid, Failure> {
-    let plan = cluster.plan_erasure(&[topic.to_owned()], keys).await?;
-    let purpose = format!(" for the dead letters in {topic}");
-    super::order(cluster, &plan, &purpose, output).await.map(|()| plan.id)
+impl Wanted<'_> {
+    async fn search(&self, topic: &str, letters: &mut Letters) {
+        let Letters { read_to, copies, shared, failure } = letters;
+        let mut note = |record: &ConsumerRecord| {
+            let Some(place) = record.key.as_deref().and_then(|key| self.places.get(key)) else {
+                return;
+            };
+            if is_copy_of(self.sources, record) {
+                *copies.entry(*place).or_default() += 1;
+            } else {
+                shared.insert(*place);
+            }
+        };
+        *failure = Box::pin(read_topic(self.cluster, topic, false, read_to, &mut note)).await.err();
+    }
+
+    /// Orders the erasure of the keys that have copies and no other record, up to the ends of the order.
+    async fn order(
+        &self,
+        topic: &str,
+        letters: &mut Letters,
+        output: Output,
+    ) -> Result<Option<Uuid>, Failure> {
+        if letters.failure.is_some() {
+            return Ok(None);
+        }
+        let own = letters.copies.extract_if(.., |place, _| !letters.shared.contains(place));
+        let own = BTreeMap::from_iter(own);
+        if own.is_empty() {
+            return Ok(None);
+        }
+        let keys = Vec::from_iter(own.keys().map(|place| self.keys[*place].clone()));
+        let plan = self.cluster.plan_erasure(&[topic.to_owned()], &keys).await?;
+        // Another record with such a key may have come since the last search.
+        Box::pin(self.search(topic, letters)).await;
+        if letters.failure.is_some() || own.keys().any(|place| letters.shared.contains(place)) {
+            letters.copies.extend(own);
+            return Ok(None);
+        }
+        let purpose = format!(" for the dead letters in {topic}");
+        super::order(self.cluster, &plan, &purpose, output).await.map(|()| Some(plan.id))
+    }
 }
 
 fn is_denied(error: &ClientError) -> bool {
