@@ -361,6 +361,32 @@ fn records_whose_offsets_have_expired_in_the_store_go_only_with_consent() {
 }
 
 #[test]
+fn segments_whose_manifest_is_lost_with_its_spare_go_only_with_consent() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut site = Site::start(1, "1");
+    let earlier = objects(&site.store());
+    upload(&site.cluster, 20..30, 30);
+    site.put_back();
+    for path in objects(&site.store()).into_keys() {
+        if path.extension().is_some_and(|kind| kind == "manifest" || kind == "spare") {
+            fs::remove_file(path).expect("the store has it");
+        }
+    }
+    for (path, content) in earlier {
+        fs::write(path, content).expect("the folder is ours");
+    }
+    let refusal = site.cluster.tool_output("tier adopt --yes").expect_err("records would go");
+    assert!(refusal.contains("segments of orders-0 that no manifest lists"), "{refusal}");
+    site.stop();
+    let new = Cluster::start(&options(1, &site.store()));
+    wait_said(&new, "tier attach --yes", "give --drop-unlisted");
+    new.tool_output("tier attach --yes --drop-unlisted").expect("the operator has chosen");
+    expect_numbers(&new, 0..20);
+}
+
+#[test]
 fn a_cluster_with_a_master_key_attaches_a_plain_tier_only_with_consent() {
     if !Options::three().system.is_millrace() {
         return;

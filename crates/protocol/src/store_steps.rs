@@ -36,7 +36,7 @@ pub enum StoreFinding {
     Diverged = 2,
     /// The store has neither the pointer's manifest nor a newer one.
     Lost = 3,
-    /// The store has a newer manifest, in which the last records of the leader's log have expired.
+    /// The store has a newer manifest, in which the last records of the leader's log have expired or are missing.
     Uncompared = 4,
 }
 

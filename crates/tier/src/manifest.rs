@@ -171,9 +171,11 @@ impl Manifest {
         objects
     }
 
-    /// How many of its objects a listing lacks. The copies of the manifest itself do not count.
+    /// How many of the objects of its segments a listing lacks.
     pub fn missing_among(&self, listed: &BTreeSet<Object>) -> usize {
-        self.objects().difference(listed).filter(|(_, kind)| !kind.is_manifest()).count()
+        let is_of_segment =
+            |(_, kind): &&Object| !kind.is_manifest() && *kind != ObjectKind::Snapshot;
+        self.objects().difference(listed).filter(is_of_segment).count()
     }
 
     /// Reads the object `key`, and unseals the keys of its segments.

@@ -87,6 +87,7 @@ impl Run {
         });
         let attaching = ManageStoreRequest {
             folder: topic.folder,
+            drops_unlisted: true,
             settings: settings.collect(),
             ..step(StoreStep::Attach)
         };

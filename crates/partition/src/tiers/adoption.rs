@@ -17,7 +17,7 @@ use millrace_tier::limits::MAX_ADOPTED_OF_A_REQUEST;
 use millrace_tier::{Manifest, Source, TierError, TierRef};
 
 use super::ownership::Claims;
-use super::sweep::objects_in;
+use super::sweep::{objects_in, unlisted_segments};
 use super::{Change, Tiers, led_epoch, name_of, tier_of};
 use crate::broker::LocalBroker;
 
@@ -37,6 +37,7 @@ struct Survey {
     newer: Option<(TierRef, Arc<Replica>, Offset)>,
     lacking_epochs: i32,
     missing_objects: usize,
+    unlisted_segments: usize,
 }
 
 impl Tiers {
@@ -201,6 +202,7 @@ impl StoreOrder {
             store_end: survey.newer.map_or(known_end, |(newer, ..)| newer.pointer.end).get(),
             lacking_epochs: survey.lacking_epochs,
             missing_objects: survey.missing_objects as i64,
+            unlisted_segments: survey.unlisted_segments as i64,
             ..Default::default()
         })
     }
@@ -215,17 +217,24 @@ impl StoreOrder {
             listed.last().map_or(0, |(name, _)| name.epoch.get().saturating_sub(epoch.get()));
         let lacking_epochs = ahead.max(0);
         let Some((newer, manifest)) = remote.newer_tier(&known, &listed).await? else {
-            let mut manifests = listed.iter().filter(|(_, kind)| kind.is_manifest());
-            let has_manifest = manifests.any(|(name, _)| Some(*name) == known.pointer.manifest);
-            let is_lost = !has_manifest && !known.pointer.is_empty();
-            let finding = if is_lost { StoreFinding::Lost } else { StoreFinding::Current };
+            let (finding, missing_objects) = match remote.manifest(&known).await {
+                _ if known.pointer.is_empty() => (StoreFinding::Current, 0),
+                Ok(manifest) if listed.iter().any(|(name, _)| *name == manifest.id) => {
+                    (StoreFinding::Current, manifest.missing_among(&listed))
+                }
+                Err(error) if !error.is_of_object() => return Err(error),
+                _ => (StoreFinding::Lost, 0),
+            };
+            let unlisted_segments = unlisted_segments(&listed, &known);
+            let newer = None;
             return Ok(Survey {
                 known,
                 epoch,
                 finding,
-                newer: None,
+                newer,
                 lacking_epochs,
-                missing_objects: 0,
+                missing_objects,
+                unlisted_segments,
             });
         };
         if known.pointer.key != 0 || known.pointer.is_empty() {
@@ -236,8 +245,17 @@ impl StoreOrder {
         let log_end = replica.log().bounds().log_end;
         let finding = self.compare(&replica, known.pointer.end, &newer, &manifest).await?;
         let missing_objects = manifest.missing_among(&listed);
+        let unlisted_segments = unlisted_segments(&listed, &newer);
         let newer = Some((newer, replica, log_end));
-        Ok(Survey { known, epoch, finding, newer, lacking_epochs, missing_objects })
+        Ok(Survey {
+            known,
+            epoch,
+            finding,
+            newer,
+            lacking_epochs,
+            missing_objects,
+            unlisted_segments,
+        })
     }
 
     /// Refuses a plain tier on a node with master keys. A writer of the store can forge that, but no seal.
@@ -277,14 +295,15 @@ impl StoreOrder {
                 continue;
             }
             let newest = manifest.segments.iter().map(|one| one.max_timestamp).max();
-            finding = match self.tiers.remote.header_at(newer, manifest, last).await? {
-                Some(stored) if is_same_batch(&own, &stored) => StoreFinding::Newer,
-                Some(_) => StoreFinding::Diverged,
+            finding = match self.tiers.remote.header_at(newer, manifest, last).await {
+                Ok(Some(stored)) if is_same_batch(&own, &stored) => StoreFinding::Newer,
+                Ok(Some(_)) => StoreFinding::Diverged,
                 // The store's copy has expired. Only a record that was written since is younger than all that is left.
-                None if newest.is_some_and(|newest| own.max_timestamp > newest) => {
+                Ok(None) if newest.is_some_and(|newest| own.max_timestamp > newest) => {
                     StoreFinding::Diverged
                 }
-                None => StoreFinding::Uncompared,
+                Err(error) if !error.is_of_object() => return Err(error),
+                _ => StoreFinding::Uncompared,
             };
             break;
         }

@@ -21,7 +21,7 @@ use millrace_tier::limits::{
 use millrace_tier::{Draft, Manifest, TierError, TierRef, TopicFacts};
 
 use super::adoption::{StoreOrder, invalid, refusal_of};
-use super::sweep::objects_in;
+use super::sweep::{objects_in, unlisted_segments};
 
 const TIERED: &str = "remote.storage.enable";
 
@@ -34,6 +34,7 @@ struct StoredPartition {
     /// The highest leader epoch in the names of its objects.
     last_epoch: LeaderEpoch,
     missing_objects: usize,
+    unlisted_segments: usize,
 }
 
 /// The id with which the folder of a tier ends.
@@ -198,6 +199,7 @@ impl StoreOrder {
             ))
         })?;
         Ok(Some(StoredPartition {
+            unlisted_segments: unlisted_segments(&listed, &tier),
             tier,
             topic: facts_of(&manifest),
             last_epoch: last.epoch,
@@ -238,6 +240,14 @@ impl StoreOrder {
         }
         let partitions = self.read_partitions(folder).await.map_err(refusal_of)?;
         partitions.iter().try_for_each(|one| self.check_seal(&one.tier)).map_err(refusal_of)?;
+        let unlisted = partitions.iter().find(|one| one.unlisted_segments > 0);
+        if let Some(one) = unlisted.filter(|_| !self.request.drops_unlisted) {
+            return Err(invalid(format!(
+                "{} has {} segment(s) that no manifest lists: their upload was cut short, or their \
+                 manifest is lost. Restore that manifest, or give --drop-unlisted to delete them.",
+                one.tier.prefix, one.unlisted_segments
+            )));
+        }
         let (mut stored, count) = self.check_topic(&partitions)?;
         let facts = TopicFacts {
             name: stored.name.clone(),

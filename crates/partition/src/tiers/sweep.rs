@@ -11,7 +11,9 @@ use millrace_model::{LeaderEpoch, PartitionId};
 use millrace_objects::Listing;
 use millrace_tier::core::garbage::{self, Findings};
 use millrace_tier::limits::{MAX_DELETIONS_OF_A_ROUND, MAX_GARBAGE};
-use millrace_tier::{Object, TierError, TierRef, object_key, parse_key, parse_unfinished};
+use millrace_tier::{
+    Object, ObjectKind, TierError, TierRef, object_key, parse_key, parse_unfinished,
+};
 
 use super::{Change, Tiers, led_epoch, name_of, tier_of};
 use crate::broker::LocalBroker;
@@ -27,6 +29,12 @@ struct Judged {
 pub(super) fn objects_in(listing: &Listing, prefix: &str) -> BTreeSet<Object> {
     let names = listing.keys().filter_map(|key| key.strip_prefix(prefix));
     names.filter(|name| !name.contains('/')).filter_map(parse_key).collect()
+}
+
+/// How many whole segments were uploaded after the manifest of `tier`. A new leadership would delete them.
+pub(super) fn unlisted_segments(listed: &BTreeSet<Object>, tier: &TierRef) -> usize {
+    let newer = listed.iter().filter(|(name, _)| Some(*name) > tier.pointer.manifest);
+    newer.filter(|(_, kind)| *kind == ObjectKind::Index).count()
 }
 
 impl Tiers {

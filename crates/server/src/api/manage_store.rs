@@ -12,7 +12,8 @@
 //! - Inspect gives the `Homes` of the store if `Home` is empty. Else it gives `IsOwner`, the newest `Generation` there,
 //!   and in `WaitMs` for how long the client must see that generation stand before it sends Enter with it.
 //! - Find gives the next `Topics` of `Home` behind `Folder`. One that cannot be read has a `Problem`.
-//! - Attach makes the topic of `Folder` with these `Settings`, and gives its `Bytes` and `MissingObjects`.
+//! - Attach makes the topic of `Folder` with these `Settings`, and gives its `Bytes` and `MissingObjects`. It refuses
+//!   segments that are newer than every manifest, unless `DropsUnlisted` is set; Survey counts them.
 //!
 //! Each step may be repeated. LEADER_NOT_AVAILABLE asks for that.
 

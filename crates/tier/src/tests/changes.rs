@@ -171,8 +171,10 @@ async fn a_plain_manifest_does_not_pass_for_a_sealed_one_with_the_same_checksum(
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_old_pointer_finds_the_newest_whole_manifest_and_can_cut_it_back() {
+async fn an_old_pointer_finds_the_newest_manifest_even_with_a_lost_part_and_can_cut_it_back() {
     let mut bench = Bench::new(SMALL).await;
+    // The folder must fit the manifests, whose topic has no name here.
+    bench.tier.prefix = "home/-id/0/".into();
     bench.upload(&NUMBERS, &[0, 40]).await;
     let old = bench.tier.clone();
     bench.upload(&NUMBERS, &[40, 60]).await;
@@ -184,10 +186,12 @@ async fn an_old_pointer_finds_the_newest_whole_manifest_and_can_cut_it_back() {
     listed.remove(&(last_part, ObjectKind::Part));
 
     let (newer, manifest) = bench.remote.newer_tier(&old, &listed).await.unwrap().unwrap();
-    assert_eq!(
-        (newer.pointer.manifest, newer.pointer.end),
-        (bench.tier.pointer.manifest, Offset(60))
-    );
+    assert_eq!((newer.pointer.end, manifest.missing_among(&listed)), (Offset(100), 1));
+    let elsewhere = TierRef { prefix: "home/-id/1/".into(), ..old.clone() };
+    for (key, content) in bench.bucket.content() {
+        bench.bucket.set_object(&key.replace("/0/", "/1/"), Some(content));
+    }
+    assert!(bench.remote.newer_tier(&elsewhere, &listed).await.unwrap().is_none());
     let header = bench.remote.header_at(&newer, &manifest, Offset(45)).await.unwrap();
     assert_eq!(header.unwrap().base_offset, Offset(44));
 

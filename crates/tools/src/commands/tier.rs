@@ -16,7 +16,7 @@ use millrace_protocol::messages::manage_store_response::{ManageStoreResponse, Su
 use millrace_protocol::store_steps::{StoreFinding, StoreStep};
 use serde_json::json;
 
-use crate::admin::{confirm, refuse_if};
+use crate::admin::{confirm, join, partition_name, refuse_if};
 use crate::connect::Bootstrap;
 use crate::failure::{self, Failure};
 use crate::output::Output;
@@ -54,9 +54,12 @@ struct AdoptArgs {
     /// Where this cluster has since written other records at the same offsets, delete those of the store
     #[arg(long)]
     drop_diverged: bool,
-    /// Where this cluster's last records have expired in the store and cannot be compared, delete them here too
+    /// Where this cluster's last records have expired or are missing in the store, delete them here too
     #[arg(long)]
     drop_uncompared: bool,
+    /// Delete segments that no manifest lists, as after an upload that was cut short
+    #[arg(long)]
+    drop_unlisted: bool,
     /// On brokers with a master key, take tiers that were written without one
     #[arg(long)]
     allow_plain: bool,
@@ -102,18 +105,7 @@ async fn adopt(args: &AdoptArgs, output: Output) -> Result<(), Failure> {
         output.print(text, &json!({"store": store.store, "adopted": 0}));
         return refuse_lost(&surveyed);
     }
-    refuse_if(
-        count(StoreFinding::Diverged) > 0 && !args.drop_diverged,
-        "Nothing was changed: in the partitions that have diverged, this cluster has other records \
-         than the store from KNOWN-END on. Copy the store if you need its records, and give \
-         --drop-diverged to delete them.",
-    )?;
-    refuse_if(
-        count(StoreFinding::Uncompared) > 0 && !args.drop_uncompared,
-        "Nothing was changed: in the partitions that cannot be compared, this cluster has records \
-         from KNOWN-END on whose offsets have expired in the store. If producers wrote them after \
-         the disks were put back, save them first. Give --drop-uncompared to delete them.",
-    )?;
+    args.check_consent(&surveyed)?;
     if args.dry_run {
         return Ok(());
     }
@@ -149,6 +141,31 @@ async fn adopt(args: &AdoptArgs, output: Output) -> Result<(), Failure> {
 }
 
 impl AdoptArgs {
+    /// Refuses an adoption that would delete records without the option for it.
+    fn check_consent(&self, surveyed: &Surveyed) -> Result<(), Failure> {
+        let has = |wanted: StoreFinding| surveyed.values().any(|one| one.finding == wanted as i8);
+        refuse_if(
+            has(StoreFinding::Diverged) && !self.drop_diverged,
+            "Nothing was changed: in the partitions that have diverged, this cluster has other records \
+             than the store from KNOWN-END on. Copy the store if you need its records, and give \
+             --drop-diverged to delete them.",
+        )?;
+        refuse_if(
+            has(StoreFinding::Uncompared) && !self.drop_uncompared,
+            "Nothing was changed: in the partitions that cannot be compared, this cluster has records \
+             from KNOWN-END on whose offsets have expired or are missing in the store. Save those that \
+             you need, and give --drop-uncompared to delete them.",
+        )?;
+        let unlisted = surveyed.iter().filter(|(_, one)| one.unlisted_segments > 0);
+        let unlisted = join(unlisted.map(|(partition, _)| partition_name(partition)), ", ");
+        let why = format!(
+            "Nothing was changed: the store has segments of {unlisted} that no manifest lists. Their \
+             upload was cut short, or their manifest is lost. Restore that manifest, or give \
+             --drop-unlisted to delete them."
+        );
+        refuse_if(!unlisted.is_empty() && !self.drop_unlisted, why)
+    }
+
     fn step(&self, step: StoreStep) -> ManageStoreRequest {
         ManageStoreRequest {
             drops_diverged: self.drop_diverged,

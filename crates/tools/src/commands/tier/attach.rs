@@ -35,6 +35,9 @@ pub struct AttachArgs {
     /// A setting for all attached topics, over the one that they had; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting_of)]
     config: Vec<(String, String)>,
+    /// Delete segments that no manifest lists, as after an upload that was cut short
+    #[arg(long)]
+    drop_unlisted: bool,
     /// On brokers with a master key, take tiers that were written without one
     #[arg(long)]
     allow_plain: bool,
@@ -172,6 +175,7 @@ impl Site {
         let setting = |(name, value)| WantedSetting { name, value, ..Default::default() };
         let attaching = ManageStoreRequest {
             folder: topic.folder.clone(),
+            drops_unlisted: args.drop_unlisted,
             allows_plain: args.allow_plain,
             replication_factor: args.replication_factor.unwrap_or(-1),
             settings: settings.into_iter().map(setting).collect(),
