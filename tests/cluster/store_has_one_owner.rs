@@ -402,3 +402,18 @@ fn a_cluster_with_a_master_key_attaches_a_plain_tier_only_with_consent() {
     new.tool_output("tier attach --yes --allow-plain").expect("the operator has chosen");
     expect_numbers(&new, 0..20);
 }
+
+#[test]
+fn a_segment_is_uploaded_whose_replica_fell_asleep_while_the_cluster_waited_for_its_store() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let place = tempfile::tempdir().expect("a temporary folder can be made");
+    let mut cluster =
+        Cluster::start(&options(1, place.path()).with("millrace.replica.idle.ms", "300"));
+    create(&cluster, "1");
+    upload(&cluster, 0..10, 10);
+    cluster.stop(1);
+    cluster.start_all();
+    upload(&cluster, 10..20, 20);
+}

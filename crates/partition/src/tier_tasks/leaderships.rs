@@ -247,8 +247,8 @@ impl Leaderships {
         if reads_log || expires.is_some_and(|at| at <= time) || needs_manifest(&self.node, pointer)
         {
             led.is_busy = true;
-            let visit =
-                Visit { id, epoch: led.epoch, settings, reads_log: has_closed || reads_log };
+            let reads_log = has_closed || reads_log;
+            let visit = Visit { id, epoch: led.epoch, settings, reads_log, has_closed };
             return self.waiting.push_back((visit, state));
         }
         // Storage closes an idle segment in its own time, and tells no watcher.

@@ -26,12 +26,14 @@ pub(super) struct Visit {
     pub settings: TierSettings,
     /// Whether the work may need the local log. Else a dormant replica stays dormant.
     pub reads_log: bool,
+    /// Whether the log had closed segments behind the tier when the visit was planned.
+    pub has_closed: bool,
 }
 
 pub(super) enum VisitOutcome {
     /// The pointer has moved, and more segments are due.
     Unfinished,
-    /// The pointer has moved.
+    /// The pointer has moved, or a segment was closed.
     Changed,
     /// Nothing was to do, and the age of local records does not change that before this time.
     Settled(Timestamp),
@@ -152,6 +154,9 @@ impl Visit {
         // The pointer is read after the local start, so it covers all that local retention has deleted.
         let pointer = || node.image().tier(self.id).ok_or(TierError::Changed);
         let before = pointer()?;
+        if local.is_some_and(|local| self.close_again(local, before)) {
+            return Ok(VisitOutcome::Changed);
+        }
         let (due, _) = self.due(node, local, before).await?;
         tiers.note_lag(self.id, &due);
         let expires = expire(node, tiers, self, local, before).await?;
@@ -189,6 +194,14 @@ impl Visit {
         tiers.note_lag(self.id, &[]);
         tiers.note_lag(self.id, left);
         Ok(if left.is_empty() { VisitOutcome::Changed } else { VisitOutcome::Unfinished })
+    }
+
+    /// An empty active segment has no file, so a wake makes the closed one before it active again. Returns whether
+    /// it has closed such a segment.
+    fn close_again(&self, local: &Local, pointer: Tier) -> bool {
+        let log = local.replica.log();
+        let was_opened = self.has_closed && log.closed_end() <= local.first_pending(pointer);
+        was_opened && !self.settings.copy_disabled && log.close_active_segment()
     }
 
     /// The segments that are due for an upload, and when age may make a further one due.
