@@ -82,7 +82,7 @@ fn lost_records_are_noticed(cluster: &mut Cluster) {
     fs::remove_dir_all(&data).and_then(|()| fs::rename(&earlier, &data)).expect("both are ours");
     cluster.restart(1);
     send(&writer(cluster, None), "events", 0, 50..70);
-    backup(cluster, "its log was truncated below offset 20");
+    backup(cluster, "its log was truncated or erased below offset 20");
     clients::commit(cluster, &[("events", 0, 12)]);
     let pruned = succeeds(millrace(cluster, "backup saved --keep 1"), "0 are new.\nDeleted 3 old");
     assert!(pruned.contains("lacks topic other of snapshot 1"), "{pruned}");
