@@ -196,6 +196,12 @@ impl Store {
         Ok(())
     }
 
+    /// Ends the problem of a claim that could not be written. Another broker may write all later ones, so no
+    /// success would end it.
+    pub fn forget_failed_claim(&self) {
+        self.health.note(Sort::WriteClaim, None);
+    }
+
     /// How soon the maker of a claim renews it; `None` if the claim is gone, or does not say.
     pub async fn renewal_of(
         &self,

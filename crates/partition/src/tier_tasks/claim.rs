@@ -45,6 +45,7 @@ pub(super) async fn hold(node: Arc<LocalBroker>, tiers: Arc<Tiers>) {
         };
         if matches!(outcome, Err(TierError::Store(ObjectError::WrongBucket(_)))) {
             node.store.keep_tiered_records(true);
+            tiers.remote.store().forget_failed_claim();
         }
         let changed = images.wait_for(|image| situation(image) != before);
         if matches!(tokio::time::timeout(tiers.times.renewal, changed).await, Ok(Err(_))) {
@@ -74,6 +75,9 @@ impl Holder {
         let next = self.next_claim(&claims);
         self.seen = claims.owner;
         let unwritten = claims.owner.filter(|owner| claims.newest != Some(owner.claim));
+        if unwritten.is_none() {
+            store.forget_failed_claim();
+        }
         if let Some(owner) = unwritten {
             // Without this, a cluster that cannot write would count past the claims of its rival.
             store.write_claim(home, owner.claim, self.tiers.times.renewal).await?;
