@@ -503,6 +503,29 @@ fn a_raised_last_offset_is_found_after_a_clean_stop_without_the_row() {
 }
 
 #[test]
+fn a_batch_that_seems_to_end_too_late_in_a_replaced_file_is_served_again() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &[1; 6]).await;
+        let machine = machine.restart(|_| {}).await;
+        let log = machine.wake(0).await.unwrap();
+        read(&machine, &log, 0).await.unwrap();
+        let right = machine.read(&segment(0));
+        // This byte belongs to the difference between the batch's first and last offset.
+        overwrite(&machine, 1, 25, &[2]);
+        let name = segment(0);
+        millrace_host::disk::replace_file(&*machine.host.disk, Path::new(&name), right.into())
+            .unwrap();
+        let mut answers = Vec::new();
+        for _ in 0..2 {
+            let plan = log.read(Offset(3), 1, log.bounds().log_end, true).unwrap();
+            answers.push(plan.load_verified(&machine.host.tasks).await.unwrap().concat());
+        }
+        assert_eq!(answers, [Vec::new(), stored(3, 1).to_vec()]);
+    });
+}
+
+#[test]
 fn an_operator_accepts_another_segment_by_removing_its_mark() {
     simulate(async {
         let machine = Machine::new().await;

@@ -106,14 +106,18 @@ impl DiskRead {
         self.fail_if_damaged()?;
         // An earlier batch with a wrong offset may have passed for the wanted one.
         self.search.skip_new_damage(&self.log.state());
-        let read = self.read()?;
-        if read.is_some() && !self.is_own() {
+        let Some(read) = self.read()? else {
+            // The verifier has read the file under its name. The open one may be another, and hide the batch.
+            self.search.segment.files.open_anew();
+            return Ok(None);
+        };
+        if !self.is_own() {
             self.fail_if_damaged()?;
             // The name has the right file again, and the open one is another.
             let path = self.search.segment.files.path(FileKind::Log);
             return Err(StorageError::corrupt(&path, FOREIGN).into());
         }
-        read.map(|read| self.intact_part(&read.batches)).transpose()
+        self.intact_part(&read.batches).map(Some)
     }
 
     /// Notes where the batches end, for the read that follows.
