@@ -30,10 +30,15 @@ fn backups_follow_what_happens() {
 
     cluster.admin().set_brokers_config("min.insync.replicas", Some("2")).expect("it is valid");
     shows(&cluster, "configs --describe --broker-defaults", "min.insync.replicas=2");
-    fails(millrace(&cluster, "restore saved"), "replicas, also for the existing topic ledger");
+    succeeds(millrace(&cluster, "restore saved"), "keeps min.insync.replicas=2");
+    succeeds(millrace(&cluster, "backup stricter --exclude ledger"), "");
+    cluster.admin().set_brokers_config("min.insync.replicas", Some("1")).expect("it is valid");
+    shows(&cluster, "configs --describe --broker-defaults", "min.insync.replicas=1");
+    fails(millrace(&cluster, "restore stricter"), "also for the existing topic ledger");
 
     assert_eq!(skip(&cluster, "__consumer_offsets", 0..1), ErrorCode::InvalidTopicException);
-    let all_but_alter = "--operation Describe --operation Create --cluster";
+    let all_but_alter =
+        "--operation Describe --operation DescribeConfigs --operation Create --cluster";
     succeeds(
         millrace(&cluster, &format!("acls --add --allow-principal User:* {all_but_alter}")),
         "",
