@@ -56,6 +56,23 @@ groups:
         annotations:
           summary: 'The {{ $labels.pool }} threads of {{ $labels.instance }} are over 80 % busy.'
           action: 'Even out the load with `millrace rebalance`, or add cores or brokers.'
+      - alert: MillraceMemoryBudgetShort
+        # The coordinators of a lost broker move to the others, so they need more room.
+        expr: >-
+          millrace_budget_used_bytes{budget!~"requests|records"} / millrace_budget_limit_bytes > 0.7
+          or millrace_budget_used_bytes{budget="coordinators"} / millrace_budget_limit_bytes > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Clients hold most of the budget {{ $labels.budget }} of {{ $labels.instance }}.'
+          action: '`millrace doctor` says what holds it. Stop that client, or give the node more memory.'
+      - alert: MillraceFileBudgetShort
+        expr: millrace_budget_used_files{budget!="answer_files"} / millrace_budget_limit_files > 0.7
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Connections take over 70 % of the budget {{ $labels.budget }} of {{ $labels.instance }}.'
+          action: 'Find the client that leaks connections, or raise the limit of open files.'
 
   - name: millrace-quorum
     rules:

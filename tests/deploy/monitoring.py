@@ -31,6 +31,8 @@ CASES: dict[str, list[tuple[str, str, str]]] = {
     "UncleanElection": [('leader_elections_total{kind="unclean"}', "1", "0+1"),
                         ('leader_elections_total{kind="in_sync"}', "0+1", "0")],
     "ThreadsBusy": [("thread_busy_seconds_total", "0+90", "0+110"), ("threads", "2", "2")],
+    "MemoryBudgetShort": [('budget_used_bytes{budget="producers"}', "60", "80"), ('budget_limit_bytes{budget="producers"}', "100", "100")],
+    "FileBudgetShort": [('budget_used_files{budget="connections"}', "60", "80"), ('budget_limit_files{budget="connections"}', "100", "100")],
     "NoActiveController": [("active_controller", "1", "0")],
     "ControllerUnreachable": [("controller_silence_seconds", "1", "0+60")],
     "VoterMissing": [('quorum_state{state="leader"}', "1", "1"), ("quorum_voters", "1", "2"),

@@ -12,7 +12,8 @@ from processes import DEADLINE, TOP, begin, end_all, free_port, until
 DEVICES, WINDOW, PAYLOAD = 8, 100, b"x" * 100
 # Both runs last some seconds.
 GATEWAY_MESSAGES, BRIDGE_MESSAGES = 800_000, 8_000
-IDLE_DEVICES = 10_000
+# A broker with 20,000 open files takes so many.
+IDLE_DEVICES = 7_000
 GATEWAY_PORT = free_port()
 
 

@@ -9,7 +9,7 @@ from http_cluster import PROXY_JSON, QUICK, Caller
 from processes import begin, free_port, output_of, until
 from single_broker import BINARY, Broker
 
-USERS = ("admin", "nobody", "changing", "placed", "slowed")
+USERS = ("admin", "nobody", "changing", "placed", "tailing", "slowed")
 
 
 class Secured:
@@ -27,7 +27,8 @@ class Secured:
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "millrace.node.secret": "5" * 64,
             "share.coordinator.state.topic.replication.factor": 1, "share.coordinator.state.topic.min.isr": 1,
             "millrace.audit.file": folder / "audit", "millrace.http.listener": f"127.0.0.1:{self.metrics}",
-            "millrace.gateway.http.listener": f"http://127.0.0.1:{self.port}", "millrace.gateway.broker.listener.name": "LOGIN"})
+            "millrace.gateway.http.listener": f"http://127.0.0.1:{self.port}", "millrace.gateway.broker.listener.name": "LOGIN",
+            "millrace.gateway.http.max.tails": 16})
         self.broker.port = self.open
         self.broker.start()
         self.broker.wait_serving()
@@ -115,6 +116,18 @@ def test_an_acl_by_host_is_not_bypassed(secured: Secured) -> None:
     until("the right holds at that address", lambda: placed.gets("/v1/topics/secret/records"))
     answer = placed.call("GET", "/v1/topics/secret/records", None, {"X-Forwarded-For": "127.0.0.1"})
     assert answer.status == 403 and "ACL by host" in answer.json["detail"]
+
+
+def test_the_tails_of_one_user_keep_no_other_reader_out(secured: Secured) -> None:
+    secured.tool("acls --add --allow-principal User:tailing --operation Read --topic secret")
+    greedy, path = secured.caller("tailing"), "/v1/topics/secret/records"
+    until("the right applies", lambda: greedy.gets(path))
+    tails = [caller.open("GET", path, headers={"Accept": "text/event-stream"}) for caller in [greedy] * 16 + [secured.admin]]
+    is_served = [b"event: cursor" in tail.readline() + tail.readline() for tail in tails]
+    assert is_served == [True] * 14 + [False] * 2 + [True]
+    assert greedy.gets(path) and secured.admin.gets(path)
+    for tail in tails:
+        tail.close()
 
 
 def test_the_quota_of_the_caller_applies(secured: Secured) -> None:

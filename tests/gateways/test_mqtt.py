@@ -1,7 +1,8 @@
-"""The MQTT gateway with `mosquitto_pub` and Paho. All cases share one cluster, and each has MQTT topics of its own."""
+"""The MQTT gateway with `mosquitto_pub` and Paho. Most cases share one cluster, and each has MQTT topics of its own."""
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 from paho.mqtt.client import MQTTv5, MQTTv311
@@ -10,7 +11,8 @@ from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 
 from mqtt_cluster import PASSWORD, TLS_NODE, Device, MqttCluster
-from processes import until
+from processes import begin, free_port, output_of, until
+from single_broker import BINARY, Broker
 
 BAD_LOGIN, NOT_AUTHORIZED, TAKEN_OVER, NO_ROUTE, REJECTED = 0x86, 0x87, 0x8E, 0x90, 0x83
 
@@ -171,3 +173,29 @@ def test_no_acknowledged_message_is_lost_while_each_broker_is_killed(mqtt: MqttC
         device.leave()
         assert set(device.answers.values()) == {0}
         assert set(sent[node].values()) <= set(written)
+
+
+def test_a_login_keeps_its_producer_id_from_one_session_to_the_next(tmp_path: Path) -> None:
+    """With 1,024 files a gateway has sessions for fewer users than these."""
+    users, module = [f"device{number}" for number in range(30)], "org.apache.kafka.common.security.plain.PlainLoginModule required"
+    own, login, controller, port = (free_port() for _ in range(4))
+    listeners = f"OPEN://127.0.0.1:{own},LOGIN://127.0.0.1:{login}"
+    accounts = " ".join(f'user_{user}="{PASSWORD}"' for user in users)
+    broker = Broker("millrace", f"{tmp_path}/1", {
+        "listeners": f"{listeners},CONTROLLER://127.0.0.1:{controller}", "advertised.listeners": listeners,
+        "controller.quorum.voters": f"1@127.0.0.1:{controller}", "inter.broker.listener.name": "OPEN",
+        "listener.security.protocol.map": "OPEN:PLAINTEXT,LOGIN:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+        "sasl.enabled.mechanisms": "PLAIN", "listener.name.login.plain.sasl.jaas.config": f"{module} {accounts};",
+        "millrace.gateway.broker.listener.name": "LOGIN", "millrace.gateway.mqtt.listener": f"mqtt://127.0.0.1:{port}",
+        "millrace.gateway.mqtt.routes": "#:readings"})
+    broker.port = own
+    with open(f"{tmp_path}/1/output", "w") as out:
+        broker.process = begin(["sh", "-c", 'ulimit -n 1024 && exec "$@"', "-", BINARY, "start", broker.properties], stdout=out, stderr=out)
+    broker.wait_serving()
+    broker.create("readings", 1)
+    until("the gateway listens", lambda: "the MQTT gateway is at" in Path(broker.folder, "output").read_text())
+    for user in users * 3:
+        output_of("mosquitto_pub", "-h", "127.0.0.1", "-p", str(port), "-u", user, "-P", PASSWORD, "-q", "1", "-t", user, "-m", "1")
+    producers = output_of(BINARY, "transactions", "--bootstrap-server", f"127.0.0.1:{own}", "describe-producers", "--topic", "readings", "--partition", "0")
+    assert len(producers.strip().splitlines()) == 1 + len(users), producers
+    broker.end()

@@ -9,8 +9,10 @@ use std::time::Duration;
 use clap::Args;
 use millrace_client::ClusterClient;
 use millrace_config::table::{Scope, property};
-use millrace_gateway::{Brokers, Gateways, HTTP_LISTENER, KafkaListener, MQTT_LISTENER, Settings};
-use millrace_host::tls;
+use millrace_gateway::{
+    Brokers, Gateways, HTTP_LISTENER, KafkaListener, MQTT_LISTENER, Room, Settings,
+};
+use millrace_host::{Capacity, tls};
 use millrace_model::Principal;
 use millrace_security::Mechanism;
 use millrace_server::telemetry::logging;
@@ -79,7 +81,9 @@ pub async fn run(args: GatewayArgs) -> Result<(), Failure> {
     crate::start::raise_open_files();
     let mut interrupted = signal(SignalKind::interrupt())?;
     let mut terminated = signal(SignalKind::terminate())?;
-    let starting = Gateways::start(host, settings, listener, Arc::new(OtherBrokers(bootstrap)));
+    let room = Room::of_whole(Capacity::of_this_process());
+    let starting =
+        Gateways::start(host, settings, room, listener, Arc::new(OtherBrokers(bootstrap)));
     crate::gateways::announce(&Box::pin(starting).await.map_err(Failure::new)?);
     tracing::warn!("brokers see this machine's address; ACLs for it hold for every caller");
     tokio::select! {

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use millrace_config::{Config, Settings};
-use millrace_gateway::{Brokers, Gateways, HTTP_LISTENER, MQTT_LISTENER, Serving};
+use millrace_gateway::{Brokers, Gateways, HTTP_LISTENER, MQTT_LISTENER, Room, Serving};
 use millrace_model::Principal;
 use millrace_server::http::console::{ClientListener, GATEWAYS};
 use millrace_server::telemetry::GatewayCounts;
 use millrace_server::{Broker, Host};
 use millrace_tools::failure::Failure;
-use rustix::process::{Resource, getrlimit};
 
 use crate::console::{self, Threads};
 
@@ -76,16 +75,18 @@ pub async fn start(broker: &Broker) -> Result<Option<Threads>, Failure> {
         }
         return Ok(None);
     };
-    let mut settings = settings.map_err(Failure::new)?;
-    if let Some(open_files) = getrlimit(Resource::Nofile).current {
-        settings.fit_open_files(open_files.try_into().unwrap_or(usize::MAX));
-    }
+    let settings = settings.map_err(Failure::new)?;
+    let room = Room {
+        files: node.budgets.services.limit(),
+        readers: node.budgets.gateway_readers.clone(),
+        writer_bytes: node.budgets.plan.gateway_writer_bytes,
+    };
     let own = ClientListener::of(node, &GATEWAYS, &|name| broker.port(name));
     let own = Arc::new(own.map_err(|error| Failure::new(error.0))?);
     let listener = console::describe(&own);
     let (threads, tasks) = Threads::start("gateway")?;
     let host = Host { network: own.clone(), ..Host::real(tasks.clone(), tasks.clone()) };
-    let starting = Gateways::start(host, settings, listener, Arc::new(OwnBroker(own)));
+    let starting = Gateways::start(host, settings, room, listener, Arc::new(OwnBroker(own)));
     let started = tasks.spawn(Box::pin(starting)).await.expect("the start does not panic");
     let gateways = started.map_err(Failure::new)?;
     announce(&gateways);

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
 use millrace_config::Config;
-use millrace_host::log_group;
+use millrace_host::{Capacity, log_group};
 use millrace_model::BrokerId;
 use millrace_server::broker::encryption::check_without_keys;
 use millrace_server::telemetry::logging;
@@ -38,7 +38,8 @@ pub fn run(args: &StartArgs) -> Result<(), Failure> {
     let loading = async {
         node_config::load_by(Config::load_for_start, args.properties.as_deref(), &args.overrides)
     };
-    let (config, warnings) = control.runtime.block_on(loading)?;
+    let (mut config, warnings) = control.runtime.block_on(loading)?;
+    config.capacity = Capacity::of_this_process();
     logging::begin(&config.settings, std::env::var("RUST_LOG").ok().as_deref());
     let data = Pool::data(&config)?;
     let metadata = Pool::single("metadata")?;
@@ -136,8 +137,7 @@ fn announce(node: BrokerId, is_broker: bool) {
     tracing::info!("[KafkaRaftServer nodeId={node}] Kafka Server started");
 }
 
-/// Raises the limit of open files to the most that the system allows. With a lower limit the node refuses
-/// connections earlier.
+/// Raises the limit of open files to the most that the system allows. The budgets count on that.
 pub fn raise_open_files() {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);

@@ -99,6 +99,15 @@ impl ClusterClient {
 
     /// Creates a topic; returns once the cluster says that it exists.
     pub async fn create_topic(&self, new: &NewTopic) -> Result<(), ClientError> {
+        self.ask_for_topic(new, false).await
+    }
+
+    /// Asks whether [`ClusterClient::create_topic`] would succeed, and changes nothing.
+    pub async fn validate_topic(&self, new: &NewTopic) -> Result<(), ClientError> {
+        self.ask_for_topic(new, true).await
+    }
+
+    async fn ask_for_topic(&self, new: &NewTopic, validate_only: bool) -> Result<(), ClientError> {
         let lacks_number = new.partitions.is_none() || new.replication_factor.is_none();
         // Brokers take defaults for these numbers only from version 4 on (KIP-464).
         if lacks_number
@@ -129,6 +138,7 @@ impl ClusterClient {
                 ..Default::default()
             }],
             timeout_ms: self.limit_ms(),
+            validate_only,
             ..Default::default()
         };
         let answer = self.call(&request).await?;

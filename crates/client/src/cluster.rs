@@ -1,13 +1,14 @@
 //! The cluster as a client sees it: its brokers, its topics, and who leads what.
 
+mod metadata;
 mod retry;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use millrace_host::{Host, Mutex};
+use millrace_host::{Budget, Host, Mutex};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, TopicId};
 use millrace_protocol::Message;
 use millrace_protocol::api::ApiKey;
@@ -16,8 +17,9 @@ use millrace_protocol::messages::metadata_response::{MetadataResponse, MetadataR
 
 use crate::connection::Dialer;
 use crate::waits::{Retries, Wait, Waits};
-use crate::{ClientError, Connection, KafkaRequest, Security};
+use crate::{ClientError, Connection, KafkaRequest, ReadMemory, Security};
 
+pub use metadata::{BrokerNode, PartitionMetadata, TopicMetadata};
 pub use retry::{Refresh, RetryLimit, RetryPolicy};
 
 /// The pause before a failed call is tried again.
@@ -29,69 +31,6 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
 /// Most topics in one request. The settings of each take some kilobytes in an answer, and one call
 /// has one time limit.
 pub const MAX_TOPICS_PER_REQUEST: usize = 1_000;
-
-/// A broker's address.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct BrokerNode {
-    /// The broker's number; [`BrokerId::NONE`] for a bootstrap address.
-    pub id: BrokerId,
-    /// The host that the broker advertises to clients.
-    pub host: String,
-    /// The port that the broker advertises to clients.
-    pub port: u16,
-    /// The broker's rack, if it has one.
-    pub rack: Option<String>,
-}
-
-/// One partition, from Metadata.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartitionMetadata {
-    /// The partition's number.
-    pub index: i32,
-    /// The leader, if there is one.
-    pub leader: Option<BrokerId>,
-    /// The leader's epoch; [`LeaderEpoch::NONE`] from old brokers.
-    pub leader_epoch: LeaderEpoch,
-    /// All replicas, the preferred leader first.
-    pub replicas: Vec<BrokerId>,
-    /// The replicas in sync.
-    pub isr: Vec<BrokerId>,
-}
-
-/// One topic, from Metadata.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TopicMetadata {
-    /// The topic's name.
-    pub name: String,
-    /// The topic's id; zero from old brokers.
-    pub id: TopicId,
-    /// Whether the topic is an internal topic.
-    pub is_internal: bool,
-    /// The topic's partitions by number.
-    pub partitions: Vec<PartitionMetadata>,
-}
-
-impl TopicMetadata {
-    /// The partition with this number.
-    pub fn partition(&self, index: i32) -> Option<&PartitionMetadata> {
-        let place = self.partitions.binary_search_by_key(&index, |partition| partition.index);
-        place.ok().map(|place| &self.partitions[place])
-    }
-
-    /// Keeps what was known of partitions in later epochs: a broker that is cut off from the cluster still
-    /// names old leaders (KIP-320).
-    fn keep_newer_epochs(&mut self, before: &TopicMetadata) {
-        if self.id != before.id {
-            return;
-        }
-        for partition in &mut self.partitions {
-            let known = before.partition(partition.index);
-            if let Some(known) = known.filter(|known| known.leader_epoch > partition.leader_epoch) {
-                partition.clone_from(known);
-            }
-        }
-    }
-}
 
 /// Connections to a cluster, and its metadata as last seen; clones share both.
 #[derive(Clone)]
@@ -106,6 +45,7 @@ struct ClusterState {
     cache: Mutex<MetadataCache>,
     waits: Waits,
     waits_for_brokers: AtomicBool,
+    read_memory: OnceLock<ReadMemory>,
 }
 
 #[derive(Default)]
@@ -203,6 +143,7 @@ impl ClusterClient {
             cache,
             waits,
             waits_for_brokers: AtomicBool::new(false),
+            read_memory: OnceLock::new(),
         };
         Ok(ClusterClient(Arc::new(state)))
     }
@@ -221,7 +162,17 @@ impl ClusterClient {
             cache: Mutex::default(),
             waits: Waits::new(state.host.clock.clone()),
             waits_for_brokers: AtomicBool::new(false),
+            read_memory: state.read_memory.clone(),
         }))
+    }
+
+    /// Gives the consumers of this client budgets. Only the first call counts.
+    pub fn read_within(&self, memory: ReadMemory) {
+        self.0.read_memory.get_or_init(|| memory);
+    }
+
+    pub(crate) fn read_memory(&self) -> Option<&ReadMemory> {
+        self.0.read_memory.get()
     }
 
     fn cache(&self) -> std::sync::MutexGuard<'_, MetadataCache> {
@@ -290,8 +241,18 @@ impl ClusterClient {
         &self,
         node: &BrokerNode,
     ) -> Result<Connection, ClientError> {
+        self.open_within(node, None).await
+    }
+
+    /// A connection for one caller alone, whose answers wait for room in `answer_memory`.
+    pub(crate) async fn open_within(
+        &self,
+        node: &BrokerNode,
+        answer_memory: Option<Arc<Budget>>,
+    ) -> Result<Connection, ClientError> {
         let state = &self.0;
         let dialer = Dialer {
+            answer_memory,
             host: state.host.clone(),
             host_name: node.host.clone(),
             port: node.port,

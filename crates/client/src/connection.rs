@@ -21,7 +21,7 @@ use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub(crate) use self::dial::Dialer;
-use self::frames::{api_of, decode, encode, read_frame, write_frame};
+use self::frames::{api_of, decode, encode, read_frame_within, write_frame};
 use self::login::{Exchange, LOGIN_CORRELATION_ID, Session};
 pub use self::requests::KafkaRequest;
 use crate::ClientError;
@@ -378,7 +378,7 @@ async fn read_responses(state: Arc<ConnectionState>, mut reader: ReadHalf<BoxStr
         let frame = tokio::select! {
             biased;
             _ = closed.wait_for(|closed| *closed) => break,
-            frame = read_frame(&mut reader) => frame,
+            frame = read_frame_within(&mut reader, state.dialer.answer_memory.as_ref()) => frame,
         };
         if !frame.is_ok_and(|frame| state.deliver_response(frame)) {
             break;

@@ -4,27 +4,31 @@
 mod seek;
 mod single_fetch;
 mod targets;
+mod unread;
 mod visible;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
-use millrace_model::limits::{MAX_DECOMPRESSED_BATCH_BYTES, MAX_FETCH_PARTITIONS};
+use millrace_model::limits::MAX_FETCH_PARTITIONS;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId};
-use millrace_protocol::batch::{self, BatchHeader, Record, TimestampType};
+use millrace_protocol::batch;
 use millrace_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use tokio::time::Instant;
 
 use crate::cluster::not_in_metadata;
+use crate::memory::MEMORY_PAUSE;
 use crate::waits::Retries;
 use crate::{ClientError, ClusterClient, Connection, TopicPartition};
 pub use single_fetch::CommittedBatches;
 use targets::{FetchTargets, PartitionTarget};
+use unread::Unread;
+pub(crate) use unread::consumer_record;
 
 /// How long a consumer of several topics waits before it looks again for those that do not exist.
 const MISSING_TOPICS_PAUSE: Duration = Duration::from_secs(1);
@@ -105,7 +109,7 @@ pub struct FetchedBatches {
     pub topic: Arc<str>,
     /// The partition's number.
     pub partition: i32,
-    /// The offset that was asked for. The first batch may also hold earlier records.
+    /// The first offset that is wanted. The first batch may also hold earlier records.
     pub from: Offset,
     /// Batches one after the other, all whole.
     pub batches: Bytes,
@@ -142,8 +146,7 @@ pub struct Consumer {
     busy_leaders: BTreeSet<BrokerId>,
     /// How often each leader was asked. Partitions take turns where one Fetch cannot name them all.
     turns: BTreeMap<BrokerId, usize>,
-    fetched_batches: VecDeque<FetchedBatches>,
-    records: VecDeque<ConsumerRecord>,
+    unread: Unread,
     /// Partitions whose next offset the log does not have.
     out_of_range: BTreeSet<(Arc<str>, i32)>,
     /// Topics that did not exist when they were looked up, and when to look again.
@@ -177,8 +180,7 @@ impl Consumer {
             in_flight: FuturesUnordered::new(),
             busy_leaders: BTreeSet::new(),
             turns: BTreeMap::new(),
-            fetched_batches: VecDeque::new(),
-            records: VecDeque::new(),
+            unread: Unread::new(cluster.read_memory().map(|memory| &memory.decoded)),
             out_of_range: BTreeSet::new(),
             missing_topics: BTreeSet::new(),
             next_look_at: cluster.host().clock.now(),
@@ -244,8 +246,7 @@ impl Consumer {
             positions.retain(|index, _| stays(name, *index));
             !positions.is_empty()
         });
-        self.fetched_batches.retain(|fetched| stays(&fetched.topic, fetched.partition));
-        self.records.retain(|record| stays(&record.topic, record.partition));
+        self.unread.retain(stays);
         self.out_of_range.retain(|(name, index)| stays(name, *index));
         self.in_flight.clear();
         self.busy_leaders.clear();
@@ -279,28 +280,29 @@ impl Consumer {
 
     /// Like [`Consumer::poll`], but returns whole batches, for callers that only count records.
     pub async fn poll_batches(&mut self) -> Result<Vec<FetchedBatches>, ClientError> {
-        if self.fetched_batches.is_empty() {
-            self.fetch_batches().await?;
-        }
-        Ok(self.fetched_batches.drain(..).collect())
-    }
-
-    /// Returns at most `most` records. Further records stay for the next call.
-    pub async fn poll_up_to(&mut self, most: usize) -> Result<Vec<ConsumerRecord>, ClientError> {
         if self.is_drained() {
             self.fetch_batches().await?;
         }
-        while self.records.len() < most
-            && let Some(fetched) = self.fetched_batches.pop_front()
-        {
-            decode_records(&fetched, &mut self.records)?;
+        Ok(self.unread.take_runs())
+    }
+
+    /// Returns at most `most` records. Further records stay for the next call. With a
+    /// [`ReadMemory`](crate::ReadMemory) they may be fewer than were fetched, and they count in it until then.
+    pub async fn poll_up_to(&mut self, most: usize) -> Result<Vec<ConsumerRecord>, ClientError> {
+        self.unread.end_loan();
+        if self.is_drained() {
+            self.fetch_batches().await?;
         }
-        Ok(self.records.drain(..most.min(self.records.len())).collect())
+        let records = self.unread.take(most)?;
+        if records.is_empty() && !self.is_drained() {
+            tokio::time::sleep(MEMORY_PAUSE).await;
+        }
+        Ok(records)
     }
 
     /// Whether the caller has got every record before the positions.
-    pub(crate) fn is_drained(&self) -> bool {
-        self.records.is_empty() && self.fetched_batches.is_empty()
+    pub fn is_drained(&self) -> bool {
+        self.unread.is_empty()
     }
 
     /// Asks every leader that is not being asked, and takes what is answered first. Cancelling
@@ -508,12 +510,17 @@ impl Consumer {
         let visible = visible::select(batches, aborted.unwrap_or_default())
             .map_err(|error| malformed_batch(topic, index, &error))?;
         position.next = position.next.max(visible.next_offset);
-        self.fetched_batches.extend(visible.runs.into_iter().map(|run| FetchedBatches {
-            topic: topic.clone(),
-            partition: index,
-            from,
-            batches: batches.slice(run),
-        }));
+        for run in visible.runs {
+            let batches = batches.slice(run);
+            let first = batch::batches(&batches).find_map(Result::ok);
+            let from = first.map_or(from, |first| first.base_offset().max(from));
+            self.unread.push(FetchedBatches {
+                topic: topic.clone(),
+                partition: index,
+                from,
+                batches,
+            });
+        }
         Ok(())
     }
 }
@@ -541,7 +548,8 @@ async fn fetch_from_leader(
             None => {
                 let node = cluster.cached_broker(leader);
                 let node = node.ok_or_else(|| not_in_metadata(leader))?;
-                cluster.open_dedicated(&node).await?
+                let memory = cluster.read_memory().map(|memory| memory.fetched.clone());
+                cluster.open_within(&node, memory).await?
             }
         };
         let request = targets.request(&options);
@@ -551,49 +559,4 @@ async fn fetch_from_leader(
     };
     let answer = asking.await;
     FetchResult { leader, targets, answer }
-}
-
-/// The records of batches, from the offset on that was asked for.
-fn decode_records(
-    fetched: &FetchedBatches,
-    records: &mut VecDeque<ConsumerRecord>,
-) -> Result<(), ClientError> {
-    let topic = &fetched.topic;
-    let partition = fetched.partition;
-    let broken = |error: &dyn std::fmt::Display| malformed_batch(topic, partition, error);
-    for batch in batch::batches(&fetched.batches).map_while(Result::ok) {
-        let header = batch.header().map_err(|e| broken(&e))?;
-        let set = batch.records(MAX_DECOMPRESSED_BATCH_BYTES).map_err(|e| broken(&e))?;
-        for record in set.iter() {
-            let record = record.map_err(|e| broken(&e))?;
-            if record.offset >= fetched.from {
-                records.push_back(consumer_record(topic, partition, &header, &record));
-            }
-        }
-    }
-    Ok(())
-}
-
-pub(crate) fn consumer_record(
-    topic: &str,
-    partition: i32,
-    header: &BatchHeader,
-    record: &Record<'_>,
-) -> ConsumerRecord {
-    let owned = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
-    let headers = record
-        .headers()
-        .map(|header| (String::from_utf8_lossy(header.key).into_owned(), header.value.map(owned)));
-    ConsumerRecord {
-        topic: topic.to_owned(),
-        partition,
-        offset: record.offset,
-        timestamp: record.timestamp,
-        is_append_time: header.timestamp_type() == TimestampType::LogAppendTime,
-        leader_epoch: header.leader_epoch,
-        delivery_count: None,
-        key: record.key.map(owned),
-        value: record.value.map(owned),
-        headers: headers.collect(),
-    }
 }

@@ -80,6 +80,17 @@ pub enum ClientError {
         /// What is listed, in the plural.
         what: &'static str,
     },
+    /// A record needs more than a whole [`ReadMemory`](crate::ReadMemory).
+    #[error(
+        "the record at {place} needs more than the {limit} bytes of memory that one record may take here; \
+         read it with a Kafka client, or give this process more memory"
+    )]
+    RecordTooLarge {
+        /// The offset and the partition.
+        place: String,
+        /// The largest record, in bytes.
+        limit: usize,
+    },
     /// The other side sent what cannot be read, or this client was asked to send what cannot be written.
     #[error("{0}")]
     Codec(String),

@@ -166,6 +166,11 @@ impl GroupConsumer {
         Ok(true)
     }
 
+    /// See [`Consumer::yield_memory`].
+    pub fn yield_memory(&mut self) {
+        self.consumer.yield_memory();
+    }
+
     /// Goes on at `start` in a partition of the assignment.
     pub async fn seek(
         &mut self,

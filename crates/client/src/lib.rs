@@ -16,6 +16,7 @@ mod group_consumer;
 mod groups;
 mod host;
 mod keys;
+mod memory;
 mod offsets;
 mod producer;
 mod quorum;
@@ -43,11 +44,13 @@ pub use groups::{
 };
 pub use host::this_host;
 pub use keys::{KeyPage, KeyProgress, KeyQuery, KeyRound, KeySearch};
+pub use memory::{ReadMemory, charged_bytes};
 pub use millrace_protocol::compression::Compression;
 pub use producer::{
-    Acks, Producer, ProducerOptions, ProducerRecord, RecordMetadata, RequestTotals, SendResult,
+    Acks, OnceRecord, Producer, ProducerIdentity, ProducerOptions, ProducerRecord, RecordMetadata,
+    RequestTotals, SendResult,
 };
-pub use quorum::{BrokerVersions, QuorumInfo, QuorumReplica, known_apis};
+pub use quorum::{BrokerVersions, QuorumInfo, QuorumReplica, known_apis, listener_text};
 pub use security::{Sasl, Security, TokenSource};
 pub use share_consumer::{Acknowledged, Lease, LeaseHold, ShareConsumer, ShareOptions, Verdict};
 pub use share_groups::{ShareGroup, ShareProgress};

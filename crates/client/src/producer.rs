@@ -8,6 +8,7 @@
 
 mod accumulator;
 mod in_flight;
+mod once;
 mod plan;
 mod producer_id;
 mod request;
@@ -27,6 +28,8 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 
 use crate::{ClientError, ClusterClient, TopicMetadata};
 use accumulator::{Accumulator, PartitionChoice, record_bytes};
+pub use once::OnceRecord;
+pub use producer_id::ProducerIdentity;
 use sender::Sender;
 use transaction::Transactions;
 
@@ -156,13 +159,23 @@ struct ProducerState {
     closed: AtomicBool,
     wake: Notify,
     transactions: Option<Transactions>,
+    identity: ProducerIdentity,
     totals: Mutex<RequestTotals>,
 }
 
 impl Producer {
     /// A producer; it connects, and asks for an identity, with the first record.
     pub fn new(cluster: &ClusterClient, options: ProducerOptions) -> Producer {
-        Producer::start(cluster, options, None)
+        Producer::resuming(cluster, options, ProducerIdentity::default())
+    }
+
+    /// A producer with the id of an earlier one, all of whose records must have their outcome.
+    pub fn resuming(
+        cluster: &ClusterClient,
+        options: ProducerOptions,
+        identity: ProducerIdentity,
+    ) -> Producer {
+        Producer::start(cluster, options, None, identity)
     }
 
     /// An idempotent producer whose records are all in transactions. A transaction begins with its
@@ -178,13 +191,14 @@ impl Producer {
     ) -> Result<Producer, ClientError> {
         let transactions = Transactions::init(cluster, id, timeout).await?;
         let options = ProducerOptions { acks: Acks::All, idempotent: true, ..options };
-        Ok(Producer::start(cluster, options, Some(transactions)))
+        Ok(Producer::start(cluster, options, Some(transactions), ProducerIdentity::default()))
     }
 
     fn start(
         cluster: &ClusterClient,
         options: ProducerOptions,
         transactions: Option<Transactions>,
+        identity: ProducerIdentity,
     ) -> Producer {
         let host = cluster.host();
         let options = ProducerOptions {
@@ -202,6 +216,7 @@ impl Producer {
             closed: AtomicBool::new(false),
             wake: Notify::new(),
             transactions,
+            identity,
             totals: Mutex::default(),
         });
         host.tasks.spawn(Sender::new(state.clone()).run());

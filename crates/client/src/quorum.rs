@@ -126,7 +126,7 @@ impl ClusterClient {
         ClientError::check(partition.error_code, partition.error_message.clone())?;
         let endpoints = answer.nodes.iter().map(|node| {
             let listeners = node.listeners.iter();
-            let listeners = listeners.map(|l| format!("{}://{}:{}", l.name, l.host, l.port));
+            let listeners = listeners.map(|at| listener_text(&at.name, &at.host, at.port));
             (BrokerId(node.node_id), listeners.collect())
         });
         Ok(QuorumInfo {
@@ -169,5 +169,14 @@ fn replica(state: &ReplicaState) -> QuorumReplica {
         log_end_offset: state.log_end_offset,
         last_fetch_ms: state.last_fetch_timestamp,
         last_caught_up_ms: state.last_caught_up_timestamp,
+    }
+}
+
+/// A listener as Kafka writes it: `NAME://host:port`, with an IPv6 address in brackets.
+pub fn listener_text(name: &str, host: &str, port: u16) -> String {
+    if host.contains(':') {
+        format!("{name}://[{host}]:{port}")
+    } else {
+        format!("{name}://{host}:{port}")
     }
 }

@@ -5,6 +5,7 @@
 //! settings of topics; [`describe`] answers DescribeConfigs. Code names a setting by a [`Key`], such as
 //! [`broker::NUM_PARTITIONS`].
 
+mod budget_plan;
 mod container;
 pub mod describe;
 pub mod environment;
@@ -44,10 +45,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use millrace_host::Capacity;
 use millrace_metadata::Image;
 use millrace_model::liveness;
 use millrace_model::{BrokerId, NodeAddress, Voter};
 
+pub use budget_plan::BudgetPlan;
 pub use findings::Findings;
 pub use groups::{OffsetsTopic, assignors, check_group};
 pub use key::{Key, millis_or_zero, or_zero, unless_negative};
@@ -156,6 +159,8 @@ pub struct Config {
     pub rack_aware_reads: bool,
     /// Bounds on what clients may take.
     pub limits: Limits,
+    /// What the system allows the process. It is ample unless the one who starts the node sets it.
+    pub capacity: Capacity,
     /// `num.replica.alter.log.dirs.threads`.
     pub moves_at_a_time: Option<usize>,
     /// All values as they were given.
@@ -234,7 +239,8 @@ impl Config {
     /// If the values contradict each other.
     pub fn at_image(&self, image: &Image) -> Result<Config, ConfigError> {
         let settings = self.settings.at_image(image, Some(self.node_id));
-        Ok(Config { cluster_id: self.cluster_id.clone(), ..Config::from_settings(settings)? })
+        let cluster_id = self.cluster_id.clone();
+        Ok(Config { cluster_id, capacity: self.capacity, ..Config::from_settings(settings)? })
     }
 
     /// The node that `settings` describe.
@@ -288,10 +294,16 @@ impl Config {
             shown_group_lags: settings.get(broker::MILLRACE_METRICS_GROUP_LAGS),
             rack_aware_reads: checked.rack_aware_reads,
             limits: checked.limits,
+            capacity: Capacity::AMPLE,
             moves_at_a_time: checked.moves_at_a_time,
             settings,
             obstacles: Reasons::default(),
         })
+    }
+
+    /// The budgets of a node that starts with these settings.
+    pub fn budget_plan(&self) -> BudgetPlan {
+        BudgetPlan::new(&self.settings, self.capacity)
     }
 
     /// Whether a listener of this name serves controllers.

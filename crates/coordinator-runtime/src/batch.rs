@@ -21,7 +21,8 @@ pub(super) struct PendingBatch<Record, Delivery> {
     pub(super) deliveries: Vec<Delivery>,
     /// The transaction of the records; they then belong to one decision.
     pub(super) producer: Option<(ProducerId, ProducerEpoch)>,
-    encoded: Vec<EncodedRecord>,
+    /// The bytes of `records`.
+    pub(super) encoded: Vec<EncodedRecord>,
     bytes: usize,
     conflict_keys: BTreeSet<i32>,
     /// Whether one of the decisions may concern any group.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millrace_config::Config;
 use millrace_coordinator::{group, share_state, txn};
-use millrace_host::Host;
+use millrace_host::{Budget, Host};
 use millrace_metadata::{Delta, Image};
 use millrace_partition::Partitions;
 use millrace_quorum::Quorum;
@@ -31,18 +31,20 @@ pub struct Coordinators {
 }
 
 impl Coordinators {
-    /// Starts all coordinators, without partitions.
+    /// Starts all coordinators, without partitions. Their shards count in `memory`.
     pub fn start(
         config: Arc<Config>,
         host: Host,
         quorum: Quorum,
         partitions: Arc<Partitions>,
         channels: PeerChannels,
+        memory: &Arc<Budget>,
     ) -> Coordinators {
         let replicas = partitions.broker().replicas.clone();
         let (order_sender, orders) = mpsc::unbounded_channel();
         let groups = Groups::new(config.clone(), order_sender);
-        let groups = Arc::new(Coordinator::new(groups, host.clone(), replicas.clone()));
+        let groups =
+            Arc::new(Coordinator::new(groups, host.clone(), replicas.clone(), memory.clone()));
         let queues = Queues::start(
             config.clone(),
             host.clone(),

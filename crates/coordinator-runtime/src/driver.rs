@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_coordinator::{Delivery, Input, Now, RecordOrigin, ReplyTo, Shard, TransactionMarker};
-use millrace_host::{Clock, Histogram, log_limited};
+use millrace_host::{Budget, Clock, Histogram, log_limited};
+use millrace_model::limits::MAX_LOGGED_CLIENT_ID_CHARS;
 use millrace_model::{ErrorCode, Offset, Timestamp};
 use millrace_replication::AppendFailure;
 use millrace_storage::Marker;
@@ -17,6 +18,7 @@ use crate::append_errors::code_of_append;
 use crate::batch::PendingBatch;
 use crate::connections::{NewestConnections, ProducerConnection};
 use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord};
+use crate::ledger::{Ledger, subject_of};
 use crate::log::{CoordinatorLog, LeadershipLost, LogOffsets};
 
 /// An idle driver wakes up at least this often.
@@ -68,6 +70,8 @@ pub(super) struct Driver<K: CoordinatorKind, L> {
     pub(super) options: DriverOptions,
     pub(super) times: Arc<DriverTimes>,
     pub(super) shard: K::Shard,
+    /// The memory of the shard.
+    pub(super) ledger: Ledger,
     /// The end of the log, as far as the shard has applied it.
     pub(super) log_end: Offset,
     callers: BTreeMap<ReplyTo, oneshot::Sender<ResponseResult<K>>>,
@@ -103,6 +107,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             shard: K::Shard::default(),
             options: kind.options(),
             times: Arc::default(),
+            ledger: Ledger::new(&Budget::unlimited()),
             kind,
             started_at: clock.now(),
             wakes_at: clock.now(),
@@ -234,6 +239,8 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             let producer = marker.producer;
             let committed = marker.commit;
             self.shard.replay_marker(TransactionMarker { producer, committed });
+            self.ledger.note_marker(TransactionMarker { producer, committed });
+            self.count_memory();
             self.log_end = offset.next();
         }
         Ok(self.log_end.plus(-1))
@@ -247,9 +254,20 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
     }
 
     fn decide(&mut self, conflict_key: Option<i32>, input: Input<K::Request, K::Event>) {
+        let mut may_grow = false;
+        if let Input::Request { reply_to, request } = &input
+            && let Some(growth) = self.kind.growth(request)
+        {
+            if !self.ledger.admits(growth) {
+                report_no_room::<K>(growth.subject);
+                return self.answer(*reply_to, Err(ErrorCode::CoordinatorNotAvailable));
+            }
+            may_grow = true;
+        }
         let cluster = self.kind.cluster();
         let view = self.kind.view(&cluster);
         let mut effects = self.shard.handle(input, self.now(), view);
+        self.count_memory();
         let deliveries = effects.take_deliveries();
         if effects.records.is_empty() {
             return self.deliver_at(self.log_end, self.in_doubt_at, deliveries);
@@ -266,6 +284,10 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
                 return self.refuse(deliveries, ErrorCode::UnknownServerError);
             }
         };
+        if may_grow && !self.ledger.has_room_for(&encoded) {
+            report_no_room::<K>(subject_of(&encoded[0].key));
+            return self.refuse(deliveries, ErrorCode::CoordinatorNotAvailable);
+        }
         let bytes = encoded.iter().map(EncodedRecord::size).sum();
         let records = effects.records.into_iter().zip(encoded);
         if effects.atomic {
@@ -280,6 +302,11 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
         if effects.producer.is_some() {
             self.flush();
         }
+    }
+
+    /// Charges what the shard holds now to its budget.
+    pub(super) fn count_memory(&mut self) {
+        self.ledger.settle(self.kind.unrecorded_bytes(&self.shard));
     }
 
     /// Adds records that may be in several batches; the answers wait for the last one.
@@ -325,15 +352,18 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
                 for (offset, record) in (end.get() - count..).map(Offset).zip(pending.records) {
                     self.shard.replay(record, RecordOrigin { offset, producer });
                 }
+                for EncodedRecord { key, value } in &pending.encoded {
+                    self.ledger.note(key, value.as_deref(), producer);
+                }
+                self.count_memory();
                 self.log_end = end;
                 // The commit of these records proves that no other broker leads.
                 self.deliver_at(end, None, pending.deliveries);
                 Ok(())
             }
             Err(failure) => {
-                log_limited!(info, K::TOPIC, topic = K::TOPIC, partition = self.partition,
-                    %failure, "the log refused a coordinator's records; clients will retry");
                 let code = code_of_append(&failure);
+                report_refused_append::<K>(self.partition, &pending.encoded, &failure, code);
                 self.refuse(pending.deliveries, code);
                 Err(code)
             }
@@ -416,4 +446,45 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             let _ = caller.send(answer);
         }
     }
+}
+
+/// Logs that the budget has no room for a request about `subject`.
+fn report_no_room<K: CoordinatorKind>(subject: &str) {
+    let subject = shortened(subject);
+    log_limited!(
+        warn,
+        K::NAME,
+        coordinator = K::NAME,
+        ?subject,
+        "refused a request, because the node's budget `coordinators` has no room; stop clients that invent \
+         ids, delete unused groups, lower transactional.id.expiration.ms, or give the node more memory"
+    );
+}
+
+/// Logs why the log has refused `records`. No retry helps records that are too large.
+fn report_refused_append<K: CoordinatorKind>(
+    partition: i32,
+    records: &[EncodedRecord],
+    failure: &AppendFailure,
+    code: ErrorCode,
+) {
+    let topic = K::TOPIC;
+    let setting = match code {
+        ErrorCode::MessageTooLarge => "max.message.bytes",
+        ErrorCode::RecordListTooLarge => "segment.bytes",
+        _ => {
+            log_limited!(info, topic, topic, partition, %failure,
+                "the log refused a coordinator's records; clients will retry");
+            return;
+        }
+    };
+    let largest = records.iter().max_by_key(|record| record.size());
+    let subject = shortened(largest.map_or("", |record| subject_of(&record.key)));
+    log_limited!(error, subject, coordinator = K::NAME, ?subject, %failure,
+        "cannot store a state of this size, and retries will fail too; raise {setting} of the topic {topic}");
+}
+
+/// The beginning of an id that a client has chosen.
+fn shortened(id: &str) -> &str {
+    &id[..id.floor_char_boundary(MAX_LOGGED_CLIENT_ID_CHARS)]
 }

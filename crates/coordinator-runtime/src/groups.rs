@@ -18,7 +18,7 @@ use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use tokio::sync::mpsc;
 
 use crate::group_settings::group_settings;
-use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
+use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, Growth, ShardId};
 use crate::new_topics::NewTopics;
 use crate::topics;
 
@@ -190,6 +190,15 @@ impl CoordinatorKind for Groups {
 
     fn can_run_inline(&self, request: &Request) -> bool {
         request.call.runs_inline()
+    }
+
+    fn growth<'a>(&self, request: &'a Request) -> Option<Growth<'a>> {
+        let joins = request.call.adds_member()?;
+        Some(Growth { subject: request.call.group()?, joins })
+    }
+
+    fn unrecorded_bytes(&self, shard: &GroupShard) -> usize {
+        shard.soft_bytes()
     }
 
     fn after_commit(&self, shard: ShardId, order: Order) {

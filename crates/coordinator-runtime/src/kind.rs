@@ -90,6 +90,16 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     /// decision is quick, and gains little from sharing a batch with other requests.
     fn can_run_inline(&self, request: &Self::Request) -> bool;
 
+    /// How the request may add to the shard's memory; `None` if no shortage may hold it up.
+    fn growth<'a>(&self, _request: &'a Self::Request) -> Option<Growth<'a>> {
+        None
+    }
+
+    /// The bytes that the shard holds beside what its records say.
+    fn unrecorded_bytes(&self, _shard: &Self::Shard) -> usize {
+        0
+    }
+
     /// Begins a shard's work, whose records are committed. The driver is locked meanwhile, so this
     /// must not wait.
     fn after_commit(&self, shard: ShardId, work: Self::Work);
@@ -110,6 +120,15 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     /// # Errors
     /// If the record is malformed. The partition cannot be served then.
     fn decode(&self, key: &[u8], value: Option<&[u8]>) -> Result<Option<Self::Record>, String>;
+}
+
+/// A request that may add to the memory of a shard.
+#[derive(Clone, Copy, Debug)]
+pub struct Growth<'a> {
+    /// The group or the transactional id.
+    pub subject: &'a str,
+    /// Whether a member joins. That takes memory before there is a record.
+    pub joins: bool,
 }
 
 /// Settings of a driver.

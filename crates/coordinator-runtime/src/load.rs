@@ -117,6 +117,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             if let Some(decoded) = decoded {
                 let origin = RecordOrigin { offset: record.offset, producer };
                 self.shard.replay(decoded, origin);
+                self.ledger.note(key, record.value, producer);
                 progress.records += 1;
             }
         }
@@ -131,6 +132,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             _ => return,
         };
         self.shard.replay_marker(TransactionMarker { producer, committed });
+        self.ledger.note_marker(TransactionMarker { producer, committed });
     }
 
     fn load_failed(&self, why: &dyn Display) -> LeadershipLost {

@@ -130,6 +130,7 @@ impl Queues {
                 ShareStates::new(&config, reminder_sender),
                 host.clone(),
                 replicas.clone(),
+                groups.memory(),
             ),
             counters: QueueCounters::default(),
             order_completed: Notify::new(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use millrace_config::Config;
-use millrace_host::{Host, RwLock};
+use millrace_host::{Budget, Host, RwLock};
 use millrace_metadata::{Delta, Image};
 use millrace_model::{ErrorCode, LeaderEpoch, Offset, PartitionId};
 use millrace_replication::{AppendFailure, Replicas};
@@ -17,6 +17,7 @@ use crate::connections::ProducerConnection;
 use crate::driver::{Driver, DriverTimes, InlineResult, QueuedRequest, ResponseResult};
 use crate::handle::{Command, ShardHandle};
 use crate::kind::{CoordinatorKind, ShardId};
+use crate::ledger::Ledger;
 use crate::log::ReplicaLog;
 
 /// A kind of coordinator on this broker.
@@ -27,6 +28,7 @@ pub struct Coordinator<K: CoordinatorKind> {
     drivers: RwLock<BTreeMap<i32, PartitionDriver<K>>>,
     stopped: AtomicBool,
     times: Arc<DriverTimes>,
+    memory: Arc<Budget>,
 }
 
 /// What must hold for a request to be decided.
@@ -63,8 +65,13 @@ struct PartitionDriver<K: CoordinatorKind> {
 }
 
 impl<K: CoordinatorKind> Coordinator<K> {
-    /// A coordinator without partitions.
-    pub(crate) fn new(kind: K, host: Host, replicas: Replicas) -> Coordinator<K> {
+    /// A coordinator without partitions. Its shards count in `memory`.
+    pub(crate) fn new(
+        kind: K,
+        host: Host,
+        replicas: Replicas,
+        memory: Arc<Budget>,
+    ) -> Coordinator<K> {
         Coordinator {
             kind: Arc::new(kind),
             host,
@@ -72,6 +79,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
             drivers: Default::default(),
             stopped: Default::default(),
             times: Default::default(),
+            memory,
         }
     }
 
@@ -108,6 +116,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
         let log = ReplicaLog::new(self.replicas.get(id)?, epoch, self.host.tasks.clone());
         let mut driver = Driver::new(self.kind.clone(), id.index, log, self.host.clock.clone());
         driver.times = self.times.clone();
+        driver.ledger = Ledger::new(&self.memory);
         let (handle, task, _running) = ShardHandle::new(driver);
         self.host.spawn_essential(&self.host.tasks, "coordinator", task);
         Some(PartitionDriver { _running, id, epoch, handle })
@@ -188,6 +197,11 @@ impl<K: CoordinatorKind> Coordinator<K> {
         let drivers = self.drivers.read();
         let driver = drivers.get(&partition)?;
         epoch.is_none_or(|epoch| epoch == driver.epoch).then(|| driver.handle.clone())
+    }
+
+    /// The budget of all coordinators of this broker.
+    pub(crate) fn memory(&self) -> Arc<Budget> {
+        self.memory.clone()
     }
 
     /// The partitions with a driver, loaded or not.

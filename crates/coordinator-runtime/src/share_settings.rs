@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_config::{Key, Settings, broker, duration_of_offset_reset, one_group};
+use millrace_config::{Key, Settings, broker, configs_of, duration_of_offset_reset, one_group};
 use millrace_coordinator::group::share::{ShareSettings, ShareTimes};
-use millrace_metadata::{Image, ResourceKind, feature_names};
+use millrace_metadata::{Image, Resource, ResourceKind, feature_names};
 use millrace_model::{Timestamp, special_timestamps};
 use millrace_queue::Rules;
 
@@ -47,6 +47,12 @@ impl AllQueueSettings {
 }
 
 impl QueueSettings {
+    /// The settings that `image` has for one group.
+    pub(crate) fn of_group(given: &Settings, image: &Image, group: &str) -> QueueSettings {
+        let resource = Resource { kind: ResourceKind::Group, name: group.to_owned() };
+        QueueSettings::new(given, configs_of(image, &resource), image.feature(feature_names::SHARE))
+    }
+
     fn new(given: &Settings, own: &Own, level: i16) -> QueueSettings {
         let text = |name: &str| own.get(name).map_or("", |value| value.trim());
         let is = |name: &str, value: &str| text(name).eq_ignore_ascii_case(value);

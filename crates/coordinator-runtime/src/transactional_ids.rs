@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use millrace_config::{Config, broker, configs_of, topic};
 use millrace_coordinator::txn::{
-    Confirmed, Markers, Record, Request, Response, Settings, TransactionCounts, TransactionShard,
-    Work,
+    Change, Confirmed, Markers, Record, Request, Response, Settings, TransactionCounts,
+    TransactionShard, Work,
 };
 use millrace_coordinator::{Delivery, Shard};
 use millrace_host::{RwLock, log_limited};
@@ -17,7 +17,7 @@ use millrace_protocol::hash::java_string_hash;
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use tokio::sync::mpsc;
 
-use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, ShardId};
+use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, Growth, ShardId};
 use crate::topics;
 
 /// How long an answer waits for the high watermark. The client then asks again.
@@ -112,6 +112,16 @@ impl CoordinatorKind for TransactionalIds {
     /// switch costs more than a shared batch would save.
     fn can_run_inline(&self, request: &Request) -> bool {
         !matches!(request, Request::List(_))
+    }
+
+    /// A transaction can always end.
+    fn growth<'a>(&self, request: &'a Request) -> Option<Growth<'a>> {
+        match request {
+            Request::Change(id, Change::InitProducerId(_) | Change::AddPartitions(_)) => {
+                Some(Growth { subject: id, joins: false })
+            }
+            _ => None,
+        }
     }
 
     fn after_commit(&self, shard: ShardId, work: Work) {

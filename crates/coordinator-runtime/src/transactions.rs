@@ -69,7 +69,7 @@ impl Transactions {
         let (sender, mut decided) = mpsc::unbounded_channel();
         let kind = TransactionalIds::new(&config, sender);
         let transactions = Arc::new(Transactions {
-            coordinator: Coordinator::new(kind, host.clone(), replicas.clone()),
+            coordinator: Coordinator::new(kind, host.clone(), replicas.clone(), groups.memory()),
             joins: AtomicU64::new(0),
             failed_joins: AtomicU64::new(0),
             node: config.node_id,

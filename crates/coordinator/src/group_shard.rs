@@ -148,6 +148,11 @@ impl GroupShard {
         &self.soft
     }
 
+    /// An estimate of the memory of timers and of the members of classic groups, in bytes.
+    pub fn soft_bytes(&self) -> usize {
+        self.soft.bytes
+    }
+
     /// Counters since the shard was created.
     pub fn counters(&self) -> GroupCounters {
         self.soft.counters

@@ -9,6 +9,7 @@ use crate::brokers::Brokers;
 use crate::counters::Counters;
 use crate::frame::Frame;
 use crate::logins::Logins;
+use crate::room::Room;
 use crate::settings::{Listening, Settings};
 use crate::socket::Socket;
 use crate::{http, mqtt};
@@ -38,12 +39,14 @@ impl Gateways {
     /// without TLS.
     pub async fn start(
         host: Host,
-        settings: Settings,
+        mut settings: Settings,
+        room: Room,
         listener: KafkaListener,
         brokers: Arc<dyn Brokers>,
     ) -> Result<Gateways, String> {
         let upstream = Arc::new(Upstream::open(&host, listener, &settings.trust)?);
-        let opener = Opener { host, upstream, brokers };
+        settings.fit_open_files(room.files);
+        let opener = Opener { host, upstream, brokers, room };
         let mut gateways = Gateways { http: None, mqtt: None };
         if let Some((listening, settings)) = settings.http {
             let (frame, serving) =
@@ -64,6 +67,7 @@ struct Opener {
     host: Host,
     upstream: Arc<Upstream>,
     brokers: Arc<dyn Brokers>,
+    room: Room,
 }
 
 impl Opener {
@@ -74,15 +78,21 @@ impl Opener {
         client_id: &'static str,
         refusal: &'static [u8],
     ) -> Result<(Frame, Serving), String> {
-        let Opener { host, upstream, brokers } = self;
+        let Opener { host, upstream, brokers, room } = self;
         let Listening { port, max_connections } = listening;
         let tls = port.open_tls(host)?;
         let (listener, address) = port.bind(host, upstream.has_logins()).await?;
         let logins =
-            Logins::start(host, upstream.clone(), brokers.clone(), client_id, tls.is_some());
+            Logins::start(host, upstream.clone(), brokers.clone(), room, client_id, tls.is_some());
         let counters = logins.counters.clone();
         let refusal = if tls.is_some() { b"" } else { refusal };
-        let socket = Socket::new(listener, max_connections, refusal, counters.clone());
+        let socket = Socket::new(
+            listener,
+            max_connections,
+            refusal,
+            counters.clone(),
+            logins.reader_memory.clone(),
+        );
         Ok((Frame { socket, tls, logins }, Serving { url: port.url(address), counters }))
     }
 }

@@ -9,12 +9,22 @@ pub const DEFAULT_HTTP_CONNECTIONS: usize = 1024;
 pub const DEFAULT_MQTT_CONNECTIONS: usize = 20_000;
 /// A connection ends when its peer has taken no byte for this long, though there are some to send.
 pub const WRITE_STALL: Duration = Duration::from_secs(60);
+/// The same while the memory of the gateway's readers is short.
+pub const SHORT_WRITE_STALL: Duration = Duration::from_secs(3);
 /// The pause after a failed accept, as when the process has too many open files.
 pub const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// Credentials with connections to the brokers, in one gateway. The longest unused one gives way.
 pub const MAX_SESSIONS: usize = 512;
-/// Credentials of one principal among them. Tokens change often.
+/// The same where files are few.
+pub const MIN_SESSIONS: usize = 8;
+/// The files that a session or a consumer instance is planned with: its connections to three brokers.
+pub const FILES_PER_SESSION: usize = 10;
+/// Principals whose producer ids one gateway keeps for their next sessions.
+pub const MAX_KEPT_PRODUCER_IDS: usize = 50_000;
+/// The kept ids of one principal.
+pub const MAX_KEPT_PRODUCER_IDS_PER_PRINCIPAL: usize = 16;
+/// Credentials of one principal that have connections. Tokens change often.
 pub const MAX_SESSIONS_PER_PRINCIPAL: usize = 64;
 /// First logins that run at once. They take no turn from a caller that has logged in.
 pub const MAX_LOGINS: usize = 16;

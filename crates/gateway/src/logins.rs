@@ -23,7 +23,8 @@ use crate::limits::{
     ADDRESS_CHECK_LIFETIME, LOGIN_LIFETIME, LOGIN_PATIENCE, MAX_LOGIN_ATTEMPTS, MAX_LOGINS,
     SWEEP_INTERVAL,
 };
-use crate::session::Session;
+use crate::room::{ReaderMemory, Room};
+use crate::session::{KeptProducerIds, Session};
 use pool::{Entry, Pool};
 
 /// What a caller shows.
@@ -75,6 +76,11 @@ pub struct Logins {
     pub counters: Arc<Counters>,
     /// The cluster.
     pub brokers: Arc<dyn Brokers>,
+    /// What the gateway may take of its process.
+    pub room: Room,
+    /// The memory of the gateway's readers.
+    pub reader_memory: ReaderMemory,
+    producer_ids: Arc<KeptProducerIds>,
     upstream: Arc<Upstream>,
     /// Names the gateway in quotas and in the audit log.
     client_id: &'static str,
@@ -91,6 +97,7 @@ impl Logins {
         host: &Host,
         upstream: Arc<Upstream>,
         brokers: Arc<dyn Brokers>,
+        room: &Room,
         client_id: &'static str,
         has_tls: bool,
     ) -> Arc<Logins> {
@@ -101,7 +108,10 @@ impl Logins {
             upstream,
             client_id,
             has_tls,
-            pool: Mutex::default(),
+            room: room.clone(),
+            reader_memory: ReaderMemory::new(&room.readers),
+            producer_ids: Arc::default(),
+            pool: Mutex::new(Pool::new(room.sessions())),
             attempts: ConcurrencyLimit::new(MAX_LOGINS),
             filled: Notify::new(),
         });
@@ -186,7 +196,9 @@ impl Logins {
                 return logins.renew(&entry).await;
             }
             let (client, login) = logins.try_mechanisms(&credential).await?;
-            let session = Session::new(client, logins.counters.clone());
+            client.read_within(logins.reader_memory.of_consumers(principal.as_str()));
+            let ids = logins.producer_ids.clone();
+            let session = Session::new(client, principal.clone(), ids, logins.counters.clone());
             let entry = Entry::new(principal, credential, login, session, logins.host.clock.now());
             logins.filled.notify_one();
             logins.pool.lock().insert(entry).ok_or(LoginError::Busy)

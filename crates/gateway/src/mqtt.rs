@@ -59,12 +59,13 @@ impl Settings {
 pub async fn serve(frame: Frame, settings: Settings) {
     let Frame { mut socket, tls, logins } = frame;
     let tasks = logins.host.tasks.clone();
+    let budget = Budget::new(logins.room.writer_bytes, settings.max_packet_bytes);
     let gateway = Arc::new(Gateway {
         logins,
         routes: Arc::new(settings.routes),
         max_packet_bytes: settings.max_packet_bytes,
         client_ids: Arc::default(),
-        budget: Budget::new(),
+        budget,
         lone_writes: Semaphore::new(MAX_LONE_WRITES),
         delayed_wills: Semaphore::new(MAX_DELAYED_WILLS),
     });

@@ -1,23 +1,36 @@
 //! The client and the producer of one credential, which all callers with that credential share.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use millrace_client::{
-    Acks, ClientError, ClusterClient, Producer, ProducerOptions, ProducerRecord, SendResult,
+    Acks, ClientError, ClusterClient, Producer, ProducerIdentity, ProducerOptions, ProducerRecord,
+    SendResult,
 };
 use millrace_host::{Clock, Mutex};
+use millrace_model::Principal;
 
 use crate::counters::{Counters, count};
-use crate::limits::{DELIVERY_TIMEOUT, PRODUCER_BATCH_BYTES, PRODUCER_MEMORY_BYTES};
+use crate::limits::{
+    DELIVERY_TIMEOUT, MAX_KEPT_PRODUCER_IDS, MAX_KEPT_PRODUCER_IDS_PER_PRINCIPAL,
+    PRODUCER_BATCH_BYTES, PRODUCER_MEMORY_BYTES,
+};
 
 /// The way into the cluster with the rights of one credential.
 pub struct Session {
     /// For short calls. A call that may wait needs [`ClusterClient::with_own_connections`].
     pub client: ClusterClient,
+    principal: Principal,
     writer: Mutex<Option<Writer>>,
+    kept_ids: Arc<KeptProducerIds>,
     counters: Arc<Counters>,
 }
+
+/// The ids of producers that have ended. Logs remember an id for a day, so a device that gets a new
+/// session for each message must not get a new id too.
+#[derive(Default)]
+pub struct KeptProducerIds(Mutex<BTreeMap<Principal, Vec<ProducerIdentity>>>);
 
 /// One producer of a session. The records that it takes never overtake each other in a partition.
 #[derive(Clone)]
@@ -34,12 +47,38 @@ struct Outcomes {
     has_timed_out: AtomicBool,
     clock: Clock,
     counters: Arc<Counters>,
+    principal: Principal,
+    identity: ProducerIdentity,
+    kept_ids: Arc<KeptProducerIds>,
+}
+
+/// The producer has no handle left, and each of its records has an outcome.
+impl Drop for Outcomes {
+    fn drop(&mut self) {
+        // The id itself may be the cause of a failure.
+        if *self.has_failed.get_mut() {
+            return;
+        }
+        let mut kept = self.kept_ids.0.lock();
+        if kept.len() >= MAX_KEPT_PRODUCER_IDS && !kept.contains_key(&self.principal) {
+            kept.pop_first();
+        }
+        let own = kept.entry(self.principal.clone()).or_default();
+        if own.len() < MAX_KEPT_PRODUCER_IDS_PER_PRINCIPAL {
+            own.push(self.identity.clone());
+        }
+    }
 }
 
 impl Session {
     /// A session that has no producer yet.
-    pub fn new(client: ClusterClient, counters: Arc<Counters>) -> Session {
-        Session { client, writer: Mutex::default(), counters }
+    pub fn new(
+        client: ClusterClient,
+        principal: Principal,
+        kept_ids: Arc<KeptProducerIds>,
+        counters: Arc<Counters>,
+    ) -> Session {
+        Session { client, principal, writer: Mutex::default(), kept_ids, counters }
     }
 
     /// The producer that all callers share now. It is replaced after a failure.
@@ -65,13 +104,21 @@ impl Session {
             request_timeout: self.client.request_timeout(),
             ..ProducerOptions::default()
         };
+        let kept = self.kept_ids.0.lock().get_mut(&self.principal).and_then(Vec::pop);
+        let identity = kept.unwrap_or_default();
         let outcomes = Outcomes {
+            principal: self.principal.clone(),
+            identity: identity.clone(),
+            kept_ids: self.kept_ids.clone(),
             has_failed: AtomicBool::new(false),
             has_timed_out: AtomicBool::new(false),
             clock: self.client.host().clock.clone(),
             counters: self.counters.clone(),
         };
-        Writer { producer: Producer::new(&self.client, options), outcomes: Arc::new(outcomes) }
+        Writer {
+            producer: Producer::resuming(&self.client, options, identity),
+            outcomes: Arc::new(outcomes),
+        }
     }
 }
 

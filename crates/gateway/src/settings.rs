@@ -81,10 +81,10 @@ impl Settings {
         reasons
     }
 
-    /// Lowers the limits of connections, so that callers cannot take the files that logs need.
-    pub fn fit_open_files(&mut self, open_files: usize) {
-        let http = self.http.as_mut().map(|(listening, _)| (listening, "HTTP", open_files / 8));
-        let mqtt = self.mqtt.as_mut().map(|(listening, _)| (listening, "MQTT", open_files / 2));
+    /// Lowers the limits of connections, so that callers leave files for the connections to brokers.
+    pub(crate) fn fit_open_files(&mut self, open_files: usize) {
+        let http = self.http.as_mut().map(|(listening, _)| (listening, "HTTP", open_files / 4));
+        let mqtt = self.mqtt.as_mut().map(|(listening, _)| (listening, "MQTT", open_files / 4 * 3));
         for (listening, protocol, most) in http.into_iter().chain(mqtt) {
             if listening.max_connections > most {
                 listening.max_connections = most;

@@ -6,17 +6,18 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_host::network::{Listener, Stream};
 use millrace_host::{BoxListener, BoxStream, log_limited};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::time::{Sleep, sleep};
+use tokio::time::sleep;
 
 use crate::counters::{Counters, count};
-use crate::limits::{ACCEPT_RETRY, WRITE_STALL};
+use crate::limits::{ACCEPT_RETRY, SHORT_WRITE_STALL, WRITE_STALL};
+use crate::room::ReaderMemory;
 
 /// A bound port. Its connections are not encrypted yet.
 pub struct Socket {
@@ -25,14 +26,33 @@ pub struct Socket {
     /// What a connection above the limit is sent before it is closed.
     refusal: &'static [u8],
     counters: Arc<Counters>,
+    memory: ReaderMemory,
 }
 
 /// A connection that counts as open until it is dropped.
 struct Counted {
     stream: BoxStream,
     counters: Arc<Counters>,
-    /// Runs while a write makes no progress.
-    stall: Option<Pin<Box<Sleep>>>,
+    memory: ReaderMemory,
+    /// Runs while a write makes no progress, and ends with the connection's time.
+    stall: Option<BoxedStall>,
+}
+
+type BoxedStall = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
+
+/// Returns when a caller that takes nothing has had its time.
+async fn stall(memory: ReaderMemory) {
+    for _ in 0..WRITE_STALL.as_secs() / SHORT_WRITE_STALL.as_secs() {
+        sleep(SHORT_WRITE_STALL).await;
+        if memory.is_short() {
+            log_limited!(
+                warn,
+                "",
+                "the HTTP gateway closes callers that do not read, because its readers' memory is short"
+            );
+            return;
+        }
+    }
 }
 
 impl Socket {
@@ -42,8 +62,9 @@ impl Socket {
         max_connections: usize,
         refusal: &'static [u8],
         counters: Arc<Counters>,
+        memory: ReaderMemory,
     ) -> Socket {
-        Socket { listener, max_connections, refusal, counters }
+        Socket { listener, max_connections, refusal, counters, memory }
     }
 
     /// The next connection within the limit. Cancelling loses none.
@@ -56,7 +77,12 @@ impl Socket {
             let limit = self.max_connections;
             if self.counters.connections.load(Ordering::Relaxed) < limit as u64 {
                 count(&self.counters.connections);
-                return Box::new(Counted { stream, counters: self.counters.clone(), stall: None });
+                return Box::new(Counted {
+                    stream,
+                    counters: self.counters.clone(),
+                    memory: self.memory.clone(),
+                    stall: None,
+                });
             }
             count(&self.counters.refused_connections);
             log_limited!(
@@ -118,8 +144,10 @@ impl AsyncWrite for Counted {
             self.stall = None;
             return written;
         }
-        let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(WRITE_STALL)));
-        stall.poll_unpin(context).map(|()| Err(io::ErrorKind::TimedOut.into()))
+        let Counted { stall: running, memory, .. } = &mut *self;
+        ready!(running.get_or_insert_with(|| Box::pin(stall(memory.clone()))).poll_unpin(context));
+        *running = None;
+        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

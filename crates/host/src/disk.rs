@@ -20,7 +20,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use millrace_model::Timestamp;
-use rustix::io::ReadWriteFlags;
+use millrace_model::limits::FILE_SHORTAGE_PAUSE;
+use rustix::io::{Errno, ReadWriteFlags};
 
 use crate::keys::DirectoryKeys;
 
@@ -219,11 +220,11 @@ impl Disk for RealDisk {
                 options.create_new(true);
             }
         }
-        Ok(Arc::new(RealFile(options.open(path)?)))
+        Ok(Arc::new(RealFile(outlasting_shortage(|| options.open(path))?)))
     }
 
     fn open_directory(&self, path: &Path) -> io::Result<Arc<dyn DiskDirectory>> {
-        Ok(Arc::new(RealDirectory(File::open(path)?)))
+        Ok(Arc::new(RealDirectory(outlasting_shortage(|| File::open(path))?)))
     }
 
     fn create_directories(&self, path: &Path) -> io::Result<()> {
@@ -232,7 +233,7 @@ impl Disk for RealDisk {
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
         let mut entries = Vec::new();
-        for entry in fs::read_dir(path)? {
+        for entry in outlasting_shortage(|| fs::read_dir(path))? {
             let entry = entry?;
             // A name that is not UTF-8 is none of ours.
             if let Ok(name) = entry.file_name().into_string() {
@@ -261,7 +262,7 @@ impl Disk for RealDisk {
     }
 
     fn remove_directory(&self, path: &Path) -> io::Result<()> {
-        fs::remove_dir_all(path)
+        outlasting_shortage(|| fs::remove_dir_all(path))
     }
 
     fn remove_empty_directory(&self, path: &Path) -> io::Result<()> {
@@ -286,6 +287,26 @@ impl Disk for RealDisk {
         let file = options.open(path)?;
         rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?;
         Ok(Box::new(file))
+    }
+}
+
+/// Repeats a call while the process or the system has too many open files. That shortage passes, and must
+/// not be taken for a failed disk.
+fn outlasting_shortage<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match call() {
+            Err(error)
+                if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE)) =>
+            {
+                crate::log_limited!(
+                    warn,
+                    "",
+                    "the limit of open files is reached, so work on the disks waits; raise it"
+                );
+                std::thread::sleep(FILE_SHORTAGE_PAUSE);
+            }
+            outcome => return outcome,
+        }
     }
 }
 
@@ -330,7 +351,7 @@ impl DiskFile for RealFile {
                         offset += written as u64;
                         IoSlice::advance_slices(&mut slices, written);
                     }
-                    Err(rustix::io::Errno::INTR) => {}
+                    Err(Errno::INTR) => {}
                     Err(error) => return Err(error.into()),
                 }
             }
@@ -439,6 +460,13 @@ mod tests {
         replace_file(&RealDisk, &path, Bytes::from_static(b"second")).unwrap();
         assert_eq!(read_file(&RealDisk, &path, 100).unwrap(), b"second");
         assert!(read_file(&RealDisk, &path, 3).is_err());
+    }
+
+    #[test]
+    fn a_shortage_of_files_is_waited_out_and_other_errors_are_not() {
+        let mut errors = [Errno::MFILE, Errno::NFILE, Errno::IO].into_iter();
+        let failed = outlasting_shortage::<()>(|| Err(errors.next().unwrap().into()));
+        assert_eq!(Errno::from_io_error(&failed.unwrap_err()), Some(Errno::IO));
     }
 
     #[test]

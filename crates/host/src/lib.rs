@@ -8,6 +8,8 @@
 
 mod active_clock;
 mod backoff;
+mod budget;
+mod capacity;
 mod connection_handle;
 pub mod disk;
 pub mod encryption;
@@ -34,6 +36,8 @@ use std::sync::Arc;
 
 pub use active_clock::ActiveClock;
 pub use backoff::Backoff;
+pub use budget::{Budget, Reservation};
+pub use capacity::Capacity;
 pub use connection_handle::ConnectionHandle;
 pub use disk::{Disk, DiskDirectory, DiskFile};
 pub use histogram::Histogram;

@@ -55,7 +55,8 @@ async fn open_store(settings: &Settings, host: &Host) -> Result<Arc<dyn Objects>
     })
 }
 
-/// Opens the store, unless `given` takes its place. Its work runs on `tasks`.
+/// Opens the store, unless `given` takes its place. Its work runs on `tasks`, and its cache
+/// takes at most `cache_bytes`.
 ///
 /// # Errors
 /// If the settings name no usable store.
@@ -64,6 +65,7 @@ pub async fn open(
     host: &Host,
     tasks: Tasks,
     given: Option<Arc<dyn Objects>>,
+    cache_bytes: usize,
 ) -> Result<Arc<Tiers>, ConfigError> {
     let clock = host.clock.clone();
     let host = Host { tasks: tasks.clone(), ..host.clone() };
@@ -73,7 +75,7 @@ pub async fn open(
     };
     let times = Times::of(settings);
     let options = Options {
-        cache_bytes: settings.get(broker::MILLRACE_REMOTE_CACHE_BYTES),
+        cache_bytes,
         part_bytes: settings.get(broker::MILLRACE_REMOTE_PART_BYTES),
         block_bytes: settings.get(broker::MILLRACE_REMOTE_BLOCK_BYTES),
         retry_pause: times.pause(0),

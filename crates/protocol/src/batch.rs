@@ -7,6 +7,7 @@
 mod builder;
 mod compacted;
 mod control;
+mod cursor;
 mod error;
 mod header;
 mod iter;
@@ -19,6 +20,7 @@ mod validate;
 pub use builder::{BatchBuilder, BatchOptions, rewritten};
 pub use compacted::{emptied, retained, stand_in};
 pub use control::ControlType;
+pub use cursor::{RecordCursor, Step};
 pub use error::{BatchError, MalformedRecords, OversizedRecord};
 pub use header::{BatchHeader, HEADER_BYTES, TimestampType, check_crc, set_max_timestamp, stamp};
 pub use iter::{Batches, RawBatch, batches};

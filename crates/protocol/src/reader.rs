@@ -43,6 +43,11 @@ impl<'a> Reader<'a> {
         self.elements_left = is_request.then_some(MAX_REQUEST_ELEMENTS);
     }
 
+    /// How many elements and tagged fields the request that was read has; 0 for other messages.
+    pub fn request_elements(&self) -> usize {
+        self.elements_left.map_or(0, |left| (MAX_REQUEST_ELEMENTS - left) as usize)
+    }
+
     /// How many bytes are left.
     pub fn remaining(&self) -> usize {
         self.rest.len()

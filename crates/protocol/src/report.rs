@@ -27,6 +27,9 @@ const SET_ASIDE_TAG: u32 = 10_050;
 /// The tag of the [`OpenErasureReport`]s beside a [`NodeReport`]. Only a node that knows an open erasure sends it.
 const ERASURES_TAG: u32 = 10_060;
 
+/// The tag of the [`BudgetReport`]s beside a [`NodeReport`]. Older brokers do not send it.
+const BUDGETS_TAG: u32 = 10_070;
+
 macro_rules! reports {
     ($($(#[$doc:meta])* $name:ident { $($(#[$about:meta])* $field:ident: $type:ty,)* })*) => {$(
         $(#[$doc])*
@@ -93,6 +96,18 @@ reports! {
         id: String,
         /// When it was ordered, in milliseconds since 1970.
         ordered_ms: i64,
+    }
+
+    /// A budget of a node.
+    BudgetReport {
+        /// The budget's name, as in the metrics.
+        name: String,
+        /// Whether it counts open files. Otherwise it counts bytes of memory.
+        counts_files: bool,
+        /// How much is in use.
+        used: i64,
+        /// The size of the budget.
+        limit: i64,
     }
 
     /// A log directory.
@@ -324,11 +339,16 @@ pub fn add_keys(fields: &mut TaggedFields, keys: &KeysReport) {
     push(fields, KEYS_TAG, keys);
 }
 
-/// Adds the open erasures to the tagged fields that hold a [`NodeReport`]. They come last.
+/// Adds the open erasures to the tagged fields that hold a [`NodeReport`].
 pub fn add_erasures(fields: &mut TaggedFields, open: Vec<OpenErasureReport>) {
     if !open.is_empty() {
         push(fields, ERASURES_TAG, &open);
     }
+}
+
+/// Adds the budgets to the tagged fields that hold a [`NodeReport`]. They come last.
+pub fn add_budgets(fields: &mut TaggedFields, budgets: Vec<BudgetReport>) {
+    push(fields, BUDGETS_TAG, &budgets);
 }
 
 fn push(fields: &mut TaggedFields, tag: u32, report: &impl WriteWire) {
@@ -366,6 +386,11 @@ pub fn read_keys(fields: &TaggedFields) -> Option<KeysReport> {
 /// The open erasures in the tagged fields of a response; none if the report is missing.
 pub fn read_erasures(fields: &TaggedFields) -> Vec<OpenErasureReport> {
     read_tag(fields, ERASURES_TAG).unwrap_or_default()
+}
+
+/// The budgets in the tagged fields of a response; none if the report is missing.
+pub fn read_budgets(fields: &TaggedFields) -> Vec<BudgetReport> {
+    read_tag(fields, BUDGETS_TAG).unwrap_or_default()
 }
 
 fn read_tag<'a, T: ReadWire<'a>>(fields: &'a TaggedFields, wanted: u32) -> Option<T> {

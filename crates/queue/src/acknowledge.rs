@@ -51,7 +51,7 @@ impl Verdict {
 
 impl Window {
     /// Applies the acknowledgements of `member`. `is_renewal` is the request's IsRenewAck. Offsets
-    /// before the start are ignored.
+    /// before the start are ignored, but an accept is refused if they may have a dead letter.
     ///
     /// # Errors
     /// INVALID_REQUEST for malformed batches, INVALID_RECORD_STATE for records that the member does
@@ -68,6 +68,11 @@ impl Window {
         for (offsets, verdict) in &verdicts {
             if *verdict == Verdict::Renew && !rules.allows_renewal {
                 let why = "Renewing acquisition locks is not enabled for the group.";
+                return Err((ErrorCode::InvalidRecordState, why));
+            }
+            let may_have_letter = offsets.start < self.start.min(self.letters_end);
+            if *verdict == Verdict::Accept && rules.has_dead_letters && may_have_letter {
+                let why = "The lock has ended, and the record may be a dead letter.";
                 return Err((ErrorCode::InvalidRecordState, why));
             }
             self.check_holder(member, offsets, *verdict)?;

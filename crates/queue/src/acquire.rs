@@ -46,6 +46,8 @@ pub struct Selection {
     pub records: i64,
     /// Whether a limit ended the selection, so that waiting would not enlarge it.
     pub is_full: bool,
+    /// Whether its record is suspect, so that it must share its answer with no other (QUEUE-15).
+    pub goes_alone: bool,
     steps: Vec<(Range<Offset>, SelectionStep)>,
     /// The most records in this selection, if they have failed before.
     allowance: Option<i64>,
@@ -109,7 +111,8 @@ impl Window {
                     at = selection.step(stretch, SelectionStep::GiveUp);
                     continue;
                 }
-                let allowance = allowance(count, demand, rules);
+                let goes_alone = goes_alone(count, self.may_be_abandoned(at), rules);
+                let allowance = if goes_alone { Some(1) } else { allowance(count, demand, rules) };
                 let locks = (at >= fresh_from).then_some(free_locks);
                 let taken = selection.room(span, demand, allowance, locks).min(length(&stretch));
                 if taken <= 0 {
@@ -117,6 +120,7 @@ impl Window {
                 }
                 free_locks -= locks.map_or(0, |_| taken);
                 selection.allowance = allowance;
+                selection.goes_alone = goes_alone;
                 at = selection.take(at..at.plus(taken), count + 1, span.batch);
             }
         }
@@ -148,12 +152,20 @@ impl Window {
 /// The most records of a fetch if they were delivered `count` times before; `None` if that is too
 /// seldom to suspect them. Else one poison record would take its neighbours with it (QUEUE-15).
 fn allowance(count: i16, demand: Demand, rules: &Rules) -> Option<i64> {
-    let suspect_from = ((rules.delivery_limit + 1) / 2).max(2);
-    if rules.delivery_limit > 2 && count == rules.delivery_limit - 1 {
-        return Some(1);
-    }
-    let halvings = u32::try_from(count - suspect_from).ok()? + 1;
+    let halvings = u32::try_from(count - suspect_from(rules)).ok()? + 1;
     Some(demand.max_records.checked_shr(halvings).unwrap_or(0).max(1))
+}
+
+/// After so many deliveries a record is suspect.
+fn suspect_from(rules: &Rules) -> i16 {
+    ((rules.delivery_limit + 1) / 2).max(2)
+}
+
+/// Whether a record that was delivered `count` times comes alone. Single records are slow, so with a limit of 2
+/// that is only for one that a worker has not released itself.
+fn goes_alone(count: i16, may_be_abandoned: bool, rules: &Rules) -> bool {
+    let is_last = count > 0 && count == rules.delivery_limit - 1;
+    if may_be_abandoned { is_last || count >= suspect_from(rules) } else { is_last && count > 1 }
 }
 
 impl Selection {

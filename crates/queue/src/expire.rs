@@ -42,7 +42,8 @@ impl Window {
             _ => false,
         };
         let mut unlocked = 0;
-        if self.runs.iter().any(|run| is_ending(&run.state)) {
+        if let Some(last) = self.runs.iter().rfind(|run| is_ending(&run.state)) {
+            self.abandoned_end = self.abandoned_end.max(last.offsets.end);
             self.rewrite([(self.start..self.end(), ())], |run, ()| {
                 if is_ending(&run.state) {
                     unlocked += length(&run.offsets).unsigned_abs();
@@ -70,7 +71,13 @@ impl Window {
     /// Forgets all offsets from `end` on, since an unclean election has given them to other records.
     pub fn truncate(&mut self, end: Offset) {
         if end < self.start {
-            *self = Window { start: end, runs: Vec::new(), version: self.version + 1 };
+            *self = Window {
+                start: end,
+                runs: Vec::new(),
+                version: self.version + 1,
+                letters_end: end,
+                abandoned_end: end,
+            };
         } else if end < self.end() {
             self.rewrite([(end..self.end(), ())], |run, ()| {
                 run.count = 0;
@@ -95,5 +102,8 @@ impl Window {
     pub fn archive(&mut self, letters: &[DeadLetter]) {
         let offsets = letters.iter().map(|letter| (letter.offset..letter.offset.next(), ()));
         self.rewrite(offsets, |run, ()| run.state = State::Finished);
+        if let Some(last) = letters.last() {
+            self.letters_end = self.letters_end.max(last.offset.next());
+        }
     }
 }

@@ -71,7 +71,10 @@ impl Snapshot {
 impl Window {
     /// The window of a snapshot, without locks.
     pub fn new(snapshot: &Snapshot) -> Window {
-        let mut window = Window { start: snapshot.start, runs: Vec::new(), version: 0 };
+        let start = snapshot.start;
+        let letters_end = snapshot.ranges.last().map_or(start, |last| last.offsets.end);
+        let mut window =
+            Window { start, runs: Vec::new(), version: 0, letters_end, abandoned_end: letters_end };
         window.restore(&snapshot.ranges);
         Window { version: 0, ..window }
     }

@@ -39,6 +39,10 @@ pub struct Window {
     /// Without holes, from `start` on. The first is not finished, and neighbours differ.
     pub(crate) runs: Vec<Run>,
     pub(crate) version: u64,
+    /// Finished records before this offset may have a dead letter. Those from it on have none.
+    pub(crate) letters_end: Offset,
+    /// No lock from this offset on has ended without a verdict.
+    pub(crate) abandoned_end: Offset,
 }
 
 /// Offsets with the same state and delivery count.
@@ -83,6 +87,11 @@ impl Window {
     /// The first offset that is not finished.
     pub fn start(&self) -> Offset {
         self.start
+    }
+
+    /// Whether the record may have ended or stalled a worker, rather than being released by one.
+    pub fn may_be_abandoned(&self, offset: Offset) -> bool {
+        offset < self.abandoned_end
     }
 
     /// Rises whenever [`Window::snapshot`] changes.

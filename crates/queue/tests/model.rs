@@ -54,6 +54,8 @@ struct Walk {
     log: Vec<Option<usize>>,
     rules: Rules,
     now: i64,
+    /// The offsets that got a dead letter.
+    letters: Vec<usize>,
 }
 
 fn offset(place: usize) -> Offset {
@@ -97,10 +99,13 @@ impl Walk {
     }
 
     /// QUEUE-15.
-    fn allowance(&self, count: i16, max_records: i64) -> Option<i64> {
+    fn allowance(&self, at: usize, count: i16, max_records: i64) -> Option<i64> {
         let limit = self.rules.delivery_limit;
         let halvings = count - ((limit + 1) / 2).max(2) + 1;
-        if limit > 2 && count + 1 == limit {
+        let is_last = count > 0 && count + 1 == limit;
+        if (is_last && limit > 2)
+            || (self.window.may_be_abandoned(offset(at)) && (is_last || halvings > 0))
+        {
             return Some(1);
         }
         (halvings > 0).then(|| (max_records >> halvings).max(1))
@@ -146,14 +151,14 @@ impl Walk {
                 self.give_up(at, Cause::Exhausted);
                 continue;
             }
-            let allowance = self.allowance(count, demand.max_records);
+            let allowance = self.allowance(at, count, demand.max_records);
             let is_wanted = (taken.len() as i64) < demand.max_records
                 && (at < end || unfinished < self.rules.max_locks);
             let completes = !demand.is_exact
                 && taken.last().is_some_and(|(last, _)| self.log[*last] == self.log[at]);
             let is_alike = taken
                 .iter()
-                .all(|(_, count)| self.allowance(count - 1, demand.max_records) == allowance);
+                .all(|(at, count)| self.allowance(*at, count - 1, demand.max_records) == allowance);
             if !(is_wanted || completes)
                 || !is_alike
                 || allowance.is_some_and(|most| taken.len() as i64 >= most)
@@ -200,6 +205,13 @@ impl Walk {
             &self.rules,
             Timestamp(self.now),
         );
+        // QUEUE-17: a late accept may be refused, and must be if its record has a dead letter.
+        let is_late = |(at, verdict): &&(usize, Verdict)| {
+            self.rules.has_dead_letters && *at < start && *verdict == Verdict::Accept
+        };
+        let late = Vec::from_iter(verdicts.iter().filter(is_late).map(|(at, _)| *at));
+        let has_letter = late.iter().any(|at| self.letters.contains(at));
+        let is_valid = is_valid && !has_letter && (late.is_empty() || result.is_ok());
         assert_eq!(result.is_ok(), is_valid, "{result:?}");
         for (at, verdict) in verdicts.into_iter().filter(|(at, _)| is_valid && *at >= start) {
             let deadline = self.now + i64::from(self.rules.lock_duration_ms);
@@ -247,6 +259,7 @@ impl Walk {
             Step::Archive(count) => {
                 let letters = Vec::from_iter(self.window.dead_letters().take(count));
                 self.window.archive(&letters);
+                self.letters.extend(letters.iter().map(|letter| letter.offset.get() as usize));
                 let cells =
                     self.model.iter_mut().filter(|cell| matches!(cell.0, State::Archiving(_)));
                 cells.take(count).for_each(|cell| cell.0 = State::Finished);
@@ -256,6 +269,7 @@ impl Walk {
                 self.reload();
                 let end = self.end().saturating_sub(lost);
                 self.window.truncate(offset(end));
+                self.letters.retain(|at| *at < end);
                 self.model[end..].fill((State::Available, 0));
             }
             Step::Configure { delivery_limit, has_dead_letters } => {
@@ -326,6 +340,7 @@ proptest! {
             log: log.collect(),
             rules: Rules { delivery_limit: 4, max_locks, lock_duration_ms: 20, allows_renewal: true, has_dead_letters: true },
             now: 0,
+            letters: Vec::new(),
         };
         for step in steps {
             let before = (walk.window.snapshot(), walk.window.version());

@@ -4,6 +4,7 @@
 //! answered; where the controller runs on that very node, the message does not leave it.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -350,6 +351,22 @@ impl Quorum {
         let deadline = self.0.member.host.clock.now() + REQUEST_TIMEOUT;
         let reply = self.0.retry(deadline, IDEMPOTENT, attempt).await;
         describe::decode(reply.or_else(|error| unavailable(error.message()))?).or_else(unavailable)
+    }
+
+    /// This broker's image, once it holds all that the active controller had applied at the call.
+    ///
+    /// # Errors
+    /// If no controller answers, or this node lags behind.
+    pub async fn newest_image(&self) -> Result<Arc<Image>, ControllerRequestError> {
+        // The reply to every request names the controller's image. This one changes nothing, and every release knows it.
+        let request = wire::AssignDirectoriesRequest {
+            broker_epoch: self.own_epoch()?,
+            assignments: Vec::new(),
+        };
+        let reply = self.0.ask(request).await?;
+        let deadline = self.0.member.host.clock.now() + REQUEST_TIMEOUT;
+        let reached = self.0.reaches(reply.version, deadline).await;
+        if reached { Ok(self.image()) } else { unavailable("this node lags behind") }
     }
 
     /// Asks the controller for changes of ISRs; the answers are in the order of the request.

@@ -33,6 +33,7 @@ use crate::net::connection::records::ResponseRecords;
 use crate::net::connection::{Reply, RequestName, ResponseSegment};
 use crate::net::refusal::ClientRefusal;
 use crate::node::Node;
+use crate::node::budgets::Account;
 use crate::node::image_cache::ImageCache;
 pub use millrace_config::SecurityProtocol;
 
@@ -146,6 +147,8 @@ pub struct Context {
     pub sent_batches: Arc<produce::SentBatches>,
     /// Counts what the client uses of its quotas.
     pub meter: Meter,
+    /// What the connection holds of the node's budgets.
+    account: Arc<Account>,
     /// The share sessions that end with this connection.
     share_sessions: Arc<ConnectionSessions>,
     images: Arc<ImageCache>,
@@ -253,13 +256,18 @@ pub struct RequestFrame {
 impl Context {
     /// The context of a client before its first request.
     pub fn new(node: Arc<Node>, caller: Caller) -> Context {
+        let account = node.budgets.account(&caller.principal, caller.address.ip());
         Context {
             images: Arc::new(ImageCache::new(node.quorum.images())),
             node,
             api_version: 0,
             caller,
             moved: None,
-            sent_batches: Arc::default(),
+            sent_batches: Arc::new(produce::SentBatches::new(
+                &account.sessions,
+                account.evicted.clone(),
+            )),
+            account,
             meter: Meter::default(),
             share_sessions: Arc::default(),
             api_key: ApiKey::ApiVersions,

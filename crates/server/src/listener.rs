@@ -1,6 +1,6 @@
-//! Accepts the connections of each listener, and logs clients and nodes in. This file counts the
-//! connections against `max.connections` and `max.connections.per.ip`.
+//! Accepts the connections of each listener, and logs clients and nodes in.
 //!
+//! - `places`: counts the connections, and keeps a reserve for nodes;
 //! - `admission`: takes a new connection through TLS and its login, and reads the four bytes that
 //!   tell a node from a client;
 //! - `login`: the logins of clients and nodes, and this node's login at others;
@@ -11,100 +11,34 @@ mod admission;
 mod closing;
 pub(crate) mod login;
 mod nodes;
+mod places;
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_config::{Limits, broker};
-use millrace_host::{BoxListener, BoxStream, ConnectionHandle, Host, Mutex, Tasks, log_limited};
-use millrace_model::limits::MAX_CLOSING_CONNECTIONS;
+use millrace_host::{
+    BoxListener, BoxStream, ConnectionHandle, Host, Reservation, Tasks, log_limited,
+};
+use millrace_model::Principal;
+use millrace_model::limits::PROBATION_TIME;
 use millrace_rpc::PeerServer;
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 use crate::api::{Caller, ClientService, ListenerKind, Session};
 use crate::listener::login::node_secret::proven_node;
 use crate::listener::login::renewal::ExpiringService;
 use crate::listener::login::{Authenticator, Security};
 use crate::net::connection::{self, CloseReason, ConnectionLimits, Ended, RequestError};
-use crate::net::refusal::ClientRefusal;
 use crate::node::Node;
-use crate::telemetry::metrics::RefusalReason;
 use admission::Admitted;
 use closing::RefusedRequest;
+pub use places::ConnectionQuotas;
+use places::{Place, Places, ReachedLimit};
 
 /// Pause after a failed accept, for instance when the process has too many open files.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
-
-/// The connections of all listeners of a broker, counted by address.
-#[derive(Default)]
-pub struct ConnectionQuotas {
-    open: Mutex<OpenConnections>,
-}
-
-#[derive(Default)]
-struct OpenConnections {
-    /// How many connections were accepted since the start.
-    accepted: u64,
-    total: usize,
-    by_address: BTreeMap<IpAddr, usize>,
-}
-
-/// The name and the value of a setting that admits no further connection.
-type ReachedLimit = (&'static str, usize);
-
-impl ConnectionQuotas {
-    /// Counts a new connection of `address`.
-    ///
-    /// # Errors
-    /// The limit that is reached.
-    fn try_acquire(
-        self: &Arc<Self>,
-        address: IpAddr,
-        limits: &Limits,
-    ) -> Result<ConnectionPermit, ReachedLimit> {
-        let address = address.to_canonical();
-        let overridden = limits.connections_per_ip_overrides.get(&address).copied();
-        let max_of_address = overridden.unwrap_or(limits.connections_per_ip);
-        let mut open = self.open.lock();
-        let of_address = open.by_address.get(&address).copied().unwrap_or(0);
-        if of_address >= max_of_address {
-            return Err(match overridden {
-                Some(limit) => ("max.connections.per.ip.overrides", limit),
-                None => ("max.connections.per.ip", max_of_address),
-            });
-        }
-        if open.total >= limits.connections {
-            return Err(("max.connections", limits.connections));
-        }
-        open.total += 1;
-        open.accepted += 1;
-        open.by_address.insert(address, of_address + 1);
-        Ok(ConnectionPermit { quotas: self.clone(), address, number: open.accepted })
-    }
-}
-
-/// A counted connection. Dropping it makes room for another.
-struct ConnectionPermit {
-    quotas: Arc<ConnectionQuotas>,
-    address: IpAddr,
-    /// The connection's place in the order of all accepted connections.
-    number: u64,
-}
-
-impl Drop for ConnectionPermit {
-    fn drop(&mut self) {
-        let mut open = self.quotas.open.lock();
-        open.total -= 1;
-        if let Some(of_address) = open.by_address.get_mut(&self.address) {
-            *of_address -= 1;
-            if *of_address == 0 {
-                open.by_address.remove(&self.address);
-            }
-        }
-    }
-}
 
 /// A bound socket whose connections are not accepted yet.
 pub struct BoundListener {
@@ -149,9 +83,7 @@ impl BoundListener {
     ) {
         let config = node.config();
         node.metrics.listener_started(&self.name);
-        let own_limit = config.settings.of_listener(&self.name).prefixed(broker::MAX_CONNECTIONS);
-        let own_limit = own_limit.and_then(|text| text.parse().ok());
-        let max_connections = own_limit.unwrap_or(Semaphore::MAX_PERMITS);
+        let places = Places::new(quotas, &config, &self.name);
         let acceptor = Arc::new(Acceptor {
             node: node.clone(),
             security: security.clone(),
@@ -162,14 +94,15 @@ impl BoundListener {
                 max_frame_bytes: config.limits.request_bytes,
                 max_idle: config.limits.idle,
                 clock: node.host.clock.clone(),
-                memory: node.request_memory.clone(),
-                records_memory: node.records_memory.clone(),
+                memory: node.budgets.requests.clone(),
+                records_memory: node.budgets.records.clone(),
+                waiting_memory: node.budgets.waiting.clone(),
+                answer_files: node.budgets.answer_files.clone(),
+                evicted: CancellationToken::new(),
                 tasks: self.tasks.clone(),
             },
-            quotas: quotas.clone(),
-            max_connections,
-            slots: Arc::new(Semaphore::new(max_connections)),
-            closing_slots: Arc::new(Semaphore::new(MAX_CLOSING_CONNECTIONS)),
+            places,
+            closing_slots: Arc::new(Semaphore::new(node.budgets.plan.closing_connections)),
         });
         node.host.spawn_essential(&self.tasks, "listener", acceptor.run(self.socket));
     }
@@ -184,11 +117,7 @@ struct Acceptor {
     /// Serves other nodes, if they may use this listener.
     peers: PeerServer,
     limits: ConnectionLimits,
-    quotas: Arc<ConnectionQuotas>,
-    /// `max.connections` with this listener's prefix.
-    max_connections: usize,
-    /// One permit for each connection that the listener's own `max.connections` allows.
-    slots: Arc<Semaphore>,
+    places: Places,
     /// One permit for each refused connection that waits for its client to close.
     closing_slots: Arc<Semaphore>,
 }
@@ -204,7 +133,7 @@ impl Acceptor {
             match accepted {
                 Ok(stream) => {
                     self.node.quotas.pace_accept(&self.name).await;
-                    self.accept(stream);
+                    self.accept(stream).await;
                 }
                 Err(error) => {
                     log_limited!(warn, self.name, listener = %self.name, %error,
@@ -215,25 +144,27 @@ impl Acceptor {
         }
     }
 
-    fn accept(self: &Arc<Self>, stream: BoxStream) {
+    async fn accept(self: &Arc<Self>, stream: BoxStream) {
         let Ok(address) = stream.peer_address() else { return };
-        let permit = self.quotas.try_acquire(address.ip(), &self.node.config().limits);
-        let slot = self.slots.clone().try_acquire_owned();
-        let slot = slot.map_err(|_| ("this listener's max.connections", self.max_connections));
-        let (permit, slot) = match (permit, slot) {
-            (Ok(permit), Ok(slot)) => (permit, slot),
-            (Err((setting, limit)), _) | (_, Err((setting, limit))) => {
+        let budgets = &self.node.budgets;
+        let number = self.places.next_number();
+        let place = match self.places.take(address.ip(), &self.node.config().limits, budgets) {
+            Ok(place) => place,
+            Err(reached) if self.authenticator.policy().serves_nodes && !reached.is_ban() => {
+                // A displaced connection closes its socket before the next one is accepted.
+                tokio::task::yield_now().await;
+                self.places.on_probation(number, reached, budgets.plan.unproven_connections)
+            }
+            Err(reached) => {
                 self.node.metrics.connection_refused(&self.name);
-                let why = format!("{setting}={limit} is reached; close connections, or raise it");
-                let refusal = ClientRefusal::new(RefusalReason::Connections, why);
-                return self.refuse(stream, address, refusal, RefusedRequest::unread());
+                return self.refuse(stream, address, reached.refusal(), RefusedRequest::unread());
             }
         };
         let acceptor = self.clone();
         self.limits.tasks.spawn(self.node.lifecycle.connections.track_future(async move {
             let listener = &acceptor.name;
             acceptor.node.metrics.connection_opened(listener);
-            match acceptor.serve(stream, address, permit.number).await {
+            match acceptor.serve(stream, address, number, place).await {
                 CloseReason::ByClient => {}
                 CloseReason::Request(error @ RequestError::Encode(_)) => {
                     log_limited!(error, listener, %listener, %address, %error,
@@ -242,7 +173,6 @@ impl Acceptor {
                 ended => tracing::debug!(%listener, %address, %ended, "a connection ended"),
             }
             acceptor.node.metrics.connection_closed(listener);
-            drop((permit, slot));
         }));
     }
 
@@ -252,16 +182,18 @@ impl Acceptor {
         stream: BoxStream,
         address: SocketAddr,
         number: u64,
+        place: Place,
     ) -> CloseReason {
         if !self.node.quotas.admit(&self.name, address.ip()).await {
             self.node.metrics.connection_refused(&self.name);
             return self.end(stream, address, CloseReason::Throttled, RefusedRequest::unread());
         }
-        match self.node.lifecycle.closing.run_until_cancelled(self.admit(stream, address)).await {
+        let admitting = self.admit_in_place(stream, address, &place);
+        match self.node.lifecycle.closing.run_until_cancelled(admitting).await {
             None => CloseReason::Stopping,
             Some(Err(reason)) => reason,
             Some(Ok(peer)) if self.is_node_preface(peer.first) => {
-                Box::pin(self.serve_node(peer)).await
+                Box::pin(self.serve_node(peer, place)).await
             }
             // The node secret gives no right to Kafka's APIs.
             Some(Ok(peer)) if proven_node(&peer.principal).is_some() => {
@@ -278,8 +210,38 @@ impl Acceptor {
         }
     }
 
+    /// Admits a connection. One on probation must soon begin as a node does.
+    async fn admit_in_place(
+        &self,
+        stream: BoxStream,
+        address: SocketAddr,
+        place: &Place,
+    ) -> Result<Admitted, CloseReason> {
+        let Place::Probation(probation) = place else { return self.admit(stream, address).await };
+        let admitting = tokio::time::timeout(PROBATION_TIME, Box::pin(self.admit(stream, address)));
+        match probation.displaced.run_until_cancelled(admitting).await {
+            Some(Ok(Ok(peer))) if !self.is_node_preface(peer.first) => {
+                Err(self.refuse_for_room(peer, probation.reached))
+            }
+            Some(Ok(admitted)) => admitted,
+            None | Some(Err(_)) => Err(self.report_no_room(address, probation.reached)),
+        }
+    }
+
+    /// A connection's part of its user's share. Clients without a login have `max.connections.per.ip`.
+    fn count_for_user(&self, principal: &Principal) -> Result<Option<Reservation>, ReachedLimit> {
+        if *principal == Principal::anonymous() {
+            return Ok(None);
+        }
+        let share = self.node.budgets.logged_in.share_of(principal.as_str());
+        share.try_take(1).map(Some).ok_or_else(|| ReachedLimit::Share(share.limit()))
+    }
+
     async fn serve_client(&self, client: Admitted, handle: ConnectionHandle) -> CloseReason {
-        let limits = self.limits.clone();
+        let _of_user = match self.count_for_user(&client.principal) {
+            Ok(counted) => counted,
+            Err(reached) => return self.refuse_for_room(client, reached),
+        };
         let closing = self.node.lifecycle.closing.clone();
         if closing.run_until_cancelled(self.until_serving()).await.is_none() {
             return CloseReason::Stopping;
@@ -289,6 +251,14 @@ impl Acceptor {
             session.set_software(&software.name, &software.version);
         }
         let service = ClientService::new(self.node.clone(), Caller { client_id: None, session });
+        let account = service.account().clone();
+        let _enrolled = self.node.budgets.enroll(handle.number(), &account);
+        let limits = ConnectionLimits {
+            memory: account.requests.clone(),
+            waiting_memory: account.waiting.clone(),
+            evicted: account.evicted.clone(),
+            ..self.limits.clone()
+        };
         let Admitted { stream, address, login, first, .. } = client;
         let ended = if let Some(login) = login.filter(|login| login.ends_at.is_some()) {
             let service = ExpiringService::new(service, self.authenticator.clone(), address, login);
@@ -314,39 +284,5 @@ impl Acceptor {
     fn session(&self, peer: &Admitted) -> Session {
         let kind = self.authenticator.policy().kind;
         Session::new(peer.principal.clone(), peer.address, self.name.clone(), kind, peer.protocol)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn parse(limits: &str) -> Limits {
-        let text = format!(
-            "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:0,CONTROLLER://:0\n\
-             controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@localhost:1\n{limits}"
-        );
-        millrace_config::Config::parse(&text).unwrap().limits
-    }
-
-    #[test]
-    fn connections_are_counted_in_all_and_by_address() {
-        let limits = parse("max.connections=3\nmax.connections.per.ip=2\n");
-        let quotas = Arc::new(ConnectionQuotas::default());
-        let one: IpAddr = [10, 0, 0, 1].into();
-        let other: IpAddr = [10, 0, 0, 2].into();
-        let first = quotas.try_acquire(one, &limits).unwrap();
-        let _second = quotas.try_acquire(one, &limits).unwrap();
-        assert_eq!(quotas.try_acquire(one, &limits).err(), Some(("max.connections.per.ip", 2)));
-        let _third = quotas.try_acquire(other, &limits).unwrap();
-        assert_eq!(quotas.try_acquire(other, &limits).err(), Some(("max.connections", 3)));
-        drop(first);
-        let fourth = quotas.try_acquire(other, &limits);
-        assert!(fourth.is_ok());
-        let text = "max.connections.per.ip=2\nmax.connections.per.ip.overrides=10.0.0.2:3\n";
-        let limits = parse(text);
-        let _fifth = quotas.try_acquire(other, &limits).unwrap();
-        let reached = quotas.try_acquire(other, &limits).err();
-        assert_eq!(reached, Some(("max.connections.per.ip.overrides", 3)));
     }
 }

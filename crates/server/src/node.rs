@@ -1,5 +1,6 @@
 //! The state that the request handlers and tasks of one node share.
 
+pub mod budgets;
 pub(crate) mod fetch_sessions;
 pub(crate) mod image_cache;
 
@@ -9,7 +10,7 @@ use std::time::Duration;
 use millrace_config::Config;
 use millrace_coordinator_runtime::Coordinators;
 use millrace_coordinator_runtime::producer_ids::ProducerIds;
-use millrace_host::{Host, Tasks};
+use millrace_host::{Budget, Host, Tasks};
 use millrace_metadata::{Broker, Image, Listener};
 use millrace_model::{BrokerId, ImageVersion, Incarnation};
 use millrace_partition::Partitions;
@@ -24,8 +25,8 @@ use tokio_util::task::TaskTracker;
 use crate::access::audit::Audit;
 use crate::access::authorize::Authorizer;
 use crate::access::quota::Quotas;
-use crate::net::connection::memory::MemoryBudget;
 use crate::net::tls::NodeTls;
+use crate::node::budgets::Budgets;
 use crate::node::fetch_sessions::FetchSessionCache;
 use crate::telemetry::client_metrics::ClientMetrics;
 use crate::telemetry::metrics::Metrics;
@@ -54,10 +55,8 @@ pub struct Node {
     pub metrics: Arc<Metrics>,
     /// The metrics that clients push.
     pub(crate) client_metrics: ClientMetrics,
-    /// Memory for the requests of all connections.
-    pub request_memory: Arc<MemoryBudget>,
-    /// Memory for records in the answers of all connections.
-    pub records_memory: Arc<MemoryBudget>,
+    /// The memory and the files that clients may take.
+    pub budgets: Budgets,
     /// A permit for each thread that may work on a long answer.
     pub(crate) long_answers: tokio::sync::Semaphore,
     /// The keys and certificates of the node's listeners.
@@ -103,7 +102,7 @@ pub struct BrokerServices {
     /// The records of the partitions, wherever they lie.
     pub partitions: Arc<Partitions>,
     /// The share of cold records in the memory for answers (TIER-16).
-    pub(crate) cold_memory: Arc<MemoryBudget>,
+    pub(crate) cold_memory: Arc<Budget>,
     /// The channels to other nodes.
     pub(crate) channels: PeerChannels,
     /// Held while an internal topic is being made.

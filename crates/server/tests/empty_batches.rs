@@ -219,11 +219,11 @@ async fn an_answer_with_gaps_stays_whole_while_its_client_stalls() {
     }
     let whole = ask(wire, &fetch(1)).await;
     assert_eq!(offsets(&whole).len(), 31);
-    let memory = &node.broker.node().records_memory;
+    let memory = &node.broker.node().budgets.records;
     let mut stalled = node.connect().await;
     let sent = stalled.send(VERSION, &fetch(1)).await;
     until(|| stalled.has_answer_begun()).await;
-    until(|| memory.used_bytes() == 0).await;
+    until(|| memory.used() == 0).await;
     assert!(bytes(&receive(&mut stalled, sent).await) == bytes(&whole));
 }
 

@@ -114,13 +114,13 @@ async fn an_answer_stays_whole_when_its_records_are_deleted() {
     }
     let sent = wire.send(VERSION, &fetch(1)).await;
     let whole = receive_records(&mut wire, sent).await;
-    let memory = &node.broker.node().records_memory;
-    until(|| memory.used_bytes() == 0).await;
+    let memory = &node.broker.node().budgets.records;
+    until(|| memory.used() == 0).await;
 
     let mut stopped = node.connect().await;
     let sent = stopped.send(VERSION, &fetch(1)).await;
     until(|| stopped.has_answer_begun()).await;
-    until(|| memory.used_bytes() == 0).await;
+    until(|| memory.used() == 0).await;
     assert_eq!(delete(&mut wire, 2, "t", -1).await, (0, 40));
     let segments = || {
         let files = std::fs::read_dir(node.path().join("t-0")).unwrap().flatten();
@@ -142,7 +142,7 @@ async fn readers_that_stop_hold_bounded_memory_while_others_are_served() {
     }
     let sent = wire.send(VERSION, &fetch(1)).await;
     let whole = receive_records(&mut wire, sent).await;
-    let memory = &node.broker.node().records_memory;
+    let memory = &node.broker.node().budgets.records;
     // Together the stopped consumers ask for more than twice the limit.
     let mut stopped = Vec::new();
     for _ in 0..16 {
@@ -152,14 +152,14 @@ async fn readers_that_stop_hold_bounded_memory_while_others_are_served() {
     }
     until(|| {
         // Each of the two threads may take the last room.
-        let used = memory.used_bytes();
+        let used = memory.used();
         assert!(used <= MAX_RECORDS_BYTES_IN_FLIGHT + 2 * batch, "{used} bytes are held");
         stopped.iter().all(|(reader, _)| reader.has_answer_begun())
     })
     .await;
     let sent = wire.send(VERSION, &fetch(1)).await;
     assert!(receive_records(&mut wire, sent).await.len() >= batch);
-    until(|| memory.used_bytes() == 0).await;
+    until(|| memory.used() == 0).await;
     for (mut reader, sent) in stopped {
         let received = receive_records(&mut reader, sent).await;
         assert!(received.len() >= batch && whole.starts_with(&received));
@@ -193,7 +193,7 @@ async fn a_stopped_reader_holds_no_memory_for_small_partitions() {
     let mut reader = node.connect().await;
     let sent = reader.send(VERSION, &request).await;
     until(|| reader.has_answer_begun()).await;
-    until(|| node.broker.node().records_memory.used_bytes() == 0).await;
+    until(|| node.broker.node().budgets.records.used() == 0).await;
     let resumed: FetchResponse = reader.receive(VERSION, sent).await;
     assert!(resumed == whole, "the answer changed while the reader was stopped");
 }

@@ -30,6 +30,10 @@ const EARLIEST: i64 = -2;
 
 /// Appends a batch of three records of this age, and returns its first offset.
 pub async fn produce(wire: &mut Wire, topic: &str, timestamp: i64) -> i64 {
+    produce_to(wire, topic, 0, timestamp).await
+}
+
+pub async fn produce_to(wire: &mut Wire, topic: &str, index: i32, timestamp: i64) -> i64 {
     let mut batch = BatchBuilder::compressed(Compression::None);
     for n in 0..3 {
         batch.push(Timestamp(timestamp), None, Some(&[n; 100]), &[]);
@@ -41,6 +45,7 @@ pub async fn produce(wire: &mut Wire, topic: &str, timestamp: i64) -> i64 {
         topic_data: vec![TopicProduceData {
             name: topic,
             partition_data: vec![PartitionProduceData {
+                index,
                 records: Some(&records),
                 ..Default::default()
             }],

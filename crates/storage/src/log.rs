@@ -147,6 +147,7 @@ impl Log {
             end_when_opened,
             me: me.clone(),
         });
+        log.count_producers(&mut log.state());
         log.update_key_index(&log.state());
         log
     }

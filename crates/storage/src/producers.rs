@@ -221,6 +221,10 @@ impl ProducerStates {
         self.by_id.get(&id).map(Box::as_ref)
     }
 
+    pub(crate) fn contains(&self, id: ProducerId) -> bool {
+        self.by_id.contains_key(&id)
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.by_id.len()
     }

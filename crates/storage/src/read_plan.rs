@@ -25,6 +25,11 @@ impl FileRange {
         self.len
     }
 
+    /// A number that ranges share if they hold the same open file. It is unique while one of them lives.
+    pub fn file_id(&self) -> usize {
+        Arc::as_ptr(&self.file).addr()
+    }
+
     /// Whether nothing is left of the range.
     pub fn is_empty(&self) -> bool {
         self.len == 0

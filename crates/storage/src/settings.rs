@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_host::{Host, Random};
+use millrace_host::{Budget, Host, Random};
 use millrace_model::{DirectoryId, Durability, Offset, PartitionId, Planted, Tier, Timestamp};
 use millrace_protocol::compression::Compression;
 
@@ -259,6 +259,10 @@ pub struct StoreOptions {
     pub key_cache_bytes: usize,
     /// Files of segments that stay open while they are not used, for all logs together.
     pub max_open_files: usize,
+    /// The most unsynced files that one round of a directory's writer keeps open.
+    pub max_dirty_files: usize,
+    /// Counts the producers of all logs. While it is nearly used up, they expire sooner.
+    pub producer_memory: Arc<Budget>,
     /// `num.recovery.threads.per.data.dir`.
     /// `None` chooses by the number of logs.
     pub recovery_threads: Option<usize>,
@@ -312,6 +316,8 @@ impl StoreOptions {
             followed_cache_bytes: 128 << 20,
             key_cache_bytes: 64 << 20,
             max_open_files: 4096,
+            max_dirty_files: millrace_model::limits::MAX_DIRTY_FILES,
+            producer_memory: Budget::unlimited(),
             recovery_threads: None,
             max_concurrent_moves: None,
             makers: None,

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use millrace_config::{Config, Findings, Sources};
+use millrace_host::Capacity;
 use millrace_host::properties::{self, Entry};
 use millrace_server::Broker;
 use millrace_tools::failure::Failure;
@@ -73,6 +74,10 @@ async fn examine(sources: &Sources) -> Findings {
     if let Some(settings) = &findings.settings {
         findings.reasons.extend(console::obstacles(settings, findings.config.as_ref(), &host));
         findings.reasons.extend(gateways::obstacles(settings, findings.config.as_ref(), &host));
+    }
+    if let Some(config) = &mut findings.config {
+        config.capacity = Capacity::of_this_process();
+        findings.warnings.extend(config.budget_plan().warnings);
     }
     if let Some(config) = findings.config.take()
         && let Err(refusal) = Broker::check(config, host).await

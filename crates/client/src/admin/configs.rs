@@ -123,6 +123,20 @@ impl ClusterClient {
             .try_for_each(|result| ClientError::check(result.error_code, result.error_message))
     }
 
+    /// Asks whether [`ClusterClient::alter_configs`] would take these changes, and changes nothing.
+    pub async fn validate_configs(
+        &self,
+        kind: ConfigKind,
+        name: &str,
+        changes: &[(&str, Option<&str>)],
+    ) -> Result<(), ClientError> {
+        let resources = vec![altered(kind, name, changes)];
+        let request =
+            IncrementalAlterConfigsRequest { resources, validate_only: true, ..Default::default() };
+        let mut results = self.call_owner(kind, name, &request).await?.responses.into_iter();
+        results.try_for_each(|result| ClientError::check(result.error_code, result.error_message))
+    }
+
     /// Kafka before 2.3 only replaces all settings of a resource, so this writes the others back. A
     /// change by another client in between is lost, as with Kafka's tools of that time.
     async fn replace_configs(

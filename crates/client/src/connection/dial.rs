@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_host::{BoxStream, Host};
+use millrace_host::{BoxStream, Budget, Host};
 use millrace_model::ErrorCode;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -24,6 +25,8 @@ pub(crate) struct Dialer {
     pub(crate) port: u16,
     pub(crate) client_id: String,
     pub(crate) security: Security,
+    /// The budget of the answers after the login.
+    pub(crate) answer_memory: Option<Arc<Budget>>,
 }
 
 impl Dialer {

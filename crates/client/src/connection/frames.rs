@@ -1,14 +1,17 @@
 //! Requests and answers as frames on a stream.
 
 use std::io;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use millrace_host::Budget;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::header::{decode_response_header, start_request};
 use millrace_protocol::{Decode, EncodeError, Message, Reader};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::ClientError;
+use crate::memory::{MEMORY_PAUSE, OWN_ANSWER_BYTES, charged_bytes};
 
 /// Largest answer this client accepts: the largest fetch that a broker allows, plus a margin.
 const MAX_RESPONSE_BYTES: usize = 256 * 1024 * 1024;
@@ -56,11 +59,30 @@ pub(super) async fn write_frame(
 }
 
 pub(super) async fn read_frame(stream: &mut (impl AsyncReadExt + Unpin)) -> io::Result<Bytes> {
+    read_frame_within(stream, None).await
+}
+
+/// Reads a frame once `memory` has room for it. The frame holds that room.
+pub(super) async fn read_frame_within(
+    stream: &mut (impl AsyncReadExt + Unpin),
+    memory: Option<&Arc<Budget>>,
+) -> io::Result<Bytes> {
     let announced = stream.read_i32().await?;
     let len = usize::try_from(announced).ok().filter(|len| *len <= MAX_RESPONSE_BYTES);
     let len = len.ok_or_else(|| {
         io::Error::new(io::ErrorKind::InvalidData, describe_foreign_answer(announced))
     })?;
+    if let Some(memory) = memory.filter(|_| len > OWN_ANSWER_BYTES) {
+        let room = loop {
+            match memory.admit(len) {
+                Some(room) => break room,
+                None => tokio::time::sleep(MEMORY_PAUSE).await,
+            }
+        };
+        let mut frame = vec![0; len];
+        stream.read_exact(&mut frame).await?;
+        return Ok(charged_bytes(frame, room));
+    }
     let mut frame = BytesMut::new();
     while frame.len() < len {
         // Memory is reserved as the frame arrives, so an announced length alone costs nothing.

@@ -21,10 +21,28 @@ impl Consumer {
 
     /// The offset of a partition from which on the caller has got no record yet.
     pub fn next_to_return(&self, topic: &str, partition: i32) -> Option<Offset> {
-        let records = self.records.iter().map(|one| (&*one.topic, one.partition, one.offset));
-        let batches = self.fetched_batches.iter().map(|one| (&*one.topic, one.partition, one.from));
-        let mut waiting = records.chain(batches);
-        let first = waiting.find(|(name, index, _)| *name == topic && *index == partition);
-        first.map(|(.., offset)| offset).or_else(|| Some(self.position(topic, partition)?.0))
+        let first =
+            self.unread.runs().find(|run| *run.topic == *topic && run.partition == partition);
+        first.map(|run| run.from).or_else(|| Some(self.position(topic, partition)?.0))
+    }
+
+    /// Drops what was fetched and not returned, if other readers need its memory. It is fetched again.
+    /// Call it when the last records are done with, and the next ones are not wanted soon.
+    pub fn yield_memory(&mut self) {
+        self.unread.end_loan();
+        let memory = self.cluster.read_memory();
+        if !memory.is_some_and(|memory| memory.fetched.is_short() || memory.decoded.is_short()) {
+            return;
+        }
+        for run in self.unread.take_runs().into_iter().rev() {
+            let positions = self.positions.get_mut(&run.topic);
+            if let Some(position) =
+                positions.and_then(|positions| positions.get_mut(&run.partition))
+            {
+                position.next = run.from;
+            }
+        }
+        self.in_flight.clear();
+        self.busy_leaders.clear();
     }
 }

@@ -1,11 +1,32 @@
 //! Who an idempotent producer is.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_host::Mutex;
 use millrace_model::{ProducerEpoch, ProducerId};
 use millrace_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 
 use crate::{ClientError, ClusterClient, RetryLimit, RetryPolicy};
+
+/// The id of idempotent producers that follow each other. Each takes the next epoch, so the logs remember
+/// one producer for all of them (KIP-360). Clones share it.
+#[derive(Clone, Default)]
+pub struct ProducerIdentity(Arc<Mutex<Option<(ProducerId, ProducerEpoch)>>>);
+
+impl ProducerIdentity {
+    /// Begins the next epoch; `None` if there is no id yet, or its epochs are used up.
+    pub(super) fn next_epoch(&self) -> Option<(ProducerId, ProducerEpoch)> {
+        let mut known = self.0.lock();
+        *known =
+            known.and_then(|(id, epoch)| Some((id, ProducerEpoch(epoch.get().checked_add(1)?))));
+        *known
+    }
+
+    pub(super) fn set(&self, id: ProducerId, epoch: ProducerEpoch) {
+        *self.0.lock() = Some((id, epoch));
+    }
+}
 
 /// Asks for the identity of an idempotent producer.
 pub(super) async fn init_producer_id(

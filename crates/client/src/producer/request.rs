@@ -31,7 +31,9 @@ pub(super) fn submit(
     connection: &Connection,
     sent: &[SentBatch],
 ) -> BoxFuture<'static, Result<Option<ProduceResponse>, ClientError>> {
-    let mut request = request(sent, &state.options);
+    let batches =
+        sent.iter().map(|sent| (&*sent.topic, sent.topic_id, sent.partition, &*sent.bytes));
+    let mut request = request(batches, &state.options);
     let mut max_version = i16::MAX;
     if let Some(transactions) = &state.transactions {
         request.transactional_id = Some(&transactions.id);
@@ -48,20 +50,20 @@ pub(super) fn submit(
     started.unwrap_or_else(|error| std::future::ready(Err(error)).boxed())
 }
 
-/// The request for these batches, at most one of each partition.
-fn request<'a>(sent: &'a [SentBatch], options: &ProducerOptions) -> ProduceRequest<'a> {
+/// The request for these batches, each behind its topic and partition, and at most one of each partition.
+pub(super) fn request<'a>(
+    batches: impl IntoIterator<Item = (&'a str, TopicId, i32, &'a [u8])>,
+    options: &ProducerOptions,
+) -> ProduceRequest<'a> {
     let mut topic_data: Vec<TopicProduceData<'a>> = Vec::new();
-    for batch in sent {
-        let data = PartitionProduceData {
-            index: batch.partition,
-            records: Some(&batch.bytes),
-            ..PartitionProduceData::default()
-        };
-        match topic_data.iter_mut().find(|t| *t.name == *batch.topic) {
+    for (name, topic_id, index, batch) in batches {
+        let data =
+            PartitionProduceData { index, records: Some(batch), ..PartitionProduceData::default() };
+        match topic_data.iter_mut().find(|topic| topic.name == name) {
             Some(topic) => topic.partition_data.push(data),
             None => topic_data.push(TopicProduceData {
-                name: &batch.topic,
-                topic_id: batch.topic_id.0,
+                name,
+                topic_id: topic_id.0,
                 partition_data: vec![data],
                 ..TopicProduceData::default()
             }),
@@ -81,17 +83,18 @@ fn request<'a>(sent: &'a [SentBatch], options: &ProducerOptions) -> ProduceReque
 
 /// What an answer says of one batch.
 pub(super) fn batch_result(
-    sent: &SentBatch,
+    name: &str,
+    topic_id: TopicId,
+    index: i32,
     answer: &ProduceResponse,
 ) -> Result<Offset, ClientError> {
     let topics = answer.responses.iter();
     let mut topics = topics.filter(|topic| {
-        *topic.name == *sent.topic
-            || topic.name.is_empty() && TopicId(topic.topic_id) == sent.topic_id
+        *topic.name == *name || topic.name.is_empty() && TopicId(topic.topic_id) == topic_id
     });
     let partition = topics.find_map(|topic| {
         let mut partitions = topic.partition_responses.iter();
-        partitions.find(|partition| partition.index == sent.partition)
+        partitions.find(|partition| partition.index == index)
     });
     let partition = partition.ok_or_else(|| {
         ClientError::Codec("an answer to Produce without the partition".to_owned())

@@ -81,7 +81,9 @@ enum SenderEvent {
 impl Sender {
     pub(super) fn new(state: Arc<ProducerState>) -> Sender {
         let producer_id = if state.options.idempotent && state.transactions.is_none() {
-            ProducerIdState::Unknown
+            let resumed = state.identity.next_epoch();
+            resumed
+                .map_or(ProducerIdState::Unknown, |(id, epoch)| ProducerIdState::Known(id, epoch))
         } else {
             ProducerIdState::NotNeeded
         };
@@ -178,6 +180,7 @@ impl Sender {
                 }
             }
             SenderEvent::ProducerIdReceived(Ok((id, epoch))) => {
+                self.state.identity.set(id, epoch);
                 self.producer_id = ProducerIdState::Known(id, epoch)
             }
             SenderEvent::ProducerIdReceived(Err(error)) => {
@@ -434,7 +437,10 @@ impl Sender {
         let now = self.now();
         for batch in sent {
             let outcome = match &answer {
-                Ok(Some(answer)) => batch_result(&batch, answer).map_err(Arc::new),
+                Ok(Some(answer)) => {
+                    batch_result(&batch.topic, batch.topic_id, batch.partition, answer)
+                        .map_err(Arc::new)
+                }
                 Ok(None) => Ok(Offset(-1)),
                 Err(error) => Err(Arc::clone(error)),
             };

@@ -5,9 +5,8 @@ mod lease;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
 use millrace_model::{BrokerId, ErrorCode, Offset, TopicId};
-use millrace_protocol::batch;
+use millrace_protocol::batch::{self, RecordCursor, Step};
 use millrace_protocol::messages::share_acknowledge_request::{
     self as acknowledge, AcknowledgePartition, AcknowledgeTopic, ShareAcknowledgeRequest,
 };
@@ -19,6 +18,7 @@ use millrace_protocol::messages::share_fetch_response::PartitionData;
 use super::{Acknowledged, ShareOptions, Verdict};
 use crate::cluster::not_in_metadata;
 use crate::consumer::{consumer_record, malformed_batch};
+use crate::memory::OWN_BYTES;
 use crate::{ClientError, ClusterClient, Connection, ConsumerRecord};
 pub use lease::{Lease, LeaseHold};
 
@@ -260,16 +260,27 @@ fn read_records(
     let partition = data.partition_index;
     let broken = |error: &dyn std::fmt::Display| malformed_batch(topic, partition, error);
     let bytes = data.records.as_ref().and_then(|records| records.as_bytes());
+    let bytes = bytes.cloned().unwrap_or_default();
     let acquired = &data.acquired_records;
     let first = records.len();
-    for batch in batch::batches(bytes.map_or(&[], |bytes| bytes)).map_while(Result::ok) {
+    for batch in batch::batches(&bytes).map_while(Result::ok) {
         let header = batch.header().map_err(|error| broken(&error))?;
         if header.is_control() {
             continue;
         }
-        let set = batch.records(MAX_DECOMPRESSED_BATCH_BYTES).map_err(|error| broken(&error))?;
-        for record in set.iter() {
-            let record = record.map_err(|error| broken(&error))?;
+        let batch = bytes.slice_ref(batch.bytes);
+        let mut cursor = RecordCursor::new(&batch).map_err(|error| broken(&error))?;
+        let last_acquired = acquired.last().map_or(-1, |range| range.last_offset);
+        while cursor.header().record_count > 0 {
+            let record = match cursor.peek().map_err(|error| broken(&error))? {
+                Step::Record(record) if record.offset.get() > last_acquired => break,
+                Step::Record(record) => record,
+                Step::Lacks(least) => {
+                    let window = least.max(cursor.passed_bytes()).max(OWN_BYTES);
+                    cursor.unpack(window).map_err(|error| broken(&error))?;
+                    continue;
+                }
+            };
             let offset = record.offset.get();
             let range = acquired.get(acquired.partition_point(|range| range.last_offset < offset));
             if let Some(range) = range.filter(|range| range.first_offset <= offset) {
@@ -277,6 +288,7 @@ fn read_records(
                 let plain = consumer_record(topic, partition, &header, &record);
                 records.push(ConsumerRecord { delivery_count, ..plain });
             }
+            cursor.pass(record.size);
         }
     }
     let ranges = acquired.iter().map(|range| range.first_offset..=range.last_offset);

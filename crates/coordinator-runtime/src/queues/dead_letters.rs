@@ -183,7 +183,8 @@ impl SharePartition {
     /// The batch with this offset, or the next one; `None` if the log start has passed the offset.
     async fn read(&self, replica: &Replica, from: Offset) -> Result<Option<Bytes>, String> {
         let partition = self.queues.records.get(self.id);
-        let batch = partition.batch_at(replica, self.epoch, from).await;
+        let epoch = self.if_live(|live| live.epoch).ok_or("this broker no longer leads")?;
+        let batch = partition.batch_at(replica, epoch, from).await;
         batch.map_err(|why| format!("cannot read offset {from} of {}: {why}", replica.topic()))
     }
 }

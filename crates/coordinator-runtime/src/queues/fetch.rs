@@ -64,9 +64,9 @@ impl SessionPartition {
         demand: Demand,
     ) -> Result<Option<NextRead>, ErrorCode> {
         let partition = &self.partition;
-        let epoch = partition.epoch;
         let next = partition.with(|live| {
-            let offsets = live.offsets(epoch)?;
+            let Some(offsets) = live.offsets()? else { return Ok(Ok(None)) };
+            let epoch = live.epoch;
             if live.replica.is_cut_off() {
                 return Ok(Err(ErrorCode::NotLeaderOrFollower));
             }
@@ -92,6 +92,11 @@ impl SessionPartition {
             Ok(Ok(Some(NextRead { replica: live.replica.clone(), epoch, from, bytes })))
         });
         next?
+    }
+
+    /// Whether the replica leads, but is cut off from the cluster.
+    pub fn is_cut_off(&self) -> bool {
+        self.partition.if_live(|live| live.replica.is_cut_off()) == Some(true)
     }
 
     /// Notes the size of a read, for the size of the next.

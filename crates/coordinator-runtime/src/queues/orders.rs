@@ -10,7 +10,7 @@ use millrace_model::special_timestamps::EARLIEST;
 use millrace_model::{ErrorCode, LeaderEpoch, PartitionId};
 
 use super::refresh::Occasion;
-use super::{Queues, RETRIES, is_overdue};
+use super::{QueueSettings, Queues, RETRIES, is_overdue};
 use crate::{Conditions, ShardId};
 
 impl Queues {
@@ -40,21 +40,32 @@ impl Queues {
                     shard,
                     group = &*order.group,
                     partitions = order.actions.len(),
-                    "cannot set up or delete partitions of a share group; check that they and \
-                     __share_group_state have leaders and enough replicas in sync"
+                    "cannot set up or delete partitions of a share group; check that a controller is active, \
+                     and that they and __share_group_state have leaders and enough replicas in sync"
                 );
             }
             backoff.pause().await;
         }
     }
 
+    /// The settings of a group with every change that was confirmed before now; `None` without a controller.
+    /// This broker's own image may lack such a change, and a group's start is decided for good.
+    async fn newest_settings(&self, group: &str) -> Option<QueueSettings> {
+        let image = self.quorum.newest_image().await.ok()?;
+        Some(QueueSettings::of_group(&self.config.read().settings, &image, group))
+    }
+
     /// Sends the actions whose start offsets are known to the state shard. Returns the partitions
     /// that are done.
     async fn attempt(&self, order: &Order) -> Vec<PartitionId> {
-        let settings = self.settings_of(&order.group);
-        let configured = settings.start_timestamp(self.host.clock.wall());
+        let needs_setting =
+            order.actions.values().any(|action| *action == Action::StartAsConfigured);
+        let newest = if needs_setting { self.newest_settings(&order.group).await } else { None };
+        let now = self.host.clock.wall();
+        let configured = newest.as_ref().map(|settings| settings.start_timestamp(now));
+        let settings = newest.map_or_else(|| self.settings_of(&order.group), Arc::new);
         let queries = order.actions.iter().filter_map(|(id, action)| match action {
-            Action::StartAsConfigured => Some((*id, configured)),
+            Action::StartAsConfigured => Some((*id, configured?)),
             Action::StartAtLogStart => Some((*id, EARLIEST)),
             Action::StartAt(_) | Action::Delete => None,
         });

@@ -1,4 +1,4 @@
-//! One group's window on a partition that this broker leads, in one leader epoch (QUEUE-8).
+//! One group's window on a partition that this broker leads without a break (QUEUE-8).
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +20,6 @@ pub(super) struct SharePartition {
     pub queues: Arc<Queues>,
     pub group: Arc<str>,
     pub id: PartitionId,
-    pub epoch: LeaderEpoch,
     /// After the end, the error for clients.
     state: Mutex<Result<Live, ErrorCode>>,
     /// The newest version of the window that is committed.
@@ -34,6 +33,8 @@ pub(super) struct SharePartition {
 /// A share partition that has not ended.
 pub(super) struct Live {
     pub replica: Arc<Replica>,
+    /// The newest leader epoch in which the window has seen its replica lead.
+    pub epoch: LeaderEpoch,
     /// `None` until the state shard has answered.
     pub loaded: Option<Loaded>,
     /// The sessions that fetch the partition.
@@ -84,7 +85,7 @@ impl Queues {
         let key = (group.clone(), id);
         if let Some(known) = partitions.get(&key).and_then(Weak::upgrade) {
             let arrival = known.with(|live| {
-                live.offsets(known.epoch)?;
+                live.offsets()?;
                 live.sessions += 1;
                 live.arrivals += 1;
                 Ok(live.arrivals)
@@ -97,8 +98,7 @@ impl Queues {
             queues: self.clone(),
             group: group.clone(),
             id,
-            epoch,
-            state: Mutex::new(Ok(Live::new(replica))),
+            state: Mutex::new(Ok(Live::new(replica, epoch))),
             saved_version: AtomicU64::new(0),
             saved: Notify::new(),
             wakeup: Notify::new(),
@@ -187,12 +187,12 @@ impl SharePartition {
     fn maintain(self: &Arc<Self>, live: &mut Live) -> Result<Option<Timestamp>, ErrorCode> {
         let queues = &self.queues;
         let settings = queues.settings_of(&self.group);
-        let offsets = live.offsets(self.epoch)?;
+        let offsets = live.offsets()?;
         let mut is_needed = live.sessions > 0;
         if let Some(Loaded { window, .. }) = &mut live.loaded {
             let timed_out = window.expire(&settings.rules, queues.now());
             queues.counters.timed_out.fetch_add(timed_out, Ordering::Relaxed);
-            let expired = window.follow_log_start(offsets.log_start);
+            let expired = offsets.map_or(0, |offsets| window.follow_log_start(offsets.log_start));
             queues.counters.expired.fetch_add(expired, Ordering::Relaxed);
             live.wakes_at = window.next_deadline();
             let is_saved = !self.has_changed(window);
@@ -216,12 +216,14 @@ impl SharePartition {
 
     /// Wakes the oldest waiting fetch if there are records for it (QUEUE-13). It passes the turn on
     /// when it leaves.
-    pub fn offer(&self, live: &Live, settings: &QueueSettings) {
-        if let (Some(oldest), Some(loaded)) = (live.waiting.front(), &live.loaded)
+    pub fn offer(&self, live: &mut Live, settings: &QueueSettings) {
+        if !live.waiting.is_empty()
+            && let Some(loaded) = &live.loaded
             && let Some(next) = loaded.window.next_available(&settings.rules)
-            && live.offsets(self.epoch).is_ok_and(|offsets| next < offsets.end(settings))
+            && let Ok(Some(offsets)) = live.offsets()
+            && next < offsets.end(settings)
         {
-            oldest.notify_one();
+            live.waiting[0].notify_one();
         }
     }
 }
@@ -241,9 +243,10 @@ impl LogOffsets {
 }
 
 impl Live {
-    fn new(replica: Arc<Replica>) -> Live {
+    fn new(replica: Arc<Replica>, epoch: LeaderEpoch) -> Live {
         Live {
             replica,
+            epoch,
             loaded: None,
             sessions: 1,
             arrivals: 1,
@@ -256,18 +259,26 @@ impl Live {
         }
     }
 
-    /// The offsets of the log.
+    /// The offsets of the log. If the replica leads in the very next epoch too, no other broker has led in
+    /// between, so a loaded window goes on there with its locks. `None` while the replica prepares for that epoch.
     ///
     /// # Errors
-    /// NOT_LEADER_OR_FOLLOWER if this broker no longer leads it in `epoch`.
-    pub fn offsets(&self, epoch: LeaderEpoch) -> Result<LogOffsets, ErrorCode> {
-        let view = self.replica.offsets(Some(epoch), false);
-        let view = view.map_err(|_| ErrorCode::NotLeaderOrFollower)?;
-        Ok(LogOffsets {
-            log_start: view.log_start,
-            high_watermark: view.high_watermark,
-            last_stable: view.last_stable,
-        })
+    /// NOT_LEADER_OR_FOLLOWER if this broker no longer leads, or may have had a break.
+    pub fn offsets(&mut self) -> Result<Option<LogOffsets>, ErrorCode> {
+        let is_next =
+            |epoch: LeaderEpoch| self.loaded.is_some() && epoch.get() - 1 == self.epoch.get();
+        match self.replica.offsets(None, false) {
+            Ok(view) if view.leader_epoch == self.epoch || is_next(view.leader_epoch) => {
+                self.epoch = view.leader_epoch;
+                Ok(Some(LogOffsets {
+                    log_start: view.log_start,
+                    high_watermark: view.high_watermark,
+                    last_stable: view.last_stable,
+                }))
+            }
+            Err(_) if self.replica.leads_in().is_some_and(is_next) => Ok(None),
+            _ => Err(ErrorCode::NotLeaderOrFollower),
+        }
     }
 
     /// Whether the caller must now pass the partition to [`Queues::sync`], since no task syncs it.

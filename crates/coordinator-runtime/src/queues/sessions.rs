@@ -5,7 +5,8 @@ use std::sync::{Arc, Weak};
 
 use futures::future::join_all;
 use millrace_config::broker;
-use millrace_host::Mutex;
+use millrace_host::{Budget, Mutex, Reservation};
+use millrace_model::limits::{OWN_BYTES, SESSION_PARTITION_BYTES};
 use millrace_model::{ErrorCode, PartitionId, Planted, TopicId, Uuid};
 use millrace_queue::{Acknowledgement, CLOSING_EPOCH, Refusal, Session};
 use tokio::time::Instant;
@@ -27,6 +28,8 @@ pub struct ShareSession {
     pub(super) member: Arc<str>,
     is_open: AtomicBool,
     state: Mutex<Session<Option<Arc<SessionPartition>>>>,
+    /// What the partitions take beyond [`OWN_BYTES`]. It is locked after `state`.
+    memory: Mutex<Reservation>,
 }
 
 /// The sessions that a connection has opened. They are closed when this is dropped.
@@ -41,7 +44,8 @@ pub struct Confirmation {
 }
 
 impl Queues {
-    /// Opens a session on a connection. It replaces the member's earlier one, and keeps its locks.
+    /// Opens a session on a connection. It replaces the member's earlier one, and keeps its locks. Its
+    /// partitions count in `memory`.
     ///
     /// # Errors
     /// SHARE_SESSION_LIMIT_REACHED.
@@ -50,6 +54,7 @@ impl Queues {
         group: &str,
         member: &str,
         connection: &ConnectionSessions,
+        memory: &Arc<Budget>,
     ) -> Result<Arc<ShareSession>, ErrorCode> {
         let limit: usize = self.config.read().settings.get(broker::GROUP_SHARE_MAX_SHARE_SESSIONS);
         let session = Arc::new(ShareSession {
@@ -58,6 +63,7 @@ impl Queues {
             member: member.into(),
             is_open: true.into(),
             state: Mutex::default(),
+            memory: Mutex::new(Reservation::empty(memory)),
         });
         let mut sessions = self.sessions.lock();
         if sessions.len() >= limit && !sessions.contains_key(&session.key()) {
@@ -102,14 +108,24 @@ impl ShareSession {
     /// Adds and forgets partitions, and returns all. Each request begins with another one.
     ///
     /// # Errors
-    /// INVALID_REQUEST if there are too many.
+    /// INVALID_REQUEST if there are too many. SHARE_SESSION_LIMIT_REACHED if the budget has no room for
+    /// them; the session is closed then.
     pub fn update(
         &self,
         added: &[PartitionId],
         forgotten: &[PartitionId],
     ) -> Result<Vec<PartitionId>, ErrorCode> {
         let mut state = self.state.lock();
+        if !self.is_open() {
+            return Ok(Vec::new());
+        }
         state.update(added, forgotten)?;
+        let bytes = (state.partitions.len() * SESSION_PARTITION_BYTES).saturating_sub(OWN_BYTES);
+        if !self.memory.lock().try_resize(bytes) {
+            drop(state);
+            self.close();
+            return Err(ErrorCode::ShareSessionLimitReached);
+        }
         Ok(state.rotated())
     }
 
@@ -226,6 +242,7 @@ impl ShareSession {
     fn end(&self) -> bool {
         let was_open = self.is_open.swap(false, Ordering::AcqRel);
         self.state.lock().partitions.clear();
+        self.memory.lock().shrink_to(0);
         was_open
     }
 

@@ -82,19 +82,18 @@ impl WindowRequest {
     /// The next request of a window. If it needs none, its sync ends.
     fn next(partition: Arc<SharePartition>) -> Option<WindowRequest> {
         let next = partition.if_live(|live| {
+            let epoch = live.epoch;
             let (operation, version) = match &live.loaded {
                 Some(Loaded { window, stored }) if partition.has_changed(window) => {
                     let next = ShareState {
                         number: stored.number.wrapping_add(1),
-                        saved_in: partition.epoch,
+                        saved_in: epoch,
                         snapshot: window.snapshot(),
                         ..*stored
                     };
                     (Operation::Save(next), window.version())
                 }
-                _ if live.confirmed_arrivals < live.arrivals => {
-                    (Operation::Load(partition.epoch), 0)
-                }
+                _ if live.confirmed_arrivals < live.arrivals => (Operation::Load(epoch), 0),
                 _ => {
                     live.is_syncing = false;
                     return None;
@@ -121,11 +120,14 @@ impl WindowRequest {
             match (operation, result, &mut live.loaded) {
                 (Operation::Save(saved), Ok(_), Some(loaded)) => loaded.stored = saved,
                 (_, Ok(Some(found)), None) => {
-                    live.loaded = Some(load(live, partition.epoch, found)?);
+                    live.loaded = Some(load(live, found)?);
                     partition.wakeup.notify_one();
                 }
                 (_, Ok(Some(found)), Some(Loaded { stored, .. }))
-                    if (found.order, found.number) == (stored.order, stored.number) => {}
+                    if (found.order, found.number) == (stored.order, stored.number) =>
+                {
+                    stored.leader_epoch = found.leader_epoch;
+                }
                 (_, Ok(Some(_)), Some(_)) if Planted::WindowSurvivesReset.is_here() => {}
                 (Operation::Load(_), Err(error @ ErrorCode::UnknownTopicOrPartition), _) => {
                     return Err(error);
@@ -151,10 +153,10 @@ impl WindowRequest {
 
 /// The window of a stored state. If an unclean election has cut the log that the state was saved
 /// for, its offsets behind the cut belong to other records now.
-fn load(live: &Live, epoch: LeaderEpoch, stored: ShareState) -> Result<Loaded, ErrorCode> {
-    live.offsets(epoch)?;
+fn load(live: &mut Live, stored: ShareState) -> Result<Loaded, ErrorCode> {
+    live.offsets()?;
     let mut window = Window::new(&stored.snapshot);
-    if (LeaderEpoch(0)..epoch).contains(&stored.saved_in) {
+    if (LeaderEpoch(0)..live.epoch).contains(&stored.saved_in) {
         let log = live.replica.log();
         let end = log.epoch_end_for_clients(stored.saved_in).map(|(_, end)| end);
         window.truncate(end.unwrap_or_else(|| log.bounds().log_end));

@@ -182,6 +182,25 @@ group_requests! {
     StreamsGroupTopologyDescriptionUpdate(wire::StreamsGroupTopologyDescriptionUpdateRequest),
 }
 
+impl Call {
+    /// For a request that may enlarge its group, whether it brings a member; `None` for other requests. A
+    /// member can always leave.
+    pub fn adds_member(&self) -> Option<bool> {
+        let of_epoch = |epoch: i32| (epoch >= 0).then_some(epoch == 0);
+        match self {
+            Call::JoinGroup(_) => Some(true),
+            Call::ShareGroupHeartbeat(request) => of_epoch(request.member_epoch),
+            Call::ConsumerGroupHeartbeat(request) => of_epoch(request.member_epoch),
+            Call::StreamsGroupHeartbeat(request) => of_epoch(request.member_epoch),
+            Call::SyncGroup(_)
+            | Call::OffsetCommit(_)
+            | Call::TxnOffsetCommit(_)
+            | Call::AlterShareGroupOffsets(_) => Some(false),
+            _ => None,
+        }
+    }
+}
+
 /// A change of the cluster that a shard must act on. New topics and partitions need no event: the
 /// shard notices them by the version of its view.
 #[derive(Clone, Debug, PartialEq)]

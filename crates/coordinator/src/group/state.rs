@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_model::Timestamp;
+use millrace_model::limits::{CLASSIC_MEMBER_BYTES, COORDINATOR_SUBJECT_BYTES};
 
 use super::classic::{ClassicGroup, ClassicGroupState, RecordedGroup};
 use super::offsets::Offsets;
@@ -87,6 +88,8 @@ pub(crate) struct SoftState {
     pub unsent_orders: BTreeSet<GroupId>,
     /// Cached hashes of topics; a changed hash starts a new epoch of a consumer group.
     pub topic_hashes: TopicHashes,
+    /// The sum of [`GroupSoftState::counted_bytes`].
+    pub bytes: usize,
 }
 
 /// One group's soft state.
@@ -104,6 +107,18 @@ pub(crate) struct GroupSoftState {
     pub last_resolved: Option<(u64, Timestamp)>,
     /// Consumer groups: what expressions matched when they were last resolved.
     pub matches: BTreeMap<Arc<str>, Matches>,
+    /// The estimate of its memory when it was last rescheduled.
+    counted_bytes: usize,
+}
+
+impl GroupSoftState {
+    fn bytes(&self) -> usize {
+        let of_classic = self.classic.as_ref().map_or(0, |group| {
+            let members = group.members.len() + group.pending_members.len();
+            group.subscription_bytes + members * CLASSIC_MEMBER_BYTES
+        });
+        COORDINATOR_SUBJECT_BYTES + of_classic
+    }
 }
 
 /// The topics that match a regular expression.
@@ -161,9 +176,14 @@ impl SoftState {
         self.streaks.note(id, generation, members, now);
     }
 
-    /// Makes the shard wake up for the group's timers, or forget the group if nothing is left of
-    /// it.
+    /// Makes the shard wake up for the group's timers and counts its memory, or forgets the group if
+    /// nothing is left of it.
     pub fn reschedule(&mut self, id: &str) {
+        if let Some(group) = self.groups.get_mut(id) {
+            let stays = group.timers.next().is_some() || group.classic.is_some();
+            let bytes = if stays { group.bytes() } else { 0 };
+            self.bytes = self.bytes + bytes - std::mem::replace(&mut group.counted_bytes, bytes);
+        }
         let Some((known, group)) = self.groups.get_key_value(id) else {
             return;
         };

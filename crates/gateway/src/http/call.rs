@@ -13,10 +13,10 @@ use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use futures::StreamExt;
+use millrace_client::charged_bytes;
 use millrace_edge::guard::{caller_address, header};
-use millrace_host::{Mutex, Tasks};
+use millrace_host::{Mutex, Reservation, Tasks};
 use serde::{Deserialize, Serialize};
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::error::{Error, Result};
 use super::limits::{BODY_TIMEOUT, DRAIN_TIME, MAX_NAME_BYTES, MAX_WAIT};
@@ -39,7 +39,7 @@ pub struct Call {
     query: Vec<(String, String)>,
     body: Mutex<Unread>,
     /// The body's share of the memory for all bodies.
-    memory: Option<OwnedSemaphorePermit>,
+    memory: Option<Reservation>,
 }
 
 /// What is left of a body. Many clients read an answer only when they have sent everything, so the
@@ -161,16 +161,24 @@ impl Call {
         value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
     }
 
-    /// Takes bytes from the memory for all requests, until the call ends.
+    /// Takes bytes from the memory for all requests, until the call ends. A call that is alone gets them.
     pub fn charge(&mut self, bytes: usize) -> Result<()> {
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let share = self.state.body_memory.clone().try_acquire_many_owned(bytes);
-        let share = share.map_err(|_| Error::busy("bytes of requests"))?;
-        match &mut self.memory {
-            Some(memory) => memory.merge(share),
-            None => self.memory = Some(share),
+        let all = &self.state.body_memory;
+        let new = || Reservation::empty(&self.state.share(all, &self.caller));
+        let memory = self.memory.get_or_insert_with(new);
+        let wanted = memory.amount().saturating_add(bytes);
+        if all.used() == memory.amount() {
+            memory.grow_to(wanted);
         }
-        Ok(())
+        memory.try_grow_to(wanted).then_some(()).ok_or_else(|| Error::busy("bytes of requests"))
+    }
+
+    /// An answer of success that holds records. It counts in a budget until the caller has taken it.
+    pub fn answer_with_records(&self, media_type: &'static str, body: &impl Serialize) -> Response {
+        let body = serde_json::to_vec(body).expect("all keys of answers are texts");
+        let mut memory = Reservation::empty(&self.state.answer_memory(&self.caller));
+        memory.grow_to(body.capacity());
+        ([(CONTENT_TYPE, media_type)], charged_bytes(body, memory)).into_response()
     }
 
     /// Reads the body. One that is too large is refused as soon as that is known.

@@ -98,6 +98,7 @@ impl From<&ClientError> for Error {
             // The client's own words name a property that the caller does not have.
             ClientError::Login { .. } => return LoginError::Refused.into(),
             ClientError::NeedsMillrace { .. } => 501,
+            ClientError::RecordTooLarge { .. } => 422,
             ClientError::Broker { code, .. } => match code {
                 ErrorCode::TopicAuthorizationFailed
                 | ErrorCode::GroupAuthorizationFailed

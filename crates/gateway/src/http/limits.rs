@@ -14,6 +14,8 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
 pub const DEFAULT_BODY_BYTES: usize = 4 << 20;
 /// The bodies and records of all running requests, beside one body of the largest size.
 pub const ALL_BODIES_BYTES: usize = 64 << 20;
+/// The same on a small node.
+pub const LEAST_BODIES_BYTES: usize = 24 << 20;
 /// Records in one request.
 pub const MAX_WRITTEN_RECORDS: usize = 50_000;
 /// What a record or a header of a request takes in memory beside its bytes, until it is answered.
@@ -31,8 +33,18 @@ pub const MAX_NAME_BYTES: usize = 249;
 /// How long a write waits for the brokers to create its topic.
 pub const TOPIC_CREATION_WAIT: Duration = Duration::from_secs(5);
 
-/// Pages, tails, look-ups and receives from queues that run at once.
+/// Pages, look-ups and receives from queues that run at once.
 pub const MAX_READERS: usize = 256;
+/// The memory that each of them is planned with.
+pub const READER_BYTES: usize = 1 << 20;
+/// Open tails, unless the settings name a number.
+pub const DEFAULT_TAILS: usize = 512;
+/// The memory that a tail is planned with, beside what it takes of a budget.
+pub const TAIL_BYTES: usize = 512 << 10;
+/// The files that a tail or another reader is planned with: its caller's, and those to three brokers.
+pub const FILES_PER_READER: usize = 5;
+/// A tail sends its events when they have this size.
+pub const TAIL_CHUNK_BYTES: usize = 64 << 10;
 /// Partitions of one page or tail. Their cursor must fit the head of a request.
 pub const MAX_READ_PARTITIONS: usize = 1000;
 /// What a reader fetches from one broker at a time. A broker sends a larger first batch all the same.

@@ -3,7 +3,7 @@
 use millrace_edge::guard::host_names;
 use millrace_host::tls::Lookup;
 
-use super::limits::DEFAULT_BODY_BYTES;
+use super::limits::{DEFAULT_BODY_BYTES, DEFAULT_TAILS};
 use crate::values::{given, number};
 
 const ORIGINS: &str = "millrace.gateway.http.allowed.origins";
@@ -16,6 +16,7 @@ pub struct Settings {
     /// Names by which a gateway without logins may be reached.
     pub allowed_hosts: Vec<String>,
     pub max_body_bytes: usize,
+    pub max_tails: usize,
 }
 
 impl Settings {
@@ -36,6 +37,7 @@ impl Settings {
             allowed_origins: origins.map(str::to_ascii_lowercase).collect(),
             allowed_hosts,
             max_body_bytes: number(lookup, body_limit, DEFAULT_BODY_BYTES)?,
+            max_tails: number(lookup, "millrace.gateway.http.max.tails", DEFAULT_TAILS)?,
         })
     }
 }

@@ -9,7 +9,7 @@ use millrace_model::Principal;
 use tokio::time::Instant;
 
 use super::{Credential, LoginError};
-use crate::limits::{MAX_SESSIONS, MAX_SESSIONS_PER_PRINCIPAL, SESSION_IDLE};
+use crate::limits::{MAX_SESSIONS_PER_PRINCIPAL, SESSION_IDLE};
 
 /// An accepted credential with its session `S`.
 pub struct Entry<S> {
@@ -26,7 +26,10 @@ pub struct Entry<S> {
 }
 
 /// The entries by principal.
-pub struct Pool<S>(BTreeMap<String, Vec<Arc<Entry<S>>>>);
+pub struct Pool<S> {
+    entries: BTreeMap<String, Vec<Arc<Entry<S>>>>,
+    limit: usize,
+}
 
 impl<S> Entry<S> {
     /// The entry of a login that has succeeded at `now`.
@@ -53,13 +56,12 @@ impl<S> Entry<S> {
     }
 }
 
-impl<S> Default for Pool<S> {
-    fn default() -> Self {
-        Pool(BTreeMap::new())
-    }
-}
-
 impl<S> Pool<S> {
+    /// An empty pool for at most `limit` entries.
+    pub fn new(limit: usize) -> Pool<S> {
+        Pool { entries: BTreeMap::new(), limit }
+    }
+
     /// The entry of exactly this credential, which counts as used. Secrets are compared in constant
     /// time.
     pub fn find(
@@ -68,7 +70,7 @@ impl<S> Pool<S> {
         credential: &Credential,
         now: Instant,
     ) -> Option<Arc<Entry<S>>> {
-        let own = self.0.get(principal.as_str())?;
+        let own = self.entries.get(principal.as_str())?;
         let entry = own.iter().find(|entry| entry.credential == *credential)?;
         *entry.used_at.lock() = now;
         Some(entry.clone())
@@ -81,14 +83,14 @@ impl<S> Pool<S> {
         if let Some(earlier) = self.find(&entry.principal, &entry.credential, now) {
             return Some(earlier.session.clone());
         }
-        let own = self.0.get(entry.principal.as_str()).map_or(&[][..], Vec::as_slice);
-        if own.len() >= MAX_SESSIONS_PER_PRINCIPAL {
+        let own = self.entries.get(entry.principal.as_str()).map_or(&[][..], Vec::as_slice);
+        if own.len() >= MAX_SESSIONS_PER_PRINCIPAL.min(self.limit / 2) {
             self.remove(&longest_unused(own.iter())?);
-        } else if self.0.values().flatten().count() >= MAX_SESSIONS {
-            self.remove(&longest_unused(self.0.values().flatten())?);
+        } else if self.entries.values().flatten().count() >= self.limit {
+            self.remove(&longest_unused(self.entries.values().flatten())?);
         }
         let session = entry.session.clone();
-        self.0.entry(entry.principal.as_str().to_owned()).or_default().push(Arc::new(entry));
+        self.entries.entry(entry.principal.as_str().to_owned()).or_default().push(Arc::new(entry));
         Some(session)
     }
 
@@ -100,11 +102,11 @@ impl<S> Pool<S> {
     /// Drops idle entries. Returns whether any remain.
     pub fn expire(&mut self, now: Instant) -> bool {
         self.retain(&|entry| entry.is_held() || now - *entry.used_at.lock() < SESSION_IDLE);
-        !self.0.is_empty()
+        !self.entries.is_empty()
     }
 
     fn retain(&mut self, keeps: &dyn Fn(&Arc<Entry<S>>) -> bool) {
-        self.0.retain(|_, own| {
+        self.entries.retain(|_, own| {
             own.retain(keeps);
             !own.is_empty()
         });
@@ -120,6 +122,7 @@ fn longest_unused<'a, S: 'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::MAX_SESSIONS;
 
     fn password(user: &str, password: &str) -> Credential {
         Credential::Password { user: user.to_owned(), password: password.into() }
@@ -135,7 +138,7 @@ mod tests {
 
     #[test]
     fn only_the_accepted_password_finds_a_session() {
-        let mut pool = Pool::default();
+        let mut pool = Pool::new(MAX_SESSIONS);
         let now = Instant::now();
         add(&mut pool, "ann", "right", now);
         assert!(has(&pool, "ann", "right", now));
@@ -144,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_held_session_neither_expires_nor_gives_way() {
-        let mut pool = Pool::default();
+        let mut pool = Pool::new(MAX_SESSIONS);
         let now = Instant::now();
         let mut held =
             Vec::from_iter((0..MAX_SESSIONS).map(|n| add(&mut pool, &n.to_string(), "p", now)));
@@ -152,18 +155,18 @@ mod tests {
         held.truncate(1);
         assert!(add(&mut pool, "late", "p", now).is_some());
         assert!(pool.expire(now + SESSION_IDLE));
-        assert_eq!(Vec::from_iter(pool.0.keys()), ["User:0"]);
+        assert_eq!(Vec::from_iter(pool.entries.keys()), ["User:0"]);
     }
 
     #[test]
     fn the_tokens_of_one_principal_displace_only_each_other() {
-        let mut pool = Pool::default();
+        let mut pool = Pool::new(MAX_SESSIONS);
         let now = Instant::now();
         add(&mut pool, "ann", "p", now);
         assert!(
             (0..2 * MAX_SESSIONS).all(|n| add(&mut pool, "bob", &n.to_string(), now).is_some())
         );
         assert!(has(&pool, "ann", "p", now));
-        assert_eq!(pool.0["User:bob"].len(), MAX_SESSIONS_PER_PRINCIPAL);
+        assert_eq!(pool.entries["User:bob"].len(), MAX_SESSIONS_PER_PRINCIPAL);
     }
 }

@@ -8,11 +8,12 @@ use millrace_host::Mutex;
 use millrace_model::Principal;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::limits::{GATEWAY_BYTES, OWN_BYTES, USER_BYTES};
+use super::limits::{CONNECTION_BYTES, GATEWAY_BYTES, OWN_BYTES, USER_BYTES};
 
 /// The budget of one gateway. A permit is a byte.
 pub struct Budget {
     all: Arc<Semaphore>,
+    user_bytes: usize,
     users: Mutex<Users>,
 }
 
@@ -30,9 +31,12 @@ pub struct Account {
 }
 
 impl Budget {
-    /// A budget of which nothing is taken.
-    pub fn new() -> Budget {
-        Budget { all: Arc::new(Semaphore::new(GATEWAY_BYTES)), users: Mutex::default() }
+    /// A budget of about `bytes`, of which nothing is taken. A user's share holds the largest packet.
+    pub fn new(bytes: usize, max_packet_bytes: usize) -> Budget {
+        let least = max_packet_bytes + 2 * CONNECTION_BYTES;
+        let user_bytes = (bytes / 2).max(least).min(USER_BYTES);
+        let all = bytes.max(user_bytes + CONNECTION_BYTES).min(GATEWAY_BYTES);
+        Budget { all: Arc::new(Semaphore::new(all)), user_bytes, users: Mutex::default() }
     }
 
     /// An empty account for a connection of `principal`.
@@ -43,7 +47,7 @@ impl Budget {
             users.sweep_at = 2 * users.shares.len() + 1;
         }
         let known = users.shares.entry(principal.clone()).or_default();
-        let share = known.upgrade().unwrap_or_else(|| Arc::new(Semaphore::new(USER_BYTES)));
+        let share = known.upgrade().unwrap_or_else(|| Arc::new(Semaphore::new(self.user_bytes)));
         *known = Arc::downgrade(&share);
         let nothing =
             |source: Arc<Semaphore>| source.try_acquire_many_owned(0).expect("it is never closed");
@@ -102,7 +106,7 @@ mod tests {
 
     #[test]
     fn one_user_cannot_take_all_and_a_small_message_always_passes() {
-        let budget = Budget::new();
+        let budget = Budget::new(usize::MAX, 0);
         let open = |user| budget.open(&Principal::user(user));
         let mut greedy = open("ann");
         assert!(greedy.try_cover(OWN_BYTES + USER_BYTES));

@@ -26,7 +26,8 @@ pub const LINGER: Duration = Duration::from_millis(500);
 pub const RECEIVE_MAXIMUM: u16 = 256;
 /// With this many unacknowledged bytes a connection is not read.
 pub const CONNECTION_BYTES: usize = 2 << 20;
-/// Unacknowledged messages and incomplete packets of all connections. Further packets wait.
+/// Unacknowledged messages and incomplete packets of all connections, or less on a small node. Further
+/// packets wait.
 pub const GATEWAY_BYTES: usize = 64 << 20;
 /// One user's part of that. It holds the largest packet.
 pub const USER_BYTES: usize = 24 << 20;

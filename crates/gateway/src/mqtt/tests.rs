@@ -34,7 +34,7 @@ impl Bench {
     fn new(version: Version) -> Bench {
         let now = Instant::now();
         let routes = Arc::new(Routes::parse("s/#:readings").unwrap());
-        let budget = Arc::new(Budget::new());
+        let budget = Arc::new(Budget::new(usize::MAX, 0));
         let inbox = Inbox::new(version, 1000, Vec::new(), budget.open(&Principal::anonymous()));
         let device = Device::new(version, routes, Duration::from_secs(10), now);
         Bench { version, device, inbox, budget, now }

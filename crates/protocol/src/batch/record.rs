@@ -108,7 +108,7 @@ impl<'a> CurrentIter<'a> {
         CurrentIter { header: *header, reader: Reader::new(body), left: header.record_count }
     }
 
-    fn read(&mut self) -> Result<Record<'a>, MalformedRecords> {
+    pub(super) fn read(&mut self) -> Result<Record<'a>, MalformedRecords> {
         if self.reader.remaining() == 0 {
             return Err(MalformedRecords::FewerThanDeclared);
         }

@@ -15,6 +15,12 @@ impl Replica {
         self.lock().core.serving().is_some()
     }
 
+    /// The leader epoch in which the replica leads, also if it takes no requests yet.
+    pub fn leads_in(&self) -> Option<LeaderEpoch> {
+        let inner = self.lock();
+        matches!(inner.core.role(), Role::Leader { .. }).then(|| inner.core.epoch())
+    }
+
     /// Notes the time at which a leadership was assigned.
     pub(crate) fn assigned_leadership(&self, epoch: LeaderEpoch) {
         let mut inner = self.lock();

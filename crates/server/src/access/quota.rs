@@ -28,6 +28,7 @@ use crate::access::session::Caller;
 use crate::telemetry::metrics::{Metrics, Page, catalog};
 use accounts::{Accounts, Holder};
 use connections::AddressQuotas;
+pub(crate) use connections::is_for_nodes;
 pub use meter::Meter;
 use meter::{ClientMeter, RateQuota};
 pub use mutations::MutationQuota;

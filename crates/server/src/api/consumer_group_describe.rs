@@ -12,6 +12,7 @@ use millrace_protocol::messages::consumer_group_describe_response::{
 use super::Context;
 use crate::api::common::authorized;
 use crate::api::common::groups::ask_each;
+use crate::api::common::repeats::keep_first;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);
@@ -19,8 +20,9 @@ pub const VERSIONS: (i16, i16) = (0, 1);
 /// Describes groups of the consumer protocol and their members.
 pub async fn handle(
     context: &Context,
-    request: ConsumerGroupDescribeRequest,
+    mut request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
+    keep_first(&mut request.group_ids, |group| Some(group.clone()));
     let mut groups =
         ask_each(context, Operation::Describe, request.group_ids, DescribeConsumerGroups).await;
     hide_denied_topics(context, &mut groups).await;

@@ -47,7 +47,10 @@ pub async fn handle(context: &Context, request: DescribeConfigsRequest) -> Descr
     // Most topics have the same settings as an earlier one in the request.
     let mut firsts: BTreeMap<Likeness<'_>, usize> = BTreeMap::new();
     let mut results: Vec<DescribeConfigsResult> = Vec::with_capacity(request.resources.len());
+    let mut room = context.max_answer_bytes();
     for (resource, granted) in request.resources.iter().zip(granted) {
+        room = room.saturating_sub(results.last().map_or(0, memory_of));
+        let granted = granted.and_then(|()| check_room(room));
         let mut result = DescribeConfigsResult {
             resource_type: resource.resource_type,
             resource_name: resource.resource_name.clone(),
@@ -85,6 +88,22 @@ pub async fn handle(context: &Context, request: DescribeConfigsRequest) -> Descr
         results.push(result);
     }
     DescribeConfigsResponse { results, ..Default::default() }
+}
+
+fn check_room(room: usize) -> Result<(), Refusal> {
+    let why = "The answer is too large for this broker's memory; ask for fewer resources at once.";
+    if room > 0 { Ok(()) } else { Err(Refusal::new(ErrorCode::InvalidRequest, why)) }
+}
+
+/// About how many bytes the settings of a result take.
+fn memory_of(result: &DescribeConfigsResult) -> usize {
+    let text = |text: &Option<String>| text.as_ref().map_or(0, String::len);
+    let of_entry = |entry: &DescribeConfigsResourceResult| {
+        let own =
+            entry.name.len() + text(&entry.value) + size_of::<DescribeConfigsResourceResult>();
+        own * (1 + entry.synonyms.len()) + text(&entry.documentation)
+    };
+    result.configs.iter().map(of_entry).sum()
 }
 
 /// All that the answer for a topic depends on within one request: its own settings, and the keys

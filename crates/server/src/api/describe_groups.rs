@@ -12,12 +12,17 @@ use millrace_protocol::messages::describe_groups_response::DescribeGroupsRespons
 use super::Context;
 use crate::api::common::authorized;
 use crate::api::common::groups::ask_each;
+use crate::api::common::repeats::keep_first;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 6);
 
 /// Describes classic groups and their members.
-pub async fn handle(context: &Context, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+pub async fn handle(
+    context: &Context,
+    mut request: DescribeGroupsRequest,
+) -> DescribeGroupsResponse {
+    keep_first(&mut request.groups, |group| Some(group.clone()));
     let mut groups = ask_each(context, Operation::Describe, request.groups, DescribeGroups).await;
     if request.include_authorized_operations {
         let found = groups.iter_mut().filter(|group| group.error_code == 0);

@@ -13,6 +13,7 @@ use millrace_storage::ProducerInfo;
 use super::Context;
 use crate::access::authorize::Granted;
 use crate::api::common::errors::{code_of_records, find_partition};
+use crate::api::common::repeats::NamedPartitions;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);
@@ -20,8 +21,13 @@ pub const VERSIONS: (i16, i16) = (0, 0);
 /// Describes the producers of every requested partition.
 pub async fn handle(
     context: &Context,
-    request: DescribeProducersRequest,
+    mut request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
+    let mut named = NamedPartitions::default();
+    for topic in &mut request.topics {
+        named.keep_new(&topic.name, &mut topic.partition_indexes);
+    }
+    drop(named);
     let names: Vec<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
     let grants = context.authorize_each(Operation::Read, ResourceKind::Topic, names).await;
     let mut topics = Vec::with_capacity(request.topics.len());

@@ -2,15 +2,16 @@
 //!
 //! - 1: lag (KIP-1226).
 //!
-//! A partition without a state has the start offset -1, and so have all of an unknown group. Needs
+//! A partition without a state has the start offset -1, and so have all of an unknown group. One whose
+//! offset is being altered has its new offset, and no lag yet. Needs
 //! Describe on the group and on each topic; a request for all topics leaves the others out.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_coordinator::group::share::ListSharePartitions;
+use millrace_coordinator::group::share::{ListSharePartitions, SharePartitions};
 use millrace_coordinator_runtime::queues::Progress;
 use millrace_metadata::Image;
-use millrace_model::{ErrorCode, Operation, PartitionId, ResourceKind};
+use millrace_model::{ErrorCode, LeaderEpoch, Operation, PartitionId, ResourceKind};
 use millrace_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup as RequestedGroup,
     DescribeShareGroupOffsetsRequestTopic as RequestedTopic,
@@ -23,6 +24,7 @@ use millrace_protocol::messages::describe_share_group_offsets_response::{
 
 use super::Context;
 use crate::api::common::groups::ask;
+use crate::api::common::repeats::keep_first;
 use crate::api::common::share_groups::check_enabled;
 
 /// The versions that are served.
@@ -31,8 +33,9 @@ pub const VERSIONS: (i16, i16) = (0, 1);
 /// Returns the start offsets and the lag of share groups.
 pub async fn handle(
     context: &Context,
-    request: DescribeShareGroupOffsetsRequest,
+    mut request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
+    keep_first(&mut request.groups, |group| group.topics.is_none().then(|| group.group_id.clone()));
     let mut groups = Vec::with_capacity(request.groups.len());
     for RequestedGroup { group_id, topics, .. } in request.groups {
         groups.push(match describe(context, &group_id, topics).await {
@@ -50,11 +53,16 @@ async fn describe(
 ) -> Result<Vec<Topic>, ErrorCode> {
     check_enabled(context)?;
     context.authorize(Operation::Describe, ResourceKind::Group, group).await?;
-    let ready = ask(context, ListSharePartitions(group.to_owned())).await?.ready;
+    let SharePartitions { ready, ordered_starts, .. } =
+        ask(context, ListSharePartitions(group.to_owned())).await?;
+    let mut known = ready.clone();
+    known.extend(ordered_starts.iter().map(|(id, _)| *id));
+    known.sort_unstable();
+    known.dedup();
     let image = context.node.image();
     let topics = match topics {
         Some(topics) => topics,
-        None => visible_topics(context, &image, &ready).await,
+        None => visible_topics(context, &image, &known).await,
     };
     let names = topics.iter().map(|topic| topic.topic_name.as_str());
     let grants = context.authorize_each(Operation::Describe, ResourceKind::Topic, names).await;
@@ -67,7 +75,11 @@ async fn describe(
     let wanted = BTreeSet::from_iter(wanted);
     let ids = Vec::from_iter(ready.into_iter().filter(|id| wanted.contains(id)));
     let progress = context.node.broker().coordinators.queues.progress(group, &ids).await;
-    let progress = BTreeMap::from_iter(ids.into_iter().zip(progress));
+    let mut progress = BTreeMap::from_iter(ids.into_iter().zip(progress));
+    for (id, start) in ordered_starts {
+        progress
+            .insert(id, Ok(Some(Progress { start, leader_epoch: LeaderEpoch::NONE, lag: None })));
+    }
     let described = topics.iter().map(|RequestedTopic { topic_name, partitions, .. }| {
         let topic = id_of(topic_name);
         let partitions = partitions.iter().map(|&index| {

@@ -4,8 +4,11 @@
 //! Appends and a moved high watermark wake it; nothing polls. The first partition with records
 //! gives at least one batch, however small the limits are, so that a client always makes progress.
 //!
-//! The records of all answers share `MAX_RECORDS_BYTES_IN_FLIGHT`. The more of it is in use, the
+//! The records of all answers share the budget `records`. The more of it is in use, the
 //! smaller are new answers. Clients that stop reading give it back (`connection/records`).
+//!
+//! A wide fetch needs room in the budget `waiting` (`common/room`). While that is short, the fetch reads once
+//! and does not wait. Without any room it gets an empty answer, as beyond a quota.
 //!
 //! Consumers get no batches without records (`partition_reader/empty_batches`), and those count neither
 //! for `min_bytes` nor for quotas. The replica id -2 gets the log as it is stored.
@@ -35,7 +38,7 @@ mod response;
 mod rights;
 
 use millrace_metadata::Image;
-use millrace_model::limits::MAX_FETCH_PARTITIONS;
+use millrace_model::limits::{MAX_FETCH_PARTITIONS, SHORTAGE_PAUSE};
 use millrace_model::{ErrorCode, Operation};
 use millrace_protocol::DecodeError;
 use millrace_protocol::messages::fetch_request::FetchRequest;
@@ -95,12 +98,25 @@ async fn fetch(
     let requested = std::mem::take(&mut params.requested);
     let opened = sessions.open(params.session, requested, &params.forgotten, &view, now)?;
     let session = opened.context;
-    rights::wait_for_verdicts(context, &image, &opened.requested).await;
-    let deadline = now + timeout_from_ms(params.max_wait_ms);
-    let reading = read::read_when_ready(context, &image, &params, opened, deadline);
-    let read::Fetched { mut results, records, throttle_time_ms } = reading.await?;
+    let max_wait = timeout_from_ms(params.max_wait_ms);
+    let room = context.room_for_fetch(opened.requested.len());
+    let read::Fetched { mut results, records, throttle_time_ms } = match &room {
+        Some(room) => {
+            rights::wait_for_verdicts(context, &image, &opened.requested).await;
+            let deadline = if room.may_wait { now + max_wait } else { now };
+            let fetched = read::read_when_ready(context, &image, &params, opened, deadline).await?;
+            if !room.may_wait && !fetched.has_records() {
+                context.pause_for_shortage(max_wait);
+            }
+            fetched
+        }
+        None => read::Fetched {
+            throttle_time_ms: context.pause_for_shortage(SHORTAGE_PAUSE),
+            ..Default::default()
+        },
+    };
     // A session leaves out only partitions without records, so the records stay in order.
-    let session_id = sessions.answer(session, &mut results, now)?;
+    let session_id = sessions.answer(session, &mut results, &context.account.sessions, now)?;
     let response = response::respond(context, session_id, results);
     Ok((FetchResponse { throttle_time_ms, ..response }, records))
 }

@@ -4,6 +4,8 @@
 //! - 6: flexible; 7: only stable offsets (KIP-447); 8: several groups (KIP-709); 9: consumer groups
 //!   (KIP-848); 10: topic ids (KIP-848).
 
+use std::collections::BTreeMap;
+
 use futures::future::join_all;
 use millrace_coordinator::group::FetchOffsets;
 use millrace_metadata::Image;
@@ -18,6 +20,7 @@ use millrace_protocol::messages::offset_fetch_response::{
 
 use super::Context;
 use crate::api::common::groups::ask;
+use crate::api::common::repeats::{NamedPartitions, keep_first};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 10);
@@ -28,7 +31,8 @@ const FIRST_BATCHED_VERSION: i16 = 8;
 const BY_ID: i16 = 10;
 
 /// Returns the committed offsets of groups.
-pub async fn handle(context: &Context, request: OffsetFetchRequest) -> OffsetFetchResponse {
+pub async fn handle(context: &Context, mut request: OffsetFetchRequest) -> OffsetFetchResponse {
+    drop_repeats(&mut request);
     let stable = request.require_stable;
     if context.api_version >= FIRST_BATCHED_VERSION {
         let groups = request.groups.into_iter().map(|group| fetch(context, group, stable));
@@ -51,6 +55,21 @@ pub async fn handle(context: &Context, request: OffsetFetchRequest) -> OffsetFet
     }
     let topics = topics.into_iter().map(unbatched).collect();
     OffsetFetchResponse { topics, error_code, ..Default::default() }
+}
+
+fn drop_repeats(request: &mut OffsetFetchRequest) {
+    keep_first(&mut request.groups, |group| group.topics.is_none().then(|| group.group_id.clone()));
+    let mut of_groups = BTreeMap::<_, NamedPartitions<_>>::new();
+    for group in &mut request.groups {
+        let named = of_groups.entry(&group.group_id).or_default();
+        for topic in group.topics.iter_mut().flatten() {
+            named.keep_new((&topic.name, topic.topic_id), &mut topic.partition_indexes);
+        }
+    }
+    let mut named = NamedPartitions::default();
+    for topic in request.topics.iter_mut().flatten() {
+        named.keep_new(&topic.name, &mut topic.partition_indexes);
+    }
 }
 
 async fn fetch(

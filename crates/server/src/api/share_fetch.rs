@@ -6,15 +6,20 @@
 //! is answered when both are done. It is pipelined, so that a closed connection ends it at once.
 //!
 //! Each request needs Read on the group, and on all topics of its session. The quota is checked before
-//! records are locked. BatchSize has no effect: it only cuts Kafka's own state into pieces.
+//! records are locked. BatchSize has no effect: it only cuts Kafka's own state into pieces. With MaxRecords
+//! or MaxBytes 0 a request only acknowledges, as in Kafka.
+//!
+//! A wide session needs room in the budget `share_sessions`, and its fetches in `waiting` (`common/room`).
 
 mod acquire;
 mod batches;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use millrace_coordinator_runtime::queues::ShareSession;
+use millrace_model::limits::SHORTAGE_PAUSE;
 use millrace_model::{ErrorCode, Offset, PartitionId};
 use millrace_protocol::Records;
 use millrace_protocol::messages::share_fetch_request::ShareFetchRequest;
@@ -26,6 +31,7 @@ use millrace_queue::{Acknowledgement, CLOSING_EPOCH, OPENING_EPOCH};
 use super::{Context, PipelinedRequest, RequestError, RequestFrame, decode, timeout_from_ms};
 use crate::api::common::share_sessions::{Acknowledgements, Leaders, acknowledge, member_of};
 use crate::net::connection::records::ResponseRecords;
+use crate::net::refusal::ClientRefusal;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 2);
@@ -77,18 +83,35 @@ async fn fetch(
         let topic = forgotten.topic_id.into();
         forgotten.partitions.iter().map(move |&index| PartitionId { topic, index })
     });
-    let ids = session.update(&added, &Vec::from_iter(forgotten))?;
+    let ids = session.update(&added, &Vec::from_iter(forgotten)).inspect_err(|error| {
+        if *error == ErrorCode::ShareSessionLimitReached {
+            context.report_refusal(&ClientRefusal::of_budget(
+                "share_sessions",
+                "a session of this width",
+            ));
+            context.pause_for_shortage(SHORTAGE_PAUSE);
+        }
+    })?;
+    drop(added);
+    let room = context.room_for_fetch(ids.len());
+    let ids = if room.is_some() { ids } else { Vec::new() };
     let acknowledged = acknowledge(context, &session, acknowledgements, request.is_renew_ack).await;
     let settings = context.node.broker().coordinators.queues.settings_of(group);
     let mut answer = Answer::default();
     if epoch == CLOSING_EPOCH {
         session.close();
-    } else if request.max_records > 0 {
-        Box::pin(acquire::acquire(context, &request, &session, &settings, &ids, &mut answer)).await;
+    } else if request.max_records > 0 && request.max_bytes != 0 {
+        let wanted_wait = timeout_from_ms(request.max_wait_ms);
+        let may_wait = room.as_ref().is_some_and(|room| room.may_wait);
+        let wait = if may_wait { wanted_wait } else { Duration::ZERO };
+        let acquiring = acquire::acquire(context, &request, wait, &session, &settings, &ids);
+        answer = Box::pin(acquiring).await;
+        if !may_wait && !answer.has_records() {
+            context.pause_for_shortage(wanted_wait);
+        }
     }
     // An answer with records was counted when they were acquired.
-    let has_records = answer.partitions.values().any(|(data, _)| !data.acquired_records.is_empty());
-    if answer.throttle_time_ms == 0 && !has_records {
+    if answer.throttle_time_ms == 0 && !answer.has_records() {
         answer.throttle_time_ms = context.meter.fetched(0);
     }
     if epoch == OPENING_EPOCH {
@@ -137,7 +160,12 @@ async fn session_of(
     if request.share_session_epoch != OPENING_EPOCH {
         return queues.continue_session(group, member, request.share_session_epoch);
     }
-    let opened = queues.open_session(group, member, &context.share_sessions);
+    let opened = queues.open_session(
+        group,
+        member,
+        &context.share_sessions,
+        &context.account.share_sessions,
+    );
     if opened.is_err() {
         // The client tries again as soon as it has the answer.
         tokio::time::sleep(timeout_from_ms(request.max_wait_ms)).await;
@@ -146,6 +174,10 @@ async fn session_of(
 }
 
 impl Answer {
+    fn has_records(&self) -> bool {
+        self.partitions.values().any(|(data, _)| !data.acquired_records.is_empty())
+    }
+
     /// The entry of a partition, which is added if need be.
     fn partition(&mut self, id: PartitionId) -> &mut PartitionData {
         let empty = || {

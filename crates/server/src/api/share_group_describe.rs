@@ -10,6 +10,7 @@ use millrace_protocol::messages::share_group_describe_response::{
 use super::Context;
 use crate::api::common::authorized;
 use crate::api::common::groups::ask_each;
+use crate::api::common::repeats::keep_first;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 1);
@@ -17,8 +18,9 @@ pub const VERSIONS: (i16, i16) = (1, 1);
 /// Describes share groups and their members.
 pub async fn handle(
     context: &Context,
-    request: ShareGroupDescribeRequest,
+    mut request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
+    keep_first(&mut request.group_ids, |group| Some(group.clone()));
     let mut groups =
         ask_each(context, Operation::Describe, request.group_ids, DescribeShareGroups).await;
     hide_denied_topics(context, &mut groups).await;

@@ -6,12 +6,14 @@ mod tests;
 use std::time::Duration;
 
 use millrace_config::topic::{self, TierLimits, TopicOverrides};
-use millrace_config::{Config, Settings, broker, millis_or_zero, or_zero, unless_negative};
+use millrace_config::{BudgetPlan, Config, Settings, broker, millis_or_zero, unless_negative};
 use millrace_model::Durability;
 use millrace_protocol::compression::Compression;
 use millrace_storage::{
     CleanerOptions, LogSettings, Store, StoreOptions, TimestampType, TopicCompression,
 };
+
+use crate::node::budgets::Budgets;
 
 /// The least memory for keys that a thread needs, as in Kafka.
 const MIN_DEDUPE_BYTES: u64 = 1 << 20;
@@ -86,15 +88,18 @@ fn compression(settings: &Settings, own: &TopicOverrides) -> Option<TopicCompres
 }
 
 /// Fills this broker's settings into `base`.
-pub fn store_options(config: &Config, base: StoreOptions) -> StoreOptions {
+pub fn store_options(config: &Config, budgets: &Budgets, base: StoreOptions) -> StoreOptions {
+    let plan = &budgets.plan;
     let settings = &config.settings;
     let recovery_points: Duration = settings.get(broker::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS);
     let log_starts = settings.get(broker::LOG_FLUSH_START_OFFSET_CHECKPOINT_INTERVAL_MS);
     StoreOptions {
         followed_cache_bytes: settings.get(broker::MILLRACE_FOLLOWED_CACHE_BYTES),
-        tail_budget_bytes: settings.get(broker::MILLRACE_TAIL_BYTES),
-        key_cache_bytes: settings.get(broker::MILLRACE_KEY_INDEX_CACHE_BYTES),
-        max_open_files: settings.get(broker::MILLRACE_OPEN_FILES),
+        tail_budget_bytes: plan.tail_bytes,
+        key_cache_bytes: plan.key_cache_bytes,
+        max_open_files: plan.log_files,
+        max_dirty_files: plan.dirty_files,
+        producer_memory: budgets.producers.clone(),
         recovery_threads: settings
             .given(broker::NUM_RECOVERY_THREADS_PER_DATA_DIR)
             .map(|_| settings.get(broker::NUM_RECOVERY_THREADS_PER_DATA_DIR)),
@@ -108,7 +113,7 @@ pub fn store_options(config: &Config, base: StoreOptions) -> StoreOptions {
         reserve_bytes: unless_negative(settings.get(broker::MILLRACE_DISK_RESERVE_BYTES)),
         retention_check_interval: settings.get(broker::LOG_RETENTION_CHECK_INTERVAL_MS),
         initial_task_delay: settings.get(broker::LOG_INITIAL_TASK_DELAY_MS),
-        cleaner: cleaner_options(settings),
+        cleaner: cleaner_options(settings, plan),
         producer_expiration: settings.get(broker::PRODUCER_ID_EXPIRATION_MS),
         scrub_bytes_per_second: settings.get(broker::MILLRACE_SCRUB_BYTES_PER_SECOND),
         scrub_interval: settings.get(broker::MILLRACE_SCRUB_INTERVAL_MS),
@@ -123,16 +128,16 @@ pub fn store_options(config: &Config, base: StoreOptions) -> StoreOptions {
 }
 
 /// Applies the settings that may change while the store is open.
-pub fn reconfigure_store(store: &Store, settings: &Settings) {
-    store.set_cleaner(cleaner_options(settings));
+pub fn reconfigure_store(store: &Store, settings: &Settings, plan: &BudgetPlan) {
+    store.set_cleaner(cleaner_options(settings, plan));
     store.set_move_rate(rate(settings.get(broker::REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND)));
     store.set_scrub_rate(settings.get(broker::MILLRACE_SCRUB_BYTES_PER_SECOND));
     store.set_producer_expiration(settings.get(broker::PRODUCER_ID_EXPIRATION_MS));
 }
 
-fn cleaner_options(settings: &Settings) -> CleanerOptions {
+fn cleaner_options(settings: &Settings, plan: &BudgetPlan) -> CleanerOptions {
     let threads: usize = settings.get(broker::LOG_CLEANER_THREADS);
-    let buffer: u64 = or_zero(settings.get(broker::LOG_CLEANER_DEDUPE_BUFFER_SIZE));
+    let buffer = plan.dedupe_bytes(settings);
     CleanerOptions {
         enabled: settings.get(broker::LOG_CLEANER_ENABLE),
         threads,

@@ -6,8 +6,7 @@ use std::time::Duration;
 use millrace_config::{Config, broker, millis_or_zero, unless_negative};
 use millrace_coordinator_runtime::Coordinators;
 use millrace_coordinator_runtime::producer_ids::ProducerIds;
-use millrace_host::Host;
-use millrace_model::limits::MAX_RECORDS_BYTES_IN_FLIGHT;
+use millrace_host::{Budget, Host};
 use millrace_partition::{LocalBroker, Partitions};
 use millrace_quorum::ControllerSession;
 use millrace_replication::{Events, ReplicaOptions, ReplicaSettings, Replicas};
@@ -19,7 +18,6 @@ use super::controller_client::ControllerClient;
 use super::directory_failures::{fatal_failure, no_usable_directory};
 use super::start::NodeResources;
 use crate::broker::log_settings::store_options;
-use crate::net::connection::memory::MemoryBudget;
 use crate::node::fetch_sessions::FetchSessionCache;
 use crate::node::{BrokerServices, Node};
 use millrace_partition::tiers::Tiers;
@@ -38,7 +36,7 @@ pub(super) async fn open(
     let mut options =
         StoreOptions::new(directories.log_directories.clone(), host.clone(), events.clone());
     options.unusable = directories.unusable.clone();
-    let opened = Store::open(store_options(config, options)).await;
+    let opened = Store::open(store_options(config, &node.budgets, options)).await;
     let (store, report) = opened.map_err(|error| match error {
         StorageError::NoDirectory(why) => StartError(no_usable_directory(config, &why)),
         error => StartError(format!("cannot open the logs: {error}")),
@@ -83,10 +81,11 @@ pub(super) async fn open(
             node.quorum.clone(),
             partitions.clone(),
             resources.channels.clone(),
+            &node.budgets.coordinators,
         ),
         channels: resources.channels.clone(),
         internal_topic_creation: tokio::sync::Mutex::default(),
-        cold_memory: MemoryBudget::new(MAX_RECORDS_BYTES_IN_FLIGHT / 4),
+        cold_memory: Budget::new(node.budgets.records.limit() / 4),
         partitions,
         store,
         replicas,

@@ -337,7 +337,7 @@ pub(crate) fn apply_dynamic_settings(node: &Node, delta: &Delta, image: &Image) 
             }
             if let Some(broker) = node.broker.get() {
                 config.settings.warn_about_overruled();
-                reconfigure_store(&broker.store, &config.settings);
+                reconfigure_store(&broker.store, &config.settings, &node.budgets.plan);
                 broker.replicas.set_lanes(config.replication_lanes(node.host.tasks.threads()));
             }
             node.config.send_replace(Arc::new(config));

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
-use millrace_config::{Config, ConfigError, Reasons, Settings, broker, unless_negative};
+use millrace_config::{BudgetPlan, Config, ConfigError, Reasons, Settings, broker};
 use millrace_host::Host;
 use millrace_model::Incarnation;
-use millrace_model::limits::{MAX_RECORDS_BYTES_IN_FLIGHT, MAX_REQUEST_BYTES_IN_FLIGHT};
 use millrace_objects::Objects;
 use millrace_quorum::Quorum;
 use millrace_rpc::{NodeIdentity, PeerChannels, PeerServer, Routes};
@@ -25,7 +24,7 @@ use crate::http;
 use crate::http::agent::Agent;
 use crate::listener::BoundListener;
 use crate::listener::login::Security;
-use crate::net::connection::memory::MemoryBudget;
+use crate::node::budgets::{Budgets, Reclaimed};
 use crate::node::{Lifecycle, Node};
 use crate::telemetry::client_metrics::ClientMetrics;
 use crate::telemetry::metrics::Metrics;
@@ -206,6 +205,24 @@ async fn bind(
     }
 }
 
+/// Derives the node's budgets, and logs them.
+fn budget_plan(config: &Config) -> BudgetPlan {
+    let plan = config.budget_plan();
+    tracing::info!(
+        memory_mib = plan.capacity.memory_bytes >> 20,
+        open_files = plan.capacity.open_files,
+        connections = plan.client_connections,
+        log_files = plan.log_files,
+        requests_mib = plan.request_bytes >> 20,
+        waiting_mib = plan.waiting_bytes >> 20,
+        coordinators_mib = plan.coordinator_bytes >> 20,
+        producers_mib = plan.producer_bytes >> 20,
+        "derived the budgets from the memory and the limit of open files"
+    );
+    plan.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    plan
+}
+
 /// Starts the metadata quorum and builds the node around it.
 async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError> {
     let settings = &resources.config.settings;
@@ -215,8 +232,6 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
     let authorizer = authorizer.map_err(|error| StartError(error.0))?;
     let forwarding = Arc::new(ForwardedRequestHandler::default());
     let quorum = Quorum::start(quorum::options(resources, forwarding.clone())).await;
-    let request_bytes =
-        unless_negative(settings.get(broker::QUEUED_MAX_REQUEST_BYTES)).filter(|bytes| *bytes > 0);
     let metrics = Arc::new(Metrics::new(API_TABLE.iter().map(|api| api.key)));
     let config = watch::Sender::new(Arc::new(resources.config.clone()));
     let quotas = Quotas::new(config.subscribe(), resources.host.clock.clone(), metrics.clone());
@@ -235,8 +250,7 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
         quotas: Arc::new(quotas),
         metrics,
         client_metrics: ClientMetrics::new(host.clone(), shows_clients, max_push_bytes),
-        request_memory: MemoryBudget::new(request_bytes.unwrap_or(MAX_REQUEST_BYTES_IN_FLIGHT)),
-        records_memory: MemoryBudget::new(MAX_RECORDS_BYTES_IN_FLIGHT),
+        budgets: Budgets::new(budget_plan(&resources.config)),
         long_answers: tokio::sync::Semaphore::new(crate::api::metadata::MAX_ENCODING_THREADS),
         tls: resources.security.tls.clone(),
         config,
@@ -250,6 +264,10 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
     node.spawn("token expiry", crate::broker::token_expiry::run(node.clone()));
     if let Some(master) = host.keys.clone() {
         node.spawn_on(&host.service, "master keys", encryption::follow_keys(node.clone(), master));
+    }
+    for which in [Reclaimed::Requests, Reclaimed::Waiting] {
+        let own = node.clone();
+        node.spawn_on(&host.service, "budgets", async move { own.budgets.reclaim(which).await });
     }
     node.spawn_on(&host.service, "quorum watch", watchers::watch_quorum(node.clone()));
     Ok(node)

@@ -22,7 +22,14 @@ pub(super) async fn open(
     let stopping = node.host.tasks.spawn(node.lifecycle.stopping.clone().cancelled_owned());
     let tasks = node.host.tasks.on_own_thread("millrace-tier", async move { _ = stopping.await });
     let tasks = tasks.map_err(|error| StartError(format!("cannot start a thread: {error}")))?;
-    let tiers = tier_tasks::open(&config.settings, &node.host, tasks, given).await;
+    let tiers = tier_tasks::open(
+        &config.settings,
+        &node.host,
+        tasks,
+        given,
+        node.budgets.plan.remote_cache_bytes,
+    )
+    .await;
     Ok(Some(tiers.map_err(|why| StartError(why.0))?))
 }
 

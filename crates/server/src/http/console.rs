@@ -1,6 +1,8 @@
 //! What a broker tells the web console and the gateways in its process. They are ordinary clients of
 //! one listener, and get neither a key nor a credential from here.
 
+mod sockets;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
@@ -14,6 +16,7 @@ use millrace_model::{Permission, Principal, Secret};
 use millrace_security::Mechanism;
 
 use crate::node::Node;
+use sockets::{CountedListener, Files};
 
 /// The web console.
 pub const CONSOLE: Service = Service {
@@ -110,17 +113,23 @@ impl ClientListener {
 }
 
 /// The node's network, in which its own advertised address leads to its own socket. In a container
-/// that address often works only outside.
+/// that address often works only outside. Its sockets count in the node's budgets.
 impl Network for ClientListener {
     fn listen<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<BoxListener>> {
-        self.node.host.network.listen(host, port)
+        Box::pin(async move {
+            let listener = self.node.host.network.listen(host, port).await?;
+            Ok(Box::new(CountedListener { listener, node: self.node.clone() }) as BoxListener)
+        })
     }
 
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<BoxStream>> {
         let is_own = self.advertised().is_some_and(|own| own.0 == host && own.1 == port);
         let (host, port) =
             if is_own { (self.bound.0.as_str(), self.bound.1) } else { (host, port) };
-        self.node.host.network.connect(host, port)
+        Box::pin(async move {
+            let files = Files::take(&self.node, 1 + usize::from(is_own))?;
+            Ok(files.attach(self.node.host.network.connect(host, port).await?))
+        })
     }
 }
 

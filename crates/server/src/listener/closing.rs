@@ -12,6 +12,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::Acceptor;
+use super::admission::Admitted;
+use super::places::ReachedLimit;
 use crate::net::connection::frames::FrameError;
 use crate::net::connection::{CloseReason, RequestError, RequestName};
 use crate::net::refusal::ClientRefusal;
@@ -92,6 +94,22 @@ impl Acceptor {
         self.close_after(stream, request, move |name| {
             refusal.report(&node.metrics, &listener, address, name);
         });
+    }
+
+    /// Refuses a connection that has begun, because a limit is reached.
+    pub(super) fn refuse_for_room(&self, peer: Admitted, reached: ReachedLimit) -> CloseReason {
+        self.node.metrics.connection_refused(&self.name);
+        let request =
+            RefusedRequest { start: Some(peer.first.to_vec()), ..RefusedRequest::default() };
+        self.refuse(peer.stream, peer.address, reached.refusal(), request);
+        CloseReason::NoPlace
+    }
+
+    /// Reports a connection that was dropped because a limit is reached.
+    pub(super) fn report_no_room(&self, address: SocketAddr, reached: ReachedLimit) -> CloseReason {
+        self.node.metrics.connection_refused(&self.name);
+        reached.refusal().report(&self.node.metrics, &self.name, address, &RequestName::default());
+        CloseReason::NoPlace
     }
 
     /// Closes a connection whose refusal has been reported.

@@ -11,6 +11,7 @@ use millrace_rpc::{PrefixedStream, is_peer_connection};
 
 use super::Acceptor;
 use super::admission::Admitted;
+use super::places::Place;
 use crate::access::session::{ListenerKind, Session};
 use crate::listener::login::node_secret::proven_node;
 use crate::listener::login::reverse;
@@ -24,13 +25,18 @@ impl Acceptor {
             || (policy.kind == ListenerKind::Controller && first == reverse::PREFACE)
     }
 
-    pub(super) async fn serve_node(&self, peer: Admitted) -> CloseReason {
+    pub(super) async fn serve_node(&self, peer: Admitted, mut place: Place) -> CloseReason {
         let session = self.session(&peer);
         let Admitted { stream, login, first, .. } = peer;
         let mut images = self.node.quorum.images();
         if !self.admits_node(&session).await {
-            tokio::time::sleep(self.authenticator.policy().failure_delay).await;
+            if !matches!(place, Place::Probation(_)) {
+                tokio::time::sleep(self.authenticator.policy().failure_delay).await;
+            }
             return CloseReason::Unauthenticated;
+        }
+        if let Err(reached) = place.give_to_node(&self.node.budgets) {
+            return self.report_no_room(session.address, reached);
         }
         let right_lost = async {
             while self.node.authorizer.is_enabled() && images.changed().await.is_ok() {

@@ -6,7 +6,7 @@
 //! that a client that stops reading gets no further answers.
 
 pub mod frames;
-pub mod memory;
+pub mod held_files;
 mod output;
 pub mod pieces;
 pub mod records;
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use millrace_host::{BoxStream, Clock, ConnectionHandle, Tasks};
+use millrace_host::{BoxStream, Budget, Clock, ConnectionHandle, Reservation, Tasks};
 use millrace_model::limits::{
     CLOSE_WAIT, MAX_REQUEST_BYTES_OF_A_CONNECTION, MAX_REQUESTS_IN_FLIGHT, MEMORY_WAIT,
 };
@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use frames::{Frame, FrameError, FrameReader};
-use memory::{MemoryBudget, MemoryReservation};
+use held_files::HeldFiles;
 pub use output::ResponseSegment;
 pub use request_name::RequestName;
 
@@ -90,10 +90,16 @@ pub struct ConnectionLimits {
     pub max_idle: Option<Duration>,
     /// Measures the idle time.
     pub clock: Clock,
-    /// Memory for the requests of all connections.
-    pub memory: Arc<MemoryBudget>,
+    /// The connection's part of the memory for requests.
+    pub memory: Arc<Budget>,
     /// Memory for records in the answers of all connections.
-    pub records_memory: Arc<MemoryBudget>,
+    pub records_memory: Arc<Budget>,
+    /// The connection's part of the memory for other bytes of answers.
+    pub waiting_memory: Arc<Budget>,
+    /// The files that the answers of all connections keep open.
+    pub answer_files: Arc<HeldFiles>,
+    /// Ends the connection at once, because others need its memory.
+    pub evicted: CancellationToken,
     /// The runtime of the connection and of its disk reads.
     pub tasks: Tasks,
 }
@@ -113,6 +119,12 @@ pub enum CloseReason {
     /// A request waited too long for memory.
     #[error("no memory for its request")]
     NoMemory,
+    /// The connection held memory without progress, while others lacked it.
+    #[error("it held memory without progress, while other clients lacked it")]
+    Evicted,
+    /// A limit of connections is reached. That was reported.
+    #[error("there are too many connections")]
+    NoPlace,
     /// A request without an answer failed.
     #[error("a request that expects no answer failed")]
     Unanswerable,
@@ -182,6 +194,9 @@ pub enum RequestError {
         /// The version asked for.
         version: i16,
     },
+    /// The budget for waiting requests and unsent answers has no room.
+    #[error("the node's budget `waiting` has no room for a request or an answer of this size")]
+    NoRoom,
     /// The client did not re-authenticate in time (KIP-368).
     #[error("the session has expired")]
     SessionExpired,
@@ -206,7 +221,7 @@ pub struct Ended {
 struct PendingResponse {
     reply: BoxFuture<'static, Result<Reply, RequestError>>,
     is_fetch: bool,
-    reservation: MemoryReservation,
+    reservation: Reservation,
 }
 
 struct Connection<S> {
@@ -230,6 +245,7 @@ pub async fn serve(
     stopping: CancellationToken,
 ) -> Ended {
     let reader = FrameReader::new(limits.max_frame_bytes, limits.memory.clone());
+    let evicted = limits.evicted.clone();
     let mut connection = Connection {
         stream,
         service,
@@ -239,7 +255,11 @@ pub async fn serve(
         handle,
         muted_until: None,
     };
-    let reason = connection.run(first, stopping).await.err().unwrap_or(CloseReason::ByClient);
+    let reason = tokio::select! {
+        biased;
+        ran = connection.run(first, stopping) => ran.err().unwrap_or(CloseReason::ByClient),
+        () = evicted.cancelled() => CloseReason::Evicted,
+    };
     if reason.is_unreadable_request() {
         // The earlier requests have had their effect. A client without their answers would repeat them.
         let _ = Box::pin(tokio::time::timeout(CLOSE_WAIT, connection.drain())).await;
@@ -287,7 +307,7 @@ impl<S: RequestService> Connection<S> {
     /// bytes: they may wait long, and only a read notices that the client has left.
     fn has_room_for_next_request(&self) -> bool {
         let writes = self.pending.iter().filter(|pending| !pending.is_fetch);
-        let begun: usize = writes.map(|pending| pending.reservation.bytes()).sum();
+        let begun: usize = writes.map(|pending| pending.reservation.amount()).sum();
         let fits = begun + self.reader.expected_bytes() <= MAX_REQUEST_BYTES_OF_A_CONNECTION;
         (begun == 0 || fits) && self.pending.len() < MAX_REQUESTS_IN_FLIGHT
     }
@@ -295,7 +315,7 @@ impl<S: RequestService> Connection<S> {
     /// Begins the requests that were received, up to `MAX_REQUESTS_IN_FLIGHT`.
     async fn begin_requests(&mut self) -> Result<(), CloseReason> {
         while self.may_begin()? {
-            let Some(Frame { bytes, reservation }) = self.reader.next_frame() else {
+            let Some(Frame { bytes, mut reservation }) = self.reader.next_frame() else {
                 break;
             };
             let mut begun = self.service.begin(bytes)?;
@@ -306,6 +326,9 @@ impl<S: RequestService> Connection<S> {
                 DispatchedRequest::Blocked(_) => {}
                 DispatchedRequest::Pipelined(reply) => {
                     let is_fetch = self.service.is_latest_a_fetch();
+                    if is_fetch {
+                        reservation.grow_to(DECODED_FETCH_FACTOR * reservation.amount());
+                    }
                     self.pending.push_back(PendingResponse { reply, is_fetch, reservation });
                 }
                 DispatchedRequest::Barrier(reply) => {
@@ -331,9 +354,7 @@ impl<S: RequestService> Connection<S> {
 
     /// Reads once without waiting, so that the next request can see that its client has left.
     fn look_for_end(&mut self) -> Result<(), FrameError> {
-        if self.reader.whole_frames() >= MAX_REQUESTS_IN_FLIGHT
-            || self.limits.memory.free_bytes() == 0
-        {
+        if self.reader.whole_frames() >= MAX_REQUESTS_IN_FLIGHT || !self.reader.make_room() {
             return Ok(());
         }
         let is_open = self.reader.fill(&mut self.stream).now_or_never().unwrap_or(Ok(true));
@@ -382,10 +403,13 @@ impl<S: RequestService> Connection<S> {
                 next = next_reply(&mut self.pending).now_or_never().transpose()?;
             }
         }
-        output::write_segments(&mut self.stream, segments, &self.limits).await?;
+        output::write_counted(&mut self.stream, segments, &self.limits).await?;
         if closing { Err(CloseReason::Unanswerable) } else { Ok(()) }
     }
 }
+
+/// A fetch that waits for its turn takes up to so many times the bytes of its frame.
+const DECODED_FETCH_FACTOR: usize = 3;
 
 /// Once an answer has this many segments, later answers are written separately.
 const MAX_GATHERED_SEGMENTS: usize = 32;
@@ -414,19 +438,34 @@ async fn next_reply(pending: &mut VecDeque<PendingResponse>) -> Result<Reply, Re
     reply
 }
 
-/// Reads once, as soon as there is memory for requests.
+/// Reads once, as soon as there is memory for requests. A small request needs none.
 async fn read_when_memory_allows(
     reader: &mut FrameReader,
     stream: &mut BoxStream,
     limits: &ConnectionLimits,
 ) -> Result<bool, CloseReason> {
-    if reader.is_within_frame() {
-        let room = tokio::time::timeout(MEMORY_WAIT, limits.memory.wait_for_room());
-        room.await.map_err(|_| CloseReason::NoMemory)?;
-    } else {
-        limits.memory.wait_for_room().await;
+    if !reader.make_room() {
+        if reader.is_within_frame() {
+            let room = Box::pin(tokio::time::timeout(
+                MEMORY_WAIT,
+                wait_within_frame(reader, &limits.memory),
+            ));
+            room.await.map_err(|_| CloseReason::NoMemory)?;
+        } else {
+            limits.memory.wait_for_room().await;
+        }
     }
     Ok(reader.fill(stream).await?)
+}
+
+async fn wait_within_frame(reader: &mut FrameReader, memory: &Budget) {
+    loop {
+        let freed = memory.until_freed();
+        if reader.make_room() {
+            return;
+        }
+        freed.await;
+    }
 }
 
 #[cfg(test)]

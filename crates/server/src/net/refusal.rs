@@ -14,6 +14,9 @@ use crate::net::connection::frames::FrameError;
 use crate::net::connection::{CloseReason, RequestError, RequestName};
 use crate::telemetry::metrics::{Metrics, RefusalReason};
 
+/// The remedy for a budget of memory.
+const MORE_MEMORY: &str = "find the clients that hold the memory, or give the node more";
+
 /// A refusal of one client.
 pub struct ClientRefusal {
     /// The label of the metric.
@@ -26,6 +29,13 @@ impl ClientRefusal {
     /// A refusal with this explanation.
     pub fn new(reason: RefusalReason, why: impl Display) -> ClientRefusal {
         ClientRefusal { reason, why: why.to_string() }
+    }
+
+    /// The refusal of `what`, for which the budget with this name has no room.
+    pub fn of_budget(budget: &str, what: impl Display) -> ClientRefusal {
+        let why =
+            format_args!("the node's budget `{budget}` has no room for {what}; {MORE_MEMORY}");
+        ClientRefusal::new(RefusalReason::Memory, why)
     }
 
     /// The refusal that ended a connection; `None` if it ended otherwise, or a login has reported it.
@@ -44,6 +54,7 @@ impl ClientRefusal {
                 "let the client keep its connections, or raise the quota connection_creation_rate",
             ),
             CloseReason::NoMemory => (RefusalReason::Memory, "raise queued.max.request.bytes"),
+            CloseReason::Evicted => (RefusalReason::Memory, MORE_MEMORY),
             _ => return None,
         };
         Some(ClientRefusal::new(reason, format_args!("{ended}; {remedy}")))
@@ -68,6 +79,7 @@ impl ClientRefusal {
             RequestError::Decode(_) | RequestError::Header(_) => {
                 (RefusalReason::Malformed, error, "check that this is a Kafka client")
             }
+            RequestError::NoRoom => (RefusalReason::Memory, error, MORE_MEMORY),
             RequestError::Malformed(_)
             | RequestError::SessionExpired
             | RequestError::ControllerMoved

@@ -3,7 +3,8 @@
 //! A session remembers which partitions a client fetches and what it was last sent. Requests then
 //! name only partitions that changed, and answers hold only changed partitions. Each broker has its
 //! own sessions, at most `max.incremental.fetch.session.cache.slots`. A client whose session is
-//! gone begins a new one.
+//! gone begins a new one. Sessions also need room in the budget `sessions`; without it, a client goes on
+//! without a session.
 //!
 //! A session watches its partitions between requests, and a request reads only those that are due
 //! (`session`). So its cost follows the partitions that are active. Each session has a lock of its
@@ -16,7 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_host::Random;
+use millrace_host::{Budget, Random, Reservation};
 use millrace_metadata::Image;
 use millrace_model::{ErrorCode, ImageVersion, PartitionId, Principal, TopicId};
 use millrace_protocol::messages::fetch_response::PartitionData;
@@ -155,6 +156,7 @@ struct FetchSession {
     created: Instant,
     last_used: Instant,
     partitions: SessionPartitions,
+    memory: Reservation,
 }
 
 impl FetchSessionCache {
@@ -166,7 +168,7 @@ impl FetchSessionCache {
     /// Finds the request's session, adds `requested` to it and removes `forgotten`.
     ///
     /// # Errors
-    /// If there is no such session, or its epoch differs. The client begins a new one.
+    /// If there is no such session, its epoch differs, or it has outgrown its budget. The client begins a new one.
     pub fn open(
         &self,
         request: SessionRequest,
@@ -195,6 +197,12 @@ impl FetchSessionCache {
         session.partitions.forget(forgotten);
         for requested in requested {
             session.partitions.add(requested);
+        }
+        let bytes = session.partitions.bytes();
+        if !session.memory.try_resize(bytes) {
+            drop(session);
+            self.end(request.id);
+            return Err(ErrorCode::FetchSessionIdNotFound);
         }
         if session.partitions.len() == 0 {
             drop(session);
@@ -232,7 +240,7 @@ impl FetchSessionCache {
     }
 
     /// Keeps only the results that the answer must hold, and remembers what is sent. Returns the
-    /// session id for the answer.
+    /// session id for the answer. A new session takes its bytes of `memory`.
     ///
     /// # Errors
     /// If the session was evicted or used by another request meanwhile.
@@ -240,11 +248,14 @@ impl FetchSessionCache {
         &self,
         context: FetchContext,
         results: &mut Vec<(FetchPartition, PartitionData)>,
+        memory: &Arc<Budget>,
         now: Instant,
     ) -> Result<i32, ErrorCode> {
         match context {
             FetchContext::Sessionless => Ok(NO_SESSION),
-            FetchContext::Full { uses_topic_ids } => Ok(self.begin(uses_topic_ids, results, now)),
+            FetchContext::Full { uses_topic_ids } => {
+                Ok(self.begin(uses_topic_ids, results, memory, now))
+            }
             FetchContext::Incremental { id, next_epoch } => {
                 let shared = self.find(id)?;
                 let mut session = shared.lock();
@@ -271,19 +282,31 @@ impl FetchSessionCache {
         &self,
         uses_topic_ids: bool,
         results: &[(FetchPartition, PartitionData)],
+        memory: &Arc<Budget>,
         now: Instant,
     ) -> i32 {
         if results.is_empty() || !self.sessions.has_room(results.len(), now) {
             return NO_SESSION;
         }
+        let bytes = results.iter().map(|(requested, _)| session::bytes_of(&requested.topic)).sum();
+        if bytes > memory.free() {
+            self.sessions.remove_stale(now);
+        }
+        let Some(memory) = memory.try_take(bytes) else { return NO_SESSION };
         let mut partitions = SessionPartitions::new(self.watchers.watcher());
         for (requested, data) in results {
             partitions.add(requested.clone());
             partitions.record_response(requested, data);
         }
         let epoch = next_epoch(BEGIN);
-        let session =
-            FetchSession { epoch, uses_topic_ids, created: now, last_used: now, partitions };
+        let session = FetchSession {
+            epoch,
+            uses_topic_ids,
+            created: now,
+            last_used: now,
+            partitions,
+            memory,
+        };
         self.sessions.add(session, now).unwrap_or(NO_SESSION)
     }
 }

@@ -126,7 +126,7 @@ async fn cve_2022_34917_frames_before_the_login_are_bounded() {
     }
     let closing = waiting.iter_mut().map(|client| Box::pin(client.until_closed()));
     assert_eq!(futures::future::select_all(closing).await.0, b"");
-    assert_eq!(node.broker.node().request_memory.used_bytes(), 0);
+    assert_eq!(node.broker.node().budgets.requests.used(), 0);
     assert!(node.log_in(&plain("bob")).await.unwrap().is_served().await);
 }
 

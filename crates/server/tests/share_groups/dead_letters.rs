@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::FileExt;
 
-use millrace_model::Timestamp;
+use millrace_model::{ErrorCode, Timestamp};
 use millrace_protocol::batch::{BatchBuilder, RecordHeader, batches};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::messages::fetch_response::FetchResponse;
@@ -174,4 +174,19 @@ async fn a_dead_letter_keeps_its_copy_when_an_earlier_batch_is_damaged() {
         letters[0].starts_with("rejected Some(5) topic=t partition=0 offset=1 "),
         "{letters:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_late_accept_of_a_dead_letter_is_not_confirmed() {
+    let mut queue = filled("", 1).await;
+    create_with(&mut queue.admin, "dlq.t", &[(ENABLE, "true")]).await;
+    queue.set(TOPIC_NAME, "dlq.t").await;
+    queue.set("share.delivery.count.limit", "2").await;
+    queue.set("share.record.lock.duration.ms", "1000").await;
+    let mut worker = queue.join("a").await;
+    assert_eq!(worker.fetch(1).await, [(0, 0, 1)]);
+    queue.wait_for_metric("share_timed_out_records_total 1").await;
+    assert_eq!(worker.fetch(1).await, [(0, 0, 2)]);
+    queue.wait_for_progress(&[(1, 2)]).await;
+    assert_eq!(worker.acknowledge(&[(0, 0, &[ACCEPT])]).await, ErrorCode::InvalidRecordState);
 }

@@ -4,16 +4,23 @@ use millrace_model::ErrorCode::{
     InvalidRecordState, InvalidRequest, InvalidShareSessionEpoch, ShareSessionLimitReached,
     ShareSessionNotFound, UnknownTopicId, UnknownTopicOrPartition,
 };
-use millrace_model::{Offset, Timestamp, Uuid};
+use millrace_model::{Offset, PartitionId, Timestamp, Uuid};
 use millrace_protocol::batch::{BatchBuilder, BatchOptions, batches, restored};
-use millrace_protocol::messages::share_fetch_request::{AcknowledgementBatch, ShareFetchRequest};
+use millrace_protocol::messages::alter_partition_reassignments_request::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use millrace_protocol::messages::alter_partition_reassignments_response::AlterPartitionReassignmentsResponse;
+use millrace_protocol::messages::share_fetch_request::{
+    AcknowledgementBatch, FetchPartition, ShareFetchRequest,
+};
 use millrace_protocol::messages::share_fetch_response::PartitionData;
 
 use super::worker::{ACCEPT, OK, Queue, REJECT, RELEASE, RENEW, Verdicts, acquired, data_of};
 use crate::empty_batches::{append, append_bytes};
 use crate::groups::code;
 use crate::quotas;
-use crate::records::{delete, produce};
+use crate::records::{delete, produce, produce_to};
+use crate::support::second_broker::SecondBroker;
 
 /// A queue of one partition with so many batches of three records.
 pub async fn filled(properties: &str, batches: usize) -> Queue {
@@ -242,4 +249,65 @@ async fn a_throttled_fetch_locks_nothing() {
         next += 3;
     }
     assert_eq!(queue.connect("b").await.fetch(1).await, [(next, next, 1)]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fetch_of_no_bytes_locks_nothing() {
+    let queue = filled("", 1).await;
+    let mut worker = queue.join("a").await;
+    assert_eq!(acquired(&worker.fetch_data(|request| request.max_bytes = 0).await), []);
+    assert_eq!(worker.fetch(3).await, [(0, 2, 1)]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_last_attempt_shares_its_answer_with_no_other_partition() {
+    let mut queue = Queue::start("", 2).await;
+    queue.set("share.delivery.count.limit", "2").await;
+    for index in 0..2 {
+        produce_to(&mut queue.admin, "t", index, 1_000).await;
+    }
+    let mut worker = queue.join("a").await;
+    worker.assignment(2).await;
+    // Each worker ends with all that it got, until every record had its last attempt.
+    let mut last_attempts = 0;
+    while last_attempts < 6 {
+        let mut request = worker.request(500);
+        request.topics[0]
+            .partitions
+            .push(FetchPartition { partition_index: 1, ..Default::default() });
+        let answer = worker.send(&request).await;
+        let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+        let got = Vec::from_iter(partitions.flat_map(|data| &data.acquired_records));
+        if got.iter().any(|range| range.delivery_count == 2) {
+            assert!(got.len() == 1 && got[0].first_offset == got[0].last_offset, "{got:?}");
+            last_attempts += 1;
+        }
+        worker.session_epoch = -1;
+        assert_eq!(worker.acknowledge(&[]).await, OK);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn locks_outlast_the_removal_of_a_follower() {
+    let mut queue = filled("", 1).await;
+    let mut worker = queue.join("a").await;
+    assert_eq!(worker.fetch(2).await, [(0, 1, 1)]);
+    let threads = SecondBroker::beside(&queue.node, "log.retention.ms=-1\n");
+    let second = threads.start().await;
+    second.ready().await.unwrap();
+    let id = PartitionId { topic: queue.topic.into(), index: 0 };
+    let mut images = queue.node.broker.node().quorum.images();
+    let first_epoch = images.borrow().partition(id).unwrap().leader_epoch;
+    for replicas in [vec![1, 2], vec![1]] {
+        let count = replicas.len();
+        let moved = ReassignablePartition { replicas: Some(replicas), ..Default::default() };
+        let topics = vec![ReassignableTopic::new("t".into(), vec![moved])];
+        let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+        let _: AlterPartitionReassignmentsResponse = queue.admin.ask(0, &request).await;
+        images.wait_for(|image| image.partition(id).unwrap().isr.len() == count).await.unwrap();
+    }
+    assert!(images.borrow().partition(id).unwrap().leader_epoch > first_epoch);
+    produce(&mut queue.admin, "t", 1_000).await;
+    assert_eq!(queue.connect("b").await.fetch(1).await, [(2, 2, 1)]);
+    assert_eq!(worker.acknowledge(&[(0, 1, &[ACCEPT])]).await, OK);
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use millrace_model::{ErrorCode, LeaderEpoch, Offset, Planted, Timestamp};
+use millrace_host::Reservation;
+use millrace_model::limits::PRODUCER_STATE_BYTES;
+use millrace_model::{ErrorCode, LeaderEpoch, Offset, Planted, ProducerId, Timestamp};
 use millrace_protocol::batch::restored::RestoredBatches;
 use millrace_protocol::batch::{Refusal, Rules, UnvalidatedBatch, ValidBatch};
 
@@ -103,6 +105,20 @@ impl Log {
     /// The batch that [`Log::append_as_leader`] would now report as the duplicate of `header`.
     pub fn remembered_batch(&self, header: &batch::Header) -> Option<RememberedBatch> {
         header.has_producer_id().then(|| self.state().producers.remembered_as(header))?
+    }
+
+    /// Whether the log remembers this producer, so that a batch of it takes no further memory.
+    pub fn knows_producer(&self, id: ProducerId) -> bool {
+        self.state().producers.contains(id)
+    }
+
+    /// Counts the log's producers in the store's budget for them.
+    pub(crate) fn count_producers(&self, state: &mut LogState) {
+        let bytes = state.producers.count() * PRODUCER_STATE_BYTES;
+        if bytes > 0 || state.producer_memory.is_some() {
+            let new = || Reservation::empty(&self.context.options.producer_memory);
+            state.producer_memory.get_or_insert_with(new).resize(bytes);
+        }
     }
 
     /// Appends the batches of a backup as the leader of `epoch`. Producers are recorded, not checked.
@@ -222,6 +238,7 @@ impl Log {
             state.note_missing_offsets(&header);
             state.log_end = header.next_offset();
         }
+        self.count_producers(state);
         let Some((segment, position)) = run else { return };
         let end = state.log_end;
         let bytes = batches.slice(start..);

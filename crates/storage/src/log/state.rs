@@ -190,6 +190,8 @@ pub(crate) struct LogState {
     /// The matched mark that the folder has, synced or not.
     pub(crate) matched_mark: Option<Matched>,
     pub(crate) producers: ProducerStates,
+    /// What the producers take of their budget; `None` until there was one.
+    pub(crate) producer_memory: Option<millrace_host::Reservation>,
     pub(crate) admissions: Admissions,
     /// Offsets that are damaged on the disk.
     pub(crate) damages: DamagedRanges,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use millrace_host::log_limited;
 use millrace_model::Timestamp;
+use millrace_model::limits::SHORT_PRODUCER_EXPIRATION;
 use tokio::time::Instant;
 
 use super::{OpenDirectory, StoreInner};
@@ -195,12 +196,19 @@ impl StoreInner {
     }
 
     fn expire_producers(&self, directory: &Directory, now: Timestamp) {
-        let logs = directory.take_due(Duty::ProducerExpiry, now);
-        let expiration = *self.context.producer_expiration.lock();
+        let mut expiration = *self.context.producer_expiration.lock();
+        let mut due_at = now;
+        if self.context.options.producer_memory.is_nearly_used_up() {
+            // The logs are listed by the usual expiration.
+            due_at = now.after(expiration.saturating_sub(SHORT_PRODUCER_EXPIRATION));
+            expiration = expiration.min(SHORT_PRODUCER_EXPIRATION);
+        }
+        let logs = directory.take_due(Duty::ProducerExpiry, due_at);
         for log in logs {
             let mut state = log.state();
             let before = state.producers.count();
             let next = state.expire_producers(now, expiration);
+            log.count_producers(&mut state);
             log.list_at(Duty::ProducerExpiry, next.unwrap_or(NEVER));
             if state.producers.count() != before {
                 log.note_change();

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use millrace_host::DiskFile;
 use millrace_model::{Durability, Offset, Planted};
 
-use super::syncs::{MAX_DIRTY_FILES, SYNC_ALL_FROM, Unsynced, UnsyncedLog};
+use super::syncs::{SYNC_ALL_FROM, Unsynced, UnsyncedLog};
 use super::{Evictable, Writer, dirty_keys};
 use crate::checkpoints;
 use crate::end_mark::EndMark;
@@ -118,7 +118,7 @@ impl Writer {
             match marks.write(&log).and_then(|()| self.write(&log, &work)) {
                 Ok(()) => {
                     written.push(self.note_written(log, work, durability, &mut round));
-                    if self.dirty.len() >= dirty_before + MAX_DIRTY_FILES {
+                    if self.dirty.len() >= dirty_before + self.context.options.max_dirty_files {
                         // A round over many logs must not keep too many files open.
                         self.sync_dirty_files().unwrap_or_else(|error| self.directory.fail(error));
                         dirty_before = self.dirty.len();
@@ -346,7 +346,9 @@ impl Writer {
         for unsynced in round.logs.values() {
             round.files.extend(self.dirty.extract_if(dirty_keys(&unsynced.log), |_, _| true));
         }
-        let most_relaxed = LEAST_RELAXED_DIRTY_FILES.max(self.context.options.max_open_files);
+        let options = &self.context.options;
+        let least = LEAST_RELAXED_DIRTY_FILES.min(options.max_dirty_files);
+        let most_relaxed = least.max(options.max_open_files);
         if self.dirty.len() > most_relaxed || round.syncs_all(&self.directory) {
             round.files.append(&mut self.dirty);
         }

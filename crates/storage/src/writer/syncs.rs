@@ -27,9 +27,6 @@ use crate::names::{self, FileKind};
 /// gave twice the commits of 8, and 2 gave no more than 4.
 pub(super) const SYNC_ALL_FROM: usize = 4;
 
-/// Largest number of unsynced files that one round keeps open.
-pub(super) const MAX_DIRTY_FILES: usize = 1024;
-
 /// Open segment files with unsynced bytes, by the number of their log and their base.
 pub(super) type DirtyFiles = BTreeMap<(u64, Offset), Arc<dyn DiskFile>>;
 
@@ -109,7 +106,7 @@ impl Syncs {
         let mut waiting = shared.waiting.lock();
         let is_first = waiting.is_empty();
         waiting.add(round);
-        let has_room = waiting.has_room();
+        let has_room = waiting.has_room(shared.directory.context.options.max_dirty_files);
         shared.directory.has_unsynced_rounds.store(true, Ordering::Relaxed);
         drop(waiting);
         let queued = shared.directory.queued_bytes.load(Ordering::Relaxed);
@@ -171,8 +168,8 @@ impl Unsynced {
     }
 
     /// Whether the writer may get further ahead of the syncs.
-    fn has_room(&self) -> bool {
-        self.bytes < MAX_QUEUED_BYTES && self.files.len() < MAX_DIRTY_FILES
+    fn has_room(&self, max_files: usize) -> bool {
+        self.bytes < MAX_QUEUED_BYTES && self.files.len() < max_files
     }
 
     fn add(&mut self, later: Unsynced) {

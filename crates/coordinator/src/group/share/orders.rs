@@ -49,6 +49,8 @@ pub struct SharePartitions {
     pub ready: Vec<PartitionId>,
     /// The partitions whose state is about to be made or deleted.
     pub ordered: Vec<PartitionId>,
+    /// Those of them that were given a start offset, with that offset.
+    pub ordered_starts: Vec<(PartitionId, Offset)>,
 }
 
 /// The share group with this id; a new one if there is no group and `may_create` is set.
@@ -166,6 +168,12 @@ impl GroupRequest for ListSharePartitions {
         let listed = shard.replicated.share(&self.0).map(|group| SharePartitions {
             ready: group.partitions.ready_ids().collect(),
             ordered: group.partitions.ordered.keys().copied().collect(),
+            ordered_starts: Vec::from_iter(group.partitions.ordered.iter().filter_map(
+                |(id, action)| match action {
+                    Action::StartAt(start) => Some((*id, *start)),
+                    _ => None,
+                },
+            )),
         });
         Ok(Some(Ok(listed.unwrap_or_default())))
     }

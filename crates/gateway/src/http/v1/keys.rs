@@ -6,7 +6,7 @@ use bytes::Bytes;
 use millrace_client::{ConsumerRecord, KeyQuery};
 
 use super::record::{Encoding, Record};
-use crate::http::call::{Call, answer};
+use crate::http::call::Call;
 use crate::http::error::{Error, Problem, Result};
 use crate::http::limits::{LOOK_UP_TIME, MAX_LOOK_UP_BYTES};
 
@@ -33,7 +33,7 @@ pub async fn look_up(call: Call) -> Result<Response> {
     let encoding = Encoding::of(&call)?;
     let mut query = KeyQuery::new(call.name("topic")?, key_of(&call)?);
     query.partitions = call.number::<i32>("partition")?.map(|index| vec![index]);
-    let _place = call.state.admit_reader()?;
+    let _place = call.state.admit_reader(&call.caller)?;
     let found = tokio::time::timeout(LOOK_UP_TIME, Box::pin(newest(&call, &query))).await;
     let late = |_| Error::new(504, "The look-up takes too long; a broker or a quota slows it.");
     match found.map_err(late)?? {
@@ -44,7 +44,9 @@ pub async fn look_up(call: Call) -> Result<Response> {
                 "The key is deleted, by a tombstone at offset {offset} of partition {partition}."
             ),
         )),
-        Some(record) => Ok(answer("application/json", &Record::new(&record, encoding))),
+        Some(record) => {
+            Ok(call.answer_with_records("application/json", &Record::new(&record, encoding)))
+        }
     }
 }
 

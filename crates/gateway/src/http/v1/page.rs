@@ -10,8 +10,8 @@ use utoipa::ToSchema;
 use super::reader::Reader;
 use super::record::Record;
 use super::tail;
-use crate::http::call::{Call, EVENT_STREAM, answer};
-use crate::http::error::{Problem, Result};
+use crate::http::call::{Call, EVENT_STREAM};
+use crate::http::error::{Error, Problem, Result};
 use crate::http::limits::{
     DEFAULT_PAGE_RECORDS, FETCH_WAIT, MAX_PAGE_BYTES, MAX_PAGE_RECORDS, PAGE_TIME,
 };
@@ -60,14 +60,16 @@ pub async fn read(call: Call) -> Result<Response> {
     if call.header("accept").is_some_and(|types| types.contains(EVENT_STREAM)) {
         return Box::pin(tail::by_events(call)).await;
     }
-    Ok(answer("application/json", &Box::pin(page(&call)).await?))
+    let page = Box::pin(page(&call)).await?;
+    Ok(call.answer_with_records("application/json", &page))
 }
 
 async fn page(call: &Call) -> Result<Page> {
     let limit = call.count("limit", DEFAULT_PAGE_RECORDS, MAX_PAGE_RECORDS)?;
     let wait = call.wait("wait", Duration::ZERO)?;
     let fetch_wait = wait.clamp(MIN_FETCH_WAIT, FETCH_WAIT);
-    let mut reader = Reader::open(call, StartPosition::Earliest, fetch_wait).await?;
+    let place = call.state.admit_reader(&call.caller)?;
+    let mut reader = Reader::open(call, place, StartPosition::Earliest, fetch_wait).await?;
     let ends = reader.ends().await;
     let began = call.state.now();
     let mut records = Vec::new();
@@ -75,6 +77,10 @@ async fn page(call: &Call) -> Result<Page> {
     loop {
         let deadline = began + wait + PAGE_TIME;
         let Ok(fetched) = tokio::time::timeout_at(deadline, reader.fetch()).await else { break };
+        // The records before one that cannot be read are still returned.
+        if fetched.as_ref().is_err_and(|error| error.status == 422) && !records.is_empty() {
+            break;
+        }
         fetched?;
         while records.len() < limit
             && bytes < MAX_PAGE_BYTES
@@ -90,5 +96,9 @@ async fn page(call: &Call) -> Result<Page> {
             break;
         }
     }
-    Ok(Page { records, cursor: reader.cursor.to_string(), more: !reader.has_reached(&ends) })
+    let more = !reader.has_reached(&ends);
+    if records.is_empty() && more && call.state.logins.reader_memory.is_short() {
+        return Err(Error::busy("records in memory"));
+    }
+    Ok(Page { records, cursor: reader.cursor.to_string(), more })
 }

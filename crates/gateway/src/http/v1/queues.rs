@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use utoipa::ToSchema;
 
 use super::record::{Encoding, Record};
-use crate::http::call::{Call, answer, check_name, parse};
+use crate::http::call::{Call, check_name, parse};
 use crate::http::error::{Error, Problem, Result};
 use crate::http::limits::{
     FETCH_BYTES, LEASE_LIFETIME, MAX_LEASES, MAX_LEASES_PER_PRINCIPAL, MAX_PAGE_RECORDS,
@@ -95,7 +95,7 @@ pub async fn receive(call: Call) -> Result<Response> {
     if !has_room(&call) {
         return Err(Error::busy("open receipts"));
     }
-    let place = call.state.admit_reader()?;
+    let place = call.state.admit_reader(&call.caller)?;
     let tasks = call.state.logins.host.tasks.clone();
     // A caller that hangs up must leave no session open at a broker.
     let taking = tasks.spawn(Box::pin(async move {
@@ -103,14 +103,15 @@ pub async fn receive(call: Call) -> Result<Response> {
         prepare(&call, &options).await?;
         let Some((lease, hold, records)) = call.session.client.lease_records(&options).await?
         else {
-            return Ok(Received { records: Vec::new(), receipt: None });
+            let nothing = Received { records: Vec::new(), receipt: None };
+            return Ok(call.answer_with_records("application/json", &nothing));
         };
         keep(&call, &lease, hold);
         let records = records.iter().map(|record| Record::new(record, encoding)).collect();
-        Ok::<_, Error>(Received { records, receipt: Some(receipt_of(lease)) })
+        let received = Received { records, receipt: Some(receipt_of(lease)) };
+        Ok(call.answer_with_records("application/json", &received))
     }));
-    let received = taking.await.map_err(|_| Error::new(503, "The gateway is stopping."))??;
-    Ok(answer("application/json", &received))
+    taking.await.map_err(|_| Error::new(503, "The gateway is stopping."))?
 }
 
 /// Acknowledge the records of a receipt.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use millrace_client::{
     ClusterClient, Consumer, ConsumerOptions, ConsumerRecord, StartPosition, TopicMetadata,
 };
+use millrace_host::Reservation;
 use millrace_model::{ErrorCode, Offset, Timestamp};
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::cursor::Cursor;
 use super::record::{Encoding, Record};
@@ -28,14 +28,17 @@ pub struct Reader {
     only: Option<i32>,
     encoding: Encoding,
     fetched: VecDeque<ConsumerRecord>,
-    /// Whether `consumer` has handed over every record before its positions.
-    is_drained: bool,
-    _place: OwnedSemaphorePermit,
+    _place: Reservation,
 }
 
 impl Reader {
     /// Begins where the request says, or else at `default`. A fetch waits up to `max_wait`.
-    pub async fn open(call: &Call, default: StartPosition, max_wait: Duration) -> Result<Reader> {
+    pub async fn open(
+        call: &Call,
+        place: Reservation,
+        default: StartPosition,
+        max_wait: Duration,
+    ) -> Result<Reader> {
         let topic = call.name("topic")?;
         let start = start_of(call)?.unwrap_or(default);
         let given = call.header("last-event-id").or_else(|| call.parameter("cursor"));
@@ -48,7 +51,6 @@ impl Reader {
             read_committed: true,
             ..ConsumerOptions::default()
         };
-        let place = call.state.admit_reader()?;
         let client = call.session.client.clone();
         let found = client.fetch_topic(&topic, false).await?;
         // A partition that a cursor lacks was added after it was made.
@@ -60,7 +62,6 @@ impl Reader {
             only: call.number("partition")?,
             encoding: Encoding::of(call)?,
             fetched: VecDeque::new(),
-            is_drained: true,
             _place: place,
             client,
             topic,
@@ -142,7 +143,6 @@ impl Reader {
         if let Some(found) = self.client.cached_topic(&self.topic) {
             self.check_topic(&found)?;
         }
-        self.is_drained = polled.len() < RECORDS_AT_ONCE;
         self.fetched = polled.into();
         Ok(())
     }
@@ -154,7 +154,7 @@ impl Reader {
         if let Some(record) = &record {
             self.cursor.next.insert(record.partition, record.offset.next());
         }
-        if self.fetched.is_empty() && self.is_drained {
+        if self.fetched.is_empty() && self.consumer.is_drained() {
             for (index, next) in &mut self.cursor.next {
                 *next = self.consumer.position(&self.topic, *index).map_or(*next, |(at, _)| at);
             }

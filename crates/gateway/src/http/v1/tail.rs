@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::reader::Reader;
 use crate::http::call::{Call, EVENT_STREAM};
 use crate::http::error::{Error, Result};
-use crate::http::limits::{FETCH_WAIT, MAX_SOCKET_MESSAGE_BYTES, TAIL_PULSE};
+use crate::http::limits::{FETCH_WAIT, MAX_SOCKET_MESSAGE_BYTES, TAIL_CHUNK_BYTES, TAIL_PULSE};
 use crate::http::state::State;
 use crate::logins::Caller;
 
@@ -42,7 +42,8 @@ struct Event {
 impl Tail {
     /// The first fetch comes before the answer, so that a missing right gets its status.
     async fn open(call: &Call) -> Result<Tail> {
-        let mut reader = Reader::open(call, StartPosition::Latest, FETCH_WAIT).await?;
+        let place = call.state.admit_tail(&call.caller)?;
+        let mut reader = Reader::open(call, place, StartPosition::Latest, FETCH_WAIT).await?;
         reader.fetch().await?;
         let Call { state, caller, .. } = call;
         Ok(Tail { state: state.clone(), caller: caller.clone(), reader, next_pulse_at: None })
@@ -64,10 +65,14 @@ impl Tail {
             self.state.logins.session(&self.caller).await?;
             self.reader.fetch().await?;
             let mut events = Vec::new();
-            while let Some(mut record) = self.reader.take() {
+            let mut bytes = 0;
+            while bytes < TAIL_CHUNK_BYTES
+                && let Some(mut record) = self.reader.take()
+            {
                 let cursor = self.reader.cursor.to_string();
                 record.cursor = Some(cursor.clone());
                 let json = serde_json::to_string(&record).expect("a record's keys are texts");
+                bytes += json.len();
                 events.push(Event { is_pulse: false, cursor, json });
             }
             if !events.is_empty() {

@@ -187,6 +187,7 @@ pub async fn records(call: Call) -> Result<Response> {
     }
     let wait = call.wait("timeout", instance.options.wait)?;
     let max_bytes = call.number("max_bytes")?.unwrap_or(MAX_PAGE_BYTES).min(MAX_PAGE_BYTES);
+    call.state.check_answer_memory(&call.caller)?;
     let polled = Instances::unless_outdated(&call, Box::pin(instance.poll(wait, max_bytes)).await)?;
     let records = polled.iter().map(|record| Record {
         topic: &record.topic,
@@ -195,7 +196,7 @@ pub async fn records(call: Call) -> Result<Response> {
         partition: record.partition,
         offset: record.offset.get(),
     });
-    Ok(answer(format.media_type(), &Vec::from_iter(records)))
+    Ok(call.answer_with_records(format.media_type(), &Vec::from_iter(records)))
 }
 
 /// `POST .../offsets`. A given offset is that of the last processed record.

@@ -242,6 +242,15 @@ impl Instance {
         Ok(())
     }
 
+    /// Drops what was fetched ahead, if other readers need the memory.
+    pub fn yield_memory(&mut self) {
+        match &mut self.source {
+            Source::None => {}
+            Source::Subscribed(subscription) => subscription.member.yield_memory(),
+            Source::Assigned(consumer, _) => consumer.yield_memory(),
+        }
+    }
+
     /// Commits what was handed out, if the options say so. During a rebalance nothing is committed,
     /// and the records may be read again.
     pub async fn commit_automatically(&mut self) -> Result<()> {

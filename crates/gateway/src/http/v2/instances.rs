@@ -11,9 +11,7 @@ use tokio::time::Instant;
 use super::instance::Instance;
 use crate::http::call::Call;
 use crate::http::error::{Error, Result};
-use crate::http::limits::{
-    INSTANCE_IDLE, INSTANCE_PULSE, MAX_INSTANCES, MAX_INSTANCES_PER_PRINCIPAL,
-};
+use crate::http::limits::{INSTANCE_IDLE, INSTANCE_PULSE, MAX_INSTANCES_PER_PRINCIPAL};
 
 /// An instance's principal, group and name.
 type Key = [String; 3];
@@ -38,8 +36,9 @@ impl Instances {
             return Err(Error::new(40902, "The group has a consumer of this name already."));
         }
         let own = all.keys().filter(|other| other[0] == key[0]).count();
-        let has_share = own >= MAX_INSTANCES_PER_PRINCIPAL && call.state.logins.are_required();
-        if has_share || all.len() >= MAX_INSTANCES {
+        let most = call.state.max_instances;
+        let share = MAX_INSTANCES_PER_PRINCIPAL.min(most.div_ceil(2));
+        if (own >= share && call.state.logins.are_required()) || all.len() >= most {
             return Err(Error::busy("consumer instances"));
         }
         let shared = Arc::new(tokio::sync::Mutex::new(instance));
@@ -99,6 +98,7 @@ impl Instances {
                 drop(Box::pin(instance.unsubscribe()).await);
                 return;
             }
+            instance.yield_memory();
             // The owner's next request meets a lasting failure itself.
             drop(Box::pin(instance.keep_membership()).await);
         }

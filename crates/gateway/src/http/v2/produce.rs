@@ -1,11 +1,14 @@
 //! `POST /topics/T` and `POST /topics/T/partitions/P`.
 
+use std::marker::PhantomData;
+
 use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
 use millrace_client::{ProducerRecord, SendResult};
 use millrace_model::Timestamp;
-use serde::{Deserialize, Serialize};
+use serde::de::{IgnoredAny, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use super::format::Format;
@@ -17,7 +20,7 @@ use crate::http::write::{check_target, no_partition, write};
 
 #[derive(Deserialize)]
 struct Request<'a> {
-    #[serde(borrow)]
+    #[serde(borrow, deserialize_with = "up_to_limit")]
     records: Vec<Given<'a>>,
 }
 
@@ -32,7 +35,7 @@ struct Given<'a> {
     partition: Option<i32>,
     /// Only Strimzi's bridge has this field and the next.
     timestamp: Option<i64>,
-    #[serde(borrow, default)]
+    #[serde(borrow, default, deserialize_with = "up_to_limit")]
     headers: Vec<Header<'a>>,
 }
 
@@ -89,6 +92,36 @@ pub async fn produce(mut call: Call) -> Result<Response> {
         answer(PROXY_JSON, &Written { offsets, key_schema_id: (), value_schema_id: () });
     *response.status_mut() = status;
     Ok(response)
+}
+
+/// The first items of a list: one more than a request may have. An item takes far more memory than its text.
+fn up_to_limit<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    list: D,
+) -> std::result::Result<Vec<T>, D::Error> {
+    struct FirstItems<T>(PhantomData<T>);
+
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for FirstItems<T> {
+        type Value = Vec<T>;
+
+        fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            formatter.write_str("a sequence")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(
+            self,
+            mut list: A,
+        ) -> std::result::Result<Vec<T>, A::Error> {
+            let mut items = Vec::new();
+            while items.len() <= MAX_WRITTEN_RECORDS {
+                let Some(item) = list.next_element()? else { return Ok(items) };
+                items.push(item);
+            }
+            while list.next_element::<IgnoredAny>()?.is_some() {}
+            Ok(items)
+        }
+    }
+
+    list.deserialize_seq(FirstItems(PhantomData))
 }
 
 /// The records of a body, all checked.

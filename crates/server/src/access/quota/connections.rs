@@ -78,7 +78,7 @@ impl Quotas {
 }
 
 /// Whether `listener` is a controller listener, or the inter-broker listener beside one for clients.
-fn is_for_nodes(config: &Config, listener: &str) -> bool {
+pub(crate) fn is_for_nodes(config: &Config, listener: &str) -> bool {
     let of_broker = config.listeners.iter().filter(|own| !config.is_controller_listener(&own.name));
     config.is_controller_listener(listener)
         || listener == config.inter_broker_listener && of_broker.count() > 1

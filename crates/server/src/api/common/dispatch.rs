@@ -26,6 +26,7 @@ use crate::net::connection::{
     DispatchedRequest, Reply, RequestName, RequestService, ResponseSegment,
 };
 use crate::node::Node;
+use crate::node::budgets::Account;
 
 /// Answers the requests of one client's connection.
 pub struct ClientService {
@@ -37,6 +38,11 @@ impl ClientService {
     /// A service for a connection of `caller`.
     pub fn new(node: Arc<Node>, caller: Caller) -> ClientService {
         ClientService { context: Context::new(node, caller) }
+    }
+
+    /// What the connection holds of the node's budgets.
+    pub fn account(&self) -> &Arc<Account> {
+        &self.context.account
     }
 
     fn dispatch(

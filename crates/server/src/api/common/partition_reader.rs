@@ -7,7 +7,7 @@ mod cold;
 mod empty_batches;
 
 use bytes::Bytes;
-use millrace_host::log_limited;
+use millrace_host::{Reservation, log_limited};
 use millrace_metadata::Image;
 use millrace_model::limits::{MAX_STEPPED_OFFSETS, MIN_SKIPPED_BYTES, RECORDS_PIECE_BYTES};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionId};
@@ -17,7 +17,6 @@ use millrace_replication::{FetchIsolation, ReadRequest, Replica};
 use millrace_storage::{AbortedTransaction, ReadError, ReadPlan};
 
 use super::errors::{code_of_read, code_of_records};
-use crate::net::connection::memory::MemoryReservation;
 use crate::node::Node;
 pub use cold::{Origin, or_download};
 use empty_batches::{Bounds, needs_stand_in};
@@ -69,7 +68,7 @@ pub struct PartitionRead {
     /// The size of `batches`.
     pub bytes: usize,
     /// The memory that `batches` hold.
-    pub reservation: MemoryReservation,
+    pub reservation: Reservation,
     /// Whether the consumer must be answered at once, since a wait would not bring more records.
     pub must_answer: bool,
     /// Where the batches come from.
@@ -229,8 +228,8 @@ impl PartitionReader<'_> {
         }
         let preferred_replica = (self.preferred_replica)(replica, request.from);
         let is_redirected = preferred_replica.is_some();
-        let memory = &self.node.records_memory;
-        let share = (memory.free_bytes() / 2).max(RECORDS_PIECE_BYTES);
+        let memory = &self.node.budgets.records;
+        let share = (memory.free() / 2).max(RECORDS_PIECE_BYTES);
         let max_bytes = request.max_bytes.min(share);
         let asked = self.read_request(request, from, max_bytes, is_redirected);
         let read = match self.node.broker().partitions.get(replica.id()).read(replica, &asked) {
@@ -255,7 +254,7 @@ impl PartitionReader<'_> {
         };
         // If memory limits the read, waiting for more records would not help.
         found.must_answer |= share < request.max_bytes;
-        if memory.free_bytes() == 0 {
+        if memory.free() == 0 {
             if !at_least_one {
                 return Ok(found);
             }
@@ -365,7 +364,7 @@ impl PartitionReader<'_> {
         outcome: Result<PartitionStatus, ErrorCode>,
         must_answer: bool,
     ) -> PartitionRead {
-        let reservation = MemoryReservation::empty(&self.node.records_memory);
+        let reservation = Reservation::empty(&self.node.budgets.records);
         PartitionRead {
             outcome,
             batches: Selection::default(),

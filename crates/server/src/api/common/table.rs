@@ -43,7 +43,7 @@ macro_rules! serial {
         use crate::api::$module::{VERSIONS, handle};
         let handler = Handler::Serial(|context, body| {
             Box::pin(async move {
-                let request = decode(&body, context.api_version)?;
+                let (request, _held) = context.decode_held(&body)?;
                 context.encode(&handle(&context, request).await)
             })
         });
@@ -58,7 +58,10 @@ macro_rules! in_pieces {
     ($key:ident, $module:ident, ByResource) => {{
         use crate::api::$module::{VERSIONS, handle};
         let handler = Handler::InPieces(|context, body| {
-            Box::pin(async move { handle(&context, decode(&body, context.api_version)?).await })
+            Box::pin(async move {
+                let (request, _held) = context.decode_held(&body)?;
+                handle(&context, request).await
+            })
         });
         let listeners = Listeners::Broker;
         let access = Access::ByResource;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use millrace_model::limits::MAX_STRAYS_REPORTED;
 use millrace_protocol::TaggedFields;
 use millrace_protocol::report::{self, DirectoryReport, FencingReport, KeysReport, NodeReport};
-use millrace_protocol::report::{OpenErasureReport, SetAsideReport, StrayReport};
+use millrace_protocol::report::{BudgetReport, OpenErasureReport, SetAsideReport, StrayReport};
 use millrace_storage::{DirectoryHealth, Store, Stray};
 
 use crate::node::Node;
@@ -34,7 +34,22 @@ pub fn fields(node: &Node) -> TaggedFields {
         ordered_ms: order.ordered_at.get(),
     });
     report::add_erasures(&mut fields, open.collect());
+    report::add_budgets(&mut fields, budgets(node));
     fields
+}
+
+fn budgets(node: &Node) -> Vec<BudgetReport> {
+    let number = |amount: usize| i64::try_from(amount).unwrap_or(i64::MAX);
+    let of_memory = node.budgets.of_memory().map(|budget| (budget, false));
+    let of_files = node.budgets.of_files().map(|budget| (budget, true));
+    let reports =
+        of_memory.into_iter().chain(of_files).map(|((name, budget), counts_files)| BudgetReport {
+            name: name.to_owned(),
+            counts_files,
+            used: number(budget.used()),
+            limit: number(budget.limit()),
+        });
+    reports.collect()
 }
 
 fn stray(stray: &Stray) -> StrayReport {

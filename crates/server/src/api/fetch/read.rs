@@ -41,6 +41,14 @@ pub struct Fetched {
     pub throttle_time_ms: i32,
 }
 
+impl Fetched {
+    /// Whether a partition has records.
+    pub fn has_records(&self) -> bool {
+        let mut records = self.results.iter().filter_map(|(_, data)| data.records.as_ref());
+        records.any(|records| !records.is_empty())
+    }
+}
+
 /// A requested partition.
 struct FetchTarget {
     requested: FetchPartition,

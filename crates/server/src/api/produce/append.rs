@@ -6,18 +6,19 @@ use bytes::BytesMut;
 use millrace_host::{HeldWakeups, log_limited};
 use millrace_metadata::{Image, Topic};
 use millrace_model::{ErrorCode, LeaderEpoch, Operation, PartitionId, ResourceKind, TopicId};
-use millrace_protocol::batch::{Origin, OutOfRangeTimestamp, UnvalidatedBatch};
+use millrace_protocol::batch::{BatchHeader, Origin, OutOfRangeTimestamp, UnvalidatedBatch};
 use millrace_replication::{Acks, AppendFailure, Replica};
 use millrace_storage::{AppendError, Appended, PreviousBatch};
 use tokio::time::Instant;
 
 use super::duplicates::Resent;
 use super::request::{PartitionBatches, ProduceBatches, TopicBatches};
-use super::sent_batches::{SendOutcome, SentTo};
+use super::sent_batches::{SendOutcome, SentTo, Standing};
 use super::transaction;
 use crate::api::Context;
 use crate::api::common::errors::{PartitionError, append_error, code_of_append};
 use crate::api::common::internal::{self, is_internal};
+use crate::net::refusal::ClientRefusal;
 
 /// The result for one topic.
 pub struct TopicOutcome {
@@ -163,8 +164,9 @@ impl PartitionTarget<'_> {
         let origin = Origin::Client { produce_version: self.context.api_version };
         let batch = UnvalidatedBatch::of(batches, origin).map_err(PartitionError::from);
         let header = batch.as_ref().ok().map(|batch| *batch.header());
+        let lacks_room = header.as_ref().is_some_and(|header| self.lacks_room_for_new(header));
         let append = |previous| {
-            self.append(batch, previous)
+            self.append(batch, previous, lacks_room)
                 .unwrap_or_else(|error| (SendOutcome::Refused, AppendOutcome::Refused(error)))
         };
         let to = header.and_then(|header| SentTo::of(self.name, self.id, self.index, &header));
@@ -174,12 +176,27 @@ impl PartitionTarget<'_> {
         }
     }
 
+    /// Whether the batch is refused if its log does not know its producer. The last quarter of the budget is
+    /// for connections with one producer, as ordinary clients have, and half of that for those that last.
+    fn lacks_room_for_new(&self, header: &BatchHeader) -> bool {
+        let memory = &self.context.node.budgets.producers;
+        if !header.has_producer_id() || !memory.is_nearly_used_up() {
+            return false;
+        }
+        match self.context.sent_batches.standing(header.producer_id) {
+            Standing::Established => memory.free() == 0,
+            Standing::Only => memory.free() <= memory.limit() / 8,
+            Standing::Further => true,
+        }
+    }
+
     /// Checks the request in Kafka's order, then passes the batch to the replica. `Err` is a failed
     /// check; `Ok` is the replica's result, which may also be a refusal.
     fn append(
         &self,
         batch: Result<UnvalidatedBatch, PartitionError>,
         previous: PreviousBatch,
+        lacks_room: bool,
     ) -> Result<(SendOutcome, AppendOutcome), PartitionError> {
         let context = self.context;
         let index = self.index;
@@ -207,6 +224,12 @@ impl PartitionTarget<'_> {
         }
         if is_internal(name) {
             internal::check_records(name, batch.bytes())?;
+        }
+        let producer = batch.header().producer_id;
+        if lacks_room && replica.open_log().is_some_and(|log| !log.knows_producer(producer)) {
+            let refusal = ClientRefusal::of_budget("producers", "a further idempotent producer");
+            context.report_refusal(&refusal);
+            return Err(PartitionError::with(ErrorCode::KafkaStorageError, refusal.why));
         }
         let size = batch.size();
         let records = batch.header().record_count;

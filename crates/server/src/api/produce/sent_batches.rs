@@ -21,16 +21,46 @@
 //! client retries each batch when its response arrives.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use millrace_host::Mutex;
-use millrace_model::limits::{MAX_SENT_PARTITIONS, MAX_TOPIC_NAME_LENGTH, REMEMBERED_BATCHES};
+use millrace_host::{Budget, Mutex, Reservation};
+use millrace_model::limits::{
+    MAX_SENT_PARTITIONS, MAX_TOPIC_NAME_LENGTH, OWN_BYTES, REMEMBERED_BATCHES,
+    SESSION_PARTITION_BYTES,
+};
 use millrace_model::{Planted, ProducerEpoch, ProducerId, Sequence, TopicId};
 use millrace_protocol::batch::BatchHeader;
 use millrace_storage::PreviousBatch;
+use tokio_util::sync::CancellationToken;
 
 /// What the producers of one connection have sent to each partition.
-#[derive(Default)]
-pub struct SentBatches(Mutex<BTreeMap<SentTo, Progress>>);
+pub struct SentBatches(Mutex<Sent>);
+
+struct Sent {
+    progress: BTreeMap<SentTo, Progress>,
+    /// The memory of `progress` beyond [`OWN_BYTES`].
+    memory: Reservation,
+    /// The first producer of the connection.
+    first_producer: Option<ProducerId>,
+    /// Whether a batch was appended that continues an earlier one.
+    is_established: bool,
+    /// Ends the connection.
+    evicted: CancellationToken,
+}
+
+/// How a producer has used its connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    /// It is the only one, and has written to a partition more than once.
+    Established,
+    /// It is the only one.
+    Only,
+    /// Another producer has written before it.
+    Further,
+}
+
+/// How many partitions are searched for one that may be forgotten.
+const SEARCHED_PARTITIONS: usize = 256;
 
 /// A producer and a partition as the client names it, since its topic may not be known here yet.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,7 +145,51 @@ impl Progress {
     }
 }
 
+impl Sent {
+    /// Makes room for a further partition.
+    fn make_room(&mut self) {
+        let bytes = ((self.progress.len() + 1) * SESSION_PARTITION_BYTES).saturating_sub(OWN_BYTES);
+        let is_full = self.progress.len() >= MAX_SENT_PARTITIONS;
+        if !is_full && self.memory.try_grow_to(bytes) {
+            return;
+        }
+        let mut first = self.progress.iter().take(SEARCHED_PARTITIONS);
+        match first.find(|(_, progress)| progress.expected.is_some()).map(|(to, _)| to.clone()) {
+            Some(settled) => drop(self.progress.remove(&settled)),
+            None if is_full => drop(self.progress.pop_first()),
+            None => {
+                self.memory.grow_to(bytes);
+                self.evicted.cancel();
+            }
+        }
+    }
+}
+
 impl SentBatches {
+    /// For a new connection. If `memory` has no room for a further partition, one is forgotten whose last batch
+    /// was appended. Without such a one `evicted` is cancelled: on a new connection the client resends in order.
+    pub fn new(memory: &Arc<Budget>, evicted: CancellationToken) -> SentBatches {
+        let memory = Reservation::empty(memory);
+        let progress = BTreeMap::new();
+        SentBatches(Mutex::new(Sent {
+            progress,
+            memory,
+            first_producer: None,
+            is_established: false,
+            evicted,
+        }))
+    }
+
+    /// How `producer` has used this connection so far.
+    pub fn standing(&self, producer: ProducerId) -> Standing {
+        let sent = self.0.lock();
+        match sent.first_producer {
+            Some(first) if first != producer => Standing::Further,
+            _ if sent.is_established => Standing::Established,
+            _ => Standing::Only,
+        }
+    }
+
     /// Calls `append` with what is known about the previous batch, and records the outcome.
     pub fn append<T>(
         &self,
@@ -127,11 +201,12 @@ impl SentBatches {
         let first = header.base_sequence;
         let behind = header.last_sequence().plus(1);
         // Only this connection's requests come here, one after the other.
-        let mut sent = self.0.lock();
-        if sent.len() >= MAX_SENT_PARTITIONS && !sent.contains_key(&to) {
-            sent.pop_first();
+        let sent = &mut *self.0.lock();
+        sent.first_producer.get_or_insert(to.producer);
+        if !sent.progress.contains_key(&to) {
+            sent.make_room();
         }
-        let progress = sent.entry(to).or_insert_with(|| Progress::new(epoch, first));
+        let progress = sent.progress.entry(to).or_insert_with(|| Progress::new(epoch, first));
         if progress.epoch != epoch {
             *progress = Progress::new(epoch, first);
         }
@@ -141,6 +216,7 @@ impl SentBatches {
         if is_wrong && outcome != SendOutcome::Appended {
             return value;
         }
+        sent.is_established |= outcome == SendOutcome::Appended && first.get() > 0;
         progress.note(first, behind, outcome);
         if behind.is_after(progress.next) {
             progress.next = behind;
@@ -162,7 +238,7 @@ mod tests {
 
     /// Batches of one record, by their sequence: what the log is told, and what becomes of them.
     fn check(batches: &[(i32, PreviousBatch, SendOutcome)]) {
-        let sent = SentBatches::default();
+        let sent = SentBatches::new(&Budget::unlimited(), CancellationToken::new());
         for (place, (first, expected, outcome)) in batches.iter().enumerate() {
             let header = header(0, *first);
             let to = SentTo::of("t", TopicId::default(), 0, &header).unwrap();
@@ -242,7 +318,7 @@ mod tests {
 
     #[test]
     fn the_log_judges_a_batch_that_begins_within_the_last_one_and_a_gap_behind_it() {
-        let sent = SentBatches::default();
+        let sent = SentBatches::new(&Budget::unlimited(), CancellationToken::new());
         let send = |first, outcome| {
             let header = BatchHeader { last_offset_delta: 2, ..header(0, first) };
             let to = SentTo::of("t", TopicId::default(), 0, &header).unwrap();
@@ -263,7 +339,7 @@ mod tests {
 
     #[test]
     fn each_partition_and_epoch_has_an_order_of_its_own() {
-        let sent = SentBatches::default();
+        let sent = SentBatches::new(&Budget::unlimited(), CancellationToken::new());
         let send = |index: i32, epoch: i16, first: i32| {
             let header = header(epoch, first);
             let to = SentTo::of("t", TopicId::default(), index, &header).unwrap();
@@ -274,6 +350,22 @@ mod tests {
         for index in 0..2 * i32::try_from(MAX_SENT_PARTITIONS).unwrap() {
             send(index, 0, 0);
         }
-        assert!(sent.0.lock().len() <= MAX_SENT_PARTITIONS);
+        assert!(sent.0.lock().progress.len() <= MAX_SENT_PARTITIONS);
+    }
+
+    #[test]
+    fn no_refusal_is_forgotten_for_lack_of_memory() {
+        let evicted = CancellationToken::new();
+        let sent = SentBatches::new(&Budget::new(0), evicted.clone());
+        let send = |index: i32, first: i32, outcome| {
+            let header = header(0, first);
+            let to = SentTo::of("t", TopicId::default(), index, &header).unwrap();
+            sent.append(to, &header, |previous| (outcome, previous))
+        };
+        (0..100).for_each(|index| _ = send(index, 0, Appended));
+        assert!(!evicted.is_cancelled());
+        (0..100).for_each(|index| _ = send(index, 1, Refused));
+        assert!((0..100).all(|index| send(index, 2, PreviousMissing) == Sent));
+        assert!(evicted.is_cancelled());
     }
 }

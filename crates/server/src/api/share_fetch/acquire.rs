@@ -1,6 +1,7 @@
 //! Acquires the records of a ShareFetch, and waits for them. A request that waits holds no records
-//! and no locks.
+//! and no locks, and of its errors only the codes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,15 +19,22 @@ use millrace_queue::{Demand, Selection};
 
 use super::batches::ReadBatches;
 use super::{Answer, RECORD_LIMIT};
+use crate::api::Context;
 use crate::api::common::partition_reader::{
     PartitionRead, PartitionReader, PartitionRequest, SkipBudget, or_download,
 };
 use crate::api::common::share_sessions::{check_partition, wait_for_verdicts};
-use crate::api::{Context, timeout_from_ms};
 
 /// How often a request looks again while the available records are fewer than its MinBytes. It does
 /// not take a turn meanwhile, since it would keep these records from the requests behind it.
 const MIN_BYTES_INTERVAL: Duration = Duration::from_millis(25);
+
+/// How long a request waits whose window is not ready, although this broker leads: its log may still open.
+const NOT_READY_WAIT: Duration = Duration::from_millis(25);
+
+/// How long a request waits for news of a partition that no other broker is known to lead, and that this
+/// one cannot serve. An answer at once would have the client ask again at once.
+const NO_LEADER_WAIT: Duration = Duration::from_millis(500);
 
 /// A ShareFetch while it acquires records.
 struct Acquisition<'a> {
@@ -34,7 +42,8 @@ struct Acquisition<'a> {
     image: &'a Image,
     session: &'a ShareSession,
     settings: &'a QueueSettings,
-    answer: &'a mut Answer,
+    answer: Answer,
+    errors: BTreeMap<PartitionId, ErrorCode>,
     /// The records that are still wanted.
     demand: Demand,
     min_bytes: usize,
@@ -45,27 +54,27 @@ struct Acquisition<'a> {
     declined_bytes: usize,
     /// Whether a window has moved on during this round, so that another round may find records.
     has_moved: bool,
-    /// Whether the client must go to another broker for a partition.
-    is_redirected: bool,
+    /// The longest wait, once this broker has failed to serve a partition as its leader.
+    redirect_within: Option<Duration>,
     /// What this round has begun to read from tiers.
     downloads: Vec<Pending>,
 }
 
-/// Adds records and errors of the partitions `ids` to `answer`, once there are any or the request's
-/// time is over.
+/// The records and errors of the partitions `ids`, once there are records or `wait` is over.
 pub(super) async fn acquire(
     context: &Context,
     request: &ShareFetchRequest,
+    wait: Duration,
     session: &ShareSession,
     settings: &QueueSettings,
     ids: &[PartitionId],
-    answer: &mut Answer,
-) {
+) -> Answer {
     let clock = &context.node.host.clock;
-    let deadline = clock.now() + timeout_from_ms(request.max_wait_ms);
-    let image = context.node.image();
+    let mut deadline = clock.now() + wait;
+    let mut images = context.node.quorum.images();
+    let image = images.borrow_and_update().clone();
     wait_for_verdicts(context, &image, ids).await;
-    let mut fetch = Acquisition::new(context, &image, request, session, settings, answer);
+    let mut fetch = Acquisition::new(context, &image, request, session, settings);
     let mut windows = fetch.open(ids).await;
     let mut turn: Option<Turn> = None;
     loop {
@@ -74,8 +83,13 @@ pub(super) async fn acquire(
             fetch.min_bytes = 0;
         }
         fetch.round(&mut windows).await;
-        if is_late || fetch.must_answer() {
-            return context.node.metrics.batches_fetched(ids.len(), fetch.bytes);
+        let has_news = fetch.redirect_within.is_some() && images.has_changed().unwrap_or(true);
+        if is_late || has_news || fetch.must_answer() {
+            context.node.metrics.batches_fetched(ids.len(), fetch.bytes);
+            return fetch.finish();
+        }
+        if let Some(limit) = fetch.redirect_within {
+            deadline = deadline.min(clock.now() + limit);
         }
         if fetch.has_moved {
             tokio::task::yield_now().await;
@@ -86,7 +100,12 @@ pub(super) async fn acquire(
             tokio::time::sleep_until(deadline.min(clock.now() + MIN_BYTES_INTERVAL)).await;
         } else if let Some(turn) = &turn {
             let downloads = std::mem::take(&mut fetch.downloads);
-            let _ = tokio::time::timeout_at(deadline, or_download(turn.comes(), downloads)).await;
+            let mut news = images.clone();
+            tokio::select! {
+                biased;
+                _ = tokio::time::timeout_at(deadline, or_download(turn.comes(), downloads)) => {}
+                _ = news.changed(), if fetch.redirect_within.is_some() => {}
+            }
         } else {
             // Later records wake the request. One more round finds the earlier ones.
             turn = Some(Turn::wait_for(windows.iter().map(|(_, window)| &**window)));
@@ -101,7 +120,6 @@ impl<'a> Acquisition<'a> {
         request: &ShareFetchRequest,
         session: &'a ShareSession,
         settings: &'a QueueSettings,
-        answer: &'a mut Answer,
     ) -> Acquisition<'a> {
         let limit = context.node.config().limits.fetch_bytes.min(context.meter.max_fetch_bytes());
         let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(limit);
@@ -111,14 +129,15 @@ impl<'a> Acquisition<'a> {
             image,
             session,
             settings,
-            answer,
+            answer: Answer::default(),
+            errors: BTreeMap::new(),
             demand: Demand { max_records: request.max_records.into(), is_exact },
             min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes),
             max_bytes,
             bytes: 0,
             declined_bytes: 0,
             has_moved: false,
-            is_redirected: false,
+            redirect_within: None,
             downloads: Vec::new(),
         }
     }
@@ -128,12 +147,12 @@ impl<'a> Acquisition<'a> {
         let mut readable = ids.to_vec();
         readable.retain(|id| {
             let checked = check_partition(self.context, self.image, *id);
-            checked.map_err(|error| self.fail(*id, error)).is_ok()
+            checked.map_err(|error| self.fail(*id, error, false)).is_ok()
         });
         let windows = readable.iter().copied().zip(self.session.windows(&readable).await);
         windows
             .filter_map(|(id, window)| {
-                Some((id, window.map_err(|error| self.fail(id, error)).ok()?))
+                Some((id, window.map_err(|error| self.fail(id, error, false)).ok()?))
             })
             .collect()
     }
@@ -151,33 +170,48 @@ impl<'a> Acquisition<'a> {
                 break;
             }
             if let Err(error) = self.try_window(*id, window, &mut budget).await {
-                self.fail(*id, error);
+                self.fail(*id, error, window.is_cut_off());
                 has_failures = true;
             }
         }
         if has_failures {
-            let failed = &self.answer.partitions;
-            windows.retain(|(id, _)| failed.get(id).is_none_or(|(data, _)| data.error_code == 0));
+            windows.retain(|(id, _)| !self.errors.contains_key(id));
         }
     }
 
     /// Other errors than a new leader do not end the wait, or the client would spin on them.
     fn must_answer(&self) -> bool {
         self.bytes > 0
-            || self.is_redirected
+            || self.redirect_within == Some(Duration::ZERO)
             || self.answer.throttle_time_ms > 0
             || !self.session.is_open()
     }
 
-    fn fail(&mut self, id: PartitionId, error: ErrorCode) {
+    fn fail(&mut self, id: PartitionId, error: ErrorCode, is_cut_off: bool) {
         let error = match error {
             ErrorCode::FencedLeaderEpoch | ErrorCode::UnknownLeaderEpoch => {
                 ErrorCode::NotLeaderOrFollower
             }
             other => other,
         };
-        self.is_redirected |= error == ErrorCode::NotLeaderOrFollower;
-        self.answer.partition(id).error_code = error.code();
+        self.errors.insert(id, error);
+        if error == ErrorCode::NotLeaderOrFollower {
+            let node = &self.context.node;
+            let limit = match node.image().partition(id).and_then(|partition| partition.leader) {
+                Some(leader) if leader != node.id => Duration::ZERO,
+                Some(_) if !is_cut_off => NOT_READY_WAIT,
+                _ => NO_LEADER_WAIT,
+            };
+            self.redirect_within =
+                Some(self.redirect_within.map_or(limit, |other| other.min(limit)));
+        }
+    }
+
+    fn finish(mut self) -> Answer {
+        for (id, error) in self.errors {
+            self.answer.partition(id).error_code = error.code();
+        }
+        self.answer
     }
 
     /// Reads from a window's lowest available offset, and acquires what is still available then.
@@ -251,6 +285,9 @@ impl<'a> Acquisition<'a> {
         if selection.records == 0 {
             return true;
         }
+        if self.bytes > 0 && selection.goes_alone {
+            return false;
+        }
         if self.bytes == 0 && bytes < self.min_bytes && !selection.is_full {
             self.declined_bytes += bytes;
             return false;
@@ -270,6 +307,9 @@ impl<'a> Acquisition<'a> {
         let bytes = batches.bytes_of(&selection.batches);
         self.bytes += bytes;
         self.demand.max_records -= selection.records;
+        if selection.goes_alone {
+            self.demand.max_records = 0;
+        }
         let metrics = &self.context.node.metrics;
         metrics.records_fetched(next.replica.traffic(), bytes, selection.records.unsigned_abs());
         let acquired = selection.acquired.iter().map(|acquired| AcquiredRecords {

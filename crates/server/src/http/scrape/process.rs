@@ -44,9 +44,17 @@ pub(super) fn write(node: &Node, page: &mut Page) {
             page.add(catalog::THREAD_LONGEST_BLOCK_SECONDS, &[&pool], block.as_secs_f64());
         }
     }
-    page.set(catalog::REQUEST_MEMORY_BYTES, node.request_memory.used_bytes());
-    page.set(catalog::REQUEST_MEMORY_FREE_BYTES, node.request_memory.free_bytes());
-    page.set(catalog::FETCH_MEMORY_BYTES, node.records_memory.used_bytes());
+    page.set(catalog::REQUEST_MEMORY_BYTES, node.budgets.requests.used());
+    page.set(catalog::REQUEST_MEMORY_FREE_BYTES, node.budgets.requests.free());
+    page.set(catalog::FETCH_MEMORY_BYTES, node.budgets.records.used());
+    for (name, budget) in node.budgets.of_memory() {
+        page.add(catalog::BUDGET_USED_BYTES, &[&name], budget.used());
+        page.add(catalog::BUDGET_LIMIT_BYTES, &[&name], budget.limit());
+    }
+    for (name, budget) in node.budgets.of_files() {
+        page.add(catalog::BUDGET_USED_FILES, &[&name], budget.used());
+        page.add(catalog::BUDGET_LIMIT_FILES, &[&name], budget.limit());
+    }
     page.set(catalog::AUTHORIZATION_DENIALS, node.authorizer.denials());
     page.set(catalog::POLICY_FAILURES, node.authorizer.policy_failures());
     page.set(catalog::CPU_SECONDS, cpu_ticks(&read(node, "/proc/self/stat")) / TICKS_PER_SECOND);

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use millrace_config::{Config, ConfigError, broker};
-use millrace_host::{Host, gssapi, log_limited};
+use millrace_host::{Budget, Host, gssapi, log_limited};
 use millrace_metadata::{Image, ScramMechanism, ScramUser};
 use millrace_model::Secret;
 use millrace_model::limits::{DECOY_SAMPLE_USERS, MAX_LOGIN_BYTES_IN_FLIGHT};
@@ -25,7 +25,6 @@ use super::node_login::NodeCredential;
 use super::node_secret::NodeSecret;
 use super::policy::ListenerPolicy;
 use super::{jaas, random_bytes};
-use crate::net::connection::memory::MemoryBudget;
 use crate::node::Node;
 
 /// Blocking threads that the logins of one listener may use at a time.
@@ -107,7 +106,7 @@ pub struct Authenticator {
     pub(super) verifiers: Arc<Verifiers>,
     /// The memory for large frames before the login, so that they never take memory from
     /// authenticated clients.
-    pub(super) memory: Arc<MemoryBudget>,
+    pub(super) memory: Arc<Budget>,
     pub(super) blocking_steps: Semaphore,
     formatted: Vec<ScramUser>,
 }
@@ -117,7 +116,7 @@ impl Authenticator {
         Authenticator {
             node,
             verifiers,
-            memory: MemoryBudget::new(MAX_LOGIN_BYTES_IN_FLIGHT),
+            memory: Budget::new(MAX_LOGIN_BYTES_IN_FLIGHT),
             blocking_steps: Semaphore::new(BLOCKING_STEPS),
             formatted: formatted.to_vec(),
         }

@@ -6,14 +6,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_host::BoxStream;
+use millrace_host::{BoxStream, Reservation};
 use millrace_model::limits::SMALL_LOGIN_FRAME_BYTES;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::Authenticator;
 use crate::listener::login::conversation::{LoggedIn, Login, Outcome};
 use crate::net::connection::CloseReason;
-use crate::net::connection::memory::MemoryReservation;
 
 /// Answers frames until the client has logged in. The caller sets the time limit.
 ///
@@ -37,9 +36,9 @@ pub async fn run(
             );
             return Err(CloseReason::Unauthenticated);
         }
-        let mut reservation = MemoryReservation::empty(&listener.memory);
+        let mut reservation = Reservation::empty(&listener.memory);
         if length > SMALL_LOGIN_FRAME_BYTES {
-            if length > listener.memory.free_bytes() {
+            if length > listener.memory.free() {
                 login.fail(None, &"too many other logins are sending large frames");
                 return Err(CloseReason::NoMemory);
             }

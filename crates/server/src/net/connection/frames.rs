@@ -13,11 +13,9 @@ use std::sync::Arc;
 use std::task::{Poll, ready};
 
 use bytes::{BufMut, BytesMut};
-use millrace_host::BoxStream;
-use millrace_model::limits::{FRAME_RESERVE_BYTES, REFUSED_HEADER_BYTES};
+use millrace_host::{BoxStream, Budget, Reservation};
+use millrace_model::limits::{FRAME_RESERVE_BYTES, OWN_BYTES, REFUSED_HEADER_BYTES};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
-
-use super::memory::{MemoryBudget, MemoryReservation};
 
 const SCRATCH_BYTES: usize = 64 * 1024;
 
@@ -35,7 +33,7 @@ pub struct Frame {
     /// Header and body.
     pub bytes: BytesMut,
     /// The frame's share of the request memory.
-    pub reservation: MemoryReservation,
+    pub reservation: Reservation,
 }
 
 /// Why no further frame can be read.
@@ -58,7 +56,7 @@ pub enum FrameError {
 
 /// Frames that were received and not taken yet, and the one that is being received.
 pub struct FrameReader {
-    memory: Arc<MemoryBudget>,
+    memory: Arc<Budget>,
     max_frame_bytes: usize,
     length: [u8; 4],
     length_received: usize,
@@ -79,12 +77,14 @@ impl PartialFrame {
     /// Makes room for the next bytes, of which `arrived` are there: for the whole of a small frame,
     /// else for as many bytes as have been received already. While memory is plentiful, a frame that
     /// is well under way gets more, so that it need not be copied as it grows.
-    fn reserve(&mut self, arrived: usize, memory: &MemoryBudget) {
+    fn reserve(&mut self, arrived: usize, memory: &Budget) {
         let bytes = &mut self.frame.bytes;
         if bytes.len() == bytes.capacity() {
-            let mut more = bytes.len().max(FRAME_RESERVE_BYTES);
-            if bytes.len() + arrived >= UNDER_WAY_BYTES && !memory.is_short() {
-                more = more.max(memory.free_bytes() / FREE_MEMORY_PARTS);
+            let is_short = memory.is_short();
+            let least = if is_short { arrived.max(OWN_BYTES) } else { FRAME_RESERVE_BYTES };
+            let mut more = bytes.len().max(least);
+            if bytes.len() + arrived >= UNDER_WAY_BYTES && !is_short {
+                more = more.max(memory.free() / FREE_MEMORY_PARTS);
             }
             let mut larger = BytesMut::with_capacity(self.expected.min(bytes.len() + more));
             larger.extend_from_slice(bytes);
@@ -96,7 +96,7 @@ impl PartialFrame {
 
 impl FrameReader {
     /// A reader that refuses frames above `max_frame_bytes`.
-    pub fn new(max_frame_bytes: usize, memory: Arc<MemoryBudget>) -> FrameReader {
+    pub fn new(max_frame_bytes: usize, memory: Arc<Budget>) -> FrameReader {
         FrameReader {
             memory,
             max_frame_bytes,
@@ -127,6 +127,18 @@ impl FrameReader {
         self.body.as_ref().map_or(0, |body| body.expected)
     }
 
+    /// Whether the next bytes may be read. While memory is short, a large frame needs room for all that it
+    /// lacks. Otherwise begun frames could fill the budget, and none of them could end.
+    pub fn make_room(&mut self) -> bool {
+        match &mut self.body {
+            Some(body) if body.expected > OWN_BYTES => {
+                !self.memory.is_short() || body.frame.reservation.admit_to(body.expected)
+            }
+            Some(_) => true,
+            None => self.memory.used() <= OWN_BYTES || self.memory.free() > 0,
+        }
+    }
+
     /// Reads once; false at the end of the stream. Cancelling loses nothing.
     pub async fn fill(&mut self, stream: &mut BoxStream) -> Result<bool, FrameError> {
         if let Some(body) = &mut self.body
@@ -140,7 +152,9 @@ impl FrameReader {
         }
         poll_fn(|cx| {
             SCRATCH.with_borrow_mut(|scratch| {
-                let mut buffer = ReadBuf::new(scratch);
+                // The budget may have run short while this connection was idle.
+                let most = if self.memory.is_short() { OWN_BYTES } else { SCRATCH_BYTES };
+                let mut buffer = ReadBuf::new(&mut scratch[..most]);
                 ready!(Pin::new(&mut *stream).poll_read(cx, &mut buffer))?;
                 let received = buffer.filled();
                 Poll::Ready(self.feed(received).map(|()| !received.is_empty()))
@@ -185,7 +199,7 @@ impl FrameReader {
             let start = self.length.iter().chain(following).take(REFUSED_HEADER_BYTES);
             return Err(FrameError::Length { length, limit, start: start.copied().collect() });
         };
-        let reservation = MemoryReservation::empty(&self.memory);
+        let reservation = Reservation::empty(&self.memory);
         let frame = Frame { bytes: BytesMut::new(), reservation };
         self.body = Some(PartialFrame { frame, expected });
         self.complete_body();
@@ -205,7 +219,7 @@ mod tests {
     use super::*;
 
     fn reader(limit: usize) -> FrameReader {
-        FrameReader::new(limit, MemoryBudget::new(usize::MAX))
+        FrameReader::new(limit, Budget::new(usize::MAX))
     }
 
     fn framed(body: &[u8]) -> Vec<u8> {
@@ -244,26 +258,26 @@ mod tests {
 
     #[test]
     fn a_claimed_length_costs_only_what_has_come() {
-        let memory = MemoryBudget::new(usize::MAX);
+        let memory = Budget::new(usize::MAX);
         let mut reader = FrameReader::new(100 << 20, memory.clone());
         reader.feed(&(100i32 << 20).to_be_bytes()).unwrap();
-        assert_eq!(memory.used_bytes(), 0);
+        assert_eq!(memory.used(), 0);
         reader.feed(&[1; 10]).unwrap();
-        assert!(memory.used_bytes() <= 2 * FRAME_RESERVE_BYTES);
+        assert!(memory.used() <= 2 * FRAME_RESERVE_BYTES);
         drop(reader);
-        assert_eq!(memory.used_bytes(), 0);
+        assert_eq!(memory.used(), 0);
     }
 
     #[test]
     fn a_frame_under_way_is_allocated_once_only_while_memory_is_plentiful() {
         let frame = framed(&vec![1; 3 << 20]);
         for (budget, reserved) in [(1 << 30, 3 << 20), (16 << 20, FRAME_RESERVE_BYTES)] {
-            let memory = MemoryBudget::new(budget);
+            let memory = Budget::new(budget);
             let mut reader = FrameReader::new(100 << 20, memory.clone());
             reader.feed(&frame[..SCRATCH_BYTES]).unwrap();
-            assert_eq!(memory.used_bytes(), reserved);
+            assert_eq!(memory.used(), reserved);
             reader.feed(&frame[SCRATCH_BYTES..]).unwrap();
-            assert_eq!(memory.used_bytes(), 3 << 20);
+            assert_eq!(memory.used(), 3 << 20);
         }
     }
 

@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use millrace_host::BoxStream;
-use millrace_model::limits::{MAX_SOCKET_SLICES, RECORDS_HOLD_LIMIT, STALLED_ANSWER_BYTES};
+use millrace_model::limits::{
+    MAX_SOCKET_SLICES, OWN_BYTES, RECORDS_HOLD_LIMIT, STALLED_ANSWER_BYTES, UNCOUNTED_ANSWER_WAIT,
+};
 use millrace_tier::limits::COLD_STALL_LIMIT;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
-use super::ConnectionLimits;
 use super::pieces::ResponsePieces;
 use super::records::ResponseRecords;
+use super::{CloseReason, ConnectionLimits, RequestError};
 
 /// A piece of an answer.
 pub enum ResponseSegment {
@@ -64,13 +66,34 @@ impl ResponseSegment {
     }
 }
 
+/// Writes all of `segments`, and meanwhile counts their bytes other than records as waiting.
+///
+/// # Errors
+/// Those of [`write_segments`]; [`RequestError::NoRoom`] if the budget has no room for the bytes, and the
+/// client does not take them at once.
+pub async fn write_counted(
+    stream: &mut BoxStream,
+    segments: VecDeque<ResponseSegment>,
+    limits: &ConnectionLimits,
+) -> Result<(), CloseReason> {
+    let plain = segments.iter().filter(|segment| matches!(segment, ResponseSegment::Bytes(_)));
+    let bytes: usize = plain.map(ResponseSegment::len).sum();
+    let held = (bytes > OWN_BYTES).then(|| limits.waiting_memory.admit(bytes));
+    if let Some(None) = held {
+        let writing =
+            Box::pin(timeout(UNCOUNTED_ANSWER_WAIT, write_segments(stream, segments, limits)));
+        return Ok(writing.await.map_err(|_| RequestError::NoRoom)??);
+    }
+    Ok(write_segments(stream, segments, limits).await?)
+}
+
 /// Writes all of `segments`. If the client stalls or memory is short, the memory of unsent records
 /// is released.
 ///
 /// # Errors
 /// `TimedOut` if the client takes nothing for `connections.max.idle.ms`, as in Kafka. For records of a
 /// tier, which cannot be released, the time is shorter.
-pub async fn write_segments(
+async fn write_segments(
     stream: &mut BoxStream,
     mut segments: VecDeque<ResponseSegment>,
     limits: &ConnectionLimits,
@@ -180,7 +203,7 @@ fn advance(segments: &mut VecDeque<ResponseSegment>, mut written: usize) {
 /// shows when the client reads again.
 ///
 /// # Errors
-/// If the log no longer holds the records, and other clients need the memory.
+/// If other clients need the memory, and the log no longer holds the records or too many files are held.
 async fn release(
     segments: &mut VecDeque<ResponseSegment>,
     limits: &ConnectionLimits,
@@ -189,9 +212,12 @@ async fn release(
         if let ResponseSegment::Records(records) = segment
             && records.can_release()
         {
-            records.release(if index == 0 { STALLED_ANSWER_BYTES } else { 0 }).await;
-            if records.can_release() && limits.records_memory.free_bytes() == 0 {
-                return Err(io::Error::other("the client is slow, and its records were deleted"));
+            let keep = if index == 0 { STALLED_ANSWER_BYTES } else { 0 };
+            records.release(keep, &limits.answer_files).await;
+            if records.can_release() && limits.records_memory.free() == 0 {
+                return Err(io::Error::other(
+                    "the client is slow, and no file can keep its records",
+                ));
             }
         }
     }
@@ -201,9 +227,9 @@ async fn release(
 #[cfg(test)]
 mod tests {
     use millrace_host::network::RealNetwork;
-    use millrace_host::{Clock, Network, Tasks};
+    use millrace_host::{Budget, Clock, Network, Reservation, Tasks};
 
-    use super::super::memory::{MemoryBudget, MemoryReservation};
+    use super::super::held_files::HeldFiles;
     use super::*;
 
     #[tokio::test]
@@ -212,13 +238,16 @@ mod tests {
             max_frame_bytes: 100,
             max_idle: None,
             clock: Clock::real(),
-            memory: MemoryBudget::new(1 << 20),
-            records_memory: MemoryBudget::new(1 << 20),
+            memory: Budget::new(1 << 20),
+            records_memory: Budget::new(1 << 20),
+            waiting_memory: Budget::new(1 << 20),
+            answer_files: HeldFiles::new(10),
+            evicted: tokio_util::sync::CancellationToken::new(),
             tasks: Tasks::simulated(Duration::ZERO),
         };
-        let cold_memory = MemoryBudget::new(1 << 20);
+        let cold_memory = Budget::new(1 << 20);
         let [reservation, share] = [&limits.records_memory, &cold_memory].map(|memory| {
-            let mut reservation = MemoryReservation::empty(memory);
+            let mut reservation = Reservation::empty(memory);
             reservation.grow_to(1_000);
             reservation
         });
@@ -234,7 +263,7 @@ mod tests {
         assert_eq!(written.await.unwrap_err().kind(), io::ErrorKind::TimedOut);
         let waited = limits.clock.now() - began;
         assert!((COLD_STALL_LIMIT..COLD_STALL_LIMIT * 2).contains(&waited), "{waited:?}");
-        assert_eq!((limits.records_memory.used_bytes(), cold_memory.used_bytes()), (0, 0));
+        assert_eq!((limits.records_memory.used(), cold_memory.used()), (0, 0));
     }
 
     #[test]

@@ -11,13 +11,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
+use millrace_host::Reservation;
 use millrace_model::Offset;
 use millrace_model::limits::{MEMORY_WAIT, MIN_SEGMENT_BYTES, RECORDS_PIECE_BYTES};
 use millrace_storage::{FileRange, Log};
 use tokio::time::timeout;
 
 use super::ConnectionLimits;
-use super::memory::MemoryReservation;
+use super::held_files::{HeldFile, HeldFiles};
 
 /// The batches of one partition in an answer, without what the socket has taken.
 pub struct ResponseRecords {
@@ -26,10 +27,12 @@ pub struct ResponseRecords {
     held_bytes: usize,
     /// Where the bytes in memory came from.
     source: Source,
-    reservation: MemoryReservation,
+    reservation: Reservation,
     /// The pieces that follow the bytes in memory.
     stored: VecDeque<StoredPiece>,
     stored_bytes: usize,
+    /// Counts the files of the pieces.
+    files: Vec<Arc<HeldFile>>,
 }
 
 enum Source {
@@ -39,7 +42,7 @@ enum Source {
     /// A piece of a segment file.
     File(FileRange),
     /// A tier. The records hold this share of the memory for cold records.
-    Tier { _share: MemoryReservation },
+    Tier { _share: Reservation },
 }
 
 /// Bytes that are read again when the client is ready for them.
@@ -56,7 +59,7 @@ impl ResponseRecords {
         log: Arc<Log>,
         parts: Vec<Bytes>,
         omitted: Vec<Range<usize>>,
-        reservation: MemoryReservation,
+        reservation: Reservation,
     ) -> ResponseRecords {
         // A batch begins with its base offset.
         let base_offset = parts.first().and_then(|part| part.first_chunk());
@@ -70,14 +73,15 @@ impl ResponseRecords {
             reservation,
             stored: VecDeque::new(),
             stored_bytes: 0,
+            files: Vec::new(),
         }
     }
 
     /// Whole batches that were read from a tier.
     pub fn cold(
         parts: Vec<Bytes>,
-        reservation: MemoryReservation,
-        share: MemoryReservation,
+        reservation: Reservation,
+        share: Reservation,
     ) -> ResponseRecords {
         let len = parts.iter().map(Bytes::len).sum();
         ResponseRecords {
@@ -87,6 +91,7 @@ impl ResponseRecords {
             reservation,
             stored: VecDeque::new(),
             stored_bytes: 0,
+            files: Vec::new(),
         }
     }
 
@@ -141,11 +146,16 @@ impl ResponseRecords {
     }
 
     /// Releases the memory except for the next `keep` bytes.
-    /// Does nothing while the files do not hold the same bytes.
-    pub async fn release(&mut self, keep: usize) {
+    /// Does nothing while the files do not hold the same bytes, or `files` has no room for them.
+    pub async fn release(&mut self, keep: usize, files: &Arc<HeldFiles>) {
         let Some(mut ranges) = self.locate().await else {
             return;
         };
+        if self.files.is_empty() {
+            let held: Option<Vec<_>> = ranges.iter().map(|range| files.hold(range)).collect();
+            let Some(held) = held else { return };
+            self.files = held;
+        }
         let Some(first) = ranges.first_mut().map(|range| range.split_to(keep)) else {
             return;
         };

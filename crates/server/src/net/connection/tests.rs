@@ -75,8 +75,11 @@ impl Client {
             max_frame_bytes: 100 << 20,
             max_idle: Some(max_idle),
             clock: millrace_host::Clock::real(),
-            memory: MemoryBudget::new(1 << 30),
-            records_memory: MemoryBudget::new(1 << 20),
+            memory: Budget::new(1 << 30),
+            records_memory: Budget::new(1 << 20),
+            waiting_memory: Budget::new(1 << 20),
+            answer_files: HeldFiles::new(10),
+            evicted: CancellationToken::new(),
             tasks: Tasks::on(tokio::runtime::Handle::current()),
         };
         let stopping = CancellationToken::new();

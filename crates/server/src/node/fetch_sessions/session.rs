@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_model::PartitionId;
+use millrace_model::limits::SESSION_PARTITION_BYTES;
 use millrace_protocol::messages::fetch_response::PartitionData;
 use millrace_replication::PartitionWatcher;
 
@@ -20,6 +21,8 @@ pub(super) struct SessionPartitions {
     partitions: BTreeMap<u64, CachedPartition>,
     places: BTreeMap<(TopicRef, i32), u64>,
     next_place: u64,
+    /// The memory of all partitions.
+    bytes: usize,
     /// The places of the partitions that are due.
     due: BTreeSet<u64>,
     /// The basis on which the partitions that are not due were read.
@@ -39,12 +42,21 @@ struct CachedPartition {
     last_sent_log_start: i64,
 }
 
+/// The memory of a partition of this topic in a session. Each partition may have come with its own copy of the name.
+pub(super) fn bytes_of(topic: &TopicRef) -> usize {
+    match topic {
+        TopicRef::Name(name) => SESSION_PARTITION_BYTES + name.len(),
+        TopicRef::Id(_) => SESSION_PARTITION_BYTES,
+    }
+}
+
 impl SessionPartitions {
     pub(super) fn new(watcher: PartitionWatcher) -> SessionPartitions {
         SessionPartitions {
             partitions: BTreeMap::new(),
             places: BTreeMap::new(),
             next_place: 0,
+            bytes: 0,
             due: BTreeSet::new(),
             basis: None,
             watcher: Arc::new(watcher),
@@ -56,6 +68,10 @@ impl SessionPartitions {
         self.partitions.len()
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Adds a partition, or changes what is asked of it.
     pub(super) fn add(&mut self, requested: FetchPartition) {
         let key = (requested.topic.clone(), requested.index);
@@ -65,6 +81,7 @@ impl SessionPartitions {
             cached.requested = requested;
             return;
         }
+        self.bytes += bytes_of(&requested.topic);
         let cached = CachedPartition {
             requested,
             id: None,
@@ -79,6 +96,7 @@ impl SessionPartitions {
     pub(super) fn forget(&mut self, forgotten: &[(TopicRef, i32)]) {
         for key in forgotten {
             let Some(place) = self.places.remove(key) else { continue };
+            self.bytes -= bytes_of(&key.0);
             self.due.remove(&place);
             if let Some(id) = self.partitions.remove(&place).and_then(|cached| cached.id) {
                 self.watcher.unwatch(id);

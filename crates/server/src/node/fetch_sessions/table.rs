@@ -57,6 +57,17 @@ impl SessionTable {
         Some(removed)
     }
 
+    /// Removes all sessions that were idle for `SAFE_FROM_EVICTION`.
+    pub(super) fn remove_stale(&self, now: Instant) {
+        for Part(sessions) in &self.parts {
+            let mut stale = Vec::new();
+            for (id, session) in sessions.read().iter() {
+                stale.extend((now - session.lock().last_used > SAFE_FROM_EVICTION).then_some(*id));
+            }
+            stale.into_iter().for_each(|id| drop(self.remove(id)));
+        }
+    }
+
     /// Whether a session with so many partitions would get a slot now.
     pub(super) fn has_room(&self, partitions: usize, now: Instant) -> bool {
         self.find_room(partitions, now).is_some()

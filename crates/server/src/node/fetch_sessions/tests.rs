@@ -68,7 +68,7 @@ fn answer(
             (requested, data)
         })
         .collect();
-    let id = cache.answer(opened.context, &mut results, now).unwrap();
+    let id = cache.answer(opened.context, &mut results, &Budget::unlimited(), now).unwrap();
     (id, results.iter().map(|(requested, _)| requested.index).collect())
 }
 
@@ -110,7 +110,7 @@ async fn an_error_is_told_and_so_is_its_end() {
         let mut data = data(0, 5, b"");
         data.error_code = error_code;
         let mut results = vec![(requested(0, 0), data)];
-        cache.answer(opened.context, &mut results, now).unwrap();
+        cache.answer(opened.context, &mut results, &Budget::unlimited(), now).unwrap();
         !results.is_empty()
     };
     assert!(!told(1, 0));
@@ -263,7 +263,10 @@ async fn requests_without_an_answer_lose_no_move() {
     let late = session.cache.due(session.id, overtaken);
     assert_eq!(late, Err(ErrorCode::InvalidFetchSessionEpoch));
     // A client above its quota gets an answer without partitions.
-    session.cache.answer(opened.context, &mut Vec::new(), Instant::now()).unwrap();
+    session
+        .cache
+        .answer(opened.context, &mut Vec::new(), &Budget::unlimited(), Instant::now())
+        .unwrap();
     assert_eq!(session.fetch(&view()), [1, 2]);
 }
 
@@ -295,4 +298,25 @@ async fn a_partition_stays_due_outside_of_the_isr_and_below_the_high_watermark()
     let opened = session.open(&view());
     answer(&session.cache, opened, 1, &[], Instant::now());
     assert_eq!(session.fetch(&view()), [0, 1]);
+}
+
+#[test]
+fn a_session_needs_room_in_its_budget_and_stale_ones_give_way() {
+    let cache = cache(10);
+    let now = Instant::now();
+    let memory = Budget::new(3 * session::bytes_of(&requested(0, 0).topic));
+    let begin = |count, now| {
+        let mut results =
+            Vec::from_iter((0..count).map(|index| (requested(index, 0), data(index, 0, b""))));
+        let context = FetchContext::Full { uses_topic_ids: false };
+        cache.answer(context, &mut results, &memory, now).unwrap()
+    };
+    let first = begin(2, now);
+    assert!(first != NO_SESSION && begin(2, now) == NO_SESSION);
+    let later = now + 2 * SAFE_FROM_EVICTION;
+    let second = begin(2, later);
+    assert!(second != NO_SESSION && cache.find(first).is_err());
+    let request = SessionRequest { id: second, epoch: 1, ..NAMED };
+    let grown = cache.open(request, vec![requested(7, 0), requested(8, 0)], &[], &view(), later);
+    assert_eq!((grown, memory.used()), (Err(ErrorCode::FetchSessionIdNotFound), 0));
 }

@@ -21,7 +21,7 @@ pub enum RefusalReason {
     Connections,
     /// The client's address connects too often.
     ConnectionRate,
-    /// There was no memory for the client's request.
+    /// A budget of memory had no room for the client's request.
     Memory,
     /// The client's group is full.
     GroupSize,

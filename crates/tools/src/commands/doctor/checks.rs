@@ -1,5 +1,6 @@
 //! Pure functions from the facts of a cluster to findings.
 
+mod budgets;
 pub mod causes;
 mod erasures;
 mod faults;
@@ -23,6 +24,7 @@ use super::finding::Finding;
 use super::wording::Commands;
 
 const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
+    budgets::check,
     erasures::check,
     faults::check,
     groups::behind,

@@ -7,8 +7,8 @@ use millrace_client::admin::configs::ConfigEntry;
 use millrace_client::{TopicPartition, TransactionDescription};
 use millrace_model::{BrokerId, Offset, ProducerId, Timestamp};
 use millrace_protocol::report::{
-    DirectoryReport, FencingReport, KeysReport, NodeReport, OpenErasureReport, RebalanceReport,
-    SetAsideReport, TierReport,
+    BudgetReport, DirectoryReport, FencingReport, KeysReport, NodeReport, OpenErasureReport,
+    RebalanceReport, SetAsideReport, TierReport,
 };
 
 /// The names of the settings that are gathered.
@@ -78,6 +78,8 @@ pub struct Broker {
     pub set_aside: SetAsideReport,
     /// The open erasures that it knows.
     pub erasures: Vec<OpenErasureReport>,
+    /// Its budgets of memory and open files.
+    pub budgets: Vec<BudgetReport>,
     pub clock: Option<Clock>,
     pub directories: BTreeMap<String, Directory>,
     /// The highest level of each feature that the broker supports.

@@ -30,6 +30,7 @@ pub enum Check {
     DiskFailed,
     DiskFull,
     DiskSlow,
+    Budget,
     DamagedData,
     TierDamaged,
     SetAside,

@@ -182,11 +182,7 @@ fn parse_listener(text: &str) -> Option<Listener> {
 }
 
 fn listener_text(Listener { name, host, port, .. }: &Listener) -> String {
-    if host.contains(':') {
-        format!("{name}://[{host}]:{port}")
-    } else {
-        format!("{name}://{host}:{port}")
-    }
+    millrace_client::listener_text(name, host, *port)
 }
 
 impl RemoveArgs {

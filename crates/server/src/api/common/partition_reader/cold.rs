@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::select_all;
+use millrace_host::Reservation;
 use millrace_model::limits::RECORDS_PIECE_BYTES;
 use millrace_partition::{ColdPlan, ColdRecords, Pending};
 use millrace_replication::ReadRequest;
@@ -12,7 +13,6 @@ use millrace_storage::Log;
 
 use super::{Bounds, PartitionRead, PartitionReader, Selection};
 use crate::api::common::errors::code_of_records;
-use crate::net::connection::memory::MemoryReservation;
 use crate::net::connection::records::ResponseRecords;
 
 /// Where the batches of a read come from.
@@ -20,7 +20,7 @@ pub enum Origin {
     /// The local log.
     Log,
     /// The store. They hold this share of the memory for cold records.
-    Store(MemoryReservation),
+    Store(Reservation),
     /// The store, and they are not there yet.
     Awaited(Pending),
 }
@@ -37,7 +37,7 @@ impl Origin {
         log: &Arc<Log>,
         parts: Vec<Bytes>,
         omitted: Vec<Range<usize>>,
-        reservation: MemoryReservation,
+        reservation: Reservation,
     ) -> ResponseRecords {
         match self {
             Origin::Store(share) => ResponseRecords::cold(parts, reservation, share),
@@ -69,7 +69,7 @@ impl PartitionReader<'_> {
     ) -> PartitionRead {
         let Ok(status) = &mut found.outcome else { return found };
         let node = self.node;
-        let free = node.broker().cold_memory.free_bytes().min(node.records_memory.free_bytes());
+        let free = node.broker().cold_memory.free().min(node.budgets.records.free());
         let max_bytes = request.max_bytes.min((free / 2).max(RECORDS_PIECE_BYTES));
         match plan.load((free > 0).then_some(max_bytes)) {
             Ok(ColdRecords::Batches(parts, aborted)) => {
@@ -97,7 +97,7 @@ impl PartitionReader<'_> {
         parts: Vec<Bytes>,
         bounds: Bounds,
     ) -> PartitionRead {
-        let mut share = MemoryReservation::empty(&self.node.broker().cold_memory);
+        let mut share = Reservation::empty(&self.node.broker().cold_memory);
         let loaded: usize = parts.iter().map(Bytes::len).sum();
         // A piece, or a batch that must be sent whole, may overrun the budgets.
         let planned = loaded.min(bounds.max_bytes);

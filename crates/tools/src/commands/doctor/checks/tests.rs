@@ -376,6 +376,24 @@ fn an_erasure_that_stays_open_is_named_once() {
 }
 
 #[test]
+fn a_budget_is_named_before_it_runs_out() {
+    let held = |facts: &mut Facts, name: &str, used| {
+        let report = millrace_protocol::report::BudgetReport {
+            name: name.into(),
+            counts_files: true,
+            used,
+            limit: 300,
+        };
+        broker(facts, 2).budgets.push(report);
+    };
+    check("", "", |facts| held(facts, "connections", 209));
+    check("", "", |facts| held(facts, "records", 300));
+    check("Warning budget", "70% of their budget of 300 files on broker 2", |facts| {
+        held(facts, "connections", 210)
+    });
+}
+
+#[test]
 fn a_lost_object_is_named_with_its_partition() {
     check("Critical tier-damaged", "missing objects of partition t-4: cannot read s3", |facts| {
         (1..=2).for_each(|id| store_problem(facts, id, TierProblem::MissingObject, 0));

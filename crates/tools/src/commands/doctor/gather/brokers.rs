@@ -1,6 +1,7 @@
 //! Finds the brokers, and asks each about itself. Fenced brokers are asked too: they may still run.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 
 use futures::future::{join_all, select_ok};
 use millrace_client::admin::configs::ConfigKind;
@@ -41,7 +42,7 @@ type Visits = BTreeMap<BrokerNode, Result<Visit, ClientError>>;
 /// may be cut off from the others.
 pub async fn gather(survey: &Survey, facts: &mut Facts) -> Result<BrokerId, Failure> {
     let mut visits = Visits::new();
-    let first = first_answer(survey).await?;
+    let first = first_answer(survey).await.map_err(explain_silence)?;
     visit_new(survey, &first.cluster.brokers, &mut visits).await;
     let answered = visits.iter().filter_map(|(node, visit)| Some((node.id, visit.as_ref().ok()?)));
     let Some((source, newest)) = answered.max_by_key(|(_, visit)| visit.freshness()) else {
@@ -63,6 +64,18 @@ pub async fn gather(survey: &Survey, facts: &mut Facts) -> Result<BrokerId, Fail
     let answering = facts.brokers.iter_mut().filter(|(_, broker)| broker.silence.is_none());
     join_all(answering.map(|(id, broker)| add_details(survey, *id, broker))).await;
     Ok(source)
+}
+
+/// A broker that has no place for a client closes the connection without a word.
+fn explain_silence(error: ClientError) -> Failure {
+    let ClientError::Network { error: cause, .. } = &error else { return error.into() };
+    if !matches!(cause.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) {
+        return error.into();
+    }
+    Failure::new(format!(
+        "{error}; if its log says `refused a client`, clients have taken all its connections: stop the one \
+         that leaks them, or ask another broker or listener"
+    ))
 }
 
 async fn first_answer(survey: &Survey) -> Result<Visit, ClientError> {
@@ -152,6 +165,7 @@ fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>)
         keys: report::read_keys(&cluster.unknown_tagged_fields),
         set_aside: report::read_set_aside(&cluster.unknown_tagged_fields),
         erasures: report::read_erasures(&cluster.unknown_tagged_fields),
+        budgets: report::read_budgets(&cluster.unknown_tagged_fields),
         clock: *clock,
         directories,
         features,

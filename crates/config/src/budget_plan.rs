@@ -1,0 +1,240 @@
+//! Divides a node's memory and open files among its budgets. `crates/BUDGETS.md` gives the reasons.
+
+use millrace_host::Capacity;
+use millrace_model::limits::{
+    CONNECTION_BYTES, MAX_DIRTY_FILES, MAX_RECORDS_BYTES_IN_FLIGHT, MAX_REQUEST_BYTES_IN_FLIGHT,
+};
+
+use crate::key::LongCount;
+use crate::{Key, Settings, broker, unless_negative};
+
+/// Three quarters of the memory are divided into so many parts. The rest is for the program, the
+/// metadata, the allocator, and what one request takes for a moment.
+const PARTS: usize = 64;
+
+/// Below this, the budgets are too small for ordinary clients.
+const LEAST_MEMORY_BYTES: usize = 256 << 20;
+/// Below this, a node cannot keep its reserve of files.
+const LEAST_OPEN_FILES: usize = 1024;
+
+/// The files of the node's own work are these, and a tenth of the limit.
+const LEAST_RESERVED_FILES: usize = 256;
+/// That reserve holds the connections of a cluster of a hundred nodes.
+const MOST_RESERVED_FILES: usize = 4096;
+/// The most connections in each of the states that last only a moment.
+const MOST_PASSING_CONNECTIONS: usize = 256;
+
+/// The size of each budget of a node. It does not change while the node runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BudgetPlan {
+    /// What the plan divides.
+    pub capacity: Capacity,
+    /// Requests as they were received: `queued.max.request.bytes`.
+    pub request_bytes: usize,
+    /// What waiting requests have made, and answers that clients have not taken.
+    pub waiting_bytes: usize,
+    /// Records in the answers to fetches.
+    pub records_bytes: usize,
+    /// Fetch sessions, and the order of batches on producers' connections.
+    pub session_bytes: usize,
+    /// Share sessions.
+    pub share_session_bytes: usize,
+    /// Groups, offsets, transactional ids and the states of queues.
+    pub coordinator_bytes: usize,
+    /// The idempotent producers of all logs.
+    pub producer_bytes: usize,
+    /// Records that the gateways' readers have fetched and decoded.
+    pub gateway_reader_bytes: usize,
+    /// Records that each gateway has received and not written.
+    pub gateway_writer_bytes: usize,
+    /// `millrace.tail.bytes`.
+    pub tail_bytes: usize,
+    /// `millrace.remote.cache.bytes`.
+    pub remote_cache_bytes: usize,
+    /// `millrace.key.index.cache.bytes`.
+    pub key_cache_bytes: usize,
+    /// The most for `log.cleaner.dedupe.buffer.size`, unless that is set.
+    pub cleaner_bytes: usize,
+    /// Sockets of clients, the gateways and the console.
+    pub client_connections: usize,
+    /// Connections that other nodes have opened.
+    pub node_connections: usize,
+    /// Connections of one listener that may still prove to be a node's.
+    pub unproven_connections: usize,
+    /// Refused connections of one listener that wait for their client to close.
+    pub closing_connections: usize,
+    /// `millrace.open.files`.
+    pub log_files: usize,
+    /// Files that one round of a log directory's writer keeps open until their sync.
+    pub dirty_files: usize,
+    /// Files that the answers of stalled consumers keep open.
+    pub answer_files: usize,
+    /// What the operator should change.
+    pub warnings: Vec<String>,
+}
+
+impl BudgetPlan {
+    /// The plan of a process with this capacity. A size that the settings give holds; one that they leave
+    /// at its default shrinks with the memory.
+    pub fn new(settings: &Settings, mut capacity: Capacity) -> BudgetPlan {
+        let given = unless_negative(settings.get::<i64>(broker::MILLRACE_MEMORY_BYTES));
+        capacity.memory_bytes = given.filter(|bytes| *bytes > 0).unwrap_or(capacity.memory_bytes);
+        let parts = |count: usize| (capacity.memory_bytes / 4 * 3 / PARTS * count).max(1 << 20);
+        let requests = unless_negative(settings.get::<i64>(broker::QUEUED_MAX_REQUEST_BYTES));
+        let requests = requests.filter(|bytes: &usize| *bytes > 0);
+        let files = capacity.open_files;
+        let log_files = match settings.given(broker::MILLRACE_OPEN_FILES) {
+            Some(_) => files / 3,
+            None => files / 6,
+        };
+        let log_files = log_files.min(settings.get(broker::MILLRACE_OPEN_FILES)).max(1);
+        let dirty_files = (files / 16).clamp(1, MAX_DIRTY_FILES);
+        let reserved = (LEAST_RESERVED_FILES + files / 10).min(MOST_RESERVED_FILES);
+        // One round is written while another one waits for its sync, and a third is synced.
+        let for_clients = files.saturating_sub(log_files + 3 * dirty_files + reserved);
+        let mut plan = BudgetPlan {
+            capacity,
+            request_bytes: requests.unwrap_or_else(|| parts(8).min(MAX_REQUEST_BYTES_IN_FLIGHT)),
+            waiting_bytes: parts(4),
+            records_bytes: parts(4).min(MAX_RECORDS_BYTES_IN_FLIGHT),
+            session_bytes: parts(2),
+            share_session_bytes: parts(1),
+            coordinator_bytes: parts(10),
+            producer_bytes: parts(6),
+            gateway_reader_bytes: parts(6),
+            gateway_writer_bytes: parts(4),
+            tail_bytes: fitted(settings, broker::MILLRACE_TAIL_BYTES, parts(4)),
+            remote_cache_bytes: fitted(settings, broker::MILLRACE_REMOTE_CACHE_BYTES, parts(4)),
+            key_cache_bytes: fitted(settings, broker::MILLRACE_KEY_INDEX_CACHE_BYTES, parts(1)),
+            cleaner_bytes: parts(4),
+            client_connections: for_clients.max(files / 4).min(parts(6) / CONNECTION_BYTES),
+            node_connections: (reserved / 4).max(reserved.saturating_sub(1024) / 2),
+            unproven_connections: (reserved / 10).min(MOST_PASSING_CONNECTIONS),
+            closing_connections: (reserved / 20).min(MOST_PASSING_CONNECTIONS / 2),
+            log_files,
+            dirty_files,
+            answer_files: reserved / 8,
+            warnings: Vec::new(),
+        };
+        plan.warnings = plan.memory_warnings(settings, parts(1));
+        plan.warnings.extend(plan.file_warnings(settings));
+        plan
+    }
+
+    /// The memory of the cleaner by these settings, which may have changed since the start.
+    pub fn dedupe_bytes(&self, settings: &Settings) -> u64 {
+        let key = broker::LOG_CLEANER_DEDUPE_BUFFER_SIZE;
+        let wanted: u64 = crate::or_zero(settings.get(key));
+        if settings.given(key).is_some() { wanted } else { wanted.min(self.cleaner_bytes as u64) }
+    }
+
+    fn memory_warnings(&self, settings: &Settings, part: usize) -> Vec<String> {
+        let memory = self.capacity.memory_bytes;
+        let mut warnings = Vec::new();
+        if memory < LEAST_MEMORY_BYTES {
+            warnings.push(format!(
+                "This node has {} MiB of memory, so it will refuse ordinary clients; give it at least \
+                 {} MiB, or correct {}.",
+                memory >> 20,
+                LEAST_MEMORY_BYTES >> 20,
+                broker::MILLRACE_MEMORY_BYTES
+            ));
+        }
+        let dedupe = usize::try_from(self.dedupe_bytes(settings)).unwrap_or(usize::MAX);
+        let set = [
+            (broker::QUEUED_MAX_REQUEST_BYTES.name, self.request_bytes, 8),
+            (broker::MILLRACE_TAIL_BYTES.name, self.tail_bytes, 4),
+            (broker::MILLRACE_REMOTE_CACHE_BYTES.name, self.remote_cache_bytes, 4),
+            (broker::MILLRACE_KEY_INDEX_CACHE_BYTES.name, self.key_cache_bytes, 1),
+            (broker::LOG_CLEANER_DEDUPE_BUFFER_SIZE.name, dedupe, 4),
+        ];
+        let excess = set.map(|(name, bytes, parts)| (name, bytes.saturating_sub(parts * part)));
+        if excess.iter().map(|(_, bytes)| *bytes).fold(0, usize::saturating_add) > memory / 8 {
+            let names = excess.iter().filter(|(_, bytes)| *bytes > 0).map(|(name, _)| *name);
+            warnings.push(format!(
+                "With {}, clients can make this node use more than its {} MiB of memory; lower or \
+                 remove that, or give the node more memory.",
+                Vec::from_iter(names).join(" and "),
+                memory >> 20
+            ));
+        }
+        warnings
+    }
+
+    fn file_warnings(&self, settings: &Settings) -> Vec<String> {
+        let files = self.capacity.open_files;
+        let mut warnings = Vec::new();
+        let raise = "raise the hard limit of open files (ulimit -Hn)";
+        if files < LEAST_OPEN_FILES {
+            warnings.push(format!(
+                "This node may open only {files} files; {raise} to at least {LEAST_OPEN_FILES}."
+            ));
+        }
+        let key = broker::MILLRACE_OPEN_FILES;
+        if settings.given(key).is_some() && self.log_files < settings.get(key) {
+            warnings.push(format!(
+                "{key} counts only as {}, a third of the {files} files that this node may open; {raise}.",
+                self.log_files
+            ));
+        }
+        let key = broker::MAX_CONNECTIONS;
+        let wanted: usize = settings.get(key);
+        if (self.client_connections + 1..i32::MAX as usize).contains(&wanted) {
+            warnings.push(format!(
+                "{key} is {wanted}, but the files and memory of this node allow only {} connections; \
+                 {raise}, or give the node more memory.",
+                self.client_connections
+            ));
+        }
+        warnings
+    }
+}
+
+/// The size that the settings give, or else the default as far as it fits into `room`.
+fn fitted(settings: &Settings, key: Key<LongCount>, room: usize) -> usize {
+    let bytes: usize = settings.get(key);
+    if settings.given(key).is_some() { bytes } else { bytes.min(room) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Config;
+
+    fn plan(properties: &str, memory_mib: usize, open_files: usize) -> BudgetPlan {
+        let text = format!(
+            "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:0,CONTROLLER://:0\n\
+             controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@localhost:1\n{properties}"
+        );
+        let capacity = Capacity { memory_bytes: memory_mib << 20, open_files };
+        BudgetPlan::new(&Config::parse(&text).unwrap().settings, capacity)
+    }
+
+    #[test]
+    fn defaults_hold_on_a_large_machine_and_shrink_on_a_small_one() {
+        let sizes = |plan: BudgetPlan| {
+            assert_eq!(plan.warnings, [""; 0]);
+            let mib =
+                [plan.request_bytes, plan.records_bytes, plan.tail_bytes].map(|size| size >> 20);
+            (mib, plan.log_files, plan.client_connections)
+        };
+        assert_eq!(sizes(plan("", 16_384, 524_288)), ([1024, 128, 128], 4096, 73_728));
+        assert_eq!(sizes(plan("", 512, 1024)), ([48, 24, 24], 170, 304));
+        assert_eq!(sizes(plan("millrace.memory.bytes=536870912", 16_384, 1024)).0, [48, 24, 24]);
+        assert_eq!(sizes(plan("millrace.tail.bytes=50331648", 512, 1024)).0, [48, 24, 48]);
+    }
+
+    #[test]
+    fn settings_that_do_not_fit_are_named() {
+        for (properties, memory_mib, files, words) in [
+            ("", 128, 4096, "128 MiB of memory"),
+            ("", 1024, 512, "only 512 files"),
+            ("queued.max.request.bytes=1000000000", 1024, 4096, "With queued.max.request.bytes,"),
+            ("millrace.open.files=4096", 1024, 1024, "counts only as 341"),
+            ("max.connections=1000", 1024, 1024, "allow only 304 connections"),
+        ] {
+            let warnings = plan(properties, memory_mib, files).warnings;
+            assert!(warnings.len() == 1 && warnings[0].contains(words), "{warnings:?}");
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Estimates the memory of a shard from its records, and decides whether a request may add to it.
+//!
+//! A shard holds the newest record of each key. The key of every record begins with its type and its
+//! *subject*: the id of a group, or a transactional id. So one ledger serves all kinds of coordinators.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+
+use millrace_coordinator::TransactionMarker;
+use millrace_host::{Budget, Reservation};
+use millrace_model::ProducerId;
+use millrace_model::limits::{
+    COORDINATOR_RECORD_BYTES, COORDINATOR_SUBJECT_BYTES, SHARD_ALLOWANCE_BYTES,
+};
+use millrace_protocol::Reader;
+
+use crate::kind::{EncodedRecord, Growth};
+
+/// The hashes of a record's subject and of its key.
+type Key = (u64, u64);
+
+/// What one shard takes of the budget `coordinators`.
+pub(super) struct Ledger {
+    sizes: BTreeMap<Key, u32>,
+    /// The records of open transactions.
+    pending: BTreeMap<ProducerId, BTreeMap<Key, u32>>,
+    recorded_bytes: usize,
+    memory: Reservation,
+    /// While the budget is used up, the size to which this shard may still grow.
+    ceiling: Option<usize>,
+}
+
+/// The subject in the key of a record.
+pub(super) fn subject_of(key: &[u8]) -> &str {
+    let mut reader = Reader::new(key.get(2..).unwrap_or_default());
+    reader.text(false).ok().flatten().unwrap_or_default()
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+fn key_of(key: &[u8]) -> Key {
+    (hash(subject_of(key)), hash(key))
+}
+
+/// The memory of a record; 0 for a tombstone.
+fn size_of(key: &[u8], value: Option<&[u8]>) -> u32 {
+    let bytes = value.map_or(0, |value| COORDINATOR_RECORD_BYTES + 2 * (key.len() + value.len()));
+    u32::try_from(bytes).unwrap_or(u32::MAX)
+}
+
+impl Ledger {
+    /// The ledger of an empty shard.
+    pub fn new(memory: &Arc<Budget>) -> Ledger {
+        Ledger {
+            sizes: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            recorded_bytes: 0,
+            memory: Reservation::empty(memory),
+            ceiling: None,
+        }
+    }
+
+    /// Notes a record that the shard applies, in the transaction of `producer` if it has one.
+    pub fn note(&mut self, key: &[u8], value: Option<&[u8]>, producer: Option<ProducerId>) {
+        let size = size_of(key, value);
+        let Some(producer) = producer else { return self.set(key_of(key), size) };
+        let before = self.pending.entry(producer).or_default().insert(key_of(key), size);
+        self.recorded_bytes = self.recorded_bytes + size as usize - before.unwrap_or(0) as usize;
+    }
+
+    /// Notes the end of a transaction.
+    pub fn note_marker(&mut self, marker: TransactionMarker) {
+        for (key, size) in self.pending.remove(&marker.producer).unwrap_or_default() {
+            self.recorded_bytes -= size as usize;
+            if marker.committed {
+                self.set(key, size);
+            }
+        }
+    }
+
+    /// Brings the budget up to date. `unrecorded_bytes` is what the shard holds beside its records.
+    pub fn settle(&mut self, unrecorded_bytes: usize) {
+        self.memory.resize(self.recorded_bytes + unrecorded_bytes);
+        self.ceiling.take_if(|_| self.memory.budget().free() > 0);
+    }
+
+    /// Whether a request may be decided. The last quarter of the budget is for the subjects that exist.
+    pub fn admits(&mut self, growth: Growth<'_>) -> bool {
+        if !self.memory.budget().is_nearly_used_up() {
+            return true;
+        }
+        self.has(hash(growth.subject)) && (!growth.joins || self.may_grow())
+    }
+
+    /// Whether the records of an admitted request may be appended. Those that take no further memory always may.
+    pub fn has_room_for(&mut self, records: &[EncodedRecord]) -> bool {
+        if self.may_grow() {
+            return true;
+        }
+        let growth = records.iter().map(|EncodedRecord { key, value }| {
+            let before = self.sizes.get(&key_of(key)).copied().unwrap_or(0);
+            i64::from(size_of(key, value.as_deref())) - i64::from(before)
+        });
+        growth.sum::<i64>() <= 0
+    }
+
+    /// The shards of a lost broker may use the budget up at once. The groups that exist must go on then, so
+    /// each shard has an allowance that no other can take.
+    fn may_grow(&mut self) -> bool {
+        let size = self.memory.amount();
+        let ceiling = size + size / 4 + SHARD_ALLOWANCE_BYTES;
+        self.memory.budget().free() > 0 || size < *self.ceiling.get_or_insert(ceiling)
+    }
+
+    fn has(&self, subject: u64) -> bool {
+        self.sizes.range((subject, 0)..=(subject, u64::MAX)).next().is_some()
+    }
+
+    fn set(&mut self, key: Key, size: u32) {
+        if let Some(known) = self.sizes.get_mut(&key).filter(|_| size > 0) {
+            self.recorded_bytes = self.recorded_bytes + size as usize - *known as usize;
+            *known = size;
+        } else if size > 0 {
+            let of_subject = if self.has(key.0) { 0 } else { COORDINATOR_SUBJECT_BYTES };
+            self.recorded_bytes += size as usize + of_subject;
+            self.sizes.insert(key, size);
+        } else if let Some(before) = self.sizes.remove(&key) {
+            let of_subject = if self.has(key.0) { 0 } else { COORDINATOR_SUBJECT_BYTES };
+            self.recorded_bytes -= before as usize + of_subject;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(group: u8, partition: u8, value_bytes: usize) -> EncodedRecord {
+        let key = vec![0, 1, 0, 1, group, partition].into();
+        EncodedRecord { key, value: Some(vec![0; value_bytes].into()) }
+    }
+
+    fn note(ledger: &mut Ledger, record: &EncodedRecord, producer: Option<ProducerId>) {
+        ledger.note(&record.key, record.value.as_deref(), producer);
+        ledger.settle(0);
+    }
+
+    #[test]
+    fn tombstones_and_aborts_give_everything_back() {
+        let memory = Budget::unlimited();
+        let mut ledger = Ledger::new(&memory);
+        note(&mut ledger, &record(b'g', 0, 10), None);
+        let one = memory.used();
+        note(&mut ledger, &record(b'g', 0, 10), None);
+        assert_eq!(memory.used(), one);
+        for (partition, committed) in [(1, false), (0, true)] {
+            let producer = ProducerId(7);
+            note(&mut ledger, &record(b'g', partition, 10), Some(producer));
+            assert!(memory.used() > one);
+            ledger.note_marker(TransactionMarker { producer, committed });
+            ledger.settle(0);
+            assert_eq!(memory.used(), one);
+        }
+        note(&mut ledger, &EncodedRecord { value: None, ..record(b'g', 0, 0) }, None);
+        assert_eq!(memory.used(), 0);
+    }
+
+    #[test]
+    fn new_groups_are_refused_first_and_a_known_offset_is_always_taken() {
+        let mut ledger = Ledger::new(&Budget::new(10_000));
+        let admits = |ledger: &mut Ledger, subject, joins| ledger.admits(Growth { subject, joins });
+        note(&mut ledger, &record(b'g', 0, 3_000), None);
+        assert!(admits(&mut ledger, "g", true) && !admits(&mut ledger, "h", false));
+        // As when the shard of a lost broker is loaded.
+        let mut inherited = Reservation::empty(ledger.memory.budget());
+        inherited.grow_to(100_000);
+        assert!(admits(&mut ledger, "g", true) && ledger.has_room_for(&[record(b'g', 1, 40_000)]));
+        note(&mut ledger, &record(b'g', 1, 40_000), None);
+        assert!(admits(&mut ledger, "g", false) && !admits(&mut ledger, "g", true));
+        assert!(ledger.has_room_for(&[record(b'g', 1, 40_000)]));
+        assert!(!ledger.has_room_for(&[record(b'g', 2, 1)]));
+    }
+}

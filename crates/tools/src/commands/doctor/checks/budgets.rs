@@ -1,0 +1,90 @@
+//! Budgets of memory and open files that are nearly used up.
+
+use millrace_model::BrokerId;
+use millrace_protocol::report::BudgetReport;
+
+use crate::commands::doctor::facts::Facts;
+use crate::commands::doctor::finding::{Check, Finding};
+use crate::commands::doctor::wording::Commands;
+
+/// From this use on, a budget is worth a warning. Some refuse new holders from 75 percent on.
+const WARNING_PERCENT: i64 = 70;
+
+/// The budgets that stay full for longer than a moment, each with its holders and the effect of a shortage.
+const LASTING: [(&str, &str, &str); 9] = [
+    ("connections", "connections of clients", "new clients are refused"),
+    ("gateways", "callers of the gateways and the console", "new callers are refused"),
+    ("nodes", "connections of other nodes", "further nodes need the places of clients"),
+    (
+        "waiting",
+        "waiting requests and unread answers",
+        "fetches do not wait, and stalled clients are closed",
+    ),
+    ("sessions", "fetch sessions", "new consumers send full fetches"),
+    ("share_sessions", "share sessions", "new workers of queues are refused"),
+    (
+        "coordinators",
+        "groups, offsets and transactional ids",
+        "new groups and transactional ids are refused",
+    ),
+    ("producers", "idempotent producers", "new producers are refused"),
+    (
+        "gateway_readers",
+        "tails and consumers of the HTTP gateway",
+        "its readers wait or are refused",
+    ),
+];
+
+/// One finding for each such budget of each broker.
+pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let brokers = facts.brokers.iter();
+    let budgets =
+        brokers.flat_map(|(id, broker)| broker.budgets.iter().map(move |budget| (*id, budget)));
+    budgets.filter_map(|(id, budget)| finding(id, budget, facts.brokers.len(), commands)).collect()
+}
+
+fn finding(
+    broker: BrokerId,
+    budget: &BudgetReport,
+    brokers: usize,
+    commands: &Commands,
+) -> Option<Finding> {
+    let BudgetReport { name, counts_files, used, limit } = budget;
+    let (_, holders, effect) = LASTING.iter().find(|(known, ..)| known == name)?;
+    let percent = used.saturating_mul(100).checked_div(*limit)?;
+    // The coordinators of a lost broker move to the others.
+    let inherited =
+        if name == "coordinators" && brokers > 2 { percent / (brokers as i64 - 1) } else { 0 };
+    if percent + inherited < WARNING_PERCENT {
+        return None;
+    }
+    let after_loss = if inherited > 0 {
+        format!(", or {}% once a broker is lost", percent + inherited)
+    } else {
+        String::new()
+    };
+    let (size, more) = if *counts_files {
+        (
+            format!("{limit} files"),
+            "restart the broker with a higher limit of open files (ulimit -Hn), and more memory",
+        )
+    } else {
+        (format!("{} MiB", limit >> 20), "restart the broker with more memory")
+    };
+    let found = Check::Budget
+        .warning(format!(
+            "{holders} use {percent}% of their budget of {size} on broker {broker}{after_loss}"
+        ))
+        .effect(&format!("when it runs short, {effect}"));
+    let found = match &**name {
+        "coordinators" => found
+            .step("delete the groups that nobody needs", [commands.line("groups", "list")])
+            .step("if transactional ids are many, restart the brokers with a lower transactional.id.expiration.ms", [commands.line("transactions", "list")]),
+        "producers" => found.step("find the application that makes a producer for each record", []),
+        _ => found.step(
+            "find the clients that hold them; the broker's log names those that it refuses",
+            [],
+        ),
+    };
+    Some(found.step(&format!("if the load is wanted, {more}"), []))
+}
