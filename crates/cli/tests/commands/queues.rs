@@ -221,3 +221,95 @@ fn a_backup_goes_on_while_share_groups_are_switched_off() {
     let said = ["2 topic(s), 1 group(s)", "Not saved: 1 share group(s)"];
     check(&node, "millrace backup saved", 0, &said);
 }
+
+/// The values that the topic `jobs` has more than `most` times.
+fn repeated_jobs(node: &Node, most: usize) -> String {
+    let end = "$(millrace get-offsets --topic jobs | awk -F: '{ sum += $3 } END { print sum }')";
+    let all = format!("millrace consume jobs --from-beginning --max-messages {end}");
+    expect(node, &format!("{all} | sort | uniq -c | awk '$1 != {most}'"))
+}
+
+#[test]
+fn runs_side_by_side_and_after_a_lost_bookmark_send_each_letter_once() {
+    let node = Node::start(ALONE);
+    expect(&node, "millrace queue create jobs --partitions 2 && seq 300 | millrace produce jobs");
+    expect(&node, &format!("{TAKE} --max-messages 300 --reject"));
+    wait_for(&node, 0, 300);
+    expect(&node, "millrace queue redrive jobs & millrace queue redrive jobs && wait $!");
+    assert_eq!(repeated_jobs(&node, 2), "");
+    // So it is after a run that was killed before it could move the bookmark.
+    let reset =
+        "millrace share-groups reset-offsets jobs.redrive --topic dlq.jobs --to-earliest --execute";
+    let redrive = format!("{reset} && millrace queue redrive jobs");
+    check(&node, &redrive, 0, &["Sent 0", "300 left out", "--again"]);
+    assert_eq!(repeated_jobs(&node, 2), "");
+    let again = "millrace queue redrive jobs --again 0-299";
+    check(&node, again, 0, &["Sent 300", "300 to the topic jobs"]);
+    check(&node, again, 0, &["Sent 0", "300 left out"]);
+    check(&node, "millrace queue redrive jobs --again 300", 1, &["below 300"]);
+    assert_eq!(repeated_jobs(&node, 3), "");
+}
+
+#[test]
+fn a_letter_goes_to_another_topic_only_if_the_operator_names_it() {
+    let node = Node::start(ALONE);
+    expect(&node, "millrace queue create jobs && millrace topics create payments");
+    expect(
+        &node,
+        "millrace share-groups reset-offsets jobs --topic payments --to-latest --execute",
+    );
+    let headers = ["group:jobs", "topic:payments", "partition:0", "offset:0"];
+    let headers = headers.map(|header| format!("__dlq.errors.{header}")).join(",");
+    expect(
+        &node,
+        &format!(
+            "printf '{headers}\\tforged\\n' | millrace produce dlq.jobs --property parse.headers=true"
+        ),
+    );
+    check(
+        &node,
+        "millrace queue redrive jobs",
+        1,
+        &["\"payments\", which is not the queue's own", "--topic"],
+    );
+    check(&node, "millrace get-offsets --topic payments", 0, &["payments:0:0"]);
+    check(&node, "millrace queue redrive jobs --topic payments", 0, &["1 to the topic payments"]);
+}
+
+#[test]
+fn a_queue_is_checked_first_keeps_its_letters_as_long_and_is_deleted_whole() {
+    let node = Node::start(ALONE);
+    check(
+        &node,
+        "millrace queue create jobs --lock-ms 300000",
+        1,
+        &["share.record.lock.duration.ms"],
+    );
+    assert!(!expect(&node, "millrace topics list").contains("jobs"));
+    expect(
+        &node,
+        "millrace topics create jobs --config max.message.bytes=5000000 --config retention.ms=-1",
+    );
+    expect(&node, "millrace queue create jobs && seq 3 | millrace produce jobs");
+    let kept = ["max.message.bytes=5016384", "retention.ms=-1"];
+    check(&node, "millrace configs --describe --topic dlq.jobs", 0, &kept);
+
+    expect(&node, &format!("{TAKE} --max-messages 1 --reject"));
+    wait_for(&node, 2, 1);
+    check(
+        &node,
+        "millrace queue delete jobs",
+        1,
+        &["2 unfinished record(s), and 1 dead letter(s)", "--force"],
+    );
+    expect(&node, "millrace queue redrive jobs");
+    check(
+        &node,
+        "millrace queue delete jobs --force",
+        0,
+        &["jobs, dlq.jobs", "jobs, jobs.redrive"],
+    );
+    let left = "(millrace topics list; millrace share-groups list; millrace configs --describe --group jobs)";
+    repeat_until(&node, &format!("{left} | grep -c 'jobs$\\|redrive\\|='"), 1, "0");
+    check(&node, "millrace queue delete jobs", 1, &["there is no queue jobs"]);
+}

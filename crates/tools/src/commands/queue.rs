@@ -2,13 +2,15 @@
 //! It uses only Kafka's APIs, and each verb is safe to repeat.
 
 mod create;
+mod delete;
 mod redrive;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
+use futures::future::join_all;
 use millrace_client::admin::configs::ConfigKind;
-use millrace_client::{ClientError, ClusterClient, ShareProgress, TopicPartition};
+use millrace_client::{ClientError, ClusterClient, GroupListing, ShareProgress, TopicPartition};
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{ErrorCode, Offset};
 use serde_json::{Value, json};
@@ -17,6 +19,7 @@ use crate::admin::join;
 use crate::connect::Bootstrap;
 use crate::failure::{self, Failure};
 use crate::output::Output;
+use crate::share_support;
 use crate::table::Table;
 
 /// The names of the settings of queues.
@@ -34,7 +37,16 @@ pub(crate) mod keys {
 /// The end of the id of the share group whose start offsets say which dead letters were sent back.
 pub(crate) const REDRIVE_SUFFIX: &str = ".redrive";
 
-/// Make a queue, look at it, or send its dead letters back.
+/// `DescribeConfigsResponse.ConfigSource.GROUP_CONFIG`.
+const OF_GROUP: i8 = 8;
+
+/// Kafka's default of `errors.deadletterqueue.topic.name.prefix`.
+const DEFAULT_PREFIX: &str = "dlq.";
+
+/// Groups that are asked for their topics at the same time.
+const GROUPS_AT_ONCE: usize = 16;
+
+/// Make a queue, look at it, send its dead letters back, or delete it.
 #[derive(Args, Debug)]
 pub struct QueueArgs {
     #[command(subcommand)]
@@ -50,13 +62,9 @@ enum Verb {
     /// Show the workers, the unfinished records and the dead letters of a queue
     Describe(Named),
     /// Send the dead letters of a queue back to their partitions, each once
-    Redrive {
-        #[command(flatten)]
-        queue: Named,
-        /// Only count them
-        #[arg(long)]
-        dry_run: bool,
-    },
+    Redrive(redrive::RedriveArgs),
+    /// Delete a queue with its topic, its dead letters, its groups and its settings
+    Delete(delete::DeleteArgs),
 }
 
 #[derive(Args, Debug)]
@@ -68,7 +76,7 @@ struct Named {
     bootstrap: Bootstrap,
 }
 
-/// A queue that exists.
+/// A queue as the cluster has it.
 struct Queue {
     cluster: ClusterClient,
     name: String,
@@ -83,9 +91,8 @@ pub async fn run(args: QueueArgs) -> Result<(), Failure> {
     match args.verb {
         Verb::Create(new) => Box::pin(create::create(&new, args.output)).await,
         Verb::Describe(named) => Box::pin(describe(&named, args.output)).await,
-        Verb::Redrive { queue, dry_run } => {
-            Box::pin(redrive::redrive(&queue, dry_run, args.output)).await
-        }
+        Verb::Redrive(run) => Box::pin(redrive::redrive(&run, args.output)).await,
+        Verb::Delete(old) => Box::pin(delete::delete(&old, args.output)).await,
     }
 }
 
@@ -108,23 +115,99 @@ async fn offsets_at(
     Ok(offsets)
 }
 
+/// The name that `create` gives the dead-letter topic. A client that may not ask takes the default prefix.
+async fn usual_letter_topic(cluster: &ClusterClient, queue: &str) -> String {
+    let prefix = share_support::broker_setting(cluster, keys::DEAD_LETTER_PREFIX).await;
+    format!(
+        "{}{queue}",
+        prefix.as_deref().filter(|prefix| !prefix.is_empty()).unwrap_or(DEFAULT_PREFIX)
+    )
+}
+
+/// The settings that a group has of its own.
+async fn own_settings(
+    cluster: &ClusterClient,
+    group: &str,
+) -> Result<BTreeMap<String, String>, ClientError> {
+    let entries = cluster.describe_configs(ConfigKind::Group, group).await?;
+    let own = entries.into_iter().filter(|entry| entry.config_source == OF_GROUP);
+    Ok(own.filter_map(|entry| Some((entry.name, entry.value?))).collect())
+}
+
+/// The groups beside those of a queue that read one of `topics`. `if_hidden` says whether a group counts
+/// whose offsets this client may not see.
+async fn other_readers(
+    cluster: &ClusterClient,
+    queue: &str,
+    topics: &BTreeSet<&str>,
+    if_hidden: bool,
+) -> BTreeSet<String> {
+    let mut groups = cluster.list_groups(&[], &[]).await.unwrap_or_default();
+    groups
+        .retain(|group| group.id != queue && group.id.strip_suffix(REDRIVE_SUFFIX) != Some(queue));
+    let mut readers = BTreeSet::new();
+    for groups in groups.chunks(GROUPS_AT_ONCE) {
+        let asked = groups.iter().map(async |group| {
+            let read = Box::pin(topics_of(cluster, group)).await;
+            let reads =
+                read.map_or(if_hidden, |read| read.iter().any(|topic| topics.contains(&**topic)));
+            reads.then(|| group.id.clone())
+        });
+        readers.extend(join_all(asked).await.into_iter().flatten());
+    }
+    readers
+}
+
+/// The topics in which a group has offsets, or of which a member has partitions.
+async fn topics_of(
+    cluster: &ClusterClient,
+    group: &GroupListing,
+) -> Result<BTreeSet<String>, ClientError> {
+    if group.is_share() {
+        return Ok(cluster
+            .share_progress(&group.id)
+            .await?
+            .into_keys()
+            .map(|(topic, _)| topic)
+            .collect());
+    }
+    let committed = cluster.committed_offsets(&group.id).await?.into_keys().map(|(topic, _)| topic);
+    let members =
+        cluster.describe_group(&group.id).await.map(|group| group.members).unwrap_or_default();
+    Ok(committed
+        .chain(members.into_iter().flat_map(|member| member.assignment.into_keys()))
+        .collect())
+}
+
 impl Queue {
     async fn find(named: &Named) -> Result<Queue, Failure> {
-        let name = named.name.clone();
-        let cluster = named.bootstrap.cluster("queue")?;
+        Queue::read(named.bootstrap.cluster("queue")?, &named.name, true).await
+    }
+
+    /// Without `has_group` it reads what is left of a queue whose group is deleted.
+    async fn read(cluster: ClusterClient, name: &str, has_group: bool) -> Result<Queue, Failure> {
         let failed = cannot(format!("look up the queue {name}"));
-        let group =
-            cluster.describe_share_group(&name).await.map_err(|error| match error.code() {
-                Some(ErrorCode::GroupIdNotFound) => Failure::new(format!(
-                    "there is no queue {name}; `millrace share-groups list` shows the queues"
-                )),
-                _ => failed(error),
-            })?;
-        let progress = cluster.share_progress(&name).await.map_err(&failed)?;
-        let entries = cluster.describe_configs(ConfigKind::Group, &name).await.map_err(&failed)?;
+        let mut workers = 0;
+        if has_group {
+            let group =
+                cluster.describe_share_group(name).await.map_err(|error| match error.code() {
+                    Some(ErrorCode::GroupIdNotFound) => Failure::new(format!(
+                        "there is no queue {name}; `millrace share-groups list` shows the queues"
+                    )),
+                    _ => failed(error),
+                })?;
+            workers = group.described.members.len();
+        }
+        let progress = cluster.share_progress(name).await.map_err(&failed)?;
+        let entries = cluster.describe_configs(ConfigKind::Group, name).await.map_err(&failed)?;
         let settings = entries.into_iter().filter_map(|entry| Some((entry.name, entry.value?)));
-        let workers = group.described.members.len();
-        Ok(Queue { cluster, name, workers, progress, settings: settings.collect() })
+        Ok(Queue {
+            cluster,
+            name: name.to_owned(),
+            workers,
+            progress,
+            settings: settings.collect(),
+        })
     }
 
     /// The value of a setting of the group, unless it is empty.

@@ -1,26 +1,24 @@
 //! `millrace queue create`. It keeps what exists: records, progress, and the group's own settings
 //! that no option names.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 use millrace_client::admin::configs::ConfigKind;
-use millrace_client::{ClusterClient, NewTopic};
+use millrace_client::{ClientError, ClusterClient, NewTopic};
 use millrace_model::ErrorCode;
 use millrace_model::special_timestamps::EARLIEST;
 use serde_json::json;
 
-use super::{Named, cannot, keys, offsets_at};
+use super::{Named, cannot, keys, offsets_at, own_settings, usual_letter_topic};
 use crate::admin::refuse_if;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::share_support::{self, DEAD_LETTER_LEVEL};
 
-/// Kafka's default of `errors.deadletterqueue.topic.name.prefix`.
-const DEFAULT_PREFIX: &str = "dlq.";
+/// `DescribeConfigsResponse.ConfigSource.DYNAMIC_TOPIC_CONFIG`.
+const OF_TOPIC: i8 = 1;
 
-/// `DescribeConfigsResponse.ConfigSource.GROUP_CONFIG`.
-const OF_GROUP: i8 = 8;
+/// What a dead letter has more than its record: the broker's headers.
+const LETTER_HEADER_BYTES: i64 = 16 << 10;
 
 #[derive(Args, Debug)]
 pub(super) struct CreateArgs {
@@ -35,7 +33,7 @@ pub(super) struct CreateArgs {
     /// How often a record is delivered before it is a dead letter [default: the cluster's, 5]
     #[arg(long, value_name = "N")]
     deliveries: Option<u32>,
-    /// How long a worker may take for a record [default: the cluster's, 30000]
+    /// How long a worker may take for all records of one poll [default: the cluster's, 30000]
     #[arg(long, value_name = "MS")]
     lock_ms: Option<u32>,
 }
@@ -45,12 +43,9 @@ pub(super) async fn create(args: &CreateArgs, output: Output) -> Result<(), Fail
     let cluster = &args.queue.bootstrap.cluster("queue")?;
     let failed = cannot(format!("create the queue {name}"));
     check(cluster, name).await?;
-    let entries = cluster.describe_configs(ConfigKind::Group, name).await.map_err(&failed)?;
-    let own = entries.into_iter().filter(|entry| entry.config_source == OF_GROUP);
-    let mut settings =
-        BTreeMap::from_iter(own.filter_map(|entry| Some((entry.name, entry.value?))));
+    let mut settings = own_settings(cluster, name).await.map_err(&failed)?;
     settings.retain(|_, value| !value.trim().is_empty());
-    let letters = format!("{}{name}", prefix(cluster).await);
+    let letters = usual_letter_topic(cluster, name).await;
     let letters = settings.entry(keys::DEAD_LETTER_TOPIC.to_owned()).or_insert(letters).clone();
     settings.entry(keys::COPIES_RECORDS.to_owned()).or_insert_with(|| "true".to_owned());
     settings.entry(keys::OFFSET_RESET.to_owned()).or_insert_with(|| "earliest".to_owned());
@@ -61,15 +56,28 @@ pub(super) async fn create(args: &CreateArgs, output: Output) -> Result<(), Fail
     }
     let replication_factor = args.replication_factor;
     let topic = NewTopic { name: name.clone(), replication_factor, ..NewTopic::default() };
-    let is_new =
-        create_topic(cluster, &NewTopic { partitions: args.partitions, ..topic.clone() }).await?;
     let configs = [(keys::TAKES_DEAD_LETTERS.to_owned(), "true".to_owned())].into();
-    let letter_topic = NewTopic { name: letters.clone(), partitions: Some(1), configs, ..topic };
-    if !create_topic(cluster, &letter_topic).await? {
+    let letter_topic =
+        NewTopic { name: letters.clone(), partitions: Some(1), configs, ..topic.clone() };
+    let topic = NewTopic { partitions: args.partitions, ..topic };
+    for new in [&topic, &letter_topic] {
+        is_new_topic(new, cluster.validate_topic(new).await)?;
+    }
+    let changes = Vec::from_iter(settings.iter().map(|(key, value)| (&**key, Some(&**value))));
+    // A broker may refuse the name of a dead-letter topic that does not exist yet.
+    let checked =
+        Vec::from_iter(changes.iter().copied().filter(|(key, _)| *key != keys::DEAD_LETTER_TOPIC));
+    cluster.validate_configs(ConfigKind::Group, name, &checked).await.map_err(&failed)?;
+    let is_new = is_new_topic(&topic, cluster.create_topic(&topic).await)?;
+    if !is_new_topic(&letter_topic, cluster.create_topic(&letter_topic).await)? {
         let enable = [(keys::TAKES_DEAD_LETTERS, Some("true"))];
         cluster.alter_configs(ConfigKind::Topic, &letters, &enable).await.map_err(&failed)?;
     }
-    let changes = Vec::from_iter(settings.iter().map(|(key, value)| (&**key, Some(&**value))));
+    if let Err(error) = Box::pin(keep_as_much(cluster, name, &letters)).await {
+        eprintln!(
+            "WARN: {letters} may keep less than {name}; compare their max.message.bytes and retention: {error}"
+        );
+    }
     cluster.alter_configs(ConfigKind::Group, name, &changes).await.map_err(&failed)?;
     if settings[keys::OFFSET_RESET].eq_ignore_ascii_case("earliest") {
         begin_group(cluster, name).await?;
@@ -97,15 +105,56 @@ async fn check(cluster: &ClusterClient, name: &str) -> Result<(), Failure> {
     )
 }
 
-/// What the names of dead-letter topics must begin with. A client that may not ask takes the default.
-async fn prefix(cluster: &ClusterClient) -> String {
-    let prefix = share_support::broker_setting(cluster, keys::DEAD_LETTER_PREFIX).await;
-    prefix.filter(|prefix| !prefix.is_empty()).unwrap_or_else(|| DEFAULT_PREFIX.to_owned())
+/// Raises the limits of the dead-letter topic, so that it keeps what the queue's topic keeps. A retention
+/// that it has of its own stays, with a warning.
+async fn keep_as_much(
+    cluster: &ClusterClient,
+    queue: &str,
+    letters: &str,
+) -> Result<(), ClientError> {
+    let partitions = cluster.wait_topic_ready(queue, false).await?.partitions.len() as i64;
+    let describe =
+        |topic| cluster.retry(topic, move || cluster.describe_configs(ConfigKind::Topic, topic));
+    let of_queue = describe(queue).await?;
+    let mut raised = Vec::new();
+    for entry in describe(letters).await? {
+        let number = |value: &Option<String>| value.as_ref()?.parse::<i64>().ok();
+        let of_queue = of_queue.iter().find(|other| other.name == entry.name);
+        let Some((has, needs)) =
+            number(&entry.value).zip(of_queue.and_then(|other| number(&other.value)))
+        else {
+            continue;
+        };
+        let needs = match &*entry.name {
+            "max.message.bytes" => (needs + LETTER_HEADER_BYTES).min(i32::MAX.into()),
+            "retention.ms" => needs,
+            "retention.bytes" => needs.saturating_mul(partitions).max(-1),
+            _ => continue,
+        };
+        // A negative limit is none.
+        if has >= 0 && (needs < 0 || needs > has) {
+            let key = entry.name;
+            if entry.config_source != OF_TOPIC || key == "max.message.bytes" {
+                raised.push((key, needs.to_string()));
+            } else {
+                eprintln!(
+                    "WARN: {letters} has {key}={has}, and so keeps less than {queue}; to change that, run \
+                     `millrace configs --alter --topic {letters} --add-config {key}={needs}`"
+                );
+            }
+        }
+    }
+    let changes = Vec::from_iter(raised.iter().map(|(key, value)| (&**key, Some(&**value))));
+    if changes.is_empty() {
+        Ok(())
+    } else {
+        cluster.alter_configs(ConfigKind::Topic, letters, &changes).await
+    }
 }
 
-/// Creates a topic, unless it exists. Returns whether it is new.
-async fn create_topic(cluster: &ClusterClient, topic: &NewTopic) -> Result<bool, Failure> {
-    match cluster.create_topic(topic).await {
+/// Whether a topic is new, by the outcome of its creation. One that exists is no failure.
+fn is_new_topic(topic: &NewTopic, outcome: Result<(), ClientError>) -> Result<bool, Failure> {
+    match outcome {
         Ok(()) => Ok(true),
         Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => Ok(false),
         Err(error) => Err(cannot(format!("create the topic {}", topic.name))(error)),

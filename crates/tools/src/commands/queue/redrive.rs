@@ -2,27 +2,33 @@
 //!
 //! It reads the dead-letter topic up to the end that it had at the start, so a record that fails
 //! again waits for the next run. The start offsets of the share group `NAME.redrive` are its bookmark,
-//! since these never expire. The bookmark moves after the records are committed, so a run that is
-//! cut short may send some of them twice. The group has no members: deliveries to a member would be
-//! counted, and a dead letter would be lost after a few failed runs.
+//! since these never expire. The group has no members: deliveries to a member would be counted, and a
+//! dead letter would be lost after a few failed runs.
+//!
+//! The bookmark moves after the records are committed. So a run may meet letters that a run before or
+//! beside it has sent. Every run writes a letter as the same batch of the same idempotent producer, and
+//! brokers drop the second one. That needs no lock, and no right beyond Write.
 //!
 //! The bookmark passes a dead letter that is not sent only if no later run could send it. At any
 //! other obstacle the run ends, with the bookmark on that letter.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
+use clap::Args;
 use futures::future::join_all;
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{
-    ClientError, Consumer, ConsumerOptions, ConsumerRecord, Producer, ProducerOptions,
-    ProducerRecord, StartPosition, TopicPartition,
+    ClientError, Consumer, ConsumerOptions, ConsumerRecord, OnceRecord, ProducerRecord,
+    StartPosition, TopicPartition,
 };
-use millrace_model::{ErrorCode, Offset};
+use millrace_model::special_timestamps::LATEST;
+use millrace_model::{ErrorCode, Offset, ProducerEpoch, ProducerId, Uuid};
 use millrace_protocol::compression::Compression;
+use millrace_protocol::hash::key_fingerprint;
 use serde_json::json;
 
-use super::{Named, Queue, REDRIVE_SUFFIX, cannot, keys};
+use super::{Named, Queue, REDRIVE_SUFFIX, cannot, keys, other_readers};
 use crate::admin::{join, partition_name, refuse_if};
 use crate::failure::{self, Failure};
 use crate::output::Output;
@@ -31,14 +37,54 @@ use crate::progress::Progress;
 /// The start of the names of the headers that a broker adds to a dead letter.
 const HEADER_PREFIX: &str = "__dlq.errors.";
 
-/// Groups that are asked for their topics at the same time.
-const GROUPS_AT_ONCE: usize = 16;
+/// Letters that are on their way at once, each by a producer of its own. Other versions must derive the same
+/// producers, so this never changes.
+const LANES: i64 = 64;
+
+/// The bookmark moves after so many letters.
+const LETTERS_AT_ONCE: usize = 512;
+
+/// The producer ids of letters begin here, far above those that brokers give out.
+const FIRST_PRODUCER_ID: i64 = 1 << 61;
 
 /// Kafka's default of `max.message.bytes`, for a client that may not read a topic's settings.
 const DEFAULT_MAX_BATCH_BYTES: usize = 1_048_588;
 
 /// How far a producer's clock may be ahead of the broker's that stamps a dead letter.
 const MAX_CLOCK_SKEW_MS: i64 = 1000;
+
+#[derive(Args, Debug)]
+pub(super) struct RedriveArgs {
+    #[command(flatten)]
+    queue: Named,
+    /// A further topic that letters may go to, beside the one of the queue's name
+    #[arg(long = "topic", value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Send the letters at these offsets, which the bookmark has passed, in place of those that wait
+    #[arg(long, value_name = "[PARTITION:]FIRST[-LAST]", value_parser = parse_letters)]
+    again: Option<Letters>,
+    /// Only count them
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Offsets of one partition of the dead-letter topic.
+#[derive(Clone, Debug)]
+struct Letters {
+    partition: i32,
+    offsets: Range<Offset>,
+}
+
+fn parse_letters(text: &str) -> Result<Letters, String> {
+    let (partition, offsets) = text.split_once(':').unwrap_or(("0", text));
+    let (first, last) = offsets.split_once('-').unwrap_or((offsets, offsets));
+    match (partition.trim().parse(), first.trim().parse::<i64>(), last.trim().parse::<i64>()) {
+        (Ok(partition), Ok(first), Ok(last)) if first <= last => {
+            Ok(Letters { partition, offsets: Offset(first)..Offset(last.saturating_add(1)) })
+        }
+        _ => Err("write an offset of the dead-letter topic, or a range such as 10-19".to_owned()),
+    }
+}
 
 /// A dead letter that cannot be sent until the operator has changed something.
 struct Obstacle {
@@ -55,56 +101,100 @@ struct Source {
 }
 
 struct Redrive<'a> {
+    args: &'a RedriveArgs,
     queue: &'a Queue,
-    producer: Producer,
+    /// The id of the dead-letter topic.
+    letter_topic: Uuid,
     /// The smallest `max.message.bytes` of the queue's topics.
     max_batch_bytes: usize,
-    is_dry_run: bool,
-    sent: u64,
+    /// Where each partition ended before this run wrote to it.
+    ends: BTreeMap<TopicPartition, Offset>,
+    /// The letters that this run has sent, by topic.
+    sent: BTreeMap<String, u64>,
+    sent_before: u64,
     progress: Progress,
 }
 
-pub(super) async fn redrive(
-    named: &Named,
-    is_dry_run: bool,
-    output: Output,
-) -> Result<(), Failure> {
-    let queue = &Queue::find(named).await?;
-    let name = &queue.name;
+pub(super) async fn redrive(args: &RedriveArgs, output: Output) -> Result<(), Failure> {
+    let queue = &Queue::find(&args.queue).await?;
+    let Queue { cluster, name, .. } = queue;
     let topic = queue.setting(keys::DEAD_LETTER_TOPIC).ok_or_else(|| {
         Failure::new(format!(
             "the queue {name} keeps no dead letters; `millrace queue create` changes that"
         ))
     })?;
     let mut waiting = queue.waiting_letters(topic).await?;
+    if let Some(Letters { partition, offsets }) = &args.again {
+        let partition = (topic.to_owned(), *partition);
+        let bookmark = waiting.get(&partition).map_or(Offset::ZERO, |waiting| waiting.start);
+        refuse_if(
+            offsets.end > bookmark,
+            format!(
+                "--again takes only offsets of {} below {bookmark}; the others wait for a plain run",
+                partition_name(&partition)
+            ),
+        )?;
+        waiting = [(partition, offsets.clone())].into();
+    }
     waiting.retain(|_, offsets| !offsets.is_empty());
     if !waiting.is_empty() {
-        warn_of_other_groups(queue).await;
+        let readers = other_readers(cluster, name, &queue.topics(), false).await;
+        if !readers.is_empty() {
+            eprintln!(
+                "WARN: these groups get the records a second time too: {}",
+                join(readers, ", ")
+            );
+        }
     }
     let total =
         waiting.values().map(|offsets| offsets.end.get().abs_diff(offsets.start.get())).sum();
-    let max_batch_bytes = max_batch_bytes(queue).await;
-    let mut options = ProducerOptions::default();
-    options.batch_bytes = options.batch_bytes.min(max_batch_bytes / 2);
     let mut run = Redrive {
+        args,
         queue,
-        producer: Producer::new(&queue.cluster, options),
-        max_batch_bytes,
-        is_dry_run,
-        sent: 0,
+        letter_topic: cluster.topic(topic).await?.id.0,
+        max_batch_bytes: max_batch_bytes(queue).await,
+        ends: BTreeMap::new(),
+        sent: BTreeMap::new(),
+        sent_before: 0,
         progress: Progress::new("dead letters read", Some(total)),
     };
     for (partition, offsets) in waiting {
         Box::pin(run.drain(&partition, offsets)).await?;
     }
-    let sent = run.sent;
-    drop(run);
-    let verb = if is_dry_run { "Would send" } else { "Sent" };
+    let Redrive { sent: topics, sent_before, progress, .. } = run;
+    drop(progress);
+    let sent: u64 = topics.values().sum();
+    let verb = if args.dry_run { "Would send" } else { "Sent" };
+    let mut text = format!("{verb} {sent} dead letter(s) from {topic} back to the queue {name}.");
+    text.extend(topics.iter().map(|(topic, count)| format!("\n{count} to the topic {topic}")));
+    if sent_before > 0 {
+        text += &format!(
+            "\n{sent_before} left out, because another run has sent or passed them; --again with other offsets than before sends them anew"
+        );
+    }
     output.print(
-        format!("{verb} {sent} dead letter(s) from {topic} back to the queue {name}."),
-        &json!({"queue": name, "sent": sent, "dryRun": is_dry_run}),
+        text,
+        &json!({"queue": name, "sent": sent, "topics": topics, "sentBefore": sent_before, "dryRun": args.dry_run}),
     );
     Ok(())
+}
+
+/// The producer and epoch of a letter. Its leader epoch tells it from one that a cut log had in its place.
+/// Each range of `--again` has producers of its own, so that such a run can be repeated too.
+fn producer_of(
+    topic: Uuid,
+    again: Option<&Letters>,
+    letter: &ConsumerRecord,
+) -> (ProducerId, ProducerEpoch) {
+    let epochs = i64::from(i16::MAX);
+    let turn = letter.offset.get() / LANES;
+    let lane = letter.offset.get() % LANES;
+    let (from, to) =
+        again.map_or((0, 0), |again| (again.offsets.start.get(), again.offsets.end.get()));
+    let name =
+        [from, to, letter.partition.into(), letter.leader_epoch.get().into(), lane, turn / epochs];
+    let hash = key_fingerprint(topic, name.map(i64::to_be_bytes).as_flattened());
+    (ProducerId(FIRST_PRODUCER_ID + (hash >> 3) as i64), ProducerEpoch((turn % epochs) as i16))
 }
 
 /// The largest batch that all topics of the queue take.
@@ -141,29 +231,6 @@ fn check_age(original: &ConsumerRecord, letter: &ConsumerRecord) -> Result<(), F
     )
 }
 
-/// Names the other groups that read the queue's topics, as far as this client may see them.
-async fn warn_of_other_groups(queue: &Queue) {
-    let cluster = &queue.cluster;
-    let topics = &queue.topics();
-    let mut groups = cluster.list_groups(&[], &[]).await.unwrap_or_default();
-    groups.retain(|group| group.id != queue.name);
-    let mut readers = BTreeSet::new();
-    for groups in groups.chunks(GROUPS_AT_ONCE) {
-        let asked = groups.iter().map(async |group| {
-            let partitions: Vec<TopicPartition> = if group.is_share() {
-                cluster.share_progress(&group.id).await.ok()?.into_keys().collect()
-            } else {
-                cluster.committed_offsets(&group.id).await.ok()?.into_keys().collect()
-            };
-            partitions.iter().any(|(topic, _)| topics.contains(&**topic)).then_some(&group.id)
-        });
-        readers.extend(join_all(asked).await.into_iter().flatten());
-    }
-    if !readers.is_empty() {
-        eprintln!("WARN: these groups get the records a second time too: {}", join(readers, ", "));
-    }
-}
-
 impl Redrive<'_> {
     /// Sends back the dead letters at these offsets, and moves the bookmark behind them.
     async fn drain(
@@ -179,30 +246,33 @@ impl Redrive<'_> {
             Consumer::new(cluster, ConsumerOptions { out_of_range, ..ConsumerOptions::default() });
         let start = StartPosition::At(offsets.start);
         let mut next = consumer.assign(topic, *index, start).await.map_err(&failed)?;
-        let bookmark = format!("{}{REDRIVE_SUFFIX}", self.queue.name);
+        // A run that may not move the bookmark sends nothing.
+        self.move_bookmark(partition, next).await?;
         while next < offsets.end {
-            let mut letters = consumer.poll().await.map_err(&failed)?;
+            let mut letters = consumer.poll_up_to(LETTERS_AT_ONCE).await.map_err(&failed)?;
             letters.retain(|letter| offsets.contains(&letter.offset));
-            let obstacle = Box::pin(self.send_back(letters)).await?;
+            let obstacle = Box::pin(self.send_back(letters)).await.err();
             let position = match &obstacle {
                 Some(obstacle) => obstacle.offset,
-                None => consumer.position(topic, *index).map_or(next, |(position, _)| position),
+                None => consumer.next_to_return(topic, *index).unwrap_or(next),
             };
             let handled = position.clamp(next, offsets.end);
-            if handled > next && !self.is_dry_run {
-                let moved = BTreeMap::from([(partition.clone(), handled)]);
-                let noted = cluster.alter_share_offsets(&bookmark, &moved).await;
-                noted
-                    .map_err(cannot(format!("note the progress in the share group {bookmark}")))?;
+            if handled > next {
+                self.move_bookmark(partition, handled).await?;
             }
             if let Some(Obstacle { offset, why }) = obstacle {
+                refuse_if(
+                    self.args.again.is_some(),
+                    format!("stopped at offset {offset} of {topic}-{index}: {}", why.message),
+                )?;
                 return Err(Failure::new(format!(
                     "stopped at offset {offset} of {topic}-{index}, after {} dead letter(s): {}\n\
                      The next run begins there. To leave that dead letter out, run `millrace \
-                     share-groups reset-offsets {bookmark} --topic {topic}:{index} --to-offset {} \
+                     share-groups reset-offsets {}{REDRIVE_SUFFIX} --topic {topic}:{index} --to-offset {} \
                      --execute`.",
-                    self.sent,
+                    self.sent.values().sum::<u64>(),
                     why.message,
+                    self.queue.name,
                     offset.get() + 1
                 )));
             }
@@ -212,62 +282,94 @@ impl Redrive<'_> {
         Ok(())
     }
 
-    /// Writes the records of dead letters up to the first obstacle, and waits until all are committed.
-    async fn send_back(
-        &mut self,
-        letters: Vec<ConsumerRecord>,
-    ) -> Result<Option<Obstacle>, Failure> {
-        let mut outcomes = Vec::new();
-        let mut obstacle = None;
-        for letter in letters {
-            let offset = letter.offset;
-            let sent = match Box::pin(self.record_of(letter)).await {
-                Ok(None) => continue,
-                Ok(Some(_)) if self.is_dry_run => Ok(()),
-                Ok(Some((topic, record))) if content_bytes(&record) > self.max_batch_bytes / 2 => {
-                    Box::pin(self.send_large(&topic, record)).await
-                }
-                Ok(Some((topic, record))) => {
-                    outcomes.push((self.producer.send(&topic, record).await?, topic));
-                    Ok(())
-                }
-                Err(why) => Err(why),
-            };
-            if let Err(why) = sent {
-                obstacle = Some(Obstacle { offset, why });
-                break;
-            }
-            self.sent += 1;
+    /// Moves the bookmark to `next`, unless another run has moved it further.
+    async fn move_bookmark(&self, partition: &TopicPartition, next: Offset) -> Result<(), Failure> {
+        if self.args.dry_run || self.args.again.is_some() {
+            return Ok(());
         }
-        for (outcome, topic) in outcomes {
-            let why = match outcome.await {
-                Ok(Ok(_)) => continue,
-                Ok(Err(error)) => error.to_string(),
-                Err(ended) => ended.to_string(),
-            };
-            return Err(Failure::new(format!(
-                "cannot write to {topic}: {why}; another run goes on, and may send some records twice"
-            )));
+        let cluster = &self.queue.cluster;
+        let bookmark = format!("{}{REDRIVE_SUFFIX}", self.queue.name);
+        let failed = cannot(format!("note the progress in the share group {bookmark}"));
+        let present = cluster.share_progress(&bookmark).await.map_err(&failed)?;
+        if present.get(partition).is_some_and(|present| present.start > next) {
+            return Ok(());
         }
-        Ok(obstacle)
+        cluster
+            .alter_share_offsets(&bookmark, &[(partition.clone(), next)].into())
+            .await
+            .map_err(failed)
     }
 
-    /// Writes a record that its topic may take only compressed, as its first producer sent it. Gzip
-    /// comes before Zstandard, because every client reads it.
-    async fn send_large(&self, topic: &str, record: ProducerRecord) -> Result<(), Failure> {
-        self.producer.flush().await;
-        let bytes = content_bytes(&record);
+    /// Writes the records of dead letters up to the first obstacle, and waits until all are committed.
+    async fn send_back(&mut self, letters: Vec<ConsumerRecord>) -> Result<(), Obstacle> {
+        let mut round: Vec<(Offset, OnceRecord)> = Vec::new();
+        for letter in letters {
+            let offset = letter.offset;
+            let (producer_id, epoch) =
+                producer_of(self.letter_topic, self.args.again.as_ref(), &letter);
+            let (topic, record) = match Box::pin(self.record_of(letter)).await {
+                Ok(None) => continue,
+                Ok(Some(found)) => found,
+                Err(why) => {
+                    return self.send_round(&mut round).await.and(Err(Obstacle { offset, why }));
+                }
+            };
+            // A large record may be refused, and no later one should overtake it.
+            let goes_alone = content_bytes(&record) > self.max_batch_bytes / 2;
+            if goes_alone
+                || round.first().is_some_and(|(first, _)| offset.get() - first.get() >= LANES)
+            {
+                self.send_round(&mut round).await?;
+            }
+            round.push((offset, OnceRecord { topic, record, producer_id, epoch }));
+            if goes_alone {
+                self.send_round(&mut round).await?;
+            }
+        }
+        self.send_round(&mut round).await
+    }
+
+    /// Writes letters of different lanes at once, and empties `round`.
+    async fn send_round(&mut self, round: &mut Vec<(Offset, OnceRecord)>) -> Result<(), Obstacle> {
+        let round = std::mem::take(round);
+        let target = |once: &OnceRecord| (once.topic.clone(), once.record.partition.unwrap_or(0));
+        for (_, once) in &round {
+            let partition = target(once);
+            if !self.ends.contains_key(&partition) {
+                let end = self.queue.cluster.list_offset(&partition.0, partition.1, LATEST).await;
+                let failed = cannot(format!("write to {}", partition_name(&partition)));
+                let end =
+                    end.map_err(|error| Obstacle { offset: round[0].0, why: failed(error) })?;
+                self.ends.insert(partition, end);
+            }
+        }
+        let outcomes = join_all(round.iter().map(|(_, once)| self.write(once))).await;
+        let mut obstacle = None;
+        for ((offset, once), outcome) in round.iter().zip(outcomes) {
+            match outcome {
+                Ok(written) if self.args.dry_run || written >= Some(self.ends[&target(once)]) => {
+                    *self.sent.entry(once.topic.clone()).or_default() += 1;
+                }
+                Ok(_) => self.sent_before += 1,
+                Err(why) => _ = obstacle.get_or_insert(Obstacle { offset: *offset, why }),
+            }
+        }
+        obstacle.map_or(Ok(()), Err)
+    }
+
+    /// Writes a record, compressed if its topic takes it only so, as its first producer may have sent it.
+    /// Gzip comes before Zstandard, because every client reads it.
+    async fn write(&self, once: &OnceRecord) -> Result<Option<Offset>, Failure> {
+        if self.args.dry_run {
+            return Ok(None);
+        }
+        let topic = &once.topic;
+        let bytes = content_bytes(&once.record);
         let plain = (bytes <= self.max_batch_bytes).then_some(Compression::None);
         for compression in plain.into_iter().chain([Compression::Gzip, Compression::Zstd]) {
-            // After a refusal, an idempotent producer writes nothing more to the partition.
-            let options = ProducerOptions { compression, ..ProducerOptions::default() };
-            let producer = Producer::new(&self.queue.cluster, options);
-            match Box::pin(producer.send_and_wait(topic, record.clone())).await {
-                Ok(_) => return Ok(()),
+            match Box::pin(self.queue.cluster.write_once(once, compression)).await {
                 Err(error) if error.code() == Some(ErrorCode::MessageTooLarge) => {}
-                Err(error) => {
-                    return Err(Failure::new(format!("cannot write to {topic}: {error}")));
-                }
+                written => return written.map_err(cannot(format!("write to {topic}"))),
             }
         }
         Err(Failure::new(format!(
@@ -290,6 +392,14 @@ impl Redrive<'_> {
         };
         if source.group != self.queue.name {
             return Ok(None);
+        }
+        let topic = &source.partition.0;
+        // Whoever may write a dead letter chooses its headers.
+        if *topic != self.queue.name && !self.args.topics.contains(topic) {
+            return Err(Failure::new(format!(
+                "it names the topic {topic:?}, which is not the queue's own; if the queue's records come \
+                 from there too, name it with --topic"
+            )));
         }
         if !self.queue.progress.contains_key(&source.partition) {
             return match self.exists(&source.partition).await? {
