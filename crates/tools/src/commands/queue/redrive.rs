@@ -394,7 +394,7 @@ impl Redrive<'_> {
             return Ok(None);
         }
         let topic = &source.partition.0;
-        // Whoever may write a dead letter chooses its headers.
+        // Any client that may write a dead letter chooses its headers.
         if *topic != self.queue.name && !self.args.topics.contains(topic) {
             return Err(Failure::new(format!(
                 "it names the topic {topic:?}, which is not the queue's own; if the queue's records come \

@@ -78,7 +78,7 @@ fn finding(
         .effect(&format!("when it runs short, {effect}"));
     let found = match &**name {
         "coordinators" => found
-            .step("delete the groups that nobody needs", [commands.line("groups", "list")])
+            .step("delete the groups that are not in use", [commands.line("groups", "list")])
             .step("if transactional ids are many, restart the brokers with a lower transactional.id.expiration.ms", [commands.line("transactions", "list")]),
         "producers" => found.step("find the application that makes a producer for each record", []),
         _ => found.step(

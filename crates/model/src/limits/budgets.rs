@@ -1,0 +1,62 @@
+//! The sizes and times by which a node keeps to its budgets. `crates/BUDGETS.md` has the rules.
+
+/// One principal leaves this part of each budget to the others.
+pub const OTHERS_KEEP_ONE_IN: usize = 8;
+
+/// The memory that a node plans for each connection of a client. An idle one takes far less.
+pub const CONNECTION_BYTES: usize = 16 * 1024;
+
+/// A request, a wait or an answer of up to this size needs no room in a budget, so a client with small
+/// requests is served whatever others hold.
+pub const OWN_BYTES: usize = 16 * 1024;
+
+/// An answer of up to this size is built also while the budget for answers is used up.
+pub const LEAST_ANSWER_BYTES: usize = 1024 * 1024;
+
+/// What a fetch takes for each of its partitions while it reads or waits.
+pub const FETCHED_PARTITION_BYTES: usize = 400;
+
+/// What a fetch session or a share session takes for each partition, and a connection for each
+/// partition of an idempotent producer.
+pub const SESSION_PARTITION_BYTES: usize = 400;
+
+/// What an element of a request takes once it is decoded, with its part of the answer.
+pub const DECODED_ELEMENT_BYTES: usize = 128;
+
+/// What a coordinator takes for a record that is in force, beside twice the record's bytes.
+pub const COORDINATOR_RECORD_BYTES: usize = 200;
+
+/// What a group or a transactional id takes beside its records.
+pub const COORDINATOR_SUBJECT_BYTES: usize = 1536;
+
+/// Once the coordinators' budget is used up, each shard may still grow by this and a quarter of its size.
+pub const SHARD_ALLOWANCE_BYTES: usize = 64 * 1024;
+
+/// What a member of a classic group takes beside its subscriptions, or an unused member id with its timer.
+pub const CLASSIC_MEMBER_BYTES: usize = 512;
+
+/// What a log takes for each idempotent producer.
+pub const PRODUCER_STATE_BYTES: usize = 400;
+
+/// While the budget for producers is nearly used up, a log forgets a producer after this long without a
+/// batch. That is twice the longest default time for which a client repeats a batch (librdkafka's).
+pub const SHORT_PRODUCER_EXPIRATION: std::time::Duration = std::time::Duration::from_secs(600);
+
+/// While others lack room in a budget, a connection that has given nothing back for this long is ended.
+/// It is below [`MEMORY_WAIT`](super::MEMORY_WAIT), so that those who wait outlast it.
+pub const STALLED_HOLDER_AFTER: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// How long an answer for which the budget has no room may take to be sent.
+pub const UNCOUNTED_ANSWER_WAIT: std::time::Duration = std::time::Duration::from_millis(100);
+
+/// The longest pause of a connection whose fetch had no room to wait. Else its client would ask at once again.
+pub const SHORTAGE_PAUSE: std::time::Duration = std::time::Duration::from_millis(250);
+
+/// How long a connection without a place may take to prove that it is a node's.
+pub const PROBATION_TIME: std::time::Duration = std::time::Duration::from_secs(3);
+
+/// The most unsynced files that one round of a log directory's writer keeps open.
+pub const MAX_DIRTY_FILES: usize = 1024;
+
+/// The pause before a file is opened again, when the process or the system had too many open.
+pub const FILE_SHORTAGE_PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
