@@ -123,7 +123,13 @@ async fn find_parts(queue: &Queue, share_groups: &[&str]) -> Result<Parts, Clien
             parts.topics.push(topic.clone());
         }
     }
-    if others.contains(&&*bookmark)
+    // A later queue of this name must not send the letters of a kept topic again.
+    let keeps_letters = match queue.setting(keys::DEAD_LETTER_TOPIC) {
+        Some(topic) if !has_own_letters => is_there(cluster.fetch_topic(topic, false).await)?,
+        _ => false,
+    };
+    if !keeps_letters
+        && others.contains(&&*bookmark)
         && !cluster.share_progress(&bookmark).await?.keys().any(|(topic, _)| *topic == bookmark)
     {
         parts.groups.push(bookmark);

@@ -90,6 +90,8 @@ fn parse_letters(text: &str) -> Result<Letters, String> {
 struct Obstacle {
     offset: Offset,
     why: Failure,
+    /// Whether the cause is the state of the cluster, and not the letter.
+    may_pass: bool,
 }
 
 /// Where a dead letter came from.
@@ -260,10 +262,13 @@ impl Redrive<'_> {
             if handled > next {
                 self.move_bookmark(partition, handled).await?;
             }
-            if let Some(Obstacle { offset, why }) = obstacle {
+            if let Some(Obstacle { offset, why, may_pass }) = obstacle {
                 refuse_if(
-                    self.args.again.is_some(),
-                    format!("stopped at offset {offset} of {topic}-{index}: {}", why.message),
+                    may_pass || self.args.again.is_some(),
+                    format!(
+                        "stopped at offset {offset} of {topic}-{index}: {}\nThe same command goes on there.",
+                        why.message
+                    ),
                 )?;
                 return Err(Failure::new(format!(
                     "stopped at offset {offset} of {topic}-{index}, after {} dead letter(s): {}\n\
@@ -311,7 +316,11 @@ impl Redrive<'_> {
                 Ok(None) => continue,
                 Ok(Some(found)) => found,
                 Err(why) => {
-                    return self.send_round(&mut round).await.and(Err(Obstacle { offset, why }));
+                    return self.send_round(&mut round).await.and(Err(Obstacle {
+                        offset,
+                        why,
+                        may_pass: false,
+                    }));
                 }
             };
             // A large record may be refused, and no later one should overtake it.
@@ -338,20 +347,30 @@ impl Redrive<'_> {
             if !self.ends.contains_key(&partition) {
                 let end = self.queue.cluster.list_offset(&partition.0, partition.1, LATEST).await;
                 let failed = cannot(format!("write to {}", partition_name(&partition)));
-                let end =
-                    end.map_err(|error| Obstacle { offset: round[0].0, why: failed(error) })?;
+                let end = end.map_err(|error| Obstacle {
+                    offset: round[0].0,
+                    why: failed(error),
+                    may_pass: true,
+                })?;
                 self.ends.insert(partition, end);
             }
         }
-        let outcomes = join_all(round.iter().map(|(_, once)| self.write(once))).await;
+        let outcomes = join_all(round.iter().map(|(offset, once)| self.write(*offset, once))).await;
         let mut obstacle = None;
-        for ((offset, once), outcome) in round.iter().zip(outcomes) {
+        for ((_, once), outcome) in round.iter().zip(outcomes) {
             match outcome {
                 Ok(written) if self.args.dry_run || written >= Some(self.ends[&target(once)]) => {
                     *self.sent.entry(once.topic.clone()).or_default() += 1;
                 }
                 Ok(_) => self.sent_before += 1,
-                Err(why) => _ = obstacle.get_or_insert(Obstacle { offset: *offset, why }),
+                // Later letters are written already. A new range behind this one would send them twice.
+                Err(Obstacle { offset, why, may_pass: false }) if self.args.again.is_some() => {
+                    failure::defer(
+                        format!("left out the letter at offset {offset}: {}", why.message),
+                        || {},
+                    );
+                }
+                Err(found) => _ = obstacle.get_or_insert(found),
             }
         }
         obstacle.map_or(Ok(()), Err)
@@ -359,7 +378,7 @@ impl Redrive<'_> {
 
     /// Writes a record, compressed if its topic takes it only so, as its first producer may have sent it.
     /// Gzip comes before Zstandard, because every client reads it.
-    async fn write(&self, once: &OnceRecord) -> Result<Option<Offset>, Failure> {
+    async fn write(&self, offset: Offset, once: &OnceRecord) -> Result<Option<Offset>, Obstacle> {
         if self.args.dry_run {
             return Ok(None);
         }
@@ -369,12 +388,21 @@ impl Redrive<'_> {
         for compression in plain.into_iter().chain([Compression::Gzip, Compression::Zstd]) {
             match Box::pin(self.queue.cluster.write_once(once, compression)).await {
                 Err(error) if error.code() == Some(ErrorCode::MessageTooLarge) => {}
-                written => return written.map_err(cannot(format!("write to {topic}"))),
+                Ok(written) => return Ok(written),
+                Err(error) => {
+                    let may_pass = error.is_temporary();
+                    return Err(Obstacle {
+                        offset,
+                        why: cannot(format!("write to {topic}"))(error),
+                        may_pass,
+                    });
+                }
             }
         }
-        Err(Failure::new(format!(
+        let why = format!(
             "its record of {bytes} bytes is too large for {topic}; raise max.message.bytes there"
-        )))
+        );
+        Err(Obstacle { offset, why: Failure::new(why), may_pass: false })
     }
 
     /// The record that a dead letter of this queue stands for, and its topic.
