@@ -99,6 +99,7 @@ impl BoundListener {
                 waiting_memory: node.budgets.waiting.clone(),
                 answer_files: node.budgets.answer_files.clone(),
                 evicted: CancellationToken::new(),
+                reading: Arc::default(),
                 tasks: self.tasks.clone(),
             },
             places,
@@ -257,6 +258,7 @@ impl Acceptor {
             memory: account.requests.clone(),
             waiting_memory: account.waiting.clone(),
             evicted: account.evicted.clone(),
+            reading: account.reading.clone(),
             ..self.limits.clone()
         };
         let Admitted { stream, address, login, first, .. } = client;

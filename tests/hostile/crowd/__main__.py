@@ -126,6 +126,9 @@ def main() -> None:
             scene.write_large_requests()
             crowd = scene.gather(1)
             assert all(crowd.served.values()), "a kind of client was never served"
+            # The large crowd will meet the sessions and producers of an earlier one. So must the one that it is compared with.
+            scene.serves_again(crowd)
+            crowd = scene.gather(1)
             before = scene.target.memory()[1]
             scene.serves_again(crowd)
             crowd = scene.gather(10)

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use millrace_host::{BoxStream, Budget, Clock, ConnectionHandle, Reservation, Tasks};
+use millrace_host::{BoxStream, Budget, Clock, ConnectionHandle, Mutex, Reservation, Tasks};
 use millrace_model::limits::{
     CLOSE_WAIT, MAX_REQUEST_BYTES_OF_A_CONNECTION, MAX_REQUESTS_IN_FLIGHT, MEMORY_WAIT,
 };
@@ -28,7 +28,7 @@ use millrace_protocol::{DecodeError, EncodeError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use frames::{Frame, FrameError, FrameReader};
+use frames::{Frame, FrameError, FrameReader, Reading};
 use held_files::HeldFiles;
 pub use output::ResponseSegment;
 pub use request_name::RequestName;
@@ -100,6 +100,8 @@ pub struct ConnectionLimits {
     pub answer_files: Arc<HeldFiles>,
     /// Ends the connection at once, because others need its memory.
     pub evicted: CancellationToken,
+    /// Where the connection shows what it receives.
+    pub reading: Arc<Mutex<Reading>>,
     /// The runtime of the connection and of its disk reads.
     pub tasks: Tasks,
 }
@@ -446,6 +448,7 @@ async fn read_when_memory_allows(
 ) -> Result<bool, CloseReason> {
     if !reader.make_room() {
         if reader.is_within_frame() {
+            *limits.reading.lock() = Reading::Blocked;
             let room = Box::pin(tokio::time::timeout(
                 MEMORY_WAIT,
                 wait_within_frame(reader, &limits.memory),
@@ -455,6 +458,7 @@ async fn read_when_memory_allows(
             limits.memory.wait_for_room().await;
         }
     }
+    *limits.reading.lock() = reader.reading();
     Ok(reader.fill(stream).await?)
 }
 

@@ -10,6 +10,7 @@ use millrace_model::Principal;
 use millrace_model::limits::{OTHERS_KEEP_ONE_IN, STALLED_HOLDER_AFTER};
 use tokio_util::sync::CancellationToken;
 
+use crate::net::connection::frames::Reading;
 use crate::net::connection::held_files::HeldFiles;
 
 /// All budgets of a node. The fields of [`BudgetPlan`] say what each counts.
@@ -56,6 +57,26 @@ pub struct Account {
     pub share_sessions: Arc<Budget>,
     /// Cancelled when the connection must end, because others need its memory.
     pub evicted: CancellationToken,
+    /// What the connection receives.
+    pub reading: Arc<Mutex<Reading>>,
+}
+
+/// What a connection had done at one moment.
+#[derive(Clone, Copy)]
+struct Progress {
+    releases: usize,
+    reading: Reading,
+}
+
+impl Progress {
+    /// Small requests that end meanwhile do not excuse a large frame that does not.
+    fn has_stalled_since(self, then: Progress) -> bool {
+        match self.reading {
+            Reading::Blocked => false,
+            Reading::LargeFrame(_) => self.reading == then.reading,
+            Reading::Little => self.releases == then.releases,
+        }
+    }
 }
 
 /// A budget of which connections can lose their part.
@@ -122,6 +143,7 @@ impl Budgets {
             sessions: self.sessions.share_of(&owner),
             share_sessions: self.share_sessions.share_of(&owner),
             evicted: CancellationToken::new(),
+            reading: Arc::default(),
         })
     }
 
@@ -148,7 +170,7 @@ impl Budgets {
                 tokio::time::sleep(STALLED_HOLDER_AFTER).await;
                 let mut stalled = self.holders(which);
                 stalled.retain(|number, (_, now)| {
-                    before.get(number).is_some_and(|(_, then)| then == now)
+                    before.get(number).is_some_and(|(_, then)| now.has_stalled_since(*then))
                 });
                 let stalled = stalled.into_values().filter_map(|(account, _)| account.upgrade());
                 if !evict_largest(stalled.collect(), which, whole.limit() / 4) {
@@ -158,14 +180,21 @@ impl Budgets {
         }
     }
 
-    /// The connections that hold a part of a budget which lacks room, each with its count of releases.
-    fn holders(&self, which: Reclaimed) -> BTreeMap<u64, (Weak<Account>, usize)> {
+    /// The connections that hold a part of a budget which lacks room, each with its progress.
+    fn holders(&self, which: Reclaimed) -> BTreeMap<u64, (Weak<Account>, Progress)> {
         let mut holders = BTreeMap::new();
         for (number, known) in self.accounts.lock().iter() {
             let Some(account) = known.upgrade() else { continue };
             let part = account.part(which);
             if part.used() > 0 && part.is_short() {
-                holders.insert(*number, (known.clone(), part.releases()));
+                let reading = match which {
+                    Reclaimed::Requests => *account.reading.lock(),
+                    Reclaimed::Waiting => Reading::Little,
+                };
+                holders.insert(
+                    *number,
+                    (known.clone(), Progress { releases: part.releases(), reading }),
+                );
             }
         }
         holders

@@ -23,7 +23,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_host::{Budget, Mutex, Reservation};
+use millrace_host::{Budget, Mutex, Reservation, log_limited};
 use millrace_model::limits::{
     MAX_SENT_PARTITIONS, MAX_TOPIC_NAME_LENGTH, OWN_BYTES, REMEMBERED_BATCHES,
     SESSION_PARTITION_BYTES,
@@ -159,6 +159,11 @@ impl Sent {
             None if is_full => drop(self.progress.pop_first()),
             None => {
                 self.memory.grow_to(bytes);
+                log_limited!(
+                    warn,
+                    "",
+                    "closed a producer with many refused batches, because the budget `sessions` has no room"
+                );
                 self.evicted.cancel();
             }
         }

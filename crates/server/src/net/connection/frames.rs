@@ -54,6 +54,18 @@ pub enum FrameError {
     Io(#[from] io::Error),
 }
 
+/// What a connection receives. It tells a stalled client from one that the broker makes wait.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Reading {
+    /// Nothing, or a frame that needs no room.
+    #[default]
+    Little,
+    /// The large frame with this number.
+    LargeFrame(u64),
+    /// A frame that waits for room.
+    Blocked,
+}
+
 /// Frames that were received and not taken yet, and the one that is being received.
 pub struct FrameReader {
     memory: Arc<Budget>,
@@ -61,12 +73,15 @@ pub struct FrameReader {
     length: [u8; 4],
     length_received: usize,
     body: Option<PartialFrame>,
+    begun_frames: u64,
     ready: VecDeque<Frame>,
 }
 
 struct PartialFrame {
     frame: Frame,
     expected: usize,
+    /// Whether it has all the room that it gets.
+    is_admitted: bool,
 }
 
 impl PartialFrame {
@@ -89,8 +104,28 @@ impl PartialFrame {
             let mut larger = BytesMut::with_capacity(self.expected.min(bytes.len() + more));
             larger.extend_from_slice(bytes);
             *bytes = larger;
+            let capacity = bytes.capacity();
+            if !self.is_admitted && !self.frame.reservation.try_grow_to(capacity) {
+                let least = self.frame.reservation.amount() + SCRATCH_BYTES;
+                self.frame.reservation.grow_to(self.fair_part(memory).max(least).min(capacity));
+            }
         }
-        self.frame.reservation.grow_to(bytes.capacity());
+    }
+
+    /// What a frame is charged that is larger than the free memory. It leaves room for other clients.
+    fn fair_part(&self, memory: &Budget) -> usize {
+        self.frame.reservation.amount() + memory.free() / 4 * 3
+    }
+
+    /// Takes room for the whole frame. One that does not fit passes while the others hold little.
+    fn admit(&mut self, memory: &Budget) -> bool {
+        let fits = self.expected.saturating_sub(self.frame.reservation.amount()) <= memory.free();
+        let part = self.fair_part(memory);
+        self.is_admitted = self.frame.reservation.admit_to(self.expected);
+        if self.is_admitted && !fits {
+            self.frame.reservation.shrink_to(part);
+        }
+        self.is_admitted
     }
 }
 
@@ -103,6 +138,7 @@ impl FrameReader {
             length: [0; 4],
             length_received: 0,
             body: None,
+            begun_frames: 0,
             ready: VecDeque::new(),
         }
     }
@@ -127,12 +163,21 @@ impl FrameReader {
         self.body.as_ref().map_or(0, |body| body.expected)
     }
 
+    /// What the reader does, unless it waits for room.
+    pub fn reading(&self) -> Reading {
+        if self.expected_bytes() > OWN_BYTES {
+            Reading::LargeFrame(self.begun_frames)
+        } else {
+            Reading::Little
+        }
+    }
+
     /// Whether the next bytes may be read. While memory is short, a large frame needs room for all that it
     /// lacks. Otherwise begun frames could fill the budget, and none of them could end.
     pub fn make_room(&mut self) -> bool {
         match &mut self.body {
             Some(body) if body.expected > OWN_BYTES => {
-                !self.memory.is_short() || body.frame.reservation.admit_to(body.expected)
+                body.is_admitted || !self.memory.is_short() || body.admit(&self.memory)
             }
             Some(_) => true,
             None => self.memory.used() <= OWN_BYTES || self.memory.free() > 0,
@@ -201,7 +246,8 @@ impl FrameReader {
         };
         let reservation = Reservation::empty(&self.memory);
         let frame = Frame { bytes: BytesMut::new(), reservation };
-        self.body = Some(PartialFrame { frame, expected });
+        self.begun_frames += 1;
+        self.body = Some(PartialFrame { frame, expected, is_admitted: false });
         self.complete_body();
         Ok(())
     }
@@ -279,6 +325,22 @@ mod tests {
             reader.feed(&frame[SCRATCH_BYTES..]).unwrap();
             assert_eq!(memory.used(), 3 << 20);
         }
+    }
+
+    #[test]
+    fn an_oversized_frame_passes_and_leaves_room_for_others() {
+        let memory = Budget::new(8 << 20);
+        let begin = |length: i32| {
+            let mut reader = FrameReader::new(usize::MAX, memory.clone());
+            reader.feed(&length.to_be_bytes()).unwrap();
+            reader
+        };
+        let mut oversized = begin(100 << 20);
+        for _ in 0..2_000 {
+            assert!(oversized.make_room());
+            oversized.feed(&[0; 10_000]).unwrap();
+        }
+        assert!(begin(100_000).make_room() && !begin(100 << 20).make_room());
     }
 
     #[tokio::test]

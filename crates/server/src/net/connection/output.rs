@@ -243,6 +243,7 @@ mod tests {
             waiting_memory: Budget::new(1 << 20),
             answer_files: HeldFiles::new(10),
             evicted: tokio_util::sync::CancellationToken::new(),
+            reading: std::sync::Arc::default(),
             tasks: Tasks::simulated(Duration::ZERO),
         };
         let cold_memory = Budget::new(1 << 20);

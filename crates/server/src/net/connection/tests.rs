@@ -80,6 +80,7 @@ impl Client {
             waiting_memory: Budget::new(1 << 20),
             answer_files: HeldFiles::new(10),
             evicted: CancellationToken::new(),
+            reading: Arc::default(),
             tasks: Tasks::on(tokio::runtime::Handle::current()),
         };
         let stopping = CancellationToken::new();
