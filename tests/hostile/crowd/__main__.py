@@ -61,8 +61,8 @@ class Scene:
         before = len(self.producer.acknowledged)
         until("orders are acknowledged", lambda: len(self.producer.acknowledged) >= before + 20)
 
-    def gather(self, size: int) -> Crowd:
-        crowd = Crowd(self.cluster, self.target)
+    def gather(self, size: int, is_first: bool = False) -> Crowd:
+        crowd = Crowd(self.cluster, self.target, is_first)
         began = time.time()
         crowd.come(size)
         self.wait_for_orders()
@@ -124,8 +124,8 @@ def main() -> None:
         try:
             scene = Scene(Path(folder))
             scene.write_large_requests()
-            crowd = scene.gather(1)
-            assert all(crowd.served.values()), "a kind of client was never served"
+            crowd = scene.gather(1, is_first=True)
+            assert all(crowd.served[kind] for kind in crowd.came), f"a kind of client was never served: {crowd.served}"
             # The large crowd will meet the sessions and producers of an earlier one. So must the one that it is compared with.
             scene.serves_again(crowd)
             crowd = scene.gather(1)

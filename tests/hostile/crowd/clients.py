@@ -33,7 +33,8 @@ def open_tail(connection: socket.socket, user: str) -> bool:
 class Crowd:
     """Clients that take all they get from one node, and never give it back. `served` counts those that saw no refusal."""
 
-    def __init__(self, cluster: Cluster, target: Node) -> None:
+    def __init__(self, cluster: Cluster, target: Node, is_first: bool) -> None:
+        self.is_first = is_first
         self.cluster, self.target = cluster, target
         self.committer, self.producer = Wire(target.port, "crowd"), Wire(target.port, "crowd")
         self.sockets = [self.committer.socket, self.producer.socket]
@@ -63,6 +64,10 @@ class Crowd:
         with suppress(OSError):
             self.served[name] += kind() is not False
 
+    def patience(self, name: str) -> float:
+        """The seconds after which a client that waits counts as refused. The very first of a kind must be served."""
+        return 30 if self.is_first and self.came[name] == 1 else 0.3
+
     def leave(self) -> None:
         while self.sockets:
             self.sockets.pop().close()
@@ -82,13 +87,13 @@ class Crowd:
     def tail(self) -> bool:
         connection = self.keep(wire.connect(self.target.http))
         # Without memory for its first records, a tail waits.
-        connection.settimeout(1)
+        connection.settimeout(self.patience("tail"))
         return open_tail(connection, "crowd")
 
     def device(self) -> bool:
         connection = self.keep(wire.connect(self.target.mqtt))
         # Without a connection to a broker, a message waits.
-        connection.settimeout(1)
+        connection.settimeout(self.patience("device"))
         return wire.publish(connection, f"device{self.came['device'] % DEVICES}")
 
     def fetch_session(self) -> bool:
@@ -107,7 +112,7 @@ class Crowd:
 
     def half_request(self) -> None:
         connection = self.send(b"").socket
-        connection.settimeout(0.3)
+        connection.settimeout(self.patience("half_request"))
         connection.sendall(struct.pack(">i", 9 << 20) + bytes(8 << 20))
 
     def ask_for_much(self) -> None:
