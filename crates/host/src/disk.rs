@@ -13,7 +13,7 @@ pub mod sim;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -139,7 +139,8 @@ pub trait DiskFile: Send + Sync + 'static {
     }
     /// The file's length in bytes.
     fn len(&self) -> io::Result<u64>;
-    /// When the content last changed, where the file system tells.
+    /// When the content last changed at the latest, where the file system tells. Retention deletes by this
+    /// time, so it is never before the file came to this disk, whatever time a copy or a restore has set.
     fn modified(&self) -> io::Result<Timestamp> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -387,9 +388,10 @@ impl DiskFile for RealFile {
     }
 
     fn modified(&self) -> io::Result<Timestamp> {
-        let since_1970 = self.0.metadata()?.modified()?.duration_since(UNIX_EPOCH);
-        let millis = since_1970.map(|since| since.as_millis()).unwrap_or(0);
-        Ok(Timestamp(i64::try_from(millis).unwrap_or(i64::MAX)))
+        let found = self.0.metadata()?;
+        let (seconds, nanos) =
+            (found.mtime(), found.mtime_nsec()).max((found.ctime(), found.ctime_nsec()));
+        Ok(Timestamp(seconds.saturating_mul(1000).saturating_add(nanos / 1_000_000)))
     }
 
     fn raw_fd(&self) -> Option<RawFd> {
@@ -450,6 +452,16 @@ mod tests {
         assert_eq!(u32::from_be_bytes(four), 2999);
         assert_eq!(file.read_at(&mut four, 8 + 4 * 3000).unwrap(), 0);
         assert!(RealDisk.open(&path, OpenMode::CreateNew).is_err());
+    }
+
+    #[test]
+    fn a_file_does_not_get_older_when_its_time_is_set_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        let file = RealDisk.open(&path, OpenMode::CreateNew).unwrap();
+        let made = file.modified().unwrap();
+        std::fs::File::open(&path).unwrap().set_modified(UNIX_EPOCH).unwrap();
+        assert!(file.modified().unwrap() >= made);
     }
 
     #[test]
