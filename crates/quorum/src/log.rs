@@ -48,8 +48,8 @@ pub(crate) struct LogStore {
     _alive: Arc<oneshot::Sender<()>>,
 }
 
-/// The time between attempts to write to a full disk.
-const RETRY: Duration = Duration::from_millis(200);
+/// The time between attempts to write to a full disk, and between saves of the log's end.
+const REVISIT_PAUSE: Duration = Duration::from_millis(200);
 
 impl LogStore {
     /// Opens the log in `directory`, or begins one there.
@@ -66,21 +66,21 @@ impl LogStore {
         let disk = host.disk.clone();
         let sealing = Sealing::of(&*disk, directory);
         let directory = directory.to_owned();
-        let stalled = Arc::new(Notify::new());
-        let on_stall = stalled.clone();
-        let open = move || Writer::open(disk, directory, owner, segment_bytes, on_stall);
+        let requested = Arc::new(Notify::new());
+        let request = requested.clone();
+        let open = move || Writer::open(disk, directory, owner, segment_bytes, request);
         let mut writer = host.control.blocking(open).await?;
         let index = writer.index.clone();
         let worker =
             host.essential_worker(&host.control, "quorum-log", move |jobs| writer.handle(jobs));
         let (alive, ended) = oneshot::channel();
-        let retrying = retry(worker.clone(), stalled, ended);
-        host.spawn_essential(&host.control, "quorum-log retries", retrying);
+        let revisiting = revisit(worker.clone(), requested, ended);
+        host.spawn_essential(&host.control, "quorum-log retries", revisiting);
         let tasks = host.control.clone();
         Ok(LogStore { index, writer: worker, tasks, sealing, _alive: Arc::new(alive) })
     }
 
-    /// From now on, a write to a full disk fails instead of waiting for space.
+    /// From now on, a write to a full disk fails instead of waiting for space, and nothing is saved by time.
     pub(crate) fn stop_waiting(&self) {
         self.writer.submit(Job::Stop);
     }
@@ -139,17 +139,17 @@ fn writer_ended() -> io::Error {
     io::Error::other("the thread of the metadata log has ended")
 }
 
-/// Makes the writer try again while writes wait for space.
-async fn retry(writer: Worker<Job>, stalled: Arc<Notify>, mut ended: oneshot::Receiver<()>) {
+/// Makes the writer try again while writes wait for space, and save the log's end after appends.
+async fn revisit(writer: Worker<Job>, requested: Arc<Notify>, mut ended: oneshot::Receiver<()>) {
     loop {
         let due = async {
-            stalled.notified().await;
-            tokio::time::sleep(RETRY).await;
+            requested.notified().await;
+            tokio::time::sleep(REVISIT_PAUSE).await;
         };
         tokio::select! {
             biased;
             _ = &mut ended => return,
-            () = due => writer.submit(Job::Retry),
+            () = due => writer.submit(Job::Revisit),
         };
     }
 }

@@ -52,8 +52,9 @@ async fn conforms_to_openraft() {
     Suite::test_all(Builder).await.unwrap();
 }
 
+/// A log that saves nothing by time, so that a test can tear its last append.
 async fn open(directory: &Path) -> io::Result<LogStore> {
-    LogStore::open(&host(), directory, owner()).await
+    LogStore::open(&host(), directory, owner()).await.inspect(LogStore::stop_waiting)
 }
 
 fn entry(term: u64, index: u64, bytes: usize) -> Entry {
@@ -260,6 +261,21 @@ async fn damage_before_what_was_synced_later_is_no_torn_tail() {
     log.save_vote(&Vote::new(3, RaftId::from(2))).await.unwrap();
     drop(log);
     cut(path, HEADER_BYTES + 5);
+    let error = open(directory.path()).await.err().unwrap();
+    assert!(error.to_string().contains("though it held more"), "{error}");
+}
+
+#[tokio::test]
+async fn a_log_that_is_cut_after_its_end_was_saved_is_damaged() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut log = LogStore::open(&host(), directory.path(), owner()).await.unwrap();
+    append(&mut log, (0..3).map(|index| entry(1, index, 100))).await;
+    let saved = || state::QuorumState::load(&RealDisk, directory.path(), owner()).unwrap();
+    while saved().log_reached() != Some(2) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    drop(log);
+    cut(&segment_files(directory.path())[0], HEADER_BYTES + 5);
     let error = open(directory.path()).await.err().unwrap();
     assert!(error.to_string().contains("though it held more"), "{error}");
 }

@@ -31,8 +31,8 @@ use crate::types::{LogId, TypeConfig, Vote};
 
 pub(super) enum Job {
     Write(Write),
-    /// Tries the writes that wait for space again.
-    Retry,
+    /// Tries the writes that wait for space again, and saves how far the log has reached.
+    Revisit,
     /// The node stops: writes that find no space fail instead of waiting.
     Stop,
 }
@@ -65,8 +65,8 @@ pub(super) struct Writer {
     stalled: VecDeque<Write>,
     /// The node is stopping, so writes must not wait for space.
     stopping: bool,
-    /// Notified while writes wait, to request a [`Job::Retry`].
-    on_stall: Arc<Notify>,
+    /// Notified to request a [`Job::Revisit`].
+    revisit: Arc<Notify>,
 }
 
 impl Writer {
@@ -76,7 +76,7 @@ impl Writer {
         directory: PathBuf,
         owner: Owner,
         segment_bytes: u64,
-        on_stall: Arc<Notify>,
+        revisit: Arc<Notify>,
     ) -> io::Result<Writer> {
         disk.create_directories(&directory)?;
         if let Some(parent) = directory.parent() {
@@ -94,7 +94,7 @@ impl Writer {
             failed: None,
             stalled: VecDeque::new(),
             stopping: false,
-            on_stall,
+            revisit,
         };
         // This also saves the state. A full disk must not stop the start.
         ignore_full(writer.remove_purged())?;
@@ -112,10 +112,11 @@ impl Writer {
     pub(super) fn handle(&mut self, jobs: Vec<Job>) {
         let waited = !self.stalled.is_empty();
         let mut rest = std::mem::take(&mut self.stalled);
+        let is_revisited = jobs.iter().any(|job| matches!(job, Job::Revisit));
         for job in jobs {
             match job {
                 Job::Write(write) => rest.push_back(write),
-                Job::Retry => {}
+                Job::Revisit => {}
                 Job::Stop => self.stopping = true,
             }
         }
@@ -141,6 +142,9 @@ impl Writer {
             if waited {
                 tracing::info!("there is space for the metadata log again");
             }
+            if is_revisited && !self.stopping {
+                self.save_end();
+            }
         } else if self.stopping {
             self.fail_stalled();
         } else {
@@ -152,8 +156,16 @@ impl Writer {
                     "no space is left for the metadata log; free some in {path}"
                 );
             }
-            self.on_stall.notify_one();
+            self.revisit.notify_one();
         }
+    }
+
+    /// Saves the log's end in a second file, so that a start can tell a cut file from a torn write. That takes
+    /// two syncs, so appends do not wait for it.
+    fn save_end(&mut self) {
+        self.state.set_log_reached(self.next_index().checked_sub(1));
+        // On a full disk the older end stays. The next write reports any other error.
+        let _ = self.attempt(|writer| writer.state.save(&*writer.disk, &writer.directory));
     }
 
     fn fail_stalled(&mut self) {
@@ -258,6 +270,7 @@ impl Writer {
             let _ = active.file.write_at(&[segment::mark(end)], end);
             self.index.lock().written(rest, locations);
             *rest = &rest[taken..];
+            self.revisit.notify_one();
         }
         Ok(())
     }
