@@ -13,6 +13,7 @@
 //! Format 11 has start marks that name their partition, stamps in its end marks, and the history of its directory.
 //! Format 12 names the store's run in its checkpoint of log starts.
 //! Format 13 has a claim to its store, and a spare of its manifest.
+//! In format 14, the rows of dormant logs say that those have marks.
 
 mod tiered;
 

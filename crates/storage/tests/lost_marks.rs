@@ -271,12 +271,51 @@ fn a_log_that_has_slept_since_an_older_release_is_doubted_only_if_it_differs_fro
                 for part in [".millrace-", ".snapshot"] {
                     remove_all(machine, FOLDER, part);
                 }
+                write_rows_of_older_release(machine);
             };
             let machine = restart(machine, Stop::Asleep, run_older_release).await;
             machine.store.accept_adopted(Vec::new()).await;
             machine.store.enable_snapshot_tags();
             let is_sound = machine.wake(0).await.is_ok_and(|log| !log.has_unproven_segment());
             assert_eq!(is_sound, !is_folder_older, "{start}");
+        });
+    }
+}
+
+/// Clears the flag in the row of `t-0` that older releases do not know.
+fn write_rows_of_older_release(machine: &Machine) {
+    let format = Format(*b"MRRT");
+    let mut files = save(machine, "/data");
+    files.retain(|(path, _)| path.ends_with(".millrace-replicas"));
+    let mut table = Vec::new();
+    while let Some(content) = format.content_of(&files[0].1[table.len()..]) {
+        let mut content = content.to_vec();
+        if let [.., flags, 1, b't'] = &mut content[..] {
+            *flags &= !8;
+        }
+        table.extend(format.encode(&content));
+    }
+    files[0].1 = table;
+    put_back(machine, &files, "");
+}
+
+#[test]
+fn a_folder_that_has_lost_every_sign_of_this_release_is_doubted() {
+    for stop in [Stop::Clean, Stop::Asleep, Stop::LateKill] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &EPOCHS).await;
+            let fault = |machine: &Machine| {
+                for part in [".millrace-", ".snapshot", "leader-epoch"] {
+                    remove_all(machine, FOLDER, part);
+                }
+            };
+            let machine = restart(machine, stop, fault).await;
+            let log = replicated(&machine).await;
+            // A start does not know yet that the cluster is finalized, and a wake does.
+            let is_doubted =
+                if stop == Stop::Asleep { log.has_unproven_segment() } else { log.is_unjudged() };
+            assert!(is_doubted, "{stop:?}");
         });
     }
 }
@@ -449,6 +488,7 @@ fn a_first_start_that_is_interrupted_loses_no_mark() {
             let run_older_release = |machine: &Machine| {
                 remove_all(machine, FOLDER, ".millrace-");
                 remove_all(machine, FOLDER, ".snapshot");
+                write_rows_of_older_release(machine);
                 machine
                     .host
                     .disk

@@ -299,16 +299,22 @@ impl LogLoader<'_> {
         Ok(suspects)
     }
 
-    /// Whether a folder without marks has other `offsets` than this store has noted for it, as in the row of a
-    /// log that has slept since an older release. A power cut can leave a new log without marks too.
+    /// Whether this store has known the log with marks. An older release makes none for a log that sleeps, and a
+    /// power cut can leave a log without them that was never synced.
+    fn had_marks(&self) -> bool {
+        let table = self.params.directory.table.lock();
+        table.get(self.marks.id).map_or(self.recovery_point > Offset::ZERO, |row| row.has_marks)
+    }
+
+    /// Whether a folder without marks has lost them, or has other `offsets` than this store has noted for it.
     fn lacks_witness(&self, segments: &[Segment], offsets: &Range<Offset>) -> bool {
         let begins_later = segments.first().is_some_and(|first| first.base > self.log_start);
         let has_run = self.recovery_point.max(self.high_watermark) > Offset::ZERO
             || self.epoch_file.start().is_some();
         let has_known_end = self.has_tagged_end && self.high_watermark == offsets.end;
         // A log whose records are all deleted has no epoch, and so no tag.
-        let has_other_end = !offsets.is_empty() && !has_known_end;
-        let is_unknown = begins_later || self.marks.has_adopted_start || (has_run && has_other_end);
+        let has_changed = !offsets.is_empty() && (!has_known_end || self.had_marks());
+        let is_unknown = begins_later || self.marks.has_adopted_start || (has_run && has_changed);
         is_unknown && !self.marks.is_adopting && !self.accepts_loss
     }
 

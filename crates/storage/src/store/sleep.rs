@@ -166,6 +166,7 @@ impl StoreInner {
             state: RowState::Dormant,
             compacts: settings.compact,
             is_dirty,
+            has_marks: true,
             is_wanted: false,
         })
     }

@@ -31,6 +31,7 @@ const REMOVAL: u8 = 3;
 const IS_AWAKE: u8 = 1;
 const COMPACTS: u8 = 2;
 const IS_DIRTY: u8 = 4;
+const HAS_MARKS: u8 = 8;
 
 /// Why a file cannot be read.
 #[derive(Debug, PartialEq, Eq)]
@@ -80,7 +81,10 @@ pub(super) fn put_row(out: &mut Vec<u8>, id: PartitionId, row: &TableRow) {
     let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
     let is_awake = row.state != RowState::Dormant;
     out.put_u8(
-        flag(is_awake, IS_AWAKE) | flag(row.compacts, COMPACTS) | flag(row.is_dirty, IS_DIRTY),
+        flag(is_awake, IS_AWAKE)
+            | flag(row.compacts, COMPACTS)
+            | flag(row.is_dirty, IS_DIRTY)
+            | flag(row.has_marks, HAS_MARKS),
     );
     let name = row.topic.as_str();
     out.put_u8(u8::try_from(name.len()).expect("a topic name has at most 249 bytes"));
@@ -167,6 +171,7 @@ fn get_row(input: &mut &[u8]) -> Option<TableRow> {
         state: if flags & IS_AWAKE == 0 { RowState::Dormant } else { RowState::Woken },
         compacts: flags & COMPACTS != 0,
         is_dirty: flags & IS_DIRTY != 0,
+        has_marks: flags & HAS_MARKS != 0,
         is_wanted: false,
     })
 }
@@ -195,6 +200,7 @@ mod tests {
             state: RowState::Dormant,
             compacts: true,
             is_dirty: false,
+            has_marks: false,
             is_wanted: false,
         }
     }

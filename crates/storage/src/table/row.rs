@@ -47,6 +47,8 @@ pub(crate) struct TableRow {
     pub(crate) compacts: bool,
     /// Whether a closed segment is not compacted, or in a tiered log not uploaded.
     pub(crate) is_dirty: bool,
+    /// Whether the log's segments had marks. Older releases leave this unset.
+    pub(crate) has_marks: bool,
     /// The owner was asked to wake the log. The file does not keep this.
     pub(crate) is_wanted: bool,
 }
