@@ -1,8 +1,10 @@
 //! Every limit that is not a setting, with its reason. New limits belong here.
 
 mod budgets;
+mod turns;
 
 pub use budgets::*;
+pub use turns::*;
 
 /// Longest topic name (Kafka class `Topic`). With a dash and the partition it must fit a file name.
 pub const MAX_TOPIC_NAME_LENGTH: usize = 249;

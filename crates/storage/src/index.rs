@@ -213,6 +213,11 @@ impl SegmentIndex {
         Some(self.offsets[after.checked_sub(1)?])
     }
 
+    /// The first unwritten entry at or above a relative offset.
+    pub(crate) fn unwritten_offset_ceiling(&self, offset: u32) -> Option<OffsetEntry> {
+        self.offsets.get(self.offsets.partition_point(|entry| entry.offset < offset)).copied()
+    }
+
     /// The last unwritten time entry at or below a timestamp.
     pub(crate) fn unwritten_time_floor(&self, timestamp: Timestamp) -> Option<TimeEntry> {
         let after = self.times.partition_point(|entry| entry.timestamp <= timestamp);

@@ -411,7 +411,7 @@ impl Log {
             Some(run) => upper.min(run.from),
             None => upper,
         };
-        let search = SegmentSearch::new(&state, from);
+        let search = SegmentSearch::below(&state, from, upper);
         let read = DiskRead { log: self.arc(), search, max_bytes, upper, at_least_one };
         Ok(ReadPlan::on_disk(read, state.generation))
     }

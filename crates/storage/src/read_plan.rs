@@ -121,6 +121,7 @@ impl ReadPlan {
             return without_erased(tasks, erasing, move || read.load_verified()).await;
         }
         match read.load_verified_from_page_cache() {
+            Some(bytes) if bytes.is_empty() => Ok(Vec::new()),
             Some(bytes) => Ok(vec![bytes]),
             None => tasks.blocking(move || read.load_verified()).await.map(Vec::from_iter),
         }
@@ -141,6 +142,7 @@ impl ReadPlan {
             return without_erased(tasks, erasing, move || read.load()).await;
         }
         match read.load_from_page_cache() {
+            Some(bytes) if bytes.is_empty() => Ok(Vec::new()),
             Some(bytes) => Ok(vec![bytes]),
             None => tasks.blocking(move || read.load()).await.map(Vec::from_iter),
         }

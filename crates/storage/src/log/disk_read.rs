@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_host::DiskFile;
+use millrace_model::limits::TURN_BYTES;
 use millrace_model::{Offset, Planted};
 
 use super::segment_search::{Joint, Searched, SegmentSearch};
@@ -32,7 +33,7 @@ struct Unverified {
     batches: Bytes,
     /// How the batches before them follow each other, up to their first.
     joint: Joint,
-    /// Where they end; `None` if there are none.
+    /// Where they end, and the next read begins; `None` if that is not known.
     end: Option<ReadHint>,
     /// The offset of the batch or the segment behind them; `None` if that could not be read.
     next_base: Option<Offset>,
@@ -44,7 +45,7 @@ impl DiskRead {
     }
 
     /// Reads without waiting for the disk, if the previous read ended here and the page cache has
-    /// the bytes.
+    /// the bytes. They are empty if the first batch is too large.
     pub(crate) fn load_from_page_cache(&self) -> Option<Bytes> {
         Some(self.accept(self.read_page_cache()?))
     }
@@ -53,6 +54,9 @@ impl DiskRead {
     /// index too, which may wait for the disk.
     pub(crate) fn load_verified_from_page_cache(&self) -> Option<Bytes> {
         let read = self.read_page_cache()?;
+        if read.batches.is_empty() {
+            return Some(read.batches);
+        }
         let mut needs_index = self.touches_gap(&read);
         // An old position looks like a gap, so that check would hide the planted bug.
         if Planted::OldPositionInNewFile.is_here() {
@@ -265,7 +269,20 @@ impl DiskRead {
         let position = self.search.hint?;
         let segment = &self.search.segment;
         let file = segment.files.cached(FileKind::Log)?;
-        let buffer = file.read_cached(self.read_length(position, self.max_bytes), position).ok()?;
+        let mut first = [0; HEADER_BYTES];
+        let read = file.read_at_nowait(&mut first, position).ok()?;
+        let first = batch::parse(&first[..read]).ok()?;
+        if self.is_too_large(&first) {
+            // A header that may be damaged is left to the search.
+            let is_in_place =
+                first.base_offset == self.from() && position + first.size as u64 <= segment.size;
+            return is_in_place.then(|| self.stop_before(position, &first, Joint::Tight));
+        }
+        let length = self.read_length(position, &first);
+        if length > TURN_BYTES {
+            return None;
+        }
+        let buffer = file.read_cached(length, position).ok()?;
         segment.files.check().ok()?;
         let joint = Joint::of(self.from(), &batch::parse(&buffer).ok()?);
         // After an overlap the hint may be wrong, so the search begins anew.
@@ -296,23 +313,34 @@ impl DiskRead {
         let Searched { batch: Some((position, header)), joint } = self.find()? else {
             return Ok(None);
         };
-        if header.size > self.max_bytes && !self.at_least_one {
-            return Ok(Some(Unverified {
-                batches: Bytes::new(),
-                joint,
-                end: None,
-                next_base: None,
-            }));
+        if self.is_too_large(&header) {
+            return Ok(Some(self.stop_before(position, &header, joint)));
         }
-        let mut buffer = vec![0; self.read_length(position, self.max_bytes.max(header.size))];
+        let mut buffer = vec![0; self.read_length(position, &header)];
         let files = &self.search.segment.files;
         let read = files.read(FileKind::Log, |file| file.read_at(&mut buffer, position))?;
         buffer.truncate(read);
         Ok(self.cut_to_batches(buffer, position, joint))
     }
 
-    /// How much to read at `position` for `bytes` of batches and the header behind them.
-    fn read_length(&self, position: u64, bytes: usize) -> usize {
+    /// Whether the read must leave out its first batch.
+    fn is_too_large(&self, first: &batch::Header) -> bool {
+        first.size > self.max_bytes && !self.at_least_one
+    }
+
+    /// A read without batches. It keeps the place of the first batch, so that the next read need not search.
+    fn stop_before(&self, position: u64, first: &batch::Header, joint: Joint) -> Unverified {
+        let offset = first.base_offset;
+        let hint = ReadHint { offset, segment: self.search.segment.files.number, position };
+        let end = (joint == Joint::Tight && offset == self.from()).then_some(hint);
+        Unverified { batches: Bytes::new(), joint, end, next_base: Some(offset) }
+    }
+
+    /// How much to read at `position`, where `first` begins, for the batches and the header behind them.
+    fn read_length(&self, position: u64, first: &batch::Header) -> usize {
+        let allowed = self.search.beyond.map_or(u64::MAX, |end| end.saturating_sub(position));
+        let allowed = usize::try_from(allowed).unwrap_or(usize::MAX);
+        let bytes = self.max_bytes.min(allowed).max(first.size);
         let rest = self.search.segment.size.saturating_sub(position);
         bytes.saturating_add(HEADER_BYTES).min(usize::try_from(rest).unwrap_or(usize::MAX))
     }

@@ -28,6 +28,8 @@ pub(crate) struct SegmentSearch {
     indexed: Option<u64>,
     /// The search must not begin before this position, because of damage.
     pub(crate) least: u64,
+    /// The position of a batch that the reader may not have, by index entries in memory.
+    pub(super) beyond: Option<u64>,
 }
 
 /// The result of a search.
@@ -73,7 +75,17 @@ impl SegmentSearch {
             hint: state.hint(segment.files.number, from),
             indexed: unwritten.map(|entry| entry.position.into()),
             least: behind_damage(state, segment, from),
+            beyond: None,
         }
+    }
+
+    /// Like [`SegmentSearch::new`], for a reader that gets no offset from `upper` on.
+    pub(crate) fn below(state: &LogState, from: Offset, upper: Offset) -> SegmentSearch {
+        let segment = &state.segments[state.floor(from)];
+        let relative = index::relative(segment.base, upper);
+        let entry = relative.and_then(|at| segment.index.unwritten_offset_ceiling(at));
+        let beyond = entry.map(|entry| entry.position.into());
+        SegmentSearch { beyond, ..SegmentSearch::new(state, from) }
     }
 
     /// Finds the first batch that ends after `from`; may wait for the disk.

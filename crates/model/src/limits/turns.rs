@@ -1,0 +1,20 @@
+//! How much one connection may do on a thread that serves other sockets too.
+
+use std::time::Duration;
+
+/// A connection that has spent this long on beginning requests lets other tasks run.
+pub const CONNECTION_TURN: Duration = Duration::from_millis(1);
+
+/// Checking or reading so many bytes of plain batches takes about one turn. More work in one
+/// piece goes to a blocking thread.
+pub const TURN_BYTES: usize = 2 * 1024 * 1024;
+
+/// Blocking threads that check produced batches at once, for each data thread. By default that is
+/// one for each core. Each may hold a decompressed batch.
+pub const CHECKS_FOR_A_DATA_THREAD: usize = 2;
+
+/// Bytes of later requests that a connection reads while one request waits for dormant replicas.
+pub const READ_AHEAD_BYTES: usize = 1024 * 1024;
+
+/// The same in requests. One read from the socket may bring more.
+pub const READ_AHEAD_REQUESTS: usize = 1024;
