@@ -1,6 +1,7 @@
 //! Fetch (key 1), versions 4 to 18.
 //!
 //! The answer waits until `min_bytes` are there, something went wrong, or `max_wait_ms` are over.
+//! It does not wait if a log has more records than one read returns.
 //! Appends and a moved high watermark wake it; nothing polls. The first partition with records
 //! gives at least one batch, however small the limits are, so that a client always makes progress.
 //!

@@ -136,6 +136,19 @@ async fn a_waiting_fetch_gets_new_records_once_they_reach_its_min_bytes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_that_is_behind_does_not_wait_for_its_min_bytes() {
+    let queue = filled("", 5).await;
+    let mut worker = queue.join("a").await;
+    let request = ShareFetchRequest {
+        min_bytes: 1_000,
+        max_bytes: 1_000,
+        max_wait_ms: i32::MAX,
+        ..worker.request(100)
+    };
+    assert_eq!(acquired(&data_of(worker.wire.ask(2, &request).await)), [(0, 5, 1)]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_requests_get_kafkas_codes_and_change_nothing() {
     let queue = filled("group.share.max.share.sessions=2\n", 2).await;
     let mut worker = queue.connect("a").await;

@@ -104,6 +104,14 @@ impl PartitionRead {
         last.header().ok().map(|header| header.next_offset())
     }
 
+    /// Whether the log has more for the consumer than this read at `from` returned. A read ends early at
+    /// a limit of bytes, and at the end of a segment.
+    pub fn ends_early(&self, from: Offset, read_committed: bool) -> bool {
+        let Ok(status) = &self.outcome else { return false };
+        let end = if read_committed { status.last_stable } else { status.high_watermark };
+        self.origin.pending().is_none() && self.next_offset().unwrap_or(from) < end
+    }
+
     /// If the read at `from` has only a batch that is empty from there on, replaces that by its
     /// [`stand_in`].
     ///

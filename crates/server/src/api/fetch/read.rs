@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use millrace_config::broker;
 use millrace_metadata::Image;
-use millrace_model::limits::MIN_SEGMENT_BYTES;
+use millrace_model::limits::{MIN_SEGMENT_BYTES, TURN_BYTES};
 use millrace_model::{ErrorCode, Offset, PartitionId};
 use millrace_partition::{Pending, WakeBudget};
 use millrace_protocol::messages::fetch_response::PartitionData;
@@ -115,8 +115,9 @@ pub async fn read_when_ready(
             if awaits_store { cold_deadline(context, params, deadline) } else { deadline };
         let is_late = context.node.host.clock.now() >= deadline;
         let must_answer = !can_wait || is_late || reads.iter().any(|(read, _)| read.must_answer);
-        if must_answer || (bytes >= min_bytes && !awaits_store) {
-            if is_late && params.max_wait_ms > 0 && bytes < min_bytes {
+        let has_enough = bytes >= min_bytes || (bytes > 0 && targets.is_behind(&reads));
+        if must_answer || (has_enough && !awaits_store) {
+            if is_late && params.max_wait_ms > 0 && !has_enough {
                 context.node.metrics.fetch_expired();
             }
             if targets.list.iter().all(FetchTarget::is_rewound) {
@@ -140,6 +141,12 @@ fn cold_deadline(context: &Context, params: &FetchParams, deadline: Instant) -> 
 }
 
 impl Targets<'_> {
+    /// Whether a log has records that the answer cannot take. A wait would only slow the consumer down.
+    fn is_behind(&self, reads: &[TargetRead]) -> bool {
+        let mut reads = self.list.iter().zip(reads);
+        reads.any(|(target, (read, _))| read.ends_early(target.next, self.params.read_committed))
+    }
+
     /// Waits until another read may find more, at most until the deadline.
     async fn wait(&mut self, deadline: Instant, downloads: Vec<Pending>) -> Result<(), ErrorCode> {
         let broker = self.context.node.broker();
@@ -177,11 +184,16 @@ async fn read_all(
 ) -> Vec<TargetRead> {
     let mut reads = Vec::with_capacity(targets.len());
     let mut seen = seen_before;
+    let mut turn_ends_at = seen + TURN_BYTES;
     let mut budget = SkipBudget::default();
     // Dormant replicas come first, so that all whose records are needed wake together.
     let mut wakes = WakeBudget::default();
     let dormant = targets.iter().map(|target| target.read_without_log(reader, &mut wakes));
     for (target, dormant) in targets.iter().zip(Vec::from_iter(dormant)) {
+        if seen >= turn_ends_at {
+            tokio::task::yield_now().await;
+            turn_ends_at = seen + TURN_BYTES;
+        }
         let (read, replica) = match dormant {
             Some(read) => (read, None),
             None => read_partition(context, reader, target, max_bytes, seen, &mut budget).await,

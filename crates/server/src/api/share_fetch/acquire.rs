@@ -236,8 +236,10 @@ impl<'a> Acquisition<'a> {
         let batches = ReadBatches::new(next.from, &read.batches, aborted);
         window.note_read(read.bytes, batches.len(), read.batches.record_count as usize);
         let Acquisition { session, settings, demand, .. } = *self;
-        let mut admit =
-            |selection: &Selection| self.admit(selection, batches.bytes_of(&selection.batches));
+        let is_behind = self.min_bytes > 1 && read.ends_early(next.from, settings.read_committed);
+        let mut admit = |selection: &Selection| {
+            self.admit(selection, batches.bytes_of(&selection.batches), is_behind)
+        };
         match window.acquire(
             session,
             &batches.offsets,
@@ -280,15 +282,16 @@ impl<'a> Acquisition<'a> {
         reader.read(&request, budget).await
     }
 
-    /// Whether the records of a selection, in batches of `bytes`, go into the answer.
-    fn admit(&mut self, selection: &Selection, bytes: usize) -> bool {
+    /// Whether the records of a selection, in batches of `bytes`, go into the answer. If the reader
+    /// `is_behind`, the log has more than it could read, and a wait would bring nothing.
+    fn admit(&mut self, selection: &Selection, bytes: usize, is_behind: bool) -> bool {
         if selection.records == 0 {
             return true;
         }
         if self.bytes > 0 && selection.goes_alone {
             return false;
         }
-        if self.bytes == 0 && bytes < self.min_bytes && !selection.is_full {
+        if self.bytes == 0 && bytes < self.min_bytes && !selection.is_full && !is_behind {
             self.declined_bytes += bytes;
             return false;
         }
