@@ -162,6 +162,24 @@ impl<K: CoordinatorKind> Coordinator<K> {
         answer.await.unwrap_or(Err(ErrorCode::NotCoordinator))
     }
 
+    /// Puts a request into the queue of a partition's shard, without waiting. Queued requests are decided in
+    /// their order. The future resolves as [`Coordinator::call`] does.
+    ///
+    /// # Errors
+    /// Gives the request back if the shard is not here or not loaded, or if its queue is full.
+    pub fn enqueue(
+        &self,
+        partition: i32,
+        request: K::Request,
+    ) -> Result<impl Future<Output = ResponseResult<K>> + use<K>, K::Request> {
+        let handle = self.handle(partition, None).filter(|handle| handle.is_loaded());
+        let Some(handle) = handle else { return Err(request) };
+        let (reply, answer) = oneshot::channel();
+        let sent = handle.requests.try_send(QueuedRequest { request, connection: None, reply });
+        sent.map_err(|refused| refused.into_inner().request)?;
+        Ok(async move { answer.await.unwrap_or(Err(ErrorCode::NotCoordinator)) })
+    }
+
     /// Gives an event to one shard, if that still runs.
     pub fn notify(&self, shard: ShardId, event: K::Event) {
         self.command(shard, Command::Event(event));

@@ -200,6 +200,8 @@ pub enum Handler {
     Pipelined(fn(Context, RequestFrame) -> Result<PipelinedRequest, RequestError>),
     /// Runs alone on its connection, on the node that got the request.
     Serial(fn(Context, Bytes) -> ResponseBodyFuture),
+    /// Begins in order on the node that got the request, and then says whether others may overlap it.
+    Overlapping(fn(Context, Bytes) -> BeginFuture),
     /// Runs as a serial request does, and may answer with more than fits into memory.
     InPieces(fn(Context, Bytes) -> BoxFuture<'static, Result<LongBody, RequestError>>),
     /// Runs alone on its connection, on the active controller.
@@ -241,7 +243,20 @@ pub enum PipelinedRequest {
     Started(ResponseFuture),
     /// The request cannot start yet, and blocks the later requests of its connection.
     Blocked(BoxFuture<'static, Result<ResponseFuture, RequestError>>),
+    /// The request is blocked until replicas have woken.
+    Waking(BoxFuture<'static, Result<ResponseFuture, RequestError>>),
 }
+
+/// The rest of a request that later requests may overlap.
+pub enum Remainder {
+    /// The request has its place in the order, and only waits. The next one may start.
+    Waits(ResponseBodyFuture),
+    /// The request has had no effect yet, and must run alone.
+    RunsAlone(ResponseBodyFuture),
+}
+
+/// Resolves when a request has begun.
+pub type BeginFuture = BoxFuture<'static, Result<Remainder, RequestError>>;
 
 /// A request of the data path, which owns its bytes.
 pub struct RequestFrame {

@@ -103,6 +103,8 @@ pub struct BrokerServices {
     pub partitions: Arc<Partitions>,
     /// The share of cold records in the memory for answers (TIER-16).
     pub(crate) cold_memory: Arc<Budget>,
+    /// A permit for each blocking thread that may check produced batches.
+    pub batch_checks: Arc<tokio::sync::Semaphore>,
     /// The channels to other nodes.
     pub(crate) channels: PeerChannels,
     /// Held while an internal topic is being made.

@@ -165,7 +165,7 @@ pub async fn commit(
 }
 
 /// Offset, metadata and error of one partition, however the version asks for it.
-async fn fetch_one(
+pub async fn fetch_one(
     wire: &mut Wire,
     version: i16,
     group: &str,

@@ -5,6 +5,7 @@
 mod acl_changes;
 mod authorization;
 mod client_metrics;
+mod cliffs;
 mod configs;
 mod consumer_groups;
 mod credentials;

@@ -85,6 +85,15 @@ async fn the_last_fifteen_batches_get_their_offsets_again() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_batch_that_another_thread_has_compressed_is_compared_too() {
+    let (_node, mut wire) = start(0, 0).await;
+    for (word, expected) in [("old", Ok(0)), ("old", Ok(0)), ("new", OUT_OF_ORDER)] {
+        let value = word.repeat(100_000);
+        assert_eq!(produce(&mut wire, "packed", (0, 0, 1_000, &value)).await, expected);
+    }
+}
+
 /// KafkaJS gives the records of a retry new timestamps.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timestamps_may_differ_only_where_kafka_acknowledges_the_batch() {

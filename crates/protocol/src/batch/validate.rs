@@ -222,6 +222,15 @@ impl ValidBatch {
         Ok(ValidBatch { bytes, header })
     }
 
+    /// The same batch for an append at `now`. Only a batch with the time of its append changes.
+    pub fn appended_at(mut self, now: Timestamp) -> ValidBatch {
+        if self.header.timestamp_type() == TimestampType::LogAppendTime {
+            set_max_timestamp(&mut self.bytes, TimestampType::LogAppendTime, now);
+            self.header = BatchHeader::parse(&self.bytes).expect("it was parsed before");
+        }
+        self
+    }
+
     /// The bytes to append: the batch with its offset and the leader's epoch.
     pub fn stamped(mut self, base_offset: Offset, epoch: LeaderEpoch) -> BytesMut {
         stamp(&mut self.bytes, base_offset, epoch);

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use millrace_host::HeldWakeups;
 use millrace_model::liveness::Contact;
-use millrace_model::{BrokerId, LeaderEpoch, Offset, Planted};
-use millrace_protocol::batch::UnvalidatedBatch;
+use millrace_model::{BrokerId, LeaderEpoch, Offset, Planted, Timestamp};
 use millrace_protocol::batch::restored::RestoredBatches;
-use millrace_storage::{AppendError, Appended, PreviousBatch};
+use millrace_protocol::batch::{UnvalidatedBatch, ValidBatch};
+use millrace_storage::{AppendError, Appended, Log, PreviousBatch};
 use tokio::time::Instant;
 
 use super::{LockedReplica, Replica};
@@ -52,7 +52,20 @@ impl Replica {
         acks: Acks,
         previous: PreviousBatch,
     ) -> Result<(Appended, LeaderEpoch), AppendFailure> {
-        self.append_when(None, batch, acks, previous)
+        self.append_when(None, |log, wall| log.validate(batch, wall), acks, previous)
+    }
+
+    /// Like [`Replica::append`], for the result of an earlier [`Log::validate`] of this replica's log.
+    ///
+    /// # Errors
+    /// Nothing is appended then.
+    pub fn append_validated(
+        self: &Arc<Self>,
+        batch: Result<ValidBatch, AppendError>,
+        acks: Acks,
+        previous: PreviousBatch,
+    ) -> Result<(Appended, LeaderEpoch), AppendFailure> {
+        self.append_when(None, |_, wall| Ok(batch?.appended_at(wall)), acks, previous)
     }
 
     /// Appends a batch in one leadership only: for a caller that knows the log up to its end and
@@ -66,7 +79,8 @@ impl Replica {
         batch: UnvalidatedBatch,
         acks: Acks,
     ) -> Result<Appended, AppendFailure> {
-        Ok(self.append_when(Some(epoch), batch, acks, PreviousBatch::Unnumbered)?.0)
+        let validate = |log: &Log, wall| log.validate(batch, wall);
+        Ok(self.append_when(Some(epoch), validate, acks, PreviousBatch::Unnumbered)?.0)
     }
 
     /// Appends the batches of a backup at their own offsets, under the conditions of acks=all.
@@ -93,7 +107,7 @@ impl Replica {
     fn append_when(
         self: &Arc<Self>,
         only_in: Option<LeaderEpoch>,
-        batch: UnvalidatedBatch,
+        validate: impl FnOnce(&Log, Timestamp) -> Result<ValidBatch, AppendError>,
         acks: Acks,
         previous: PreviousBatch,
     ) -> Result<(Appended, LeaderEpoch), AppendFailure> {
@@ -103,7 +117,7 @@ impl Replica {
         let Some(opened) = self.open_log() else {
             return Err(self.lock().not_leading());
         };
-        let batch = opened.validate(batch, wall);
+        let batch = validate(opened, wall);
         let _wakeups = HeldWakeups::begin();
         self.act(|inner, log, now, fx| {
             let epoch = self.may_append(inner, acks)?;

@@ -5,9 +5,14 @@
 //!
 //! Partitions that do not exist are refused here. The coordinator's results follow them in the
 //! response.
+//!
+//! The commits of a connection are decided in order and then wait together, so they share a sync. A commit
+//! that may be relayed runs alone, since a later one could overtake it.
 
 pub(crate) mod relay;
 
+use bytes::Bytes;
+use futures::future::ready;
 use millrace_coordinator::group::GroupRequest;
 use millrace_metadata::{Image, Topic};
 use millrace_model::{ErrorCode, Operation, PartitionId, ResourceKind, TopicId};
@@ -18,7 +23,8 @@ use millrace_protocol::messages::offset_commit_response::{
     OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 
-use super::Context;
+use super::common::groups::ask_in_order;
+use super::{Context, Remainder, RequestError};
 use crate::access::authorize::Grants;
 
 /// The versions that are served.
@@ -27,11 +33,16 @@ pub const VERSIONS: (i16, i16) = (2, 10);
 /// From this version on, topics are named by their ids.
 const BY_ID: i16 = 10;
 
-/// Commits a group's offsets.
-pub async fn handle(context: &Context, mut request: OffsetCommitRequest) -> OffsetCommitResponse {
+/// Begins to commit a group's offsets.
+///
+/// # Errors
+/// If the bytes are not a valid request, or the budget has no room for it.
+pub async fn begin(context: Context, body: Bytes) -> Result<Remainder, RequestError> {
+    let (mut request, held) = context.decode_held::<OffsetCommitRequest>(&body)?;
+    let refuse = |response| Ok(Remainder::RunsAlone(Box::pin(ready(context.encode(&response)))));
     let group = context.authorize(Operation::Read, ResourceKind::Group, &request.group_id).await;
     if let Err(error) = group {
-        return request.refuse(error);
+        return refuse(request.refuse(error));
     }
     let image = context.node.image();
     let version = context.api_version;
@@ -44,13 +55,20 @@ pub async fn handle(context: &Context, mut request: OffsetCommitRequest) -> Offs
     let mut refused: Vec<_> = request.topics.iter_mut().filter_map(resolve).collect();
     request.topics.retain(|topic| !topic.partitions.is_empty());
     if request.topics.is_empty() {
-        return OffsetCommitResponse { topics: refused, ..Default::default() };
+        return refuse(OffsetCommitResponse { topics: refused, ..Default::default() });
     }
     context.node.metrics.commit_received(&request.group_id, context.node.host.clock.now());
-    let mut response = relay::commit(context, request).await;
-    merge(&mut refused, response.topics);
-    response.topics = refused;
-    response
+    let finish = move |context: &Context, mut response: OffsetCommitResponse| {
+        let _held = held;
+        merge(&mut refused, response.topics);
+        response.topics = refused;
+        context.encode(&response)
+    };
+    if !relay::applies_to(&request, version) {
+        return Ok(ask_in_order(context, request, finish));
+    }
+    let relayed = async move { finish(&context, relay::commit(&context, request).await) };
+    Ok(Remainder::RunsAlone(Box::pin(relayed)))
 }
 
 fn find_topic<'a>(

@@ -2,7 +2,8 @@
 //!
 //! Batches are appended when the request starts, so the requests of a connection append in order.
 //! Their responses then wait for durability concurrently. Batches are not copied: each partition's
-//! part of the frame goes to its log.
+//! part of the frame goes to its log. Large and compressed batches are checked on another thread
+//! first, and only those are copied (`long_checks`).
 //!
 //! - 3: transactional ids (KIP-98); 5: log start offset; 7: zstd allowed (KIP-110);
 //! - 8: errors of single records and a message (KIP-467); 9: flexible;
@@ -26,6 +27,7 @@
 mod append;
 mod append_blockers;
 mod duplicates;
+mod long_checks;
 mod request;
 mod response;
 mod restore;
@@ -40,6 +42,8 @@ use super::{
 };
 use crate::net::connection::Reply;
 use append::{TopicOutcome, append_all, wait_all};
+use append_blockers::AppendBlocker;
+pub use append_blockers::wake_ahead;
 use request::ProduceBatches;
 pub use sent_batches::SentBatches;
 
@@ -67,8 +71,12 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
         return Ok(PipelinedRequest::Started(start(context, produce)));
     }
     let held = append_blockers::hold_replicas(&context, &produce);
-    Ok(PipelinedRequest::Blocked(Box::pin(async move {
+    let wakes = blockers.iter().any(|blocker| matches!(blocker, AppendBlocker::NotLeading(_)));
+    let blocked = if wakes { PipelinedRequest::Waking } else { PipelinedRequest::Blocked };
+    Ok(blocked(Box::pin(async move {
         let _held = held;
+        // The work for a replica that was not open is not known yet.
+        let may_take_long = !blockers.is_empty();
         for blocker in blockers {
             blocker.wait(&context, deadline).await;
         }
@@ -84,6 +92,9 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
             ));
         }
         transaction::join(&context, &mut produce).await;
+        if may_take_long {
+            produce = long_checks::check(&context, produce).await;
+        }
         Ok(start(context, produce))
     })))
 }

@@ -7,6 +7,7 @@ use millrace_config::{Config, broker, millis_or_zero, unless_negative};
 use millrace_coordinator_runtime::Coordinators;
 use millrace_coordinator_runtime::producer_ids::ProducerIds;
 use millrace_host::{Budget, Host};
+use millrace_model::limits::CHECKS_FOR_A_DATA_THREAD;
 use millrace_partition::{LocalBroker, Partitions};
 use millrace_quorum::ControllerSession;
 use millrace_replication::{Events, ReplicaOptions, ReplicaSettings, Replicas};
@@ -86,6 +87,9 @@ pub(super) async fn open(
         channels: resources.channels.clone(),
         internal_topic_creation: tokio::sync::Mutex::default(),
         cold_memory: Budget::new(node.budgets.records.limit() / 4),
+        batch_checks: Arc::new(tokio::sync::Semaphore::new(
+            CHECKS_FOR_A_DATA_THREAD * node.host.tasks.threads(),
+        )),
         partitions,
         store,
         replicas,

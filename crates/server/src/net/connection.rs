@@ -1,8 +1,10 @@
 //! One client connection. Requests begin in the order they came, and are answered in that order.
 //!
-//! One task serves a connection. Produce and Fetch requests begin as soon as they are read and wait
-//! beside each other. Any other request is a barrier: it begins after all earlier requests have been
-//! answered, and later ones begin after it has been. Nothing is read while an answer is written, so
+//! One task serves a connection. Produce, Fetch and most OffsetCommit requests begin as soon as they
+//! are read and wait beside each other. Any other request is a barrier: it begins after all earlier
+//! requests have been answered, and later ones begin after it has been.
+//!
+//! Nothing is read while an answer is written, so
 //! that a client that stops reading gets no further answers.
 
 pub mod frames;
@@ -13,6 +15,7 @@ pub mod records;
 mod request_name;
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,7 +25,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_host::{BoxStream, Budget, Clock, ConnectionHandle, Mutex, Reservation, Tasks};
 use millrace_model::limits::{
-    CLOSE_WAIT, MAX_REQUEST_BYTES_OF_A_CONNECTION, MAX_REQUESTS_IN_FLIGHT, MEMORY_WAIT,
+    CLOSE_WAIT, CONNECTION_TURN, MAX_REQUEST_BYTES_OF_A_CONNECTION, MAX_REQUESTS_IN_FLIGHT,
+    MEMORY_WAIT,
 };
 use millrace_protocol::{DecodeError, EncodeError};
 use tokio::time::Instant;
@@ -40,6 +44,9 @@ pub trait RequestService: Send + 'static {
     /// # Errors
     /// If no answer is possible. The connection is closed then.
     fn begin(&mut self, frame: bytes::BytesMut) -> Result<DispatchedRequest, RequestError>;
+
+    /// Shows a request that waits behind a [`DispatchedRequest::Waking`] one. It may never begin.
+    fn preview(&self, _frame: &[u8]) {}
 
     /// Called when a barrier has been answered.
     ///
@@ -69,6 +76,9 @@ pub enum DispatchedRequest {
     /// The request waits before it can begin, for instance for room in a log. Later requests wait
     /// too.
     Blocked(BoxFuture<'static, Result<DispatchedRequest, RequestError>>),
+    /// The request is blocked until replicas have woken. The service gets a preview of the later
+    /// requests, so that their replicas can wake meanwhile.
+    Waking(BoxFuture<'static, Result<DispatchedRequest, RequestError>>),
 }
 
 /// The reply to a request.
@@ -235,6 +245,8 @@ struct Connection<S> {
     handle: ConnectionHandle,
     /// While a quota is exceeded: when requests may begin again.
     muted_until: Option<Instant>,
+    /// The time spent on beginning requests since the connection last let other tasks run.
+    worked: Duration,
 }
 
 /// Serves `stream` until it ends. `first` holds the bytes that were read already.
@@ -256,6 +268,7 @@ pub async fn serve(
         limits,
         handle,
         muted_until: None,
+        worked: Duration::ZERO,
     };
     let reason = tokio::select! {
         biased;
@@ -320,12 +333,8 @@ impl<S: RequestService> Connection<S> {
             let Some(Frame { bytes, mut reservation }) = self.reader.next_frame() else {
                 break;
             };
-            let mut begun = self.service.begin(bytes)?;
-            while let DispatchedRequest::Blocked(unblocked) = begun {
-                begun = unblocked.await?;
-            }
-            match begun {
-                DispatchedRequest::Blocked(_) => {}
+            match self.begin(bytes).await? {
+                DispatchedRequest::Blocked(_) | DispatchedRequest::Waking(_) => {}
                 DispatchedRequest::Pipelined(reply) => {
                     let is_fetch = self.service.is_latest_a_fetch();
                     if is_fetch {
@@ -342,8 +351,34 @@ impl<S: RequestService> Connection<S> {
                     looked?;
                 }
             }
+            if self.worked >= CONNECTION_TURN {
+                self.worked = Duration::ZERO;
+                tokio::task::yield_now().await;
+            }
         }
         Ok(())
+    }
+
+    /// Begins a request, and waits for as long as it is blocked.
+    async fn begin(&mut self, frame: bytes::BytesMut) -> Result<DispatchedRequest, RequestError> {
+        let began = self.limits.clock.now();
+        let mut request = self.service.begin(frame)?;
+        if matches!(request, DispatchedRequest::Waking(_)) && self.has_room_for_next_request() {
+            self.reader.read_ahead(&mut self.stream).for_each(|later| self.service.preview(later));
+        }
+        self.worked += self.limits.clock.now() - began;
+        while let DispatchedRequest::Blocked(mut blocked) | DispatchedRequest::Waking(mut blocked) =
+            request
+        {
+            let timed = poll_fn(|context| {
+                let began = self.limits.clock.now();
+                let polled = blocked.poll_unpin(context);
+                self.worked += self.limits.clock.now() - began;
+                polled
+            });
+            request = timed.await?;
+        }
+        Ok(request)
     }
 
     fn may_begin(&mut self) -> Result<bool, CloseReason> {

@@ -1,4 +1,4 @@
-//! The machine's own disk, which counts what is read of segments.
+//! The machine's own disk, which counts what is read of segments, and can hold up syncs.
 
 use std::io;
 use std::path::Path;
@@ -8,22 +8,31 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use millrace_host::disk::{DirectoryEntry, OpenMode, RealDisk, Space};
 use millrace_host::{Disk, DiskDirectory, DiskFile};
+use tokio::sync::{RwLock, RwLockWriteGuard};
 
 #[derive(Clone, Default)]
-pub struct CountingDisk(Arc<AtomicUsize>);
+pub struct CountingDisk {
+    read_bytes: Arc<AtomicUsize>,
+    syncs: Arc<RwLock<()>>,
+}
 
 impl CountingDisk {
     /// Bytes read of all segments so far.
     pub fn read_bytes(&self) -> usize {
-        self.0.load(Ordering::Relaxed)
+        self.read_bytes.load(Ordering::Relaxed)
+    }
+
+    /// No segment and no table of replicas is synced until the guard is dropped.
+    pub async fn hold_syncs(&self) -> RwLockWriteGuard<'_, ()> {
+        self.syncs.write().await
     }
 }
 
-struct CountingFile(Arc<dyn DiskFile>, Arc<AtomicUsize>);
+struct CountingFile(Arc<dyn DiskFile>, CountingDisk);
 
 impl CountingFile {
     fn count(&self, read: io::Result<usize>) -> io::Result<usize> {
-        self.1.fetch_add(*read.as_ref().unwrap_or(&0), Ordering::Relaxed);
+        self.1.read_bytes.fetch_add(*read.as_ref().unwrap_or(&0), Ordering::Relaxed);
         read
     }
 }
@@ -32,7 +41,8 @@ impl Disk for CountingDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let file = RealDisk.open(path, mode)?;
         let is_segment = path.extension().is_some_and(|extension| extension == "log");
-        Ok(if is_segment { Arc::new(CountingFile(file, self.0.clone())) } else { file })
+        let is_table = path.to_string_lossy().contains(".millrace-replicas");
+        Ok(if is_segment || is_table { Arc::new(CountingFile(file, self.clone())) } else { file })
     }
 
     fn open_directory(&self, path: &Path) -> io::Result<Arc<dyn DiskDirectory>> {
@@ -86,6 +96,7 @@ impl DiskFile for CountingFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        drop(self.1.syncs.blocking_read());
         self.0.sync_data()
     }
 

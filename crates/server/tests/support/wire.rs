@@ -1,5 +1,7 @@
 //! A client that speaks the raw protocol, one request after the other or pipelined.
 
+use std::ops::Range;
+
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use millrace_protocol::api::ApiKey;
@@ -28,13 +30,22 @@ impl Wire {
 
     /// Sends a request; returns its correlation id.
     pub async fn send<M: Message>(&mut self, version: i16, request: &M) -> i32 {
+        self.send_all(version, std::slice::from_ref(request)).await.start
+    }
+
+    /// Sends requests in one write; returns their correlation ids.
+    pub async fn send_all<M: Message>(&mut self, version: i16, requests: &[M]) -> Range<i32> {
         let key = ApiKey::try_from(M::API_KEY).unwrap();
-        let id = self.next;
-        self.next += 1;
-        let mut writer = start_request(key, version, id, Some(self.client_id)).unwrap();
-        request.encode(&mut writer, version).unwrap();
-        self.send_bytes(&writer.into_bytes()).await;
-        id
+        let first = self.next;
+        let mut frames = Vec::new();
+        for request in requests {
+            let mut writer = start_request(key, version, self.next, Some(self.client_id)).unwrap();
+            request.encode(&mut writer, version).unwrap();
+            frames.extend_from_slice(&writer.into_bytes());
+            self.next += 1;
+        }
+        self.send_bytes(&frames).await;
+        first..self.next
     }
 
     pub async fn send_bytes(&mut self, bytes: &[u8]) {

@@ -102,6 +102,13 @@ impl Meter {
         body
     }
 
+    /// Counts the time since `began`, in which a thread has worked for this client alone.
+    pub fn worked_since(&self, began: Instant) {
+        if let Some(meter) = &self.0 {
+            meter.worked_since(began);
+        }
+    }
+
     /// Counts the time that `request` has occupied a thread since `began`, and will occupy one.
     /// Waits for disks, replicas, records and other tasks do not count.
     pub fn timed(&self, began: Instant, request: DispatchedRequest) -> DispatchedRequest {
@@ -112,6 +119,7 @@ impl Meter {
         match request {
             DispatchedRequest::Pipelined(reply) => DispatchedRequest::Pipelined(meter.time(reply)),
             DispatchedRequest::Barrier(reply) => DispatchedRequest::Barrier(meter.time(reply)),
+            DispatchedRequest::Waking(request) => DispatchedRequest::Waking(meter.time(request)),
             DispatchedRequest::Blocked(request) => DispatchedRequest::Blocked(meter.time(request)),
         }
     }

@@ -17,10 +17,11 @@ use millrace_protocol::{EncodeError, Reader, Segment};
 use millrace_quorum::ForwardError;
 use tokio::time::Instant;
 
+use crate::access::quota::Meter;
 use crate::api::{
-    API_TABLE, Access, Api, Caller, Context, ErrorResponder, Handler, LongBody, PipelinedRequest,
-    RequestError, RequestFrame, ResponseBodyFuture, ResponseFuture, api_versions,
-    response_segments,
+    API_TABLE, Access, Api, BeginFuture, Caller, Context, ErrorResponder, Handler, LongBody,
+    PipelinedRequest, Remainder, RequestError, RequestFrame, ResponseBodyFuture, ResponseFuture,
+    api_versions, produce, response_segments,
 };
 use crate::net::connection::{
     DispatchedRequest, Reply, RequestName, RequestService, ResponseSegment,
@@ -75,19 +76,15 @@ impl ClientService {
         };
         node.metrics.requests(key).begun(version, frame.len());
         let waiting = WaitingRequest { node, key, began, is_answered: false };
-        let measured = move |answer| waiting.until(answer);
         let body: ResponseBodyFuture = match api.handler {
             Handler::Pipelined(begin) => {
-                let pipelined = move |answer| DispatchedRequest::Pipelined(measured(answer));
                 let request = RequestFrame { frame, body_at, correlation_id };
-                return Ok(match begin(context, request)? {
-                    PipelinedRequest::Started(answer) => pipelined(answer),
-                    PipelinedRequest::Blocked(unblocked) => {
-                        DispatchedRequest::Blocked(Box::pin(async {
-                            unblocked.await.map(pipelined)
-                        }))
-                    }
-                });
+                return Ok(pipeline(begin(context, request)?, waiting));
+            }
+            Handler::Overlapping(begin) => {
+                let body = frame.split_off(body_at).freeze();
+                let begun = overlap(begin, context, body, correlation_id, waiting);
+                return Ok(DispatchedRequest::Blocked(Box::pin(begun)));
             }
             Handler::Serial(handle) => {
                 Box::pin(answer(api, handle, context, frame.split_off(body_at).freeze()))
@@ -95,7 +92,7 @@ impl ClientService {
             Handler::InPieces(handle) => {
                 let body = frame.split_off(body_at).freeze();
                 let answer = answer_in_pieces(handle, context, body, correlation_id);
-                return Ok(DispatchedRequest::Barrier(measured(Box::pin(answer))));
+                return Ok(DispatchedRequest::Barrier(waiting.until(Box::pin(answer))));
             }
             Handler::Controller { refuse, before_forwarding, .. } => {
                 let body = frame.split_off(body_at).freeze();
@@ -108,11 +105,8 @@ impl ClientService {
             }
         };
         let meter = self.context.meter.clone();
-        Ok(DispatchedRequest::Barrier(measured(Box::pin(async move {
-            let mut writer = start_response(key, version, correlation_id);
-            writer.share(&meter.throttle_response(key, version, body.await?));
-            Ok(Reply::Segments(response_segments(writer, Vec::new())))
-        }))))
+        let answer = framed(body, meter, key, version, correlation_id);
+        Ok(DispatchedRequest::Barrier(waiting.until(answer)))
     }
 }
 
@@ -122,6 +116,17 @@ impl RequestService for ClientService {
         let dispatched = self.dispatch(frame, began);
         let request = dispatched.inspect_err(|_| self.context.node.metrics.request_malformed())?;
         Ok(self.context.meter.timed(began, request))
+    }
+
+    fn preview(&self, frame: &[u8]) {
+        let mut reader = Reader::new(frame);
+        if let Ok(header) = decode_request_header(&mut reader)
+            && header.api_key == ApiKey::Produce
+            && find_api(header.api_key.code(), header.api_version).is_some()
+        {
+            let body = &frame[frame.len() - reader.remaining()..];
+            produce::wake_ahead(&self.context, header.api_version, body);
+        }
     }
 
     fn is_latest_a_fetch(&self) -> bool {
@@ -136,6 +141,57 @@ impl RequestService for ClientService {
 fn find_api(key: i16, version: i16) -> Option<&'static Api> {
     let api = &API_TABLE[API_TABLE.binary_search_by_key(&key, |api| api.key.code()).ok()?];
     (api.versions.0..=api.versions.1).contains(&version).then_some(api)
+}
+
+/// Hands a request of the data path to its connection.
+fn pipeline(request: PipelinedRequest, waiting: WaitingRequest) -> DispatchedRequest {
+    let pipelined = move |answer| DispatchedRequest::Pipelined(waiting.until(answer));
+    match request {
+        PipelinedRequest::Started(answer) => pipelined(answer),
+        PipelinedRequest::Blocked(unblocked) => {
+            DispatchedRequest::Blocked(Box::pin(async { unblocked.await.map(pipelined) }))
+        }
+        PipelinedRequest::Waking(woken) => {
+            DispatchedRequest::Waking(Box::pin(async { woken.await.map(pipelined) }))
+        }
+    }
+}
+
+/// Begins a request that later ones may overlap. Its handler checks rights itself.
+async fn overlap(
+    begin: fn(Context, Bytes) -> BeginFuture,
+    mut context: Context,
+    body: Bytes,
+    correlation_id: i32,
+    waiting: WaitingRequest,
+) -> Result<DispatchedRequest, RequestError> {
+    context.begin_checks();
+    let key = context.api_key;
+    let version = context.api_version;
+    let meter = context.meter.clone();
+    let remainder = begin(context, body).await?;
+    let now = waiting.node.host.clock.now();
+    let answer = |body| waiting.until(framed(body, meter.clone(), key, version, correlation_id));
+    let request = match remainder {
+        Remainder::Waits(body) => DispatchedRequest::Pipelined(answer(body)),
+        Remainder::RunsAlone(body) => DispatchedRequest::Barrier(answer(body)),
+    };
+    Ok(meter.timed(now, request))
+}
+
+/// Gives the body of a response its length, its header and its throttle time.
+fn framed(
+    body: ResponseBodyFuture,
+    meter: Meter,
+    key: ApiKey,
+    version: i16,
+    correlation_id: i32,
+) -> ResponseFuture {
+    Box::pin(async move {
+        let mut writer = start_response(key, version, correlation_id);
+        writer.share(&meter.throttle_response(key, version, body.await?));
+        Ok(Reply::Segments(response_segments(writer, Vec::new())))
+    })
 }
 
 /// Runs the handler of a request on this node, unless the client lacks the API's right on the cluster.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use futures::future::join_all;
 use millrace_coordinator::group::{self, CallVariant, Request};
 use millrace_coordinator_runtime::{CoordinatorKind, Groups};
@@ -9,7 +10,9 @@ use millrace_metadata::Image;
 use millrace_model::{ErrorCode, Operation, ResourceKind};
 
 use crate::access::authorize::java_address;
-use crate::api::Context;
+use crate::api::{Context, Remainder, RequestError};
+
+const OWN_RESPONSE: &str = "a shard answers each request with its own response";
 
 /// The partition of `__consumer_offsets` that a group belongs to, also before that topic exists.
 pub fn partition_of(context: &Context, image: &Image, group: &str) -> i32 {
@@ -37,6 +40,30 @@ pub async fn ask<R: CallVariant>(context: &Context, request: R) -> R::Response {
     ask_partition(context, partition, request).await
 }
 
+/// Like [`ask`], but the client's next request may begin once this one is in the coordinator's queue.
+/// `finish` makes the body of the response.
+pub fn ask_in_order<R: CallVariant + Send + 'static>(
+    context: Context,
+    request: R,
+    finish: impl FnOnce(&Context, R::Response) -> Result<Bytes, RequestError> + Send + 'static,
+) -> Remainder {
+    let group = request.group().unwrap_or_default();
+    let partition = partition_of(&context, &context.node.image(), group);
+    let refused = request.for_refusal();
+    let respond = move |context: &Context, answer| match answer {
+        Ok(response) => finish(context, R::from_response(response).expect(OWN_RESPONSE)),
+        Err(error) => finish(context, refused.refuse(R::append_error(error))),
+    };
+    let request = Request { client: client_info::<R>(&context), call: request.into() };
+    match context.node.broker().coordinators.groups.enqueue(partition, request) {
+        Ok(answer) => Remainder::Waits(Box::pin(async move { respond(&context, answer.await) })),
+        Err(request) => Remainder::RunsAlone(Box::pin(async move {
+            let groups = &context.node.broker().coordinators.groups;
+            respond(&context, groups.call(partition, request).await)
+        })),
+    }
+}
+
 /// Sends a request to the shard of one partition of `__consumer_offsets`; errors are in the answer.
 async fn ask_partition<R: CallVariant>(
     context: &Context,
@@ -60,7 +87,7 @@ pub async fn try_partition<R: CallVariant>(
 ) -> Result<R::Response, ErrorCode> {
     let request = Request { client: client_info::<R>(context), call: request.into() };
     let response = context.node.broker().coordinators.groups.call(partition, request).await?;
-    Ok(R::from_response(response).expect("a shard answers each request with its own response"))
+    Ok(R::from_response(response).expect(OWN_RESPONSE))
 }
 
 /// Sends a request about several groups to their coordinators, each with the groups that it has.

@@ -37,6 +37,17 @@ macro_rules! pipelined {
     }};
 }
 
+/// An API whose requests take effect in order, and may then wait concurrently on their connection.
+macro_rules! overlapping {
+    ($key:ident, $module:ident, ByResource) => {{
+        use crate::api::$module::{VERSIONS, begin};
+        let handler = Handler::Overlapping(|context, body| Box::pin(begin(context, body)));
+        let listeners = Listeners::Broker;
+        let access = Access::ByResource;
+        Api { key: ApiKey::$key, versions: VERSIONS, listeners, access, handler }
+    }};
+}
+
 /// An API that the receiving node answers.
 macro_rules! serial {
     ($key:ident, $module:ident, $listeners:ident, $($access:tt)+) => {{
@@ -100,7 +111,7 @@ pub static API_TABLE: &[Api] = &[
     pipelined!(Fetch, fetch, ByResource),
     serial!(ListOffsets, list_offsets, Broker, ByResource),
     in_pieces!(Metadata, metadata, ByResource),
-    serial!(OffsetCommit, offset_commit, Broker, ByResource),
+    overlapping!(OffsetCommit, offset_commit, ByResource),
     serial!(OffsetFetch, offset_fetch, Broker, ByResource),
     serial!(FindCoordinator, find_coordinator, Broker, ByResource),
     serial!(JoinGroup, join_group, Broker, ByResource),

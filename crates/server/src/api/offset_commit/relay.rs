@@ -41,16 +41,17 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 #[derive(Clone)]
 struct Service(Weak<Node>);
 
-/// Commits at this broker. If that is not the coordinator, a commit of an old client is passed on.
+/// Whether this is the commit of an old client, which is passed on if the coordinator has moved.
+pub(super) fn applies_to(request: &OffsetCommitRequest, version: i16) -> bool {
+    version <= LAST_RELAYED_VERSION && request.generation_id_or_member_epoch >= 0
+}
+
+/// Commits at this broker. If that is not the coordinator, the commit is passed on.
 pub(super) async fn commit(
     context: &Context,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
     let version = context.api_version;
-    let is_of_member = request.generation_id_or_member_epoch >= 0;
-    if version > LAST_RELAYED_VERSION || !is_of_member {
-        return ask(context, request).await;
-    }
     let response = ask(context, request.clone()).await;
     if !has_error(&response, ErrorCode::NotCoordinator) {
         return response;

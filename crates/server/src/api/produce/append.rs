@@ -12,7 +12,7 @@ use millrace_storage::{AppendError, Appended, PreviousBatch};
 use tokio::time::Instant;
 
 use super::duplicates::Resent;
-use super::request::{PartitionBatches, ProduceBatches, TopicBatches};
+use super::request::{CheckedBatch, PartitionBatches, ProduceBatches, TopicBatches};
 use super::sent_batches::{SendOutcome, SentTo, Standing};
 use super::transaction;
 use crate::api::Context;
@@ -118,7 +118,7 @@ pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcom
         let topic = writable_topic(context, &image, &sent);
         let TopicBatches { name, id, partitions, .. } = sent;
         let partitions = partitions.into_iter().map(
-            |PartitionBatches { index, batches, not_joined, .. }| {
+            |PartitionBatches { index, batches, not_joined, checked, .. }| {
                 let target = PartitionTarget {
                     context,
                     image: &image,
@@ -131,7 +131,7 @@ pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcom
                 };
                 let partition = topic.ok().map(|topic| PartitionId { topic: topic.id, index });
                 let size = batches.len();
-                let outcome = target.append_in_sequence(batches);
+                let outcome = target.append_in_sequence(batches, checked);
                 if let Some(error) = outcome.error() {
                     context.node.metrics.batches_refused(error, size);
                 }
@@ -160,13 +160,17 @@ struct PartitionTarget<'a> {
 
 impl PartitionTarget<'_> {
     /// Appends a batch, unless the log lacks an earlier batch of its producer on this connection.
-    fn append_in_sequence(&self, batches: BytesMut) -> AppendOutcome {
+    fn append_in_sequence(
+        &self,
+        batches: BytesMut,
+        checked: Option<Box<CheckedBatch>>,
+    ) -> AppendOutcome {
         let origin = Origin::Client { produce_version: self.context.api_version };
         let batch = UnvalidatedBatch::of(batches, origin).map_err(PartitionError::from);
         let header = batch.as_ref().ok().map(|batch| *batch.header());
         let lacks_room = header.as_ref().is_some_and(|header| self.lacks_room_for_new(header));
         let append = |previous| {
-            self.append(batch, previous, lacks_room)
+            self.append(batch, checked, previous, lacks_room)
                 .unwrap_or_else(|error| (SendOutcome::Refused, AppendOutcome::Refused(error)))
         };
         let to = header.and_then(|header| SentTo::of(self.name, self.id, self.index, &header));
@@ -195,6 +199,7 @@ impl PartitionTarget<'_> {
     fn append(
         &self,
         batch: Result<UnvalidatedBatch, PartitionError>,
+        checked: Option<Box<CheckedBatch>>,
         previous: PreviousBatch,
         lacks_room: bool,
     ) -> Result<(SendOutcome, AppendOutcome), PartitionError> {
@@ -234,7 +239,14 @@ impl PartitionTarget<'_> {
         let size = batch.size();
         let records = batch.header().record_count;
         let resent = Resent::find(&replica, batch.header(), batch.bytes());
-        let (appended, epoch) = match replica.append(batch, acks, previous) {
+        let checked = checked.filter(|checked| {
+            replica.open_log().is_some_and(|log| Arc::ptr_eq(&log.settings(), &checked.settings))
+        });
+        let appended = match checked {
+            Some(checked) => replica.append_validated(checked.result, acks, previous),
+            None => replica.append(batch, acks, previous),
+        };
+        let (appended, epoch) = match appended {
             Ok(appended) => appended,
             Err(failure) => return Ok(append_failed(failure, name, index)),
         };

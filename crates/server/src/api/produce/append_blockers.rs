@@ -3,16 +3,18 @@
 use std::sync::Arc;
 
 use millrace_metadata::Image;
-use millrace_model::limits::LEADERSHIP_WAIT;
-use millrace_model::{Operation, PartitionId, ResourceKind};
+use millrace_model::limits::{LEADERSHIP_WAIT, TURN_BYTES};
+use millrace_model::{Operation, PartitionId, ResourceKind, TopicId};
+use millrace_protocol::messages::produce_request::ProduceRequest;
 use millrace_replication::Replica;
 use millrace_storage::Log;
 use tokio::time::Instant;
 
 use super::append::find_topic;
+use super::long_checks::{codec_of, work_for};
 use super::request::ProduceBatches;
 use crate::access::authorize::Pending;
-use crate::api::Context;
+use crate::api::{Context, decode};
 
 /// A temporary reason why a batch cannot be appended.
 pub enum AppendBlocker {
@@ -22,6 +24,8 @@ pub enum AppendBlocker {
     NotLeading(PartitionId),
     /// A remote authorizer has not decided yet.
     Undecided(Pending),
+    /// Checking the batches takes longer than a turn. That follows when the other blockers are gone.
+    LongCheck,
 }
 
 /// The blockers of all partitions of the request.
@@ -29,14 +33,19 @@ pub fn find_blockers(context: &Context, produce: &ProduceBatches) -> Vec<AppendB
     let image = context.image();
     let replicas = &context.node.broker().replicas;
     let mut blockers = Vec::new();
+    let mut work = 0;
     for topic in &produce.topics {
         let Some(known) = find_topic(context, &image, topic) else {
             continue;
         };
         for partition in &topic.partitions {
             let id = PartitionId { topic: known.id, index: partition.index };
-            let replica = replicas.used(id).filter(|replica| replica.serves());
-            match replica.as_ref().and_then(|replica| replica.open_log()) {
+            let replica = replicas.used(id);
+            let log = replica.as_ref().and_then(|replica| replica.open_log());
+            if let Some(log) = log {
+                work = work_for(&partition.batches, codec_of(log)).saturating_add(work);
+            }
+            match log.filter(|_| replica.as_ref().is_some_and(|replica| replica.serves())) {
                 Some(log) if log.has_room() => {}
                 Some(log) => blockers.push(AppendBlocker::NoRoom(log.clone())),
                 None if leads(context, &image, id)
@@ -54,6 +63,9 @@ pub fn find_blockers(context: &Context, produce: &ProduceBatches) -> Vec<AppendB
             }
         }
     }
+    if work > TURN_BYTES {
+        blockers.push(AppendBlocker::LongCheck);
+    }
     if context.node.authorizer.is_remote() {
         let topics = produce.topics.iter().map(|sent| {
             let known = find_topic(context, &image, sent);
@@ -66,6 +78,28 @@ pub fn find_blockers(context: &Context, produce: &ProduceBatches) -> Vec<AppendB
         blockers.extend(pending.map(AppendBlocker::Undecided));
     }
     blockers
+}
+
+/// Begins to wake the dormant replicas for a request that waits behind another, so that the wakes of both
+/// share a sync. A malformed `body` is refused when its turn comes.
+pub fn wake_ahead(context: &Context, version: i16, body: &[u8]) {
+    let Ok(request) = decode::<ProduceRequest<'_>>(body, version) else { return };
+    let image = context.image();
+    let topics = request.topic_data.iter().filter_map(|sent| match version {
+        13.. => Some((sent, image.topic(TopicId(sent.topic_id))?)),
+        _ => Some((sent, image.topic_named(sent.name)?)),
+    });
+    for (sent, topic) in topics {
+        if context.lacks(Operation::Write, ResourceKind::Topic, topic.name.as_str()) {
+            continue;
+        }
+        for partition in &sent.partition_data {
+            let id = PartitionId { topic: topic.id, index: partition.index };
+            if leads(context, &image, id) {
+                context.node.broker().replicas.wake(id);
+            }
+        }
+    }
 }
 
 /// The awake replicas of the request. A replica does not fall asleep while it is held.
@@ -97,6 +131,7 @@ impl AppendBlocker {
             AppendBlocker::NoRoom(log) => log.wait_for_queue_capacity().await,
             AppendBlocker::NotLeading(id) => wait_until_leading(context, id, deadline).await,
             AppendBlocker::Undecided(pending) => pending.wait().await,
+            AppendBlocker::LongCheck => {}
         }
     }
 }

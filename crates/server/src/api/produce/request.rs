@@ -1,12 +1,14 @@
 //! Cuts a Produce request into one buffer for each partition, without copying a batch.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, TopicId};
-use millrace_protocol::batch::BatchHeader;
+use millrace_protocol::batch::{BatchHeader, ValidBatch};
 use millrace_protocol::messages::produce_request::ProduceRequest;
 use millrace_protocol::range_in;
+use millrace_storage::{AppendError, LogSettings};
 
 use crate::api::{RequestError, RequestFrame, decode};
 
@@ -45,8 +47,18 @@ pub struct PartitionBatches {
     pub batches: BytesMut,
     /// Why the partition is not part of the batch's transaction.
     pub not_joined: Option<ErrorCode>,
+    /// The result of checking the batch, if another thread has done that.
+    pub checked: Option<Box<CheckedBatch>>,
     /// The position of `batches` in the frame.
     range: Range<usize>,
+}
+
+/// A batch that was checked before its append.
+pub struct CheckedBatch {
+    /// The result holds only while the log has these settings.
+    pub settings: Arc<LogSettings>,
+    /// The batch as the log will have it, or why it is refused.
+    pub result: Result<ValidBatch, AppendError>,
 }
 
 impl PartitionBatches {
@@ -74,6 +86,7 @@ impl ProduceBatches {
                     index: data.index,
                     batches: BytesMut::new(),
                     not_joined: None,
+                    checked: None,
                     range,
                 }
             });

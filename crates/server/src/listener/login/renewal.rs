@@ -92,6 +92,10 @@ impl RequestService for ExpiringService {
         self.requests.begin(frame)
     }
 
+    fn preview(&self, frame: &[u8]) {
+        self.requests.preview(frame);
+    }
+
     fn is_latest_a_fetch(&self) -> bool {
         self.requests.is_latest_a_fetch()
     }

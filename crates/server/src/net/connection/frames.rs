@@ -13,8 +13,11 @@ use std::sync::Arc;
 use std::task::{Poll, ready};
 
 use bytes::{BufMut, BytesMut};
+use futures::FutureExt;
 use millrace_host::{BoxStream, Budget, Reservation};
-use millrace_model::limits::{FRAME_RESERVE_BYTES, OWN_BYTES, REFUSED_HEADER_BYTES};
+use millrace_model::limits::{
+    FRAME_RESERVE_BYTES, OWN_BYTES, READ_AHEAD_BYTES, READ_AHEAD_REQUESTS, REFUSED_HEADER_BYTES,
+};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
 const SCRATCH_BYTES: usize = 64 * 1024;
@@ -75,6 +78,10 @@ pub struct FrameReader {
     body: Option<PartialFrame>,
     begun_frames: u64,
     ready: VecDeque<Frame>,
+    /// How many of the first frames in `ready` were previewed.
+    previewed: usize,
+    /// The error of a read ahead. The next read reports it, so the frames before it are served.
+    failure: Option<FrameError>,
 }
 
 struct PartialFrame {
@@ -140,12 +147,37 @@ impl FrameReader {
             body: None,
             begun_frames: 0,
             ready: VecDeque::new(),
+            previewed: 0,
+            failure: None,
         }
     }
 
     /// The next whole frame.
     pub fn next_frame(&mut self) -> Option<Frame> {
+        self.previewed = self.previewed.saturating_sub(1);
         self.ready.pop_front()
+    }
+
+    /// Reads what has arrived, without waiting, up to the limits for that. Returns the whole frames that no
+    /// earlier call has returned. They still wait to be taken.
+    pub fn read_ahead(&mut self, stream: &mut BoxStream) -> impl Iterator<Item = &[u8]> + use<'_> {
+        while self.may_read_ahead() {
+            match self.fill(stream).now_or_never() {
+                Some(Ok(true)) => {}
+                Some(Ok(false)) | None => break,
+                Some(Err(error)) => self.failure = Some(error),
+            }
+        }
+        let first = std::mem::replace(&mut self.previewed, self.ready.len());
+        self.ready.range(first..).map(|frame| &frame.bytes[..])
+    }
+
+    fn may_read_ahead(&self) -> bool {
+        let sizes = self.ready.iter().map(|frame| frame.bytes.len());
+        self.failure.is_none()
+            && !self.memory.is_short()
+            && self.ready.len() < READ_AHEAD_REQUESTS
+            && sizes.sum::<usize>() + self.expected_bytes() < READ_AHEAD_BYTES
     }
 
     /// How many whole frames wait.
@@ -186,6 +218,9 @@ impl FrameReader {
 
     /// Reads once; false at the end of the stream. Cancelling loses nothing.
     pub async fn fill(&mut self, stream: &mut BoxStream) -> Result<bool, FrameError> {
+        if let Some(error) = self.failure.take() {
+            return Err(error);
+        }
         if let Some(body) = &mut self.body
             && body.missing() >= SCRATCH_BYTES
         {

@@ -1,0 +1,101 @@
+//! Checks and compresses the batches of a request on a blocking thread, if that takes longer than a turn.
+//!
+//! The request blocks its connection meanwhile, so the order of appends stays. The check works on a copy,
+//! since a batch that was sent again is compared as its producer wrote it.
+
+use std::sync::Arc;
+
+use millrace_model::limits::TURN_BYTES;
+use millrace_model::{Operation, PartitionId, ResourceKind};
+use millrace_protocol::batch::{BatchHeader, Origin, UnvalidatedBatch};
+use millrace_protocol::compression::Compression;
+use millrace_storage::Log;
+
+use super::append::find_topic;
+use super::request::{CheckedBatch, ProduceBatches};
+use crate::api::Context;
+
+/// Checking a record takes about as long as checking so many plain bytes.
+const RECORD_WORK: usize = 64;
+
+/// Records are taken to be this many times as large as their compressed batch.
+const USUAL_RATIO: usize = 4;
+
+/// Estimates the work of checking a batch for a topic whose codec is `wanted`. The unit is the work for
+/// one plain byte.
+pub fn work_for(batch: &[u8], wanted: Option<Compression>) -> usize {
+    let Ok(header) = BatchHeader::parse(batch) else { return 0 };
+    let Ok(sent) = header.compression() else { return 0 };
+    let ratio = if sent == Compression::None { 1 } else { USUAL_RATIO };
+    let packing = wanted.filter(|wanted| *wanted != sent).map_or(0, |wanted| 2 * weight(wanted));
+    let records = usize::try_from(header.record_count).unwrap_or(0).saturating_mul(RECORD_WORK);
+    batch.len().saturating_mul(weight(sent) + ratio * packing).saturating_add(records)
+}
+
+/// The work for reading one byte in this codec. Compressing a byte takes about twice as much.
+fn weight(codec: Compression) -> usize {
+    match codec {
+        Compression::None => 1,
+        Compression::Lz4 | Compression::Snappy => 8,
+        Compression::Zstd => 16,
+        Compression::Gzip => 40,
+    }
+}
+
+/// The open log for each partition of the request, in its order. `None` also if its topic is not wanted.
+fn logs_of(
+    context: &Context,
+    produce: &ProduceBatches,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Vec<Option<Arc<Log>>> {
+    let image = context.image();
+    let replicas = &context.node.broker().replicas;
+    let mut logs = Vec::new();
+    for sent in &produce.topics {
+        let topic =
+            find_topic(context, &image, sent).filter(|topic| is_wanted(topic.name.as_str()));
+        logs.extend(sent.partitions.iter().map(|partition| {
+            let id = PartitionId { topic: topic?.id, index: partition.index };
+            replicas.get(id)?.open_log().cloned()
+        }));
+    }
+    logs
+}
+
+/// The codec in which a log keeps all batches; `None` if it keeps that of the producer.
+pub fn codec_of(log: &Log) -> Option<Compression> {
+    log.settings().compression.map(|wanted| wanted.codec)
+}
+
+/// Returns the request with its batches checked, or as it is if the checks fit into a turn.
+pub async fn check(context: &Context, mut produce: ProduceBatches) -> ProduceBatches {
+    let logs = logs_of(context, &produce, |_| true);
+    let partitions = produce.topics.iter().flat_map(|topic| &topic.partitions).zip(&logs);
+    let work = partitions
+        .filter_map(|(sent, log)| Some(work_for(&sent.batches, codec_of(log.as_ref()?))))
+        .fold(0, usize::saturating_add);
+    if work <= TURN_BYTES {
+        return produce;
+    }
+    let may_write = |topic: &str| !context.lacks(Operation::Write, ResourceKind::Topic, topic);
+    let logs = logs_of(context, &produce, may_write);
+    let permit = context.node.broker().batch_checks.clone().acquire_owned().await;
+    let origin = Origin::Client { produce_version: context.api_version };
+    let clock = context.node.host.clock.clone();
+    let meter = context.meter.clone();
+    let checking = context.node.host.tasks.blocking(move || {
+        let _permit = permit;
+        let began = clock.now();
+        let partitions = produce.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        for (sent, log) in partitions.zip(logs) {
+            sent.checked = log.and_then(|log| {
+                let copy = UnvalidatedBatch::of(sent.batches.clone(), origin).ok()?;
+                let settings = log.settings();
+                Some(Box::new(CheckedBatch { settings, result: log.validate(copy, clock.wall()) }))
+            });
+        }
+        meter.worked_since(began);
+        produce
+    });
+    checking.await
+}
