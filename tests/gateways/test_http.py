@@ -189,6 +189,36 @@ def test_a_consumer_of_a_live_topic_is_answered_and_skips_nothing(one: Caller) -
     assert offsets == list(range(written))
 
 
+def test_a_group_that_begins_at_the_end_skips_no_later_record(one: Caller) -> None:
+    one.ok("POST", "/v1/topics/later?partition=0", b"before")
+    partitions = {"partitions": [{"topic": "later", "partition": 0}]}
+    for end, (group, wanted) in enumerate([("subscription", {"topics": ["later"]}), ("assignments", partitions)], 1):
+        own = f"/consumers/{group}/instances/a"
+        one.ok("POST", f"/consumers/{group}", {"name": "a"})
+        one.ok("POST", f"{own}/{group}", wanted)
+        until("its start is committed", lambda: one.ok("GET", f"{own}/records?timeout=100") == [] and one.ok("GET", f"{own}/offsets", partitions)["offsets"])
+        one.ok("DELETE", own)
+        one.ok("POST", "/v1/topics/later?partition=0", b"between")
+        one.ok("POST", f"/consumers/{group}", {"name": "a"})
+        one.ok("POST", f"{own}/{group}", wanted)
+        assert [record["offset"] for record in until("a record", lambda: one.ok("GET", f"{own}/records"))] == [end]
+        one.ok("DELETE", own)
+
+
+def test_each_field_of_a_commit_is_obeyed_or_refused(one: Caller) -> None:
+    one.ok("POST", "/v1/topics/fields?partition=0&lines", b"x\n" * 10)
+    one.ok("POST", "/consumers/fields", {"name": "a", "auto.offset.reset": "earliest", "auto.commit.enable": False})
+    own = "/consumers/fields/instances/a"
+    place = {"topic": "fields", "partition": 0}
+    one.ok("POST", f"{own}/assignments", {"partitions": [place]})
+    until("records", lambda: one.ok("GET", f"{own}/records"))
+    one.ok("POST", f"{own}/offsets", {"partitions": [place | {"offset": 4}]})
+    for wrong in {"topics": ["fields"]}, {"partitions": [place]}:
+        assert one.call("POST", f"{own}/offsets", wrong).status == 422
+    assert one.ok("GET", f"{own}/offsets", {"partitions": [place]})["offsets"][0]["offset"] == 4
+    one.ok("DELETE", own)
+
+
 def test_a_reader_that_stands_still_slows_nobody(one: Caller) -> None:
     one.ok("POST", "/v1/topics/slow", b"first")
     with socket.create_connection(("127.0.0.1", one.port)) as still:

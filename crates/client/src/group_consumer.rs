@@ -68,6 +68,8 @@ pub struct GroupConsumer {
     /// Offsets after the last record of a partition that were read and hold nothing to process:
     /// markers and aborted records. A commit passes them, or the lag would never reach zero.
     skipped: BTreeMap<TopicPartition, Range<Offset>>,
+    /// See [`GroupConsumer::take_starts`].
+    starts: BTreeMap<TopicPartition, Offset>,
 }
 
 impl GroupConsumer {
@@ -110,6 +112,7 @@ impl GroupConsumer {
             processed: BTreeMap::new(),
             committed: BTreeMap::new(),
             skipped: BTreeMap::new(),
+            starts: BTreeMap::new(),
             options,
         }
     }
@@ -183,6 +186,12 @@ impl GroupConsumer {
         self.unplaced.retain(|other| *other != moved);
         self.skipped.remove(&moved);
         Ok(next)
+    }
+
+    /// Where the member has begun at the end of a partition without a committed offset, since the last
+    /// call. A caller that commits by itself must commit these too, or the next owner may begin at a later end.
+    pub fn take_starts(&mut self) -> BTreeMap<TopicPartition, Offset> {
+        std::mem::take(&mut self.starts)
     }
 
     /// Commits offsets that the caller keeps itself, with the errors of [`GroupConsumer::commit`].
@@ -327,6 +336,7 @@ impl GroupConsumer {
         self.processed.retain(|partition, _| is_kept(partition));
         self.committed.retain(|partition, _| is_kept(partition));
         self.skipped.retain(|partition, _| is_kept(partition));
+        self.starts.retain(|partition, _| is_kept(partition));
         if !revoked.is_empty() {
             self.consumer.unassign(&revoked);
             (self.listener)(Rebalance::Revoked(revoked));
@@ -367,6 +377,8 @@ impl GroupConsumer {
                 // Without a commit, the next owner would begin at a later end and skip records.
                 let at = CommittedOffset { offset, leader_epoch: LeaderEpoch::NONE };
                 self.processed.insert(partition.clone(), at);
+            } else if start == StartPosition::Latest {
+                self.starts.insert(partition.clone(), offset);
             }
             self.unplaced.pop();
         }

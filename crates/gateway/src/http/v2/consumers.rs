@@ -108,7 +108,7 @@ pub async fn delete(call: Call) -> Result<StatusCode> {
 
 /// `POST .../subscription`.
 pub async fn subscribe(mut call: Call) -> Result<StatusCode> {
-    let named = named(&mut call).await?;
+    let named = named(&mut call, &["topics", "topic_pattern"]).await?;
     let mut instance = Instances::lock(&call).await?;
     let subscribing = match (named.topics, named.topic_pattern) {
         (Some(topics), None) if topics.is_empty() => {
@@ -139,7 +139,7 @@ pub async fn unsubscribe(call: Call) -> Result<StatusCode> {
 
 /// `POST .../assignments`.
 pub async fn assign(mut call: Call) -> Result<StatusCode> {
-    let partitions = partitions(named(&mut call).await?)?;
+    let partitions = partitions(named(&mut call, &["partitions"]).await?)?;
     let mut instance = Instances::lock(&call).await?;
     Instances::unless_outdated(&call, Box::pin(instance.assign(partitions)).await).map(done)
 }
@@ -154,7 +154,8 @@ pub async fn assignments(call: Call) -> Result<Response> {
 
 /// `POST .../positions`.
 pub async fn seek(mut call: Call) -> Result<StatusCode> {
-    let offsets = offsets(named(&mut call).await?.offsets.ok_or_else(|| missing("offsets"))?)?;
+    let offsets =
+        offsets(named(&mut call, &["offsets"]).await?.offsets.ok_or_else(|| missing("offsets"))?)?;
     let targets = offsets.into_iter().map(|(one, offset)| (one, StartPosition::At(offset)));
     let mut instance = Instances::lock(&call).await?;
     Instances::unless_outdated(&call, Box::pin(instance.seek(&Vec::from_iter(targets))).await)
@@ -168,7 +169,8 @@ pub async fn seek_to_end(mut call: Call) -> Result<StatusCode> {
         Some("end") => StartPosition::Latest,
         _ => return Err(Error::new(404, "A position is beginning or end.")),
     };
-    let targets = partitions(named(&mut call).await?)?.into_iter().map(|one| (one, end));
+    let targets =
+        partitions(named(&mut call, &["partitions"]).await?)?.into_iter().map(|one| (one, end));
     let mut instance = Instances::lock(&call).await?;
     Instances::unless_outdated(&call, Box::pin(instance.seek(&Vec::from_iter(targets))).await)
         .map(done)
@@ -199,11 +201,16 @@ pub async fn records(call: Call) -> Result<Response> {
     Ok(call.answer_with_records(format.media_type(), &Vec::from_iter(records)))
 }
 
-/// `POST .../offsets`. A given offset is that of the last processed record.
+/// `POST .../offsets`. An offset in `offsets` is that of the last processed record. One in `partitions`,
+/// as clients of Redpanda's proxy send it, is committed as it is.
 pub async fn commit(mut call: Call) -> Result<Response> {
-    let mut given = named(&mut call).await?.offsets.map(offsets).transpose()?;
+    let named = named(&mut call, &["offsets", "partitions"]).await?;
+    let mut given = named.offsets.map(offsets).transpose()?;
     for offset in given.iter_mut().flat_map(BTreeMap::values_mut) {
         *offset = offset.next();
+    }
+    if let Some(places) = named.partitions {
+        given.get_or_insert_default().extend(offsets(places)?);
     }
     let mut instance = Instances::lock(&call).await?;
     Instances::unless_outdated(&call, Box::pin(instance.commit(given)).await)?;
@@ -212,7 +219,7 @@ pub async fn commit(mut call: Call) -> Result<Response> {
 
 /// `GET .../offsets`.
 pub async fn committed(mut call: Call) -> Result<Response> {
-    let wanted = partitions(named(&mut call).await?)?;
+    let wanted = partitions(named(&mut call, &["partitions"]).await?)?;
     let instance = Instances::lock(&call).await?;
     let all = call.session.client.committed_offsets(&instance.options.group).await?;
     let found = wanted.iter().filter_map(|partition @ (topic, index)| {
@@ -222,9 +229,20 @@ pub async fn committed(mut call: Call) -> Result<Response> {
     Ok(answer(PROXY_JSON, &json!({"offsets": Value::from_iter(found)})))
 }
 
-async fn named(call: &mut Call) -> Result<Named> {
+/// Reads the body of a route that has these fields.
+async fn named(call: &mut Call, fields: &[&str]) -> Result<Named> {
     let body = call.body().await?;
     let named: Named = if body.is_empty() { Named::default() } else { parse(&body)? };
+    let given = [
+        named.topics.is_some().then_some("topics"),
+        named.topic_pattern.is_some().then_some("topic_pattern"),
+        named.partitions.is_some().then_some("partitions"),
+        named.offsets.is_some().then_some("offsets"),
+    ];
+    if let Some(other) = given.into_iter().flatten().find(|field| !fields.contains(field)) {
+        let known = fields.join(" or ");
+        return Err(Error::new(422, format!("This route has no field {other}; it takes {known}.")));
+    }
     let places = named.partitions.iter().chain(&named.offsets).flatten();
     let topics = places.map(|place| &place.topic).chain(named.topics.iter().flatten());
     if topics.clone().count() > MAX_NAMED_PARTITIONS {

@@ -40,12 +40,24 @@ pub struct Instance {
     ready: Vec<ConsumerRecord>,
     /// The offsets behind the records that were handed out and are not committed.
     uncommitted: BTreeMap<TopicPartition, Offset>,
+    /// Where it has begun at the end of partitions for which the group has no offset yet (GATE-18).
+    starts: BTreeMap<TopicPartition, Offset>,
 }
 
 enum Source {
     None,
     Subscribed(Box<Subscription>),
     Assigned(Box<Consumer>, Vec<TopicPartition>),
+}
+
+impl Source {
+    fn assignment(&self) -> &[TopicPartition] {
+        match self {
+            Source::None => &[],
+            Source::Subscribed(subscription) => subscription.member.assignment().1,
+            Source::Assigned(_, partitions) => partitions,
+        }
+    }
 }
 
 struct Subscription {
@@ -64,6 +76,7 @@ impl Instance {
             source: Source::None,
             ready: Vec::new(),
             uncommitted: BTreeMap::new(),
+            starts: BTreeMap::new(),
         }
     }
 
@@ -101,6 +114,7 @@ impl Instance {
     pub async fn unsubscribe(&mut self) -> Result<()> {
         let committed = self.commit_automatically().await;
         self.uncommitted.clear();
+        self.starts.clear();
         self.ready.clear();
         if let Source::Subscribed(subscription) = std::mem::replace(&mut self.source, Source::None)
         {
@@ -131,7 +145,10 @@ impl Instance {
                 let why = "has no committed offset, and auto.offset.reset is none";
                 Error::new(40903, format!("{topic}-{index} {why}."))
             })?;
-            consumer.assign(topic, *index, start).await?;
+            let offset = consumer.assign(topic, *index, start).await?;
+            if start == StartPosition::Latest {
+                self.starts.insert(partition.clone(), offset);
+            }
         }
         self.source = if partitions.is_empty() {
             Source::None
@@ -144,11 +161,7 @@ impl Instance {
 
     /// The partitions that it reads now.
     pub fn assignment(&self) -> &[TopicPartition] {
-        match &self.source {
-            Source::None => &[],
-            Source::Subscribed(subscription) => subscription.member.assignment().1,
-            Source::Assigned(_, partitions) => partitions,
-        }
+        self.source.assignment()
     }
 
     /// Moves partitions; none, if one of them is not assigned.
@@ -203,6 +216,8 @@ impl Instance {
                 Err(error) => return Err(error.into()),
                 Ok(None) => self.forget_revoked(),
             }
+            // The next poll of the member may rebalance.
+            self.commit_starts().await?;
             if self.now() >= deadline {
                 break;
             }
@@ -215,18 +230,24 @@ impl Instance {
         Ok(records)
     }
 
-    /// Commits these offsets, or with `None` all that was handed out.
+    /// Commits these offsets, or with `None` all that was handed out and the starts of other partitions.
     pub async fn commit(&mut self, given: Option<BTreeMap<TopicPartition, Offset>>) -> Result<()> {
         self.forget_revoked();
-        let offsets = given.as_ref().unwrap_or(&self.uncommitted);
+        let is_all = given.is_none();
+        let offsets = given.unwrap_or_else(|| {
+            let mut positions = self.starts.clone();
+            positions.extend(self.uncommitted.clone());
+            positions
+        });
         if offsets.is_empty() {
             return Ok(());
         }
         match &mut self.source {
-            Source::Subscribed(own) => own.member.commit_offsets(offsets).await?,
-            _ => self.client.commit_offsets(&self.options.group, offsets).await?,
+            Source::Subscribed(own) => own.member.commit_offsets(&offsets).await?,
+            _ => self.client.commit_offsets(&self.options.group, &offsets).await?,
         }
-        if given.is_none() {
+        self.starts.retain(|partition, _| !offsets.contains_key(partition));
+        if is_all {
             self.uncommitted.clear();
         }
         Ok(())
@@ -235,6 +256,7 @@ impl Instance {
     /// Sends a heartbeat if one is due, and takes part in a rebalance.
     pub async fn keep_membership(&mut self) -> Result<()> {
         self.match_pattern().await?;
+        self.commit_starts().await?;
         if let Source::Subscribed(subscription) = &mut self.source {
             Box::pin(subscription.member.keep_membership()).await?;
         }
@@ -257,22 +279,28 @@ impl Instance {
         if !self.options.commits_automatically {
             return Ok(());
         }
-        match self.commit(None).await {
-            Err(error) if error.proxy_code == 40903 => Ok(()),
-            committed => committed,
+        unless_rebalancing(self.commit(None).await)
+    }
+
+    /// Notes where new partitions begin. Commits that at once, if the options say so (GATE-18).
+    async fn commit_starts(&mut self) -> Result<()> {
+        if let Source::Subscribed(own) = &mut self.source {
+            self.starts.append(&mut own.member.take_starts());
         }
+        if self.starts.is_empty() || !self.options.commits_automatically {
+            return Ok(());
+        }
+        self.forget_revoked();
+        unless_rebalancing(Box::pin(self.commit(Some(self.starts.clone()))).await)
     }
 
     /// Another member may have committed later offsets of a revoked partition.
     fn forget_revoked(&mut self) {
-        let mut uncommitted = std::mem::take(&mut self.uncommitted);
-        uncommitted.retain(|partition, _| self.assignment().binary_search(partition).is_ok());
-        self.uncommitted = uncommitted;
-        let mut ready = std::mem::take(&mut self.ready);
-        ready.retain(|record| {
-            self.assignment().binary_search(&(record.topic.clone(), record.partition)).is_ok()
-        });
-        self.ready = ready;
+        let owned = self.source.assignment();
+        let is_owned = |partition: &TopicPartition| owned.binary_search(partition).is_ok();
+        self.uncommitted.retain(|partition, _| is_owned(partition));
+        self.starts.retain(|partition, _| is_owned(partition));
+        self.ready.retain(|record| is_owned(&(record.topic.clone(), record.partition)));
     }
 
     async fn match_pattern(&mut self) -> Result<()> {
@@ -317,6 +345,11 @@ pub async fn topic_names(client: &ClusterClient) -> std::result::Result<Vec<Stri
 /// The bytes of a record's key and value.
 fn size(record: &ConsumerRecord) -> usize {
     [&record.key, &record.value].into_iter().flatten().map(|part| part.len()).sum()
+}
+
+/// An automatic commit that a rebalance prevents is no error.
+fn unless_rebalancing(committed: Result<()>) -> Result<()> {
+    committed.or_else(|error| if error.proxy_code == 40903 { Ok(()) } else { Err(error) })
 }
 
 fn exclusive() -> Error {
