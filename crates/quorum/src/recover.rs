@@ -46,9 +46,11 @@ impl Survivor {
             return Err(invalid_data("it holds no metadata of Millrace"));
         }
         let state = inspect::replay(disk, &folder)?;
-        let quorum_state = QuorumState::read(disk, &folder)?;
-        if quorum_state.log_reached().is_some_and(|reached| reached >= state.end) {
-            return Err(invalid_data("the metadata log has lost its last entries"));
+        let mut quorum_state = QuorumState::read(disk, &folder)?;
+        let is_short = quorum_state.log_reached().is_some_and(|reached| reached >= state.end);
+        if is_short {
+            // The operator may have no better copy.
+            quorum_state.set_log_reached(state.end.checked_sub(1));
         }
         let me = quorum_state.id();
         let membership = repair::salvage_membership(disk, &folder)?;
@@ -57,7 +59,7 @@ impl Survivor {
         }
         let lost = membership.voter_ids().map(|id| id.node).filter(|node| *node != me.node);
         let lost = lost.collect();
-        let is_behind = Repair::load(disk, &folder)?.is_some();
+        let is_behind = is_short || Repair::load(disk, &folder)?.is_some();
         Ok(Survivor { state, lost, is_behind, folder, membership, quorum_state })
     }
 

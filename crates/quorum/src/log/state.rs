@@ -111,7 +111,7 @@ impl QuorumState {
         self.is_saved = false;
     }
 
-    pub(super) fn set_log_reached(&mut self, index: Option<u64>) {
+    pub(crate) fn set_log_reached(&mut self, index: Option<u64>) {
         self.is_saved &= self.log_reached == index;
         self.log_reached = index;
     }

@@ -161,7 +161,7 @@ impl Writer {
     }
 
     /// Saves the log's end in a second file, so that a start can tell a cut file from a torn write. That takes
-    /// two syncs, so appends do not wait for it.
+    /// two syncs, so it is not done for each append.
     fn save_end(&mut self) {
         self.state.set_log_reached(self.next_index().checked_sub(1));
         // On a full disk the older end stays. The next write reports any other error.

@@ -189,6 +189,14 @@ fn the_only_node_serves_at_once_after_a_restart() {
     until("it to lead again", || (cluster.leader_of(1, "topic") == Some(1)).then_some(()));
 }
 
+/// Whether `quorum-state` names the last entry of this short log. That index is the file's last byte.
+fn has_saved_end(segment: &std::path::Path) -> bool {
+    let disk = millrace_host::disk::RealDisk;
+    let (entries, _) = millrace_quorum::inspect::entries(&disk, segment).unwrap();
+    let state = std::fs::read(segment.with_file_name("quorum-state")).unwrap();
+    entries.last().map(|entry| entry.index) == state.last().map(|byte| u64::from(*byte))
+}
+
 #[test]
 fn an_idle_cluster_writes_nothing() {
     trace();
@@ -196,11 +204,13 @@ fn an_idle_cluster_writes_nothing() {
     cluster.confirm("last", "1");
     cluster.wait_for_setting("last", "1");
     // A node can apply a committed entry before its own disk has it.
-    let before = until("all disks to have the last entry", || {
+    let before = until("all disks to have the last entry, and its index", || {
         let files = cluster.contents_of_disks();
         let logs = files.iter().filter(|(path, ..)| path.extension() == Some("entries".as_ref()));
-        let lengths: Vec<u64> = logs.map(|(_, length, _)| *length).collect();
-        lengths.iter().all(|length| *length == lengths[0]).then_some(files)
+        let lengths: Vec<u64> = logs.clone().map(|(_, length, _)| *length).collect();
+        let has_settled = lengths.iter().all(|length| *length == lengths[0])
+            && logs.clone().all(|(path, ..)| has_saved_end(path));
+        has_settled.then(|| cluster.contents_of_disks())
     });
     std::thread::sleep(Duration::from_millis(600));
     assert_eq!(cluster.contents_of_disks(), before);
