@@ -301,7 +301,9 @@ fn write_rows_of_older_release(machine: &Machine) {
 
 #[test]
 fn a_folder_that_has_lost_every_sign_of_this_release_is_doubted() {
-    for stop in [Stop::Clean, Stop::Asleep, Stop::LateKill] {
+    let stops = [Stop::Clean, Stop::Asleep, Stop::LateKill, Stop::EarlyKill];
+    let checkpoints = ["none", "recovery-point", "-checkpoint"];
+    for (stop, lost) in stops.into_iter().flat_map(|stop| checkpoints.map(|lost| (stop, lost))) {
         simulate(async move {
             let machine = Machine::new().await;
             write(&machine, &EPOCHS).await;
@@ -309,13 +311,14 @@ fn a_folder_that_has_lost_every_sign_of_this_release_is_doubted() {
                 for part in [".millrace-", ".snapshot", "leader-epoch"] {
                     remove_all(machine, FOLDER, part);
                 }
+                remove_all(machine, "/data", lost);
             };
             let machine = restart(machine, stop, fault).await;
             let log = replicated(&machine).await;
             // A start does not know yet that the cluster is finalized, and a wake does.
             let is_doubted =
                 if stop == Stop::Asleep { log.has_unproven_segment() } else { log.is_unjudged() };
-            assert!(is_doubted, "{stop:?}");
+            assert!(is_doubted, "{stop:?}, {lost}");
         });
     }
 }

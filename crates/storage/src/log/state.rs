@@ -167,6 +167,8 @@ pub(crate) struct LogState {
     pub(crate) has_unproven_segment: bool,
     /// The folder had no marks, and the owner of the store has not accepted it yet.
     pub(crate) is_unjudged: bool,
+    /// The disk had no room for a mark when the log was opened.
+    pub(crate) lacks_marks: bool,
     /// See [`crate::number_mark::MixedEnd`].
     pub(crate) mixed_end: Option<Offset>,
     /// See [`crate::number_mark::UncheckedEnd`].

@@ -88,6 +88,7 @@ impl FoundMarks {
     pub(super) fn copy_numbers_to(&self, state: &mut LogState, cleaned: Option<Offset>) {
         let end = state.log_end;
         state.is_unjudged = self.is_unjudged;
+        state.lacks_marks = self.lacks_room;
         state.matched_mark = self.matched;
         state.matched = self.matched;
         state.compacted_mark = self.compacted_end.map(|compacted| compacted.0);
@@ -299,11 +300,10 @@ impl LogLoader<'_> {
         Ok(suspects)
     }
 
-    /// Whether this store has known the log with marks. An older release makes none for a log that sleeps, and a
-    /// power cut can leave a log without them that was never synced.
-    fn had_marks(&self) -> bool {
+    /// Whether the log's row says that it had no marks, as after an older release.
+    fn has_slept_without_marks(&self) -> bool {
         let table = self.params.directory.table.lock();
-        table.get(self.marks.id).map_or(self.recovery_point > Offset::ZERO, |row| row.has_marks)
+        table.get(self.marks.id).is_some_and(|row| !row.has_marks)
     }
 
     /// Whether a folder without marks has lost them, or has other `offsets` than this store has noted for it.
@@ -313,8 +313,10 @@ impl LogLoader<'_> {
             || self.epoch_file.start().is_some();
         let has_known_end = self.has_tagged_end && self.high_watermark == offsets.end;
         // A log whose records are all deleted has no epoch, and so no tag.
-        let has_changed = !offsets.is_empty() && (!has_known_end || self.had_marks());
-        let is_unknown = begins_later || self.marks.has_adopted_start || (has_run && has_changed);
+        let fits_row = offsets.is_empty() || (has_known_end && self.has_slept_without_marks());
+        // A power cut can leave a new log without marks.
+        let may_be_new = !has_run && !self.params.clean && segments.len() == 1;
+        let is_unknown = begins_later || self.marks.has_adopted_start || !(fits_row || may_be_new);
         is_unknown && !self.marks.is_adopting && !self.accepts_loss
     }
 

@@ -129,6 +129,7 @@ impl StoreInner {
             return Err(StorageError::Busy);
         }
         let settings = state.settings.clone();
+        let has_marks = !state.lacks_marks;
         let first = state.view(0);
         let size_bytes: u64 = state.segments.iter().map(|segment| segment.size).sum();
         let uploaded = settings.tier.as_ref().map(|tier| tier.end);
@@ -166,7 +167,7 @@ impl StoreInner {
             state: RowState::Dormant,
             compacts: settings.compact,
             is_dirty,
-            has_marks: true,
+            has_marks,
             is_wanted: false,
         })
     }
