@@ -23,7 +23,7 @@ use millrace_protocol::messages::offset_commit_response::{
     OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 
-use super::common::groups::ask_in_order;
+use super::common::groups::{ask, ask_in_order};
 use super::{Context, Remainder, RequestError};
 use crate::access::authorize::Grants;
 
@@ -58,17 +58,24 @@ pub async fn begin(context: Context, body: Bytes) -> Result<Remainder, RequestEr
         return refuse(OffsetCommitResponse { topics: refused, ..Default::default() });
     }
     context.node.metrics.commit_received(&request.group_id, context.node.host.clock.now());
+    // The commits of one connection must not use up the budget together.
+    let lacks_room = held.is_some() && context.account.waiting.is_short();
     let finish = move |context: &Context, mut response: OffsetCommitResponse| {
         let _held = held;
         merge(&mut refused, response.topics);
         response.topics = refused;
         context.encode(&response)
     };
-    if !relay::applies_to(&request, version) {
-        return Ok(ask_in_order(context, request, finish));
-    }
-    let relayed = async move { finish(&context, relay::commit(&context, request).await) };
-    Ok(Remainder::RunsAlone(Box::pin(relayed)))
+    Ok(if relay::applies_to(&request, version) {
+        let relayed = async move { finish(&context, relay::commit(&context, request).await) };
+        Remainder::RunsAlone(Box::pin(relayed))
+    } else if lacks_room {
+        Remainder::RunsAlone(Box::pin(
+            async move { finish(&context, ask(&context, request).await) },
+        ))
+    } else {
+        ask_in_order(context, request, finish)
+    })
 }
 
 fn find_topic<'a>(

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use millrace_host::Reservation;
 use millrace_model::limits::TURN_BYTES;
 use millrace_model::{Operation, PartitionId, ResourceKind};
 use millrace_protocol::batch::{BatchHeader, Origin, UnvalidatedBatch};
@@ -18,18 +19,18 @@ use crate::api::Context;
 /// Checking a record takes about as long as checking so many plain bytes.
 const RECORD_WORK: usize = 64;
 
-/// Records are taken to be this many times as large as their compressed batch.
-const USUAL_RATIO: usize = 4;
-
 /// Estimates the work of checking a batch for a topic whose codec is `wanted`. The unit is the work for
 /// one plain byte.
 pub fn work_for(batch: &[u8], wanted: Option<Compression>) -> usize {
     let Ok(header) = BatchHeader::parse(batch) else { return 0 };
     let Ok(sent) = header.compression() else { return 0 };
-    let ratio = if sent == Compression::None { 1 } else { USUAL_RATIO };
     let packing = wanted.filter(|wanted| *wanted != sent).map_or(0, |wanted| 2 * weight(wanted));
+    if packing > 0 && sent != Compression::None {
+        // Nothing tells how many bytes there are to compress.
+        return usize::MAX;
+    }
     let records = usize::try_from(header.record_count).unwrap_or(0).saturating_mul(RECORD_WORK);
-    batch.len().saturating_mul(weight(sent) + ratio * packing).saturating_add(records)
+    batch.len().saturating_mul(weight(sent) + packing).saturating_add(records)
 }
 
 /// The work for reading one byte in this codec. Compressing a byte takes about twice as much.
@@ -83,6 +84,7 @@ pub async fn check(context: &Context, mut produce: ProduceBatches) -> ProduceBat
     let origin = Origin::Client { produce_version: context.api_version };
     let clock = context.node.host.clock.clone();
     let meter = context.meter.clone();
+    let memory = context.account.requests.clone();
     let checking = context.node.host.tasks.blocking(move || {
         let _permit = permit;
         let began = clock.now();
@@ -91,7 +93,10 @@ pub async fn check(context: &Context, mut produce: ProduceBatches) -> ProduceBat
             sent.checked = log.and_then(|log| {
                 let copy = UnvalidatedBatch::of(sent.batches.clone(), origin).ok()?;
                 let settings = log.settings();
-                Some(Box::new(CheckedBatch { settings, result: log.validate(copy, clock.wall()) }))
+                let result = log.validate(copy, clock.wall());
+                let mut held = Reservation::empty(&memory);
+                held.grow_to(result.as_ref().map_or(0, |batch| batch.header().size));
+                Some(Box::new(CheckedBatch { settings, result, _held: held }))
             });
         }
         meter.worked_since(began);

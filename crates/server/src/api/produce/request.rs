@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
+use millrace_host::Reservation;
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, TopicId};
 use millrace_protocol::batch::{BatchHeader, ValidBatch};
 use millrace_protocol::messages::produce_request::ProduceRequest;
@@ -59,6 +60,8 @@ pub struct CheckedBatch {
     pub settings: Arc<LogSettings>,
     /// The batch as the log will have it, or why it is refused.
     pub result: Result<ValidBatch, AppendError>,
+    /// The batch's share of the memory for requests.
+    pub _held: Reservation,
 }
 
 impl PartitionBatches {
