@@ -209,7 +209,7 @@ pub async fn commit(mut call: Call) -> Result<Response> {
     for offset in given.iter_mut().flat_map(BTreeMap::values_mut) {
         *offset = offset.next();
     }
-    if let Some(places) = named.partitions {
+    if let Some(places) = named.partitions.filter(|places| !places.is_empty()) {
         given.get_or_insert_default().extend(offsets(places)?);
     }
     let mut instance = Instances::lock(&call).await?;

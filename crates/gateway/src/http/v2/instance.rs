@@ -7,7 +7,7 @@ use millrace_client::{
     ClassicOptions, ClientError, ClusterClient, Consumer, ConsumerOptions, ConsumerRecord,
     GroupConsumer, GroupOptions, GroupProtocol, StartPosition, TopicPartition,
 };
-use millrace_model::Offset;
+use millrace_model::{ErrorCode, Offset};
 use regex::Regex;
 use tokio::time::Instant;
 
@@ -217,7 +217,9 @@ impl Instance {
                 Ok(None) => self.forget_revoked(),
             }
             // The next poll of the member may rebalance.
-            self.commit_starts().await?;
+            if self.note_starts() {
+                self.commit_starts().await?;
+            }
             if self.now() >= deadline {
                 break;
             }
@@ -234,6 +236,10 @@ impl Instance {
     pub async fn commit(&mut self, given: Option<BTreeMap<TopicPartition, Offset>>) -> Result<()> {
         self.forget_revoked();
         let is_all = given.is_none();
+        if is_all {
+            self.note_starts();
+            self.forget_starts_of_deleted_topics().await;
+        }
         let offsets = given.unwrap_or_else(|| {
             let mut positions = self.starts.clone();
             positions.extend(self.uncommitted.clone());
@@ -256,12 +262,13 @@ impl Instance {
     /// Sends a heartbeat if one is due, and takes part in a rebalance.
     pub async fn keep_membership(&mut self) -> Result<()> {
         self.match_pattern().await?;
-        self.commit_starts().await?;
+        self.note_starts();
+        let committed = self.commit_starts().await;
         if let Source::Subscribed(subscription) = &mut self.source {
             Box::pin(subscription.member.keep_membership()).await?;
         }
         self.forget_revoked();
-        Ok(())
+        committed
     }
 
     /// Drops what was fetched ahead, if other readers need the memory.
@@ -282,11 +289,29 @@ impl Instance {
         unless_rebalancing(self.commit(None).await)
     }
 
-    /// Notes where new partitions begin. Commits that at once, if the options say so (GATE-18).
-    async fn commit_starts(&mut self) -> Result<()> {
-        if let Source::Subscribed(own) = &mut self.source {
-            self.starts.append(&mut own.member.take_starts());
+    /// Notes where the member's new partitions begin. Returns whether there are any.
+    fn note_starts(&mut self) -> bool {
+        let Source::Subscribed(own) = &mut self.source else { return false };
+        let new = own.member.take_starts();
+        let has_new = !new.is_empty();
+        self.starts.extend(new);
+        has_new
+    }
+
+    /// A commit that names a deleted topic would wait for it, and fail.
+    async fn forget_starts_of_deleted_topics(&mut self) {
+        let mut topics = Vec::from_iter(self.starts.keys().map(|(topic, _)| topic.clone()));
+        topics.dedup();
+        for topic in topics {
+            let found = Box::pin(self.client.fetch_topic(&topic, false)).await;
+            if found.is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
+                self.starts.retain(|(other, _), _| *other != topic);
+            }
         }
+    }
+
+    /// Commits where partitions begin, if the options say so (GATE-18).
+    async fn commit_starts(&mut self) -> Result<()> {
         if self.starts.is_empty() || !self.options.commits_automatically {
             return Ok(());
         }
