@@ -222,19 +222,28 @@ impl Consumer {
         partitions: &[TopicPartition],
         start: StartPosition,
     ) -> Result<(), ClientError> {
-        let read_committed = self.options.read_committed;
-        let offsets_at = |time| self.cluster.list_offsets(partitions, time, read_committed);
-        let found = match start {
-            StartPosition::Earliest => offsets_at(EARLIEST).await,
-            StartPosition::Latest => offsets_at(LATEST).await,
-            StartPosition::At(_) | StartPosition::Since(_) => BTreeMap::new(),
-        };
+        let found = self.find_starts(partitions, start).await;
         for partition @ (topic, index) in partitions {
             // A partition that was left out is asked alone, which waits for its leader or says why not.
-            let start = found.get(partition).map_or(start, |(next, _)| StartPosition::At(*next));
+            let start = found.get(partition).copied().map_or(start, StartPosition::At);
             self.assign(topic, *index, start).await?;
         }
         Ok(())
+    }
+
+    /// The offsets at which `start` lies, as far as the leaders tell them for many partitions at once.
+    pub(crate) async fn find_starts(
+        &mut self,
+        partitions: &[TopicPartition],
+        start: StartPosition,
+    ) -> BTreeMap<TopicPartition, Offset> {
+        let time = match start {
+            StartPosition::Earliest => EARLIEST,
+            StartPosition::Latest => LATEST,
+            StartPosition::At(_) | StartPosition::Since(_) => return BTreeMap::new(),
+        };
+        let found = self.cluster.list_offsets(partitions, time, self.options.read_committed).await;
+        found.into_iter().map(|(partition, (offset, _))| (partition, offset)).collect()
     }
 
     /// Stops reading these partitions, which must be sorted, and drops what was fetched of them.

@@ -31,6 +31,9 @@ const JOIN_EPOCH: i32 = 0;
 /// The longest wait of a fetch, so that heartbeats are not late.
 const MAX_FETCH_WAIT: Duration = Duration::from_secs(3);
 
+/// The starts of more partitions are asked for together. A request for each could outlast the session.
+const MAX_SINGLE_STARTS: usize = 64;
+
 /// The longest wait of a poll without partitions.
 const MAX_IDLE_WAIT: Duration = Duration::from_millis(100);
 
@@ -352,6 +355,12 @@ impl GroupConsumer {
     /// Begins to read the new partitions, each from where the group stands.
     async fn find_positions(&mut self) -> Result<(), ClientError> {
         let committed = self.cluster.fetch_offsets(&self.options.group, &self.unplaced).await?;
+        let new = self.unplaced.iter().filter(|partition| !committed.contains_key(*partition));
+        let new = Vec::from_iter(new.cloned());
+        let found = match self.options.initial_position.filter(|_| new.len() > MAX_SINGLE_STARTS) {
+            Some(start) => Box::pin(self.consumer.find_starts(&new, start)).await,
+            None => BTreeMap::new(),
+        };
         while let Some(partition @ (topic, index)) = self.unplaced.last() {
             let is_known = |found: &PartitionMetadata| found.index == *index;
             if self
@@ -370,7 +379,8 @@ impl GroupConsumer {
                     "Undefined offset with no reset policy for partitions: [{topic}-{index}]"
                 ))
             })?;
-            let offset = self.consumer.assign(topic, *index, start).await?;
+            let known = found.get(partition).copied().map_or(start, StartPosition::At);
+            let offset = self.consumer.assign(topic, *index, known).await?;
             if let Some(at) = position {
                 self.consumer.require_leader_epoch(topic, *index, at.leader_epoch);
             } else if start == StartPosition::Latest && self.options.commit_interval.is_some() {
