@@ -7,6 +7,7 @@
 
 mod budget_plan;
 mod container;
+mod deletion_defaults;
 pub mod describe;
 pub mod environment;
 pub mod explain;

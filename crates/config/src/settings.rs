@@ -7,6 +7,7 @@ use millrace_host::properties::Properties;
 use millrace_metadata::{Image, Resource, config_names};
 use millrace_model::BrokerId;
 
+use crate::deletion_defaults;
 use crate::key::{FitsIn, Key};
 use crate::names::{fold_case, row_of};
 use crate::table::{Effect, Scope, property};
@@ -45,6 +46,10 @@ pub struct Settings {
     /// The JAAS file that `KAFKA_OPTS` names.
     pub jaas_file: Option<Arc<str>>,
     fixed: Arc<Properties>,
+    /// What replaces the values of `fixed` that no second broker confirms.
+    confirmed: Arc<Properties>,
+    /// The defaults that all other brokers have registered alike.
+    of_others: Arc<Properties>,
     dynamic_default: Arc<Properties>,
     dynamic_own: Arc<Properties>,
 }
@@ -62,6 +67,8 @@ impl Settings {
         Settings {
             jaas_file: self.jaas_file.clone(),
             fixed: self.fixed.clone(),
+            confirmed: Arc::default(),
+            of_others: Arc::default(),
             dynamic_default: Arc::new(canonical(for_all)),
             dynamic_own: Arc::new(canonical(for_this)),
         }
@@ -71,7 +78,48 @@ impl Settings {
     #[must_use]
     pub fn at_image(&self, image: &Image, id: Option<BrokerId>) -> Settings {
         let own = id.map(|id| configs_of(image, &Resource::broker(id)));
-        self.with_dynamic(configs_of(image, &Resource::cluster()), own.unwrap_or(&NO_CONFIGS))
+        let for_all = configs_of(image, &Resource::cluster());
+        let mut settings = self.with_dynamic(for_all, own.unwrap_or(&NO_CONFIGS));
+        if let Some(me) = id.and_then(|id| image.broker(id)) {
+            let others = image.brokers().filter(|other| other.id != me.id);
+            let others = Vec::from_iter(others.map(|other| &other.deletion_defaults));
+            let replacements = deletion_defaults::replacements(&self.deletion_defaults(), &others);
+            settings.confirmed = Arc::new(canonical(&replacements));
+            settings.of_others = Arc::new(canonical(&deletion_defaults::shared_by(&others)));
+        }
+        settings
+    }
+
+    /// The settings by which the other brokers delete, as far as they agree. A leader must not take a record in a
+    /// form that those would delete at once.
+    #[must_use]
+    pub fn of_other_brokers(&self) -> Settings {
+        Settings { confirmed: self.of_others.clone(), ..self.clone() }
+    }
+
+    /// These settings, with only those of `newer` that say how logs are kept. A node that cannot use all of `newer`
+    /// must still keep what the cluster keeps.
+    #[must_use]
+    pub fn with_log_settings_of(&self, newer: &Settings) -> Settings {
+        let merged = |old: &Properties, new: &Properties| {
+            let mut merged = old.clone();
+            merged.retain(|name, _| !deletion_defaults::is_of_logs(name));
+            merged.extend(
+                new.clone().into_iter().filter(|(name, _)| deletion_defaults::is_of_logs(name)),
+            );
+            Arc::new(merged)
+        };
+        Settings {
+            dynamic_default: merged(&self.dynamic_default, &newer.dynamic_default),
+            dynamic_own: merged(&self.dynamic_own, &newer.dynamic_own),
+            ..newer.clone()
+        }
+    }
+
+    /// The defaults of this node's start by which it deletes records. A broker registers them, since they hold only
+    /// as far as those of a second broker agree.
+    pub fn deletion_defaults(&self) -> Properties {
+        deletion_defaults::of_file(&self.with_dynamic(&NO_CONFIGS, &NO_CONFIGS))
     }
 
     /// The value that was given; `None` if only the table has one.
@@ -90,7 +138,9 @@ impl Settings {
         match source {
             Source::DynamicBroker => self.dynamic_own.get(name).map(String::as_str),
             Source::DynamicDefault => self.dynamic_default.get(name).map(String::as_str),
-            Source::Static => self.fixed.get(name).map(String::as_str),
+            Source::Static => {
+                self.confirmed.get(name).or_else(|| self.fixed.get(name)).map(String::as_str)
+            }
             Source::Default => property(Scope::Broker, name)?.default,
             Source::Topic | Source::Group | Source::ClientMetrics => None,
         }
@@ -103,8 +153,18 @@ impl Settings {
         self.at(Source::DynamicDefault, name).or(default)
     }
 
-    /// Warns about cluster-wide settings for which server.properties has another value.
+    /// Warns about the values of server.properties in whose place the cluster has others.
     pub fn warn_about_overruled(&self) {
+        for (name, own) in self.deletion_defaults() {
+            let is_dynamic =
+                self.dynamic_default.contains_key(&name) || self.dynamic_own.contains_key(&name);
+            if let Some(confirmed) = self.confirmed.get(&name).filter(|_| !is_dynamic) {
+                tracing::warn!(
+                    "this node's properties mean {name}={own}, which deletes more than those of any \
+                     other broker, so it uses {confirmed:?}; give all brokers the same value"
+                );
+            }
+        }
         for name in CLUSTER_WIDE {
             let effective = self.cluster_value(name).unwrap_or_default();
             if let Some(value) = self.fixed.get(name).filter(|value| *value != effective) {

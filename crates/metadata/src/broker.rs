@@ -1,5 +1,7 @@
 //! Nodes of the cluster as the image knows them.
 
+use std::collections::BTreeMap;
+
 use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ImageVersion, Incarnation};
 
 use crate::feature::{self, FeatureRange};
@@ -33,6 +35,8 @@ pub struct Broker {
     /// The name of the listener on which it serves other nodes. `None` if the broker, or the
     /// controller that registered it, runs a release without this field.
     pub node_listener: Option<String>,
+    /// The defaults in its properties by which it deletes records, by name. Empty under an older release.
+    pub deletion_defaults: BTreeMap<String, String>,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// What the broker can run, sorted by name.

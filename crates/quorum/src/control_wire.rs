@@ -71,6 +71,7 @@ pub(crate) fn decode_controller(
 }
 
 pub(crate) fn encode_registration(registration: &Registration) -> wire::Registration {
+    let defaults = registration.deletion_defaults.clone().into_iter();
     wire::Registration {
         incarnation: encode_uuid(registration.incarnation.0),
         listeners: registration.listeners.iter().map(encode_listener).collect(),
@@ -81,6 +82,9 @@ pub(crate) fn encode_registration(registration: &Registration) -> wire::Registra
         is_sealed: registration.is_sealed,
         has_offline_directories: registration.has_offline_directories,
         node_listener: registration.node_listener.clone(),
+        deletion_defaults: defaults
+            .map(|(name, value)| wire::DeletionDefault { name, value })
+            .collect(),
     }
 }
 
@@ -105,6 +109,7 @@ pub(crate) fn decode_registration(
 ) -> Result<Registration, Malformed> {
     let listeners = registration.listeners.into_iter().map(decode_listener);
     let features = registration.features.into_iter().map(decode_feature);
+    let defaults = registration.deletion_defaults.into_iter();
     Ok(Registration {
         id,
         cluster_id: cluster_id.to_owned(),
@@ -115,6 +120,7 @@ pub(crate) fn decode_registration(
         directories: decode_directories(&registration.directories)?,
         has_offline_directories: registration.has_offline_directories,
         node_listener: registration.node_listener.clone(),
+        deletion_defaults: defaults.map(|default| (default.name, default.value)).collect(),
         clean_shutdown_epoch: registration.clean_shutdown_epoch.map(BrokerEpoch),
         is_sealed: registration.is_sealed,
     })

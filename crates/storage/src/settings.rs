@@ -49,6 +49,8 @@ pub struct LogSettings {
     pub delete: bool,
     /// Whether `cleanup.policy` has `compact`: only the newest record of each key is kept.
     pub compact: bool,
+    /// Whether other replicas compact the log, so that each record needs a key.
+    pub is_compacted_elsewhere: bool,
     /// `retention.ms`: a segment is deleted when all its records are older; a negative value keeps
     /// all.
     pub retention_ms: i64,
@@ -195,6 +197,7 @@ impl Default for LogSettings {
             preallocate: false,
             delete: true,
             compact: false,
+            is_compacted_elsewhere: false,
             retention_ms: 604_800_000,
             retention_bytes: -1,
             min_cleanable_ppm: 500_000,

@@ -1,5 +1,6 @@
 //! Registration of brokers: a new incarnation ends the old one (REPL-13, REPL-14 and REPL-26, KIP-631, KIP-966).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, Durability, ErrorCode, Incarnation};
@@ -25,6 +26,8 @@ pub struct Registration {
     pub listeners: Vec<Listener>,
     /// The name of the listener on which it serves other nodes; an older release sends none.
     pub node_listener: Option<String>,
+    /// See [`Broker::deletion_defaults`].
+    pub deletion_defaults: BTreeMap<String, String>,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// What the broker can run.
@@ -135,11 +138,12 @@ impl Draft {
     }
 }
 
-/// `broker` with the listeners, rack and features of `registration`.
+/// `broker` with the listeners, defaults, rack and features of `registration`.
 fn updated(broker: Broker, registration: &Registration) -> Broker {
-    let Registration { listeners, node_listener, rack, mut features, .. } = registration.clone();
+    let Registration { listeners, node_listener, deletion_defaults, rack, mut features, .. } =
+        registration.clone();
     features.sort();
-    Broker { listeners, node_listener, rack, features, ..broker }
+    Broker { listeners, node_listener, deletion_defaults, rack, features, ..broker }
 }
 
 fn check_directories(image: &Image, registration: &Registration) -> Result<(), Refusal> {

@@ -9,6 +9,8 @@ mod erasures;
 mod security;
 mod tiers;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use millrace_model::ImageVersion;
 use millrace_model::limits::{MAX_METADATA_BATCH_BYTES, MAX_METADATA_RECORD_BYTES};
@@ -150,8 +152,10 @@ struct Node {
     slow_sync: Vec<u8>,
     #[prost(string, optional, tag = "13")]
     node_listener: Option<String>,
+    #[prost(btree_map = "string, string", tag = "14")]
+    deletion_defaults: BTreeMap<String, String>,
 }
-const NODE_TAGS: u32 = 13;
+const NODE_TAGS: u32 = 14;
 
 /// What happened to a broker under one registration.
 #[derive(Clone, PartialEq, Message)]

@@ -31,6 +31,7 @@ pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
         tier: None,
         keeps_expired: false,
         is_replicated: false,
+        is_compacted_elsewhere: false,
         uses_reserve: false,
         segment_bytes: internal.unwrap_or_else(|| topic::get(settings, own, topic::SEGMENT_BYTES)),
         segment_ms: topic::get(settings, own, topic::SEGMENT_MS),
@@ -69,6 +70,19 @@ pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
         delete_retention_ms: topic::get(settings, own, topic::DELETE_RETENTION_MS),
         file_delete_delay_ms: topic::get(settings, own, topic::FILE_DELETE_DELAY_MS),
     }
+}
+
+/// The settings of a log that has other replicas. If this broker's properties are wrong, it still takes no record
+/// that those would delete for its missing key, or for the producer's timestamp.
+pub fn replicated_log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
+    let elsewhere = log_settings(&settings.of_other_brokers(), own);
+    let mut here = log_settings(settings, own);
+    here.is_replicated = true;
+    here.is_compacted_elsewhere = elsewhere.compact;
+    if elsewhere.timestamp_type == TimestampType::LogAppendTime {
+        here.timestamp_type = TimestampType::LogAppendTime;
+    }
+    here
 }
 
 /// The compression by the broker; `None` leaves it to producers.

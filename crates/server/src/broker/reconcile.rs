@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::StreamExt;
-use millrace_config::broker;
+use millrace_config::{Config, broker};
 use millrace_host::{log_grouped, log_limited};
 use millrace_metadata::{Delta, Image, Partition, Resource};
 use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, PartitionId, Situation, TopicName};
@@ -219,8 +219,9 @@ impl Reconciler {
         store.expire_strays_of(StrayReason::Reassigned, has_moved).await;
     }
 
-    /// Judges the logs whose folders had no marks. If no older release can have run any more, they have gone back
-    /// or lost files, and no other replica may follow them. This runs before the first replica starts.
+    /// Judges the logs whose folders had no marks, or whose marks an operator has overruled. If no older release can
+    /// have run any more, they have gone back or lost files, and no other replica may follow them.
+    /// This runs before the first replica starts.
     async fn judge_adopted_logs(&self, image: &Image) {
         let store = &self.node.broker().store;
         let mut judged = Vec::new();
@@ -232,7 +233,7 @@ impl Reconciler {
                 log_grouped!(
                     warn,
                     log.id(),
-                    "this log is from before the upgrade of the cluster, or has lost its hidden files; it is copied anew from another replica"
+                    "this log is from before the upgrade of the cluster, or its hidden files do not prove its segments; it is copied anew from another replica"
                 );
                 if store.note_outdated(log.id()).await.is_err() {
                     // The next start must judge it again.
@@ -330,21 +331,24 @@ pub(crate) fn apply_dynamic_settings(node: &Node, delta: &Delta, image: &Image) 
     if !broker_configs_changed(delta, node.id) {
         return;
     }
-    match node.config().at_image(image) {
-        Ok(config) => {
-            for name in config.settings.changed_without_effect(&node.config().settings) {
-                tracing::warn!("the dynamic setting {name:?} has no effect in Millrace");
-            }
-            if let Some(broker) = node.broker.get() {
-                config.settings.warn_about_overruled();
-                reconfigure_store(&broker.store, &config.settings, &node.budgets.plan);
-                broker.replicas.set_lanes(config.replication_lanes(node.host.tasks.threads()));
-            }
-            node.config.send_replace(Arc::new(config));
-        }
-        Err(error) => tracing::error!(%error,
-            "this node ignores its changed settings; correct them with kafka-configs.sh"),
+    let before = node.config();
+    let config = before.at_image(image).unwrap_or_else(|error| {
+        tracing::error!(%error,
+            "this node ignores its changed settings, except those of logs; correct them with kafka-configs.sh");
+        let newer = before.settings.at_image(image, Some(node.id));
+        let mut config = Config::clone(&before);
+        config.settings = before.settings.with_log_settings_of(&newer);
+        config
+    });
+    for name in config.settings.changed_without_effect(&before.settings) {
+        tracing::warn!("the dynamic setting {name:?} has no effect in Millrace");
     }
+    if let Some(broker) = node.broker.get() {
+        config.settings.warn_about_overruled();
+        reconfigure_store(&broker.store, &config.settings, &node.budgets.plan);
+        broker.replicas.set_lanes(config.replication_lanes(node.host.tasks.threads()));
+    }
+    node.config.send_replace(Arc::new(config));
 }
 
 /// Whether settings of this broker, or of all brokers, changed.

@@ -43,7 +43,7 @@ impl Log {
             partition: &fmt::from_fn(|f| write!(f, "{}-{}", self.topic, self.id.index)),
             max_message_bytes: settings.max_message_bytes,
             max_record_bytes: recompress::max_record_bytes(batch.header(), &settings),
-            compacted: settings.compact,
+            compacted: settings.compact || settings.is_compacted_elsewhere,
             timestamp_type: settings.timestamp_type,
             timestamp_before_max_ms: settings.timestamp_before_max_ms,
             timestamp_after_max_ms: settings.timestamp_after_max_ms,

@@ -16,7 +16,7 @@ use millrace_replication::{
 use millrace_storage::LogSettings;
 
 use super::throttles;
-use crate::broker::log_settings::log_settings;
+use crate::broker::log_settings::{log_settings, replicated_log_settings};
 
 /// Most sets of overrides whose settings are kept. With more, all are resolved anew.
 const MAX_RESOLVED: usize = 1024;
@@ -25,7 +25,8 @@ const MAX_RESOLVED: usize = 1024;
 /// of overrides.
 pub(super) struct ResolvedSettings {
     pub(super) config: Arc<Config>,
-    by_overrides: Mutex<BTreeMap<TopicOverrides, LogSettings>>,
+    unreplicated: Mutex<BTreeMap<TopicOverrides, LogSettings>>,
+    replicated: Mutex<BTreeMap<TopicOverrides, LogSettings>>,
 }
 
 /// The replicas of broker `me` in an image.
@@ -37,18 +38,24 @@ pub(super) struct ImagePlacement {
 
 impl ResolvedSettings {
     pub(super) fn new(config: Arc<Config>) -> Arc<ResolvedSettings> {
-        Arc::new(ResolvedSettings { config, by_overrides: Mutex::default() })
+        Arc::new(ResolvedSettings {
+            config,
+            unreplicated: Mutex::default(),
+            replicated: Mutex::default(),
+        })
     }
 
-    fn of(&self, own: &TopicOverrides) -> LogSettings {
-        let mut resolved = self.by_overrides.lock();
+    fn of(&self, own: &TopicOverrides, is_replicated: bool) -> LogSettings {
+        let resolved = if is_replicated { &self.replicated } else { &self.unreplicated };
+        let mut resolved = resolved.lock();
         if let Some(settings) = resolved.get(own) {
             return settings.clone();
         }
         if resolved.len() == MAX_RESOLVED {
             resolved.clear();
         }
-        let settings = log_settings(&self.config.settings, own);
+        let resolve = if is_replicated { replicated_log_settings } else { log_settings };
+        let settings = resolve(&self.config.settings, own);
         resolved.insert(own.clone(), settings.clone());
         settings
     }
@@ -104,9 +111,8 @@ impl Placement for ImagePlacement {
         let own = configs_of(&self.image, &Resource::topic(topic));
         let own =
             millrace_config::topic::overrides(&self.settings.config.settings, topic.as_str(), own);
-        let mut settings = self.settings.of(&own);
+        let mut settings = self.settings.of(&own, partition.replicas.len() > 1);
         settings.keeps_expired = partition.isr.len() < partition.replicas.len();
-        settings.is_replicated = partition.replicas.len() > 1;
         settings.tier = self.image.tier(id).map(Arc::new);
         settings.uses_reserve = is_internal(topic.as_str());
         if self.image.configured_durability(topic) == Durability::Fsync {
