@@ -14,6 +14,7 @@
 //! Format 12 names the store's run in its checkpoint of log starts.
 //! Format 13 has a claim to its store, and a spare of its manifest.
 //! In format 14, the rows of dormant logs say that those have marks.
+//! In format 15, a broker's registration has the defaults by which it deletes records.
 
 mod tiered;
 

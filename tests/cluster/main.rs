@@ -47,6 +47,7 @@ mod moved_to_tls;
 mod node_secret_brought_in;
 mod nodes_log_in;
 mod one_wrong_node;
+mod operator_errs_on_one_node;
 mod partitions_reassigned;
 mod planned_changes_without_idempotence;
 mod producers_quicker_than_their_topic;

@@ -56,13 +56,15 @@ fn write(cluster: &Cluster, topic: &str, words: &str) {
 }
 
 /// Removes segments, each named by its topic and its offset, while their broker is stopped. The gaps
-/// are accepted, so the broker finds them as little as those that a compaction has merged.
+/// pass for Kafka's, so the broker finds them as little as those that a compaction has merged.
 fn remove(cluster: &mut Cluster, broker: NodeId, segments: &[(&str, i64)]) {
     cluster.stop(broker);
     for (topic, offset) in segments {
         let folder = cluster.node(broker).partition(&format!("{topic}-0"));
         fs::remove_file(folder.join(format!("{offset:020}.log"))).expect("the segment exists");
         fs::write(folder.join(format!("{offset:020}.gap")), "").expect("the folder exists");
+        fs::write(folder.join(format!(".millrace-adopted.{offset}")), "")
+            .expect("the folder exists");
     }
     cluster.restart(broker);
     segments.iter().for_each(|(topic, _)| cluster.wait_in_sync(topic, MINUTE));
@@ -237,7 +239,7 @@ fn a_replica_that_lacks_its_first_records_is_no_source() {
     let whole = segments(&cluster, 3, "one");
     remove(&mut cluster, 1, &[("one", 3)]);
     // The folder becomes one of format 6 whose first segment was deleted on purpose. The broker would copy
-    // it anew, so an operator accepts it.
+    // it anew, unless it seems to have begun to adopt it.
     cluster.kill(2);
     let folder = cluster.node(2).partition("one-0");
     fs::remove_file(folder.join(format!("{:020}.log", 0))).expect("the segment exists");
@@ -248,7 +250,7 @@ fn a_replica_that_lacks_its_first_records_is_no_source() {
         }
     }
     fs::write(folder.join(format!("{:020}.start", 1)), "").expect("the folder exists");
-    fs::write(folder.join("accept-loss"), "").expect("the folder exists");
+    fs::write(folder.join(".millrace-adopting.deleted"), "").expect("the folder exists");
     cluster.restart(2);
     cluster.wait_in_sync("one", MINUTE);
     lead(&cluster, "one", [1, 2, 3]);

@@ -142,6 +142,8 @@ struct LoadedSegments {
     epochs: RecoveredEpochs,
     /// Whether there are batches whose epochs were not compared with the file.
     has_unclaimed: bool,
+    /// See [`LogState::has_ordered_gap`].
+    has_ordered_gap: bool,
     last_batch: Option<Header>,
     scanned: Vec<Offset>,
     /// The bases of the scanned segments that have transactional batches.
@@ -526,6 +528,7 @@ impl LogLoader<'_> {
             mut damages,
             mut suspects,
             transactional,
+            has_ordered_gap,
             ..
         } = std::mem::take(&mut self.found);
         suspects.extend(self.assign_marks(&mut segments, log_start..end)?);
@@ -559,6 +562,7 @@ impl LogLoader<'_> {
             );
         }
         state.damages = damages;
+        state.has_ordered_gap = has_ordered_gap;
         self.make_end_mark(&mut state, had_end_mark)?;
         if !self.ends_cleanly() && scanned.is_empty() {
             // Recovery syncs only the logs that it has scanned. This one had no segment, and its

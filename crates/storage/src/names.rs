@@ -41,7 +41,8 @@ pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
 /// A copy of the log start offsets, which no other file tells.
 pub(crate) const LOG_STARTS_COPY: &str = ".millrace-log-starts";
-/// Marks a folder that had no marks, until it is known whether Kafka or an older release can have run last.
+/// Marks a folder that had no marks, or whose marks an operator has overruled, until the metadata says whether
+/// it must be copied anew.
 pub(crate) const UNJUDGED: &str = ".millrace-unjudged.deleted";
 /// In the directory of a tiered partition: a copy of the producer snapshot at the local start.
 pub(crate) const PRODUCERS_COPY: &str = ".millrace-producers";
@@ -132,6 +133,11 @@ pub(crate) fn suffixed(base: Offset, kind: FileKind, suffix: &str) -> String {
 /// The name of the empty file that accepts a gap between two segments from `from` on.
 pub(crate) fn accepted_gap(from: Offset) -> String {
     format!("{:020}.gap", from.get())
+}
+
+/// The name of the empty file which says that the accepted gap from `from` on is Kafka's, and no operator's.
+pub(crate) fn adopted_gap(from: Offset) -> String {
+    format!("{ADOPTED}.{}", from.get())
 }
 
 /// The offset in the name of a start mark of formats 6 to 10, `OFFSET.start`.

@@ -220,7 +220,8 @@ impl SegmentVerifier {
             accept_with = names::accepted_gap(from),
             "records are missing, since a segment file is gone, too short or damaged at its end; \
              another replica will supply them. If there is none, put the file back, or accept the \
-             loss by making the named empty file in this directory, and restart the broker"
+             loss by making the named empty file in this partition's directory on each of its \
+             brokers, and restart them"
         );
         // The last batch may instead have been lowered within the gap before it. A repair must not keep it.
         let start = self.gap.unwrap_or(BatchPosition { offset: from, position: self.at });
@@ -401,9 +402,11 @@ impl Log {
         Some(state.segments[state.floor(damaged)].base.min(damaged))
     }
 
-    /// Whether a segment may be an older one, or that of another log, although all its batches are intact.
+    /// Whether a segment may be an older one or that of another log, or is missing by an operator's order. No read
+    /// would notice that.
     pub fn has_unproven_segment(&self) -> bool {
-        self.state().has_unproven_segment
+        let state = self.state();
+        state.has_unproven_segment || state.has_ordered_gap
     }
 
     /// The first damaged offset.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use millrace_host::disk::sim::{DiskFault, DiskOperation, SimDisk};
 use millrace_host::frame::Format;
-use millrace_model::Offset;
+use millrace_model::{Durability, Offset};
 use millrace_storage::{Log, LogSettings, Stray};
 
 use crate::contradictions::{Stop, remove_all, restart, write};
@@ -121,7 +121,55 @@ fn an_operator_can_accept_a_log_without_its_marks() {
         let machine = machine.restart(fault).await.restart(|_| {}).await;
         let log = replicated(&machine).await;
         assert_eq!((log.damaged_from(), log.bounds().log_end), (None, Offset(42)));
+        assert!(log.is_unjudged(), "another replica may be whole");
     });
+}
+
+#[test]
+fn a_log_with_an_accepted_gap_is_copied_anew_if_it_has_other_replicas() {
+    for stop in [Stop::Clean, Stop::Asleep, Stop::LateKill] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &EPOCHS).await;
+            let fault = |machine: &Machine| {
+                remove_all(machine, FOLDER, &format!("{:020}.log", 12));
+                put_back(machine, &vec![(format!("{FOLDER}/{:020}.gap", 12), Vec::new())], "");
+            };
+            expect_copy(restart(machine, stop, fault).await, &format!("{stop:?}")).await;
+        });
+    }
+}
+
+#[test]
+fn a_single_segment_without_any_witness_is_doubted_after_a_crash() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &[1]).await;
+        let fault = |machine: &Machine| {
+            for part in [".millrace-", ".snapshot", "leader-epoch"] {
+                remove_all(machine, FOLDER, part);
+            }
+            remove_all(machine, "/data", "-checkpoint");
+        };
+        let machine = restart(machine, Stop::EarlyKill, fault).await;
+        assert!(replicated(&machine).await.is_unjudged());
+    });
+}
+
+#[test]
+fn no_power_cut_makes_a_new_log_doubtful() {
+    for seed in 0..100 {
+        simulate(async move {
+            let machine = Machine::on(SimDisk::new(seed), &["/data"]).await;
+            let log = machine.wake(0).await.unwrap();
+            log.reconfigure(LogSettings { durability: Durability::PageCache, ..settings() });
+            machine.host.disk.open_directory("/data".as_ref()).unwrap().sync().unwrap();
+            write(&machine, &[1]).await;
+            // The folder may have lost its identity.
+            let found = machine.crash().await.wake(0).await;
+            assert!(!found.is_ok_and(|log| log.is_unjudged()), "seed {seed}");
+        });
+    }
 }
 
 #[test]

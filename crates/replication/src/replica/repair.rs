@@ -162,7 +162,7 @@ impl Replica {
             if let Some(assignment) = assigned {
                 if !assignment.may_have_eligible_peer(self.shared.node) {
                     if matches!(assignment, Assignment::Lead(_)) {
-                        tracing::error!(partition = %self.id, topic = %self.topic, "this replica leads although a segment may be an older one or that of another partition, since no other replica is eligible; check its records");
+                        tracing::error!(partition = %self.id, topic = %self.topic, "this replica leads although a segment is missing, or may be an older one or that of another partition, since no other replica is eligible; check its records");
                     }
                     return;
                 }

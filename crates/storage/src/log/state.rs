@@ -165,7 +165,9 @@ pub(crate) struct LogState {
     pub(crate) has_doubtful_producers: bool,
     /// A segment may be an older one, or that of another log. Such a log is copied anew too.
     pub(crate) has_unproven_segment: bool,
-    /// The folder had no marks, and the owner of the store has not accepted it yet.
+    /// An operator has accepted a gap. Another replica may have its records, so such a log is copied anew too.
+    pub(crate) has_ordered_gap: bool,
+    /// The folder had no marks, or an operator has overruled them. The owner of the store has not accepted it yet.
     pub(crate) is_unjudged: bool,
     /// The disk had no room for a mark when the log was opened.
     pub(crate) lacks_marks: bool,
@@ -252,7 +254,8 @@ impl LogState {
 
     /// Whether the whole log must be fetched again, although it has no damaged offsets.
     pub(crate) fn needs_copy(&self) -> bool {
-        (self.has_doubtful_producers || self.has_unproven_segment) && self.settings.is_replicated
+        (self.has_doubtful_producers || self.has_unproven_segment || self.has_ordered_gap)
+            && self.settings.is_replicated
     }
 
     /// Whether the log start is still one that a start has found, and that may be wrong. No checkpoint takes it

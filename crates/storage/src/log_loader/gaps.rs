@@ -10,7 +10,7 @@ use millrace_host::disk::OpenMode;
 use millrace_host::{DiskFile, log_grouped};
 use millrace_model::Offset;
 
-use super::LogLoader;
+use super::{LogLoader, marks};
 use crate::batch::Header;
 use crate::error::StorageError;
 use crate::index::{self, OffsetEntry};
@@ -81,6 +81,7 @@ impl LogLoader<'_> {
                 let may_be_torn = was_scanned && end >= self.recovery_point && !was_missing;
                 if self.explains_gap(end, next)? || self.adopts_gap(end, next, may_be_torn) {
                     self.found.segments[last].ends_early = true;
+                    self.found.has_ordered_gap |= self.is_ordered_gap(end)?;
                 } else if may_be_torn {
                     return Ok(false);
                 } else {
@@ -104,6 +105,7 @@ impl LogLoader<'_> {
     pub(super) fn finish_adoption(&self) -> Result<(), StorageError> {
         let Some(gaps) = &self.adopted_gaps else { return Ok(()) };
         for from in gaps {
+            self.folder.open(&names::adopted_gap(*from), OpenMode::Create)?;
             self.folder.open(&names::accepted_gap(*from), OpenMode::Create)?;
         }
         if !gaps.is_empty() {
@@ -116,6 +118,19 @@ impl LogLoader<'_> {
             );
         }
         self.folder.open(ADOPTED, OpenMode::Create).map(drop)
+    }
+
+    /// Whether an operator has accepted the gap at `end`, and no start has adopted it. An older release does not tell
+    /// the two apart, so the gaps in a log that it has adopted get their marks here.
+    fn is_ordered_gap(&self, end: Offset) -> Result<bool, StorageError> {
+        let mark = names::adopted_gap(end);
+        if !self.names.contains(&names::accepted_gap(end)) || self.names.contains(&mark) {
+            return Ok(false);
+        }
+        if !self.names.contains(ADOPTED) || self.needs_marks()? {
+            return Ok(true);
+        }
+        marks::create(self.folder, &mark).map(|_| false)
     }
 
     /// Whether a gap is accepted, or the format demands it.

@@ -123,6 +123,12 @@ impl FoundMarks {
         self.mixed_end.is_some()
     }
 
+    /// Whether the marks are of two times, or one of the `segments` has batches and no mark.
+    fn are_doubtful(&self, segments: &[Segment]) -> bool {
+        let lacks_mark = |segment: &Segment| segment.size > 0 && !self.has_mark(segment.base);
+        self.is_mixed() || !self.doubled.is_empty() || segments.iter().any(lacks_mark)
+    }
+
     /// Whether the segment at `base` has a mark.
     pub(super) fn has_mark(&self, base: Offset) -> bool {
         self.of_segments.contains_key(&base)
@@ -278,6 +284,12 @@ impl LogLoader<'_> {
             self.marks.is_unjudged = true;
         }
         let has_wrong_stamp = self.has_wrong_stamp(segments)? || (is_unknown && is_final);
+        if self.accepts_loss && (has_wrong_stamp || self.marks.are_doubtful(segments)) {
+            // The order holds only if no other replica is known to be whole, which the metadata tells.
+            create(self.folder, UNJUDGED)?;
+            self.folder.sync()?;
+            self.marks.is_unjudged = true;
+        }
         if has_wrong_stamp && self.accepts_loss {
             self.accept_stamp()?;
         }
@@ -309,14 +321,10 @@ impl LogLoader<'_> {
     /// Whether a folder without marks has lost them, or has other `offsets` than this store has noted for it.
     fn lacks_witness(&self, segments: &[Segment], offsets: &Range<Offset>) -> bool {
         let begins_later = segments.first().is_some_and(|first| first.base > self.log_start);
-        let has_run = self.recovery_point.max(self.high_watermark) > Offset::ZERO
-            || self.epoch_file.start().is_some();
         let has_known_end = self.has_tagged_end && self.high_watermark == offsets.end;
         // A log whose records are all deleted has no epoch, and so no tag.
         let fits_row = offsets.is_empty() || (has_known_end && self.has_slept_without_marks());
-        // A power cut can leave a new log without marks.
-        let may_be_new = !has_run && !self.params.clean && segments.len() == 1;
-        let is_unknown = begins_later || self.marks.has_adopted_start || !(fits_row || may_be_new);
+        let is_unknown = begins_later || self.marks.has_adopted_start || !fits_row;
         is_unknown && !self.marks.is_adopting && !self.accepts_loss
     }
 
@@ -402,7 +410,7 @@ impl LogLoader<'_> {
 }
 
 /// Returns false on a full disk, where a log must open all the same.
-fn create(folder: &Folder, mark: &str) -> Result<bool, StorageError> {
+pub(super) fn create(folder: &Folder, mark: &str) -> Result<bool, StorageError> {
     match folder.open(mark, OpenMode::Create) {
         Ok(_) => Ok(true),
         Err(StorageError::NoSpace) => Ok(false),

@@ -269,8 +269,9 @@ impl StoreInner {
         folder.disk.create_directories(&folder.path).doing("making", &folder.path)?;
         let identity = text_files::encode_partition_metadata(job.id);
         folder.open(PARTITION_METADATA, OpenMode::CreateNew)?.write_at(identity.into(), 0)?;
-        folder.open(&names::file(Offset::ZERO, FileKind::Log), OpenMode::CreateNew)?;
+        // The mark comes first, so that no power cut leaves batches in a folder without marks.
         folder.open(&EndMark::NEW.name(), OpenMode::CreateNew)?;
+        folder.open(&names::file(Offset::ZERO, FileKind::Log), OpenMode::CreateNew)?;
         let settings = Arc::new(job.settings.clone());
         let files = SegmentFiles::new(Offset::ZERO, folder.clone(), self.context.handles.clone());
         let first = Segment::active(files, &settings, &self.context.host);

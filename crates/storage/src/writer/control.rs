@@ -297,6 +297,7 @@ impl Writer {
         state.producers = ProducerStates::default();
         state.has_doubtful_producers = false;
         state.has_unproven_segment = false;
+        state.has_ordered_gap = false;
         state.snapshot_end = Offset(-1);
         state.epochs.clear();
         if let Some(history) = &wanted.history {
