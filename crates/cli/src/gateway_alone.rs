@@ -1,6 +1,7 @@
 //! `millrace gateway`: the gateways as a process of their own, for any Kafka cluster.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,10 +11,11 @@ use clap::Args;
 use millrace_client::ClusterClient;
 use millrace_config::table::{Scope, property};
 use millrace_gateway::{
-    Brokers, Gateways, HTTP_LISTENER, KafkaListener, MQTT_LISTENER, Room, Settings,
+    AuditVerdict, Brokers, Gateways, HTTP_LISTENER, KafkaListener, MQTT_LISTENER, Room, Settings,
 };
-use millrace_host::{Capacity, tls};
+use millrace_host::{Capacity, log_limited, tls};
 use millrace_model::Principal;
+use millrace_model::limits::MAX_AUDIT_TEXT_BYTES;
 use millrace_security::Mechanism;
 use millrace_server::telemetry::logging;
 use millrace_tools::failure::Failure;
@@ -137,6 +139,20 @@ fn listener(given: &mut GivenProperties) -> Result<KafkaListener, Failure> {
 impl Brokers for OtherBrokers {
     fn bootstrap(&self) -> Option<String> {
         Some(self.0.clone())
+    }
+
+    /// This process has no audit file, so the lines go to its log.
+    fn audit(&self, verdict: AuditVerdict, fields: &[(&'static str, &dyn Display)]) {
+        let quoted = fields.iter().map(|(name, text)| {
+            let text = text.to_string();
+            format!(" {name}={:?}", &text[..text.floor_char_boundary(MAX_AUDIT_TEXT_BYTES)])
+        });
+        let line = String::from_iter(quoted);
+        match verdict {
+            AuditVerdict::LoggedIn => tracing::info!("a caller has logged in:{line}"),
+            AuditVerdict::LoginFailed => log_limited!(info, "", "a caller's login failed:{line}"),
+            AuditVerdict::Denied => log_limited!(info, "", "a caller lacks a right:{line}"),
+        }
     }
 
     fn bypassed_acl(&self, _: &Principal, _: Option<IpAddr>) -> Option<String> {

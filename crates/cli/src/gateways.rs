@@ -1,13 +1,16 @@
 //! Runs the gateways beside a broker, on threads of their own.
 
+use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use millrace_config::{Config, Settings};
-use millrace_gateway::{Brokers, Gateways, HTTP_LISTENER, MQTT_LISTENER, Room, Serving};
+use millrace_gateway::{
+    AuditVerdict, Brokers, Gateways, HTTP_LISTENER, MQTT_LISTENER, Room, Serving,
+};
 use millrace_model::Principal;
-use millrace_server::http::console::{ClientListener, GATEWAYS};
+use millrace_server::http::console::{ClientListener, GATEWAYS, GatewayVerdict};
 use millrace_server::telemetry::GatewayCounts;
 use millrace_server::{Broker, Host};
 use millrace_tools::failure::Failure;
@@ -132,6 +135,15 @@ fn counts(protocol: &'static str, gateway: &Serving) -> GatewayCounts {
 impl Brokers for OwnBroker {
     fn bootstrap(&self) -> Option<String> {
         self.0.advertised().map(|(host, port)| format!("{host}:{port}"))
+    }
+
+    fn audit(&self, verdict: AuditVerdict, fields: &[(&'static str, &dyn Display)]) {
+        let verdict = match verdict {
+            AuditVerdict::LoggedIn => GatewayVerdict::LoggedIn,
+            AuditVerdict::LoginFailed => GatewayVerdict::LoginFailed,
+            AuditVerdict::Denied => GatewayVerdict::Denied,
+        };
+        self.0.audit(verdict, fields);
     }
 
     fn bypassed_acl(&self, principal: &Principal, address: Option<IpAddr>) -> Option<String> {

@@ -1,13 +1,28 @@
 //! What the gateways know about their cluster.
 
+use std::fmt::Display;
 use std::net::IpAddr;
 
 use millrace_model::Principal;
+
+/// What a line of the audit log says about a caller.
+#[derive(Clone, Copy, Debug)]
+pub enum AuditVerdict {
+    /// Brokers accept the caller's credential.
+    LoggedIn,
+    /// The caller's credential is refused.
+    LoginFailed,
+    /// The caller lacks a right.
+    Denied,
+}
 
 /// The cluster of which the gateways are clients.
 pub trait Brokers: Send + Sync {
     /// The brokers to ask first, as `host:port,host:port`; `None` until they serve clients.
     fn bootstrap(&self) -> Option<String>;
+
+    /// Writes a line to the audit log of this process. The fields may hold text of a caller.
+    fn audit(&self, verdict: AuditVerdict, fields: &[(&'static str, &dyn Display)]);
 
     /// An ACL by host that could give `principal` more rights through a gateway than at `address`,
     /// which is `None` if a proxy hides it.

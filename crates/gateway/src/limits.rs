@@ -36,6 +36,10 @@ pub const LOGIN_PATIENCE: Duration = Duration::from_secs(1);
 pub const MAX_LOGIN_ATTEMPTS: usize = 3;
 /// ACLs by host are compared with a connection's address again after this long.
 pub const ADDRESS_CHECK_LIFETIME: Duration = Duration::from_secs(1);
+/// The audit log gets the login of one principal from one address once in this time.
+pub const AUDITED_LOGIN_INTERVAL: Duration = Duration::from_secs(60);
+/// Logins that are remembered as audited. Further ones get a line each time.
+pub const MAX_AUDITED_LOGINS: usize = 4096;
 /// A session's connections to the brokers end after this long without use.
 pub const SESSION_IDLE: Duration = Duration::from_secs(60);
 /// How often idle sessions and consumers are dropped, while there are any.

@@ -4,6 +4,7 @@
 //! finds it there. It is shown to a broker again after [`LOGIN_LIFETIME`]; until that succeeds, its
 //! session is not handed out.
 
+mod audit;
 mod pool;
 
 use std::net::IpAddr;
@@ -25,6 +26,7 @@ use crate::limits::{
 };
 use crate::room::{ReaderMemory, Room};
 use crate::session::{KeptProducerIds, Session};
+use audit::AuditedLogins;
 use pool::{Entry, Pool};
 
 /// What a caller shows.
@@ -63,6 +65,8 @@ pub struct Caller {
     /// The name that the caller has if a broker accepts the credential.
     pub principal: Principal,
     credential: Credential,
+    /// The other end of the socket: the caller, or its proxy.
+    peer: IpAddr,
     /// `None` if a proxy hides it.
     address: Option<IpAddr>,
     address_checked_at: Mutex<Option<Instant>>,
@@ -87,6 +91,7 @@ pub struct Logins {
     has_tls: bool,
     pool: Mutex<Pool<Session>>,
     attempts: ConcurrencyLimit,
+    audited: Mutex<AuditedLogins>,
     /// Signalled when a session enters the pool.
     filled: Notify,
 }
@@ -113,6 +118,7 @@ impl Logins {
             producer_ids: Arc::default(),
             pool: Mutex::new(Pool::new(room.sessions())),
             attempts: ConcurrencyLimit::new(MAX_LOGINS),
+            audited: Mutex::default(),
             filled: Notify::new(),
         });
         host.tasks.spawn(logins.clone().sweep());
@@ -133,10 +139,11 @@ impl Logins {
         is_proxied: bool,
     ) -> Result<Caller, LoginError> {
         let peer = peer.to_canonical();
-        let (principal, credential) =
-            self.identify(credential, peer).inspect_err(|error| self.note(error, Some(peer)))?;
+        let (principal, credential) = self
+            .identify(credential.clone(), peer)
+            .inspect_err(|error| self.note(error, &credential, peer))?;
         let address = (!is_proxied).then_some(peer);
-        Ok(Caller { principal, credential, address, address_checked_at: Mutex::default() })
+        Ok(Caller { principal, credential, peer, address, address_checked_at: Mutex::default() })
     }
 
     /// The caller's session. This is cheap while the login is fresh, so call it before each piece of
@@ -152,7 +159,8 @@ impl Logins {
             Some(entry) => Box::pin(self.renew(&entry)).await,
             None => Box::pin(self.log_in(caller)).await,
         };
-        let session = session.inspect_err(|error| self.note(error, caller.address))?;
+        let session =
+            session.inspect_err(|error| self.note(error, &caller.credential, caller.peer))?;
         self.check_address(caller, now)?;
         Ok(session)
     }
@@ -326,13 +334,18 @@ impl Logins {
                 acl,
                 "a gateway refuses a user who could bypass an ACL by host"
             );
+            self.audit_failure(&caller.credential, caller.peer, &LoginError::HostAcl);
             return Err(LoginError::HostAcl);
+        }
+        if checked_at.is_none() {
+            self.audit_login(caller, now);
         }
         *checked_at = Some(now);
         Ok(())
     }
 
-    fn note(&self, error: &LoginError, address: Option<IpAddr>) {
+    fn note(&self, error: &LoginError, credential: &Credential, address: IpAddr) {
+        self.audit_failure(credential, address, error);
         if matches!(error, LoginError::Refused | LoginError::NeedsTls) {
             count(&self.counters.refused_logins);
             log_limited!(info, "", ?address, why = %error, "a login at a gateway failed");

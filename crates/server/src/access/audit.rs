@@ -61,6 +61,17 @@ impl Action<'_> {
     }
 }
 
+/// What a gateway in this process has seen of a caller.
+#[derive(Clone, Copy, Debug)]
+pub enum GatewayVerdict {
+    /// Brokers accept the caller's credential.
+    LoggedIn,
+    /// The caller's credential is refused.
+    LoginFailed,
+    /// The caller lacks a right.
+    Denied,
+}
+
 /// The audit log of one node.
 pub struct Audit {
     host: Host,
@@ -70,13 +81,14 @@ pub struct Audit {
     sample: u64,
     permissions: AtomicU64,
     /// The limit of rate for each kind of [`Event`].
-    windows: [Mutex<Window>; 4],
+    windows: [Mutex<Window>; 5],
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum Event {
     Denied,
     Allowed,
+    LoggedIn,
     LoginFailed,
     Changed,
 }
@@ -160,6 +172,16 @@ impl Audit {
         self.write(Event::LoginFailed, &[&fields]);
     }
 
+    /// Writes a line for a gateway in this process, which alone knows the address of its caller.
+    pub fn at_gateway(self: &Arc<Self>, verdict: GatewayVerdict, fields: &[Field<'_>]) {
+        let event = match verdict {
+            GatewayVerdict::LoggedIn => Event::LoggedIn,
+            GatewayVerdict::LoginFailed => Event::LoginFailed,
+            GatewayVerdict::Denied => Event::Denied,
+        };
+        self.write(event, &[fields]);
+    }
+
     fn write_action(
         self: &Arc<Self>,
         event: Event,
@@ -211,6 +233,7 @@ impl Audit {
         let (verdict, count) = match event {
             Event::Denied => ("denied", lines),
             Event::Allowed => ("allowed", lines.saturating_mul(self.sample)),
+            Event::LoggedIn => ("logged in", lines),
             Event::LoginFailed => ("login failed", lines),
             Event::Changed => ("changed", lines),
         };

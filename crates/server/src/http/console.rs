@@ -4,6 +4,7 @@
 mod sockets;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use millrace_metadata::{Acl, Acls};
 use millrace_model::{Permission, Principal, Secret};
 use millrace_security::Mechanism;
 
+pub use crate::access::audit::GatewayVerdict;
 use crate::node::Node;
 use sockets::{CountedListener, Files};
 
@@ -99,6 +101,11 @@ impl ClientListener {
         let image = self.node.image();
         let listener = image.broker(self.node.id)?.listener(&self.name)?;
         is_serving.then(|| (listener.host.clone(), listener.port))
+    }
+
+    /// Writes a line about a caller of a gateway to the node's audit log.
+    pub fn audit(&self, verdict: GatewayVerdict, fields: &[(&'static str, &dyn Display)]) {
+        self.node.audit.at_gateway(verdict, fields);
     }
 
     /// An ACL because of which `principal` may have more rights at some address than at `browser`.
