@@ -122,7 +122,7 @@ def test_bad_input_is_explained_and_writes_nothing(one: Caller) -> None:
         ("/v1/topics/bad", None, {"Content-Length": "99999999"}, 413, "max.body.bytes"),
         ("/v1/topics/bad", b"x" * (16 << 20), {}, 413, "max.body.bytes"),
         ("/v1/topics/bad?lines&key=" + "k" * 20_000, b"x\n" * 1000, {}, 413, "key and headers"),
-        ("/v1/topics/bad", b"x", {"Content-Encoding": "gzip"}, 415, "Content-Encoding"),
+        ("/v1/topics/bad", b"x", {"Content-Encoding": "br"}, 415, "Content-Encoding"),
         ("/v1/topics/bad?partition=3", b"x", {}, 404, "no partition 3"),
         ("/v1/topics/bad?kye=1", b"x", {}, 400, "'kye'"),
         ("/v1/topics/b%20d", b"x", {}, 400, "INVALID_TOPIC"),
@@ -235,11 +235,11 @@ def test_a_published_client_of_the_rest_proxy_works(one: Caller) -> None:
     producer = client.MaprKProducer(url, headers={})
     # The client repeats a request that has succeeded, too.
     producer.retry = 0
-    producer.produce([{"key": "k", "value": {"n": n}, "partition": 0} for n in range(3)], topic="published")
+    producer.produce([{"key": "k", "value": {"n": n}, "partition": 0, "timestamp": 7} for n in range(3)], topic="published")
     consumer = client.MaprKlient(url, "published", headers={}, topics=["published"], instance="c", follow_base_uri=True)
     consumer.connect()
     consumer.subscribe()
-    expected = [{"topic": "published", "key": "k", "value": {"n": n}, "partition": 0, "offset": n} for n in range(3)]
+    expected = [{"topic": "published", "key": "k", "value": {"n": n}, "partition": 0, "offset": n, "timestamp": 7} for n in range(3)]
     assert until("records", consumer.consume) == expected
     assert until("records after a seek", lambda: consumer.consume(position=2)) == expected[2:]
     assert until("records from the beginning", lambda: consumer.consume(seek=True)) == expected

@@ -16,7 +16,7 @@ use std::time::Duration;
 use millrace_model::{ErrorCode, LeaderEpoch, Offset, TopicId};
 use tokio::time::Instant;
 
-use crate::groups::UnknownTopics;
+use crate::groups::{OffsetNotes, UnknownTopics};
 use crate::{
     ClientError, ClusterClient, CommittedOffset, Consumer, ConsumerOptions, ConsumerRecord,
     PartitionMetadata, StartPosition, TopicPartition,
@@ -201,6 +201,7 @@ impl GroupConsumer {
     pub async fn commit_offsets(
         &mut self,
         offsets: &BTreeMap<TopicPartition, Offset>,
+        notes: &OffsetNotes,
     ) -> Result<(), ClientError> {
         let leader_epoch = LeaderEpoch::NONE;
         let mut by_topic: BTreeMap<&str, Vec<(i32, CommittedOffset)>> = BTreeMap::new();
@@ -217,10 +218,10 @@ impl GroupConsumer {
         self.cluster
             .commit_member_offsets(
                 group,
-                &self.id,
-                instance,
+                (&self.id, instance),
                 epoch,
                 by_topic,
+                notes,
                 UnknownTopics::Awaited,
             )
             .await
@@ -277,9 +278,15 @@ impl GroupConsumer {
         }
         let group = &self.options.group;
         let instance = self.options.instance_id.as_deref();
-        let committing = self
-            .cluster
-            .commit_member_offsets(group, &self.id, instance, self.epoch, offsets, unknown);
+        let notes = OffsetNotes::new();
+        let committing = self.cluster.commit_member_offsets(
+            group,
+            (&self.id, instance),
+            self.epoch,
+            offsets,
+            &notes,
+            unknown,
+        );
         let passed_over = committing.await?;
         self.committed = self.processed.clone();
         self.committed.retain(|(topic, _), _| !passed_over.contains(topic));

@@ -118,6 +118,9 @@ pub struct CommittedOffset {
     pub leader_epoch: LeaderEpoch,
 }
 
+/// The texts that are stored with committed offsets. The protocol calls them metadata.
+pub type OffsetNotes = BTreeMap<TopicPartition, String>;
+
 /// What a commit does about topics that the coordinator does not know.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UnknownTopics {
@@ -216,6 +219,15 @@ impl ClusterClient {
         group: &str,
         stable: &[TopicPartition],
     ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
+        Ok(self.fetch_noted_offsets(group, stable).await?.0)
+    }
+
+    /// The committed offsets with their notes: of the partitions `stable`, or of all if none are named.
+    pub async fn fetch_noted_offsets(
+        &self,
+        group: &str,
+        stable: &[TopicPartition],
+    ) -> Result<(BTreeMap<TopicPartition, CommittedOffset>, OffsetNotes), ClientError> {
         let named = stable.chunk_by(|left, right| left.0 == right.0).map(|of_topic| {
             OffsetFetchRequestTopics {
                 name: of_topic[0].0.clone(),
@@ -243,6 +255,7 @@ impl ClusterClient {
             });
         let (_, answer) = asked.await?;
         let topics = answer.groups.into_iter().flat_map(|group| group.topics);
+        let mut notes = OffsetNotes::new();
         let mut offsets = BTreeMap::new();
         for topic in topics {
             for partition in topic.partitions {
@@ -252,11 +265,14 @@ impl ClusterClient {
                         offset: Offset(partition.committed_offset),
                         leader_epoch: LeaderEpoch(partition.committed_leader_epoch),
                     };
-                    offsets.insert((topic.name.clone(), partition.partition_index), committed);
+                    let place = (topic.name.clone(), partition.partition_index);
+                    let note = partition.metadata.filter(|note| !note.is_empty());
+                    notes.extend(note.map(|note| (place.clone(), note)));
+                    offsets.insert(place, committed);
                 }
             }
         }
-        Ok(offsets)
+        Ok((offsets, notes))
     }
 
     /// Commits offsets on behalf of a group without members.
@@ -265,13 +281,23 @@ impl ClusterClient {
         group: &str,
         offsets: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<(), ClientError> {
+        self.commit_noted_offsets(group, offsets, &OffsetNotes::new()).await
+    }
+
+    /// Like [`ClusterClient::commit_offsets`], and stores a note with some of the offsets.
+    pub async fn commit_noted_offsets(
+        &self,
+        group: &str,
+        offsets: &BTreeMap<TopicPartition, Offset>,
+        notes: &OffsetNotes,
+    ) -> Result<(), ClientError> {
         let leader_epoch = LeaderEpoch::NONE;
         let by_topic = by_topic(offsets.iter().map(|((topic, index), offset)| {
             let offset = *offset;
             let at = CommittedOffset { offset, leader_epoch };
             (topic.as_str(), (*index, at))
         }));
-        self.commit_member_offsets(group, "", None, -1, by_topic, UnknownTopics::Awaited)
+        self.commit_member_offsets(group, ("", None), -1, by_topic, notes, UnknownTopics::Awaited)
             .await
             .map(drop)
     }
@@ -280,10 +306,10 @@ impl ClusterClient {
     pub(crate) async fn commit_member_offsets(
         &self,
         group: &str,
-        member: &str,
-        instance: Option<&str>,
+        (member, instance): (&str, Option<&str>),
         epoch: i32,
         offsets: BTreeMap<&str, Vec<(i32, CommittedOffset)>>,
+        notes: &OffsetNotes,
         unknown: UnknownTopics,
     ) -> Result<BTreeSet<String>, ClientError> {
         let topics = offsets.into_iter().map(|(name, partitions)| OffsetCommitRequestTopic {
@@ -294,7 +320,9 @@ impl ClusterClient {
                     partition_index: index,
                     committed_offset: at.offset.get(),
                     committed_leader_epoch: at.leader_epoch.get(),
-                    committed_metadata: Some(String::new()),
+                    committed_metadata: Some(
+                        notes.get(&(name.to_owned(), index)).cloned().unwrap_or_default(),
+                    ),
                     ..Default::default()
                 })
                 .collect(),

@@ -40,7 +40,8 @@ pub use group_consumer::{
     Assignor, ClassicOptions, GroupConsumer, GroupOptions, GroupProtocol, Rebalance,
 };
 pub use groups::{
-    CommittedOffset, GroupDescription, GroupKind, GroupListing, GroupMember, TopicPartition,
+    CommittedOffset, GroupDescription, GroupKind, GroupListing, GroupMember, OffsetNotes,
+    TopicPartition,
 };
 pub use host::this_host;
 pub use keys::{KeyPage, KeyProgress, KeyQuery, KeyRound, KeySearch};

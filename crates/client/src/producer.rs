@@ -15,6 +15,7 @@ mod request;
 mod sender;
 mod transaction;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
@@ -161,6 +162,8 @@ struct ProducerState {
     transactions: Option<Transactions>,
     identity: ProducerIdentity,
     totals: Mutex<RequestTotals>,
+    /// See [`Producer::give_up_topic`].
+    deleted_topics: Mutex<BTreeSet<Arc<str>>>,
 }
 
 impl Producer {
@@ -218,6 +221,7 @@ impl Producer {
             transactions,
             identity,
             totals: Mutex::default(),
+            deleted_topics: Mutex::default(),
         });
         host.tasks.spawn(Sender::new(state.clone()).run());
         Producer(Arc::new(CloseOnDrop(state)))
@@ -322,6 +326,12 @@ impl Producer {
         self.flush().await;
         let Some(transactions) = &self.0.0.transactions else { return Ok(()) };
         transactions.end(false).await
+    }
+
+    /// Fails the records that wait for a deleted topic, without waiting for their time to end.
+    pub fn give_up_topic(&self, topic: &str) {
+        self.0.0.deleted_topics.lock().insert(topic.into());
+        self.0.0.wake.notify_one();
     }
 
     /// What this producer has sent so far.

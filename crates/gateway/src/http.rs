@@ -1,16 +1,22 @@
-//! The HTTP gateway: version 2 of the REST proxy's interface (`v2`), and our own routes (`v1`).
+//! The HTTP gateway: the REST proxy's interface (`v2`, `v3`), and our own routes (`v1`).
 //!
 //! A request passes `guard` (other sites, time limit, the form of errors) and reaches its handler as
 //! a `call::Call`, which exists only after a login. No body is read before that.
 
 mod call;
+mod compact;
 mod error;
+mod fields;
 mod guard;
+mod leases;
 mod limits;
+mod query;
 mod settings;
 mod state;
+mod time;
 mod v1;
 mod v2;
+mod v3;
 mod write;
 
 use std::future::pending;
@@ -35,7 +41,7 @@ pub async fn serve(frame: Frame, settings: Settings) {
     let Frame { socket, tls, logins } = frame;
     let tasks = logins.host.tasks.clone();
     let state = Arc::new(State::new(logins, settings, tls.is_some()));
-    let routes = v1::routes().merge(v2::routes());
+    let routes = v1::routes().merge(v2::routes()).merge(v3::routes());
     let routes = routes.layer(from_fn_with_state(state.clone(), guard::respond));
     // The socket counts the connections, also those that have become WebSockets.
     let limits = HttpLimits {

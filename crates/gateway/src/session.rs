@@ -128,6 +128,11 @@ impl Writer {
         self.outcomes.has_timed_out.load(Ordering::Relaxed)
     }
 
+    /// Fails the records that wait for a deleted topic.
+    pub fn give_up_topic(&self, topic: &str) {
+        self.producer.give_up_topic(topic);
+    }
+
     /// Queues a record, and calls `done` when all in-sync replicas have it or it has failed. `done`
     /// must be short. Records of one partition are written in the order of the calls, each once.
     ///

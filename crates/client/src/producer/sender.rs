@@ -478,10 +478,18 @@ impl Sender {
     /// Gives up batches whose time is over, and those behind a given-up batch.
     fn expire(&mut self, now: Instant) {
         let limit = self.state.options.delivery_timeout;
+        let deleted = std::mem::take(&mut *self.state.deleted_topics.lock());
+        for topic in &deleted {
+            self.fail_unsent(
+                Some(topic),
+                Arc::new(ClientError::of(ErrorCode::UnknownTopicOrPartition)),
+            );
+        }
         let slots: Vec<PartitionSlot> = self.failed.iter().copied().collect();
         for slot in slots {
+            let is_deleted = deleted.contains(self.state.accumulator().topic_partition(slot).0);
             let in_flight = self.in_flight.get_mut(&slot).expect("it has failed batches");
-            let completed = in_flight.expire(now);
+            let completed = in_flight.expire(if is_deleted { now + limit } else { now });
             if !in_flight.has_failed() {
                 self.failed.remove(&slot);
             }

@@ -1,25 +1,30 @@
 //! A request whose sender has logged in. It is a handler's only way to the cluster.
 
+use std::collections::BTreeMap;
+use std::io::Read;
 use std::net::SocketAddr;
 use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::body::{BodyDataStream, HttpBody};
-use axum::extract::{ConnectInfo, FromRequest, FromRequestParts, Query, RawPathParams, Request};
+use axum::extract::{ConnectInfo, FromRequest, FromRequestParts, RawPathParams, Request};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use flate2::bufread::MultiGzDecoder;
 use futures::StreamExt;
 use millrace_client::charged_bytes;
 use millrace_edge::guard::{caller_address, header};
 use millrace_host::{Mutex, Reservation, Tasks};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::error::{Error, Result};
-use super::limits::{BODY_TIMEOUT, DRAIN_TIME, MAX_NAME_BYTES, MAX_WAIT};
+use super::limits::{BODY_TIMEOUT, DRAIN_TIME, MAX_NAME_BYTES, MAX_WAIT, UNPACK_STEP_BYTES};
+use super::query;
 use super::state::State;
 use crate::logins::{Caller, Credential, LoginError};
 use crate::session::Session;
@@ -29,6 +34,13 @@ pub const EVENT_STREAM: &str = "text/event-stream";
 /// The media type of the REST proxy's messages that hold no records.
 pub const PROXY_JSON: &str = "application/vnd.kafka.v2+json";
 
+/// In the extensions of a request: all parameters of its route, separated by spaces.
+#[derive(Clone, Copy)]
+pub struct Parameters(pub &'static str);
+
+/// In the extensions of a request: its caller, once that has logged in.
+pub type KnownCaller = Arc<OnceLock<Arc<Caller>>>;
+
 /// A request after its login.
 pub struct Call {
     pub state: Arc<State>,
@@ -36,7 +48,7 @@ pub struct Call {
     pub session: Arc<Session>,
     pub head: Parts,
     path: RawPathParams,
-    query: Vec<(String, String)>,
+    query: BTreeMap<String, String>,
     body: Mutex<Unread>,
     /// The body's share of the memory for all bodies.
     memory: Option<Reservation>,
@@ -71,22 +83,38 @@ impl FromRequest<()> for Call {
         };
         let ConnectInfo::<SocketAddr>(peer) =
             head.extensions.remove().expect("the listener adds the peer");
-        let Query::<Vec<(String, String)>>(mut query) = Query::try_from_uri(&head.uri)
-            .map_err(|_| Error::invalid("The query of the URL cannot be read."))?;
+        let mut query = query::parse(head.uri.query().unwrap_or_default())?;
         // EventSource and WebSocket cannot send headers (RFC 6750, 2.3).
-        let token = query.extract_if(.., |(name, _)| name == "access_token").last();
+        let token = query.remove("access_token");
         let credential = match (header(&head.headers, "authorization"), token) {
             (Some(value), _) => credential(value).ok_or(LoginError::Refused)?,
-            (None, Some((_, token))) => Credential::Token(token.as_str().into()),
+            (None, Some(token)) => Credential::Token(token.as_str().into()),
             (None, None) => Credential::None,
         };
         let is_proxied = caller_address(&head.headers, peer.ip()).is_none();
         let caller = Arc::new(state.logins.caller(credential, peer.ip(), is_proxied)?);
         let session = state.logins.session(&caller).await?;
+        if let Some(known) = head.extensions.get::<KnownCaller>() {
+            known.get_or_init(|| caller.clone());
+        }
+        let not_text = "The path of the URL is not UTF-8; for such a key, use key_encoding=base64.";
         let path = RawPathParams::from_request_parts(&mut head, &())
             .await
-            .map_err(|_| Error::invalid("The path of the URL is not UTF-8."))?;
-        Ok(Call { state, caller, session, head, path, query, body: Mutex::new(body), memory: None })
+            .map_err(|_| Error::invalid(not_text))?;
+        let call = Call {
+            state,
+            caller,
+            session,
+            head,
+            path,
+            query,
+            body: Mutex::new(body),
+            memory: None,
+        };
+        if let Some(Parameters(known)) = call.head.extensions.get() {
+            call.allow_only(known)?;
+        }
+        Ok(call)
     }
 }
 
@@ -104,6 +132,7 @@ impl Call {
     /// Refuses parameters other than `known`, which are separated by spaces.
     pub fn allow_only(&self, known: &str) -> Result<()> {
         let is_unknown = |name: &str| !known.split(' ').any(|known| known == name);
+        let known = if known.is_empty() { "none" } else { known };
         match self.query.iter().find(|(name, _)| is_unknown(name)) {
             Some((name, _)) => Err(Error::invalid(format!(
                 "This route has no parameter '{name}'; it takes: {known}."
@@ -114,7 +143,7 @@ impl Call {
 
     /// A parameter of the query.
     pub fn parameter(&self, name: &str) -> Option<&str> {
-        self.query.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+        self.query.get(name).map(String::as_str)
     }
 
     /// A parameter that is a number from 0 on.
@@ -125,6 +154,14 @@ impl Call {
             })
         };
         self.parameter(name).map(parse).transpose()
+    }
+
+    /// A parameter that is a number from 0 on. The REST proxy's clients write -1 for the default.
+    pub fn number_or_default<N: FromStr + PartialOrd + Default>(
+        &self,
+        name: &str,
+    ) -> Result<Option<N>> {
+        if self.parameter(name) == Some("-1") { Ok(None) } else { self.number(name) }
     }
 
     /// Whether a parameter is given without a value, or as `true`.
@@ -173,49 +210,122 @@ impl Call {
         memory.try_grow_to(wanted).then_some(()).ok_or_else(|| Error::busy("bytes of requests"))
     }
 
+    /// Gives back all that was charged, except `bytes`.
+    pub fn discharge_to(&mut self, bytes: usize) {
+        if let Some(memory) = &mut self.memory {
+            memory.shrink_to(bytes);
+        }
+    }
+
+    /// The scheme and host by which the caller has reached the gateway.
+    pub fn base_url(&self) -> String {
+        let has_tls = self.state.has_tls || self.header("x-forwarded-proto") == Some("https");
+        let scheme = if has_tls { "https" } else { "http" };
+        format!("{scheme}://{}", self.header("host").unwrap_or("localhost"))
+    }
+
+    /// The method and the path. The query is left out, since it may hold a token.
+    pub fn summary(&self) -> String {
+        format!("{} {}", self.head.method, self.head.uri.path())
+    }
+
     /// An answer of success that holds records. It counts in a budget until the caller has taken it.
     pub fn answer_with_records(&self, media_type: &'static str, body: &impl Serialize) -> Response {
         let body = serde_json::to_vec(body).expect("all keys of answers are texts");
-        let mut memory = Reservation::empty(&self.state.answer_memory(&self.caller));
-        memory.grow_to(body.capacity());
-        ([(CONTENT_TYPE, media_type)], charged_bytes(body, memory)).into_response()
+        ([(CONTENT_TYPE, media_type)], self.charged_answer(body)).into_response()
     }
 
-    /// Reads the body. One that is too large is refused as soon as that is known.
+    /// Bytes of an answer, which count in a budget until the caller has taken them.
+    pub fn charged_answer(&self, bytes: Vec<u8>) -> Bytes {
+        let mut memory = Reservation::empty(&self.state.answer_memory(&self.caller));
+        memory.grow_to(bytes.capacity());
+        charged_bytes(bytes, memory)
+    }
+
+    /// Reads and unpacks the body. One that is too large is refused as soon as that is known.
     pub async fn body(&mut self) -> Result<Bytes> {
-        let limit = self.state.settings.max_body_bytes;
-        let too_large = || {
-            let setting = "millrace.gateway.http.max.body.bytes";
-            Error::new(413, format!("The body has more than {limit} bytes ({setting})."))
-        };
-        let length = self.header("content-length").and_then(|length| length.parse::<u64>().ok());
-        if length.is_some_and(|length| length > limit as u64) {
-            return Err(too_large());
-        }
-        if self.header("content-encoding").is_some_and(|coding| coding != "identity") {
-            return Err(Error::new(
-                415,
-                "The gateway takes no Content-Encoding; send plain bytes.",
-            ));
-        }
+        let length = self.header("content-length").and_then(|length| length.parse().ok());
+        self.check_size("body", length.unwrap_or(0))?;
+        let is_packed = self.is_packed()?;
         let deadline = self.state.now() + BODY_TIMEOUT;
-        let Some(mut chunks) = self.body.lock().chunks.take() else { return Ok(Bytes::new()) };
         let mut body = Vec::new();
-        let late = |_| Error::new(408, "The body did not arrive in time.");
-        while let Some(chunk) =
-            tokio::time::timeout_at(deadline, chunks.next()).await.map_err(late)?
-        {
-            let chunk =
-                chunk.map_err(|why| Error::invalid(format!("The body is broken: {why}.")))?;
-            if body.len() + chunk.len() > limit {
-                self.body.lock().chunks = Some(chunks);
-                return Err(too_large());
-            }
-            self.charge(chunk.len())?;
+        while let Some(chunk) = self.next_chunk(deadline).await? {
+            self.check_size("body", body.len() + chunk.len())?;
             body.extend_from_slice(&chunk);
         }
-        Ok(body.into())
+        if is_packed && !body.is_empty() {
+            Box::pin(self.unpack(&body)).await
+        } else {
+            Ok(body.into())
+        }
     }
+
+    /// Whether the body is compressed with gzip.
+    pub fn is_packed(&self) -> Result<bool> {
+        match self.header("content-encoding").map(str::to_ascii_lowercase).as_deref() {
+            None | Some("identity") => Ok(false),
+            Some("gzip" | "x-gzip") => Ok(true),
+            Some(_) => Err(Error::new(415, "The gateway takes no Content-Encoding but gzip.")),
+        }
+    }
+
+    /// The next bytes of the body, which are charged. After status 408 it can be called again.
+    pub async fn next_chunk(&mut self, deadline: Instant) -> Result<Option<Bytes>> {
+        let Some(mut chunks) = self.body.lock().chunks.take() else { return Ok(None) };
+        let next = tokio::time::timeout_at(deadline, chunks.next()).await;
+        let Some(next) = next.transpose() else { return Ok(None) };
+        self.body.lock().chunks = Some(chunks);
+        let chunk = next.map_err(|_| Error::new(408, "The body did not arrive in time."))?;
+        let chunk = chunk.map_err(|why| Error::invalid(format!("The body is broken: {why}.")))?;
+        self.charge(chunk.len())?;
+        Ok(Some(chunk))
+    }
+
+    /// Refuses more bytes than a body may have.
+    pub fn check_size(&self, what: &str, bytes: usize) -> Result<()> {
+        let limit = self.state.settings.max_body_bytes;
+        if bytes <= limit {
+            return Ok(());
+        }
+        let setting = "millrace.gateway.http.max.body.bytes";
+        Err(Error::new(413, format!("The {what} has more than {limit} bytes ({setting}).")))
+    }
+
+    async fn unpack(&mut self, packed: &[u8]) -> Result<Bytes> {
+        let mut decoder = MultiGzDecoder::new(packed);
+        let mut body = Vec::new();
+        loop {
+            self.charge(UNPACK_STEP_BYTES)?;
+            let step = decoder.by_ref().take(UNPACK_STEP_BYTES as u64).read_to_end(&mut body);
+            let step =
+                step.map_err(|why| Error::invalid(format!("The body is not gzip: {why}.")))?;
+            self.check_size("unpacked body", body.len())?;
+            if step < UNPACK_STEP_BYTES {
+                return Ok(body.into());
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// Refuses a body that should be text, and begins as UTF-16, UTF-32 or gzip does.
+pub fn check_text(body: &[u8]) -> Result<()> {
+    match body {
+        [0xff, 0xfe, ..]
+        | [0xfe, 0xff, ..]
+        | [0, 0, 0xfe, 0xff, ..]
+        | [1..=255, 0, 1..=255, 0, ..]
+        | [0, 1..=255, 0, 1..=255, ..] => Err(wide_text()),
+        [0x1f, 0x8b, ..] => {
+            Err(Error::new(415, "The body is compressed; add Content-Encoding: gzip."))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The error for text in UTF-16 or UTF-32.
+pub fn wide_text() -> Error {
+    Error::new(415, "The body is UTF-16 or UTF-32; send it as UTF-8.")
 }
 
 /// Refuses a name that no broker would take, or that a request cannot carry.
@@ -231,6 +341,7 @@ pub fn without_mark(text: &[u8]) -> &[u8] {
 
 /// Reads a body of JSON. The error names line and column.
 pub fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T> {
+    check_text(body)?;
     serde_json::from_slice(without_mark(body)).map_err(|why| unreadable(&why))
 }
 

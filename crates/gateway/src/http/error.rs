@@ -58,6 +58,11 @@ impl Error {
         matches!(self.status.as_u16(), 429 | 503 | 504)
     }
 
+    /// The error as the REST proxy's interface has it.
+    pub fn proxy_text(&self) -> String {
+        serde_json::json!({"error_code": self.proxy_code, "message": self.message}).to_string()
+    }
+
     /// The error as the body of an answer of `/v1`.
     pub fn problem(&self) -> String {
         let title = self.status.canonical_reason().unwrap_or_default().to_owned();
@@ -103,9 +108,12 @@ impl From<&ClientError> for Error {
                 ErrorCode::TopicAuthorizationFailed
                 | ErrorCode::GroupAuthorizationFailed
                 | ErrorCode::ClusterAuthorizationFailed => 40301,
-                ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => 40401,
+                ErrorCode::UnknownTopicOrPartition => 40401,
+                ErrorCode::UnknownTopicId => return Error::new(40401, "The topic does not exist."),
                 ErrorCode::OffsetOutOfRange => 410,
-                ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => 413,
+                ErrorCode::MessageTooLarge
+                | ErrorCode::RecordListTooLarge
+                | ErrorCode::OffsetMetadataTooLarge => 413,
                 ErrorCode::InvalidTopicException
                 | ErrorCode::InvalidRecord
                 | ErrorCode::InvalidTimestamp

@@ -9,19 +9,23 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use millrace_edge::guard::{header, unknown_host};
-use serde_json::json;
 
-use super::call::{EVENT_STREAM, PROXY_JSON};
+use super::call::{EVENT_STREAM, KnownCaller, PROXY_JSON};
 use super::error::{Error, Result};
 use super::limits::REQUEST_TIMEOUT;
 use super::state::State;
+use super::v3;
 
 /// Runs a request, unless it comes from a site that is not allowed.
 pub async fn respond(
     extract::State(state): extract::State<Arc<State>>,
-    request: Request,
+    mut request: Request,
     next: Next,
 ) -> Response {
+    let caller = KnownCaller::default();
+    request.extensions_mut().insert(caller.clone());
+    let method = request.method().clone();
+    let uri = request.uri().clone();
     let headers = request.headers();
     let is_own_interface = request.uri().path().starts_with("/v1/");
     let is_read = request.method() == Method::GET && request.uri().path().ends_with("/records");
@@ -40,9 +44,12 @@ pub async fn respond(
             answered.unwrap_or_else(|_| Error::new(504, late).into_response())
         }
     };
+    if let Some(caller) = caller.get().filter(|_| response.status() == StatusCode::FORBIDDEN) {
+        state.logins.audit_denial(caller, &format_args!("{method} {}", uri.path()));
+    }
     // A handler may have answered a failure with a body of its own.
     if response.status().as_u16() >= 400 && !response.headers().contains_key(CONTENT_TYPE) {
-        response = explain(response, is_own_interface, wants_events);
+        response = explain(response, uri.path(), wants_events);
     }
     let headers = response.headers_mut();
     headers.insert("cache-control", HeaderValue::from_static("no-store"));
@@ -97,7 +104,7 @@ fn preflight(request: &HeaderMap) -> Response {
 }
 
 /// Gives a failure its body. Those of axum itself have no [`Error`].
-fn explain(response: Response, is_own_interface: bool, wants_events: bool) -> Response {
+fn explain(response: Response, path: &str, wants_events: bool) -> Response {
     let (mut head, _) = response.into_parts();
     let error = head.extensions.remove::<Error>().unwrap_or_else(|| {
         let message = "The gateway has no such route or method; /v1/openapi.json lists its own.";
@@ -107,10 +114,11 @@ fn explain(response: Response, is_own_interface: bool, wants_events: bool) -> Re
         // After any other status an EventSource gives up for good.
         head.status = StatusCode::OK;
         (EVENT_STREAM, format!("retry: 1000\nevent: problem\ndata: {}\n\n", error.problem()))
-    } else if is_own_interface {
+    } else if path.starts_with("/v1/") {
         ("application/problem+json", error.problem())
     } else {
-        (PROXY_JSON, json!({"error_code": error.proxy_code, "message": error.message}).to_string())
+        let is_version_3 = v3::PREFIXES.iter().any(|prefix| path.starts_with(prefix));
+        (if is_version_3 { "application/json" } else { PROXY_JSON }, error.proxy_text())
     };
     head.headers.remove("content-length");
     head.headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));

@@ -24,6 +24,20 @@ pub const RECORD_OVERHEAD_BYTES: usize = 400;
 pub const MAX_REPEATED_BODIES: usize = 4;
 /// Records that are sent again one by one, because their batch was too large for the topic.
 pub const MAX_SINGLE_RECORDS: usize = 1000;
+/// How often the rejected records of a request are sent again. Each round takes a new producer.
+pub const MAX_REWRITE_ROUNDS: usize = 16;
+/// How often a write without an outcome checks that its topic still exists.
+pub const TOPIC_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// A compressed body is unpacked and charged in steps of this size.
+pub const UNPACK_STEP_BYTES: usize = 64 << 10;
+/// A stream of records ends after this long without a whole record.
+pub const STREAM_IDLE: Duration = Duration::from_secs(60);
+/// How long a record of a stream waits for others, to be written with them.
+pub const STREAM_LINGER: Duration = Duration::from_millis(5);
+/// Records of a stream that are written together.
+pub const STREAM_BATCH_RECORDS: usize = 1000;
+/// A stream writes its records when their text has this size.
+pub const STREAM_BATCH_BYTES: usize = 1 << 20;
 /// How long a body is read and dropped after its request was refused.
 pub const DRAIN_TIME: Duration = Duration::from_secs(2);
 /// A line that becomes a record. With its batch it fits a topic's default `max.message.bytes`.
@@ -79,6 +93,10 @@ pub const MAX_LEASES: usize = 500;
 pub const MAX_LEASES_PER_PRINCIPAL: usize = 250;
 /// A receipt ends at this age. It is the longest lock that brokers allow by default.
 pub const LEASE_LIFETIME: Duration = Duration::from_secs(60);
+/// The least time between two rounds of asking the leaders which receipts are settled.
+pub const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a receive waits for the leaders to say which receipts are settled.
+pub const LEASE_CHECK_WAIT: Duration = Duration::from_secs(2);
 /// The least wait of a receive. The leader may have to load the queue's state first.
 pub const MIN_RECEIVE_WAIT: Duration = Duration::from_millis(200);
 /// Queues that are remembered as prepared.
@@ -100,5 +118,7 @@ pub const INSTANCE_FETCH_WAIT: Duration = Duration::from_millis(100);
 pub const PATTERN_REFRESH: Duration = Duration::from_secs(30);
 /// A subscription's pattern, when it is compiled.
 pub const MAX_PATTERN_BYTES: usize = 1 << 20;
+/// The metadata of a committed offset, as far as the protocol can carry them.
+pub const MAX_NOTE_BYTES: usize = i16::MAX as usize;
 /// Topics or partitions in one request of an instance.
 pub const MAX_NAMED_PARTITIONS: usize = 10_000;

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_host::{Budget, Mutex, Reservation};
-use millrace_model::Principal;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::error::{Error, Result};
+use super::leases::Leases;
 use super::limits::{
     ALL_BODIES_BYTES, FILES_PER_READER, LEAST_BODIES_BYTES, MAX_INSTANCES, MAX_READERS,
     READER_BYTES, TAIL_BYTES,
@@ -26,8 +25,10 @@ pub struct State {
     pub body_memory: Arc<Budget>,
     /// The most consumer instances.
     pub max_instances: usize,
-    /// The open receipts of queues, by member, with their principals. Dropping the sender frees what a receipt holds.
-    pub leases: Mutex<BTreeMap<String, (Principal, oneshot::Sender<()>)>>,
+    /// The open receipts of queues.
+    pub leases: Leases,
+    /// The id that the cluster last named.
+    pub cluster_id: Mutex<String>,
     /// When a principal last prepared a group for a topic.
     pub prepared_queues: Mutex<BTreeMap<[String; 3], Instant>>,
     readers: Arc<Budget>,
@@ -53,7 +54,8 @@ impl State {
             body_memory: Budget::new(bodies + settings.max_body_bytes),
             max_instances: (files / FILES_PER_SESSION).clamp(1, MAX_INSTANCES),
             tails: Budget::new(tails.min(settings.max_tails)),
-            leases: Mutex::default(),
+            leases: Leases::default(),
+            cluster_id: Mutex::default(),
             prepared_queues: Mutex::default(),
             readers: Budget::new(fitting(READER_BYTES).min(MAX_READERS)),
             logins,

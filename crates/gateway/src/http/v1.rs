@@ -35,6 +35,9 @@ fn described() -> (Router, OpenApi) {
         .routes(routes!(queues::receive))
         .routes(routes!(queues::acknowledge))
         .split_for_parts();
+    // The router's wildcard is no notation of OpenAPI.
+    let paths = std::mem::take(&mut description.paths.paths).into_iter();
+    description.paths.paths = paths.map(|(path, item)| (path.replace("{*", "{"), item)).collect();
     for (name, scheme) in [("password", HttpAuthScheme::Basic), ("token", HttpAuthScheme::Bearer)] {
         let components = description.components.get_or_insert_default();
         components.add_security_scheme(name, SecurityScheme::Http(Http::new(scheme)));

@@ -1,5 +1,6 @@
 //! Writes the records of one request, and waits for all of them.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
@@ -9,7 +10,9 @@ use millrace_model::ErrorCode;
 use tokio::sync::oneshot;
 
 use super::error::{Error, Result};
-use super::limits::{MAX_SINGLE_RECORDS, TOPIC_CREATION_WAIT};
+use super::limits::{
+    MAX_REWRITE_ROUNDS, MAX_SINGLE_RECORDS, TOPIC_CHECK_INTERVAL, TOPIC_CREATION_WAIT,
+};
 use crate::session::{Session, Writer};
 
 /// The outcomes so far. They are handed over when the last callback has ended.
@@ -59,7 +62,7 @@ pub type Records<'a> = &'a (dyn Fn(usize) -> ProducerRecord + Sync);
 /// The outcome of each of `count` records. Success means that all in-sync replicas have it.
 ///
 /// A rejected batch may hold records of other requests, and it fails the batches behind it. So
-/// rejected records are sent once more by a producer of their own, and only that outcome counts.
+/// rejected records are sent again by producers of their own, and only the last outcome counts.
 pub async fn write(
     session: &Session,
     topic: &str,
@@ -67,23 +70,53 @@ pub async fn write(
     records: Records<'_>,
 ) -> Vec<SendResult> {
     let shared = session.writer();
-    let mut outcomes = write_by(&shared, topic, count, records).await;
-    let error = |place: usize| outcomes[place].as_ref().err().map(|error| &**error);
-    let rejected =
-        Vec::from_iter((0..count).filter(|place| error(*place).is_some_and(is_rejection)));
-    if !rejected.is_empty() && !shared.has_timed_out() {
-        let status = error(rejected[0]).map(|error| Error::from(error).status);
-        let is_batch_too_large = status == Some(StatusCode::PAYLOAD_TOO_LARGE);
-        let goes_singly = is_batch_too_large && rejected.len() <= MAX_SINGLE_RECORDS;
-        let writer =
-            if goes_singly { session.writer_with_batches_of(1) } else { session.own_writer() };
-        let again = |number: usize| records(rejected[number]);
-        let second = write_by(&writer, topic, rejected.len(), &again).await;
-        for (place, outcome) in rejected.into_iter().zip(second) {
-            outcomes[place] = outcome;
+    let mut outcomes = write_watching(session, &shared, topic, count, records).await;
+    let is_rejected =
+        |outcome: &SendResult| outcome.as_ref().is_err_and(|error| is_rejection(error));
+    let mut rejected = Vec::from_iter((0..count).filter(|place| is_rejected(&outcomes[*place])));
+    let mut writer = shared;
+    for round in 0..MAX_REWRITE_ROUNDS {
+        if rejected.is_empty() || writer.has_timed_out() {
+            break;
+        }
+        // Rounds of batches make progress. Rounds of single records find the record that is refused.
+        let is_few = rejected.len() <= MAX_SINGLE_RECORDS;
+        let goes_singly = round % 2 == 1
+            || rejected.len() == 1
+            || (is_few && is_too_large(&outcomes[rejected[0]]));
+        let tried =
+            if goes_singly && !is_few { &rejected[..MAX_SINGLE_RECORDS] } else { &rejected[..] };
+        writer = if goes_singly { session.writer_with_batches_of(1) } else { session.own_writer() };
+        let again = |number: usize| records(tried[number]);
+        let latest = write_watching(session, &writer, topic, tried.len(), &again).await;
+        for (place, outcome) in tried.iter().zip(latest) {
+            outcomes[*place] = outcome;
+        }
+        let refused =
+            tried.iter().copied().find(|place| goes_singly && is_rejected(&outcomes[*place]));
+        rejected.retain(|place| is_rejected(&outcomes[*place]) && Some(*place) != refused);
+        if let Some(refused) = refused.filter(|place| is_too_large(&outcomes[*place])) {
+            let too_large = size(&records(refused));
+            for place in rejected.extract_if(.., |place| size(&records(*place)) >= too_large) {
+                outcomes[place] = outcomes[refused].clone();
+            }
         }
     }
     outcomes
+}
+
+fn is_too_large(outcome: &SendResult) -> bool {
+    outcome
+        .as_ref()
+        .is_err_and(|error| Error::from(&**error).status == StatusCode::PAYLOAD_TOO_LARGE)
+}
+
+/// The bytes of a record in its batch, without those that every record has.
+fn size(record: &ProducerRecord) -> usize {
+    let with_length = |length: usize| length + (2 * length + 1).ilog2() as usize / 7 + 1;
+    let values = record.headers.iter().map(|(_, value)| value).chain([&record.key, &record.value]);
+    let values = values.map(|value| value.as_ref().map_or(0, |bytes| bytes.len()));
+    values.chain(record.headers.iter().map(|(name, _)| name.len())).map(with_length).sum()
 }
 
 /// Whether a broker has refused a batch for its records or its order. After any other failure the
@@ -98,6 +131,34 @@ fn is_rejection(error: &ClientError) -> bool {
             error.code(),
             Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::NotLeaderOrFollower)
         )
+}
+
+async fn write_watching(
+    session: &Session,
+    writer: &Writer,
+    topic: &str,
+    count: usize,
+    records: Records<'_>,
+) -> Vec<SendResult> {
+    tokio::select! {
+        biased;
+        outcomes = Box::pin(write_by(writer, topic, count, records)) => outcomes,
+        never = watch_topic(&session.client, writer, topic) => match never {},
+    }
+}
+
+/// A topic that was deleted since its last look-up is treated like any missing topic: it is created,
+/// or its records fail. The check sends nothing while the producer finds the topic.
+async fn watch_topic(client: &ClusterClient, writer: &Writer, topic: &str) -> Infallible {
+    loop {
+        tokio::time::sleep(TOPIC_CHECK_INTERVAL).await;
+        let found = Box::pin(check_target(client, topic, None)).await;
+        if found.is_err_and(|error| {
+            matches!(error.status, StatusCode::NOT_FOUND | StatusCode::FORBIDDEN)
+        }) {
+            writer.give_up_topic(topic);
+        }
+    }
 }
 
 async fn write_by(

@@ -34,6 +34,13 @@ pub struct Lease {
 pub struct LeaseHold(Session);
 
 impl LeaseHold {
+    /// Whether the leader says that the lease has ended, as when another client has settled it. The
+    /// question is an acknowledgement of nothing, so it changes no lock.
+    pub async fn has_ended(&mut self) -> bool {
+        let answer = self.0.acknowledge(BTreeMap::new(), false, false).await;
+        answer.is_err_and(|error| error.code() == Some(ErrorCode::ShareSessionNotFound))
+    }
+
     /// Ends the lease if it is still open, which releases its records.
     pub async fn end(self) {
         self.0.ask(Request::Close, BTreeMap::new()).await;

@@ -1,24 +1,25 @@
 //! `GET /v1/topics/T/keys/K`: the newest record of a key.
 
 use axum::response::Response;
-use base64::prelude::{BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
 use millrace_client::{ConsumerRecord, KeyQuery};
 
 use super::record::{Encoding, Record};
 use crate::http::call::Call;
 use crate::http::error::{Error, Problem, Result};
+use crate::http::fields::from_base64;
 use crate::http::limits::{LOOK_UP_TIME, MAX_LOOK_UP_BYTES};
+use crate::http::query::unescape;
 
 /// Look a key up.
 ///
 /// The answer is the newest committed record: that with the highest offset within a partition, and
 /// with the latest timestamp among partitions. The topic setting `millrace.key.index=true` makes it
 /// quick.
-#[utoipa::path(get, path = "/v1/topics/{topic}/keys/{key}",
+#[utoipa::path(get, path = "/v1/topics/{topic}/keys/{*key}",
     params(
         ("topic" = String, Path),
-        ("key" = String, Path, description = "The key; write a slash as %2F"),
+        ("key" = String, Path, description = "The key, which may have slashes"),
         ("key_encoding" = Option<String>, Query, description = "How the path has the key: text (default) or base64, of either alphabet"),
         ("partition" = Option<i32>, Query, description = "Ask only this partition"),
         ("encoding" = Option<String>, Query, description = "text or base64"),
@@ -70,14 +71,33 @@ async fn newest(call: &Call, query: &KeyQuery) -> Result<Option<ConsumerRecord>>
 
 fn key_of(call: &Call) -> Result<Bytes> {
     let key = call.part("key").unwrap_or_default();
+    if is_base64(call)? { decoded(key) } else { Ok(Bytes::copy_from_slice(key.as_bytes())) }
+}
+
+/// The key that the query of a write names.
+pub fn key_in_query(call: &Call) -> Result<Option<Bytes>> {
+    let is_base64 = is_base64(call)?;
+    let Some(escaped) = call.parameter("key") else { return Ok(None) };
+    if is_base64 {
+        return decoded(&String::from_utf8_lossy(&unescape(escaped))).map(Some);
+    }
+    // Libraries write a space as a plus sign, but at the beginning it is rather that of a phone number.
+    if escaped.starts_with('+') {
+        return Err(Error::invalid(
+            "The key begins with +; write %2B for a plus sign, or %20 for a space.",
+        ));
+    }
+    Ok(Some(unescape(&escaped.replace('+', " ")).into()))
+}
+
+fn decoded(key: &str) -> Result<Bytes> {
+    from_base64(key).ok_or_else(|| Error::invalid("The key is not base64."))
+}
+
+fn is_base64(call: &Call) -> Result<bool> {
     match call.parameter("key_encoding") {
-        None | Some("text") => Ok(Bytes::copy_from_slice(key.as_bytes())),
-        Some("base64") => {
-            let key = key.trim_end_matches('=');
-            let bytes =
-                BASE64_URL_SAFE_NO_PAD.decode(key).or_else(|_| BASE64_STANDARD_NO_PAD.decode(key));
-            bytes.map(Bytes::from).map_err(|_| Error::invalid("The key is not base64."))
-        }
+        None | Some("text") => Ok(false),
+        Some("base64") => Ok(true),
         Some(other) => {
             Err(Error::invalid(format!("key_encoding is '{other}'; write text or base64.")))
         }

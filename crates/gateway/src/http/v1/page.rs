@@ -43,6 +43,7 @@ struct Page {
         ("partition" = Option<i32>, Query, description = "Read only this partition"),
         ("limit" = Option<u32>, Query, description = "Records of a page; 100 by default"),
         ("wait" = Option<u32>, Query, description = "Milliseconds that an empty page waits for a record"),
+        ("cursors" = Option<String>, Query, description = "In a tail: each (default) gives each record its cursor; id gives it only as the id of the event; periodic only in a message of its own every ten seconds"),
         ("encoding" = Option<String>, Query, description = "text or base64"),
         ("access_token" = Option<String>, Query, description = "The token, for callers that cannot send headers"),
     ),
@@ -53,7 +54,6 @@ struct Page {
         (status = "default", description = "A failure; 410 if the cursor's records are gone", body = Problem, content_type = "application/problem+json"),
     ))]
 pub async fn read(call: Call) -> Result<Response> {
-    call.allow_only("cursor from since partition limit wait encoding")?;
     if call.header("upgrade").is_some_and(|protocol| protocol.eq_ignore_ascii_case("websocket")) {
         return Box::pin(tail::by_web_socket(call)).await;
     }
@@ -65,6 +65,7 @@ pub async fn read(call: Call) -> Result<Response> {
 }
 
 async fn page(call: &Call) -> Result<Page> {
+    call.allow_only("cursor from since partition limit wait encoding")?;
     let limit = call.count("limit", DEFAULT_PAGE_RECORDS, MAX_PAGE_RECORDS)?;
     let wait = call.wait("wait", Duration::ZERO)?;
     let fetch_wait = wait.clamp(MIN_FETCH_WAIT, FETCH_WAIT);

@@ -5,10 +5,11 @@ use bytes::Bytes;
 use millrace_client::ProducerRecord;
 use millrace_model::Timestamp;
 use serde::Serialize;
-use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use crate::http::call::{Call, answer, parse, without_mark};
+use super::keys::key_in_query;
+use crate::http::call::{Call, answer, check_text, parse, wide_text, without_mark};
 use crate::http::error::{Error, Problem, Result};
 use crate::http::limits::{
     MAX_LINE_BYTES, MAX_REPEATED_BODIES, MAX_WRITTEN_RECORDS, RECORD_OVERHEAD_BYTES,
@@ -17,6 +18,17 @@ use crate::http::write::{check_target, write};
 
 /// An HTTP header with this prefix becomes a header of the records.
 const HEADER_PREFIX: &str = "record-header-";
+
+/// The media types of bodies with one JSON value on each line.
+const JSON_LINES: [&str; 7] = [
+    "application/x-ndjson",
+    "application/ndjson",
+    "application/jsonl",
+    "application/x-jsonl",
+    "application/jsonlines",
+    "application/x-jsonlines",
+    "application/json-lines",
+];
 
 /// Where the records are, in the order of the request.
 #[derive(Serialize, ToSchema)]
@@ -35,11 +47,12 @@ struct Place {
 ///
 /// The body is the value. With `lines`, or as `application/x-ndjson`, each line that is not empty is
 /// one. A header `Record-Header-NAME` becomes the records' header `name`. Success means that all
-/// in-sync replicas have all records.
+/// in-sync replicas have all records. The body may have `Content-Encoding: gzip`.
 #[utoipa::path(post, path = "/v1/topics/{topic}",
     params(
         ("topic" = String, Path),
-        ("key" = Option<String>, Query, description = "The key of all records"),
+        ("key" = Option<String>, Query, description = "The key of all records; %XX is any byte, and + is a space"),
+        ("key_encoding" = Option<String>, Query, description = "How the query has the key: text (default) or base64, of either alphabet"),
         ("partition" = Option<i32>, Query, description = "By default the key chooses it"),
         ("timestamp" = Option<i64>, Query, description = "Milliseconds since 1970"),
         ("lines" = Option<bool>, Query, description = "Each line is a record"),
@@ -52,7 +65,7 @@ struct Place {
         (status = "default", description = "A failure", body = Problem, content_type = "application/problem+json"),
     ))]
 pub async fn produce(mut call: Call) -> Result<Response> {
-    call.allow_only("key partition timestamp lines tombstone")?;
+    call.allow_only("key key_encoding partition timestamp lines tombstone")?;
     let topic = call.name("topic")?;
     let headers = call.head.headers.iter().filter_map(|(name, value)| {
         let name = name.as_str().strip_prefix(HEADER_PREFIX)?;
@@ -60,7 +73,7 @@ pub async fn produce(mut call: Call) -> Result<Response> {
     });
     let common = ProducerRecord {
         partition: call.number("partition")?,
-        key: call.parameter("key").map(|key| Bytes::copy_from_slice(key.as_bytes())),
+        key: key_in_query(&call)?,
         value: None,
         headers: headers.collect(),
         timestamp: call.number("timestamp")?.map(Timestamp),
@@ -89,14 +102,20 @@ pub async fn produce(mut call: Call) -> Result<Response> {
     };
     let mut error = Error::from(&**failure);
     error.message += &format!(" {} of {} records are acknowledged.", records.len(), outcomes.len());
+    if !records.is_empty() {
+        let first = outcomes.iter().take_while(|outcome| outcome.is_ok()).count() + 1;
+        error.message += &format!(" Record {first} is the first that is not.");
+    }
     Err(error)
 }
 
 /// The values of the request's records, all checked.
 async fn values(call: &mut Call) -> Result<Vec<Option<Bytes>>> {
     let media_type = call.media_type();
-    let is_json = matches!(media_type.as_str(), "application/json" | "application/x-ndjson");
-    let has_lines = call.flag("lines")? || media_type == "application/x-ndjson";
+    let is_json_lines = JSON_LINES.contains(&media_type.as_str());
+    let is_json = is_json_lines || media_type == "application/json";
+    let has_lines =
+        if call.parameter("lines").is_some() { call.flag("lines")? } else { is_json_lines };
     let is_tombstone = call.flag("tombstone")?;
     let body = call.body().await?;
     if is_tombstone {
@@ -105,10 +124,15 @@ async fn values(call: &mut Call) -> Result<Vec<Option<Bytes>>> {
         return is_whole.then(|| vec![None]).ok_or_else(wrong);
     }
     if has_lines {
+        let full_type = call.header("content-type").unwrap_or_default().to_ascii_lowercase();
+        if full_type.contains("utf-16") || full_type.contains("utf-32") {
+            return Err(wide_text());
+        }
+        check_text(&body)?;
         return lines(&body, is_json);
     }
-    if is_json {
-        parse::<IgnoredAny>(&body)?;
+    if is_json && !is_json_lines {
+        parse::<&RawValue>(&body)?;
         return Ok(vec![Some(body.slice_ref(without_mark(&body)))]);
     }
     Ok(vec![Some(body)])
@@ -129,7 +153,7 @@ fn lines(body: &Bytes, is_json: bool) -> Result<Vec<Option<Bytes>>> {
             let message = format!("The body has more than {MAX_WRITTEN_RECORDS} lines.");
             return Err(Error::new(413, message));
         }
-        if is_json && let Err(why) = serde_json::from_slice::<IgnoredAny>(line) {
+        if is_json && let Err(why) = serde_json::from_slice::<&RawValue>(line) {
             let why = why.to_string().replace("line 1 ", &format!("line {number} "));
             return Err(Error::invalid(format!("The body is not JSON: {why}.")));
         }

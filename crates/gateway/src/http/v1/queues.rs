@@ -7,18 +7,16 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use axum::response::Response;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use millrace_client::{Lease, LeaseHold, ShareOptions, Verdict};
+use millrace_client::{Lease, ShareOptions, Verdict};
 use millrace_model::{BrokerId, ErrorCode, Offset, TopicId, Uuid};
 use serde::{Deserialize, Serialize};
-use tokio::sync::oneshot;
 use utoipa::ToSchema;
 
 use super::record::{Encoding, Record};
 use crate::http::call::{Call, check_name, parse};
 use crate::http::error::{Error, Problem, Result};
 use crate::http::limits::{
-    FETCH_BYTES, LEASE_LIFETIME, MAX_LEASES, MAX_LEASES_PER_PRINCIPAL, MAX_PAGE_RECORDS,
-    MAX_PREPARED_QUEUES, MIN_RECEIVE_WAIT, PREPARED_LIFETIME,
+    FETCH_BYTES, MAX_PAGE_RECORDS, MAX_PREPARED_QUEUES, MIN_RECEIVE_WAIT, PREPARED_LIFETIME,
 };
 
 /// Records that are locked for the caller.
@@ -78,8 +76,11 @@ type Receipt = (String, i32, String, Vec<(i32, i64, i64)>, Vec<(i32, i64, i64)>)
         (status = 200, description = "Records, perhaps none", body = Received),
         (status = "default", description = "A failure", body = Problem, content_type = "application/problem+json"),
     ))]
-pub async fn receive(call: Call) -> Result<Response> {
+pub async fn receive(mut call: Call) -> Result<Response> {
     call.allow_only("topic limit wait encoding")?;
+    if !matches!(call.body().await?.trim_ascii(), b"" | b"{}" | b"null") {
+        return Err(Error::invalid("A receive has no body; put its parameters into the URL."));
+    }
     let encoding = Encoding::of(&call)?;
     let topic =
         call.parameter("topic").ok_or_else(|| Error::invalid("Name a topic with topic."))?;
@@ -92,9 +93,7 @@ pub async fn receive(call: Call) -> Result<Response> {
         max_records: call.count("limit", 1, MAX_PAGE_RECORDS)? as i32,
         is_exact: true,
     };
-    if !has_room(&call) {
-        return Err(Error::busy("open receipts"));
-    }
+    call.state.leases.admit(&call).await?;
     let place = call.state.admit_reader(&call.caller)?;
     let tasks = call.state.logins.host.tasks.clone();
     // A caller that hangs up must leave no session open at a broker.
@@ -106,7 +105,7 @@ pub async fn receive(call: Call) -> Result<Response> {
             let nothing = Received { records: Vec::new(), receipt: None };
             return Ok(call.answer_with_records("application/json", &nothing));
         };
-        keep(&call, &lease, hold);
+        call.state.leases.keep(&call, lease.member.clone(), hold);
         let records = records.iter().map(|record| Record::new(record, encoding)).collect();
         let received = Received { records, receipt: Some(receipt_of(lease)) };
         Ok(call.answer_with_records("application/json", &received))
@@ -125,6 +124,7 @@ pub async fn receive(call: Call) -> Result<Response> {
         (status = "default", description = "A failure; 409 if the locks have ended", body = Problem, content_type = "application/problem+json"),
     ))]
 pub async fn acknowledge(mut call: Call) -> Result<StatusCode> {
+    call.allow_only("")?;
     let group = call.name("group")?;
     let Acknowledgement { receipt, verdict, except } = parse(&call.body().await?)?;
     let malformed = || Error::invalid("The receipt is malformed; pass it as it was given.");
@@ -148,15 +148,8 @@ pub async fn acknowledge(mut call: Call) -> Result<StatusCode> {
         ) => Error::new(409, "The receipt is used, or its locks have ended."),
         _ => error.into(),
     })?;
-    call.state.leases.lock().remove(&lease.member);
+    call.state.leases.forget(&lease.member);
     Ok(StatusCode::NO_CONTENT)
-}
-
-fn has_room(call: &Call) -> bool {
-    let leases = call.state.leases.lock();
-    let own = leases.values().filter(|(principal, _)| *principal == call.caller.principal).count();
-    leases.len() < MAX_LEASES
-        && (own < MAX_LEASES_PER_PRINCIPAL || !call.state.logins.are_required())
 }
 
 /// Lets the group's coordinator create the state of the topic's partitions, unless it just has.
@@ -176,21 +169,6 @@ async fn prepare(call: &Call, options: &ShareOptions) -> Result<()> {
     }
     prepared.insert(key, now);
     Ok(())
-}
-
-/// Holds a lease's connection until this gateway has seen it settled, or its time is over.
-fn keep(call: &Call, lease: &Lease, hold: LeaseHold) {
-    let state = &call.state;
-    let (open, settled) = oneshot::channel();
-    let member = lease.member.clone();
-    state.leases.lock().insert(member.clone(), (call.caller.principal.clone(), open));
-    let shared = state.clone();
-    state.logins.host.tasks.spawn(async move {
-        if tokio::time::timeout(LEASE_LIFETIME, settled).await.is_err() {
-            shared.leases.lock().remove(&member);
-            Box::pin(hold.end()).await;
-        }
-    });
 }
 
 fn receipt_of(lease: Lease) -> String {

@@ -28,29 +28,69 @@ struct Tail {
     state: Arc<State>,
     caller: Arc<Caller>,
     reader: Reader,
+    cursors: Cursors,
+    /// The request, for the audit log.
+    summary: String,
     next_pulse_at: Option<Instant>,
+}
+
+/// Where the cursor behind a record is sent. With many partitions it is far larger than a small record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cursors {
+    /// In the record, and as the id of its event.
+    Each,
+    /// Only as the id of the record's event.
+    Id,
+    /// Only pulses have a cursor.
+    Periodic,
 }
 
 /// A message of a tail.
 struct Event {
     /// Whether it has only a cursor.
     is_pulse: bool,
-    cursor: String,
+    cursor: Option<String>,
     json: String,
 }
 
 impl Tail {
     /// The first fetch comes before the answer, so that a missing right gets its status.
-    async fn open(call: &Call) -> Result<Tail> {
+    async fn open(call: &Call, has_ids: bool) -> Result<Tail> {
+        call.allow_only("cursor from since partition encoding cursors")?;
+        let cursors = match call.parameter("cursors") {
+            None | Some("each") => Cursors::Each,
+            Some("id") if has_ids => Cursors::Id,
+            Some("periodic") => Cursors::Periodic,
+            Some(_) => {
+                return Err(Error::invalid(
+                    "cursors is each, periodic, or for server-sent events id.",
+                ));
+            }
+        };
         let place = call.state.admit_tail(&call.caller)?;
         let mut reader = Reader::open(call, place, StartPosition::Latest, FETCH_WAIT).await?;
         reader.fetch().await?;
         let Call { state, caller, .. } = call;
-        Ok(Tail { state: state.clone(), caller: caller.clone(), reader, next_pulse_at: None })
+        Ok(Tail {
+            state: state.clone(),
+            caller: caller.clone(),
+            reader,
+            cursors,
+            summary: call.summary(),
+            next_pulse_at: None,
+        })
     }
 
     /// At least one event.
     async fn next(&mut self) -> Result<Vec<Event>> {
+        self.read_events().await.inspect_err(|error| {
+            if error.status == 403 {
+                self.state.logins.audit_denial(&self.caller, &self.summary);
+            }
+        })
+    }
+
+    async fn read_events(&mut self) -> Result<Vec<Event>> {
         loop {
             let now = self.state.now();
             if self.next_pulse_at.is_none_or(|due| now >= due) {
@@ -59,7 +99,7 @@ impl Tail {
                 }
                 let cursor = self.reader.cursor.to_string();
                 let json = json!({"cursor": cursor}).to_string();
-                return Ok(vec![Event { is_pulse: true, cursor, json }]);
+                return Ok(vec![Event { is_pulse: true, cursor: Some(cursor), json }]);
             }
             // This ends the tail of a withdrawn credential.
             self.state.logins.session(&self.caller).await?;
@@ -69,10 +109,11 @@ impl Tail {
             while bytes < TAIL_CHUNK_BYTES
                 && let Some(mut record) = self.reader.take()
             {
-                let cursor = self.reader.cursor.to_string();
-                record.cursor = Some(cursor.clone());
+                let cursor =
+                    (self.cursors != Cursors::Periodic).then(|| self.reader.cursor.to_string());
+                record.cursor = cursor.clone().filter(|_| self.cursors == Cursors::Each);
                 let json = serde_json::to_string(&record).expect("a record's keys are texts");
-                bytes += json.len();
+                bytes += json.len() + cursor.as_ref().map_or(0, String::len);
                 events.push(Event { is_pulse: false, cursor, json });
             }
             if !events.is_empty() {
@@ -84,7 +125,7 @@ impl Tail {
 
 /// Answers with server-sent events. Records are of the default type; `cursor` and `problem` are others.
 pub async fn by_events(call: Call) -> Result<Response> {
-    let tail = Box::new(Tail::open(&call).await?);
+    let tail = Box::new(Tail::open(&call, true).await?);
     let chunks = stream::unfold(Some(tail), |tail| async move {
         let mut tail = tail?;
         let (text, tail) = match Box::pin(tail.next()).await {
@@ -100,7 +141,8 @@ pub async fn by_events(call: Call) -> Result<Response> {
 
 fn event_text(Event { is_pulse, cursor, json }: &Event) -> String {
     let kind = if *is_pulse { "retry: 1000\nevent: cursor\n" } else { "" };
-    format!("{kind}id: {cursor}\ndata: {json}\n\n")
+    let id = cursor.as_ref().map(|cursor| format!("id: {cursor}\n")).unwrap_or_default();
+    format!("{kind}{id}data: {json}\n\n")
 }
 
 /// Turns the connection into a WebSocket, with a text message for each event.
@@ -108,7 +150,7 @@ pub async fn by_web_socket(mut call: Call) -> Result<Response> {
     let upgrade = WebSocketUpgrade::from_request_parts(&mut call.head, &())
         .await
         .map_err(|why| Error::invalid(format!("This is no WebSocket request: {why}.")))?;
-    let tail = Box::new(Tail::open(&call).await?);
+    let tail = Box::new(Tail::open(&call, false).await?);
     let upgrade = upgrade
         .read_buffer_size(MAX_SOCKET_MESSAGE_BYTES)
         .max_frame_size(MAX_SOCKET_MESSAGE_BYTES)

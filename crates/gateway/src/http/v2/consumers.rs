@@ -5,45 +5,31 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use millrace_client::{StartPosition, TopicPartition};
-use millrace_model::Offset;
+use millrace_client::{OffsetNotes, StartPosition};
 use regex::RegexBuilder;
-use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::format::Format;
 use super::instance::{Instance, Options};
 use super::instances::Instances;
+use super::named::{self, Commit, Partitions, Positions, Subscription, items};
 use crate::http::call::{Call, PROXY_JSON, answer, check_name, parse};
 use crate::http::error::{Error, Result};
-use crate::http::limits::{MAX_NAMED_PARTITIONS, MAX_PAGE_BYTES, MAX_PATTERN_BYTES};
+use crate::http::limits::{MAX_NOTE_BYTES, MAX_PATTERN_BYTES};
 
-/// What the requests of an instance may name.
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Named {
-    topics: Option<Vec<String>>,
-    topic_pattern: Option<String>,
-    partitions: Option<Vec<Place>>,
-    offsets: Option<Vec<Place>>,
-}
-
-#[derive(Deserialize)]
-struct Place {
-    topic: String,
-    partition: i32,
-    offset: Option<i64>,
-}
-
-#[derive(Serialize)]
-struct Record<'a> {
-    topic: &'a str,
-    key: Option<Box<RawValue>>,
-    value: Option<Box<RawValue>>,
-    partition: i32,
-    offset: i64,
-}
+/// The fields with which an instance is created.
+const SETTINGS: [&str; 9] = [
+    "name",
+    "id",
+    "format",
+    "auto.offset.reset",
+    "auto.commit.enable",
+    "enable.auto.commit",
+    "isolation.level",
+    "fetch.min.bytes",
+    "consumer.request.timeout.ms",
+];
 
 /// `POST /consumers/G`.
 pub async fn create(mut call: Call) -> Result<Response> {
@@ -56,6 +42,14 @@ pub async fn create(mut call: Call) -> Result<Response> {
         let raw = given.get(name).map(|raw| raw.get()).filter(|raw| *raw != "null")?;
         Some(serde_json::from_str::<String>(raw).unwrap_or_else(|_| raw.to_owned()))
     };
+    let is_unknown = |name: &&String| !SETTINGS.contains(&name.as_str()) && text(name).is_some();
+    if let Some(name) = given.keys().find(is_unknown) {
+        let known = SETTINGS.join(", ");
+        return Err(Error::new(
+            42204,
+            format!("A consumer has no setting {name}; it takes {known}."),
+        ));
+    }
     let options = options(group.clone(), &text)?;
     let random = || format!("rest-consumer-{}", call.state.logins.host.random.uuid());
     let name = text("name").or_else(|| text("id")).unwrap_or_else(random);
@@ -64,14 +58,8 @@ pub async fn create(mut call: Call) -> Result<Response> {
     call.session.client.committed_offsets(&group).await?;
     let instance = Instance::new(call.session.client.with_own_connections(), options);
     Instances::insert(&call, &name, instance)?;
-    let has_tls = call.state.has_tls || call.header("x-forwarded-proto") == Some("https");
-    let base_uri = format!(
-        "http{}://{}/consumers/{}/instances/{}",
-        if has_tls { "s" } else { "" },
-        call.header("host").unwrap_or("localhost"),
-        escaped(&group),
-        escaped(&name),
-    );
+    let base_uri =
+        format!("{}/consumers/{}/instances/{}", call.base_url(), escaped(&group), escaped(&name),);
     Ok(answer(PROXY_JSON, &json!({"instance_id": name, "base_uri": base_uri})))
 }
 
@@ -85,17 +73,27 @@ fn options(group: String, text: &dyn Fn(&str) -> Option<String>) -> Result<Optio
         place.ok_or_else(|| wrong(name, &words.join(" or ")))
     };
     let commit_names = ["auto.commit.enable", "enable.auto.commit"];
+    for [name, alias] in [commit_names, ["name", "id"]] {
+        if text(name).zip(text(alias)).is_some_and(|(one, other)| one != other) {
+            return Err(wrong(alias, &format!("the same as {name}")));
+        }
+    }
     let commit_name = commit_names[usize::from(text(commit_names[0]).is_none())];
     let resets = [Some(StartPosition::Latest), Some(StartPosition::Earliest), None];
-    let wait = "consumer.request.timeout.ms";
-    let wait_ms = text(wait).map_or(Ok(1000), |ms| ms.parse().map_err(|_| wrong(wait, "a number")));
+    let reset =
+        choice("auto.offset.reset", &["latest", "earliest", "none", "largest", "smallest"])?;
+    let number = |name: &str, default: u32| {
+        let given = text(name).filter(|given| given != "-1");
+        given.map_or(Ok(default), |given| given.parse().map_err(|_| wrong(name, "a number")))
+    };
     Ok(Options {
         group,
         format: [Format::Binary, Format::Json][choice("format", &["binary", "json"])?],
-        reset: resets[choice("auto.offset.reset", &["latest", "earliest", "none"])?],
+        reset: resets[reset % resets.len()],
         commits_automatically: choice(commit_name, &["true", "false"])? == 0,
         read_committed: choice("isolation.level", &["read_uncommitted", "read_committed"])? == 1,
-        wait: Duration::from_millis(wait_ms?),
+        wait: Duration::from_millis(number("consumer.request.timeout.ms", 1000)?.into()),
+        min_bytes: number("fetch.min.bytes", 0)? as usize,
     })
 }
 
@@ -108,9 +106,11 @@ pub async fn delete(call: Call) -> Result<StatusCode> {
 
 /// `POST .../subscription`.
 pub async fn subscribe(mut call: Call) -> Result<StatusCode> {
-    let named = named(&mut call, &["topics", "topic_pattern"]).await?;
+    let Subscription { topics, topic_pattern } = named::read(&mut call).await?;
+    let has_topics = topics.is_some();
+    let topics = Vec::from_iter(items(topics)?.into_iter().map(|topic| topic.0));
     let mut instance = Instances::lock(&call).await?;
-    let subscribing = match (named.topics, named.topic_pattern) {
+    let subscribing = match (has_topics.then_some(topics), topic_pattern) {
         (Some(topics), None) if topics.is_empty() => {
             return Box::pin(instance.unsubscribe()).await.map(done);
         }
@@ -139,7 +139,7 @@ pub async fn unsubscribe(call: Call) -> Result<StatusCode> {
 
 /// `POST .../assignments`.
 pub async fn assign(mut call: Call) -> Result<StatusCode> {
-    let partitions = partitions(named(&mut call, &["partitions"]).await?)?;
+    let partitions = Partitions::read(&mut call).await?;
     let mut instance = Instances::lock(&call).await?;
     Instances::unless_outdated(&call, Box::pin(instance.assign(partitions)).await).map(done)
 }
@@ -154,12 +154,26 @@ pub async fn assignments(call: Call) -> Result<Response> {
 
 /// `POST .../positions`.
 pub async fn seek(mut call: Call) -> Result<StatusCode> {
-    let offsets =
-        offsets(named(&mut call, &["offsets"]).await?.offsets.ok_or_else(|| missing("offsets"))?)?;
-    let targets = offsets.into_iter().map(|(one, offset)| (one, StartPosition::At(offset)));
+    let Positions { offsets, timestamps } = named::read(&mut call).await?;
+    if offsets.is_none() && timestamps.is_none() {
+        return Err(Error::new(422, "Give offsets or timestamps."));
+    }
+    let mut targets = Vec::new();
+    let mut notes = Vec::new();
+    for place in items(offsets)? {
+        let (partition, offset) = place.checked()?;
+        targets.push((partition, StartPosition::At(offset)));
+        notes.extend(place.metadata);
+    }
+    for place in items(timestamps)? {
+        targets.push(((place.topic.0, place.partition.0), StartPosition::Since(place.timestamp.0)));
+        notes.extend(place.metadata);
+    }
+    if notes.iter().any(|note| !note.is_empty()) {
+        return Err(Error::new(422, "A seek stores no metadata; send them with a commit."));
+    }
     let mut instance = Instances::lock(&call).await?;
-    Instances::unless_outdated(&call, Box::pin(instance.seek(&Vec::from_iter(targets))).await)
-        .map(done)
+    Instances::unless_outdated(&call, Box::pin(instance.seek(&targets)).await).map(done)
 }
 
 /// `POST .../positions/beginning` and `.../positions/end`.
@@ -169,113 +183,45 @@ pub async fn seek_to_end(mut call: Call) -> Result<StatusCode> {
         Some("end") => StartPosition::Latest,
         _ => return Err(Error::new(404, "A position is beginning or end.")),
     };
-    let targets =
-        partitions(named(&mut call, &["partitions"]).await?)?.into_iter().map(|one| (one, end));
+    let targets = Partitions::read(&mut call).await?.into_iter().map(|one| (one, end));
     let mut instance = Instances::lock(&call).await?;
     Instances::unless_outdated(&call, Box::pin(instance.seek(&Vec::from_iter(targets))).await)
         .map(done)
 }
 
-/// `GET .../records`.
-pub async fn records(call: Call) -> Result<Response> {
-    let mut instance = Instances::lock(&call).await?;
-    let format = instance.options.format;
-    let accepted = call.header("accept").unwrap_or_default();
-    let formats = ["json", "binary", "avro", "jsonschema", "protobuf"];
-    let names_format = formats.iter().any(|name| accepted.contains(&format!("kafka.{name}.")));
-    if names_format && !accepted.contains(format.media_type()) {
-        let message = format!("This consumer's records are {}.", format.media_type());
-        return Err(Error::new(40601, message));
-    }
-    let wait = call.wait("timeout", instance.options.wait)?;
-    let max_bytes = call.number("max_bytes")?.unwrap_or(MAX_PAGE_BYTES).min(MAX_PAGE_BYTES);
-    call.state.check_answer_memory(&call.caller)?;
-    let polled = Instances::unless_outdated(&call, Box::pin(instance.poll(wait, max_bytes)).await)?;
-    let records = polled.iter().map(|record| Record {
-        topic: &record.topic,
-        key: record.key.as_ref().map(|key| format.encode(key)),
-        value: record.value.as_ref().map(|value| format.encode(value)),
-        partition: record.partition,
-        offset: record.offset.get(),
-    });
-    Ok(call.answer_with_records(format.media_type(), &Vec::from_iter(records)))
-}
-
 /// `POST .../offsets`. An offset in `offsets` is that of the last processed record. One in `partitions`,
 /// as clients of Redpanda's proxy send it, is committed as it is.
 pub async fn commit(mut call: Call) -> Result<Response> {
-    let named = named(&mut call, &["offsets", "partitions"]).await?;
-    let mut given = named.offsets.map(offsets).transpose()?;
-    for offset in given.iter_mut().flat_map(BTreeMap::values_mut) {
-        *offset = offset.next();
+    let Commit { offsets, partitions } = named::read(&mut call).await?;
+    let mut given = offsets.is_some().then(BTreeMap::new);
+    let mut notes = OffsetNotes::new();
+    for (places, step) in [(offsets, 1), (partitions, 0)] {
+        for place in items(places)? {
+            let (partition, offset) = place.checked()?;
+            notes.extend(place.metadata.map(|note| (partition.clone(), note)));
+            given.get_or_insert_default().insert(partition, offset.plus(step));
+        }
     }
-    if let Some(places) = named.partitions.filter(|places| !places.is_empty()) {
-        given.get_or_insert_default().extend(offsets(places)?);
+    if notes.values().any(|note| note.len() > MAX_NOTE_BYTES) {
+        return Err(Error::new(413, "The metadata of an offset are too large."));
     }
     let mut instance = Instances::lock(&call).await?;
-    Instances::unless_outdated(&call, Box::pin(instance.commit(given)).await)?;
-    Ok(answer(PROXY_JSON, &Value::Object(Map::new())))
+    Instances::unless_outdated(&call, Box::pin(instance.commit(given, &notes)).await)?;
+    Ok(answer(PROXY_JSON, &json!([])))
 }
 
 /// `GET .../offsets`.
 pub async fn committed(mut call: Call) -> Result<Response> {
-    let wanted = partitions(named(&mut call, &["partitions"]).await?)?;
+    let wanted = Partitions::read(&mut call).await?;
     let instance = Instances::lock(&call).await?;
-    let all = call.session.client.committed_offsets(&instance.options.group).await?;
+    let (all, notes) =
+        call.session.client.fetch_noted_offsets(&instance.options.group, &[]).await?;
     let found = wanted.iter().filter_map(|partition @ (topic, index)| {
         let offset = all.get(partition)?.offset.get();
-        Some(json!({"topic": topic, "partition": index, "offset": offset, "metadata": ""}))
+        let note = notes.get(partition).map_or("", String::as_str);
+        Some(json!({"topic": topic, "partition": index, "offset": offset, "metadata": note}))
     });
     Ok(answer(PROXY_JSON, &json!({"offsets": Value::from_iter(found)})))
-}
-
-/// Reads the body of a route that has these fields.
-async fn named(call: &mut Call, fields: &[&str]) -> Result<Named> {
-    let body = call.body().await?;
-    let named: Named = if body.is_empty() { Named::default() } else { parse(&body)? };
-    let given = [
-        named.topics.is_some().then_some("topics"),
-        named.topic_pattern.is_some().then_some("topic_pattern"),
-        named.partitions.is_some().then_some("partitions"),
-        named.offsets.is_some().then_some("offsets"),
-    ];
-    if let Some(other) = given.into_iter().flatten().find(|field| !fields.contains(field)) {
-        let known = fields.join(" or ");
-        return Err(Error::new(422, format!("This route has no field {other}; it takes {known}.")));
-    }
-    let places = named.partitions.iter().chain(&named.offsets).flatten();
-    let topics = places.map(|place| &place.topic).chain(named.topics.iter().flatten());
-    if topics.clone().count() > MAX_NAMED_PARTITIONS {
-        let message = format!("Name at most {MAX_NAMED_PARTITIONS} topics or partitions.");
-        return Err(Error::new(413, message));
-    }
-    for topic in topics {
-        check_name("topic", topic)?;
-    }
-    Ok(named)
-}
-
-/// The named partitions, sorted.
-fn partitions(named: Named) -> Result<Vec<TopicPartition>> {
-    let places = named.partitions.ok_or_else(|| missing("partitions"))?;
-    let mut found = Vec::from_iter(places.into_iter().map(|place| (place.topic, place.partition)));
-    found.sort_unstable();
-    found.dedup();
-    Ok(found)
-}
-
-fn offsets(places: Vec<Place>) -> Result<BTreeMap<TopicPartition, Offset>> {
-    let entry = |Place { topic, partition, offset }| {
-        let offset = offset.filter(|offset| (0..i64::MAX).contains(offset));
-        let wrong = || Error::new(422, format!("{topic}-{partition} needs an offset from 0 on."));
-        let offset = Offset(offset.ok_or_else(wrong)?);
-        Ok(((topic, partition), offset))
-    };
-    places.into_iter().map(entry).collect()
-}
-
-fn missing(field: &str) -> Error {
-    Error::new(422, format!("The body lacks the field {field}."))
 }
 
 fn done((): ()) -> StatusCode {

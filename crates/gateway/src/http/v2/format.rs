@@ -4,6 +4,9 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use serde_json::value::{RawValue, to_raw_value};
 
+use crate::http::compact::{Numbers, compact};
+use crate::http::fields::from_base64;
+
 /// An embedded format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -22,12 +25,27 @@ impl Format {
         }
     }
 
+    /// The media type of an answer in this format; `None` if the header `Accept` names only other formats.
+    pub fn accepted_type(self, accepted: &str) -> Option<&'static str> {
+        let older = match self {
+            Format::Json => "application/vnd.kafka.json.v1+json",
+            Format::Binary => "application/vnd.kafka.binary.v1+json",
+        };
+        let formats = ["json", "binary", "avro", "jsonschema", "protobuf"];
+        let names_format = formats.iter().any(|name| accepted.contains(&format!("kafka.{name}.")));
+        [self.media_type(), older].into_iter().find(|own| !names_format || accepted.contains(own))
+    }
+
     /// The format of a request's records. Types that name no format mean `binary`.
     pub fn of_media_type(media_type: &str) -> Option<Format> {
         match media_type {
-            "application/vnd.kafka.json.v2+json" => Some(Format::Json),
+            "application/vnd.kafka.json.v2+json" | "application/vnd.kafka.json.v1+json" => {
+                Some(Format::Json)
+            }
             "application/vnd.kafka.binary.v2+json"
             | "application/vnd.kafka.v2+json"
+            | "application/vnd.kafka.binary.v1+json"
+            | "application/vnd.kafka.v1+json"
             | "application/vnd.kafka+json"
             | "application/json"
             | "application/octet-stream" => Some(Format::Binary),
@@ -35,13 +53,13 @@ impl Format {
         }
     }
 
-    /// The bytes of a key or value that lies in `body`; `None` if it is not of this format.
-    pub fn decode(self, body: &Bytes, part: &RawValue) -> Option<Bytes> {
+    /// The bytes of a key or value; `None` if it is not of this format.
+    pub fn decode(self, part: &RawValue, numbers: Numbers) -> Option<Bytes> {
         match self {
-            Format::Json => Some(body.slice_ref(part.get().as_bytes())),
+            Format::Json => Some(compact(part, numbers).into()),
             Format::Binary => {
                 let text: String = serde_json::from_str(part.get()).ok()?;
-                BASE64_STANDARD.decode(text).ok().map(Bytes::from)
+                from_base64(&text)
             }
         }
     }
@@ -72,7 +90,7 @@ mod tests {
         {
             let body = Bytes::from(text);
             assert_eq!(
-                format.decode(&body, serde_json::from_slice(&body).unwrap()).unwrap(),
+                format.decode(serde_json::from_slice(&body).unwrap(), Numbers::AsWritten).unwrap(),
                 bytes
             );
             assert_eq!(format.encode(bytes).get(), text);

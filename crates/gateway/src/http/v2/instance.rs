@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use millrace_client::{
     ClassicOptions, ClientError, ClusterClient, Consumer, ConsumerOptions, ConsumerRecord,
-    GroupConsumer, GroupOptions, GroupProtocol, StartPosition, TopicPartition,
+    GroupConsumer, GroupOptions, GroupProtocol, OffsetNotes, StartPosition, TopicPartition,
 };
 use millrace_model::{ErrorCode, Offset};
 use regex::Regex;
@@ -27,6 +27,8 @@ pub struct Options {
     pub read_committed: bool,
     /// How long a request for records waits, unless it names a time.
     pub wait: Duration,
+    /// A request for records goes on waiting until their keys and values have this size.
+    pub min_bytes: usize,
 }
 
 /// A consumer between the requests of its owner.
@@ -205,13 +207,15 @@ impl Instance {
             };
             match polled {
                 Ok(Some(record)) => {
-                    if self.ready.is_empty() {
-                        // The first record waits only briefly for others.
+                    let was_short = self.ready.is_empty() || bytes < self.options.min_bytes;
+                    bytes += size(&record);
+                    if was_short && bytes >= self.options.min_bytes {
+                        // An answer that is large enough waits only briefly for further records.
                         deadline = self.now() + INSTANCE_FETCH_WAIT;
                     }
-                    bytes += size(&record);
                     self.ready.push(ConsumerRecord { headers: Vec::new(), ..record });
                 }
+                Ok(None) if bytes < self.options.min_bytes => self.forget_revoked(),
                 _ if !self.ready.is_empty() => break,
                 Err(error) => return Err(error.into()),
                 Ok(None) => self.forget_revoked(),
@@ -233,7 +237,11 @@ impl Instance {
     }
 
     /// Commits these offsets, or with `None` all that was handed out and the starts of other partitions.
-    pub async fn commit(&mut self, given: Option<BTreeMap<TopicPartition, Offset>>) -> Result<()> {
+    pub async fn commit(
+        &mut self,
+        given: Option<BTreeMap<TopicPartition, Offset>>,
+        notes: &OffsetNotes,
+    ) -> Result<()> {
         self.forget_revoked();
         let is_all = given.is_none();
         if is_all {
@@ -249,8 +257,8 @@ impl Instance {
             return Ok(());
         }
         match &mut self.source {
-            Source::Subscribed(own) => own.member.commit_offsets(&offsets).await?,
-            _ => self.client.commit_offsets(&self.options.group, &offsets).await?,
+            Source::Subscribed(own) => own.member.commit_offsets(&offsets, notes).await?,
+            _ => self.client.commit_noted_offsets(&self.options.group, &offsets, notes).await?,
         }
         self.starts.retain(|partition, _| !offsets.contains_key(partition));
         if is_all {
@@ -286,7 +294,7 @@ impl Instance {
         if !self.options.commits_automatically {
             return Ok(());
         }
-        unless_rebalancing(self.commit(None).await)
+        unless_rebalancing(self.commit(None, &OffsetNotes::new()).await)
     }
 
     /// Notes where the member's new partitions begin. Returns whether there are any.
@@ -316,7 +324,9 @@ impl Instance {
             return Ok(());
         }
         self.forget_revoked();
-        unless_rebalancing(Box::pin(self.commit(Some(self.starts.clone()))).await)
+        unless_rebalancing(
+            Box::pin(self.commit(Some(self.starts.clone()), &OffsetNotes::new())).await,
+        )
     }
 
     /// Another member may have committed later offsets of a revoked partition.
@@ -357,18 +367,23 @@ impl Instance {
     }
 }
 
-/// The topics that a client may see. Their metadata are not kept.
+/// The topics that a client may see, without internal ones. Their metadata are not kept.
 pub async fn topic_names(client: &ClusterClient) -> std::result::Result<Vec<String>, ClientError> {
     let request = millrace_protocol::messages::metadata_request::MetadataRequest {
         topics: None,
         allow_auto_topic_creation: false,
         ..Default::default()
     };
-    Ok(client.call(&request).await?.topics.into_iter().filter_map(|topic| topic.name).collect())
+    let topics = client.call(&request).await?.topics;
+    Ok(topics
+        .into_iter()
+        .filter(|topic| !topic.is_internal)
+        .filter_map(|topic| topic.name)
+        .collect())
 }
 
 /// The bytes of a record's key and value.
-fn size(record: &ConsumerRecord) -> usize {
+pub fn size(record: &ConsumerRecord) -> usize {
     [&record.key, &record.value].into_iter().flatten().map(|part| part.len()).sum()
 }
 

@@ -49,13 +49,15 @@ impl Instances {
 
     /// The instance that the path names, once its earlier requests have ended.
     pub async fn lock(call: &Call) -> Result<OwnedMutexGuard<Instance>> {
-        let shared = {
-            let mut all = Instances::of(call).0.lock();
-            let (shared, used_at) = all.get_mut(&key_in_path(call)).ok_or_else(unknown)?;
-            *used_at = call.state.now();
-            shared.clone()
-        };
-        Ok(shared.lock_owned().await)
+        Ok(Instances::find(call)?.lock_owned().await)
+    }
+
+    /// The instance that the path names, which counts as used.
+    pub fn find(call: &Call) -> Result<Shared> {
+        let mut all = Instances::of(call).0.lock();
+        let (shared, used_at) = all.get_mut(&key_in_path(call)).ok_or_else(unknown)?;
+        *used_at = call.state.now();
+        Ok(shared.clone())
     }
 
     /// Removes the instance that the path names.

@@ -11,6 +11,11 @@ use crate::http::call::{Call, PROXY_JSON, answer};
 use crate::http::error::{Error, Result};
 use crate::http::write::no_partition;
 
+/// `GET /`, which health checks ask. It needs no login, and says nothing of the cluster.
+pub async fn probe() -> Response {
+    answer(PROXY_JSON, &Map::new())
+}
+
 /// `GET /brokers`.
 pub async fn brokers(call: Call) -> Result<Response> {
     let found = call.session.client.refresh(Some(&[]), false).await?;
@@ -67,11 +72,13 @@ pub fn partition_in_path(call: &Call) -> Result<Option<i32>> {
     call.part("partition").map(parse).transpose()
 }
 
-async fn find(call: &Call) -> Result<TopicMetadata> {
+/// The topic that the path names.
+pub async fn find(call: &Call) -> Result<TopicMetadata> {
     Ok(call.session.client.fetch_topic(&call.name("topic")?, false).await?)
 }
 
-fn named_partition<'a>(call: &Call, topic: &'a TopicMetadata) -> Result<&'a PartitionMetadata> {
+/// The partition that the path names.
+pub fn named_partition<'a>(call: &Call, topic: &'a TopicMetadata) -> Result<&'a PartitionMetadata> {
     let index = partition_in_path(call)?.unwrap_or_default();
     topic.partition(index).ok_or_else(|| no_partition(&topic.name, index))
 }

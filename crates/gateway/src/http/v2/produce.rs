@@ -1,27 +1,35 @@
 //! `POST /topics/T` and `POST /topics/T/partitions/P`.
 
-use std::marker::PhantomData;
-
 use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
 use millrace_client::{ProducerRecord, SendResult};
 use millrace_model::Timestamp;
-use serde::de::{IgnoredAny, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::format::Format;
 use super::metadata::partition_in_path;
 use crate::http::call::{Call, PROXY_JSON, answer, parse};
+use crate::http::compact::Numbers;
 use crate::http::error::{Error, Result};
+use crate::http::fields::{NoSchema, Whole, up_to_limit};
 use crate::http::limits::{MAX_WRITTEN_RECORDS, RECORD_OVERHEAD_BYTES};
 use crate::http::write::{check_target, no_partition, write};
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Request<'a> {
     #[serde(borrow, deserialize_with = "up_to_limit")]
     records: Vec<Given<'a>>,
+    #[serde(rename = "key_schema")]
+    _key_schema: Option<NoSchema>,
+    #[serde(rename = "key_schema_id")]
+    _key_schema_id: Option<NoSchema>,
+    #[serde(rename = "value_schema")]
+    _value_schema: Option<NoSchema>,
+    #[serde(rename = "value_schema_id")]
+    _value_schema_id: Option<NoSchema>,
 }
 
 /// A misspelt field would write an empty record.
@@ -32,15 +40,16 @@ struct Given<'a> {
     key: Option<&'a RawValue>,
     #[serde(borrow)]
     value: Option<&'a RawValue>,
-    partition: Option<i32>,
+    partition: Option<Whole<i32>>,
     /// Only Strimzi's bridge has this field and the next.
-    timestamp: Option<i64>,
+    timestamp: Option<Whole<i64>>,
     #[serde(borrow, default, deserialize_with = "up_to_limit")]
     headers: Vec<Header<'a>>,
 }
 
 /// A header, whose value is in base64 in both formats.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Header<'a> {
     key: String,
     #[serde(borrow)]
@@ -71,7 +80,10 @@ pub async fn produce(mut call: Call) -> Result<Response> {
         Error::new(415, format!("Send records as {types}."))
     })?;
     let partition = partition_in_path(&call)?;
-    let records = read(&call.body().await?, format, partition)?;
+    let body = call.body().await?;
+    // Keys and values are copies.
+    call.charge(body.len())?;
+    let records = read(&body, format, partition)?;
     let parts = records.iter().map(|record| 1 + record.headers.len()).sum::<usize>();
     call.charge(parts * RECORD_OVERHEAD_BYTES)?;
     let named = || records.iter().filter_map(|record| record.partition);
@@ -94,39 +106,9 @@ pub async fn produce(mut call: Call) -> Result<Response> {
     Ok(response)
 }
 
-/// The first items of a list: one more than a request may have. An item takes far more memory than its text.
-fn up_to_limit<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
-    list: D,
-) -> std::result::Result<Vec<T>, D::Error> {
-    struct FirstItems<T>(PhantomData<T>);
-
-    impl<'de, T: Deserialize<'de>> Visitor<'de> for FirstItems<T> {
-        type Value = Vec<T>;
-
-        fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-            formatter.write_str("a sequence")
-        }
-
-        fn visit_seq<A: SeqAccess<'de>>(
-            self,
-            mut list: A,
-        ) -> std::result::Result<Vec<T>, A::Error> {
-            let mut items = Vec::new();
-            while items.len() <= MAX_WRITTEN_RECORDS {
-                let Some(item) = list.next_element()? else { return Ok(items) };
-                items.push(item);
-            }
-            while list.next_element::<IgnoredAny>()?.is_some() {}
-            Ok(items)
-        }
-    }
-
-    list.deserialize_seq(FirstItems(PhantomData))
-}
-
 /// The records of a body, all checked.
 fn read(body: &Bytes, format: Format, partition: Option<i32>) -> Result<Vec<ProducerRecord>> {
-    let Request { records } = parse(body)?;
+    let Request { records, .. } = parse(body)?;
     if !(1..=MAX_WRITTEN_RECORDS).contains(&records.len()) {
         let status = if records.is_empty() { 422 } else { 413 };
         return Err(Error::new(status, format!("Send 1 to {MAX_WRITTEN_RECORDS} records.")));
@@ -137,15 +119,23 @@ fn read(body: &Bytes, format: Format, partition: Option<i32>) -> Result<Vec<Prod
     let record = |(place, given): (usize, Given<'_>)| {
         let decode = |name: &str, format: Format, part: Option<&RawValue>| {
             let wrong = || Error::new(422, format!("records[{place}].{name} is no base64 string."));
-            part.map(|part| format.decode(body, part).ok_or_else(wrong)).transpose()
+            let numbers = if name == "key" { Numbers::Uniform } else { Numbers::AsWritten };
+            part.map(|part| format.decode(part, numbers).ok_or_else(wrong)).transpose()
         };
         let header = |Header { key, value }| Ok((key, decode("headers", Format::Binary, value)?));
+        let own = given.partition.map(|Whole(index)| index);
+        if own.zip(partition).is_some_and(|(own, in_path)| own != in_path) {
+            return Err(Error::new(
+                422,
+                format!("records[{place}].partition differs from the path."),
+            ));
+        }
         Ok(ProducerRecord {
-            partition: partition.or(given.partition),
+            partition: partition.or(own),
             key: decode("key", format, given.key)?,
             value: decode("value", format, given.value)?,
             headers: given.headers.into_iter().map(header).collect::<Result<_>>()?,
-            timestamp: given.timestamp.map(Timestamp),
+            timestamp: given.timestamp.map(|Whole(time)| Timestamp(time)),
         })
     };
     records.into_iter().enumerate().map(record).collect()
