@@ -16,7 +16,7 @@ pub(crate) mod running;
 mod supervisor;
 mod welcome;
 
-use std::net::TcpListener;
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 
 use clap::{Args, value_parser};
@@ -32,6 +32,8 @@ const DEFAULT_PORT: u16 = 9092;
 const DEFAULT_CONSOLE_PORT: u16 = 8092;
 const DEFAULT_HTTP_GATEWAY_PORT: u16 = 8082;
 const DEFAULT_MQTT_GATEWAY_PORT: u16 = 1883;
+/// The distance between the gateways' ports of two brokers. Kafka Connect has the port after 8082.
+const GATEWAY_PORT_STEP: u16 = 100;
 
 /// Start a cluster on this machine, for development.
 #[derive(Args, Debug)]
@@ -57,9 +59,16 @@ pub struct DevArgs {
     /// Run without the web console
     #[arg(long, conflicts_with = "console_port")]
     no_console: bool,
-    /// Run without the gateways for HTTP and MQTT, which take the ports 8082 and 1883 or free ones
+    /// Run without the gateways for HTTP and MQTT, which take the ports 8082 and 1883, 8182 and 1983
+    /// and so on, or free ones
     #[arg(long)]
     no_gateways: bool,
+    /// Where the gateways listen; with 0.0.0.0 every machine of the network can read and write, without a login
+    #[arg(long, value_name = "IP", default_value = "127.0.0.1", conflicts_with = "no_gateways")]
+    gateway_address: IpAddr,
+    /// A web site whose pages may call the HTTP gateways, as http://localhost:5173; may be repeated
+    #[arg(long, value_name = "URL", conflicts_with = "no_gateways")]
+    gateway_origin: Vec<String>,
 }
 
 /// Runs the command: until it is interrupted, or every broker has ended.
@@ -117,10 +126,10 @@ async fn serve(
     for id in cluster.ids() {
         let console_port = if id == 1 { args.console_port() } else { None };
         let mut text = properties::of_broker(cluster, id, console_port);
-        if id == 1 && !args.no_gateways {
-            let http = args.usual_or_any(DEFAULT_HTTP_GATEWAY_PORT);
-            let mqtt = args.usual_or_any(DEFAULT_MQTT_GATEWAY_PORT);
-            text += &properties::of_gateways(http, mqtt);
+        if !args.no_gateways {
+            let http = args.gateway_socket(DEFAULT_HTTP_GATEWAY_PORT, id);
+            let mqtt = args.gateway_socket(DEFAULT_MQTT_GATEWAY_PORT, id);
+            text += &properties::of_gateways(http, mqtt, &args.gateway_origin);
         }
         BrokerFolder::new(&cluster.directory, id).prepare(&text, &cluster_id).await?;
     }
@@ -141,6 +150,14 @@ impl DevArgs {
     fn console_port(&self) -> Option<u16> {
         let default = || self.usual_or_any(DEFAULT_CONSOLE_PORT);
         (!self.no_console).then(|| self.console_port.unwrap_or_else(default))
+    }
+
+    /// Where a gateway of broker `id` listens. `first` is its usual port at broker 1.
+    fn gateway_socket(&self, first: u16, id: u16) -> SocketAddr {
+        let usual = first + (id - 1) * GATEWAY_PORT_STEP;
+        let is_usable =
+            self.port == DEFAULT_PORT && TcpListener::bind((self.gateway_address, usual)).is_ok();
+        SocketAddr::new(self.gateway_address, if is_usable { usual } else { 0 })
     }
 
     /// The usual port of a service, if it is free and this is the default cluster; else 0.

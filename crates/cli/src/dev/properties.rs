@@ -1,5 +1,7 @@
 //! The ports and the properties of the brokers.
 
+use std::net::SocketAddr;
+
 use super::folder::BrokerFolder;
 use super::running::Cluster;
 
@@ -58,10 +60,12 @@ pub fn of_broker(cluster: &Cluster, id: u16, console_port: Option<u16>) -> Strin
 }
 
 /// The properties that turn both gateways on. Every MQTT message goes to the topic `mqtt`.
-pub fn of_gateways(http: u16, mqtt: u16) -> String {
+pub fn of_gateways(http: SocketAddr, mqtt: SocketAddr, origins: &[String]) -> String {
+    let origins = origins.join(",");
     format!(
-        "millrace.gateway.http.listener=http://127.0.0.1:{http}\n\
-         millrace.gateway.mqtt.listener=mqtt://127.0.0.1:{mqtt}\n\
+        "millrace.gateway.http.listener=http://{http}\n\
+         millrace.gateway.http.allowed.origins={origins}\n\
+         millrace.gateway.mqtt.listener=mqtt://{mqtt}\n\
          millrace.gateway.mqtt.routes=#:mqtt\n"
     )
 }

@@ -48,10 +48,11 @@ fn print_gateway_commands(cluster: &Cluster) {
     let first = BrokerFolder::new(&cluster.directory, 1);
     let Some(http) = first.url_after(HTTP_ANNOUNCEMENT) else { return };
     let Some(mqtt) = first.url_after(MQTT_ANNOUNCEMENT) else { return };
-    let port = mqtt.rsplit(':').next().unwrap_or_default();
+    let Some((host, port)) = mqtt.trim_start_matches("mqtt://").rsplit_once(':') else { return };
+    let host = host.trim_matches(['[', ']']);
     println!("\nWithout a Kafka client:\n");
     println!("  curl {http}/v1/topics/greetings -d hello");
-    println!("  mosquitto_pub -h 127.0.0.1 -p {port} -q 1 -t meters/1 -m 42");
+    println!("  mosquitto_pub -h {host} -p {port} -q 1 -t meters/1 -m 42");
     println!("  curl {http}/v1/topics/mqtt/records");
 }
 
@@ -83,8 +84,13 @@ pub fn print_brokers(cluster: &Cluster, view: Option<&View>) {
         println!("  web console at {url}");
     }
     for (protocol, words) in [("HTTP", HTTP_ANNOUNCEMENT), ("MQTT", MQTT_ANNOUNCEMENT)] {
-        if let Some(url) = first.url_after(words).filter(|_| first.is_running()) {
-            println!("  {protocol} gateway at {url}");
+        let running = cluster
+            .ids()
+            .map(|id| BrokerFolder::new(&cluster.directory, id))
+            .filter(BrokerFolder::is_running);
+        let urls = Vec::from_iter(running.filter_map(|broker| broker.url_after(words)));
+        if !urls.is_empty() {
+            println!("  {protocol} gateway at {}", urls.join(" and "));
         }
     }
 }
