@@ -12,8 +12,12 @@ use millrace_model::{BrokerId, ErrorCode, Offset, TopicId};
 use super::{GAP, Request, Run, Session};
 use crate::{ClientError, ClusterClient, ConsumerRecord, ShareConsumer, ShareOptions, Verdict};
 
-/// The pause between two fetches of a lease, and between heartbeats that wait for partitions.
+/// The longest pause between two fetches of a lease, and between heartbeats that wait for partitions.
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// The first pause between two fetches; it doubles. A leader gives a new session no records until the
+/// queue's state is confirmed, which is usually soon.
+const FIRST_PAUSE: Duration = Duration::from_millis(1);
 
 /// What names locked records to their leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,9 +80,13 @@ impl ClusterClient {
         let deadline = self.host().clock.now() + options.max_wait;
         let options = ShareOptions { max_wait: Duration::ZERO, ..options.clone() };
         let mut sessions = BTreeMap::new();
+        let mut pause = FIRST_PAUSE;
         let outcome = loop {
             match self.ask_leaders(&options, &mut sessions).await {
-                Ok(None) if self.host().clock.now() < deadline => tokio::time::sleep(PAUSE).await,
+                Ok(None) if self.host().clock.now() < deadline => {
+                    tokio::time::sleep(pause).await;
+                    pause = PAUSE.min(pause * 2);
+                }
                 outcome => break outcome,
             }
         };
