@@ -16,7 +16,7 @@ use std::time::Duration;
 use millrace_model::{ErrorCode, LeaderEpoch, Offset, TopicId};
 use tokio::time::Instant;
 
-use crate::groups::{OffsetNotes, UnknownTopics};
+use crate::groups::{Committer, OffsetNotes, UnknownTopics};
 use crate::{
     ClientError, ClusterClient, CommittedOffset, Consumer, ConsumerOptions, ConsumerRecord,
     PartitionMetadata, StartPosition, TopicPartition,
@@ -218,8 +218,7 @@ impl GroupConsumer {
         self.cluster
             .commit_member_offsets(
                 group,
-                (&self.id, instance),
-                epoch,
+                Committer { member: &self.id, instance, epoch },
                 by_topic,
                 notes,
                 UnknownTopics::Awaited,
@@ -281,8 +280,7 @@ impl GroupConsumer {
         let notes = OffsetNotes::new();
         let committing = self.cluster.commit_member_offsets(
             group,
-            (&self.id, instance),
-            self.epoch,
+            Committer { member: &self.id, instance, epoch: self.epoch },
             offsets,
             &notes,
             unknown,

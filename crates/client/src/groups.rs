@@ -121,6 +121,13 @@ pub struct CommittedOffset {
 /// The texts that are stored with committed offsets. The protocol calls them metadata.
 pub type OffsetNotes = BTreeMap<TopicPartition, String>;
 
+/// The member in whose name offsets are committed.
+pub(crate) struct Committer<'a> {
+    pub member: &'a str,
+    pub instance: Option<&'a str>,
+    pub epoch: i32,
+}
+
 /// What a commit does about topics that the coordinator does not know.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UnknownTopics {
@@ -297,7 +304,8 @@ impl ClusterClient {
             let at = CommittedOffset { offset, leader_epoch };
             (topic.as_str(), (*index, at))
         }));
-        self.commit_member_offsets(group, ("", None), -1, by_topic, notes, UnknownTopics::Awaited)
+        let outsider = Committer { member: "", instance: None, epoch: -1 };
+        self.commit_member_offsets(group, outsider, by_topic, notes, UnknownTopics::Awaited)
             .await
             .map(drop)
     }
@@ -306,12 +314,12 @@ impl ClusterClient {
     pub(crate) async fn commit_member_offsets(
         &self,
         group: &str,
-        (member, instance): (&str, Option<&str>),
-        epoch: i32,
+        committer: Committer<'_>,
         offsets: BTreeMap<&str, Vec<(i32, CommittedOffset)>>,
         notes: &OffsetNotes,
         unknown: UnknownTopics,
     ) -> Result<BTreeSet<String>, ClientError> {
+        let Committer { member, instance, epoch } = committer;
         let topics = offsets.into_iter().map(|(name, partitions)| OffsetCommitRequestTopic {
             name: name.to_owned(),
             partitions: partitions

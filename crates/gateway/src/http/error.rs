@@ -118,6 +118,7 @@ impl From<&ClientError> for Error {
                 | ErrorCode::InvalidRecord
                 | ErrorCode::InvalidTimestamp
                 | ErrorCode::InvalidGroupId
+                | ErrorCode::InvalidSessionTimeout
                 | ErrorCode::InvalidRequest => 400,
                 ErrorCode::GroupIdNotFound | ErrorCode::InconsistentGroupProtocol => 409,
                 ErrorCode::RebalanceInProgress

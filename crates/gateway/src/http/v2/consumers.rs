@@ -19,7 +19,7 @@ use crate::http::error::{Error, Result};
 use crate::http::limits::{MAX_NOTE_BYTES, MAX_PATTERN_BYTES};
 
 /// The fields with which an instance is created.
-const SETTINGS: [&str; 9] = [
+const SETTINGS: [&str; 10] = [
     "name",
     "id",
     "format",
@@ -28,6 +28,7 @@ const SETTINGS: [&str; 9] = [
     "enable.auto.commit",
     "isolation.level",
     "fetch.min.bytes",
+    "session.timeout.ms",
     "consumer.request.timeout.ms",
 ];
 
@@ -93,6 +94,7 @@ fn options(group: String, text: &dyn Fn(&str) -> Option<String>) -> Result<Optio
         commits_automatically: choice(commit_name, &["true", "false"])? == 0,
         read_committed: choice("isolation.level", &["read_uncommitted", "read_committed"])? == 1,
         wait: Duration::from_millis(number("consumer.request.timeout.ms", 1000)?.into()),
+        session_timeout: Duration::from_millis(number("session.timeout.ms", 45_000)?.into()),
         min_bytes: number("fetch.min.bytes", 0)? as usize,
     })
 }

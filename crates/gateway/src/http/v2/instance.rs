@@ -29,6 +29,8 @@ pub struct Options {
     pub wait: Duration,
     /// A request for records goes on waiting until their keys and values have this size.
     pub min_bytes: usize,
+    /// How long the group waits for this member after its gateway has gone.
+    pub session_timeout: Duration,
 }
 
 /// A consumer between the requests of its owner.
@@ -93,8 +95,12 @@ impl Instance {
                 subscription.pattern = pattern;
             }
             Source::None => {
+                let usual = ClassicOptions::default();
+                let session_timeout = self.options.session_timeout;
+                let heartbeat_interval = usual.heartbeat_interval.min(session_timeout / 3);
+                let classic = ClassicOptions { session_timeout, heartbeat_interval, ..usual };
                 let options = GroupOptions {
-                    protocol: GroupProtocol::Classic(ClassicOptions::default()),
+                    protocol: GroupProtocol::Classic(classic),
                     commit_interval: None,
                     max_poll_records: 1,
                     ..GroupOptions::new(&self.options.group, topics.clone(), self.options.reset)

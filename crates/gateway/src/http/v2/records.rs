@@ -32,16 +32,16 @@ struct Record<'a> {
 /// `GET /consumers/G/instances/C/records`.
 pub async fn of_instance(call: Call) -> Result<Response> {
     let mut instance = Instances::lock(&call).await?;
-    let form = form(&call, &[instance.options.format])?;
+    let (format, media_type) = form(&call, &[instance.options.format])?;
     let (wait, max_bytes) = bounds(&call, instance.options.wait)?;
     call.state.check_answer_memory(&call.caller)?;
     let polled = Instances::unless_outdated(&call, Box::pin(instance.poll(wait, max_bytes)).await)?;
-    Ok(answer(&call, form, &polled))
+    Ok(answer(&call, format, media_type, &polled))
 }
 
 /// `GET /topics/T/partitions/P/records`, as Redpanda's proxy has it: one fetch of committed records.
 pub async fn of_partition(call: Call) -> Result<Response> {
-    let form = form(&call, &[Format::Binary, Format::Json])?;
+    let (format, media_type) = form(&call, &[Format::Binary, Format::Json])?;
     let (wait, max_bytes) = bounds(&call, Duration::from_secs(1))?;
     let offset = call
         .number("offset")?
@@ -83,7 +83,7 @@ pub async fn of_partition(call: Call) -> Result<Response> {
             }
         }
     }
-    Ok(answer(&call, form, &records))
+    Ok(answer(&call, format, media_type, &records))
 }
 
 /// The first of `formats` that the caller accepts, with its media type.
@@ -105,7 +105,8 @@ fn bounds(call: &Call, default_wait: Duration) -> Result<(Duration, usize)> {
 
 fn answer(
     call: &Call,
-    (format, media_type): (Format, &'static str),
+    format: Format,
+    media_type: &'static str,
     records: &[ConsumerRecord],
 ) -> Response {
     let records = records.iter().map(|record| Record {
