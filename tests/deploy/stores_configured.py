@@ -1,9 +1,9 @@
-"""The Helm chart and deploy/compose/tiers.yml give a broker a store that works. Needs no Docker engine.
+"""The Helm chart and deploy/compose give a broker a store and gateways that work. Needs no Docker engine.
 
-    tests/run stores-configured [helm] [compose]
+    tests/run stores-configured [helm] [compose] [helm_gateways] [compose_gateways]
 
-Each part starts one broker in the image's file tree and SeaweedFS beside it, in a network of their own. It needs root, `helm`,
-`docker-compose`, and the SeaweedFS that `tests/run stores` installs. MILLRACE_BIN names the binary.
+Each part starts one broker in the image's file tree in a network of its own, a store's part with SeaweedFS. It needs root, `helm`,
+`docker-compose`, `curl`, `mosquitto_pub`, and the SeaweedFS that `tests/run stores` installs. MILLRACE_BIN names the binary.
 """
 import base64, json, os, subprocess, sys, tempfile
 from collections.abc import Iterator
@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from image_tree import TOP, Container, Tree
-from packages import Json, parse_yaml, render
+from packages import Json, parse_yaml, render, tls_secret
 from processes import output_of as run, until
 from single_broker import BINARY
 from stores import CACHE
@@ -19,11 +19,12 @@ from stores import CACHE
 # Small segments, which are uploaded and deleted at once.
 QUICK = {"remote.log.manager.task.interval.ms": 100, "log.retention.check.interval.ms": 100, "log.initial.task.delay.ms": 0}
 TOPIC = "--config remote.storage.enable=true --config local.retention.ms=1 --config segment.bytes=1048576"
+POD_HOST = "kafka-0.kafka-nodes.shop.svc.cluster.local"
 RECORDS = "".join(f"a known value {number:01000}\n" for number in range(2500))
 
 
-def compose_services() -> Json:
-    files: list[str | Path] = ["--file", TOP / "docker-compose.yml", "--file", TOP / "deploy/compose/tiers.yml"]
+def compose_services(addition: str = "tiers") -> Json:
+    files: list[str | Path] = ["--file", TOP / "docker-compose.yml", "--file", TOP / f"deploy/compose/{addition}.yml"]
     return json.loads(run("docker-compose", *files, "config", "--format", "json"))["services"]
 
 
@@ -74,6 +75,22 @@ def compose(tree: Tree) -> None:
         assert has_plain_records(store)
 
 
+def variables_of(pod: Json) -> dict[str, str]:
+    [spec] = pod["containers"]
+    return {variable["name"]: variable.get("value") for variable in spec["env"]} | {"POD_NAME": "kafka-0", "NODE_SECRET": "s" * 48}
+
+
+def start_pod(container: Container, pod: Json, entries: dict[str, dict[str, str]]) -> None:
+    """`entries` has the files of each ConfigMap and Secret."""
+    [spec] = pod["containers"]
+    places = {mount["name"]: mount["mountPath"] for mount in spec["volumeMounts"]}
+    for volume in pod["volumes"]:
+        source = volume["secret"]["secretName"] if "secret" in volume else volume["configMap"]["name"]
+        for name, text in entries[source].items():
+            container.write(f"{places[volume['name']]}/{name}", text)
+    container.start(spec["command"][1:], spec["command"][:1])
+
+
 def helm(tree: Tree) -> None:
     assert "tiers.url" in render({"tiers": {"secretName": "store"}}, status=1)
     assert "remote" not in render({}) and "encryption" not in render({})
@@ -90,21 +107,60 @@ def helm(tree: Tree) -> None:
         "keys": {"keys": f"first={base64.b64encode(os.urandom(32)).decode()}\n"},
     }
     pod = objects["StatefulSet"]["spec"]["template"]["spec"]
-    [spec] = pod["containers"]
-    variables = {variable["name"]: variable.get("value") for variable in spec["env"]} | {"POD_NAME": "kafka-0", "NODE_SECRET": "s" * 48}
-    with tree.container(variables) as container, store_beside(container, "kafka-0.kafka-nodes.shop.svc.cluster.local") as store:
-        places = {mount["name"]: mount["mountPath"] for mount in spec["volumeMounts"]}
-        for volume in pod["volumes"]:
-            source = volume["secret"]["secretName"] if "secret" in volume else volume["configMap"]["name"]
-            for name, text in entries[source].items():
-                container.write(f"{places[volume['name']]}/{name}", text)
-        container.start(spec["command"][1:], spec["command"][:1])
+    with tree.container(variables_of(pod)) as container, store_beside(container, POD_HOST) as store:
+        start_pod(container, pod, entries)
         records_come_back_from_the_store(container)
         assert not has_plain_records(store) and not has_plain_records(container.root / "data")
 
 
+def a_message_of_mqtt_is_read_by_http(container: Container, host: str, mqtt_port: int, authority: str = "") -> None:
+    container.wait_for("Kafka Server started")
+    container.wait_for("the MQTT gateway is at")
+    inside = ["nsenter", f"--target={container.pid}", "--net"]
+    # mosquitto_pub cannot connect to one address and check the name of another.
+    trust = ["--cafile", authority, "--insecure"] if authority else []
+    run(*inside, "mosquitto_pub", "-h", "127.0.0.2", "-p", str(mqtt_port), *trust, "-q", "1", "-t", "meters/1", "-m", "42", seconds=60)
+    trust = ["--cacert", authority] if authority else []
+    url = f"{'https' if authority else 'http'}://{host}:8082/v1/topics/mqtt/keys/meters/1"
+    found = run(*inside, "curl", "-sSf", "--noproxy", "*", "--resolve", f"{host}:8082:127.0.0.2", *trust, "-H", "Origin: https://app.example", url)
+    assert json.loads(found)["value"] == "42"
+
+
+def compose_gateways(tree: Tree) -> None:
+    os.environ["GATEWAY_ORIGINS"] = "https://app.example"
+    services = compose_services("gateways")
+    for node, service in enumerate(services[f"broker-{number}"] for number in (1, 2, 3)):
+        ports = {(port["host_ip"], int(port["published"]), port["target"]) for port in service["ports"]}
+        assert ports > {("127.0.0.1", usual + 100 * node, usual) for usual in (8082, 1883)}
+        assert "KAFKA_MILLRACE_GATEWAY_HTTP_LISTENER" in service["environment"]
+    alone = {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@broker-1:9093", "KAFKA_DEFAULT_REPLICATION_FACTOR": "1", "KAFKA_MIN_INSYNC_REPLICAS": "1"}
+    with tree.container(services["broker-1"]["environment"] | alone) as container:
+        container.write("/etc/hosts", "127.0.0.1 localhost\n127.0.0.2 kafka broker-1\n")
+        container.start()
+        a_message_of_mqtt_is_read_by_http(container, "broker-1", 1883)
+
+
+def helm_gateways(tree: Tree) -> None:
+    gateways = {"http": {"enabled": True, "allowedOrigins": ["https://app.example"]}, "mqtt": {"enabled": True}}
+    assert "gateway" not in render({}) + render({"gateways": None})
+    assert "client certificate" in render({"gateways": gateways, "tls": {"secretName": "tls", "clientAuth": "required"}}, status=1)
+    secret = tls_secret()
+    Path("authority").write_text(secret["ca.crt"])
+    for tls in ({}, {"secretName": "tls"}, {"secretName": "tls", "combinedFile": "tls-combined.pem"}):
+        rendered = parse_yaml(render({"replicas": 1, "controllers": 1, "gateways": gateways, "tls": tls}))
+        run("helm", "lint", "--strict", TOP / "deploy/helm/millrace", "--values", "values.json")
+        objects = {found["kind"]: found for found in rendered if found["metadata"]["name"] == "kafka"}
+        ports = {port["name"]: port["port"] for port in objects["Service"]["spec"]["ports"]}
+        assert ports == {"client": 9092, "http-gateway": 8082, "mqtt": 8883 if tls else 1883}
+        pod = objects["StatefulSet"]["spec"]["template"]["spec"]
+        with tree.container(variables_of(pod)) as container:
+            container.write("/etc/hosts", f"127.0.0.1 localhost\n127.0.0.2 kafka {POD_HOST}\n")
+            start_pod(container, pod, {"kafka": objects["ConfigMap"]["data"], "tls": secret})
+            a_message_of_mqtt_is_read_by_http(container, "kafka.shop.svc.cluster.local", ports["mqtt"], "authority" if tls else "")
+
+
 def main() -> None:
-    parts = {part.__name__: part for part in (helm, compose)}
+    parts = {part.__name__: part for part in (helm, compose, helm_gateways, compose_gateways)}
     names = sys.argv[1:] or list(parts)
     if not set(names) <= set(parts):
         sys.exit(__doc__)

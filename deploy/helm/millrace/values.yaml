@@ -36,6 +36,22 @@ tls:
   # Whether clients need a certificate: none, requested or required.
   clientAuth: none
 
+# Gateways in each pod, behind the service of the clients. They offer the logins of the listener CLIENT.
+# With tls.secretName they serve TLS with the same certificate.
+gateways:
+  # Port 8082.
+  http:
+    enabled: false
+    # The web sites whose pages may call the gateway, as https://app.example.
+    allowedOrigins: []
+    # Without logins: host names besides those of the service, such as that of an ingress.
+    allowedHosts: []
+  # Port 1883, or 8883 with TLS.
+  mqtt:
+    enabled: false
+    # Each is FILTER:TOPIC. The first match wins.
+    routes: ["#:mqtt"]
+
 # The store of tiered topics.
 tiers:
   # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. It cannot be removed once a topic is tiered.

@@ -24,3 +24,13 @@ labels:
   app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
   app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
+
+{{/* The ports of the gateways that are on, by name, as YAML. `helm upgrade --reuse-values` may lack their values. */}}
+{{- define "millrace.gatewayPorts" -}}
+{{- if ((.Values.gateways).http).enabled }}
+http-gateway: 8082
+{{- end }}
+{{- if ((.Values.gateways).mqtt).enabled }}
+mqtt: {{ empty .Values.tls.secretName | ternary 1883 8883 }}
+{{- end }}
+{{- end }}

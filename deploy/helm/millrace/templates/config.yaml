@@ -7,6 +7,10 @@
 {{- if and (not $tls.secretName) (or $tls.combinedFile (ne $tls.clientAuth "none")) }}
   {{- fail "tls.clientAuth and tls.combinedFile need tls.secretName" }}
 {{- end }}
+{{- $gateways := include "millrace.gatewayPorts" . | fromYaml }}
+{{- if and $gateways (eq $tls.clientAuth "required") }}
+  {{- fail "a gateway has no client certificate for the brokers; turn the gateways off, or use SASL in place of tls.clientAuth=required" }}
+{{- end }}
 {{- $tiers := .Values.tiers }}
 {{- if and (not $tiers.url) (or $tiers.secretName $tiers.options (ne $tiers.credentials "keys")) }}
   {{- fail "tiers.secretName, tiers.options and tiers.credentials need tiers.url" }}
@@ -64,6 +68,31 @@ data:
     ssl.truststore.location=/etc/millrace/tls/ca.crt
     ssl.client.auth=required
     listener.name.client.ssl.client.auth={{ $tls.clientAuth }}
+    {{- end }}
+    {{- if $gateways }}
+    {{- $secure := empty $tls.secretName | ternary "" "s" }}
+    millrace.gateway.broker.listener.name=CLIENT
+    {{- with get $gateways "http-gateway" }}
+    {{- $http := $.Values.gateways.http }}
+    {{- $service := printf "%s.%s" $name $.Release.Namespace }}
+    {{- $hosts := list $name $service (print $service ".svc") (print $service ".svc." $.Values.clusterDomain) }}
+    millrace.gateway.http.listener=http{{ $secure }}://:{{ . }}
+    millrace.gateway.http.allowed.hosts={{ $http.allowedHosts | default list | concat $hosts | join "," }}
+    millrace.gateway.http.allowed.origins={{ join "," $http.allowedOrigins }}
+    {{- end }}
+    {{- with $gateways.mqtt }}
+    millrace.gateway.mqtt.listener=mqtt{{ $secure }}://:{{ . }}
+    millrace.gateway.mqtt.routes={{ join "," $.Values.gateways.mqtt.routes }}
+    {{- end }}
+    {{- if $secure }}
+    millrace.gateway.ssl.keystore.type=PEM
+    {{- if $tls.combinedFile }}
+    millrace.gateway.ssl.keystore.location=/etc/millrace/tls/{{ $tls.combinedFile }}
+    {{- else }}
+    millrace.gateway.ssl.keystore.key=${dir:/etc/millrace/tls:tls.key}
+    millrace.gateway.ssl.keystore.certificate.chain=${dir:/etc/millrace/tls:tls.crt}
+    {{- end }}
+    {{- end }}
     {{- end }}
     {{- if $tiers.url }}
     remote.log.storage.system.enable=true

@@ -1,3 +1,4 @@
+{{- $gateways := include "millrace.gatewayPorts" . | fromYaml }}
 # The address from which clients bootstrap.
 apiVersion: v1
 kind: Service
@@ -8,6 +9,13 @@ spec:
   selector: {{- include "millrace.selector" . | nindent 4 }}
   ports:
     - {name: client, port: 9092}
+    {{- range $name, $port := $gateways }}
+    - {name: {{ $name }}, port: {{ $port }}}
+    {{- end }}
+  {{- if hasKey $gateways "http-gateway" }}
+  # A REST consumer lives in the gateway that created it.
+  sessionAffinity: ClientIP
+  {{- end }}
 ---
 # A name for each pod. Nodes must find each other before they can be ready.
 apiVersion: v1

@@ -76,6 +76,9 @@ spec:
             - {name: client, containerPort: 9092}
             - {name: controller, containerPort: 9093}
             - {name: http, containerPort: 9644}
+            {{- range $gateway, $port := include "millrace.gatewayPorts" . | fromYaml }}
+            - {name: {{ $gateway }}, containerPort: {{ $port }}}
+            {{- end }}
           startupProbe:
             httpGet: {path: /live, port: http}
             periodSeconds: 2
