@@ -25,16 +25,17 @@ class Answer:
 
 @dataclass
 class Caller:
-    """Calls one gateway. `login` is USER:PASSWORD."""
+    """Calls one gateway. `login` is USER:PASSWORD, and `address` is the caller's own."""
 
     port: int
     login: str = ""
+    address: str = "127.0.0.1"
 
     def open(self, method: str, path: str, body: object = None, headers: Mapping[str, str] = {}) -> http.client.HTTPResponse:
         """Sends bytes as they are, and anything else as JSON."""
         own = {"Authorization": "Basic " + base64.b64encode(self.login.encode()).decode()} if self.login else {}
         data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60, source_address=(self.address, 0))
         connection.request(method, path, data, own | {"Connection": "close", **headers})
         return connection.getresponse()
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from http_cluster import PROXY_JSON, QUICK, Caller
-from processes import begin, free_port, output_of, until
+from processes import begin, free_port, output_of, until, until_none
 from single_broker import BINARY, Broker
 
 USERS = ("admin", "nobody", "changing", "placed", "tailing", "slowed")
@@ -17,7 +17,7 @@ class Secured:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.open, self.login, controller, self.port, self.metrics = (free_port() for _ in range(5))
+        self.open, self.login, controller, self.port, self.metrics, self.mqtt = (free_port() for _ in range(6))
         listeners = f"OPEN://127.0.0.1:{self.open},LOGIN://127.0.0.1:{self.login}"
         self.broker = Broker("millrace", f"{folder}/1", QUICK | {
             "listeners": f"{listeners},CONTROLLER://127.0.0.1:{controller}", "advertised.listeners": listeners,
@@ -28,6 +28,7 @@ class Secured:
             "share.coordinator.state.topic.replication.factor": 1, "share.coordinator.state.topic.min.isr": 1,
             "millrace.audit.file": folder / "audit", "millrace.http.listener": f"127.0.0.1:{self.metrics}",
             "millrace.gateway.http.listener": f"http://127.0.0.1:{self.port}", "millrace.gateway.broker.listener.name": "LOGIN",
+            "millrace.gateway.mqtt.listener": f"mqtt://127.0.0.1:{self.mqtt}", "millrace.gateway.mqtt.routes": "#:secret",
             "millrace.gateway.http.max.tails": 16})
         self.broker.port = self.open
         self.broker.start()
@@ -65,6 +66,7 @@ def test_a_user_without_rights_gets_nothing_from_any_route(secured: Secured) -> 
     receipt = until("a job", lambda: admin.ok("POST", "/v1/queues/work/receive?topic=work")["receipt"])
     records, own = {"records": [{"value": 1}]}, "/consumers/g/instances/c"
     place = {"topic": "secret", "partition": 0, "offset": 0}
+    cluster = admin.ok("GET", "/v3/clusters")["data"][0]["cluster_id"]
     routes: list[tuple[str, str, object]] = [
         ("POST", "/v1/topics/secret", b"x"), ("POST", "/v1/topics/secret?partition=0", b"x"), ("GET", "/v1/topics/secret/records", None),
         ("GET", "/v1/topics/secret/keys/k", None), ("GET", "/v1/topics/secret/keys/k?partition=0", None),
@@ -72,6 +74,7 @@ def test_a_user_without_rights_gets_nothing_from_any_route(secured: Secured) -> 
         ("POST", "/topics/secret", records), ("POST", "/topics/secret/partitions/0", records), ("POST", "/consumers/g", {}),
         *(("GET", f"/topics/secret{rest}", None) for rest in ("", "/partitions", "/partitions/0", "/partitions/0/offsets")),
         *(("GET", f"{own}/{rest}", None) for rest in ("records", "subscription", "assignments")),
+        ("GET", "/topics/secret/partitions/0/records?offset=0", None), ("POST", f"/v3/clusters/{cluster}/topics/secret/records", {}),
         ("DELETE", own, None), ("DELETE", f"{own}/subscription", None), ("POST", f"{own}/subscription", {"topics": ["secret"]}),
         *(("POST", f"{own}/{rest}", {"partitions": [place]}) for rest in ("assignments", "positions/end", "positions/beginning")),
         *(("POST", f"{own}/{rest}", {"offsets": [place]}) for rest in ("positions", "offsets")), ("GET", f"{own}/offsets", {"partitions": [place]}),
@@ -96,6 +99,37 @@ def test_a_user_without_rights_gets_nothing_from_any_route(secured: Secured) -> 
     metrics = Caller(secured.metrics).call("GET", "/metrics").body.decode()
     assert 'millrace_gateway_refused_logins_total{protocol="http"}' in metrics
     assert re.search(r'millrace_gateway_written_records_total{protocol="http"} [1-9]', metrics)
+
+
+def test_the_audit_log_has_the_address_of_the_socket(secured: Secured) -> None:
+    forged = {"X-Forwarded-For": "127.0.0.99"}
+    for login, address, status in [("nobody:sesame", "127.0.0.7", 403), ("nobody:sesame", "127.0.0.8", 403), ("nobody:wrong", "127.0.0.9", 401)]:
+        assert Caller(secured.port, login, address).call("POST", "/v1/topics/secret?key=private", b"x", forged).status == status
+    for password, address in [("sesame", "127.0.0.10"), ("wrong", "127.0.0.11")]:
+        subprocess.run(["mosquitto_pub", "-h", "127.0.0.1", "-p", str(secured.mqtt), "-A", address, "-u", "nobody", "-P", password,
+                        "-V", "5", "-q", "1", "-t", "a", "-m", "x"], capture_output=True, timeout=60)
+    wanted = {("http", 7, "logged in"), ("http", 7, "denied"), ("http", 8, "logged in"), ("http", 8, "denied"), ("http", 9, "login failed"),
+              ("mqtt", 10, "logged in"), ("mqtt", 11, "login failed")}
+    audit = secured.folder / "audit"
+
+    def missing() -> object:
+        lines = [json.loads(line) for line in audit.read_text().split("\n")[:-1] if '"gateway":' in line and "nobody" in line]
+        return wanted - {(line["gateway"][-4:], int(line["address"].split(".")[3]), line["verdict"]) for line in lines}
+    until_none("the audit log has each caller", missing, 30)
+    assert not re.search(r"127\.0\.0\.99|private|sesame", audit.read_text())
+
+
+def test_a_write_to_a_deleted_topic_fails_and_is_not_written_later(secured: Secured) -> None:
+    secured.broker.create("deleted", 1)
+    secured.admin.ok("POST", "/v1/topics/deleted", b"old")
+    secured.tool("topics --delete --topic deleted")
+    began = time.monotonic()
+    answer = secured.admin.call("POST", "/v1/topics/deleted", b"refused")
+    # A producer gives up by itself after 30 seconds.
+    assert (answer.status, "does not exist" in answer.json["detail"]) == (404, True) and time.monotonic() - began < 30
+    secured.broker.create("deleted", 1)
+    secured.admin.ok("POST", "/v1/topics/deleted", b"new")
+    assert secured.admin.values("deleted") == ["new"]
 
 
 def test_an_old_password_stops_working_and_ends_its_tail(secured: Secured) -> None:
@@ -215,7 +249,8 @@ def test_the_lines_that_dev_prints_work(tmp_path: Path) -> None:
     # Another program may have one of the ports that follow from the first.
     for _ in range(10):
         with log.open("w") as output:
-            dev = begin([BINARY, "dev", "--nodes", "1", "--port", str(free_port())], stdout=output, stderr=output, env=home)
+            dev = begin([BINARY, "dev", "--nodes", "2", "--port", str(free_port()), "--gateway-address", "127.0.0.2",
+                         "--gateway-origin", "https://app.example"], stdout=output, stderr=output, env=home)
         until("dev is ready", lambda: "Ctrl-C" in log.read_text() or dev.poll() is not None)
         if "cannot be used" not in log.read_text():
             break
@@ -224,6 +259,9 @@ def test_the_lines_that_dev_prints_work(tmp_path: Path) -> None:
         printed = [output_of("env", "no_proxy=*", *command.split()) for command in commands]
         assert len(printed) == 3 and json.loads(printed[0])["records"][0]["offset"] == 0
         assert [(record["key"], record["value"]) for record in json.loads(printed[2])["records"]] == [("meters/1", "42")]
+        urls = re.findall(r"(\w+://127\.0\.0\.2:\d+)\s", log.read_text())
+        assert [url[:4] for url in urls] == ["http", "http", "mqtt", "mqtt"]
+        assert "hello" in output_of("curl", "-sSf", "--noproxy", "*", "-H", "Origin: https://app.example", f"{urls[1]}/v1/topics/greetings/records")
     finally:
         dev.terminate()
         dev.wait(60)
