@@ -3,6 +3,7 @@ import base64, gzip, http.client, json, signal, threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from itertools import takewhile
 from typing import Any
 
 import pytest
@@ -166,7 +167,7 @@ def test_a_tail_can_leave_cursors_out(one: Caller) -> None:
     one.ok("POST", "/v1/topics/lean", b"x")
     for cursors, copies in [("each", 2), ("id", 1), ("periodic", 0)]:
         with one.open("GET", f"/v1/topics/lean/records?from=earliest&cursors={cursors}", None, {"Accept": "text/event-stream"}) as tail:
-            events = (b"".join(iter(tail.readline, b"\n")) for _ in range(5))
+            events = (b"".join(takewhile(lambda line: line != b"\n", tail)) for _ in range(5))
             assert next(event for event in events if b'"value":"x"' in event).count(b"~0.") == copies
 
 
