@@ -22,7 +22,7 @@ pub enum ChannelPurpose {
     Replication(usize),
     /// Requests to transaction coordinators, their markers, and relayed offset commits.
     Transactions,
-    /// The state of share groups, and their dead letters.
+    /// The state of share groups, their dead letters, and the claims of MQTT client ids.
     Queues,
     /// Batches from disk for followers that lag.
     CatchUp,

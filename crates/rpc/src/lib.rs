@@ -30,7 +30,9 @@ mod server;
 pub mod proto {
     #![allow(missing_docs, clippy::all, clippy::pedantic)]
     include!(concat!(env!("OUT_DIR"), "/packages.rs"));
-    pub use millrace::{activity, commits, control, queues, raft, replication, transactions};
+    pub use millrace::{
+        activity, commits, control, gateways, queues, raft, replication, transactions,
+    };
 }
 
 pub use calls::{

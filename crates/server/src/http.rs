@@ -7,6 +7,7 @@ pub mod activity;
 pub(crate) mod agent;
 mod connections;
 pub mod console;
+pub mod gateway_peers;
 pub(crate) mod scrape;
 
 use std::sync::Arc;

@@ -31,6 +31,9 @@ use crate::node::fetch_sessions::FetchSessionCache;
 use crate::telemetry::client_metrics::ClientMetrics;
 use crate::telemetry::metrics::Metrics;
 
+/// Turns the question of another node into its answer.
+pub type Answerer = Box<dyn Fn(&[u8]) -> Vec<u8> + Send + Sync>;
+
 /// A running broker or controller.
 pub struct Node {
     /// `node.id`.
@@ -55,6 +58,8 @@ pub struct Node {
     pub metrics: Arc<Metrics>,
     /// The metrics that clients push.
     pub(crate) client_metrics: ClientMetrics,
+    /// Answers the claims of client ids; set once the node has an MQTT gateway.
+    pub mqtt_claims: OnceLock<Answerer>,
     /// The memory and the files that clients may take.
     pub budgets: Budgets,
     /// A permit for each thread that may work on a long answer.

@@ -158,6 +158,8 @@ fn broker_routes(node: &Arc<Node>) -> Routes {
     let routes = replication.merge(coordinators.reset_fallback());
     let activity = http::activity::routes(node).into_axum_router();
     let routes = routes.merge(activity.reset_fallback());
+    let gateways = http::gateway_peers::routes(node).into_axum_router();
+    let routes = routes.merge(gateways.reset_fallback());
     let commits = crate::api::offset_commit::relay::routes(node).into_axum_router();
     let routes = routes.merge(commits.reset_fallback());
     let routes = routes.merge(node.quorum.routes().into_axum_router());
@@ -250,6 +252,7 @@ async fn join_quorum(resources: &NodeResources) -> Result<Arc<Node>, StartError>
         quotas: Arc::new(quotas),
         metrics,
         client_metrics: ClientMetrics::new(host.clone(), shows_clients, max_push_bytes),
+        mqtt_claims: OnceLock::new(),
         budgets: Budgets::new(budget_plan(&resources.config)),
         long_answers: tokio::sync::Semaphore::new(crate::api::metadata::MAX_ENCODING_THREADS),
         tls: resources.security.tls.clone(),
