@@ -88,6 +88,8 @@ pub enum ClientError {
     RecordTooLarge {
         /// The offset and the partition.
         place: String,
+        /// The partition's number.
+        partition: i32,
         /// The largest record, in bytes.
         limit: usize,
     },

@@ -78,6 +78,13 @@ impl Port {
         Ok(Port { names, host: host.to_owned(), number, key })
     }
 
+    /// Adds an `ssl.*` setting to those of the key, if the port has TLS.
+    pub fn set_tls(&mut self, name: &str, value: &str) {
+        if let Some(key) = &mut self.key {
+            key.values.insert(name.into(), value.into());
+        }
+    }
+
     /// Whether the port serves TLS.
     pub fn has_tls(&self) -> bool {
         self.key.is_some()
@@ -153,9 +160,16 @@ impl PortTls {
     /// The encrypted stream, or `None` if the handshake fails or is late. Browsers and devices drop
     /// connections all the time, so failures are not logged.
     pub async fn encrypt(&self, stream: BoxStream) -> Option<BoxStream> {
+        Some(self.encrypt_with_subject(stream).await?.0)
+    }
+
+    /// Like [`PortTls::encrypt`], with the subject of the caller's certificate if it has sent one.
+    pub async fn encrypt_with_subject(
+        &self,
+        stream: BoxStream,
+    ) -> Option<(BoxStream, Option<String>)> {
         let tls = self.0.current().await;
-        let (encrypted, _) = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await.ok()?.ok()?;
-        Some(encrypted)
+        timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await.ok()?.ok()
     }
 }
 

@@ -100,7 +100,11 @@ impl Unread {
             match halt {
                 Halt::TooLarge(limit) if records.is_empty() => {
                     let place = format!("offset {from} of {topic}-{partition}");
-                    return Err(ClientError::RecordTooLarge { place, limit });
+                    return Err(ClientError::RecordTooLarge {
+                        place,
+                        partition: *partition,
+                        limit,
+                    });
                 }
                 Halt::Broken(error) if records.is_empty() => {
                     return Err(malformed_batch(topic, *partition, &error));
