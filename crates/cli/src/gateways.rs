@@ -5,12 +5,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures::future::BoxFuture;
 use millrace_config::{Config, Settings};
 use millrace_gateway::{
-    AuditVerdict, Brokers, Gateways, HTTP_LISTENER, MQTT_LISTENER, Room, Serving,
+    Answerer, AuditVerdict, Brokers, Gateways, HTTP_LISTENER, MQTT_LISTENER, Room, Serving,
 };
 use millrace_model::Principal;
 use millrace_server::http::console::{ClientListener, GATEWAYS, GatewayVerdict};
+use millrace_server::http::gateway_peers;
+use millrace_server::node::Node;
 use millrace_server::telemetry::GatewayCounts;
 use millrace_server::{Broker, Host};
 use millrace_tools::failure::Failure;
@@ -22,7 +25,7 @@ pub const HTTP_ANNOUNCEMENT: &str = "the HTTP gateway is at ";
 /// In a log, the URL of the MQTT gateway follows these words.
 pub const MQTT_ANNOUNCEMENT: &str = "the MQTT gateway is at ";
 
-struct OwnBroker(Arc<ClientListener>);
+struct OwnBroker(Arc<ClientListener>, Arc<Node>);
 
 /// Adds what speaks against the gateways, their ports included, to the obstacles of a start.
 pub async fn check_before_start(config: &mut Config, host: &Host) {
@@ -89,7 +92,8 @@ pub async fn start(broker: &Broker) -> Result<Option<Threads>, Failure> {
     let listener = console::describe(&own);
     let (threads, tasks) = Threads::start("gateway")?;
     let host = Host { network: own.clone(), ..Host::real(tasks.clone(), tasks.clone()) };
-    let starting = Gateways::start(host, settings, room, listener, Arc::new(OwnBroker(own)));
+    let starting =
+        Gateways::start(host, settings, room, listener, Arc::new(OwnBroker(own, node.clone())));
     let started = tasks.spawn(Box::pin(starting)).await.expect("the start does not panic");
     let gateways = started.map_err(Failure::new)?;
     announce(&gateways);
@@ -129,6 +133,8 @@ fn counts(protocol: &'static str, gateway: &Serving) -> GatewayCounts {
         refused_logins: read(&counters.refused_logins),
         written_records: read(&counters.written_records),
         failed_records: read(&counters.failed_records),
+        dropped_messages: read(&counters.dropped_messages),
+        slow_subscribers: read(&counters.slow_subscribers),
     }
 }
 
@@ -144,6 +150,14 @@ impl Brokers for OwnBroker {
             AuditVerdict::Denied => GatewayVerdict::Denied,
         };
         self.0.audit(verdict, fields);
+    }
+
+    fn ask_gateways(&self, question: Vec<u8>) -> BoxFuture<'static, Vec<Vec<u8>>> {
+        gateway_peers::ask_all(self.1.clone(), question)
+    }
+
+    fn answer_gateways(&self, answerer: Answerer) {
+        self.1.mqtt_claims.get_or_init(|| answerer);
     }
 
     fn bypassed_acl(&self, principal: &Principal, address: Option<IpAddr>) -> Option<String> {

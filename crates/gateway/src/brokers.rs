@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::net::IpAddr;
 
+use futures::future::BoxFuture;
 use millrace_model::Principal;
 
 /// What a line of the audit log says about a caller.
@@ -16,6 +17,9 @@ pub enum AuditVerdict {
     Denied,
 }
 
+/// Turns the question of another gateway into its answer.
+pub type Answerer = Box<dyn Fn(&[u8]) -> Vec<u8> + Send + Sync>;
+
 /// The cluster of which the gateways are clients.
 pub trait Brokers: Send + Sync {
     /// The brokers to ask first, as `host:port,host:port`; `None` until they serve clients.
@@ -23,6 +27,15 @@ pub trait Brokers: Send + Sync {
 
     /// Writes a line to the audit log of this process. The fields may hold text of a caller.
     fn audit(&self, verdict: AuditVerdict, fields: &[(&'static str, &dyn Display)]);
+
+    /// Asks the MQTT gateways of the other brokers about a client id. The answer of one that cannot be
+    /// reached is empty. A gateway outside a broker knows no others.
+    fn ask_gateways(&self, _question: Vec<u8>) -> BoxFuture<'static, Vec<Vec<u8>>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
+
+    /// Has `answerer` answer what other gateways ask by [`Brokers::ask_gateways`].
+    fn answer_gateways(&self, _answerer: Answerer) {}
 
     /// An ACL by host that could give `principal` more rights through a gateway than at `address`,
     /// which is `None` if a proxy hides it.

@@ -15,6 +15,10 @@ pub struct Counters {
     pub written_records: AtomicU64,
     /// Records that were refused or not acknowledged.
     pub failed_records: AtomicU64,
+    /// MQTT messages and wills that were given up.
+    pub dropped_messages: AtomicU64,
+    /// MQTT subscribers that were disconnected because they fell behind.
+    pub slow_subscribers: AtomicU64,
 }
 
 /// Adds one to a counter.

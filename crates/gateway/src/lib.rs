@@ -21,7 +21,7 @@ mod settings;
 mod socket;
 mod values;
 
-pub use brokers::{AuditVerdict, Brokers};
+pub use brokers::{Answerer, AuditVerdict, Brokers};
 pub use counters::Counters;
 pub use gateways::{Gateways, Serving};
 pub use millrace_edge::KafkaListener;

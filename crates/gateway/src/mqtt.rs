@@ -1,29 +1,49 @@
-//! The MQTT gateway: devices publish by MQTT 3.1.1 or 5, and their messages become records.
+//! The MQTT gateway: the messages of devices become records, and records reach subscribed devices.
 //!
 //! `greeting` reads the CONNECT and logs in. Then `connection` runs: `inbox` cuts packets within the
 //! memory budget, `wire` decodes them, the pure `device` and its `window` decide, and `courier` hands
-//! messages to the user's producer. The rules and limits are in `MQTT.md` beside the crate.
+//! messages to the user's producer.
+//!
+//! In the other direction, one `feed` reads each topic. Its `audience` puts each `publication` into the
+//! `mailbox` of each connection that wants it, whose `subscriber` checks the `rights` and sends it.
+//! The rules and limits are in `MQTT.md` beside the crate.
 
+mod audience;
 mod budget;
+mod certificates;
 mod client_ids;
 mod connection;
 mod courier;
 mod device;
+mod feed;
+mod filter;
 mod gateway;
 mod greeting;
+mod hub;
 mod inbox;
+mod job;
+mod lane;
 mod limits;
+mod mailbox;
 mod message;
+mod publication;
 mod reason;
+mod retained;
+mod rights;
 mod routes;
+mod stream;
+mod subscriber;
+mod survey;
 #[cfg(test)]
 mod tests;
+mod websocket;
 mod window;
 mod wire;
+mod writing;
 
 use std::sync::Arc;
 
-use millrace_edge::PortTls;
+use millrace_edge::Port;
 use millrace_host::BoxStream;
 use millrace_host::tls::Lookup;
 use tokio::sync::Semaphore;
@@ -31,27 +51,51 @@ use tokio::sync::Semaphore;
 use crate::frame::Frame;
 use crate::values::{given, number};
 use budget::Budget;
+use certificates::Certificates;
+use client_ids::ClientIds;
 use connection::Connection;
+use feed::Feed;
 use gateway::Gateway;
+use hub::Hub;
 use limits::{DEFAULT_PACKET_BYTES, MAX_DELAYED_WILLS, MAX_LONE_WRITES, MAX_PACKET_BYTES};
+use rights::Rights;
 use routes::{ROUTES, Routes};
+use websocket::Origins;
+
+const RETAINED_TOPICS: &str = "millrace.gateway.mqtt.retained.topics";
 
 /// The settings that begin with `millrace.gateway.mqtt.`, but for those of the port.
 pub struct Settings {
     routes: Routes,
+    retained_topics: Vec<Arc<str>>,
+    certificates: Certificates,
+    origins: Origins,
     max_packet_bytes: usize,
 }
 
 impl Settings {
     /// The error is a sentence for the operator.
-    pub fn read(lookup: Lookup<'_>) -> Result<Settings, String> {
+    pub fn read(lookup: Lookup<'_>, port: &mut Port) -> Result<Settings, String> {
         let name = "millrace.gateway.mqtt.max.packet.bytes";
         let max_packet_bytes = number(lookup, name, DEFAULT_PACKET_BYTES)?;
         if max_packet_bytes > MAX_PACKET_BYTES {
             return Err(format!("{name} is {max_packet_bytes}; write at most {MAX_PACKET_BYTES}."));
         }
         let routes = Routes::parse(given(lookup, ROUTES).unwrap_or_default())?;
-        Ok(Settings { routes, max_packet_bytes })
+        let named = given(lookup, RETAINED_TOPICS).into_iter().flat_map(|text| text.split(','));
+        let retained_topics = named.map(str::trim).map(|name| {
+            let routed = routes.topics().find(|topic| ***topic == *name).cloned();
+            routed.ok_or_else(|| {
+                format!("{RETAINED_TOPICS} has \"{name}\"; name only topics of {ROUTES}.")
+            })
+        });
+        Ok(Settings {
+            retained_topics: retained_topics.collect::<Result<_, _>>()?,
+            certificates: Certificates::read(lookup, port)?,
+            origins: Origins::read(lookup, port.has_tls())?,
+            routes,
+            max_packet_bytes,
+        })
     }
 }
 
@@ -60,32 +104,39 @@ pub async fn serve(frame: Frame, settings: Settings) {
     let Frame { mut socket, tls, logins } = frame;
     let tasks = logins.host.tasks.clone();
     let budget = Budget::new(logins.room.writer_bytes, settings.max_packet_bytes);
+    let client_ids = ClientIds::new(logins.brokers.clone());
+    let own_ids = Arc::downgrade(&client_ids);
+    logins.brokers.answer_gateways(Box::new(move |question| {
+        own_ids.upgrade().map(|ids| ids.answer(question)).unwrap_or_default()
+    }));
     let gateway = Arc::new(Gateway {
+        hub: Hub::new(&settings.routes, &logins),
+        rights: Rights::default(),
+        certificates: settings.certificates,
+        origins: settings.origins,
+        tls,
         logins,
         routes: Arc::new(settings.routes),
         max_packet_bytes: settings.max_packet_bytes,
-        client_ids: Arc::default(),
+        client_ids,
         budget,
         lone_writes: Semaphore::new(MAX_LONE_WRITES),
         delayed_wills: Semaphore::new(MAX_DELAYED_WILLS),
     });
+    for topic in gateway.hub.audiences.keys() {
+        let retains = settings.retained_topics.contains(topic);
+        tasks.spawn(Feed::new(gateway.clone(), topic.clone(), retains).run());
+    }
     loop {
         let stream = socket.next().await;
-        tasks.spawn(serve_device(gateway.clone(), tls.clone(), stream));
+        tasks.spawn(serve_device(gateway.clone(), stream));
     }
 }
 
 /// The handshakes are boxed, so that their memory is free while the device is idle.
-async fn serve_device(
-    gateway: Arc<Gateway>,
-    tls: Option<PortTls>,
-    mut stream: BoxStream,
-) -> Option<()> {
+async fn serve_device(gateway: Arc<Gateway>, stream: BoxStream) -> Option<()> {
     let peer = stream.peer_address().ok()?;
-    if let Some(tls) = tls {
-        stream = Box::pin(tls.encrypt(stream)).await?;
-    }
-    let greeted = Box::pin(greeting::greet(&gateway, &mut stream, peer)).await?;
+    let (stream, greeted) = Box::pin(greeting::greet(&gateway, stream, peer)).await?;
     Connection::new(gateway, peer, greeted).run(stream).await;
     Some(())
 }

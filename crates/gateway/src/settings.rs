@@ -59,8 +59,9 @@ impl Settings {
         if given(lookup, MQTT_LISTENER).is_some() {
             let limit = "millrace.gateway.mqtt.max.connections";
             let max_connections = number(lookup, limit, DEFAULT_MQTT_CONNECTIONS)?;
-            let listening = Listening { port: Port::read(&MQTT, lookup)?, max_connections };
-            settings.mqtt = Some((listening, mqtt::Settings::read(lookup)?));
+            let mut port = Port::read(&MQTT, lookup)?;
+            let own = mqtt::Settings::read(lookup, &mut port)?;
+            settings.mqtt = Some((Listening { port, max_connections }, own));
         }
         if HTTP.has_key(lookup) && !settings.ports().any(Port::has_tls) {
             return Err(if settings.http.is_some() { HTTP } else { MQTT }.key_mismatch());
@@ -89,7 +90,7 @@ impl Settings {
             if listening.max_connections > most {
                 listening.max_connections = most;
                 tracing::info!(
-                    "the {protocol} gateway takes only {most} connections; for more, raise the limit of open files"
+                    "the {protocol} gateway takes only {most} connections; for more, raise the limit of open files and the memory"
                 );
             }
         }

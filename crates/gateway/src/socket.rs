@@ -48,7 +48,7 @@ async fn stall(memory: ReaderMemory) {
             log_limited!(
                 warn,
                 "",
-                "the HTTP gateway closes callers that do not read, because its readers' memory is short"
+                "a gateway closes callers that do not read, because its readers' memory is short"
             );
             return;
         }

@@ -66,6 +66,8 @@ pub fn of_gateways(http: SocketAddr, mqtt: SocketAddr, origins: &[String]) -> St
         "millrace.gateway.http.listener=http://{http}\n\
          millrace.gateway.http.allowed.origins={origins}\n\
          millrace.gateway.mqtt.listener=mqtt://{mqtt}\n\
+         millrace.gateway.mqtt.allowed.origins={origins}\n\
+         millrace.gateway.mqtt.retained.topics=mqtt\n\
          millrace.gateway.mqtt.routes=#:mqtt\n"
     )
 }

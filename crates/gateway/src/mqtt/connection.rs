@@ -1,78 +1,77 @@
 //! The task of one connection: it moves bytes, outcomes and time into the [`Device`], and carries out
 //! what that decides. After the connection's end it writes the remaining messages, and then the will.
 
-use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use millrace_host::{BoxStream, log_limited};
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{timeout, timeout_at};
 
-use super::client_ids::{Claim, Successor};
-use super::courier::Courier;
-use super::device::Device;
+use super::client_ids::{Claim, Claimant};
+use super::device::{Device, Refusal, Subject};
 use super::gateway::Gateway;
-use super::greeting::{Greeted, hang_up, send};
+use super::greeting::Greeted;
 use super::inbox::{Inbox, Need};
-use super::limits::DRAIN_LIMIT;
+use super::job::until;
+use super::limits::{DRAIN_LIMIT, MAILBOX_AGE};
 use super::reason::Reason;
-use super::window::Outcome;
+use super::stream::{hang_up, send};
+use super::subscriber::Subscriber;
 use super::wire;
+use super::writing::Writing;
+use crate::logins::Caller;
 
 /// See the module.
 pub struct Connection {
     gateway: Arc<Gateway>,
     peer: SocketAddr,
+    caller: Arc<Caller>,
     client_id: Arc<str>,
     device: Device,
     inbox: Inbox,
     writing: Writing,
+    /// `None` until the device changes a subscription.
+    subscriber: Option<Box<Subscriber>>,
     claim: Claim,
-    successor: Option<Successor>,
+    /// Once a newer connection has taken the client id: whether it has a clean start.
+    successor: Option<bool>,
     will_delay: Duration,
-}
-
-/// The connection's side of its courier, which is either at hand or away.
-struct Writing {
-    at_hand: Option<Box<Courier>>,
-    away: Option<JoinHandle<Box<Courier>>>,
-    outcomes: UnboundedReceiver<(u64, Outcome)>,
 }
 
 impl Connection {
     /// Accepts a device, and takes its client id over.
     pub fn new(gateway: Arc<Gateway>, peer: SocketAddr, greeted: Greeted) -> Connection {
         let Greeted { version, connect, caller, input } = greeted;
-        let random = &gateway.logins.host.random;
+        let caller = Arc::new(caller);
+        let host = &gateway.logins.host;
         let assigned = connect.client_id.is_empty();
-        let assigned = assigned.then(|| Arc::from(format!("auto-{:016x}", random.u64())));
+        let assigned = assigned.then(|| Arc::from(format!("auto-{:016x}", host.random.u64())));
         let client_id = assigned.clone().unwrap_or(connect.client_id);
         let account = gateway.budget.open(&caller.principal);
-        let key = (caller.principal.clone(), client_id.clone());
-        let (claim, predecessor) = gateway.client_ids.claim(key, connect.clean_start);
+        let (claim, turn) = gateway.client_ids.claim(Claimant {
+            key: (caller.principal.as_str().to_owned(), client_id.to_string()),
+            stamp: (host.clock.wall().get(), host.random.u64()),
+            clean_start: connect.clean_start,
+        });
+        let turn = gateway.spawn(turn);
         let mut device =
             Device::new(version, gateway.routes.clone(), connect.keep_alive, gateway.now());
         device.will = connect.will;
+        device.reception = connect.reception;
         device.output = wire::accept(version, gateway.max_packet_bytes, assigned);
-        let (sender, outcomes) = unbounded_channel();
-        let courier = Courier {
-            gateway: gateway.clone(),
-            caller,
-            client_id: client_id.clone(),
-            outcomes: sender,
-            predecessor: Some(predecessor),
-            writer: None,
-        };
+        device.check_will();
         Connection {
             inbox: Inbox::new(version, gateway.max_packet_bytes, input, account),
-            writing: Writing { at_hand: Some(Box::new(courier)), away: None, outcomes },
+            writing: Writing::new(gateway.clone(), caller.clone(), client_id.clone(), turn),
             will_delay: connect.will_delay,
+            subscriber: None,
             successor: None,
             gateway,
             peer,
+            caller,
             client_id,
             device,
             claim,
@@ -82,57 +81,40 @@ impl Connection {
     /// Serves the device until the connection has ended and all is written.
     pub async fn run(&mut self, mut stream: BoxStream) {
         self.converse(&mut stream).await;
+        self.subscriber = None;
         self.inbox.discard_input();
-        hang_up(&mut stream).await;
-        let gateway = self.gateway.clone();
-        let has_delay = self.device.will.is_some() && !self.will_delay.is_zero();
-        let delay = has_delay.then(|| gateway.delayed_wills.try_acquire().ok()).flatten();
-        let will_at = gateway.now() + self.will_delay;
-        if delay.is_none() {
-            self.device.publish_will(gateway.now());
-        }
-        // The stream counts as a connection until here, which bounds the number of these tasks.
-        let is_drained = self.drain().await;
-        drop(stream);
-        if is_drained && delay.is_some() {
-            if self.successor.is_none() {
-                let successor = timeout_at(will_at, &mut self.claim.successor).await;
-                self.successor = successor.ok().and_then(Result::ok);
-            }
-            if self.successor.as_ref().is_none_or(|successor| successor.clean_start) {
-                self.device.publish_will(gateway.now());
-                self.drain().await;
-            }
-        }
+        Box::pin(self.finish(stream)).await;
     }
 
     async fn converse(&mut self, stream: &mut BoxStream) {
         let mut was_read = true;
         loop {
-            let now = self.gateway.now();
             if !was_read {
-                self.device.excuse_silence(now);
+                self.device.excuse_silence(self.gateway.now());
             }
-            let need = self.inbox.deliver(&mut self.device, now);
+            let need = self.handle_packets();
             was_read = need == Need::Bytes;
             self.dispatch();
-            let output = std::mem::take(&mut self.device.output);
-            if !output.is_empty() && !send(stream, &output).await {
-                self.device.close();
-            }
-            drop(output);
+            self.send_output(stream).await;
             if !self.device.is_open() {
                 return;
             }
-            let deadlines = self.device.deadline(was_read).into_iter().chain(self.inbox.deadline());
-            let deadline = deadlines.min_by_key(|(due, _)| *due);
+            let deadlines = [
+                self.device.deadline(was_read),
+                self.inbox.deadline(),
+                self.subscriber.as_deref().and_then(Subscriber::deadline),
+            ];
+            let deadline = deadlines.into_iter().flatten().min_by_key(|(due, _)| *due);
+            let can_receive = self.device.can_receive();
+            let subscriber =
+                self.subscriber.as_mut().map(|subscriber| subscriber.next(can_receive));
             tokio::select! {
                 biased;
-                successor = &mut self.claim.successor => {
-                    self.successor = successor.ok();
+                clean_start = &mut self.claim.successor => {
+                    self.successor = Some(clean_start.unwrap_or(true));
                     self.device.refuse(Reason::TakenOver);
                 }
-                () = self.writing.progress(&mut self.device, &self.gateway) => {}
+                () = self.writing.progress(&mut self.device) => {}
                 is_connected = self.inbox.wait(need, stream) => {
                     self.device.excuse_silence(self.gateway.now());
                     if !is_connected {
@@ -142,8 +124,89 @@ impl Connection {
                 () = until(deadline.map(|(due, _)| due)) => {
                     self.device.refuse(deadline.map_or(Reason::Silent, |(_, reason)| reason));
                 }
+                Some(event) = OptionFuture::from(subscriber) => {
+                    if let Some((subscriber, event)) = self.subscriber.as_mut().zip(event) {
+                        subscriber.handle(event, &mut self.device);
+                    }
+                }
             }
         }
+    }
+
+    fn handle_packets(&mut self) -> Need {
+        loop {
+            let need = self.inbox.deliver(&mut self.device, self.gateway.now());
+            let Some(change) = self.device.change.take() else { return need };
+            let subscriber = self.subscriber.get_or_insert_with(|| {
+                Box::new(Subscriber::new(
+                    self.gateway.clone(),
+                    self.caller.clone(),
+                    self.client_id.clone(),
+                ))
+            });
+            subscriber.change(change, &mut self.device);
+        }
+    }
+
+    /// Sends the replies, and some of the messages that wait.
+    async fn send_output(&mut self, stream: &mut BoxStream) {
+        let large =
+            self.subscriber.as_mut().and_then(|subscriber| subscriber.fill(&mut self.device));
+        let output = std::mem::take(&mut self.device.output);
+        let tail = large.as_ref().map_or(&[][..], |large| large.tail(self.device.version));
+        let mailbox = self.subscriber.as_ref().map(|subscriber| &subscriber.member.mailbox);
+        if !output.is_empty() {
+            let sending = async { send(stream, &output).await && send(stream, tail).await };
+            let is_sent = tokio::select! {
+                biased;
+                sent = Box::pin(timeout(MAILBOX_AGE, sending)) => sent == Ok(true),
+                Some(()) = OptionFuture::from(mailbox.map(|mailbox| mailbox.until_ended())) => false,
+            };
+            if !is_sent {
+                // A packet may be cut short, so the reason is only logged.
+                let reason = mailbox.and_then(|mailbox| {
+                    mailbox.ended().or_else(|| mailbox.peek().map(|_| Reason::TooSlow))
+                });
+                reason.into_iter().for_each(|reason| self.device.refuse(reason));
+                self.device.close();
+            }
+        }
+        mailbox.inspect(|mailbox| mailbox.note_sent());
+    }
+
+    async fn finish(&mut self, mut stream: BoxStream) {
+        hang_up(&mut stream).await;
+        let gateway = self.gateway.clone();
+        let has_delay = self.device.will.is_some() && !self.will_delay.is_zero();
+        let delay = has_delay.then(|| gateway.delayed_wills.try_acquire().ok()).flatten();
+        let will_at = gateway.now() + self.will_delay;
+        // A successor waits only for this connection, which must therefore outlast earlier ones.
+        self.writing.wait_for_turn().await;
+        if delay.is_none() {
+            self.publish_will().await;
+        }
+        // The stream counts as a connection until here, which bounds the number of these tasks.
+        let is_drained = self.drain().await;
+        drop(stream);
+        if is_drained && delay.is_some() {
+            if self.successor.is_none() {
+                let successor = timeout_at(will_at, &mut self.claim.successor).await;
+                self.successor = successor.ok().and_then(Result::ok);
+            }
+            if self.successor.is_none_or(|clean_start| clean_start) {
+                self.publish_will().await;
+                self.drain().await;
+            }
+        }
+    }
+
+    async fn publish_will(&mut self) {
+        let is_overtaken = self.device.will.is_some() && self.claim.is_overtaken().await;
+        if let Some(will) = self.device.will.take_if(|_| is_overtaken) {
+            let subject = Subject::Will(will.name);
+            self.device.refusals.push(Refusal { reason: Reason::TakenOver, subject });
+        }
+        self.device.publish_will(self.gateway.now());
     }
 
     /// Writes what the window has. Returns false if the cluster did not take it in time.
@@ -155,76 +218,26 @@ impl Connection {
                 if self.device.window.oldest().is_none() {
                     break;
                 }
-                self.writing.progress(&mut self.device, &self.gateway).await;
-            }
-            // A successor waits only for this connection, which must therefore outlast earlier ones.
-            let courier = self.writing.at_hand.as_mut();
-            if let Some(predecessor) = courier.and_then(|courier| courier.predecessor.take()) {
-                predecessor.await.ok();
+                self.writing.progress(&mut self.device).await;
             }
         });
-        let is_drained = drained.await.is_ok() || self.device.window.oldest().is_none();
+        let is_drained = drained.await.is_ok();
         if !is_drained {
-            self.writing.away.iter().for_each(JoinHandle::abort);
-            log_limited!(warn, "", peer = %self.peer,
+            self.writing.give_up();
+            let messages = self.device.window.messages() as u64;
+            self.gateway.logins.counters.dropped_messages.fetch_add(messages, Ordering::Relaxed);
+            log_limited!(warn, "", peer = %self.peer, messages,
                 "gave up the will or unacknowledged messages of an MQTT connection that has ended");
         }
         is_drained
     }
 
-    /// Sends the courier off with what may be written, and reports refusals.
+    /// Reports refusals, and starts what may be written.
     fn dispatch(&mut self) {
         for refusal in std::mem::take(&mut self.device.refusals) {
+            self.gateway.audit(&refusal, &self.caller);
             self.gateway.note(refusal, self.peer, &self.client_id);
         }
-        let Some(mut courier) = self.writing.at_hand.take() else { return };
-        if !self.device.window.has_sent() {
-            courier.writer = None;
-        }
-        match self.device.window.take_writes(self.gateway.now()) {
-            Some(writes) => {
-                let tasks = &self.gateway.logins.host.tasks;
-                self.writing.away = Some(tasks.spawn(courier.carry(writes)));
-            }
-            None => self.writing.at_hand = Some(courier),
-        }
-    }
-}
-
-impl Writing {
-    /// Waits for outcomes, for the courier, or for the time of a retry. Cancelling loses nothing.
-    async fn progress(&mut self, device: &mut Device, gateway: &Gateway) {
-        let retry_at = device.window.retry_at().filter(|_| self.at_hand.is_some());
-        let returned = async {
-            match &mut self.away {
-                Some(task) => task.await,
-                None => pending().await,
-            }
-        };
-        tokio::select! {
-            biased;
-            courier = returned => {
-                self.away = None;
-                self.at_hand = courier.ok();
-                if self.at_hand.is_none() {
-                    device.refuse(Reason::Unavailable);
-                }
-            }
-            Some((serial, outcome)) = self.outcomes.recv() => {
-                device.note(serial, outcome, gateway.now());
-            }
-            () = until(retry_at) => {}
-        }
-        // A failure must be known before the courier leaves again.
-        while let Ok((serial, outcome)) = self.outcomes.try_recv() {
-            device.note(serial, outcome, gateway.now());
-        }
-    }
-}
-
-async fn until(due: Option<Instant>) {
-    match due {
-        Some(due) => sleep_until(due).await,
-        None => pending().await,
+        self.writing.dispatch(&mut self.device);
     }
 }

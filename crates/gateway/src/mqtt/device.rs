@@ -1,23 +1,25 @@
 //! The protocol of one device after its CONNECT. Pure: packets, outcomes and the time come in, and
 //! replies, writes and refusals go out.
 //!
-//! A device drops a message that gets any answer. So only a written message is acknowledged, and only
-//! one that can never be written is refused. Any other is tried again, and at last the connection
-//! ends without an answer.
+//! A device drops a message that gets any answer. So a message is answered only when it is written, or
+//! can never be written. Any other is tried again, and at last the connection ends without an answer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_model::Timestamp;
 use mqtt_proto::QoS;
 use tokio::time::Instant;
 
-use super::limits::{DELIVERY_LIMIT, MAX_UNRELEASED};
+use super::lane::{Outcome, Settled};
+use super::limits::{DELIVERY_LIMIT, MAX_UNRELEASED, OUTPUT_BYTES};
 use super::message::Message;
+use super::publication::Delivery;
 use super::reason::Reason;
-use super::routes::Routes;
-use super::window::{Outcome, Settled, Window};
-use super::wire::{Reply, Request, Version};
+use super::routes::{Routes, Target};
+use super::window::Window;
+use super::wire::{Change, Reception, Reply, Request, Version};
 
 /// Where a message of QoS 2 is, until its PUBREL.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,8 +32,16 @@ enum Unreleased {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub reason: Reason,
-    /// The MQTT topic, if a message was refused and not the connection.
-    pub name: Option<Arc<str>>,
+    pub subject: Subject,
+}
+
+/// What was refused, with its MQTT topic or filter.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Subject {
+    Connection,
+    Message(Arc<str>),
+    Will(Arc<str>),
+    Filter(Arc<str>),
 }
 
 /// See the module.
@@ -44,7 +54,14 @@ pub struct Device {
     pub refusals: Vec<Refusal>,
     /// What is to be written after the connection's end.
     pub will: Option<Box<Message>>,
-    version: Version,
+    /// A change of subscriptions for the caller to carry out.
+    pub change: Option<Change>,
+    pub reception: Reception,
+    pub version: Version,
+    /// Later packets wait for the change, so that a device hears the answer to its next message.
+    is_changing: bool,
+    /// The packet identifiers of the messages that the device has not acknowledged, oldest first.
+    in_flight: VecDeque<u16>,
     routes: Arc<Routes>,
     keep_alive: Duration,
     heard_at: Instant,
@@ -65,6 +82,10 @@ impl Device {
             output: Vec::new(),
             refusals: Vec::new(),
             will: None,
+            change: None,
+            reception: Reception::default(),
+            is_changing: false,
+            in_flight: VecDeque::new(),
             version,
             routes,
             keep_alive,
@@ -81,7 +102,7 @@ impl Device {
 
     /// Whether the next packet may be handled.
     pub fn has_room(&self) -> bool {
-        self.is_open && self.window.has_room()
+        self.is_open && !self.is_changing && self.window.has_room()
     }
 
     /// Handles a packet, for which `bytes` of memory are reserved.
@@ -94,16 +115,61 @@ impl Device {
                 Some(Unreleased::InWindow) => self.refuse(Reason::ProtocolError),
                 known => self.reply(Reply::Pubcomp { id, is_known: known.is_some() }),
             },
-            Request::Subscribe { id, filters } => {
-                self.reply(Reply::RefuseSubscribe { id, filters })
+            Request::Acknowledge { id } => {
+                if let Some(index) = self.in_flight.iter().position(|sent| *sent == id) {
+                    self.in_flight.remove(index);
+                }
             }
-            Request::Unsubscribe { id, filters } => self.reply(Reply::Unsuback { id, filters }),
+            Request::Change(change) => self.begin_change(change),
             Request::Ping => self.reply(Reply::Pong),
             Request::Disconnect { keeps_will } => {
                 self.will.take_if(|_| !keeps_will);
                 self.close();
             }
         }
+    }
+
+    fn begin_change(&mut self, mut change: Change) {
+        if let Change::Subscribe { subscriptions, .. } = &mut change {
+            for subscription in subscriptions {
+                subscription.options.no_local |= self.reception.is_bridge;
+                subscription.options.keeps_retain |= self.reception.is_bridge;
+            }
+        }
+        self.change = Some(change);
+        self.is_changing = true;
+    }
+
+    /// Answers the change of subscriptions, and goes on with later packets.
+    pub fn finish_change(&mut self, reply: Reply) {
+        self.is_changing = false;
+        self.reply(reply);
+    }
+
+    /// Whether the device takes another message of QoS 1.
+    pub fn can_receive(&self) -> bool {
+        self.in_flight.len() < self.reception.max_in_flight.into()
+            && self.in_flight.front() != Some(&self.next_id())
+    }
+
+    fn next_id(&self) -> u16 {
+        self.in_flight.back().and_then(|last| last.checked_add(1)).unwrap_or(1)
+    }
+
+    /// Adds a message to the output, unless it has expired or is too large for the device. Returns true
+    /// if its tail is long, and is left for the caller to send.
+    pub fn deliver(&mut self, delivery: &Delivery, now: Timestamp) -> bool {
+        let id = self.next_id();
+        let tail = delivery.publication.tail(self.version);
+        let fits = |head: &Vec<u8>| head.len() + tail.len() <= self.reception.max_packet_bytes;
+        let Some(head) = delivery.head(self.version, id, now).filter(fits) else { return false };
+        self.in_flight.extend(delivery.is_acknowledged.then_some(id));
+        self.output.extend(head);
+        let is_long = tail.len() > OUTPUT_BYTES;
+        if !is_long {
+            self.output.extend(tail);
+        }
+        is_long
     }
 
     fn publish(&mut self, id: u16, message: Arc<Message>, bytes: usize, now: Instant) {
@@ -118,17 +184,25 @@ impl Device {
                 None => self.unreleased.insert(id, Unreleased::InWindow),
             };
         }
-        let topic = self.routes.topic_of(&message.name).cloned();
-        self.window.push(id, topic, message, bytes, now);
-        self.answer();
+        self.window.push(id, self.routes.target_of(&message.name), message, bytes, now);
+        self.answer(now);
+    }
+
+    /// Drops a will without a route now, so that the operator learns of it before it is needed.
+    pub fn check_will(&mut self) {
+        if let Some(will) =
+            self.will.take_if(|will| *self.routes.target_of(&will.name) == Target::NoRoute)
+        {
+            self.refusals
+                .push(Refusal { reason: Reason::NoRoute, subject: Subject::Will(will.name) });
+        }
     }
 
     /// Puts the will behind the other messages. Call it after the connection's end.
     pub fn publish_will(&mut self, now: Instant) {
         if let Some(will) = self.will.take() {
-            let topic = self.routes.topic_of(&will.name).cloned();
-            self.window.push(0, topic, will.into(), 0, now);
-            self.answer();
+            self.window.push(0, self.routes.target_of(&will.name), will.into(), 0, now);
+            self.answer(now);
         }
     }
 
@@ -137,15 +211,27 @@ impl Device {
         if outcome == Outcome::LoggedOut {
             self.refuse(Reason::NotAuthorized);
         }
-        self.window.note(serial, outcome, now);
-        self.answer();
+        if let Some(Settled { message, refusal: Some(reason), .. }) =
+            self.window.note(serial, outcome, now)
+        {
+            self.refusals.push(Refusal { reason, subject: Subject::Message(message.name.clone()) });
+        }
+        self.answer(now);
     }
 
-    fn answer(&mut self) {
-        while let Some(Settled { id, message, refusal }) = self.window.pop() {
+    /// Answers the messages whose turn has come.
+    pub fn answer(&mut self, now: Instant) {
+        while let Some(Settled { id, message, refusal, .. }) = self.window.pop(now) {
+            if let Some(reason) = refusal {
+                let subject = if message.is_will { Subject::Will } else { Subject::Message };
+                self.refusals.push(Refusal { reason, subject: subject(message.name.clone()) });
+            }
+            let refusal =
+                refusal.filter(|reason| self.version == Version::V5 || !reason.is_about_message());
             match (message.qos, refusal) {
-                (QoS::Level0, None) => {}
-                (QoS::Level0, Some(reason)) => self.reply(Reply::Disconnect(reason)),
+                (QoS::Level0, _) => {}
+                // A right can be granted, and the device then still has the message.
+                (_, Some(_)) if self.version == Version::V3 => self.close(),
                 (QoS::Level1, _) => self.reply(Reply::Puback(id, refusal)),
                 (QoS::Level2, _) => {
                     match refusal {
@@ -153,12 +239,6 @@ impl Device {
                         Some(_) => self.unreleased.remove(&id),
                     };
                     self.reply(Reply::Pubrec(id, refusal));
-                }
-            }
-            if let Some(reason) = refusal {
-                self.refusals.push(Refusal { reason, name: Some(message.name.clone()) });
-                if self.version == Version::V3 || message.qos == QoS::Level0 {
-                    self.close();
                 }
             }
         }
@@ -182,7 +262,7 @@ impl Device {
     pub fn refuse(&mut self, reason: Reason) {
         if self.is_open {
             self.reply(Reply::Disconnect(reason));
-            self.refusals.push(Refusal { reason, name: None });
+            self.refusals.push(Refusal { reason, subject: Subject::Connection });
             self.close();
         }
     }

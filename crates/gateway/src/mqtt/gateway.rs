@@ -3,24 +3,33 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use millrace_edge::PortTls;
 use millrace_host::log_limited;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::budget::Budget;
+use super::certificates::Certificates;
 use super::client_ids::ClientIds;
-use super::device::Refusal;
+use super::device::{Refusal, Subject};
+use super::hub::Hub;
+use super::job::Job;
+use super::limits::LOGGED_CHARACTERS;
 use super::reason::Reason;
+use super::rights::Rights;
 use super::routes::Routes;
+use super::websocket::Origins;
 use crate::counters::count;
-use crate::logins::Logins;
-
-/// The most characters of a device's own text in a log line.
-const LOGGED_CHARACTERS: usize = 100;
+use crate::logins::{Caller, Logins};
 
 /// See the module.
 pub struct Gateway {
     pub logins: Arc<Logins>,
+    pub tls: Option<PortTls>,
+    pub certificates: Certificates,
+    pub origins: Origins,
+    pub hub: Hub,
+    pub rights: Rights,
     pub routes: Arc<Routes>,
     pub max_packet_bytes: usize,
     pub client_ids: Arc<ClientIds>,
@@ -35,21 +44,59 @@ impl Gateway {
         self.logins.host.clock.now()
     }
 
-    /// Counts a refusal, and logs one a minute for each reason, however many devices there are.
-    pub fn note(&self, Refusal { reason, name }: Refusal, peer: SocketAddr, client_id: &str) {
-        // The producer has counted what the cluster refused, and the last two refuse no message.
-        if !matches!(
-            reason,
-            Reason::NotAuthorized | Reason::Rejected | Reason::Silent | Reason::TakenOver
-        ) {
-            count(&self.logins.counters.failed_records);
-        }
-        let short = |text: &str| String::from_iter(text.chars().take(LOGGED_CHARACTERS));
-        match name {
-            Some(name) => log_limited!(warn, reason.code(), %peer, client_id = ?short(client_id),
-                mqtt_topic = ?short(&name), "refused an MQTT message: {reason}"),
-            None => log_limited!(info, reason.code(), %peer, client_id = ?short(client_id),
-                "ended an MQTT connection: {reason}"),
+    /// Runs `work` beside its caller, which may be busy with a slow device.
+    pub fn spawn<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Job<T> {
+        Job(self.logins.host.tasks.spawn(work))
+    }
+
+    /// Writes a refusal for the lack of a right to the audit log, with the device's address.
+    pub fn audit(&self, refusal: &Refusal, caller: &Caller) {
+        let (packet, name) = match &refusal.subject {
+            Subject::Message(name) | Subject::Will(name) => ("PUBLISH", name),
+            Subject::Filter(filter) => ("SUBSCRIBE", filter),
+            Subject::Connection => return,
+        };
+        if refusal.reason == Reason::NotAuthorized {
+            self.logins.audit_denial(caller, &format_args!("{packet} {}", short(name)));
         }
     }
+
+    /// Counts a refusal, and logs one a minute for each reason, however many devices there are.
+    pub fn note(&self, Refusal { reason, subject }: Refusal, peer: SocketAddr, client_id: &str) {
+        let counters = &self.logins.counters;
+        match reason {
+            Reason::TooSlow => count(&counters.slow_subscribers),
+            // The producer has counted what the cluster refused.
+            Reason::NotAuthorized | Reason::Rejected => {}
+            // These refuse no record.
+            Reason::Silent
+            | Reason::TakenOver
+            | Reason::TooManyFilters
+            | Reason::SharedSubscription => {}
+            _ => count(&counters.failed_records),
+        }
+        if matches!(subject, Subject::Message(_) | Subject::Will(_)) {
+            count(&counters.dropped_messages);
+        }
+        match subject {
+            Subject::Message(name) => log_limited!(warn, reason.code(), %peer,
+                client_id = ?short(client_id), mqtt_topic = ?short(&name),
+                "refused an MQTT message: {reason}"),
+            Subject::Will(name) => log_limited!(warn, reason.code(), %peer,
+                client_id = ?short(client_id), mqtt_topic = ?short(&name),
+                "dropped an MQTT will: {reason}"),
+            Subject::Filter(filter) => log_limited!(warn, reason.code(), %peer,
+                client_id = ?short(client_id), filter = ?short(&filter),
+                "refused an MQTT subscription: {reason}"),
+            Subject::Connection => log_limited!(info, reason.code(), %peer,
+                client_id = ?short(client_id), "ended an MQTT connection: {reason}"),
+        }
+    }
+}
+
+fn short(text: &str) -> String {
+    text.chars().take(LOGGED_CHARACTERS).collect()
 }

@@ -1,16 +1,18 @@
-//! The start of a connection: CONNECT, the login, and the CONNACK that refuses.
+//! The start of a connection: TLS, WebSocket, CONNECT, the login, and the CONNACK that refuses.
 
 use std::net::SocketAddr;
 
-use millrace_host::BoxStream;
+use millrace_host::{BoxStream, log_limited};
 use millrace_model::Secret;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::io::AsyncReadExt;
+use tokio::time::timeout_at;
 
-use super::device::Refusal;
+use super::device::{Refusal, Subject};
 use super::gateway::Gateway;
-use super::limits::{CONNECT_TIMEOUT, IDLE_READ_BYTES, LINGER, MAX_CONNECT_BYTES, REPLY_TIMEOUT};
+use super::limits::{CONNECT_TIMEOUT, IDLE_READ_BYTES, MAX_CONNECT_BYTES};
 use super::reason::Reason;
+use super::stream::{hang_up, send};
+use super::websocket;
 use super::wire::{self, CONNECT, Connect, Extent, Reply, Version};
 use crate::logins::{Caller, Credential, LoginError};
 
@@ -23,23 +25,41 @@ pub struct Greeted {
     pub input: Vec<u8>,
 }
 
-/// Reads the CONNECT and checks its login. `None` if the device is refused, late or gone.
-pub async fn greet(gateway: &Gateway, stream: &mut BoxStream, peer: SocketAddr) -> Option<Greeted> {
+/// What is known about a device before its CONNECT.
+struct Arrival {
+    peer: SocketAddr,
+    /// The subject of its certificate.
+    subject: Option<String>,
+    is_proxied: bool,
+}
+
+/// Completes the handshakes and checks the login. `None` if the device is refused, late or gone.
+pub async fn greet(
+    gateway: &Gateway,
+    mut stream: BoxStream,
+    peer: SocketAddr,
+) -> Option<(BoxStream, Greeted)> {
+    let mut arrival = Arrival { peer, subject: None, is_proxied: false };
+    if let Some(tls) = &gateway.tls {
+        (stream, arrival.subject) = Box::pin(tls.encrypt_with_subject(stream)).await?;
+    }
+    let deadline = gateway.now() + CONNECT_TIMEOUT;
     let mut input = Vec::new();
-    let extent = timeout(CONNECT_TIMEOUT, read_connect(stream, &mut input)).await.ok()??;
+    let mut extent = timeout_at(deadline, read_connect(&mut stream, &mut input)).await.ok()??;
+    if input[0] == websocket::GET {
+        let accepting = websocket::accept(stream, std::mem::take(&mut input), &gateway.origins);
+        (stream, arrival.is_proxied) = timeout_at(deadline, accepting).await.ok()??;
+        extent = timeout_at(deadline, read_connect(&mut stream, &mut input)).await.ok()??;
+    }
     let (version, connect) = match extent {
         Ok(extent) => wire::connect(&input, extent),
         Err(reason) => (Version::V3, Err(reason)),
     };
-    let connect = connect.and_then(|connect| match &connect.will {
-        Some(will) if gateway.routes.topic_of(&will.name).is_none() => Err(Reason::NoRoute),
-        _ => Ok(connect),
-    });
     let reason = match connect {
-        Ok(mut connect) => match log_in(gateway, &mut connect, peer).await {
+        Ok(mut connect) => match log_in(gateway, &mut connect, arrival).await {
             Ok(caller) => {
                 input.drain(..extent.ok()?.bytes);
-                return Some(Greeted { version, connect, caller, input });
+                return Some((stream, Greeted { version, connect, caller, input }));
             }
             // The logins count and log their own refusals.
             Err(LoginError::Refused) => Reason::BadLogin,
@@ -47,14 +67,14 @@ pub async fn greet(gateway: &Gateway, stream: &mut BoxStream, peer: SocketAddr) 
             Err(_) => Reason::NotAuthorized,
         },
         Err(reason) => {
-            gateway.note(Refusal { reason, name: None }, peer, "");
+            gateway.note(Refusal { reason, subject: Subject::Connection }, peer, "");
             reason
         }
     };
     let mut output = Vec::new();
     Reply::RefuseConnect(reason).write(version, &mut output);
-    if send(stream, &output).await {
-        hang_up(stream).await;
+    if send(&mut stream, &output).await {
+        hang_up(&mut stream).await;
     }
     None
 }
@@ -81,35 +101,32 @@ async fn read_connect(
 async fn log_in(
     gateway: &Gateway,
     connect: &mut Connect,
-    peer: SocketAddr,
+    Arrival { peer, subject, is_proxied }: Arrival,
 ) -> Result<Caller, LoginError> {
-    let password = connect.password.take().map(|bytes| String::from_utf8(bytes.into()));
+    // Tasmota and others send a default login, which an open listener has no use for.
+    let password = connect.password.take().filter(|_| gateway.logins.are_required());
+    let password = password.map(|bytes| String::from_utf8(bytes.into()));
     let password = password.transpose().map_err(|_| LoginError::Refused)?.map(Secret::from);
     let credential = match (connect.user.take().filter(|user| !user.is_empty()), password) {
-        (_, None) => Credential::None,
+        (_, None) => subject.map_or(Credential::None, |subject| of_certificate(gateway, &subject)),
         (None, Some(token)) => Credential::Token(token),
         (Some(user), Some(password)) => Credential::Password { user: user.to_string(), password },
     };
-    let caller = gateway.logins.caller(credential, peer.ip(), false)?;
+    let caller = gateway.logins.caller(credential, peer.ip(), is_proxied)?;
     gateway.logins.session(&caller).await?;
     Ok(caller)
 }
 
-/// Returns whether the device took the bytes in time.
-pub async fn send(stream: &mut BoxStream, bytes: &[u8]) -> bool {
-    let write = async {
-        stream.write_all(bytes).await?;
-        stream.flush().await
-    };
-    matches!(timeout(REPLY_TIMEOUT, write).await, Ok(Ok(())))
-}
-
-/// Ends the connection. Closing a socket with unread bytes resets it, and the device could miss the last
-/// reply; so its bytes are read and dropped for a moment.
-pub async fn hang_up(stream: &mut BoxStream) {
-    let linger = async {
-        stream.shutdown().await?;
-        tokio::io::copy(stream, &mut tokio::io::sink()).await
-    };
-    drop(timeout(LINGER, linger).await);
+fn of_certificate(gateway: &Gateway, subject: &str) -> Credential {
+    let credential = gateway.certificates.credential(subject);
+    if credential.is_none() && gateway.logins.are_required() {
+        log_limited!(
+            info,
+            "",
+            ?subject,
+            "an MQTT device has no password, and millrace.gateway.mqtt.certificate.logins has no \
+             login for its certificate"
+        );
+    }
+    credential.unwrap_or(Credential::None)
 }

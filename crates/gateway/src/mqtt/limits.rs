@@ -16,7 +16,7 @@ pub const MAX_USER_PROPERTIES: usize = 64;
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A packet that has begun must be whole after this long, since memory is reserved for it.
 pub const PACKET_TIMEOUT: Duration = Duration::from_secs(60);
-/// A device must take the gateway's replies within this time.
+/// A device must take some of the bytes that wait for it within this time.
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long the gateway waits for a device to close its side of a connection that has ended.
@@ -56,3 +56,66 @@ pub const MAX_LONE_WRITES: usize = 4;
 pub const MAX_DELAYED_WILLS: usize = 20_000;
 /// The longest delay of a will.
 pub const MAX_WILL_DELAY: Duration = Duration::from_secs(24 * 3600);
+
+/// A topic that has not taken a message for this long no longer holds back the answers for other topics.
+pub const STALL: Duration = Duration::from_secs(2);
+/// A message of QoS 0 that still fails after this long is dropped, before it can end the connection.
+pub const UNACKNOWLEDGED_LIMIT: Duration = Duration::from_secs(240);
+/// The pauses in which brokers may create a missing topic, before a write counts as failed.
+pub const CREATION_PAUSES_MS: [u64; 4] = [20, 50, 150, 500];
+
+/// Questions about client ids that a gateway has open at each other broker.
+pub const MAX_CLAIMS: usize = 128;
+/// A question that has not got its turn after this long is not asked.
+pub const CLAIM_TIMEOUT: Duration = Duration::from_secs(10);
+/// The first pause before a gateway is asked again whether the old connection has finished.
+pub const CLAIM_PAUSE: Duration = Duration::from_millis(10);
+/// The pause doubles up to this.
+pub const MAX_CLAIM_PAUSE: Duration = Duration::from_millis(500);
+/// A will waits this long for the answer of a gateway whose broker is not fenced.
+pub const WILL_PATIENCE: Duration = Duration::from_secs(20);
+/// A new connection writes after this long, even if the old one has not finished.
+pub const TURN_LIMIT: Duration = Duration::from_secs(60);
+
+/// The longest filter.
+pub const MAX_FILTER_BYTES: usize = 1024;
+/// Filters in one SUBSCRIBE or UNSUBSCRIBE. Home Assistant sends 500.
+pub const MAX_FILTERS_PER_PACKET: usize = 512;
+/// The memory of a filter beside its bytes, for each topic that it reaches.
+pub const FILTER_OVERHEAD_BYTES: usize = 512;
+/// The filters that each connection may hold without a part of the budget.
+pub const OWN_FILTER_BYTES: usize = 4 << 10;
+/// The memory of a message for subscribers beside its bytes.
+pub const PUBLICATION_OVERHEAD_BYTES: usize = 384;
+/// The memory of a message's place in one mailbox.
+pub const DELIVERY_OVERHEAD_BYTES: usize = 128;
+/// A subscriber with more bytes waiting is disconnected. The limit is lower on a small node.
+pub const MAILBOX_BYTES: usize = 32 << 20;
+/// A subscriber is disconnected when a message has waited for it this long.
+pub const MAILBOX_AGE: Duration = Duration::from_secs(60);
+/// The same while the memory of all mailboxes is used up.
+pub const SHORT_MAILBOX_AGE: Duration = Duration::from_secs(1);
+/// The pause of a feed that lacks memory.
+pub const MEMORY_PAUSE: Duration = Duration::from_millis(20);
+/// Messages of QoS 1 that a subscriber has not acknowledged, unless it asks for fewer.
+pub const SEND_MAXIMUM: u16 = 1024;
+/// Small messages are copied into writes of about this size. A larger one is sent from the shared copy.
+pub const OUTPUT_BYTES: usize = 4 << 10;
+
+/// A right to read covers the messages that the gateway reads until this long after it has asked.
+pub const RIGHT_LIFETIME: Duration = Duration::from_secs(1);
+/// A subscriber is disconnected if no broker tells its rights for this long.
+pub const RIGHT_TIMEOUT: Duration = Duration::from_secs(45);
+/// A SUBACK waits this long for a topic that cannot be read to its end.
+pub const SUBSCRIBE_PATIENCE: Duration = Duration::from_secs(5);
+/// How often a feed looks for new partitions, deleted records and erasures.
+pub const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
+/// The retained messages of a topic stay in memory this long after its last subscriber.
+pub const RETAINED_IDLE: Duration = Duration::from_secs(60);
+/// The bytes that a feed asks of one leader at a time.
+pub const FEED_FETCH_BYTES: i32 = 1 << 20;
+/// After so many records or deliveries a feed lets the connections run.
+pub const FEED_STEP: usize = 64;
+
+/// The most characters of a device's own text in a log line.
+pub const LOGGED_CHARACTERS: usize = 100;

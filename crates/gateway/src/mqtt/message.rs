@@ -31,6 +31,14 @@ impl Message {
             ("mqtt.qos", Some(constant(["0", "1", "2"][self.qos as usize]))),
             ("mqtt.retain", Some(constant(if self.retain { "true" } else { "false" }))),
             ("mqtt.will", self.is_will.then(|| constant("true"))),
+            (
+                "mqtt.payload.format",
+                (properties.payload_is_utf8 == Some(true)).then(|| constant("1")),
+            ),
+            (
+                "mqtt.message.expiry",
+                properties.message_expiry_interval.map(|seconds| seconds.to_string().into()),
+            ),
             ("mqtt.content.type", properties.content_type.as_deref().map(text)),
             ("mqtt.response.topic", properties.response_topic.as_deref().map(text)),
             ("mqtt.correlation.data", properties.correlation_data.clone()),

@@ -31,11 +31,19 @@ pub enum Reason {
     TopicAlias,
     #[error(
         "the packet is above millrace.gateway.mqtt.max.packet.bytes, is a CONNECT above 8 KiB, or \
-         has more than 64 user properties"
+         has more than 64 user properties or 512 filters"
     )]
     TooLarge,
     #[error("the topic does not take this record; check its max.message.bytes")]
     Rejected,
+    #[error("the route's topic is missing or fails, and the message has QoS 0")]
+    TopicFails,
+    #[error("the subscriber does not keep up with its messages")]
+    TooSlow,
+    #[error("the filter is above 1,024 bytes, or the memory for the user's filters is used up")]
+    TooManyFilters,
+    #[error("the gateway has no shared subscriptions; use a consumer group or a queue")]
+    SharedSubscription,
 }
 
 impl Reason {
@@ -50,7 +58,7 @@ impl Reason {
             Reason::BadLogin => 0x86,
             Reason::NotAuthorized => 0x87,
             // "Server busy": unlike "Server unavailable", DISCONNECT may carry it too.
-            Reason::Unavailable => 0x89,
+            Reason::Unavailable | Reason::TopicFails => 0x89,
             Reason::BadLoginMethod => 0x8C,
             Reason::Silent => 0x8D,
             Reason::TakenOver => 0x8E,
@@ -58,7 +66,15 @@ impl Reason {
             Reason::TooManyUnreleased => 0x93,
             Reason::TopicAlias => 0x94,
             Reason::TooLarge => 0x95,
+            Reason::TooSlow | Reason::TooManyFilters => 0x97,
+            Reason::SharedSubscription => 0x9E,
         }
+    }
+
+    /// Whether the fault lies in the message itself. Version 3.1.1 cannot refuse a message, and its
+    /// devices would send this one first after each reconnect. So it is acknowledged and dropped.
+    pub fn is_about_message(self) -> bool {
+        matches!(self, Reason::NoRoute | Reason::Rejected)
     }
 
     /// The return code of a CONNACK of version 3.1.1 (section 3.2.2.3), if there is one.
@@ -68,7 +84,7 @@ impl Reason {
             Reason::NoClientId => Some(2),
             Reason::Unavailable => Some(3),
             Reason::BadLogin => Some(4),
-            Reason::NotAuthorized | Reason::NoRoute => Some(5),
+            Reason::NotAuthorized => Some(5),
             _ => None,
         }
     }

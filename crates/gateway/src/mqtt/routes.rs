@@ -1,13 +1,38 @@
 //! Which topic of the cluster takes the messages of an MQTT topic.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use super::filter::{covers, matches, overlap};
 
 /// The setting that lists the routes.
 pub const ROUTES: &str = "millrace.gateway.mqtt.routes";
 
+/// Stands in a route in place of a topic, which cannot have this name.
+const DROP: &str = "!drop";
+
+/// Where a message goes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Target {
+    Topic(Arc<str>),
+    /// The operator does not want the message.
+    Dropped,
+    NoRoute,
+}
+
+impl Target {
+    /// The topic, if the message is written.
+    pub fn topic(&self) -> Option<&Arc<str>> {
+        match self {
+            Target::Topic(topic) => Some(topic),
+            Target::Dropped | Target::NoRoute => None,
+        }
+    }
+}
+
 /// MQTT filters, each with its topic. The first match wins.
 #[derive(Debug)]
-pub struct Routes(Vec<(String, Arc<str>)>);
+pub struct Routes(Vec<(String, Target)>);
 
 impl Routes {
     /// Reads `FILTER:TOPIC,FILTER:TOPIC`. A filter may hold colons, since a topic cannot.
@@ -26,13 +51,31 @@ impl Routes {
         Ok(Routes(routes))
     }
 
-    /// The topic for the messages of the MQTT topic `name`.
-    pub fn topic_of(&self, name: &str) -> Option<&Arc<str>> {
-        self.0.iter().find(|(filter, _)| matches(filter, name)).map(|(_, topic)| topic)
+    /// Where the messages of the MQTT topic `name` go.
+    pub fn target_of(&self, name: &str) -> &Target {
+        let route = self.0.iter().find(|(filter, _)| matches(filter, name));
+        route.map_or(&Target::NoRoute, |(_, target)| target)
+    }
+
+    /// The topic of each route that has one.
+    pub fn topics(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.0.iter().filter_map(|(_, target)| target.topic())
+    }
+
+    /// The topics that can have messages which match the filter `wanted`.
+    pub fn topics_under(&self, wanted: &str) -> BTreeSet<Arc<str>> {
+        let mut topics = BTreeSet::new();
+        for (filter, target) in self.0.iter().filter(|(filter, _)| overlap(filter, wanted)) {
+            topics.extend(target.topic().cloned());
+            if covers(filter, wanted) {
+                break;
+            }
+        }
+        topics
     }
 }
 
-fn parse_route(entry: &str) -> Result<(String, Arc<str>), &'static str> {
+fn parse_route(entry: &str) -> Result<(String, Target), &'static str> {
     let (filter, topic) = entry.rsplit_once(':').ok_or("write FILTER:TOPIC")?;
     let filter = filter.trim();
     let topic = topic.trim();
@@ -43,28 +86,14 @@ fn parse_route(entry: &str) -> Result<(String, Arc<str>), &'static str> {
     if filter.is_empty() || !filter.split('/').enumerate().all(is_level) {
         return Err("write a filter in which + is a whole level, and # the whole last level");
     }
+    if topic == DROP {
+        return Ok((filter.to_owned(), Target::Dropped));
+    }
     let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
     if matches!(topic, "" | "." | "..") || topic.len() > 249 || !topic.chars().all(is_legal) {
         return Err("name a topic of up to 249 letters, digits, dots, underscores and hyphens");
     }
-    Ok((filter.to_owned(), topic.into()))
-}
-
-/// The rules of MQTT 5, section 4.7.
-fn matches(filter: &str, name: &str) -> bool {
-    if name.starts_with('$') && filter.starts_with(['+', '#']) {
-        return false;
-    }
-    let mut levels = name.split('/');
-    for wanted in filter.split('/') {
-        if wanted == "#" {
-            return true;
-        }
-        if !levels.next().is_some_and(|level| wanted == "+" || wanted == level) {
-            return false;
-        }
-    }
-    levels.next().is_none()
+    Ok((filter.to_owned(), Target::Topic(topic.into())))
 }
 
 #[cfg(test)]
@@ -85,7 +114,7 @@ mod tests {
             ("$other", None),
             ("b/", None),
         ] {
-            assert_eq!(routes.topic_of(name).map(|topic| &**topic), topic, "{name}");
+            assert_eq!(routes.target_of(name).topic().map(|topic| &**topic), topic, "{name}");
         }
     }
 

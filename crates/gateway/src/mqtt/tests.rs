@@ -1,5 +1,7 @@
 //! A device's bytes against the inbox and the state machine, with the cluster's outcomes scripted.
 
+mod delivering;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,11 +16,11 @@ use tokio::time::Instant;
 use super::budget::Budget;
 use super::device::Device;
 use super::inbox::{Inbox, Need};
-use super::limits::{DELIVERY_LIMIT, OWN_BYTES, RECEIVE_MAXIMUM, RETRY_PAUSE, USER_BYTES};
+use super::lane::{Outcome, Write};
+use super::limits::{DELIVERY_LIMIT, OWN_BYTES, RECEIVE_MAXIMUM, RETRY_PAUSE, STALL, USER_BYTES};
 use super::reason::Reason;
 use super::routes::Routes;
-use super::window::{Outcome, Write};
-use super::wire::{self, Version};
+use super::wire::{self, Reply, Version};
 
 const PING: [u8; 2] = [0xC0, 0];
 
@@ -33,7 +35,7 @@ struct Bench {
 impl Bench {
     fn new(version: Version) -> Bench {
         let now = Instant::now();
-        let routes = Arc::new(Routes::parse("s/#:readings").unwrap());
+        let routes = Arc::new(Routes::parse("s/#:readings,o/#:other").unwrap());
         let budget = Arc::new(Budget::new(usize::MAX, 0));
         let inbox = Inbox::new(version, 1000, Vec::new(), budget.open(&Principal::anonymous()));
         let device = Device::new(version, routes, Duration::from_secs(10), now);
@@ -52,7 +54,11 @@ impl Bench {
     /// What is written next, after any pause.
     fn writes(&mut self) -> Vec<Write> {
         self.now += RETRY_PAUSE;
-        self.device.window.take_writes(self.now).map(|writes| writes.messages).unwrap_or_default()
+        self.device
+            .window
+            .take_writes(&[], self.now)
+            .map(|writes| writes.messages)
+            .unwrap_or_default()
     }
 
     fn serials(&mut self) -> Vec<u64> {
@@ -120,7 +126,7 @@ fn a_message_of_qos_2_is_written_once_until_it_is_released() {
 }
 
 #[test]
-fn version_5_refuses_with_a_code_and_version_3_hangs_up() {
+fn version_5_refuses_with_a_code_and_version_3_hangs_up_without_a_right() {
     let mut bench = Bench::new(Version::V5);
     bench.publish(1, 1, "s/a");
     bench.publish(2, 2, "elsewhere");
@@ -128,7 +134,7 @@ fn version_5_refuses_with_a_code_and_version_3_hangs_up() {
     assert_eq!(bench.note(0, Outcome::Forbidden), [0x40, 3, 0, 1, 0x87, 0x50, 3, 0, 2, 0x90]);
     assert!(bench.device.is_open());
     bench.publish(0, 1, "elsewhere");
-    assert_eq!(bench.replies(), disconnect(0x90));
+    assert!(bench.replies().is_empty() && bench.device.is_open());
     assert_eq!(bench.device.refusals.len(), 3);
 
     let mut bench = Bench::new(Version::V3);
@@ -165,7 +171,7 @@ fn a_message_is_refused_only_when_it_was_rejected_alone() {
         assert!(bench.note(0, Outcome::Rejected).is_empty());
         assert!(bench.note(1, Outcome::Rejected).is_empty());
     }
-    assert!(bench.device.window.take_writes(bench.now + RETRY_PAUSE).unwrap().is_alone);
+    assert!(bench.device.window.take_writes(&[], bench.now + RETRY_PAUSE).unwrap().is_alone);
     assert!(bench.serials().is_empty());
     assert_eq!(bench.note(0, Outcome::Rejected), [0x40, 3, 0, 1, 0x83]);
     assert_eq!(bench.serials(), [1]);
@@ -208,11 +214,7 @@ fn without_shared_memory_a_few_small_messages_and_pings_still_pass() {
 
 #[test]
 fn packets_that_publish_nothing_get_their_answers() {
-    let cases: [(Version, &[u8], &[u8]); 11] = [
-        (Version::V3, &[0x82, 6, 0, 5, 0, 1, b'#', 1], &[0x90, 3, 0, 5, 0x80]),
-        (Version::V5, &[0x82, 7, 0, 5, 0, 0, 1, b'#', 1], &[0x90, 4, 0, 5, 0, 0x83]),
-        (Version::V3, &[0xA2, 5, 0, 5, 0, 1, b'#'], &[0xB0, 2, 0, 5]),
-        (Version::V5, &[0xA2, 6, 0, 5, 0, 0, 1, b'#'], &[0xB0, 4, 0, 5, 0, 0x11]),
+    let cases: [(Version, &[u8], &[u8]); 7] = [
         (Version::V5, &[0x30, 0xFF, 0xFF, 0xFF, 0x7F], &disconnect(0x95)),
         (Version::V5, &[0x30, 0xFF, 0xFF, 0xFF, 0xFF], &disconnect(0x81)),
         (Version::V5, &[0x30, 7, 0, 1, b's', 3, 0x23, 0, 1], &disconnect(0x94)),
@@ -227,6 +229,48 @@ fn packets_that_publish_nothing_get_their_answers() {
         assert_eq!(bench.replies(), reply, "{packet:?}");
         assert!(bench.serials().is_empty());
     }
+}
+
+#[test]
+fn packets_behind_a_change_of_subscriptions_wait_for_its_answer() {
+    let refused = || Reply::Suback { id: 5, grants: vec![Err(Reason::NotAuthorized)] };
+    let unknown = || Reply::Unsuback { id: 5, existed: vec![false] };
+    let cases: [(Version, &[u8], Reply, &[u8]); 4] = [
+        (Version::V3, &[0x82, 6, 0, 5, 0, 1, b'#', 1], refused(), &[0x90, 3, 0, 5, 0x80]),
+        (Version::V5, &[0x82, 7, 0, 5, 0, 0, 1, b'#', 1], refused(), &[0x90, 4, 0, 5, 0, 0x80]),
+        (Version::V3, &[0xA2, 5, 0, 5, 0, 1, b'#'], unknown(), &[0xB0, 2, 0, 5]),
+        (Version::V5, &[0xA2, 6, 0, 5, 0, 0, 1, b'#'], unknown(), &[0xB0, 4, 0, 5, 0, 0x11]),
+    ];
+    for (version, packet, reply, bytes) in cases {
+        let mut bench = Bench::new(version);
+        bench.feed(packet);
+        bench.publish(1, 1, "s/a");
+        assert!(bench.device.change.is_some() && bench.serials().is_empty());
+        bench.device.finish_change(reply);
+        bench.feed(&[]);
+        assert_eq!(bench.replies(), bytes);
+        assert_eq!(bench.serials(), [0]);
+    }
+}
+
+#[test]
+fn the_answers_of_other_topics_pass_a_stalled_one() {
+    let mut bench = Bench::new(Version::V3);
+    bench.publish(1, 1, "s/a");
+    bench.publish(1, 2, "o/a");
+    assert_eq!([bench.serials(), bench.serials()], [[0], [1]]);
+    assert!(bench.note(0, Outcome::Failed).is_empty());
+    assert!(bench.note(1, Outcome::Written).is_empty());
+    bench.device.answer(bench.now + STALL);
+    assert_eq!(bench.replies(), [0x40, 2, 0, 2]);
+    assert_eq!(bench.serials(), [0]);
+}
+
+#[test]
+fn connack_says_that_the_session_ends_with_the_connection() {
+    let packet = v5::Packet::decode(&wire::accept(Version::V5, 1000, None)).unwrap();
+    let Some(v5::Packet::Connack(connack)) = packet else { panic!("{packet:?}") };
+    assert_eq!(connack.properties.session_expiry_interval, Some(0));
 }
 
 fn connect_with_will(session_expiry: Option<u32>) -> Vec<u8> {

@@ -9,17 +9,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mqtt_proto::v5::{PacketType, PublishProperties};
-use mqtt_proto::{Error, PollHeader, Protocol, v3, v5};
+use mqtt_proto::v5::{PacketType, PublishProperties, RetainHandling};
+use mqtt_proto::{Error, PollHeader, Protocol, QoS, TopicFilter, v3, v5};
 
-use super::limits::{MAX_USER_PROPERTIES, MAX_WILL_DELAY, RECEIVE_MAXIMUM};
+use super::filter::Options;
+use super::limits::{
+    MAX_FILTERS_PER_PACKET, MAX_USER_PROPERTIES, MAX_WILL_DELAY, RECEIVE_MAXIMUM, SEND_MAXIMUM,
+};
 use super::message::Message;
 use super::reason::Reason;
 
 /// The first byte of a CONNECT.
 pub const CONNECT: u8 = 0x10;
 
-/// The protocol of a connection. 3.1 and 3.1.1 differ in nothing that a publisher needs.
+/// A bridge of Mosquitto sets this bit in its protocol level.
+const BRIDGE: u8 = 0x80;
+
+/// The largest length that a fixed header can name.
+const LONGEST_PACKET_BYTES: usize = (1 << 28) - 1;
+
+/// The protocol of a connection. 3.1 and 3.1.1 differ in nothing that the gateway needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
     V3,
@@ -45,6 +54,42 @@ pub struct Connect {
     pub password: Option<Bytes>,
     pub will: Option<Box<Message>>,
     pub will_delay: Duration,
+    pub reception: Reception,
+}
+
+/// How a device takes messages.
+#[derive(Clone, Copy)]
+pub struct Reception {
+    /// Messages of QoS 1 that it has not acknowledged.
+    pub max_in_flight: u16,
+    pub max_packet_bytes: usize,
+    /// A bridge gets retain flags as they were published, and none of its own messages.
+    pub is_bridge: bool,
+}
+
+impl Default for Reception {
+    fn default() -> Reception {
+        Reception {
+            max_in_flight: SEND_MAXIMUM,
+            max_packet_bytes: LONGEST_PACKET_BYTES,
+            is_bridge: false,
+        }
+    }
+}
+
+/// One filter of a SUBSCRIBE.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Subscription {
+    pub filter: Arc<str>,
+    pub options: Options,
+    pub retained: RetainHandling,
+}
+
+/// A change of a device's subscriptions.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Change {
+    Subscribe { id: u16, subscriptions: Vec<Subscription> },
+    Unsubscribe { id: u16, filters: Vec<Arc<str>> },
 }
 
 /// What a device may send after its CONNECT. Numbers named `id` are packet identifiers.
@@ -58,29 +103,35 @@ pub enum Request {
     Release {
         id: u16,
     },
-    Subscribe {
+    Acknowledge {
         id: u16,
-        filters: usize,
     },
-    Unsubscribe {
-        id: u16,
-        filters: usize,
-    },
+    Change(Change),
     Ping,
     Disconnect {
         keeps_will: bool,
     },
 }
 
-/// What the gateway sends, but for the CONNACK that accepts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What the gateway sends, but for the CONNACK that accepts and for messages.
+#[derive(Debug, PartialEq, Eq)]
 pub enum Reply {
     RefuseConnect(Reason),
     Puback(u16, Option<Reason>),
     Pubrec(u16, Option<Reason>),
-    Pubcomp { id: u16, is_known: bool },
-    RefuseSubscribe { id: u16, filters: usize },
-    Unsuback { id: u16, filters: usize },
+    Pubcomp {
+        id: u16,
+        is_known: bool,
+    },
+    /// Each grant says whether it is for QoS 1.
+    Suback {
+        id: u16,
+        grants: Vec<Result<bool, Reason>>,
+    },
+    Unsuback {
+        id: u16,
+        existed: Vec<bool>,
+    },
     Pong,
     Disconnect(Reason),
 }
@@ -105,16 +156,22 @@ pub fn extent(input: &[u8], max_bytes: usize) -> Result<Option<Extent>, Reason> 
 
 /// Reads the whole CONNECT at the start of `input`. A refusal is to be sent in the version returned.
 pub fn connect(input: &[u8], extent: Extent) -> (Version, Result<Connect, Reason>) {
-    let body = &input[extent.header_bytes..extent.bytes];
-    match Protocol::decode(body, &mut 0) {
-        Ok(Protocol::V500) => (Version::V5, connect_v5(body, extent)),
-        Ok(_) => (Version::V3, connect_v3(body)),
+    let mut body = input[extent.header_bytes..extent.bytes].to_vec();
+    // The level follows the protocol's name.
+    let level_at = 2 + usize::from(body.get(1).copied().unwrap_or_default());
+    let is_bridge = body.get(level_at).is_some_and(|level| matches!(level ^ BRIDGE, 3 | 4));
+    if is_bridge {
+        body[level_at] ^= BRIDGE;
+    }
+    match Protocol::decode(&body, &mut 0) {
+        Ok(Protocol::V500) => (Version::V5, connect_v5(&body, extent)),
+        Ok(_) => (Version::V3, connect_v3(&body, is_bridge)),
         Err(Error::InvalidProtocol(..)) => (Version::V3, Err(Reason::UnknownVersion)),
         Err(_) => (Version::V3, Err(Reason::Malformed)),
     }
 }
 
-fn connect_v3(body: &[u8]) -> Result<Connect, Reason> {
+fn connect_v3(body: &[u8], is_bridge: bool) -> Result<Connect, Reason> {
     let connect = whole(body, |offset| v3::Connect::decode(body, offset).ok())?;
     if connect.client_id.is_empty() && !connect.clean_session {
         return Err(Reason::NoClientId);
@@ -135,6 +192,7 @@ fn connect_v3(body: &[u8]) -> Result<Connect, Reason> {
         password: connect.password,
         will: will.map(checked).transpose()?.map(Box::new),
         will_delay: Duration::ZERO,
+        reception: Reception { is_bridge, ..Reception::default() },
     })
 }
 
@@ -143,6 +201,15 @@ fn connect_v5(body: &[u8], extent: Extent) -> Result<Connect, Reason> {
     let connect = whole(body, |offset| v5::Connect::decode(body, offset, header).ok())?;
     if connect.properties.auth_method.is_some() {
         return Err(Reason::BadLoginMethod);
+    }
+    let max_packet_bytes = connect.properties.max_packet_size.unwrap_or(u32::MAX) as usize;
+    let reception = Reception {
+        max_in_flight: connect.properties.receive_max.unwrap_or(u16::MAX).min(SEND_MAXIMUM),
+        max_packet_bytes: max_packet_bytes.min(LONGEST_PACKET_BYTES),
+        is_bridge: false,
+    };
+    if reception.max_in_flight == 0 || reception.max_packet_bytes == 0 {
+        return Err(Reason::ProtocolError);
     }
     // The end of the session ends the delay too (section 3.1.3.2.2).
     let delay = connect.last_will.as_ref().and_then(|will| will.properties.delay_interval);
@@ -154,6 +221,8 @@ fn connect_v5(body: &[u8], extent: Extent) -> Result<Connect, Reason> {
         retain: will.retain,
         is_will: true,
         properties: PublishProperties {
+            payload_is_utf8: will.properties.payload_is_utf8,
+            message_expiry_interval: will.properties.message_expiry_interval,
             content_type: will.properties.content_type,
             response_topic: will.properties.response_topic,
             correlation_data: will.properties.correlation_data,
@@ -169,13 +238,14 @@ fn connect_v5(body: &[u8], extent: Extent) -> Result<Connect, Reason> {
         password: connect.password,
         will: will.map(checked).transpose()?.map(Box::new),
         will_delay: Duration::from_secs(delay.into()).min(MAX_WILL_DELAY),
+        reception,
     })
 }
 
 /// Reads the whole packet at the start of `input`.
 ///
 /// # Errors
-/// If it is malformed, or a publisher may not send it.
+/// If it is malformed, or a device may not send it.
 pub fn request(version: Version, input: &[u8], extent: Extent) -> Result<Request, Reason> {
     let body = &input[extent.header_bytes..extent.bytes];
     // The fixed header is the same in all versions.
@@ -187,6 +257,7 @@ pub fn request(version: Version, input: &[u8], extent: Extent) -> Result<Request
         }
         (
             PacketType::Publish
+            | PacketType::Puback
             | PacketType::Pubrel
             | PacketType::Subscribe
             | PacketType::Unsubscribe
@@ -211,12 +282,19 @@ fn request_v3(first: u8, body: &[u8], header: v5::Header) -> Result<Request, Rea
             });
         }
         v3::Packet::Pubrel(id) => Request::Release { id: id.value() },
+        v3::Packet::Puback(id) => Request::Acknowledge { id: id.value() },
         v3::Packet::Subscribe(packet) => {
-            Request::Subscribe { id: packet.pid.value(), filters: packet.topics.len() }
+            let subscriptions = packet.topics.iter().map(|(filter, qos)| Subscription {
+                filter: Arc::from(&**filter),
+                options: Options { is_acknowledged: *qos != QoS::Level0, ..Options::default() },
+                retained: RetainHandling::SendAtSubscribe,
+            });
+            Request::Change(Change::Subscribe {
+                id: packet.pid.value(),
+                subscriptions: few(subscriptions)?,
+            })
         }
-        v3::Packet::Unsubscribe(packet) => {
-            Request::Unsubscribe { id: packet.pid.value(), filters: packet.topics.len() }
-        }
+        v3::Packet::Unsubscribe(packet) => unsubscribe(packet.pid.value(), &packet.topics)?,
         _ => return Err(Reason::ProtocolError),
     })
 }
@@ -225,17 +303,48 @@ fn request_v5(body: &[u8], header: v5::Header) -> Result<Request, Reason> {
     Ok(match whole(body, |offset| header.decode_buffer(body, offset).ok())? {
         v5::Packet::Publish(packet) => return publish(packet),
         v5::Packet::Pubrel(packet) => Request::Release { id: packet.pid.value() },
-        v5::Packet::Subscribe(packet) => {
-            Request::Subscribe { id: packet.pid.value(), filters: packet.topics.len() }
-        }
-        v5::Packet::Unsubscribe(packet) => {
-            Request::Unsubscribe { id: packet.pid.value(), filters: packet.topics.len() }
-        }
+        v5::Packet::Puback(packet) => Request::Acknowledge { id: packet.pid.value() },
+        v5::Packet::Subscribe(packet) => subscribe(&packet)?,
+        v5::Packet::Unsubscribe(packet) => unsubscribe(packet.pid.value(), &packet.topics)?,
         v5::Packet::Disconnect(packet) => Request::Disconnect {
             keeps_will: packet.reason_code != v5::DisconnectReasonCode::NormalDisconnect,
         },
         _ => return Err(Reason::ProtocolError),
     })
+}
+
+fn subscribe(packet: &v5::Subscribe) -> Result<Request, Reason> {
+    let id = packet.properties.subscription_id.map(|id| id.value());
+    if id == Some(0) {
+        return Err(Reason::ProtocolError);
+    }
+    let subscriptions = packet.topics.iter().map(|(filter, asked)| Subscription {
+        filter: Arc::from(&**filter),
+        options: Options {
+            is_acknowledged: asked.max_qos != QoS::Level0,
+            no_local: asked.no_local,
+            keeps_retain: asked.retain_as_published,
+            id,
+        },
+        retained: asked.retain_handling,
+    });
+    Ok(Request::Change(Change::Subscribe {
+        id: packet.pid.value(),
+        subscriptions: few(subscriptions)?,
+    }))
+}
+
+fn unsubscribe(id: u16, filters: &[TopicFilter]) -> Result<Request, Reason> {
+    let filters = few(filters.iter().map(|filter| Arc::from(&**filter)))?;
+    Ok(Request::Change(Change::Unsubscribe { id, filters }))
+}
+
+fn few<T>(filters: impl ExactSizeIterator<Item = T>) -> Result<Vec<T>, Reason> {
+    if filters.len() > MAX_FILTERS_PER_PACKET {
+        Err(Reason::TooLarge)
+    } else {
+        Ok(filters.collect())
+    }
 }
 
 fn publish(packet: v5::Publish) -> Result<Request, Reason> {
@@ -275,12 +384,14 @@ fn whole<T>(body: &[u8], decode: impl FnOnce(&mut usize) -> Option<T>) -> Result
     decode(&mut offset).filter(|_| offset == body.len()).ok_or(Reason::Malformed)
 }
 
-/// The CONNACK that accepts a device. It never says that a session is present.
+/// The CONNACK that accepts a device. It says that the session is new, and ends with the connection.
 pub fn accept(version: Version, max_packet_bytes: usize, assigned: Option<Arc<str>>) -> Vec<u8> {
     if version == Version::V3 {
         return vec![0x20, 2, 0, 0];
     }
     let mut connack = v5::Connack::new(false, v5::ConnectReasonCode::Success);
+    connack.properties.session_expiry_interval = Some(0);
+    connack.properties.shared_subscription_available = Some(false);
     connack.properties.receive_max = Some(RECEIVE_MAXIMUM);
     connack.properties.max_packet_size = u32::try_from(max_packet_bytes).ok();
     connack.properties.assigned_client_id = assigned;
@@ -306,14 +417,19 @@ impl Reply {
             Reply::Pubcomp { id, is_known } => {
                 put(output, 0x70, id, (is_v5 && !is_known).then_some(0x92), &[]);
             }
-            // 0x83 is "Implementation specific error", and 0x80 "Failure".
-            Reply::RefuseSubscribe { id, filters } => {
-                let code = if is_v5 { 0x83 } else { 0x80 };
-                put(output, 0x90, id, no_properties, &vec![code; filters]);
+            // 0x80 is "Failure", the only refusal of version 3. Some clients of version 5 can read no
+            // other one either, so the most common refusal uses it too.
+            Reply::Suback { id, grants } => {
+                let refusal = |reason: Reason| {
+                    if is_v5 && reason != Reason::NotAuthorized { reason.code() } else { 0x80 }
+                };
+                let codes = grants.iter().map(|grant| grant.map_or_else(refusal, u8::from));
+                put(output, 0x90, id, no_properties, &Vec::from_iter(codes));
             }
             // 0x11 is "No subscription existed".
-            Reply::Unsuback { id, filters } => {
-                put(output, 0xB0, id, no_properties, &vec![0x11; if is_v5 { filters } else { 0 }]);
+            Reply::Unsuback { id, existed } => {
+                let codes = existed.iter().map(|existed| if *existed { 0 } else { 0x11 });
+                put(output, 0xB0, id, no_properties, &Vec::from_iter(codes.filter(|_| is_v5)));
             }
             Reply::Pong => output.extend([0xD0, 0]),
             // Paho overlooks the code unless a property follows it, here an empty reason string.
@@ -325,13 +441,17 @@ impl Reply {
 /// Appends a packet whose body is `id`, `next` and `rest`.
 fn put(output: &mut Vec<u8>, first: u8, id: u16, next: Option<u8>, rest: &[u8]) {
     output.push(first);
-    let mut length = 2 + usize::from(next.is_some()) + rest.len();
-    while length >= 0x80 {
-        output.push(length as u8 | 0x80);
-        length >>= 7;
-    }
-    output.push(length as u8);
+    put_number(output, 2 + usize::from(next.is_some()) + rest.len());
     output.extend(id.to_be_bytes());
     output.extend(next);
     output.extend(rest);
+}
+
+/// Appends a variable byte integer (section 1.5.5).
+pub fn put_number(output: &mut Vec<u8>, mut number: usize) {
+    while number >= 0x80 {
+        output.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    output.push(number as u8);
 }

@@ -12,6 +12,8 @@ pub struct GatewayCounts {
     pub refused_logins: u64,
     pub written_records: u64,
     pub failed_records: u64,
+    pub dropped_messages: u64,
+    pub slow_subscribers: u64,
 }
 
 /// Reads the numbers of the gateways that are on.
@@ -36,6 +38,8 @@ impl GatewayMetrics {
                 (catalog::GATEWAY_REFUSED_LOGINS, counts.refused_logins),
                 (catalog::GATEWAY_WRITTEN_RECORDS, counts.written_records),
                 (catalog::GATEWAY_FAILED_RECORDS, counts.failed_records),
+                (catalog::GATEWAY_DROPPED_MESSAGES, counts.dropped_messages),
+                (catalog::GATEWAY_SLOW_SUBSCRIBERS, counts.slow_subscribers),
             ] {
                 page.add(metric, &[&counts.protocol], value);
             }

@@ -1,0 +1,81 @@
+//! All subscribers of one gateway, and their memory.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use millrace_host::{Budget, Clock, Mutex, Reservation};
+use tokio::time::sleep;
+
+use super::audience::{Audience, Member};
+use super::limits::{MEMORY_PAUSE, SHORT_MAILBOX_AGE};
+use super::mailbox::Mailbox;
+use super::reason::Reason;
+use super::routes::Routes;
+use crate::logins::{Caller, Logins};
+
+/// See the module.
+pub struct Hub {
+    /// One for each routed topic.
+    pub audiences: BTreeMap<Arc<str>, Arc<Audience>>,
+    pub filter_memory: Arc<Budget>,
+    pub retained_memory: Arc<Budget>,
+    mailbox_memory: Arc<Budget>,
+    members: Mutex<BTreeMap<u64, Arc<Member>>>,
+    next_number: AtomicU64,
+    clock: Clock,
+}
+
+impl Hub {
+    /// Filters and retained messages stay for long. Together they get less than half of the readers'
+    /// memory, from which on it counts as short.
+    pub fn new(routes: &Routes, logins: &Logins) -> Hub {
+        let readers = &logins.room.readers;
+        Hub {
+            audiences: routes.topics().map(|topic| (topic.clone(), Arc::default())).collect(),
+            filter_memory: readers.part(readers.limit() / 8),
+            retained_memory: readers.part(readers.limit() / 4),
+            mailbox_memory: logins.reader_memory.answers.clone(),
+            members: Mutex::default(),
+            next_number: AtomicU64::new(0),
+            clock: logins.host.clock.clone(),
+        }
+    }
+
+    /// Adds a member without subscriptions.
+    pub fn enter(&self, caller: Arc<Caller>, client_id: Arc<str>) -> Arc<Member> {
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        let mailbox = Mailbox::new(&self.mailbox_memory);
+        let member = Arc::new(Member { number, caller, client_id, mailbox });
+        self.members.lock().insert(number, member.clone());
+        member
+    }
+
+    /// Forgets a member whose connection has ended.
+    pub fn remove(&self, member: &Member) {
+        member.mailbox.end(Reason::Silent);
+        self.members.lock().remove(&member.number);
+    }
+
+    /// Memory for a message. While there is none, the subscribers that are furthest behind are ended.
+    pub async fn reserve(&self, bytes: usize) -> Reservation {
+        loop {
+            if let Some(memory) = self.mailbox_memory.admit(bytes) {
+                return memory;
+            }
+            self.end_slowest();
+            sleep(MEMORY_PAUSE).await;
+        }
+    }
+
+    fn end_slowest(&self) {
+        let members = self.members.lock();
+        let now = self.clock.now();
+        let ages =
+            members.values().filter_map(|member| Some((now - member.mailbox.oldest()?, member)));
+        let longest = ages.clone().map(|(age, _)| age).max().unwrap_or_default();
+        for (_, member) in ages.filter(|(age, _)| *age >= SHORT_MAILBOX_AGE.max(longest / 2)) {
+            member.mailbox.end(Reason::TooSlow);
+        }
+    }
+}

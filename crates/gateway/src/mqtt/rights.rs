@@ -1,0 +1,133 @@
+//! Whether a subscriber may read a topic. A feed reads with one subscriber's login, so the brokers are
+//! asked with the login of each other one. Connections with the same login share the answer.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use millrace_client::{ClientError, ClusterClient};
+use millrace_host::Mutex;
+use millrace_model::{ErrorCode, Operation};
+use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
+use millrace_protocol::messages::metadata_response::MetadataResponse;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::limits::{RETRY_PAUSE, RIGHT_LIFETIME};
+use crate::limits::LOGIN_PATIENCE;
+use crate::logins::{Caller, LoginError, Logins};
+use crate::session::Session;
+
+/// What a broker says about a login and a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Right {
+    Read,
+    Denied,
+    /// The user may describe the topic, which does not exist.
+    NoTopic,
+}
+
+/// A right, and when the broker was asked.
+#[derive(Clone, Copy)]
+pub struct Verdict {
+    pub right: Right,
+    pub asked_at: Instant,
+}
+
+/// The last verdicts, by the address of the session and the topic. The pool of sessions bounds them.
+#[derive(Default)]
+pub struct Rights(Mutex<BTreeMap<usize, OfSession>>);
+
+struct OfSession {
+    /// Keeps the address from being used again.
+    session: Weak<Session>,
+    topics: BTreeMap<Arc<str>, Slot>,
+}
+
+/// It is locked while a broker is asked.
+type Slot = Arc<tokio::sync::Mutex<Option<Verdict>>>;
+
+impl Verdict {
+    /// Whether a message that the gateway has read at `read_at` may be sent.
+    pub fn allows(&self, read_at: Instant) -> bool {
+        self.right == Right::Read && read_at <= self.asked_at + RIGHT_LIFETIME
+    }
+}
+
+impl Rights {
+    /// A known verdict that `is_usable`, or else a new one. It tries until a broker answers.
+    pub async fn check(
+        &self,
+        logins: &Arc<Logins>,
+        caller: &Caller,
+        topic: &Arc<str>,
+        is_usable: impl Fn(&Verdict) -> bool,
+    ) -> Verdict {
+        let clock = &logins.host.clock;
+        loop {
+            match logins.session(caller).await {
+                Ok(session) => {
+                    let mut known = self.slot(&session, topic).lock_owned().await;
+                    if let Some(verdict) = known.filter(&is_usable) {
+                        return verdict;
+                    }
+                    let asked_at = clock.now();
+                    if let Ok(right) = Box::pin(ask_nearest(&session.client, topic)).await {
+                        return *known.insert(Verdict { right, asked_at });
+                    }
+                }
+                Err(LoginError::Busy | LoginError::Unavailable(_)) => {}
+                Err(_) => return Verdict { right: Right::Denied, asked_at: clock.now() },
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    fn slot(&self, session: &Arc<Session>, topic: &Arc<str>) -> Slot {
+        let mut sessions = self.0.lock();
+        let address = Arc::as_ptr(session).addr();
+        if !sessions.contains_key(&address) {
+            sessions.retain(|_, known| known.session.strong_count() > 0);
+        }
+        let new = || OfSession { session: Arc::downgrade(session), topics: BTreeMap::new() };
+        sessions.entry(address).or_insert_with(new).topics.entry(topic.clone()).or_default().clone()
+    }
+}
+
+/// Asks a broker (KIP-430), and refreshes the client's metadata of the topic.
+pub async fn ask(client: &ClusterClient, topic: &str) -> Result<Right, ClientError> {
+    right_in(&client.refresh_by(&question(topic)).await?)
+}
+
+/// Asks the gateway's own broker first, so that another broker which hangs delays no message.
+async fn ask_nearest(client: &ClusterClient, topic: &str) -> Result<Right, ClientError> {
+    let asking = async {
+        let connection = client.connect(&client.bootstrap()[0]).await?;
+        connection.call(&question(topic), client.request_timeout()).await
+    };
+    match timeout(LOGIN_PATIENCE, asking).await {
+        Ok(Ok(answer)) => right_in(&answer),
+        _ => ask(client, topic).await,
+    }
+}
+
+fn question(topic: &str) -> MetadataRequest {
+    let named = MetadataRequestTopic { name: Some(topic.to_owned()), ..Default::default() };
+    MetadataRequest {
+        topics: Some(vec![named]),
+        allow_auto_topic_creation: false,
+        include_topic_authorized_operations: true,
+        ..Default::default()
+    }
+}
+
+fn right_in(answer: &MetadataResponse) -> Result<Right, ClientError> {
+    let Some(topic) = answer.topics.first() else { return Ok(Right::Denied) };
+    match ClientError::check(topic.error_code, None) {
+        Ok(()) if topic.topic_authorized_operations & Operation::Read.bit() != 0 => Ok(Right::Read),
+        Ok(()) => Ok(Right::Denied),
+        Err(error) => match error.code() {
+            Some(ErrorCode::TopicAuthorizationFailed) => Ok(Right::Denied),
+            Some(ErrorCode::UnknownTopicOrPartition) => Ok(Right::NoTopic),
+            _ => Err(error),
+        },
+    }
+}

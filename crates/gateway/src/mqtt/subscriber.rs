@@ -1,0 +1,302 @@
+//! A connection's side of its subscriptions: it answers SUBSCRIBE and UNSUBSCRIBE, and takes messages
+//! from its mailbox. **No message leaves here unless a broker has confirmed this user's right to it.**
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use millrace_host::Reservation;
+use millrace_model::Timestamp;
+use mqtt_proto::v5::RetainHandling;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::audience::Member;
+use super::device::{Device, Refusal, Subject};
+use super::gateway::Gateway;
+use super::job::Job;
+use super::limits::{
+    FILTER_OVERHEAD_BYTES, MAILBOX_AGE, MAX_FILTER_BYTES, OUTPUT_BYTES, OWN_FILTER_BYTES,
+    RETRY_PAUSE, RIGHT_TIMEOUT, SUBSCRIBE_PATIENCE,
+};
+use super::mailbox::Next;
+use super::publication::Publication;
+use super::reason::Reason;
+use super::rights::{Right, Verdict};
+use super::wire::{Change, Reply, Subscription};
+use crate::logins::Caller;
+
+/// See the module. Dropping it ends the subscriptions.
+pub struct Subscriber {
+    pub member: Arc<Member>,
+    gateway: Arc<Gateway>,
+    filters: BTreeSet<Arc<str>>,
+    filter_bytes: usize,
+    /// Covers the filters beyond [`OWN_FILTER_BYTES`].
+    memory: Reservation,
+    verdicts: BTreeMap<Arc<str>, Verdict>,
+    /// No message is sent while it runs.
+    job: Option<Job<Event>>,
+}
+
+/// The result of a subscriber's job.
+pub enum Event {
+    /// The rights for the SUBSCRIBE `id` are known.
+    Checked {
+        id: u16,
+        wishes: Vec<Result<Wish, Reason>>,
+        verdicts: Vec<(Arc<str>, Verdict)>,
+    },
+    /// The feeds have admitted the subscriptions, or have had their time.
+    Admitted(Reply),
+    /// The right to the next message is known.
+    Renewed(Arc<str>, Verdict),
+    Failed,
+}
+
+/// A subscription that has its memory.
+pub struct Wish {
+    subscription: Subscription,
+    is_new: bool,
+    asked_at: Timestamp,
+}
+
+impl Subscriber {
+    /// A subscriber without subscriptions.
+    pub fn new(gateway: Arc<Gateway>, caller: Arc<Caller>, client_id: Arc<str>) -> Subscriber {
+        let share = gateway.hub.filter_memory.share_of(caller.principal.as_str());
+        Subscriber {
+            member: gateway.hub.enter(caller, client_id),
+            gateway,
+            filters: BTreeSet::new(),
+            filter_bytes: 0,
+            memory: Reservation::empty(&share),
+            verdicts: BTreeMap::new(),
+            job: None,
+        }
+    }
+
+    /// Begins a change. It ends with [`Device::finish_change`].
+    pub fn change(&mut self, change: Change, device: &mut Device) {
+        match change {
+            Change::Unsubscribe { id, filters } => {
+                let existed = filters.iter().map(|filter| self.remove(filter)).collect();
+                device.finish_change(Reply::Unsuback { id, existed });
+            }
+            Change::Subscribe { id, subscriptions } => {
+                let wishes = subscriptions.into_iter().map(|subscription| {
+                    let filter = subscription.filter.clone();
+                    self.reserve(subscription).inspect_err(|reason| refuse(device, filter, *reason))
+                });
+                let wishes = wishes.collect();
+                self.start(check(self.gateway.clone(), self.member.clone(), id, wishes));
+            }
+        }
+    }
+
+    /// Moves messages to the device's output. If the last one is large, only its head is there, and
+    /// the caller must send the tail of the result next.
+    pub fn fill(&mut self, device: &mut Device) -> Option<Arc<Publication>> {
+        if let Some(reason) = self.member.mailbox.ended() {
+            device.refuse(reason);
+        }
+        while self.job.is_none() && device.is_open() && device.output.len() < OUTPUT_BYTES {
+            let next = self.member.mailbox.peek()?;
+            match self.verdicts.get(&next.topic) {
+                Some(verdict) if verdict.allows(next.came_at) => {
+                    if next.is_acknowledged && !device.can_receive() {
+                        break;
+                    }
+                    let delivery = self.member.mailbox.pop()?;
+                    if device.deliver(&delivery, self.gateway.logins.host.clock.wall()) {
+                        return Some(delivery.publication);
+                    }
+                }
+                Some(verdict) if is_deleted(verdict, &next) => drop(self.member.mailbox.pop()),
+                _ => self.start(renew(self.gateway.clone(), self.member.clone(), next)),
+            }
+        }
+        None
+    }
+
+    /// When the oldest message has waited too long.
+    pub fn deadline(&self) -> Option<(Instant, Reason)> {
+        self.member.mailbox.oldest().map(|since| (since + MAILBOX_AGE, Reason::TooSlow))
+    }
+
+    /// Waits for the job's result, or until [`Subscriber::fill`] has work. Cancelling loses nothing.
+    pub async fn next(&mut self, can_receive: bool) -> Option<Event> {
+        if let Some(job) = &mut self.job {
+            let event = job.await.unwrap_or(Event::Failed);
+            self.job = None;
+            return Some(event);
+        }
+        let mailbox = &self.member.mailbox;
+        let has_work = mailbox.peek().is_some_and(|next| can_receive || !next.is_acknowledged);
+        if !has_work && mailbox.ended().is_none() {
+            mailbox.changed.notified().await;
+        }
+        None
+    }
+
+    /// Takes in the result of the job.
+    pub fn handle(&mut self, event: Event, device: &mut Device) {
+        match event {
+            Event::Checked { id, wishes, verdicts } => {
+                self.verdicts.extend(verdicts);
+                let mut tickets = BTreeMap::new();
+                let grants = wishes.into_iter().map(|wish| self.join(wish?, &mut tickets, device));
+                let reply = Reply::Suback { id, grants: grants.collect() };
+                self.start(admission(self.gateway.clone(), self.member.number, tickets, reply));
+            }
+            Event::Admitted(reply) => device.finish_change(reply),
+            Event::Renewed(_, Verdict { right: Right::Denied, .. }) => {
+                device.refuse(Reason::NotAuthorized)
+            }
+            Event::Renewed(topic, verdict) => {
+                self.verdicts.insert(topic, verdict);
+            }
+            Event::Failed => device.refuse(Reason::Unavailable),
+        }
+    }
+
+    fn start(&mut self, work: impl Future<Output = Event> + Send + 'static) {
+        let limited =
+            async { timeout(RIGHT_TIMEOUT, Box::pin(work)).await.unwrap_or(Event::Failed) };
+        self.job = Some(self.gateway.spawn(limited));
+    }
+
+    fn reserve(&mut self, mut subscription: Subscription) -> Result<Wish, Reason> {
+        let asked_at = self.gateway.logins.host.clock.wall();
+        let filter = &subscription.filter;
+        if filter.starts_with("$share/") {
+            return Err(Reason::SharedSubscription);
+        }
+        if let Some(known) = self.filters.get(filter) {
+            subscription.filter = known.clone();
+            return Ok(Wish { subscription, is_new: false, asked_at });
+        }
+        let bytes = self.filter_bytes + self.cost(filter);
+        if filter.len() > MAX_FILTER_BYTES
+            || !self.memory.try_grow_to(bytes.saturating_sub(OWN_FILTER_BYTES))
+        {
+            return Err(Reason::TooManyFilters);
+        }
+        self.filter_bytes = bytes;
+        self.filters.insert(filter.clone());
+        Ok(Wish { subscription, is_new: true, asked_at })
+    }
+
+    fn cost(&self, filter: &str) -> usize {
+        filter.len() + FILTER_OVERHEAD_BYTES * self.gateway.routes.topics_under(filter).len().max(1)
+    }
+
+    /// Joins the topics that the user may read. Returns whether QoS 1 is granted.
+    fn join(
+        &mut self,
+        wish: Wish,
+        tickets: &mut BTreeMap<Arc<str>, u64>,
+        device: &mut Device,
+    ) -> Result<bool, Reason> {
+        let Subscription { filter, options, retained } = wish.subscription;
+        let mut topics = self.gateway.routes.topics_under(&filter);
+        let is_routed = !topics.is_empty();
+        topics.retain(|topic| self.verdicts[topic].right != Right::Denied);
+        if is_routed && topics.is_empty() {
+            self.remove(&filter);
+            refuse(device, filter, Reason::NotAuthorized);
+            return Err(Reason::NotAuthorized);
+        }
+        let wants_retained = match retained {
+            RetainHandling::SendAtSubscribe => true,
+            RetainHandling::SendAtSubscribeIfNotExist => wish.is_new,
+            RetainHandling::DoNotSend => false,
+        };
+        for topic in topics {
+            let audience = &self.gateway.hub.audiences[&topic];
+            tickets.insert(
+                topic,
+                audience.join(&self.member, &filter, options, wants_retained, wish.asked_at),
+            );
+        }
+        Ok(options.is_acknowledged)
+    }
+
+    /// Returns whether the subscription existed.
+    fn remove(&mut self, filter: &Arc<str>) -> bool {
+        if !self.filters.remove(filter) {
+            return false;
+        }
+        for topic in self.gateway.routes.topics_under(filter) {
+            self.gateway.hub.audiences[&topic].leave(self.member.number, filter);
+        }
+        self.filter_bytes -= self.cost(filter);
+        self.memory.shrink_to(self.filter_bytes.saturating_sub(OWN_FILTER_BYTES));
+        true
+    }
+}
+
+impl Drop for Subscriber {
+    fn drop(&mut self) {
+        while let Some(filter) = self.filters.first().cloned() {
+            self.remove(&filter);
+        }
+        self.gateway.hub.remove(&self.member);
+    }
+}
+
+fn refuse(device: &mut Device, filter: Arc<str>, reason: Reason) {
+    device.refusals.push(Refusal { reason, subject: Subject::Filter(filter) });
+}
+
+/// A new topic is unknown to some brokers for a moment, so only a late verdict shows a deletion.
+fn is_deleted(verdict: &Verdict, next: &Next) -> bool {
+    verdict.right == Right::NoTopic && verdict.asked_at >= next.came_at + SUBSCRIBE_PATIENCE
+}
+
+/// Asks anew for the rights to all topics that the filters reach.
+async fn check(
+    gateway: Arc<Gateway>,
+    member: Arc<Member>,
+    id: u16,
+    wishes: Vec<Result<Wish, Reason>>,
+) -> Event {
+    let began = gateway.now();
+    let mut topics = BTreeSet::new();
+    for wish in wishes.iter().flatten() {
+        topics.extend(gateway.routes.topics_under(&wish.subscription.filter));
+    }
+    let mut verdicts = Vec::new();
+    for topic in topics {
+        let is_new = |verdict: &Verdict| verdict.asked_at >= began;
+        let verdict = gateway.rights.check(&gateway.logins, &member.caller, &topic, is_new).await;
+        verdicts.push((topic, verdict));
+    }
+    Event::Checked { id, wishes, verdicts }
+}
+
+/// Waits for the feeds. One that cannot read its topic delays the answer only for a while.
+async fn admission(
+    gateway: Arc<Gateway>,
+    member: u64,
+    tickets: BTreeMap<Arc<str>, u64>,
+    reply: Reply,
+) -> Event {
+    let deadline = gateway.now() + SUBSCRIBE_PATIENCE;
+    for (topic, ticket) in tickets {
+        let audience = &gateway.hub.audiences[&topic];
+        if tokio::time::timeout_at(deadline, audience.until_admitted(ticket)).await.is_err() {
+            audience.hurry(member);
+        }
+    }
+    Event::Admitted(reply)
+}
+
+async fn renew(gateway: Arc<Gateway>, member: Arc<Member>, next: Next) -> Event {
+    let began = gateway.now();
+    let is_usable = |verdict: &Verdict| verdict.allows(next.came_at) || verdict.asked_at >= began;
+    let verdict =
+        gateway.rights.check(&gateway.logins, &member.caller, &next.topic, is_usable).await;
+    if verdict.right == Right::NoTopic {
+        sleep(RETRY_PAUSE).await;
+    }
+    Event::Renewed(next.topic, verdict)
+}

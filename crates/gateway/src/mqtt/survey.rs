@@ -1,0 +1,102 @@
+//! What a feed learns about its topic beside the records: partitions, offsets and erasures.
+
+use std::collections::BTreeMap;
+
+use millrace_client::{ClientError, ClusterClient};
+use millrace_model::special_timestamps::{EARLIEST, LATEST};
+use millrace_model::{ErrorCode, Offset, TopicId};
+
+use super::retained::Erasures;
+use super::rights::{self, Right};
+use crate::logins::LoginError;
+
+/// A topic at one moment. The default is a topic that does not exist.
+#[derive(Default)]
+pub struct Survey {
+    pub id: Option<TopicId>,
+    pub partitions: i32,
+    /// The log starts and the last stable offsets, as far as leaders have answered.
+    pub starts: BTreeMap<i32, Offset>,
+    pub ends: BTreeMap<i32, Offset>,
+    pub erasures: Erasures,
+}
+
+/// Why a feed cannot go on with a login.
+pub enum ReadFailure {
+    /// The login or its right is withdrawn.
+    Denied,
+    /// A later attempt may succeed.
+    Passing(String),
+}
+
+impl Survey {
+    /// Asks the brokers.
+    pub async fn take(
+        client: &ClusterClient,
+        topic: &str,
+        with_erasures: bool,
+    ) -> Result<Survey, ReadFailure> {
+        match rights::ask(client, topic).await? {
+            Right::Read => {}
+            Right::Denied => return Err(ReadFailure::Denied),
+            Right::NoTopic => return Ok(Survey::default()),
+        }
+        let metadata = client.topic(topic).await?;
+        let partitions = metadata.partitions.iter();
+        let partitions =
+            Vec::from_iter(partitions.map(|partition| (topic.to_owned(), partition.index)));
+        let lists =
+            [EARLIEST, LATEST].map(|time| Box::pin(client.list_offsets(&partitions, time, true)));
+        let mut lists = futures::future::join_all(lists).await.into_iter().map(|found| {
+            BTreeMap::from_iter(found.into_iter().map(|((_, index), (offset, _))| (index, offset)))
+        });
+        let starts = lists.next().unwrap_or_default();
+        let mut ends = lists.next().unwrap_or_default();
+        drop(lists);
+        ends.retain(|index, _| starts.contains_key(index));
+        let erasures = if with_erasures { erasures(client, topic).await? } else { Vec::new() };
+        Ok(Survey {
+            id: Some(metadata.id),
+            partitions: partitions.len() as i32,
+            starts,
+            ends,
+            erasures,
+        })
+    }
+
+    /// Whether the topic exists, and all its leaders have answered.
+    pub fn is_complete(&self) -> bool {
+        self.id.is_some() && self.ends.len() as i32 == self.partitions
+    }
+}
+
+async fn erasures(client: &ClusterClient, topic: &str) -> Result<Erasures, ClientError> {
+    let all = match client.erasures_for_reader().await {
+        Err(ClientError::NeedsMillrace { .. }) => Vec::new(),
+        all => all?,
+    };
+    let own = all.iter().filter(|erasure| erasure.topics.iter().any(|name| name == topic));
+    Ok(own
+        .map(|erasure| (erasure.id, erasure.completed_at.or(erasure.cancelled_at).is_none()))
+        .collect())
+}
+
+impl From<ClientError> for ReadFailure {
+    fn from(error: ClientError) -> ReadFailure {
+        match error.code() {
+            Some(ErrorCode::TopicAuthorizationFailed) => ReadFailure::Denied,
+            _ => ReadFailure::Passing(error.to_string()),
+        }
+    }
+}
+
+impl From<LoginError> for ReadFailure {
+    fn from(error: LoginError) -> ReadFailure {
+        match error {
+            LoginError::Busy | LoginError::Unavailable(_) => {
+                ReadFailure::Passing(error.to_string())
+            }
+            _ => ReadFailure::Denied,
+        }
+    }
+}
