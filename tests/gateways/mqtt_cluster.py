@@ -2,7 +2,7 @@
 import socket, subprocess
 from pathlib import Path
 
-from paho.mqtt.client import Client, MQTTv5
+from paho.mqtt.client import Client, MQTTMessage, MQTTv5
 from paho.mqtt.enums import CallbackAPIVersion, MQTTProtocolVersion
 from paho.mqtt.properties import Properties
 
@@ -10,25 +10,44 @@ from processes import free_port, output_of, until
 from single_broker import BINARY, Broker
 
 PASSWORD = "sesame"
-# `meter` and `other` may write to all topics but `secret`; `nobody` may do nothing.
-USERS = ("admin", "meter", "other", "nobody")
-TOPICS = ("readings", "state", "secret", "small", "faults")
+# `meter` and `other` may write to all topics but `secret`; `panel` may read `state`; `nobody` may do nothing.
+USERS = ("admin", "meter", "other", "panel", "nobody")
+TOPICS = ("readings", "state", "secret", "small", "faults", "kept")
+# These have routes, and single cases create them.
+MISSING_TOPICS = ("bulk", "later", "missing")
+BAD_LOGIN, NOT_AUTHORIZED, TAKEN_OVER, NO_ROUTE, REJECTED = 0x86, 0x87, 0x8E, 0x90, 0x83
+ORIGIN = "https://panel.test"
 # The broker whose gateway has TLS.
 TLS_NODE = 3
+
+
+def make_certificate(folder: Path, name: str, subject: str) -> tuple[Path, Path]:
+    """The files of a self-signed certificate, and of its key with the certificate."""
+    certificate, key = folder / f"{name}.pem", folder / f"{name}-key.pem"
+    output_of("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", subject,
+              "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", certificate)
+    key.write_text(key.read_text() + certificate.read_text())
+    return certificate, key
+
+
+def connect_packet(client_id: str, user: str) -> bytes:
+    """A CONNECT of version 3.1.1."""
+    body = b"\0\4MQTT\4\xc2\0\0" + b"".join(len(text).to_bytes(2, "big") + text.encode() for text in (client_id, user, PASSWORD))
+    return bytes([0x10, len(body)]) + body
 
 
 class MqttCluster:
     """Three brokers with PLAIN and ACLs. The MQTT topics TOPIC/# go to TOPIC."""
 
     def __init__(self, folder: Path) -> None:
-        self.certificate, key = folder / "certificate.pem", folder / "key.pem"
-        output_of("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=gateway",
-                  "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", self.certificate)
-        key.write_text(key.read_text() + self.certificate.read_text())
+        self.certificate, key = make_certificate(folder, "gateway", "/CN=gateway")
+        devices = {user: make_certificate(folder, user, f"/OU={user}/CN=7") for user in ("meter", "admin")}
+        self.device_keys = {user: files[1] for user, files in devices.items()}
+        (folder / "devices.pem").write_text("".join(files[0].read_text() for files in devices.values()))
         clients, controllers, self.ports = ({node: free_port() for node in (1, 2, 3)} for _ in range(3))
         module = "org.apache.kafka.common.security.plain.PlainLoginModule required"
         users = " ".join(f'user_{user}="{PASSWORD}"' for user in USERS)
-        self.brokers = {}
+        self.brokers, self.client_ports = {}, clients
         for node, port in self.ports.items():
             listener = f"CLIENT://127.0.0.1:{clients[node]}"
             settings = {
@@ -39,10 +58,15 @@ class MqttCluster:
                 "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:admin",
                 "millrace.node.secret": "5" * 64, "millrace.durability": "fsync", "default.replication.factor": 3, "min.insync.replicas": 2,
                 "millrace.gateway.mqtt.listener": f"{'mqtts' if node == TLS_NODE else 'mqtt'}://127.0.0.1:{port}",
-                "millrace.gateway.mqtt.routes": ",".join(f"{topic}/#:{topic}" for topic in TOPICS),
+                "millrace.gateway.mqtt.routes": ",".join(f"{topic}/#:{topic}" for topic in TOPICS + MISSING_TOPICS) + ",noise/#:!drop",
+                "millrace.gateway.mqtt.retained.topics": "kept", "millrace.gateway.mqtt.allowed.origins": ORIGIN,
             }
             if node == TLS_NODE:
-                settings |= {"millrace.gateway.ssl.keystore.type": "PEM", "millrace.gateway.ssl.keystore.location": key}
+                settings |= {"millrace.gateway.ssl.keystore.type": "PEM", "millrace.gateway.ssl.keystore.location": key,
+                             "millrace.gateway.mqtt.ssl.client.auth": "requested", "millrace.gateway.mqtt.ssl.truststore.type": "PEM",
+                             "millrace.gateway.mqtt.ssl.truststore.location": folder / "devices.pem",
+                             "millrace.gateway.mqtt.ssl.principal.mapping.rules": "RULE:^.*OU=([a-z]+).*$/$1/",
+                             "millrace.gateway.mqtt.certificate.logins": f"meter:{PASSWORD}"}
             self.brokers[node] = Broker("millrace", f"{folder}/{node}", settings)
         self.properties = folder / "admin.properties"
         self.properties.write_text(f"bootstrap.servers={','.join(f'127.0.0.1:{port}' for port in clients.values())}\n"
@@ -56,9 +80,10 @@ class MqttCluster:
             until(f"broker {node} serves", lambda: "Kafka Server started" in self.log(node))
         allowed = " ".join(f"--topic {topic}" for topic in TOPICS if topic != "secret")
         self.command(f"acls --add --allow-principal User:meter --allow-principal User:other --operation Write {allowed}")
+        self.command("acls --add --allow-principal User:panel --operation Read --topic state")
+        options = {"small": "--config max.message.bytes=2000", "kept": "--config cleanup.policy=compact"}
         for topic in TOPICS:
-            limit = "--config max.message.bytes=2000" if topic == "small" else ""
-            self.command(f"topics --create --topic {topic} --partitions {3 if topic == 'faults' else 1} {limit}")
+            self.command(f"topics --create --topic {topic} --partitions {3 if topic in ('faults', 'kept') else 1} {options.get(topic, '')}")
         # Each broker has applied the ACLs once it takes a message.
         for node in self.brokers:
             until(f"gateway {node} takes a message", lambda: self.mosquitto(node, "-t", "faults/first", "-m", "0").returncode == 0)
@@ -72,9 +97,18 @@ class MqttCluster:
     def log(self, node: int) -> str:
         return Path(self.brokers[node].folder, "output").read_text()
 
-    def command(self, words: str) -> str:
+    def command(self, words: str, stdin: str = "") -> str:
         verb, *options = words.split()
-        return output_of(BINARY, verb, "--command-config", self.properties, *options, seconds=60)
+        return output_of(BINARY, verb, "--command-config", self.properties, *options, stdin=stdin, seconds=60)
+
+    def produce(self, topic: str, *records: str) -> None:
+        """Writes each KEY=VALUE as a Kafka producer."""
+        self.command(f"produce --topic {topic} --property parse.key=true --property key.separator==", "\n".join(records) + "\n")
+
+    def wait_for_acl(self, rule: str) -> None:
+        """Waits until each broker lists an ACL that has these words."""
+        for port in self.client_ports.values():
+            until("the broker has the ACL", lambda: rule in self.command(f"acls --bootstrap-server 127.0.0.1:{port} --list"))
 
     def read(self, topic: str, prefix: str = "") -> list[list[str]]:
         """Headers, key and value of each record whose key begins with `prefix`."""
@@ -92,7 +126,8 @@ class MqttCluster:
     def mosquitto(self, node: int, *options: str, user: str = "meter", lines: str = "") -> subprocess.CompletedProcess[str]:
         """Publishes with QoS 1, unless the options name another."""
         tls = ["--cafile", str(self.certificate)] if node == TLS_NODE else []
-        command = ["mosquitto_pub", "-h", "127.0.0.1", "-p", str(self.ports[node]), "-u", user, "-P", PASSWORD, "-q", "1", *tls, *options]
+        login = ["-u", user, "-P", PASSWORD] if user else []
+        command = ["mosquitto_pub", "-h", "127.0.0.1", "-p", str(self.ports[node]), *login, "-q", "1", *tls, *options]
         return subprocess.run(command, input=lines, capture_output=True, text=True, timeout=60)
 
 
@@ -110,10 +145,19 @@ class Device:
         self.greetings: list[tuple[int, bool]] = []
         self.answers: dict[int, int] = {}
         self.farewells: list[int] = []
+        self.messages: list[MQTTMessage] = []
+        client.on_message = lambda _client, _data, message: self.messages.append(message)
         client.on_connect = lambda _client, _data, flags, code, _properties: self.greetings.append((code.value, flags.session_present))
         client.on_publish = lambda _client, _data, packet, code, _properties: self.answers.update({packet: code.value})
         client.on_subscribe = lambda _client, _data, packet, codes, _properties: self.answers.update({packet: codes[0].value})
         client.on_disconnect = lambda _client, _data, _flags, code, _properties: self.farewells.append(code.value)
+
+    @staticmethod
+    def subscribed(cluster: MqttCluster, *filters: str, version: MQTTProtocolVersion = MQTTv5, node: int = 1, user: str = "admin") -> "Device":
+        device = Device(cluster, "", version, node, user)
+        assert device.connect() == 0
+        assert [device.subscribe(wanted) for wanted in filters] == [1] * len(filters)
+        return device
 
     def connect(self, properties: Properties | None = None, clean_start: bool = True) -> int:
         """Returns the code of CONNACK, in the numbers of version 5."""
@@ -131,8 +175,16 @@ class Device:
         until("an answer or the end", lambda: packet in self.answers or self.farewells, pause=0.005)
         return self.answers.get(packet or 0)
 
-    def publish(self, topic: str, value: str, qos: int = 1) -> int | None:
-        return self.answer(self.client.publish(topic, value, qos).mid)
+    def publish(self, topic: str, value: str, qos: int = 1, retain: bool = False) -> int | None:
+        return self.answer(self.client.publish(topic, value, qos, retain).mid)
+
+    def subscribe(self, wanted: str) -> int | None:
+        return self.answer(self.client.subscribe(wanted, 1)[1])
+
+    def hear(self, value: str) -> list[str]:
+        """Waits for a message with this payload, and returns all payloads."""
+        until(f"the message {value}", lambda: any(message.payload == value.encode() for message in self.messages), pause=0.005)
+        return [message.payload.decode() for message in self.messages]
 
     def vanish(self) -> None:
         """Ends the connection without DISCONNECT."""

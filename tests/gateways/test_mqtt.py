@@ -1,6 +1,5 @@
 """The MQTT gateway with `mosquitto_pub` and Paho. Most cases share one cluster, and each has MQTT topics of its own."""
-import socket
-from collections.abc import Iterator
+import signal, socket
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -10,21 +9,9 @@ from paho.mqtt.enums import MQTTProtocolVersion
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 
-from mqtt_cluster import PASSWORD, TLS_NODE, Device, MqttCluster
+from mqtt_cluster import BAD_LOGIN, NO_ROUTE, NOT_AUTHORIZED, PASSWORD, REJECTED, TAKEN_OVER, TLS_NODE, Device, MqttCluster
 from processes import begin, free_port, output_of, until
 from single_broker import BINARY, Broker
-
-BAD_LOGIN, NOT_AUTHORIZED, TAKEN_OVER, NO_ROUTE, REJECTED = 0x86, 0x87, 0x8E, 0x90, 0x83
-
-
-@pytest.fixture(scope="module")
-def mqtt(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MqttCluster]:
-    cluster = MqttCluster(tmp_path_factory.mktemp("mqtt"))
-    try:
-        cluster.start()
-        yield cluster
-    finally:
-        cluster.stop()
 
 
 @pytest.mark.parametrize("version, node", [("mqttv31", 1), ("mqttv311", 1), ("mqttv5", 2), ("mqttv311", TLS_NODE), ("mqttv5", TLS_NODE)])
@@ -48,23 +35,24 @@ def test_a_record_names_its_device_and_keeps_the_properties(mqtt: MqttCluster) -
 def test_a_user_without_rights_writes_and_reads_nothing(mqtt: MqttCluster, version: MQTTProtocolVersion) -> None:
     assert Device(mqtt, "guess", version, password="wrong").connect() == BAD_LOGIN
     assert Device(mqtt, "guess", version, password="").connect() == BAD_LOGIN
-    for user, topic, code in [("nobody", "readings/nobody", NOT_AUTHORIZED), ("meter", "secret/x", NOT_AUTHORIZED), ("meter", "astray", NO_ROUTE)]:
+    for user, topic in [("nobody", "readings/nobody"), ("meter", "secret/x")]:
         device = Device(mqtt, "refused", version, user=user)
         assert device.connect() == 0
-        assert device.answer(device.client.subscribe("#")[1]) == (REJECTED if version == MQTTv5 else 0x80)
-        assert device.publish(topic, "x") == (code if version == MQTTv5 else None)
+        assert device.answer(device.client.subscribe("#")[1]) == 0x80
+        assert device.publish(topic, "x") == (NOT_AUTHORIZED if version == MQTTv5 else None)
         device.leave()
     assert mqtt.values("readings/nobody") == mqtt.values("secret/") == []
 
 
 def test_refusals_do_not_flood_the_log(mqtt: MqttCluster) -> None:
+    before = mqtt.log(2).count("no route matches")
     device = Device(mqtt, "lost", node=2)
     device.connect()
     packets = [device.client.publish(f"astray/{number}", "x", 1).mid for number in range(100)]
     assert {device.answer(packet) for packet in packets} == {NO_ROUTE}
     device.leave()
     until("the refusal is logged", lambda: "no route matches" in mqtt.log(2))
-    assert mqtt.log(2).count("no route matches") <= 2
+    assert mqtt.log(2).count("no route matches") <= before + 2
 
 
 def test_a_message_that_is_too_large_takes_no_other_with_it(mqtt: MqttCluster) -> None:
@@ -74,6 +62,36 @@ def test_a_message_that_is_too_large_takes_no_other_with_it(mqtt: MqttCluster) -
     assert [device.answer(packet) for packet in packets] == [0, REJECTED, 0]
     device.leave()
     assert mqtt.values("small/mixed") == ["before", "after"]
+
+
+@pytest.mark.parametrize("version", [MQTTv311, MQTTv5])
+def test_side_messages_end_no_connection(mqtt: MqttCluster, version: MQTTProtocolVersion) -> None:
+    device, key = Device(mqtt, "plug", version), f"readings/plug/{version}"
+    device.client.will_set("tele/plug/LWT", "Offline")
+    assert device.connect() == 0
+    for topic in ("tasmota/discovery", "secret/plug"):
+        device.client.publish(topic, "x", 0)
+    answers = [device.publish(topic, "x" * 3000) for topic in ("debug/boot", "small/dump", "noise/hum")]
+    assert answers == ([NO_ROUTE, REJECTED, 0] if version == MQTTv5 else [0, 0, 0])
+    assert device.publish(key, "21") == 0
+    device.leave()
+    assert mqtt.values(key) == ["21"]
+    until("the will is logged", lambda: any("client_id" in line and "tele/plug/LWT" in line for line in mqtt.log(1).splitlines()))
+
+
+def test_a_missing_topic_blocks_no_other_route_and_loses_no_message_of_qos_1(mqtt: MqttCluster) -> None:
+    device = Device.subscribed(mqtt, version=MQTTv311)
+    waiting = device.client.publish("missing/state", "on", 1).mid
+    # More than a window, and then more than Paho sends without an answer.
+    for _ in range(300):
+        device.client.publish("missing/noise", "x", 0)
+    packets = [device.client.publish("readings/unblocked", str(number), 1).mid for number in range(50)]
+    assert {device.answer(packet) for packet in packets} == {0}
+    assert waiting not in device.answers
+    mqtt.command("topics --create --topic missing")
+    assert device.answer(waiting) == 0
+    device.leave()
+    assert (mqtt.values("missing/state"), len(mqtt.values("readings/unblocked"))) == (["on"], 50)
 
 
 def test_a_packet_above_the_limit_is_refused_by_its_header(mqtt: MqttCluster) -> None:
@@ -108,19 +126,39 @@ def test_a_silent_device_is_dropped_and_its_will_written(mqtt: MqttCluster) -> N
     assert until("the will", lambda: mqtt.values("state/silent")) == ["gone"]
 
 
-def test_only_the_same_user_takes_an_id_over_and_the_old_will_comes_first(mqtt: MqttCluster) -> None:
-    old, stranger, new = Device(mqtt, "twin"), Device(mqtt, "twin", user="other"), Device(mqtt, "twin")
-    old.client.will_set("state/twin", "gone")
+@pytest.mark.parametrize("node", [1, 2])
+def test_only_the_same_user_takes_an_id_over_and_the_old_will_comes_first(mqtt: MqttCluster, node: int) -> None:
+    old, stranger, new = Device(mqtt, "twin"), Device(mqtt, "twin", node=node, user="other"), Device(mqtt, "twin", node=node)
+    key = f"state/twin/{node}"
+    old.client.will_set(key, "gone")
     old.connect()
     stranger.connect()
-    assert old.publish("state/twin", "old") == 0
+    assert old.publish(key, "old") == 0
     new.connect()
-    assert new.publish("state/twin", "new") == 0
+    assert new.publish(key, "new") == 0
     assert until("the old connection ends", lambda: old.farewells)[0] == TAKEN_OVER
     assert stranger.publish("state/stranger", "here") == 0
-    assert mqtt.values("state/twin") == ["old", "gone", "new"]
+    assert mqtt.values(key) == ["old", "gone", "new"]
     new.leave()
     stranger.leave()
+
+
+def test_a_broker_that_was_paused_writes_no_will_behind_the_new_birth(mqtt: MqttCluster) -> None:
+    old, new = Device(mqtt, "mover", node=2), Device(mqtt, "mover")
+    old.client.will_set("state/mover", "gone")
+    old.connect()
+    assert old.publish("state/mover", "old") == 0
+    mqtt.brokers[2].process.send_signal(signal.SIGSTOP)
+    try:
+        old.vanish()
+        assert new.connect() == 0
+        assert new.publish("state/mover", "new") == 0
+    finally:
+        mqtt.brokers[2].process.send_signal(signal.SIGCONT)
+    until("the will is dropped", lambda: "dropped an MQTT will: another connection" in mqtt.log(2))
+    until("all replicas are in sync", lambda: not mqtt.command("topics --describe --under-replicated-partitions").strip())
+    assert mqtt.values("state/mover") == ["old", "new"]
+    new.leave()
 
 
 def test_a_delayed_will_is_written_unless_the_device_returns(mqtt: MqttCluster) -> None:
@@ -134,7 +172,7 @@ def test_a_delayed_will_is_written_unless_the_device_returns(mqtt: MqttCluster) 
         device.connect(session)
         device.vanish()
     assert until("the will", lambda: mqtt.values("state/stays-away")) == ["gone"]
-    device = Device(mqtt, "returns")
+    device = Device(mqtt, "returns", node=2)
     device.connect(session, clean_start=False)
     assert device.publish("state/returns", "back") == 0
     device.leave()
@@ -159,12 +197,16 @@ def test_no_acknowledged_message_is_lost_while_each_broker_is_killed(mqtt: MqttC
     for victim, broker in mqtt.brokers.items():
         others = [node for node in devices if node != victim]
         farewells = [len(devices[node].farewells) for node in others]
+        listener, before = Device.subscribed(mqtt, f"faults/{others[0]}/#", node=others[1]), len(sent[others[0]])
         publish()
         broker.process.kill()
         broker.process.wait()
         publish()
         wait_answered(others)
         assert [len(devices[node].farewells) for node in others] == farewells, "a device at another broker lost its connection"
+        due = {str(number).encode() for number in range(before, len(sent[others[0]]))}
+        until("a subscriber has all messages", lambda: due == {message.payload for message in listener.messages})
+        listener.leave()
         broker.start()
         wait_answered([victim])
         until("all replicas are in sync", lambda: not mqtt.command("topics --describe --under-replicated-partitions").strip())

@@ -1,0 +1,138 @@
+"""Subscriptions and retained messages. A case shows that a message does not come by a later one that does."""
+import socket
+from itertools import count
+
+import pytest
+from paho.mqtt.client import MQTTv5, MQTTv311
+from paho.mqtt.enums import MQTTProtocolVersion
+from paho.mqtt.packettypes import PacketTypes
+from paho.mqtt.properties import Properties
+
+from mqtt_cluster import NOT_AUTHORIZED, Device, MqttCluster, connect_packet
+from processes import until
+
+
+def retained(mqtt: MqttCluster, wanted: str, node: int = 1) -> list[tuple[str, str]]:
+    """What a new subscriber gets at once."""
+    device = Device.subscribed(mqtt, wanted, "kept/end", node=node)
+    assert device.publish("kept/end", "end") == 0
+    device.hear("end")
+    device.leave()
+    assert all(message.retain for message in device.messages[:-1])
+    return [(message.topic, message.payload.decode()) for message in device.messages[:-1]]
+
+
+def test_records_reach_the_subscribers_of_each_broker_once_and_in_order(mqtt: MqttCluster) -> None:
+    mqtt.produce("kept", "kept/order/0=early")
+    devices = [Device.subscribed(mqtt, "kept/order/+", "+/order/#", node=node, version=MQTTv311 if node == 2 else MQTTv5) for node in mqtt.brokers]
+    strays = ["kept/other=x", "state/order/0=of another route", "kept/order/#=no name"]
+    mqtt.produce("kept", *strays, *(f"kept/order/{number % 10}={number}" for number in range(500)))
+    for device in devices:
+        until("all messages", lambda: len(device.messages) >= 500)
+        device.leave()
+        assert [message.qos for message in device.messages] == [1] * 500
+        for key in range(10):
+            assert [int(message.payload) for message in device.messages if message.topic == f"kept/order/{key}"] == list(range(key, 500, 10))
+
+
+def test_a_request_keeps_its_properties_and_a_subscription_can_end(mqtt: MqttCluster) -> None:
+    device = Device.subscribed(mqtt, "state/ask", "state/last")
+    sent = Properties(PacketTypes.PUBLISH)
+    sent.ResponseTopic, sent.CorrelationData, sent.UserProperty = "state/answer", b"\xff\0", ("site", "lima")
+    device.client.publish("state/ask", "first", 0, properties=sent)
+    device.hear("first")
+    assert (device.messages[0].qos, str(device.messages[0].properties)) == (0, str(sent))
+    device.client.unsubscribe("state/ask")
+    device.publish("state/ask", "second")
+    device.publish("state/last", "last")
+    assert device.hear("last") == ["first", "last"]
+    device.leave()
+
+
+def test_the_newest_retained_message_greets_a_subscriber_until_it_is_cleared(mqtt: MqttCluster) -> None:
+    device = Device.subscribed(mqtt, "kept/lamp/#")
+    for name, value in [("a", "old"), ("a", "new"), ("b", "on"), ("b", ""), ("c", "on")]:
+        assert device.publish(f"kept/lamp/{name}", value, retain=True) == 0
+    assert device.publish("kept/lamp/d", "passing") == 0
+    for node in (1, 2):
+        assert retained(mqtt, "kept/lamp/+", node) == [("kept/lamp/a", "new"), ("kept/lamp/c", "on")]
+    device.hear("passing")
+    assert not any(message.retain for message in device.messages)
+    device.leave()
+
+
+def test_an_erased_key_is_no_longer_retained(mqtt: MqttCluster) -> None:
+    device = Device.subscribed(mqtt, "kept/pupil/#")
+    for name in ("17", "18"):
+        assert device.publish(f"kept/pupil/{name}", name, retain=True) == 0
+        device.hear(name)
+    assert len(retained(mqtt, "kept/pupil/#")) == 2
+    mqtt.command("erase --topic kept --key kept/pupil/17 --yes")
+    until("the key is gone", lambda: retained(mqtt, "kept/pupil/#") == [("kept/pupil/18", "18")])
+    device.publish("kept/pupil/18", "later")
+    assert device.hear("later") == ["17", "18", "later"]
+    device.leave()
+
+
+@pytest.mark.parametrize("version", [MQTTv311, MQTTv5])
+def test_a_user_without_read_gets_nothing_by_any_filter(mqtt: MqttCluster, version: MQTTProtocolVersion) -> None:
+    owner = Device.subscribed(mqtt, "kept/private")
+    assert owner.publish("kept/private", "retained", retain=True) == 0
+    filters = ["#", "+/#", "+/+", "+/private", "kept/#", "kept/+", "kept/private"]
+    spies = {user: Device.subscribed(mqtt, version=version, user=user) for user in ("nobody", "meter", "panel")}
+    for user, spy in spies.items():
+        granted = 4 if user == "panel" else 0
+        assert [spy.subscribe(wanted) for wanted in filters] == [1] * granted + [0x80] * (len(filters) - granted)
+        assert spy.subscribe("$share/group/#") == (0x9E if version == MQTTv5 else 0x80)
+    owner.publish("kept/private", "live")
+    owner.hear("live")
+    owner.publish("state/public", "public")
+    assert spies["panel"].hear("public") == ["public"]
+    for device in (owner, *spies.values()):
+        assert device.subscribe("$SYS/#") == 1
+        device.leave()
+    assert spies["nobody"].messages == spies["meter"].messages == []
+
+
+def test_a_revoked_right_ends_only_the_subscribers_of_that_user(mqtt: MqttCluster) -> None:
+    rule = "--allow-principal User:other --operation Read --topic readings"
+    mqtt.command(f"acls --add {rule}")
+    mqtt.wait_for_acl("User:other, host=*, operation=READ")
+    # Broker 1 reads with the login that loses its right, and broker 2 with another.
+    order = [(1, "other"), (1, "admin"), (2, "admin"), (2, "other")]
+    first, *keepers, last = (Device.subscribed(mqtt, "readings/revoked", node=node, user=user) for node, user in order)
+    numbers = count()
+    keepers[0].publish("readings/revoked", str(next(numbers)))
+    assert first.hear("0") == last.hear("0") == ["0"]
+    mqtt.command(f"acls --remove --force {rule}")
+    until("both are ended", lambda: keepers[0].publish("readings/revoked", str(next(numbers))) == 0 and first.farewells and last.farewells)
+    assert first.farewells[0] == last.farewells[0] == NOT_AUTHORIZED
+    sent = [str(number) for number in range(next(numbers))]
+    for keeper in keepers:
+        assert keeper.hear(sent[-1]) == sent
+        keeper.leave()
+
+
+def test_a_subscriber_that_does_not_read_costs_only_itself(mqtt: MqttCluster) -> None:
+    with socket.create_connection(("127.0.0.1", mqtt.ports[2]), 60) as slow:
+        slow.sendall(connect_packet("slow", "admin") + b"\x82\x0b\0\1\0\6bulk/#\1")
+        assert slow.makefile("rb").read(9) == b"\x20\2\0\0\x90\3\0\1\1"
+        mqtt.command("topics --create --topic bulk --replication-factor 1 --config min.insync.replicas=1")
+        quick = Device.subscribed(mqtt, "bulk/#", node=2)
+        for number in range(50):
+            assert quick.publish("bulk/dump", "x" * 900_000) == 0
+            until("the message", lambda: len(quick.messages) > number, pause=0.005)
+        until("the slow one is ended", lambda: "does not keep up" in mqtt.log(2))
+        assert not quick.farewells
+        quick.leave()
+
+
+def test_a_subscription_follows_a_topic_that_is_created_widened_and_replaced(mqtt: MqttCluster) -> None:
+    device = Device.subscribed(mqtt, "later/#")
+    for step, changes in enumerate((["--create --partitions 1"], ["--alter --partitions 3"], ["--delete", "--create --partitions 1"])):
+        for change in changes:
+            mqtt.command(f"topics --topic later {change}")
+        mqtt.produce("later", *(f"later/{number}={step}" for number in range(10)))
+        until("all messages", lambda: len(device.messages) >= 10 * (step + 1))
+    assert device.hear("2") == sorted("012" * 10)
+    device.leave()
