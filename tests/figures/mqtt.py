@@ -2,11 +2,12 @@
 
 Needs Debian's mosquitto, and in MILLRACE_TEST_PYTHON a Python with tests/compat/ecosystem/requirements.txt.
 A message counts when the cluster has it, since Mosquitto acknowledges before that."""
-import os, resource, shutil, socket, subprocess, sys, tempfile, time
+import os, resource, shutil, subprocess, sys, tempfile, time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from harness.cluster import SYSTEMS, Cluster
+from harness.devices import connect, packet, receive, text
 from processes import DEADLINE, TOP, begin, end_all, free_port, until
 
 DEVICES, WINDOW, PAYLOAD = 8, 100, b"x" * 100
@@ -22,33 +23,6 @@ class WithGateway(Cluster):
         gateway: dict[str, object] = {"millrace.gateway.mqtt.listener": f"mqtt://127.0.0.1:{GATEWAY_PORT}",
                                       "millrace.gateway.mqtt.routes": "#:direct"}
         return gateway if node == 1 else {}
-
-
-def packet(first: int, body: bytes) -> bytes:
-    assert len(body) < 128
-    return bytes([first, len(body)]) + body
-
-
-def text(value: str) -> bytes:
-    return len(value).to_bytes(2, "big") + value.encode()
-
-
-def receive(connection: socket.socket, length: int) -> bytes:
-    received = b""
-    while len(received) < length:
-        if not (more := connection.recv(length - len(received))):
-            raise EOFError("the MQTT broker has closed the connection")
-        received += more
-    return received
-
-
-def connect(port: int, client_id: str) -> socket.socket:
-    """A device of version 3.1.1."""
-    connection = socket.create_connection(("127.0.0.1", port), 60)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    connection.sendall(packet(0x10, text("MQTT") + b"\4\2\x0e\x10" + text(client_id)))
-    assert receive(connection, 4) == b"\x20\2\0\0"
-    return connection
 
 
 def publish(port: int, device: int, messages: int) -> None:

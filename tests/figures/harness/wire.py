@@ -21,12 +21,12 @@ def frame(key: int, version: int, body: bytes = b"") -> bytes:
     return struct.pack(">ihhi", 10 + len(body), key, version, 0) + text(None) + body
 
 
-def one_record(producer: bytes | None = None) -> bytes:
-    """A batch of one empty record, with its length. With a producer's id and epoch it is transactional."""
+def one_record(producer: bytes | None = None, record: bytes = b"\x0c\0\0\0\1\0\0") -> bytes:
+    """A batch of one record, by default empty, with its length. With a producer's id and epoch it is transactional."""
     now = int(time.time() * 1000)
     attributes, sequence = (0x10, 0) if producer else (0, -1)
     checked = struct.pack(">hiqq10sii", attributes, 0, now, now, producer or b"\xff" * 10, sequence, 1)
-    checked += b"\x0c\0\0\0\1\0\0"
+    checked += record
     return struct.pack(">iqiibI", len(checked) + 21, 0, len(checked) + 9, -1, 2, crc32c(checked)) + checked
 
 
