@@ -66,7 +66,7 @@ pub struct DevArgs {
     /// Where the gateways listen; with 0.0.0.0 every machine of the network can read and write, without a login
     #[arg(long, value_name = "IP", default_value = "127.0.0.1", conflicts_with = "no_gateways")]
     gateway_address: IpAddr,
-    /// A web site whose pages may call the HTTP gateways, as http://localhost:5173; may be repeated
+    /// A web site whose pages may call the gateways, as http://localhost:5173; may be repeated
     #[arg(long, value_name = "URL", conflicts_with = "no_gateways")]
     gateway_origin: Vec<String>,
 }
