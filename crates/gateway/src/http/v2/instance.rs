@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use millrace_client::{
     ClassicOptions, ClientError, ClusterClient, Consumer, ConsumerOptions, ConsumerRecord,
-    GroupConsumer, GroupOptions, GroupProtocol, StartPosition, TopicPartition,
+    GroupConsumer, GroupOptions, GroupProtocol, OffsetNotes, StartPosition, TopicPartition,
 };
 use millrace_model::{ErrorCode, Offset};
 use regex::Regex;
@@ -27,6 +27,10 @@ pub struct Options {
     pub read_committed: bool,
     /// How long a request for records waits, unless it names a time.
     pub wait: Duration,
+    /// A request for records goes on waiting until their keys and values have this size.
+    pub min_bytes: usize,
+    /// How long the group waits for this member after its gateway has gone.
+    pub session_timeout: Duration,
 }
 
 /// A consumer between the requests of its owner.
@@ -91,8 +95,12 @@ impl Instance {
                 subscription.pattern = pattern;
             }
             Source::None => {
+                let usual = ClassicOptions::default();
+                let session_timeout = self.options.session_timeout;
+                let heartbeat_interval = usual.heartbeat_interval.min(session_timeout / 3);
+                let classic = ClassicOptions { session_timeout, heartbeat_interval, ..usual };
                 let options = GroupOptions {
-                    protocol: GroupProtocol::Classic(ClassicOptions::default()),
+                    protocol: GroupProtocol::Classic(classic),
                     commit_interval: None,
                     max_poll_records: 1,
                     ..GroupOptions::new(&self.options.group, topics.clone(), self.options.reset)
@@ -205,13 +213,15 @@ impl Instance {
             };
             match polled {
                 Ok(Some(record)) => {
-                    if self.ready.is_empty() {
-                        // The first record waits only briefly for others.
+                    let was_short = self.ready.is_empty() || bytes < self.options.min_bytes;
+                    bytes += size(&record);
+                    if was_short && bytes >= self.options.min_bytes {
+                        // An answer that is large enough waits only briefly for further records.
                         deadline = self.now() + INSTANCE_FETCH_WAIT;
                     }
-                    bytes += size(&record);
                     self.ready.push(ConsumerRecord { headers: Vec::new(), ..record });
                 }
+                Ok(None) if bytes < self.options.min_bytes => self.forget_revoked(),
                 _ if !self.ready.is_empty() => break,
                 Err(error) => return Err(error.into()),
                 Ok(None) => self.forget_revoked(),
@@ -233,7 +243,11 @@ impl Instance {
     }
 
     /// Commits these offsets, or with `None` all that was handed out and the starts of other partitions.
-    pub async fn commit(&mut self, given: Option<BTreeMap<TopicPartition, Offset>>) -> Result<()> {
+    pub async fn commit(
+        &mut self,
+        given: Option<BTreeMap<TopicPartition, Offset>>,
+        notes: &OffsetNotes,
+    ) -> Result<()> {
         self.forget_revoked();
         let is_all = given.is_none();
         if is_all {
@@ -249,8 +263,8 @@ impl Instance {
             return Ok(());
         }
         match &mut self.source {
-            Source::Subscribed(own) => own.member.commit_offsets(&offsets).await?,
-            _ => self.client.commit_offsets(&self.options.group, &offsets).await?,
+            Source::Subscribed(own) => own.member.commit_offsets(&offsets, notes).await?,
+            _ => self.client.commit_noted_offsets(&self.options.group, &offsets, notes).await?,
         }
         self.starts.retain(|partition, _| !offsets.contains_key(partition));
         if is_all {
@@ -286,7 +300,7 @@ impl Instance {
         if !self.options.commits_automatically {
             return Ok(());
         }
-        unless_rebalancing(self.commit(None).await)
+        unless_rebalancing(self.commit(None, &OffsetNotes::new()).await)
     }
 
     /// Notes where the member's new partitions begin. Returns whether there are any.
@@ -316,7 +330,9 @@ impl Instance {
             return Ok(());
         }
         self.forget_revoked();
-        unless_rebalancing(Box::pin(self.commit(Some(self.starts.clone()))).await)
+        unless_rebalancing(
+            Box::pin(self.commit(Some(self.starts.clone()), &OffsetNotes::new())).await,
+        )
     }
 
     /// Another member may have committed later offsets of a revoked partition.
@@ -357,18 +373,23 @@ impl Instance {
     }
 }
 
-/// The topics that a client may see. Their metadata are not kept.
+/// The topics that a client may see, without internal ones. Their metadata are not kept.
 pub async fn topic_names(client: &ClusterClient) -> std::result::Result<Vec<String>, ClientError> {
     let request = millrace_protocol::messages::metadata_request::MetadataRequest {
         topics: None,
         allow_auto_topic_creation: false,
         ..Default::default()
     };
-    Ok(client.call(&request).await?.topics.into_iter().filter_map(|topic| topic.name).collect())
+    let topics = client.call(&request).await?.topics;
+    Ok(topics
+        .into_iter()
+        .filter(|topic| !topic.is_internal)
+        .filter_map(|topic| topic.name)
+        .collect())
 }
 
 /// The bytes of a record's key and value.
-fn size(record: &ConsumerRecord) -> usize {
+pub fn size(record: &ConsumerRecord) -> usize {
     [&record.key, &record.value].into_iter().flatten().map(|part| part.len()).sum()
 }
 
