@@ -24,8 +24,9 @@ pub const RECORD_OVERHEAD_BYTES: usize = 400;
 pub const MAX_REPEATED_BODIES: usize = 4;
 /// Records that are sent again one by one, because their batch was too large for the topic.
 pub const MAX_SINGLE_RECORDS: usize = 1000;
-/// How often the rejected records of a request are sent again. Each round takes a new producer.
-pub const MAX_REWRITE_ROUNDS: usize = 16;
+/// How long after its start a write sends rejected records again. It is what `REQUEST_TIMEOUT` leaves
+/// beside the body, the creation of the topic and the delivery timeout of the last round.
+pub const REWRITE_TIME: Duration = Duration::from_secs(25);
 /// How often a write without an outcome checks that its topic still exists.
 pub const TOPIC_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A compressed body is unpacked and charged in steps of this size.

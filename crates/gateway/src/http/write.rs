@@ -10,9 +10,8 @@ use millrace_model::ErrorCode;
 use tokio::sync::oneshot;
 
 use super::error::{Error, Result};
-use super::limits::{
-    MAX_REWRITE_ROUNDS, MAX_SINGLE_RECORDS, TOPIC_CHECK_INTERVAL, TOPIC_CREATION_WAIT,
-};
+use super::limits::{MAX_SINGLE_RECORDS, REWRITE_TIME, TOPIC_CHECK_INTERVAL, TOPIC_CREATION_WAIT};
+use crate::limits::PRODUCER_BATCH_BYTES;
 use crate::session::{Session, Writer};
 
 /// The outcomes so far. They are handed over when the last callback has ended.
@@ -69,24 +68,24 @@ pub async fn write(
     count: usize,
     records: Records<'_>,
 ) -> Vec<SendResult> {
+    let clock = &session.client.host().clock;
+    let deadline = clock.now() + REWRITE_TIME;
     let shared = session.writer();
     let mut outcomes = write_watching(session, &shared, topic, count, records).await;
     let is_rejected =
         |outcome: &SendResult| outcome.as_ref().is_err_and(|error| is_rejection(error));
     let mut rejected = Vec::from_iter((0..count).filter(|place| is_rejected(&outcomes[*place])));
     let mut writer = shared;
-    for round in 0..MAX_REWRITE_ROUNDS {
-        if rejected.is_empty() || writer.has_timed_out() {
-            break;
-        }
+    let mut batch_bytes = PRODUCER_BATCH_BYTES;
+    let mut is_searching = false;
+    while !rejected.is_empty() && !writer.has_timed_out() && clock.now() < deadline {
         // Rounds of batches make progress. Rounds of single records find the record that is refused.
         let is_few = rejected.len() <= MAX_SINGLE_RECORDS;
-        let goes_singly = round % 2 == 1
-            || rejected.len() == 1
-            || (is_few && is_too_large(&outcomes[rejected[0]]));
+        let was_too_large = is_too_large(&outcomes[rejected[0]]);
+        let goes_singly = is_searching || rejected.len() == 1 || (is_few && was_too_large);
         let tried =
             if goes_singly && !is_few { &rejected[..MAX_SINGLE_RECORDS] } else { &rejected[..] };
-        writer = if goes_singly { session.writer_with_batches_of(1) } else { session.own_writer() };
+        writer = session.writer_with_batches_of(if goes_singly { 1 } else { batch_bytes });
         let again = |number: usize| records(tried[number]);
         let latest = write_watching(session, &writer, topic, tried.len(), &again).await;
         for (place, outcome) in tried.iter().zip(latest) {
@@ -101,8 +100,31 @@ pub async fn write(
                 outcomes[place] = outcomes[refused].clone();
             }
         }
+        is_searching = !goes_singly || refused.is_some();
+        if was_too_large && !is_searching {
+            // Each record fits the topic, so their batch was too large.
+            batch_bytes = batch_bytes.div_ceil(8);
+        }
     }
+    give_up(&mut outcomes, &rejected, writer.has_timed_out());
     outcomes
+}
+
+/// Gives the records that are `left` a retriable error, since their batch's error may be another record's.
+fn give_up(outcomes: &mut [SendResult], left: &[usize], has_timed_out: bool) {
+    if left.is_empty() {
+        return;
+    }
+    let message = Some("the record was not written and can be sent again".to_owned());
+    let unwritten = Arc::new(ClientError::Broker { code: ErrorCode::RequestTimedOut, message });
+    for place in left {
+        // A batch that was repeated until its time was over may be in the log.
+        let is_uncertain =
+            has_timed_out && outcomes[*place].as_ref().is_err_and(|error| error.is_retriable());
+        if !is_uncertain {
+            outcomes[*place] = Err(unwritten.clone());
+        }
+    }
 }
 
 fn is_too_large(outcome: &SendResult) -> bool {
