@@ -84,6 +84,8 @@ impl FromRequest<()> for Call {
         let ConnectInfo::<SocketAddr>(peer) =
             head.extensions.remove().expect("the listener adds the peer");
         let mut query = query::parse(head.uri.query().unwrap_or_default())?;
+        // Libraries such as jQuery add this parameter to get past caches.
+        query.remove("_");
         // EventSource and WebSocket cannot send headers (RFC 6750, 2.3).
         let token = query.remove("access_token");
         let credential = match (header(&head.headers, "authorization"), token) {

@@ -110,6 +110,12 @@ impl From<&ClientError> for Error {
                 | ErrorCode::ClusterAuthorizationFailed => 40301,
                 ErrorCode::UnknownTopicOrPartition => 40401,
                 ErrorCode::UnknownTopicId => return Error::new(40401, "The topic does not exist."),
+                ErrorCode::InvalidSessionTimeout => {
+                    return Error::invalid(format!(
+                        "{code}: create the consumer with a session.timeout.ms between the brokers' \
+                         group.min.session.timeout.ms and group.max.session.timeout.ms."
+                    ));
+                }
                 ErrorCode::OffsetOutOfRange => 410,
                 ErrorCode::MessageTooLarge
                 | ErrorCode::RecordListTooLarge
@@ -118,7 +124,6 @@ impl From<&ClientError> for Error {
                 | ErrorCode::InvalidRecord
                 | ErrorCode::InvalidTimestamp
                 | ErrorCode::InvalidGroupId
-                | ErrorCode::InvalidSessionTimeout
                 | ErrorCode::InvalidRequest => 400,
                 ErrorCode::GroupIdNotFound | ErrorCode::InconsistentGroupProtocol => 409,
                 ErrorCode::RebalanceInProgress

@@ -195,7 +195,7 @@ pub async fn seek_to_end(mut call: Call) -> Result<StatusCode> {
 /// as clients of Redpanda's proxy send it, is committed as it is.
 pub async fn commit(mut call: Call) -> Result<Response> {
     let Commit { offsets, partitions } = named::read(&mut call).await?;
-    let mut given = offsets.is_some().then(BTreeMap::new);
+    let mut given = (offsets.is_some() || partitions.is_some()).then(BTreeMap::new);
     let mut notes = OffsetNotes::new();
     for (places, step) in [(offsets, 1), (partitions, 0)] {
         for place in items(places)? {

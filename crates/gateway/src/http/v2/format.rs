@@ -2,9 +2,11 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use millrace_client::ConsumerRecord;
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::http::compact::{Numbers, compact};
+use crate::http::compact::{REPEATED_MEMBER, Role, compact};
+use crate::http::error::Error;
 use crate::http::fields::from_base64;
 
 /// An embedded format.
@@ -53,19 +55,40 @@ impl Format {
         }
     }
 
-    /// The bytes of a key or value; `None` if it is not of this format.
-    pub fn decode(self, part: &RawValue, numbers: Numbers) -> Option<Bytes> {
+    /// The bytes of a key or value, or what is wrong with it.
+    pub fn decode(self, part: &RawValue, role: Role) -> Result<Bytes, &'static str> {
         match self {
-            Format::Json => Some(compact(part, numbers).into()),
+            Format::Json => compact(part, role).map(Bytes::from).ok_or(REPEATED_MEMBER),
             Format::Binary => {
-                let text: String = serde_json::from_str(part.get()).ok()?;
-                from_base64(&text)
+                let text = serde_json::from_str::<String>(part.get()).ok();
+                text.and_then(|text| from_base64(&text)).ok_or("is no base64 string")
             }
         }
     }
 
-    /// A key or value for an answer. In the format `json`, bytes that are no JSON become a string,
-    /// since an error would stop the consumer at that record for ever.
+    /// How many records come before the first that this format cannot carry (GATE-17).
+    ///
+    /// # Errors
+    /// If it cannot carry the very first.
+    pub fn count_readable(self, records: &[ConsumerRecord]) -> Result<usize, Error> {
+        let is_unreadable = |record: &ConsumerRecord| {
+            let mut parts = [&record.key, &record.value].into_iter().flatten();
+            self == Format::Json && parts.any(|part| std::str::from_utf8(part).is_err())
+        };
+        let place = records.iter().position(is_unreadable);
+        if place != Some(0) {
+            return Ok(place.unwrap_or(records.len()));
+        }
+        let ConsumerRecord { topic, partition, offset, .. } = &records[0];
+        let message = format!(
+            "The key or value at offset {} of {topic}-{partition} is not UTF-8; read it in the \
+             format binary, or seek past it.",
+            offset.get()
+        );
+        Err(Error::new(40601, message))
+    }
+
+    /// A key or value of a readable record. In the format `json`, text that is no JSON becomes a string.
     pub fn encode(self, bytes: &[u8]) -> Box<RawValue> {
         let text = match self {
             Format::Json => match serde_json::from_slice(bytes) {
@@ -90,7 +113,7 @@ mod tests {
         {
             let body = Bytes::from(text);
             assert_eq!(
-                format.decode(serde_json::from_slice(&body).unwrap(), Numbers::AsWritten).unwrap(),
+                format.decode(serde_json::from_slice(&body).unwrap(), Role::Value).unwrap(),
                 bytes
             );
             assert_eq!(format.encode(bytes).get(), text);

@@ -1,12 +1,15 @@
 //! One consumer instance: a member of a group, or a reader of the partitions that it was given.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_client::{
     ClassicOptions, ClientError, ClusterClient, Consumer, ConsumerOptions, ConsumerRecord,
-    GroupConsumer, GroupOptions, GroupProtocol, OffsetNotes, StartPosition, TopicPartition,
+    GroupConsumer, GroupOptions, GroupProtocol, OffsetNotes, Rebalance, StartPosition,
+    TopicPartition,
 };
+use millrace_host::Mutex;
 use millrace_model::{ErrorCode, Offset};
 use regex::Regex;
 use tokio::time::Instant;
@@ -44,7 +47,8 @@ pub struct Instance {
     ready: Vec<ConsumerRecord>,
     /// The offsets behind the records that were handed out and are not committed.
     uncommitted: BTreeMap<TopicPartition, Offset>,
-    /// Where it has begun at the end of partitions for which the group has no offset yet (GATE-18).
+    /// Where it has begun at the end of partitions for which the group has no offset yet, and where a
+    /// member has sought to (GATE-18).
     starts: BTreeMap<TopicPartition, Offset>,
 }
 
@@ -66,6 +70,8 @@ impl Source {
 
 struct Subscription {
     member: GroupConsumer,
+    /// The partitions that the member has given up since the last look, even if it has them again.
+    revoked: Arc<Mutex<BTreeSet<TopicPartition>>>,
     topics: Vec<String>,
     /// The pattern that chooses the topics, and when they are chosen again.
     pattern: Option<(Regex, Instant)>,
@@ -105,9 +111,16 @@ impl Instance {
                     max_poll_records: 1,
                     ..GroupOptions::new(&self.options.group, topics.clone(), self.options.reset)
                 };
-                let member = GroupConsumer::with_options(&self.client, options, self.reading());
+                let mut member = GroupConsumer::with_options(&self.client, options, self.reading());
+                let revoked = Arc::new(Mutex::new(BTreeSet::new()));
+                let noted = revoked.clone();
+                member.on_rebalance(move |change| {
+                    if let Rebalance::Revoked(partitions) = change {
+                        noted.lock().extend(partitions);
+                    }
+                });
                 self.source =
-                    Source::Subscribed(Box::new(Subscription { member, topics, pattern }));
+                    Source::Subscribed(Box::new(Subscription { member, revoked, topics, pattern }));
             }
         }
         self.match_pattern().await
@@ -180,6 +193,7 @@ impl Instance {
             let message = format!("{topic}-{index} is not assigned to this consumer.");
             return Err(Error::new(40903, message));
         }
+        let is_member = matches!(self.source, Source::Subscribed(_));
         for (partition @ (topic, index), start) in targets {
             let next = match &mut self.source {
                 Source::None => continue,
@@ -188,6 +202,13 @@ impl Instance {
             };
             self.ready.retain(|record| record.partition != *index || record.topic != *topic);
             self.uncommitted.insert(partition.clone(), next);
+            if is_member {
+                self.starts.insert(partition.clone(), next);
+            }
+        }
+        if is_member && self.options.commits_automatically {
+            // A rebalance goes on at the committed offsets, so the seek fails if this commit does.
+            Box::pin(self.commit(Some(self.starts.clone()), &OffsetNotes::new())).await?;
         }
         Ok(())
     }
@@ -211,6 +232,9 @@ impl Instance {
                 }
                 Source::Assigned(consumer, _) => Box::pin(consumer.next()).await,
             };
+            if self.drop_ready_of_revoked() {
+                bytes = self.ready.iter().map(size).sum();
+            }
             match polled {
                 Ok(Some(record)) => {
                     let was_short = self.ready.is_empty() || bytes < self.options.min_bytes;
@@ -235,7 +259,9 @@ impl Instance {
             }
         }
         self.forget_revoked();
-        let records = std::mem::take(&mut self.ready);
+        let readable = self.options.format.count_readable(&self.ready)?;
+        let held_back = self.ready.split_off(readable);
+        let records = std::mem::replace(&mut self.ready, held_back);
         for record in &records {
             self.uncommitted.insert((record.topic.clone(), record.partition), record.offset.next());
         }
@@ -252,7 +278,7 @@ impl Instance {
         let is_all = given.is_none();
         if is_all {
             self.note_starts();
-            self.forget_starts_of_deleted_topics().await;
+            self.forget_deleted_topics().await;
         }
         let offsets = given.unwrap_or_else(|| {
             let mut positions = self.starts.clone();
@@ -313,13 +339,15 @@ impl Instance {
     }
 
     /// A commit that names a deleted topic would wait for it, and fail.
-    async fn forget_starts_of_deleted_topics(&mut self) {
-        let mut topics = Vec::from_iter(self.starts.keys().map(|(topic, _)| topic.clone()));
-        topics.dedup();
+    async fn forget_deleted_topics(&mut self) {
+        let topics = BTreeSet::from_iter(
+            self.starts.keys().chain(self.uncommitted.keys()).map(|(topic, _)| topic.clone()),
+        );
         for topic in topics {
             let found = Box::pin(self.client.fetch_topic(&topic, false)).await;
             if found.is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
                 self.starts.retain(|(other, _), _| *other != topic);
+                self.uncommitted.retain(|(other, _), _| *other != topic);
             }
         }
     }
@@ -335,8 +363,21 @@ impl Instance {
         )
     }
 
+    /// A partition that comes back is read from its committed offset, so its records would be in `ready`
+    /// twice. Returns whether any partition was revoked.
+    fn drop_ready_of_revoked(&mut self) -> bool {
+        let Source::Subscribed(own) = &self.source else { return false };
+        let revoked = std::mem::take(&mut *own.revoked.lock());
+        if revoked.is_empty() {
+            return false;
+        }
+        self.ready.retain(|record| !revoked.contains(&(record.topic.clone(), record.partition)));
+        true
+    }
+
     /// Another member may have committed later offsets of a revoked partition.
     fn forget_revoked(&mut self) {
+        self.drop_ready_of_revoked();
         let owned = self.source.assignment();
         let is_owned = |partition: &TopicPartition| owned.binary_search(partition).is_ok();
         self.uncommitted.retain(|partition, _| is_owned(partition));
@@ -347,7 +388,7 @@ impl Instance {
     async fn match_pattern(&mut self) -> Result<()> {
         let now = self.now();
         let Source::Subscribed(subscription) = &mut self.source else { return Ok(()) };
-        let Subscription { member, topics, pattern } = &mut **subscription;
+        let Subscription { member, topics, pattern, .. } = &mut **subscription;
         if let Some((pattern, due)) = pattern.as_mut().filter(|(_, due)| now >= *due) {
             *topics = topic_names(&self.client).await?;
             topics.retain(|name| pattern.is_match(name) && !name.starts_with("__"));

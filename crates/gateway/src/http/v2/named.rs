@@ -2,7 +2,7 @@
 
 use millrace_client::TopicPartition;
 use millrace_model::Offset;
-use serde::de::{DeserializeOwned, Error as _};
+use serde::de::{DeserializeOwned, Error as _, IgnoredAny};
 use serde::{Deserialize, Deserializer};
 
 use super::instances::Instances;
@@ -50,7 +50,7 @@ struct Partition {
     partition: Whole<i32>,
 }
 
-/// An offset of a partition.
+/// An offset of a partition. Clients also name it by a whole record, as they got it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AtOffset {
@@ -58,6 +58,12 @@ pub struct AtOffset {
     partition: Whole<i32>,
     offset: Whole<i64>,
     pub metadata: Option<String>,
+    #[serde(rename = "key")]
+    _key: Option<IgnoredAny>,
+    #[serde(rename = "value")]
+    _value: Option<IgnoredAny>,
+    #[serde(rename = "timestamp")]
+    _timestamp: Option<IgnoredAny>,
 }
 
 /// A time in a partition.

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use super::format::Format;
 use super::metadata::partition_in_path;
 use crate::http::call::{Call, PROXY_JSON, answer, parse};
-use crate::http::compact::Numbers;
+use crate::http::compact::Role;
 use crate::http::error::{Error, Result};
 use crate::http::fields::{NoSchema, Whole, up_to_limit};
 use crate::http::limits::{MAX_WRITTEN_RECORDS, RECORD_OVERHEAD_BYTES};
@@ -118,9 +118,9 @@ fn read(body: &Bytes, format: Format, partition: Option<i32>) -> Result<Vec<Prod
     }
     let record = |(place, given): (usize, Given<'_>)| {
         let decode = |name: &str, format: Format, part: Option<&RawValue>| {
-            let wrong = || Error::new(422, format!("records[{place}].{name} is no base64 string."));
-            let numbers = if name == "key" { Numbers::Uniform } else { Numbers::AsWritten };
-            part.map(|part| format.decode(part, numbers).ok_or_else(wrong)).transpose()
+            let wrong = |why: &str| Error::new(422, format!("records[{place}].{name} {why}."));
+            let role = if name == "key" { Role::Key } else { Role::Value };
+            part.map(|part| format.decode(part, role).map_err(wrong)).transpose()
         };
         let header = |Header { key, value }| Ok((key, decode("headers", Format::Binary, value)?));
         let own = given.partition.map(|Whole(index)| index);
@@ -129,6 +129,9 @@ fn read(body: &Bytes, format: Format, partition: Option<i32>) -> Result<Vec<Prod
                 422,
                 format!("records[{place}].partition differs from the path."),
             ));
+        }
+        if given.timestamp.is_some_and(|Whole(time)| time < 0) {
+            return Err(Error::new(422, format!("records[{place}].timestamp is negative.")));
         }
         Ok(ProducerRecord {
             partition: partition.or(own),

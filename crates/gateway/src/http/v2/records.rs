@@ -83,6 +83,7 @@ pub async fn of_partition(call: Call) -> Result<Response> {
             }
         }
     }
+    records.truncate(format.count_readable(&records)?);
     Ok(answer(&call, format, media_type, &records))
 }
 

@@ -25,6 +25,8 @@ struct RecordStream {
     cluster: String,
     topic: String,
     splitter: Splitter,
+    /// The records of earlier batches.
+    reported: usize,
     has_ended: bool,
 }
 
@@ -37,7 +39,8 @@ pub async fn produce(mut call: Call) -> Result<Response> {
     if is_whole {
         splitter.push(&call.body().await?);
     }
-    let mut records = Box::new(RecordStream { call, cluster, topic, splitter, has_ended: false });
+    let mut records =
+        Box::new(RecordStream { call, cluster, topic, splitter, reported: 0, has_ended: false });
     let first = Box::pin(records.next_reports()).await;
     match &first[..] {
         [] => return Err(Error::new(422, "The body has no record.")),
@@ -65,17 +68,20 @@ impl RecordStream {
             && let Err(error) = self.gather(&mut batch).await
         {
             self.has_ended = true;
-            batch.push(Err(error));
+            batch.push(Err(ending_after(self.reported + batch.len(), error)));
         }
         if batch.iter().any(Result::is_ok)
             && let Err(error) = self.check(&mut batch).await
         {
-            self.has_ended |= matches!(error.status.as_u16(), 401 | 403 | 429);
+            let is_fatal = matches!(error.status.as_u16(), 401 | 403 | 429);
+            self.has_ended |= is_fatal;
+            let error = if is_fatal { ending_after(self.reported, error) } else { error };
             batch
                 .iter_mut()
                 .filter(|record| record.is_ok())
                 .for_each(|record| *record = Err(error.clone()));
         }
+        self.reported += batch.len();
         let good = Vec::from_iter(batch.iter().flatten());
         let content = |place: usize| good[place].content.clone();
         let mut outcomes =
@@ -163,4 +169,11 @@ impl RecordStream {
             .map(|report| report.unwrap_or_else(|error| error.proxy_text()) + "\r\n");
         call.charged_answer(String::from_iter(lines).into_bytes())
     }
+}
+
+/// The error that ends a stream after `count` records. Later records get no report of their own.
+fn ending_after(count: usize, error: Error) -> Error {
+    let cause = error.message.trim_end_matches('.');
+    let message = format!("{cause}. Nothing from record {} on was written.", count + 1);
+    Error { message, ..error }
 }

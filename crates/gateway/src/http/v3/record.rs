@@ -8,7 +8,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::http::call::parse;
-use crate::http::compact::{Numbers, compact};
+use crate::http::compact::{REPEATED_MEMBER, Role, compact};
 use crate::http::error::{Error, Result};
 use crate::http::fields::{NoSchema, Whole, from_base64, up_to_limit};
 use crate::http::limits::MAX_WRITTEN_RECORDS;
@@ -72,8 +72,8 @@ impl Record {
             let wrong = || Error::invalid("The value of a header is not base64.");
             Ok((name, value.map(|text| from_base64(&text).ok_or_else(wrong)).transpose()?))
         };
-        let (key_type, key) = decode("key", given.key, Numbers::Uniform)?;
-        let (value_type, value) = decode("value", given.value, Numbers::AsWritten)?;
+        let (key_type, key) = decode("key", given.key, Role::Key)?;
+        let (value_type, value) = decode("value", given.value, Role::Value)?;
         let content = ProducerRecord {
             partition: given.partition_id.map(|Whole(index)| index),
             key,
@@ -110,7 +110,7 @@ impl Record {
 fn decode(
     name: &str,
     part: Option<Part<'_>>,
-    numbers: Numbers,
+    role: Role,
 ) -> Result<(Option<String>, Option<Bytes>)> {
     let Some(Part { kind, data, .. }) = part else { return Ok((None, None)) };
     let kind = kind.map(|kind| kind.to_ascii_uppercase());
@@ -119,7 +119,10 @@ fn decode(
         |data: &RawValue| serde_json::from_str::<String>(data.get()).map_err(|_| wrong("a string"));
     let bytes = match (kind.as_deref(), data) {
         (None | Some("JSON" | "STRING" | "BINARY"), None) => None,
-        (Some("JSON"), Some(data)) => Some(compact(data, numbers).into()),
+        (Some("JSON"), Some(data)) => {
+            let repeated = || Error::invalid(format!("{name}.data {REPEATED_MEMBER}."));
+            Some(compact(data, role).ok_or_else(repeated)?.into())
+        }
         (Some("STRING"), Some(data)) => Some(text(data)?.into()),
         (Some("BINARY"), Some(data)) => {
             Some(from_base64(&text(data)?).ok_or_else(|| wrong("base64"))?)
