@@ -14,6 +14,7 @@ from single_broker import BINARY, Broker
 
 Nodes = list[tuple[Broker, Caller]]
 AS_JSON = {"Content-Type": PROXY_JSON}
+EARLIEST: dict[str, object] = {"auto.offset.reset": "earliest"}
 PACKED = {"Content-Encoding": "gzip"}
 
 
@@ -42,11 +43,31 @@ def string(text: str, **more: object) -> bytes:
     return json.dumps({"partition_id": 0, "value": {"type": "STRING", "data": text}, **more}).encode()
 
 
+def join(caller: Caller, group: str, name: str, topic: str, settings: dict[str, object] = {}) -> str:
+    """The path of a new consumer, once it has partitions."""
+    own = f"/consumers/{group}/instances/{name}"
+    caller.ok("POST", f"/consumers/{group}", {"name": name, "session.timeout.ms": 6000, **settings})
+    caller.ok("POST", f"{own}/subscription", {"topics": [topic]})
+    until(f"{own} has partitions", lambda: caller.ok("GET", f"{own}/assignments")["partitions"])
+    return own
+
+
 def test_equal_json_gives_equal_keys(one: Caller) -> None:
     for key in ('{"id":1.5,"of":"Müller/2"}', '{ "id": 15e-1,\n "of": "M\\u00fcller\\/2" }'):
         one.ok("POST", "/topics/equal", ('{"records":[{"key":%s,"value":[ 1.50 ]}]}' % key).encode(), AS_JSON)
         one.ok("POST", version_3(one, "equal"), ('{"key":{"type":"JSON","data":%s},"value":{"type":"JSON","data":[ 1.50 ]}}' % key).encode())
     assert [(record["key"], record["value"]) for record in one.records("equal")] == [('{"id":1.5,"of":"Müller/2"}', "[1.50]")] * 4
+
+
+def test_keys_have_the_bytes_of_jackson_and_values_keep_their_digits(one: Caller) -> None:
+    keys = {'"😀"': r'"\uD83D\uDE00"', r'"\ud83d\u00fc\u001f\u000a\u0022\u005c\\"': r'"\uD83Dü\u001F\n\"\\\\"', '{"a":{"a":"a"}}': '{"a":{"a":"a"}}',
+            "[-0,-0.00,0.10000000000000001,1e2,0.0010,1e-7,5e-324]": "[0,-0.0,0.1,100.0,0.001,1.0E-7,4.9E-324]"}
+    value = "[-0,0.10000000000000001]"
+    for key in keys:
+        one.ok("POST", "/topics/jackson/partitions/0", ('{"records":[{"key":%s,"value":%s}]}' % (key, value)).encode(), AS_JSON)
+    assert [(record["key"], record["value"]) for record in one.records("jackson")] == [(key, value) for key in keys.values()]
+    answer = one.call("POST", "/topics/jackson", rb'{"records":[{"key":{"a":1,"b":{},"\u0061":2}}]}', AS_JSON)
+    assert answer.status == 422 and "same name" in answer.json["message"]
 
 
 def test_bodies_are_read_rightly_or_refused(one: Caller) -> None:
@@ -88,7 +109,8 @@ def test_what_is_not_obeyed_is_refused_by_name(one: Caller) -> None:
         ("/topics/strict", {"records": [{}], "value_schema_id": 1}, "schemas"), ("/topics/strict", {"records": [{}], "key": 1}, "`key`"),
         ("/topics/strict/partitions/0", {"records": [{"partition": 1}]}, "differs"), ("/v1/queues/q/receive?topic=strict", {"limit": 5}, "no body"),
         (version_3(one, "strict"), {"value": {"type": "AVRO", "data": 1}}, "schemas"), (version_3(one, "strict"), [{}], "without a list"),
-        (version_3(one, "strict"), {"partition": 1}, "`partition`"), (version_3(one, "strict"), b'{"key":', "within a record"),
+        (version_3(one, "strict"), {"partition": 1}, "`partition`"), (version_3(one, "strict"), b'{"key":', "within a record. Nothing from record 1 on"),
+        ("/topics/strict", {"records": [{"timestamp": -5}]}, "negative"),
     ]:
         answer = one.call("POST", path, body, AS_JSON)
         assert answer.status in (400, 422) and words in answer.body.decode(), (path, answer.body)
@@ -120,6 +142,70 @@ def test_a_record_that_is_too_large_fails_alone(one: Caller, small: int) -> None
     answer = one.call("POST", f"/topics/large-{small}/partitions/0", {"records": [{"value": value} for value in values]}, AS_JSON)
     assert answer.status == 413 and [place["offset"] for place in answer.json["offsets"]] == [0, None, 1, None, *values[4:]]
     assert one.values(f"large-{small}", "limit=10000") == list(map(str, range(2 + small)))
+
+
+def test_many_refused_records_fail_no_other(nodes: Nodes, one: Caller) -> None:
+    nodes[0][0].create("keyless", 1, cleanup_policy="compact")
+    records = [{"key": None if number % 10 == 5 else "k", "value": number} for number in range(200)]
+    answer = one.call("POST", "/topics/keyless", {"records": records}, AS_JSON)
+    assert [place["error_code"] for place in answer.json["offsets"]] == [None if record["key"] else 50002 for record in records]
+    assert one.values("keyless") == [str(record["value"]) for record in records if record["key"]]
+
+
+def test_many_records_fit_a_topic_with_small_batches(nodes: Nodes, one: Caller) -> None:
+    nodes[0][0].create("narrow", 1, max_message_bytes=2000)
+    one.ok("POST", "/topics/narrow", {"records": [{"value": number} for number in range(12_000)]}, AS_JSON)
+    assert one.values("narrow", "limit=10000") == list(map(str, range(12_000)))
+
+
+def test_a_seek_outlasts_a_rebalance(one: Caller) -> None:
+    for index in range(3):
+        one.ok("POST", f"/v1/topics/sought?partition={index}", b"x")
+    first = join(one, "sought", "a", "sought")
+    one.ok("POST", f"{first}/positions/beginning", {"partitions": [{"topic": "sought", "partition": index} for index in range(3)]})
+    second = join(one, "sought", "b", "sought")
+    assert {record["offset"] for record in one.ok("GET", f"{second}/records?timeout=20000")} == {0}
+    for own in first, second:
+        one.ok("DELETE", own)
+
+
+def test_an_answer_that_waits_through_a_rebalance_has_each_record_once(one: Caller) -> None:
+    for topic in "waiting", "beside":
+        one.ok("POST", f"/v1/topics/{topic}?partition=0", b"x")
+    first = join(one, "waiting", "a", "waiting", EARLIEST | {"fetch.min.bytes": 100})
+    with ThreadPoolExecutor(1) as thread:
+        reading = thread.submit(one.ok, "GET", f"{first}/records?timeout=30000")
+        second = join(one, "waiting", "b", "beside")
+        one.ok("POST", "/v1/topics/waiting?partition=0", b"x" * 100)
+    assert [record["offset"] for record in reading.result()] == [0, 1]
+    for own in first, second:
+        one.ok("DELETE", own)
+
+
+def test_a_commit_takes_polled_records_and_an_empty_list_commits_nothing(one: Caller) -> None:
+    one.ok("POST", "/v1/topics/echo?partition=0&lines", b"1\n2")
+    own = join(one, "echo", "a", "echo", EARLIEST | {"auto.commit.enable": False, "fetch.min.bytes": 2})
+    records = one.ok("GET", f"{own}/records?timeout=30000")
+    commits: list[tuple[str, object, list[int]]] = [("partitions", [], []), ("offsets", [], []), ("offsets", records, [2])]
+    for field, places, expected in commits:
+        one.ok("POST", f"{own}/offsets", {field: places})
+        committed = one.ok("GET", f"{own}/offsets", {"partitions": [{"topic": "echo", "partition": 0}]})
+        assert [place["offset"] for place in committed["offsets"]] == expected
+    assert "echo" in one.ok("GET", "/topics?_=1")
+    one.ok("DELETE", own)
+
+
+def test_the_format_json_stops_at_bytes_that_are_no_text(one: Caller) -> None:
+    one.ok("POST", "/v1/topics/latin?partition=0&lines", b"1\nM\xfcller\n3")
+    own = join(one, "latin", "a", "latin", EARLIEST | {"format": "json"})
+    poll = f"{own}/records?timeout=30000"
+    assert [record["value"] for record in one.ok("GET", poll)] == [1]
+    for path in poll, poll, "/topics/latin/partitions/0/records?offset=1&timeout=30000":
+        answer = one.call("GET", path, None, {"Accept": PROXY_JSON})
+        assert answer.status == 406 and "offset 1 of latin-0" in answer.json["message"]
+    one.ok("POST", f"{own}/positions", {"offsets": [{"topic": "latin", "partition": 0, "offset": 2}]})
+    assert [record["value"] for record in one.ok("GET", poll)] == [3]
+    one.ok("DELETE", own)
 
 
 def test_a_write_creates_its_deleted_topic_again(nodes: Nodes, one: Caller) -> None:
