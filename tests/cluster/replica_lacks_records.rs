@@ -63,8 +63,9 @@ fn remove(cluster: &mut Cluster, broker: NodeId, segments: &[(&str, i64)]) {
         let folder = cluster.node(broker).partition(&format!("{topic}-0"));
         fs::remove_file(folder.join(format!("{offset:020}.log"))).expect("the segment exists");
         fs::write(folder.join(format!("{offset:020}.gap")), "").expect("the folder exists");
-        fs::write(folder.join(format!(".millrace-adopted.{offset}")), "")
-            .expect("the folder exists");
+        let end = offset + if segments.contains(&(*topic, offset + 1)) { 2 } else { 1 };
+        let mark = folder.join(format!(".millrace-adopted.{offset}.{end}"));
+        fs::write(mark, "").expect("the folder exists");
     }
     cluster.restart(broker);
     segments.iter().for_each(|(topic, _)| cluster.wait_in_sync(topic, MINUTE));

@@ -7,7 +7,7 @@
 use millrace_host::properties::Properties;
 
 use crate::keys::{broker, topic};
-use crate::settings::Settings;
+use crate::settings::{CLUSTER_WIDE, Settings};
 use crate::topic::{TopicOverrides, text};
 
 /// The defaults of `file`, which has no dynamic settings, by the names of a broker's settings.
@@ -58,7 +58,7 @@ pub(crate) fn shared_by(others: &[&Properties]) -> Properties {
 
 /// Whether a broker's setting is one of those that say how logs are kept.
 pub(crate) fn is_of_logs(name: &str) -> bool {
-    name.starts_with("log.")
+    name.starts_with("log.") || CLUSTER_WIDE.contains(&name)
 }
 
 /// Those of the `own` policies that one of the `others` has too.

@@ -18,6 +18,7 @@ mod start;
 mod swaps;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -124,8 +125,8 @@ struct LogLoader<'a> {
     now: Timestamp,
     /// The log is compacted up to this offset.
     cleaned: Option<Offset>,
-    /// The first offsets of the gaps in a log that Kafka may have made; `None` after its first start.
-    adopted_gaps: Option<Vec<Offset>>,
+    /// The gaps in a log that Kafka may have made; `None` after its first start.
+    adopted_gaps: Option<Vec<Range<Offset>>>,
     /// The files in the folder.
     names: BTreeSet<String>,
     found: LoadedSegments,

@@ -135,9 +135,9 @@ pub(crate) fn accepted_gap(from: Offset) -> String {
     format!("{:020}.gap", from.get())
 }
 
-/// The name of the empty file which says that the accepted gap from `from` on is Kafka's, and no operator's.
-pub(crate) fn adopted_gap(from: Offset) -> String {
-    format!("{ADOPTED}.{}", from.get())
+/// The name of the empty file which says that exactly this accepted gap is Kafka's, and no operator's.
+pub(crate) fn adopted_gap(from: Offset, to: Offset) -> String {
+    format!("{ADOPTED}.{}.{}", from.get(), to.get())
 }
 
 /// The offset in the name of a start mark of formats 6 to 10, `OFFSET.start`.

@@ -141,6 +141,46 @@ fn a_log_with_an_accepted_gap_is_copied_anew_if_it_has_other_replicas() {
 }
 
 #[test]
+fn an_adopted_gap_excuses_no_wider_one() {
+    for (adopted_end, is_proven) in [(24, true), (18, false)] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &EPOCHS).await;
+            let fault = |machine: &Machine| {
+                remove_all(machine, FOLDER, &format!("{:020}.log", 12));
+                for name in
+                    [format!("{:020}.gap", 12), format!(".millrace-adopted.12.{adopted_end}")]
+                {
+                    put_back(machine, &vec![(format!("{FOLDER}/{name}"), Vec::new())], "");
+                }
+            };
+            let machine = machine.restart(fault).await;
+            assert_eq!(replicated(&machine).await.damaged_from().is_none(), is_proven);
+        });
+    }
+}
+
+#[test]
+fn an_accepted_loss_proves_no_later_log_start() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &EPOCHS).await;
+        let fault = |machine: &Machine| {
+            for part in [".millrace-", "00000", "leader-epoch"] {
+                remove_all(machine, FOLDER, part);
+            }
+            for name in
+                [format!("{:020}.log", 42), format!("{:020}.start", 42), "accept-loss".into()]
+            {
+                put_back(machine, &vec![(format!("{FOLDER}/{name}"), Vec::new())], "");
+            }
+        };
+        let machine = machine.restart(fault).await;
+        assert!(replicated(&machine).await.is_unjudged());
+    });
+}
+
+#[test]
 fn a_single_segment_without_any_witness_is_doubted_after_a_crash() {
     simulate(async {
         let machine = Machine::new().await;

@@ -81,7 +81,7 @@ impl LogLoader<'_> {
                 let may_be_torn = was_scanned && end >= self.recovery_point && !was_missing;
                 if self.explains_gap(end, next)? || self.adopts_gap(end, next, may_be_torn) {
                     self.found.segments[last].ends_early = true;
-                    self.found.has_ordered_gap |= self.is_ordered_gap(end)?;
+                    self.found.has_ordered_gap |= self.is_ordered_gap(end, next)?;
                 } else if may_be_torn {
                     return Ok(false);
                 } else {
@@ -97,16 +97,16 @@ impl LogLoader<'_> {
     fn adopts_gap(&mut self, end: Offset, next: Offset, may_be_torn: bool) -> bool {
         let Some(gaps) = &mut self.adopted_gaps else { return false };
         let is_adopted = !may_be_torn || Some(next) <= self.cleaned;
-        gaps.extend(is_adopted.then_some(end));
+        gaps.extend(is_adopted.then_some(end..next));
         is_adopted
     }
 
     /// Records the adopted gaps, so that later ones count as damage.
     pub(super) fn finish_adoption(&self) -> Result<(), StorageError> {
         let Some(gaps) = &self.adopted_gaps else { return Ok(()) };
-        for from in gaps {
-            self.folder.open(&names::adopted_gap(*from), OpenMode::Create)?;
-            self.folder.open(&names::accepted_gap(*from), OpenMode::Create)?;
+        for gap in gaps {
+            self.folder.open(&names::adopted_gap(gap.start, gap.end), OpenMode::Create)?;
+            self.folder.open(&names::accepted_gap(gap.start), OpenMode::Create)?;
         }
         if !gaps.is_empty() {
             self.folder.sync()?;
@@ -120,10 +120,10 @@ impl LogLoader<'_> {
         self.folder.open(ADOPTED, OpenMode::Create).map(drop)
     }
 
-    /// Whether an operator has accepted the gap at `end`, and no start has adopted it. An older release does not tell
+    /// Whether the gap at `end` is accepted, and no start has adopted all of it. An older release does not tell
     /// the two apart, so the gaps in a log that it has adopted get their marks here.
-    fn is_ordered_gap(&self, end: Offset) -> Result<bool, StorageError> {
-        let mark = names::adopted_gap(end);
+    fn is_ordered_gap(&self, end: Offset, next: Offset) -> Result<bool, StorageError> {
+        let mark = names::adopted_gap(end, next);
         if !self.names.contains(&names::accepted_gap(end)) || self.names.contains(&mark) {
             return Ok(false);
         }

@@ -325,7 +325,7 @@ impl LogLoader<'_> {
         // A log whose records are all deleted has no epoch, and so no tag.
         let fits_row = offsets.is_empty() || (has_known_end && self.has_slept_without_marks());
         let is_unknown = begins_later || self.marks.has_adopted_start || !fits_row;
-        is_unknown && !self.marks.is_adopting && !self.accepts_loss
+        is_unknown && !self.marks.is_adopting
     }
 
     /// Whether another store has changed the folder or its log start, or it is from before an erasure.
