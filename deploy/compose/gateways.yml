@@ -8,6 +8,7 @@
 #   GATEWAY_HOSTS    further host names by which callers reach the HTTP gateways
 #   GATEWAY_ORIGINS  the web sites whose pages may call them, as http://localhost:5173
 #   MQTT_ROUTES      where MQTT messages go, as FILTER:TOPIC,FILTER:TOPIC
+#   MQTT_RETAINED    the routed topics whose retained messages new subscribers get
 
 x-environment: &environment
   # The addresses of the listener HOST do not work inside a container.
@@ -17,6 +18,7 @@ x-environment: &environment
   KAFKA_MILLRACE_GATEWAY_HTTP_ALLOWED_ORIGINS: ${GATEWAY_ORIGINS:-}
   KAFKA_MILLRACE_GATEWAY_MQTT_LISTENER: mqtt://:1883
   KAFKA_MILLRACE_GATEWAY_MQTT_ROUTES: "${MQTT_ROUTES:-#:mqtt}"
+  KAFKA_MILLRACE_GATEWAY_MQTT_RETAINED_TOPICS: ${MQTT_RETAINED:-}
 
 services:
   broker-1:

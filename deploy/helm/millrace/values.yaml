@@ -50,6 +50,7 @@ gateways:
   mqtt:
     enabled: false
     # Each is FILTER:TOPIC. The first match wins.
+    # For retained messages, name their topics in `config`, as millrace.gateway.mqtt.retained.topics.
     routes: ["#:mqtt"]
 
 # The store of tiered topics.
