@@ -109,7 +109,7 @@ def test_the_audit_log_has_the_address_of_the_socket(secured: Secured) -> None:
         subprocess.run(["mosquitto_pub", "-h", "127.0.0.1", "-p", str(secured.mqtt), "-A", address, "-u", "nobody", "-P", password,
                         "-V", "5", "-q", "1", "-t", "a", "-m", "x"], capture_output=True, timeout=60)
     wanted = {("http", 7, "logged in"), ("http", 7, "denied"), ("http", 8, "logged in"), ("http", 8, "denied"), ("http", 9, "login failed"),
-              ("mqtt", 10, "logged in"), ("mqtt", 11, "login failed")}
+              ("mqtt", 10, "logged in"), ("mqtt", 10, "denied"), ("mqtt", 11, "login failed")}
     audit = secured.folder / "audit"
 
     def missing() -> object:
