@@ -15,6 +15,8 @@ USERS = ("admin", "meter", "other", "panel", "nobody")
 TOPICS = ("readings", "state", "secret", "small", "faults", "kept")
 # These have routes, and single cases create them.
 MISSING_TOPICS = ("bulk", "later", "missing")
+# No case creates the topic `never`.
+OTHER_ROUTES = ",noise/#:!drop,never/#:never,never/diverted:small"
 BAD_LOGIN, NOT_AUTHORIZED, TAKEN_OVER, NO_ROUTE, REJECTED = 0x86, 0x87, 0x8E, 0x90, 0x83
 ORIGIN = "https://panel.test"
 # The broker whose gateway has TLS.
@@ -58,7 +60,7 @@ class MqttCluster:
                 "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:admin",
                 "millrace.node.secret": "5" * 64, "millrace.durability": "fsync", "default.replication.factor": 3, "min.insync.replicas": 2,
                 "millrace.gateway.mqtt.listener": f"{'mqtts' if node == TLS_NODE else 'mqtt'}://127.0.0.1:{port}",
-                "millrace.gateway.mqtt.routes": ",".join(f"{topic}/#:{topic}" for topic in TOPICS + MISSING_TOPICS) + ",noise/#:!drop",
+                "millrace.gateway.mqtt.routes": ",".join(f"{topic}/#:{topic}" for topic in TOPICS + MISSING_TOPICS) + OTHER_ROUTES,
                 "millrace.gateway.mqtt.retained.topics": "kept", "millrace.gateway.mqtt.allowed.origins": ORIGIN,
             }
             if node == TLS_NODE:

@@ -27,7 +27,7 @@ def test_messages_of_each_qos_arrive_once_and_in_order(mqtt: MqttCluster, versio
 def test_a_record_names_its_device_and_keeps_the_properties(mqtt: MqttCluster) -> None:
     mqtt.mosquitto(1, "-V", "mqttv5", "-i", "meter-7", "-r", "-t", "readings/headers", "-m", "42",
                    "-D", "publish", "content-type", "text/plain", "-D", "publish", "user-property", "site", "lima").check_returncode()
-    headers = "mqtt.client.id:meter-7,mqtt.qos:1,mqtt.retain:true,mqtt.content.type:text/plain,site:lima"
+    headers = "mqtt.client.id:meter-7,mqtt.qos:1,mqtt.retain:true,mqtt.content.type:text/plain,mqtt.origin:4e01bcfb,site:lima"
     assert mqtt.read("readings", "readings/headers") == [[headers, "readings/headers", "42"]]
 
 
@@ -73,6 +73,7 @@ def test_side_messages_end_no_connection(mqtt: MqttCluster, version: MQTTProtoco
         device.client.publish(topic, "x", 0)
     answers = [device.publish(topic, "x" * 3000) for topic in ("debug/boot", "small/dump", "noise/hum")]
     assert answers == ([NO_ROUTE, REJECTED, 0] if version == MQTTv5 else [0, 0, 0])
+    assert device.publish(key, "x" * 1_100_000) == (REJECTED if version == MQTTv5 else 0)
     assert device.publish(key, "21") == 0
     device.leave()
     assert mqtt.values(key) == ["21"]
@@ -92,6 +93,16 @@ def test_a_missing_topic_blocks_no_other_route_and_loses_no_message_of_qos_1(mqt
     assert device.answer(waiting) == 0
     device.leave()
     assert (mqtt.values("missing/state"), len(mqtt.values("readings/unblocked"))) == (["on"], 50)
+
+
+def test_a_message_for_a_topic_that_stays_missing_takes_a_later_route_or_is_refused(mqtt: MqttCluster) -> None:
+    old, new = Device.subscribed(mqtt, version=MQTTv311), Device.subscribed(mqtt)
+    assert old.publish("never/diverted", "kept") == 0
+    assert new.publish("never/refused", "x") == NO_ROUTE
+    old.leave()
+    new.leave()
+    assert [record[1:] for record in mqtt.read("small", "never/")] == [["never/diverted", "kept"]]
+    until("the topic is logged", lambda: any("does not exist" in line and "never" in line for line in mqtt.log(1).splitlines()))
 
 
 def test_a_packet_above_the_limit_is_refused_by_its_header(mqtt: MqttCluster) -> None:

@@ -33,6 +33,7 @@ def test_records_reach_the_subscribers_of_each_broker_once_and_in_order(mqtt: Mq
         assert [message.qos for message in device.messages] == [1] * 500
         for key in range(10):
             assert [int(message.payload) for message in device.messages if message.topic == f"kept/order/{key}"] == list(range(key, 500, 10))
+    until("the strays are logged", lambda: "no route leads from its key" in mqtt.log(1))
 
 
 def test_a_request_keeps_its_properties_and_a_subscription_can_end(mqtt: MqttCluster) -> None:
@@ -67,7 +68,14 @@ def test_an_erased_key_is_no_longer_retained(mqtt: MqttCluster) -> None:
         assert device.publish(f"kept/pupil/{name}", name, retain=True) == 0
         device.hear(name)
     assert len(retained(mqtt, "kept/pupil/#")) == 2
+    behind, one_at_a_time = Device(mqtt, "behind", user="admin"), Properties(PacketTypes.CONNECT)
+    one_at_a_time.ReceiveMaximum = 1
+    behind.client.manual_ack_set(True)
+    behind.connect(one_at_a_time)
+    assert [behind.subscribe(f"kept/pupil/{name}") for name in ("18", "17")] == [1, 1]
     mqtt.command("erase --topic kept --key kept/pupil/17 --yes")
+    until("the subscriber that is behind is ended", lambda: behind.farewells and "may have been erased" in mqtt.log(1))
+    assert behind.hear("18") == ["18"]
     until("the key is gone", lambda: retained(mqtt, "kept/pupil/#") == [("kept/pupil/18", "18")])
     device.publish("kept/pupil/18", "later")
     assert device.hear("later") == ["17", "18", "later"]

@@ -8,6 +8,8 @@
 //! `mailbox` of each connection that wants it, whose `subscriber` checks the `rights` and sends it.
 //! The rules and limits are in `MQTT.md` beside the crate.
 
+mod absences;
+mod allowance;
 mod audience;
 mod budget;
 mod certificates;
@@ -23,9 +25,11 @@ mod hub;
 mod inbox;
 mod job;
 mod lane;
+mod lenders;
 mod limits;
 mod mailbox;
 mod message;
+mod place;
 mod publication;
 mod reason;
 mod retained;
@@ -50,6 +54,7 @@ use tokio::sync::Semaphore;
 
 use crate::frame::Frame;
 use crate::values::{given, number};
+use absences::Absences;
 use budget::Budget;
 use certificates::Certificates;
 use client_ids::ClientIds;
@@ -111,6 +116,7 @@ pub async fn serve(frame: Frame, settings: Settings) {
     }));
     let gateway = Arc::new(Gateway {
         hub: Hub::new(&settings.routes, &logins),
+        absences: Absences::default(),
         rights: Rights::default(),
         certificates: settings.certificates,
         origins: settings.origins,

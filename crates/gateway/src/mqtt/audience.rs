@@ -1,8 +1,10 @@
 //! The subscriptions that one topic serves at this gateway.
 //!
-//! A new subscription gets a ticket and waits. The feed admits it once it has read all that was written
-//! before. So it gets the current retained messages, and then all later records. While it waits, it
-//! gets the records whose timestamps are not before its SUBSCRIBE.
+//! A new subscription gets a ticket, and takes two steps:
+//!
+//! 1. It is *started* when its first offset in each partition is fixed. Only then may it be granted.
+//!    Until then it gets only records whose timestamps are not before its SUBSCRIBE.
+//! 2. It is *admitted* when the feed has read the earlier records. Then it gets the retained messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use tokio::time::Instant;
 use super::filter::{Options, matching};
 use super::mailbox::Mailbox;
 use super::publication::{Delivery, Publication};
-use super::retained::Retained;
+use super::retained::Cursor;
 use crate::logins::Caller;
 
 /// A connection that has subscribed.
@@ -32,6 +34,8 @@ pub struct Member {
 pub struct Audience {
     /// Signalled when a subscription begins to wait. Only the feed waits here.
     pub joined: Notify,
+    /// The last ticket that was started. It changes only while `state` is locked.
+    started: watch::Sender<u64>,
     /// The last ticket that was admitted.
     admitted: watch::Sender<u64>,
     state: Mutex<State>,
@@ -41,19 +45,30 @@ pub struct Audience {
 struct State {
     /// Each with the number of its filters.
     members: BTreeMap<u64, (Arc<Member>, usize)>,
-    /// While a new subscription waits, it has the time of its SUBSCRIBE.
-    filters: BTreeMap<Arc<str>, Holders>,
-    waiting: BTreeMap<(u64, Arc<str>), Waiting>,
+    /// The subscriptions with each filter, by the numbers of their members.
+    filters: BTreeMap<Arc<str>, BTreeMap<u64, Holder>>,
+    /// The tickets of the subscriptions that wait for retained messages.
+    waiting: BTreeMap<(u64, Arc<str>), u64>,
     last_ticket: u64,
+    /// Whether the feed has found the end of each partition since it last had no member.
+    is_placed: bool,
 }
 
-/// The subscriptions with one filter, by the numbers of their members.
-type Holders = BTreeMap<u64, (Options, Option<Timestamp>)>;
-
-struct Waiting {
+struct Holder {
+    /// A subscription that is replaced keeps its first ticket, so that it misses nothing.
     ticket: u64,
+    asked_at: Timestamp,
     options: Options,
     wants_retained: bool,
+}
+
+/// Which subscriptions a record is for.
+#[derive(Clone, Copy)]
+pub struct Reach {
+    /// The subscriptions from this ticket on came after the record.
+    pub late_from: u64,
+    /// Whether the record is retained. A late subscription that was admitted without it gets it too.
+    pub is_retained: bool,
 }
 
 impl Audience {
@@ -67,17 +82,17 @@ impl Audience {
         asked_at: Timestamp,
     ) -> u64 {
         let state = &mut *self.state.lock();
-        state.filters.entry(filter.clone()).or_default().entry(member.number).or_insert_with(
-            || {
-                state.members.entry(member.number).or_insert_with(|| (member.clone(), 0)).1 += 1;
-                (options, Some(asked_at))
-            },
-        );
         state.last_ticket += 1;
         let ticket = state.last_ticket;
-        state
-            .waiting
-            .insert((member.number, filter.clone()), Waiting { ticket, options, wants_retained });
+        let holders = state.filters.entry(filter.clone()).or_default();
+        let holder = holders.entry(member.number).or_insert_with(|| {
+            state.members.entry(member.number).or_insert_with(|| (member.clone(), 0)).1 += 1;
+            Holder { ticket, asked_at, options, wants_retained }
+        });
+        holder.options = options;
+        if wants_retained {
+            state.waiting.insert((member.number, filter.clone()), ticket);
+        }
         self.joined.notify_one();
         ticket
     }
@@ -105,12 +120,27 @@ impl Audience {
         drop(self.admitted.subscribe().wait_for(|admitted| *admitted >= ticket).await);
     }
 
-    /// Lets the waiting subscriptions of a member have live messages now. Retained ones follow later.
-    pub fn hurry(&self, member: u64) {
-        let State { waiting, filters, .. } = &mut *self.state.lock();
-        for ((_, filter), waiting) in waiting.range((member, "".into())..(member + 1, "".into())) {
-            filters.entry(filter.clone()).or_default().insert(member, (waiting.options, None));
+    /// Starts `ticket` at the offsets that the feed knows. If it lacks some, waits until it has them.
+    pub async fn hurry(&self, ticket: u64) {
+        self.start(ticket, false);
+        drop(self.started.subscribe().wait_for(|started| *started >= ticket).await);
+    }
+
+    /// Starts the subscriptions up to `ticket`, if the feed `has_all_ends` or had them before. Returns
+    /// the first ticket that was not started before this call.
+    pub fn start(&self, ticket: u64, has_all_ends: bool) -> u64 {
+        let mut state = self.state.lock();
+        state.is_placed |= has_all_ends;
+        let started = *self.started.borrow();
+        if state.is_placed && ticket > started {
+            self.started.send_replace(ticket);
         }
+        started + 1
+    }
+
+    /// Whether `ticket` is started.
+    pub fn is_started(&self, ticket: u64) -> bool {
+        *self.started.borrow() >= ticket
     }
 
     /// The ticket of the newest subscription.
@@ -118,33 +148,22 @@ impl Audience {
         self.state.lock().last_ticket
     }
 
-    /// Starts the subscriptions up to `ticket`, each with its retained messages.
-    pub async fn admit(&self, ticket: u64, retained: Option<&Retained>, now: Instant) {
+    /// Admits the subscriptions up to `ticket`. Returns those that want retained messages.
+    pub fn admit(&self, ticket: u64) -> Vec<(Arc<Member>, Arc<str>, Options)> {
+        let State { waiting, filters, members, .. } = &mut *self.state.lock();
         let mut admitted = Vec::new();
-        {
-            let State { waiting, filters, members, .. } = &mut *self.state.lock();
-            waiting.retain(|(number, filter), waiting| {
-                if waiting.ticket > ticket {
-                    return true;
-                }
-                filters.entry(filter.clone()).or_default().insert(*number, (waiting.options, None));
-                if waiting.wants_retained {
-                    admitted.push((members[number].0.clone(), filter.clone(), waiting.options));
-                }
-                false
-            });
-        }
-        // The connections now send while further mailboxes are filled.
-        self.admitted.send_replace(ticket);
-        let Some(retained) = retained else { return };
-        for (member, filter, options) in admitted {
-            for publication in retained.matching(&filter) {
-                if let Some(delivery) = member.delivery(publication, [options].into_iter()) {
-                    member.mailbox.push(Delivery { retain: true, ..delivery }, 0, now);
-                }
+        waiting.retain(|(number, filter), own| {
+            if *own <= ticket {
+                admitted.push((
+                    members[number].0.clone(),
+                    filter.clone(),
+                    filters[filter][number].options,
+                ));
             }
-            tokio::task::yield_now().await;
-        }
+            *own > ticket
+        });
+        self.admitted.send_replace(ticket);
+        admitted
     }
 
     /// Whether a filter matches the MQTT topic `name`.
@@ -152,12 +171,27 @@ impl Audience {
         !matching(&self.state.lock().filters, name).is_empty()
     }
 
-    /// Gives a message once to each member that has a matching filter. Returns the number of filters.
-    pub fn publish(&self, publication: &Arc<Publication>, now: Instant) -> usize {
+    /// Gives a message once to each member that has a matching filter. Returns the number of filters,
+    /// and the members that need a pause.
+    pub fn publish(
+        &self,
+        publication: &Arc<Publication>,
+        reach: Reach,
+        now: Instant,
+    ) -> (usize, Vec<Arc<Member>>) {
         let state = self.state.lock();
         let found = matching(&state.filters, &publication.name).into_iter().flatten();
-        let found = found.filter(|(_, (_, since))| *since <= Some(publication.timestamp));
-        let mut found = Vec::from_iter(found.map(|(number, (options, _))| (*number, *options)));
+        let started = *self.started.borrow();
+        let admitted = *self.admitted.borrow();
+        let found = found.filter(|(_, holder)| {
+            if holder.ticket >= reach.late_from {
+                reach.is_retained && holder.wants_retained && holder.ticket <= admitted
+            } else {
+                holder.ticket <= started || holder.asked_at <= publication.timestamp
+            }
+        });
+        let mut found = Vec::from_iter(found.map(|(number, holder)| (*number, holder.options)));
+        let mut crowded = Vec::new();
         found.sort_by_key(|(number, _)| *number);
         for own in found.chunk_by(|one, other| one.0 == other.0) {
             let (member, _) = &state.members[&own[0].0];
@@ -165,19 +199,20 @@ impl Audience {
                 member.delivery(publication, own.iter().map(|(_, options)| *options))
             {
                 member.mailbox.push(delivery, publication.bytes(), now);
+                crowded.extend(member.mailbox.needs_pause(now).then(|| member.clone()));
             }
         }
-        found.len()
+        (found.len(), crowded)
     }
 
-    /// The oldest member from the number `first` on, or else the oldest of all.
-    pub fn member_from(&self, first: u64) -> Option<Arc<Member>> {
-        let state = self.state.lock();
-        let members = state.members.range(first..).chain(&state.members);
+    /// The members whose connections go on, oldest first. Without any, the feed may give up its places.
+    pub fn members(&self) -> Vec<Arc<Member>> {
+        let mut state = self.state.lock();
+        let members = state.members.values().map(|(member, _)| member);
+        let members =
+            Vec::from_iter(members.filter(|member| member.mailbox.ended().is_none()).cloned());
+        state.is_placed &= !members.is_empty();
         members
-            .map(|(_, (member, _))| member)
-            .find(|member| member.mailbox.ended().is_none())
-            .cloned()
     }
 
     /// Whether a member has a subscription here.
@@ -187,15 +222,25 @@ impl Audience {
 }
 
 impl Member {
+    /// Queues the retained messages of a new subscription.
+    pub fn greet(self: &Arc<Self>, cursor: Cursor, options: Options, now: Instant) {
+        let member = Arc::downgrade(self);
+        let series = cursor.filter_map(move |publication| {
+            let delivery = member.upgrade()?.delivery(&publication, [options].into_iter())?;
+            Some(Delivery { retain: true, ..delivery })
+        });
+        self.mailbox.push_series(Box::new(series), now);
+    }
+
     /// One delivery for all of the member's subscriptions that match.
     fn delivery(
         &self,
         publication: &Arc<Publication>,
         subscriptions: impl Iterator<Item = Options>,
     ) -> Option<Delivery> {
-        let is_own = publication.publisher.as_deref() == Some(&self.client_id);
+        let is_own = || publication.is_from(&self.caller.principal, &self.client_id);
         let mut delivery = None;
-        for options in subscriptions.filter(|options| !(options.no_local && is_own)) {
+        for options in subscriptions.filter(|options| !(options.no_local && is_own())) {
             let delivery = delivery.get_or_insert_with(|| Delivery {
                 publication: publication.clone(),
                 is_acknowledged: false,

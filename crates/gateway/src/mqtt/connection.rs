@@ -152,6 +152,7 @@ impl Connection {
     async fn send_output(&mut self, stream: &mut BoxStream) {
         let large =
             self.subscriber.as_mut().and_then(|subscriber| subscriber.fill(&mut self.device));
+        self.report_refusals();
         let output = std::mem::take(&mut self.device.output);
         let tail = large.as_ref().map_or(&[][..], |large| large.tail(self.device.version));
         let mailbox = self.subscriber.as_ref().map(|subscriber| &subscriber.member.mailbox);
@@ -234,10 +235,14 @@ impl Connection {
 
     /// Reports refusals, and starts what may be written.
     fn dispatch(&mut self) {
+        self.report_refusals();
+        self.writing.dispatch(&mut self.device);
+    }
+
+    fn report_refusals(&mut self) {
         for refusal in std::mem::take(&mut self.device.refusals) {
             self.gateway.audit(&refusal, &self.caller);
             self.gateway.note(refusal, self.peer, &self.client_id);
         }
-        self.writing.dispatch(&mut self.device);
     }
 }

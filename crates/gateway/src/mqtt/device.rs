@@ -109,7 +109,13 @@ impl Device {
     pub fn handle(&mut self, request: Request, bytes: usize, now: Instant) {
         self.heard_at = now;
         match request {
-            Request::Publish { id, message } => self.publish(id, message, bytes, now),
+            Request::Publish { id, message } => {
+                let target = self.routes.target_of(&message.name).clone();
+                self.publish(id, &target, message, bytes, now);
+            }
+            Request::Oversized { id, message } => {
+                self.publish(id, &Target::Oversized, message, bytes, now)
+            }
             Request::Release { id } => match self.unreleased.remove(&id) {
                 // PUBCOMP would tell the device that the message is safe.
                 Some(Unreleased::InWindow) => self.refuse(Reason::ProtocolError),
@@ -161,8 +167,12 @@ impl Device {
     pub fn deliver(&mut self, delivery: &Delivery, now: Timestamp) -> bool {
         let id = self.next_id();
         let tail = delivery.publication.tail(self.version);
-        let fits = |head: &Vec<u8>| head.len() + tail.len() <= self.reception.max_packet_bytes;
-        let Some(head) = delivery.head(self.version, id, now).filter(fits) else { return false };
+        let Some(head) = delivery.head(self.version, id, now) else { return false };
+        if head.len() + tail.len() > self.reception.max_packet_bytes {
+            let subject = Subject::Message(delivery.publication.name.clone());
+            self.refusals.push(Refusal { reason: Reason::AboveDeviceLimit, subject });
+            return false;
+        }
         self.in_flight.extend(delivery.is_acknowledged.then_some(id));
         self.output.extend(head);
         let is_long = tail.len() > OUTPUT_BYTES;
@@ -172,7 +182,14 @@ impl Device {
         is_long
     }
 
-    fn publish(&mut self, id: u16, message: Arc<Message>, bytes: usize, now: Instant) {
+    fn publish(
+        &mut self,
+        id: u16,
+        target: &Target,
+        message: Arc<Message>,
+        bytes: usize,
+        now: Instant,
+    ) {
         if message.qos == QoS::Level2 {
             match self.unreleased.get(&id) {
                 // The answer to the first copy serves both.
@@ -184,7 +201,7 @@ impl Device {
                 None => self.unreleased.insert(id, Unreleased::InWindow),
             };
         }
-        self.window.push(id, self.routes.target_of(&message.name), message, bytes, now);
+        self.window.push(id, target, message, bytes, now);
         self.answer(now);
     }
 
@@ -208,6 +225,9 @@ impl Device {
 
     /// Takes in the outcome of a write.
     pub fn note(&mut self, serial: u64, outcome: Outcome, now: Instant) {
+        // Version 3.1.1 cannot refuse a message, and the topic may still be created.
+        let must_wait = outcome == Outcome::NoTopic && self.version == Version::V3;
+        let outcome = if must_wait { Outcome::Failed } else { outcome };
         if outcome == Outcome::LoggedOut {
             self.refuse(Reason::NotAuthorized);
         }

@@ -1,7 +1,7 @@
 //! The task that reads one topic for all its subscribers at this gateway.
 //!
 //! A gateway has no rights of its own, so the feed reads with the login of one subscriber. When that one
-//! leaves or loses its right, the feed goes on at the same offsets with the login of the next.
+//! leaves, loses its right or is throttled, the feed goes on at the same offsets with another login.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,19 +10,23 @@ use std::time::Duration;
 use millrace_client::{
     ClientError, ClusterClient, Consumer, ConsumerOptions, ConsumerRecord, StartPosition,
 };
-use millrace_host::log_limited;
+use millrace_host::{Mutex, log_limited};
 use millrace_model::{ErrorCode, Offset, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::audience::{Audience, Member};
-use super::gateway::Gateway;
+use super::allowance::Allowance;
+use super::audience::{Audience, Member, Reach};
+use super::gateway::{Gateway, short};
 use super::job::Job;
+use super::lenders::Lenders;
 use super::limits::{
-    FEED_FETCH_BYTES, FEED_STEP, RETAINED_IDLE, RETRY_PAUSE, SUBSCRIBE_PATIENCE, SURVEY_INTERVAL,
+    BURST_PAUSE, BURST_PAUSE_ONE_IN, CURSOR_BYTES, ERASURE_GRACE, FEED_FETCH_BYTES, FEED_STEP,
+    MEMORY_PAUSE, RETAINED_IDLE, RETRY_PAUSE, SURVEY_INTERVAL,
 };
-use super::publication::{Publication, name_of};
+use super::place::Place;
+use super::publication::{Publication, has_retain_flag, name_of};
 use super::reason::Reason;
-use super::retained::Retained;
+use super::retained::{Cursor, Erasures, Retained};
 use super::survey::{ReadFailure, Survey};
 use crate::counters::count;
 
@@ -31,27 +35,26 @@ pub struct Feed {
     gateway: Arc<Gateway>,
     topic: Arc<str>,
     audience: Arc<Audience>,
-    retained: Option<Retained>,
+    retained: Option<Arc<Mutex<Retained>>>,
+    lenders: Lenders,
+    /// The pauses belong to the feed, so a subscriber gains none by connecting again.
+    pauses: Allowance,
     progress: Progress,
 }
 
 #[derive(Default)]
 struct Progress {
     topic_id: Option<TopicId>,
-    /// The time of the first survey, and its number of partitions. All records of later partitions are new.
-    beginning: Option<(Instant, i32)>,
+    /// The number of partitions at the first survey. All records of later partitions are new.
+    old_partitions: Option<i32>,
+    erasures: Option<Erasures>,
+    /// When the erasures changed, as long as mailboxes may have earlier messages.
+    erased_at: Option<Instant>,
     places: BTreeMap<i32, Place>,
     /// The subscriptions up to this ticket are admitted when the feed has reached these offsets.
     goal: Option<(u64, BTreeMap<i32, Offset>)>,
     /// Whether a leader has said that an offset is outside its log.
     is_out_of_range: bool,
-}
-
-struct Place {
-    /// Where a new consumer goes on.
-    next: Offset,
-    /// Earlier records are read only for their retained messages.
-    live_from: Offset,
 }
 
 impl Feed {
@@ -61,18 +64,28 @@ impl Feed {
         let audience = hub.audiences[&topic].clone();
         let retained =
             retains.then(|| Retained::new(topic.clone(), hub.retained_memory.share_of(&topic)));
-        Feed { gateway, topic, audience, retained, progress: Progress::default() }
+        let retained = retained.map(|retained| Arc::new(Mutex::new(retained)));
+        let pauses = Allowance::new(BURST_PAUSE, BURST_PAUSE_ONE_IN, gateway.now());
+        Feed {
+            gateway,
+            topic,
+            audience,
+            retained,
+            lenders: Lenders::default(),
+            pauses,
+            progress: Progress::default(),
+        }
     }
 
     /// Reads whenever the topic has subscribers, for ever.
     pub async fn run(mut self) {
-        let mut first = 0;
+        let mut failed = None;
         loop {
-            let Some(lender) = self.audience.member_from(first) else {
+            let Some(lender) = self.next_lender(failed.take()) else {
                 self.rest().await;
                 continue;
             };
-            first = 0;
+            self.lenders.restart();
             match Box::pin(self.read_as(&lender)).await {
                 Ok(()) => {}
                 Err(ReadFailure::Denied) => lender.mailbox.end(Reason::NotAuthorized),
@@ -80,26 +93,33 @@ impl Feed {
                     let topic = &*self.topic;
                     log_limited!(warn, topic, topic, %error,
                         "the MQTT gateway cannot read a topic for its subscribers, and tries again");
-                    first = lender.number + 1;
+                    failed = Some(lender.number);
                     sleep(RETRY_PAUSE).await;
                 }
             }
         }
     }
 
+    /// The member behind the one whose login has `failed`, or else the most promising member.
+    fn next_lender(&mut self, failed: Option<u64>) -> Option<Arc<Member>> {
+        let members = self.audience.members();
+        let next = failed.and_then(|failed| members.iter().find(|member| member.number > failed));
+        next.cloned().or_else(|| self.lenders.choose(&members, self.gateway.now()))
+    }
+
     /// Waits for a subscriber. Retained messages stay for a while, since they are costly to read.
     async fn rest(&mut self) {
-        if let Some(retained) = &mut self.retained {
+        if let Some(retained) = &self.retained {
             if timeout(RETAINED_IDLE, self.audience.joined.notified()).await.is_ok() {
                 return;
             }
-            retained.clear();
+            retained.lock().clear();
         }
         self.progress = Progress::default();
         self.audience.joined.notified().await;
     }
 
-    /// Reads until `lender` has left.
+    /// Reads until `lender` has left, or another login may be faster.
     async fn read_as(&mut self, lender: &Arc<Member>) -> Result<(), ReadFailure> {
         let client =
             self.gateway.logins.session(&lender.caller).await?.client.with_own_connections();
@@ -126,11 +146,15 @@ impl Feed {
                     let (ticket, survey) = surveyed.ok_or_else(stopping)??;
                     let pause = if survey.is_complete() { SURVEY_INTERVAL } else { RETRY_PAUSE };
                     surveying = self.survey(lender, client, pause);
+                    self.end_holders_of_erased(&survey);
                     if self.starts_over(&survey) {
                         *consumer = new_consumer(client);
                     }
                     Box::pin(self.assign(&survey, consumer)).await?;
-                    self.set_goal(ticket, survey);
+                    self.start_subscriptions(ticket, &survey);
+                    if self.has_better_lender(lender, &survey, consumer) {
+                        break;
+                    }
                 }
                 polled = Box::pin(consumer.poll_up_to(FEED_STEP)) => match polled {
                     // The next survey begins the new topic at its start.
@@ -144,11 +168,58 @@ impl Feed {
                     .all(|(index, end)| consumer.next_to_return(&self.topic, *index) >= Some(*end))
             });
             if let Some((ticket, _)) = reached {
-                self.retained.iter_mut().for_each(Retained::forget_cleared);
-                self.audience.admit(ticket, self.retained.as_ref(), self.gateway.now()).await;
+                self.admit(ticket).await;
             }
         }
         Ok(())
+    }
+
+    /// Gives the subscriptions up to `ticket` their retained messages.
+    async fn admit(&self, ticket: u64) {
+        let admitted = self.audience.admit(ticket);
+        let Some(retained) = &self.retained else { return };
+        retained.lock().forget_cleared();
+        for (member, filter, options) in admitted {
+            // This makes room, which the mailbox then takes.
+            drop(self.gateway.hub.reserve(CURSOR_BYTES).await);
+            member.greet(Cursor::new(retained, filter), options, self.gateway.now());
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn has_better_lender(&mut self, lender: &Member, survey: &Survey, consumer: &Consumer) -> bool {
+        let user = &lender.caller.principal;
+        let position = |index| consumer.next_to_return(&self.topic, index);
+        let has_better = self.lenders.lags(user, &survey.ends, position, self.gateway.now())
+            && self.next_lender(None).is_some_and(|next| next.caller.principal != *user);
+        if has_better {
+            let topic = &*self.topic;
+            log_limited!(
+                warn,
+                topic,
+                topic,
+                user = user.as_str(),
+                "the MQTT gateway lags with a subscriber's login, and tries another; check the user's quota"
+            );
+        }
+        has_better
+    }
+
+    /// An erasure does not name its keys, so a subscriber that is behind with earlier messages is ended.
+    fn end_holders_of_erased(&mut self, survey: &Survey) {
+        let now = self.gateway.now();
+        let progress = &mut self.progress;
+        if let Some(new) = &survey.erasures
+            && progress.erasures.replace(new.clone()).is_some_and(|old| old != *new)
+        {
+            progress.erased_at = Some(now);
+        }
+        let Some(erased_at) = progress.erased_at else { return };
+        progress.erased_at.take_if(|_| erased_at + ERASURE_GRACE <= now);
+        let is_overdue = |came_at| came_at <= erased_at && came_at + ERASURE_GRACE <= now;
+        self.gateway
+            .hub
+            .end_outdated(|mailbox| mailbox.oldest_of(&self.topic).is_some_and(is_overdue));
     }
 
     /// Whether the consumer has followed the name to a new topic.
@@ -183,30 +254,41 @@ impl Feed {
     /// whether the consumer must begin anew.
     fn starts_over(&mut self, survey: &Survey) -> bool {
         let progress = &mut self.progress;
-        let now = self.gateway.now();
-        progress.beginning.get_or_insert((now, survey.partitions));
+        progress.old_partitions.get_or_insert(survey.partitions);
+        if survey.id.is_none() {
+            progress.old_partitions = Some(0);
+            let topic = &*self.topic;
+            log_limited!(
+                warn,
+                topic,
+                topic,
+                "MQTT subscribers wait for a topic that does not exist; create it"
+            );
+        }
         let is_replaced = progress.topic_id.zip(survey.id).is_some_and(|(old, new)| old != new);
         if is_replaced {
-            *progress = Progress { beginning: Some((now, 0)), ..Progress::default() };
+            *progress = Progress { old_partitions: Some(0), ..Progress::default() };
         }
         progress.topic_id = survey.id.or(progress.topic_id);
         let mut is_cut = false;
         if std::mem::take(&mut progress.is_out_of_range) {
             for (index, place) in &mut progress.places {
                 if let Some(end) = survey.ends.get(index).filter(|end| **end < place.next) {
-                    *place = Place { next: *end, live_from: *end };
+                    *place = Place::new(*end, *end);
                     is_cut = true;
                 }
             }
             progress.goal = None;
         }
         // A broker that lags may not know the topic, so the places outlast its absence.
-        let Some(retained) = &mut self.retained else { return is_replaced };
-        retained.note_log_starts(&survey.starts);
-        let is_erased = retained.note_erasures(survey.erasures.clone());
+        let Some(retained) = &self.retained else { return is_replaced };
+        retained.lock().note_log_starts(&survey.starts);
+        let is_erased = retained.lock().note_erasures(survey.erasures.clone().unwrap_or_default());
         let is_outdated = is_erased || is_replaced || is_cut || survey.id.is_none();
         if is_outdated {
-            retained.clear();
+            // A cursor would end early, and its subscriber would not know.
+            self.gateway.hub.end_outdated(|mailbox| mailbox.has_series(&self.topic));
+            retained.lock().clear();
             progress.places.values_mut().for_each(|place| place.next = Offset(0));
         }
         is_outdated
@@ -218,12 +300,13 @@ impl Feed {
         survey: &Survey,
         consumer: &mut Consumer,
     ) -> Result<(), ClientError> {
-        let old_partitions = self.progress.beginning.map_or(0, |(_, partitions)| partitions);
+        let old_partitions = self.progress.old_partitions.unwrap_or(0);
         for (index, end) in &survey.ends {
             let start = survey.starts[index];
             let live_from = if *index < old_partitions { *end } else { start };
             let next = if self.retained.is_some() { start } else { live_from };
-            let place = self.progress.places.entry(*index).or_insert(Place { next, live_from });
+            let place =
+                self.progress.places.entry(*index).or_insert_with(|| Place::new(next, live_from));
             if consumer.position(&self.topic, *index).is_none() {
                 consumer
                     .assign(&self.topic, *index, StartPosition::At(place.next.max(start)))
@@ -233,40 +316,59 @@ impl Feed {
         Ok(())
     }
 
-    /// A goal stays until it is reached, since a busy topic would outrun a goal that moves.
-    fn set_goal(&mut self, ticket: u64, survey: Survey) {
+    /// Lets the subscriptions that are not granted yet start at the high watermarks.
+    fn start_subscriptions(&mut self, ticket: u64, survey: &Survey) {
         let progress = &mut self.progress;
-        let lacks_leaders = progress.beginning.is_some_and(|(since, partitions)| {
-            (progress.places.len() as i32) < partitions
-                && self.gateway.now() < since + SUBSCRIBE_PATIENCE
-        });
+        let first = self.audience.start(ticket, survey.id.is_none() || survey.is_complete());
+        for (index, place) in &mut progress.places {
+            if let Some(offset) = survey.high_watermarks.get(index) {
+                place.start_at(first, *offset);
+            }
+        }
         match &mut progress.goal {
+            // A goal stays until it is reached, since a busy topic would outrun a goal that moves.
             Some((_, ends)) => ends.retain(|index, _| survey.ends.contains_key(index)),
-            None if lacks_leaders => {}
-            None => progress.goal = Some((ticket, survey.ends)),
+            None if !self.audience.is_started(ticket) => {}
+            None if self.retained.is_none() => progress.goal = Some((ticket, BTreeMap::new())),
+            None => progress.goal = Some((ticket, survey.ends.clone())),
         }
     }
 
     async fn distribute(&mut self, records: &[ConsumerRecord]) {
-        let topic = &self.topic;
+        let topic = &self.topic.clone();
         let mut deliveries = 0;
+        self.lenders.records += records.len();
         for record in records {
             let Some(place) = self.progress.places.get_mut(&record.partition) else { continue };
-            let is_live = record.offset >= place.live_from;
-            place.live_from = place.live_from.max(Offset(record.offset.get() + 1));
+            let late_from = place.pass(record.offset);
             // Otherwise a writer of this topic could pose as one of another route.
             let is_routed_here =
                 |name: &&str| self.gateway.routes.target_of(name).topic() == Some(topic);
-            let Some(name) = name_of(record).filter(is_routed_here) else { continue };
-            if self.retained.as_mut().is_some_and(|retained| !retained.note(name, record)) {
+            let Some(name) = name_of(record).filter(is_routed_here) else {
+                if late_from.is_some() {
+                    self.note_stray(record);
+                }
+                continue;
+            };
+            if self.retained.as_ref().is_some_and(|retained| !retained.lock().note(name, record)) {
                 log_limited!(warn, topic, %topic,
                     "the MQTT gateway lacks the memory to retain a message; clear retained messages, \
                      or give this process more memory");
             }
-            if is_live && self.audience.wants(name) {
+            if let Some(late_from) = late_from
+                && self.audience.wants(name)
+            {
                 let memory = self.gateway.hub.reserve(Publication::cost(record)).await;
                 let publication = Arc::new(Publication::new(topic, name, record, memory));
-                deliveries += self.audience.publish(&publication, self.gateway.now());
+                let is_retained =
+                    self.retained.is_some() && (has_retain_flag(record) || record.value.is_none());
+                let reach = Reach { late_from, is_retained };
+                let (filters, crowded) =
+                    self.audience.publish(&publication, reach, self.gateway.now());
+                deliveries += filters;
+                if !crowded.is_empty() {
+                    self.pause_for(&crowded).await;
+                }
             }
             if deliveries >= FEED_STEP {
                 deliveries = 0;
@@ -274,6 +376,28 @@ impl Feed {
             }
         }
         tokio::task::yield_now().await;
+    }
+
+    /// Lets subscribers work off a burst, as far as the feed's allowance goes.
+    async fn pause_for(&mut self, crowded: &[Arc<Member>]) {
+        let mut now = self.gateway.now();
+        let deadline = self.pauses.begin(now);
+        while now + MEMORY_PAUSE <= deadline
+            && crowded.iter().any(|member| member.mailbox.needs_pause(now))
+        {
+            sleep(MEMORY_PAUSE).await;
+            self.lenders.restart();
+            now = self.gateway.now();
+        }
+        self.pauses.end(now);
+    }
+
+    fn note_stray(&self, record: &ConsumerRecord) {
+        let topic = &*self.topic;
+        count(&self.gateway.logins.counters.dropped_messages);
+        log_limited!(warn, topic, topic, partition = record.partition, offset = record.offset.get(),
+            mqtt_topic = ?short(name_of(record).unwrap_or_default()),
+            "MQTT subscribers do not get a record, because no route leads from its key to this topic");
     }
 
     /// Steps over a record that is too large for this process. Any other error ends the consumer.

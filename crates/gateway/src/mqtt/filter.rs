@@ -9,7 +9,7 @@ use std::sync::Arc;
 pub struct Options {
     /// Whether QoS 1 is granted, and not 0.
     pub is_acknowledged: bool,
-    /// Whether the messages of the subscriber's own client id are left out.
+    /// Whether the subscriber's own messages are left out.
     pub no_local: bool,
     /// Whether a live message keeps its retain flag.
     pub keeps_retain: bool,
@@ -61,7 +61,7 @@ fn hides(filter: &str, name: &str) -> bool {
 }
 
 /// The entries whose keys begin with `prefix`.
-pub fn below<'a, V>(
+fn below<'a, V>(
     map: &'a BTreeMap<Arc<str>, V>,
     prefix: &'a str,
 ) -> impl Iterator<Item = (&'a Arc<str>, &'a V)> {

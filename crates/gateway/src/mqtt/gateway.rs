@@ -8,6 +8,7 @@ use millrace_host::log_limited;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::absences::Absences;
 use super::budget::Budget;
 use super::certificates::Certificates;
 use super::client_ids::ClientIds;
@@ -29,6 +30,7 @@ pub struct Gateway {
     pub certificates: Certificates,
     pub origins: Origins,
     pub hub: Hub,
+    pub absences: Absences,
     pub rights: Rights,
     pub routes: Arc<Routes>,
     pub max_packet_bytes: usize,
@@ -73,6 +75,8 @@ impl Gateway {
             Reason::NotAuthorized | Reason::Rejected => {}
             // These refuse no record.
             Reason::Silent
+            | Reason::Outdated
+            | Reason::AboveDeviceLimit
             | Reason::TakenOver
             | Reason::TooManyFilters
             | Reason::SharedSubscription => {}
@@ -82,21 +86,22 @@ impl Gateway {
             count(&counters.dropped_messages);
         }
         match subject {
-            Subject::Message(name) => log_limited!(warn, reason.code(), %peer,
+            Subject::Message(name) => log_limited!(warn, reason as u8, %peer,
                 client_id = ?short(client_id), mqtt_topic = ?short(&name),
                 "refused an MQTT message: {reason}"),
-            Subject::Will(name) => log_limited!(warn, reason.code(), %peer,
+            Subject::Will(name) => log_limited!(warn, reason as u8, %peer,
                 client_id = ?short(client_id), mqtt_topic = ?short(&name),
                 "dropped an MQTT will: {reason}"),
-            Subject::Filter(filter) => log_limited!(warn, reason.code(), %peer,
+            Subject::Filter(filter) => log_limited!(warn, reason as u8, %peer,
                 client_id = ?short(client_id), filter = ?short(&filter),
                 "refused an MQTT subscription: {reason}"),
-            Subject::Connection => log_limited!(info, reason.code(), %peer,
+            Subject::Connection => log_limited!(info, reason as u8, %peer,
                 client_id = ?short(client_id), "ended an MQTT connection: {reason}"),
         }
     }
 }
 
-fn short(text: &str) -> String {
+/// As much of a device's text as a log line takes.
+pub fn short(text: &str) -> String {
     text.chars().take(LOGGED_CHARACTERS).collect()
 }

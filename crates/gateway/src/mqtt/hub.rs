@@ -68,6 +68,13 @@ impl Hub {
         }
     }
 
+    /// Ends the members whose mailboxes have messages that must not be sent any more.
+    pub fn end_outdated(&self, is_outdated: impl Fn(&Mailbox) -> bool) {
+        for member in self.members.lock().values().filter(|member| is_outdated(&member.mailbox)) {
+            member.mailbox.end(Reason::Outdated);
+        }
+    }
+
     fn end_slowest(&self) {
         let members = self.members.lock();
         let now = self.clock.now();

@@ -34,6 +34,8 @@ pub struct Inbox {
     account: Account,
     /// When the incomplete packet got its memory.
     begun_at: Option<Instant>,
+    /// The bytes that were discarded of the incomplete packet, because it is too large.
+    skipped: usize,
 }
 
 impl Inbox {
@@ -44,7 +46,7 @@ impl Inbox {
         input: Vec<u8>,
         account: Account,
     ) -> Inbox {
-        Inbox { version, max_packet_bytes, input, account, begun_at: None }
+        Inbox { version, max_packet_bytes, input, account, begun_at: None, skipped: 0 }
     }
 
     /// Hands `device` the whole packets that it has room for, and frees the memory of answered ones.
@@ -56,8 +58,8 @@ impl Inbox {
                 break Need::Room;
             }
             let input = &self.input[start..];
-            let extent = match wire::extent(input, self.max_packet_bytes) {
-                Ok(Some(extent)) => extent,
+            let (extent, surplus) = match wire::kept_extent(input, self.max_packet_bytes) {
+                Ok(Some(found)) => found,
                 Ok(None) => break Need::Bytes,
                 Err(reason) => {
                     device.refuse(reason);
@@ -74,7 +76,16 @@ impl Inbox {
                 incomplete = Some((cost, extent.bytes));
                 break Need::Bytes;
             }
-            match wire::request(self.version, input, extent) {
+            if !self.skip(start + extent.bytes, surplus) {
+                incomplete = Some((cost, extent.bytes + BUSY_READ_BYTES));
+                break Need::Bytes;
+            }
+            let input = &self.input[start..];
+            let request = match surplus {
+                0 => wire::request(self.version, input, extent),
+                _ => wire::oversized(input, extent),
+            };
+            match request {
                 Ok(request) => device.handle(request, cost, now),
                 Err(reason) => device.refuse(reason),
             }
@@ -91,6 +102,18 @@ impl Inbox {
         self.input.shrink_to(capacity);
         self.input.reserve_exact(capacity - self.input.len());
         need
+    }
+
+    /// Discards input at `from`. Returns true when `surplus` bytes are gone, over all calls for a packet.
+    fn skip(&mut self, from: usize, surplus: usize) -> bool {
+        let bytes = (surplus - self.skipped).min(self.input.len() - from);
+        self.input.drain(from..from + bytes);
+        self.skipped += bytes;
+        let is_done = self.skipped == surplus;
+        if is_done {
+            self.skipped = 0;
+        }
+        is_done
     }
 
     /// The most memory that a packet can take once it is decoded.

@@ -29,6 +29,8 @@ pub enum Outcome {
     Failed,
     /// The cluster does not take its batch, or an earlier batch of the same producer.
     Rejected,
+    /// The topic has been missing for some time, and no fallback topic takes the message.
+    NoTopic,
     /// The user may not write to the topic.
     Forbidden,
     /// The user's login holds no longer.
@@ -109,6 +111,7 @@ impl Lane {
             Target::Topic(_) => State::Waiting,
             Target::Dropped => State::Written,
             Target::NoRoute => State::Refused(Reason::NoRoute),
+            Target::Oversized => State::Refused(Reason::Oversized),
         };
         let entry = Entry { id, serial, message, bytes, arrived_at: now, rejections: 0, state };
         self.entries.push_back(entry);
@@ -216,8 +219,12 @@ impl Lane {
             Outcome::Rejected if entry.rejections >= SHARED_REJECTIONS => {
                 State::Refused(Reason::Rejected)
             }
-            Outcome::Failed if gives_way => return self.remove(index, Some(Reason::TopicFails)),
-            Outcome::Rejected | Outcome::Failed => {
+            // Only a device that waits for an answer learns of a refusal.
+            Outcome::NoTopic if entry.id != 0 => State::Refused(Reason::NoTopic),
+            Outcome::Failed | Outcome::NoTopic if gives_way => {
+                return self.remove(index, Some(Reason::TopicFails));
+            }
+            Outcome::Rejected | Outcome::Failed | Outcome::NoTopic => {
                 entry.rejections += u8::from(outcome == Outcome::Rejected);
                 self.retry_at = Some(now + RETRY_PAUSE);
                 State::Failed

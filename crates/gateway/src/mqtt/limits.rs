@@ -63,6 +63,10 @@ pub const STALL: Duration = Duration::from_secs(2);
 pub const UNACKNOWLEDGED_LIMIT: Duration = Duration::from_secs(240);
 /// The pauses in which brokers may create a missing topic, before a write counts as failed.
 pub const CREATION_PAUSES_MS: [u64; 4] = [20, 50, 150, 500];
+/// When the cluster has said for this long that a topic does not exist, its messages are diverted or refused.
+pub const ABSENCE_PATIENCE: Duration = Duration::from_secs(5);
+/// That time begins anew if the cluster was not asked about the topic for this long.
+pub const ABSENCE_LIFETIME: Duration = Duration::from_secs(30);
 
 /// Questions about client ids that a gateway has open at each other broker.
 pub const MAX_CLAIMS: usize = 128;
@@ -106,8 +110,26 @@ pub const OUTPUT_BYTES: usize = 4 << 10;
 pub const RIGHT_LIFETIME: Duration = Duration::from_secs(1);
 /// A subscriber is disconnected if no broker tells its rights for this long.
 pub const RIGHT_TIMEOUT: Duration = Duration::from_secs(45);
-/// A SUBACK waits this long for a topic that cannot be read to its end.
+/// The SUBACKs of a connection wait this long in all for feeds that lag. Time without a wait restores it.
 pub const SUBSCRIBE_PATIENCE: Duration = Duration::from_secs(5);
+/// A subscriber is disconnected if a feed has not found the ends of its partitions after this further time.
+pub const PLACING_TIMEOUT: Duration = Duration::from_secs(5);
+/// The starts of subscriptions that a lagging feed keeps for a partition. Further ones share the last.
+pub const MAX_STARTS: usize = 1024;
+/// The memory of a cursor over retained messages, with its filter.
+pub const CURSOR_BYTES: usize = MAX_FILTER_BYTES + 256;
+/// A feed pauses this long in all for subscribers that are working off a burst.
+pub const BURST_PAUSE: Duration = Duration::from_secs(3);
+/// A feed regains that pause at one part in so many of the time, whatever subscribers do.
+pub const BURST_PAUSE_ONE_IN: u32 = 60;
+/// A feed does not pause for a subscriber that has taken no message for this long.
+pub const DRAINING_GAP: Duration = Duration::from_millis(500);
+/// A feed that is this far behind tries the login of another user.
+pub const LENDER_LAG: Duration = Duration::from_secs(1);
+/// A feed trusts the rate that it has measured with a user's login for this long.
+pub const LENDER_RATE_LIFETIME: Duration = Duration::from_secs(30);
+/// After an erasure, a message that was read before it may wait in a mailbox up to this age.
+pub const ERASURE_GRACE: Duration = Duration::from_secs(1);
 /// How often a feed looks for new partitions, deleted records and erasures.
 pub const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
 /// The retained messages of a topic stay in memory this long after its last subscriber.

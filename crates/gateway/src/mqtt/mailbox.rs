@@ -1,5 +1,4 @@
-//! The messages that wait for one subscriber. A feed never waits for a mailbox: one that overflows is
-//! emptied, and its connection ends.
+//! The messages that wait for one subscriber. A mailbox that overflows is emptied, and its connection ends.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,7 +7,7 @@ use millrace_host::{Budget, Mutex, Reservation};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::limits::{DELIVERY_OVERHEAD_BYTES, MAILBOX_BYTES};
+use super::limits::{CURSOR_BYTES, DELIVERY_OVERHEAD_BYTES, DRAINING_GAP, MAILBOX_BYTES};
 use super::publication::Delivery;
 use super::reason::Reason;
 
@@ -27,13 +26,19 @@ struct State {
     memory: Reservation,
     /// When the message came that the connection is sending.
     sending_since: Option<Instant>,
+    /// When the connection last took a message, or the queue ceased to be empty.
+    moved_at: Option<Instant>,
     end: Option<Reason>,
 }
 
+/// Retained messages that are looked up when their turn comes.
+type Series = Box<dyn Iterator<Item = Delivery> + Send>;
+
 struct Queued {
     delivery: Delivery,
+    rest: Option<Series>,
     came_at: Instant,
-    bytes: usize,
+    shared_bytes: usize,
 }
 
 /// The first message of a mailbox.
@@ -47,30 +52,63 @@ impl Mailbox {
     /// An empty mailbox, which may fill a part of `budget`.
     pub fn new(budget: &Arc<Budget>) -> Mailbox {
         let memory = Reservation::empty(budget);
-        let state =
-            State { queue: VecDeque::new(), bytes: 0, memory, sending_since: None, end: None };
+        let state = State {
+            queue: VecDeque::new(),
+            bytes: 0,
+            memory,
+            sending_since: None,
+            moved_at: None,
+            end: None,
+        };
         Mailbox { changed: Notify::new(), state: Mutex::new(state) }
     }
 
     /// Adds a message that keeps `shared_bytes` alive.
     pub fn push(&self, delivery: Delivery, shared_bytes: usize, now: Instant) {
+        self.add(Queued { delivery, rest: None, came_at: now, shared_bytes });
+    }
+
+    /// Adds messages that take one entry together.
+    pub fn push_series(&self, mut series: Series, now: Instant) {
+        if let Some(delivery) = series.next() {
+            self.add(Queued { delivery, rest: Some(series), came_at: now, shared_bytes: 0 });
+        }
+    }
+
+    fn add(&self, queued: Queued) {
         let mut state = self.state.lock();
-        let budget = state.memory.budget();
-        // Entries may overrun the budget, since the feeds then wait and make room.
-        let is_full = state.bytes > MAILBOX_BYTES.min(budget.limit() / 3)
-            || (budget.used() / 2 > budget.limit() && !state.queue.is_empty());
-        if is_full || state.end.is_some() {
+        if state.bytes > state.limit() || state.end.is_some() {
             drop(state);
             return self.end(Reason::TooSlow);
         }
         if state.queue.is_empty() {
+            state.moved_at = Some(queued.came_at);
             self.changed.notify_one();
         }
-        let own_bytes = own_bytes(&delivery);
-        let reserved = state.memory.amount() + own_bytes;
-        state.memory.grow_to(reserved);
-        state.bytes += own_bytes + shared_bytes;
-        state.queue.push_back(Queued { delivery, came_at: now, bytes: own_bytes + shared_bytes });
+        state.charge(&queued);
+        state.queue.push_back(queued);
+    }
+
+    /// Whether the mailbox is nearly full although its subscriber is taking messages.
+    pub fn needs_pause(&self, now: Instant) -> bool {
+        let state = self.state.lock();
+        state.bytes > state.limit() / 4 * 3
+            && state.moved_at.is_some_and(|time| now < time + DRAINING_GAP)
+    }
+
+    /// Whether a series of `topic` is unfinished.
+    pub fn has_series(&self, topic: &str) -> bool {
+        self.state.lock().queue.iter().any(|queued| queued.rest.is_some() && queued.is_of(topic))
+    }
+
+    /// When the oldest queued message of `topic` came.
+    pub fn oldest_of(&self, topic: &str) -> Option<Instant> {
+        self.state
+            .lock()
+            .queue
+            .iter()
+            .find(|queued| queued.is_of(topic))
+            .map(|queued| queued.came_at)
     }
 
     /// What [`Mailbox::pop`] would return.
@@ -83,12 +121,19 @@ impl Mailbox {
     }
 
     /// Takes the first message. It counts as waiting until [`Mailbox::note_sent`].
-    pub fn pop(&self) -> Option<Delivery> {
+    pub fn pop(&self, now: Instant) -> Option<Delivery> {
         let mut state = self.state.lock();
-        let Queued { delivery, came_at, bytes } = state.queue.pop_front()?;
-        let reserved = state.memory.amount() - own_bytes(&delivery);
+        let first = state.queue.pop_front()?;
+        let reserved = state.memory.amount() - first.own_bytes();
         state.memory.shrink_to(reserved);
-        state.bytes -= bytes;
+        state.bytes -= first.own_bytes() + first.shared_bytes;
+        let Queued { delivery, mut rest, came_at, shared_bytes } = first;
+        if let Some(delivery) = rest.as_mut().and_then(Iterator::next) {
+            let next = Queued { delivery, rest, came_at, shared_bytes };
+            state.charge(&next);
+            state.queue.push_front(next);
+        }
+        state.moved_at = Some(now);
         state.sending_since = Some(came_at);
         let length = state.queue.len();
         if length < state.queue.capacity() / 3 {
@@ -113,6 +158,7 @@ impl Mailbox {
         let mut state = self.state.lock();
         state.end.get_or_insert(reason);
         state.queue = VecDeque::new();
+        state.bytes = 0;
         state.sending_since = None;
         state.memory.shrink_to(0);
         self.changed.notify_one();
@@ -131,6 +177,27 @@ impl Mailbox {
     }
 }
 
-fn own_bytes(delivery: &Delivery) -> usize {
-    DELIVERY_OVERHEAD_BYTES + delivery.subscription_ids.capacity() * size_of::<u32>()
+impl State {
+    fn limit(&self) -> usize {
+        MAILBOX_BYTES.min(self.memory.budget().limit() / 3)
+    }
+
+    /// The entries of one message may overrun the budget, since the feeds then wait and make room.
+    fn charge(&mut self, queued: &Queued) {
+        self.memory.grow_to(self.memory.amount() + queued.own_bytes());
+        self.bytes += queued.own_bytes() + queued.shared_bytes;
+    }
+}
+
+impl Queued {
+    fn own_bytes(&self) -> usize {
+        let cursor_bytes = if self.rest.is_some() { CURSOR_BYTES } else { 0 };
+        DELIVERY_OVERHEAD_BYTES
+            + cursor_bytes
+            + self.delivery.subscription_ids.capacity() * size_of::<u32>()
+    }
+
+    fn is_of(&self, topic: &str) -> bool {
+        *self.delivery.publication.topic == *topic
+    }
 }

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_client::ProducerRecord;
+use millrace_model::Principal;
+use millrace_protocol::hash::murmur2;
 use mqtt_proto::QoS;
 use mqtt_proto::v5::PublishProperties;
 
@@ -22,7 +24,7 @@ pub struct Message {
 impl Message {
     /// The record. A user property that begins with `mqtt.` is left out, so that it cannot pass for
     /// one of the gateway's headers.
-    pub fn record(&self, client_id: &str) -> ProducerRecord {
+    pub fn record(&self, user: &Principal, client_id: &str) -> ProducerRecord {
         let text = |text: &str| Bytes::copy_from_slice(text.as_bytes());
         let constant = |text: &'static str| Bytes::from_static(text.as_bytes());
         let properties = &self.properties;
@@ -42,6 +44,7 @@ impl Message {
             ("mqtt.content.type", properties.content_type.as_deref().map(text)),
             ("mqtt.response.topic", properties.response_topic.as_deref().map(text)),
             ("mqtt.correlation.data", properties.correlation_data.clone()),
+            ("mqtt.origin", Some(origin(user, client_id, &self.name).into())),
         ];
         let own = own.into_iter().filter(|(_, value)| value.is_some());
         let users = properties.user_properties.iter();
@@ -54,4 +57,9 @@ impl Message {
             ..ProducerRecord::default()
         }
     }
+}
+
+/// Marks a device's own message. The mark does not fit a record that copies it under another key.
+pub fn origin(user: &Principal, client_id: &str, name: &str) -> String {
+    format!("{:08x}", murmur2([user.as_str(), client_id, name].join("\0").as_bytes()))
 }

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use millrace_client::ConsumerRecord;
 use millrace_host::Reservation;
-use millrace_model::Timestamp;
+use millrace_model::{Principal, Timestamp};
 
 use super::limits::PUBLICATION_OVERHEAD_BYTES;
+use super::message::origin;
 use super::wire::{Version, put_number};
 
 /// The identifiers of properties (MQTT 5, section 2.2.2.2).
@@ -25,7 +26,8 @@ pub struct Publication {
     /// The MQTT topic.
     pub name: Arc<str>,
     /// The client id of the device that has sent it.
-    pub publisher: Option<Box<str>>,
+    publisher: Option<Box<str>>,
+    origin: Option<Box<str>>,
     /// Whether its QoS is above 0.
     pub is_acknowledged: bool,
     pub retain: bool,
@@ -85,6 +87,7 @@ impl Publication {
             topic: topic.clone(),
             name: name.into(),
             publisher: header(record, "mqtt.client.id").map(Box::from),
+            origin: header(record, "mqtt.origin").map(Box::from),
             is_acknowledged: header(record, "mqtt.qos") != Some("0"),
             timestamp: record.timestamp,
             retain: has_retain_flag(record),
@@ -94,6 +97,12 @@ impl Publication {
             property_bytes: properties.len(),
             memory,
         }
+    }
+
+    /// Whether this device has published the message.
+    pub fn is_from(&self, user: &Principal, client_id: &str) -> bool {
+        self.publisher.as_deref() == Some(client_id)
+            && self.origin.as_deref() == Some(origin(user, client_id, &self.name).as_str())
     }
 
     /// The memory that it takes.

@@ -36,6 +36,14 @@ pub enum Reason {
     TooLarge,
     #[error("the topic does not take this record; check its max.message.bytes")]
     Rejected,
+    #[error("the message is above millrace.gateway.mqtt.max.packet.bytes")]
+    Oversized,
+    #[error("the message is above the maximum packet size that this subscriber has asked for")]
+    AboveDeviceLimit,
+    #[error("the route's topic does not exist; create it")]
+    NoTopic,
+    #[error("the subscriber is behind with messages that may have been erased or deleted")]
+    Outdated,
     #[error("the route's topic is missing or fails, and the message has QoS 0")]
     TopicFails,
     #[error("the subscriber does not keep up with its messages")]
@@ -52,7 +60,7 @@ impl Reason {
         match self {
             Reason::Malformed => 0x81,
             Reason::ProtocolError => 0x82,
-            Reason::Rejected => 0x83,
+            Reason::Rejected | Reason::Oversized => 0x83,
             Reason::UnknownVersion => 0x84,
             Reason::NoClientId => 0x85,
             Reason::BadLogin => 0x86,
@@ -62,11 +70,11 @@ impl Reason {
             Reason::BadLoginMethod => 0x8C,
             Reason::Silent => 0x8D,
             Reason::TakenOver => 0x8E,
-            Reason::NoRoute => 0x90,
+            Reason::NoRoute | Reason::NoTopic => 0x90,
             Reason::TooManyUnreleased => 0x93,
             Reason::TopicAlias => 0x94,
-            Reason::TooLarge => 0x95,
-            Reason::TooSlow | Reason::TooManyFilters => 0x97,
+            Reason::TooLarge | Reason::AboveDeviceLimit => 0x95,
+            Reason::TooSlow | Reason::Outdated | Reason::TooManyFilters => 0x97,
             Reason::SharedSubscription => 0x9E,
         }
     }
@@ -74,7 +82,7 @@ impl Reason {
     /// Whether the fault lies in the message itself. Version 3.1.1 cannot refuse a message, and its
     /// devices would send this one first after each reconnect. So it is acknowledged and dropped.
     pub fn is_about_message(self) -> bool {
-        matches!(self, Reason::NoRoute | Reason::Rejected)
+        matches!(self, Reason::NoRoute | Reason::Rejected | Reason::Oversized)
     }
 
     /// The return code of a CONNACK of version 3.1.1 (section 3.2.2.3), if there is one.

@@ -1,13 +1,14 @@
 //! The retained messages of one topic: for each MQTT topic, the newest record with the retain flag. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use millrace_client::ConsumerRecord;
-use millrace_host::Budget;
+use millrace_host::{Budget, Mutex};
 use millrace_model::{Offset, Timestamp, Uuid};
 
-use super::filter::{below, matches};
+use super::filter::matches;
 use super::publication::{Publication, has_retain_flag};
 
 /// The erasures of a topic, each with whether it is still open.
@@ -18,13 +19,25 @@ pub struct Retained {
     topic: Arc<str>,
     budget: Arc<Budget>,
     messages: BTreeMap<Arc<str>, Kept>,
-    /// Whether a message without a payload is kept. It hides older ones in other partitions.
-    has_cleared: bool,
+    /// The names of the messages without a payload. They hide older ones in other partitions.
+    cleared: BTreeSet<Arc<str>>,
+    /// Counts the messages that were kept.
+    serial: u64,
     log_starts: BTreeMap<i32, Offset>,
     erasures: Erasures,
 }
 
+/// Yields the messages that match a filter, one at a time, so a slow subscriber holds no list of them.
+/// It leaves out messages that are newer than itself, since the subscriber gets those live.
+pub struct Cursor {
+    retained: Arc<Mutex<Retained>>,
+    filter: Arc<str>,
+    serial: u64,
+    last: Option<Arc<str>>,
+}
+
 struct Kept {
+    serial: u64,
     publication: Arc<Publication>,
     partition: i32,
     offset: Offset,
@@ -38,7 +51,8 @@ impl Retained {
             topic,
             budget,
             messages: BTreeMap::new(),
-            has_cleared: false,
+            cleared: BTreeSet::new(),
+            serial: 0,
             log_starts: BTreeMap::new(),
             erasures: Vec::new(),
         }
@@ -55,23 +69,26 @@ impl Retained {
             return true;
         }
         self.messages.remove(name);
-        let Some(memory) = self.budget.try_take(Publication::cost(record)) else { return false };
+        self.cleared.remove(name);
+        let clears = record.value.as_deref().unwrap_or_default().is_empty();
+        let cost = Publication::cost(record);
+        if self.budget.free() < cost {
+            self.forget_cleared();
+        }
+        let Some(memory) = self.budget.try_take(cost) else { return clears };
         let publication = Arc::new(Publication::new(&self.topic, name, record, memory));
-        self.has_cleared |= !publication.has_payload();
+        let name = publication.name.clone();
+        self.cleared.extend(clears.then(|| name.clone()));
+        self.serial += 1;
         self.messages
-            .insert(publication.name.clone(), Kept { publication, partition, offset, timestamp });
+            .insert(name, Kept { serial: self.serial, publication, partition, offset, timestamp });
         true
     }
 
-    /// Drops all messages if the erasures have changed, and says so. An order does not name its keys, so
-    /// the topic must be read anew.
+    /// Returns whether the erasures have changed. An order does not name its keys, so the caller must
+    /// then clear the messages and read the topic anew.
     pub fn note_erasures(&mut self, erasures: Erasures) -> bool {
-        let has_changed = erasures != self.erasures;
-        if has_changed {
-            self.erasures = erasures;
-            self.clear();
-        }
-        has_changed
+        std::mem::replace(&mut self.erasures, erasures) != self.erasures
     }
 
     /// Drops the messages that retention or DeleteRecords has removed from the log.
@@ -84,20 +101,50 @@ impl Retained {
 
     /// Frees the messages without a payload. Call it when all partitions are read to their ends.
     pub fn forget_cleared(&mut self) {
-        if std::mem::take(&mut self.has_cleared) {
-            self.messages.retain(|_, kept| kept.publication.has_payload());
+        for name in std::mem::take(&mut self.cleared) {
+            self.messages.remove(&name);
         }
     }
 
     /// Drops all messages.
     pub fn clear(&mut self) {
         self.messages.clear();
+        self.cleared.clear();
     }
 
-    /// The messages whose MQTT topics match `filter`.
-    pub fn matching<'a>(&'a self, filter: &'a str) -> impl Iterator<Item = &'a Arc<Publication>> {
+    /// The messages behind the name `last` whose MQTT topics match `filter`, each with its serial.
+    pub fn matching<'a>(
+        &'a self,
+        filter: &'a str,
+        last: Option<&'a str>,
+    ) -> impl Iterator<Item = (u64, &'a Arc<Publication>)> {
         let stem = filter.split(['+', '#']).next().unwrap_or_default().trim_end_matches('/');
-        let candidates = below(&self.messages, stem).map(|(_, kept)| &kept.publication);
-        candidates.filter(move |message| message.has_payload() && matches(filter, &message.name))
+        let from = last.map_or(Bound::Included(stem), Bound::Excluded);
+        self.messages
+            .range::<str, _>((from, Bound::Unbounded))
+            .take_while(move |(name, _)| name.starts_with(stem))
+            .filter(move |(name, kept)| kept.publication.has_payload() && matches(filter, name))
+            .map(|(_, kept)| (kept.serial, &kept.publication))
+    }
+}
+
+impl Cursor {
+    /// A cursor before the first message.
+    pub fn new(retained: &Arc<Mutex<Retained>>, filter: Arc<str>) -> Cursor {
+        Cursor { retained: retained.clone(), filter, serial: retained.lock().serial, last: None }
+    }
+}
+
+impl Iterator for Cursor {
+    type Item = Arc<Publication>;
+
+    fn next(&mut self) -> Option<Arc<Publication>> {
+        let retained = self.retained.lock();
+        let (_, found) = retained
+            .matching(&self.filter, self.last.as_deref())
+            .find(|(serial, _)| *serial <= self.serial)?;
+        let found = found.clone();
+        self.last = Some(found.name.clone());
+        Some(found)
     }
 }

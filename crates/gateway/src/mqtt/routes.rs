@@ -18,6 +18,8 @@ pub enum Target {
     /// The operator does not want the message.
     Dropped,
     NoRoute,
+    /// The message is above the packet limit, so its payload was not kept.
+    Oversized,
 }
 
 impl Target {
@@ -25,7 +27,7 @@ impl Target {
     pub fn topic(&self) -> Option<&Arc<str>> {
         match self {
             Target::Topic(topic) => Some(topic),
-            Target::Dropped | Target::NoRoute => None,
+            Target::Dropped | Target::NoRoute | Target::Oversized => None,
         }
     }
 }
@@ -55,6 +57,12 @@ impl Routes {
     pub fn target_of(&self, name: &str) -> &Target {
         let route = self.0.iter().find(|(filter, _)| matches(filter, name));
         route.map_or(&Target::NoRoute, |(_, target)| target)
+    }
+
+    /// The topic of the next route that matches `name`, for the time in which the first is `missing`.
+    pub fn fallback_of(&self, name: &str, missing: &Arc<str>) -> Option<&Arc<str>> {
+        let mut routes = self.0.iter().filter(|(filter, _)| matches(filter, name));
+        routes.find(|(_, target)| target.topic() != Some(missing))?.1.topic()
     }
 
     /// The topic of each route that has one.

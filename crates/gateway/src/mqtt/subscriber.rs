@@ -4,18 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millrace_host::Reservation;
+use millrace_host::{Reservation, log_limited};
 use millrace_model::Timestamp;
 use mqtt_proto::v5::RetainHandling;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::allowance::Allowance;
 use super::audience::Member;
 use super::device::{Device, Refusal, Subject};
 use super::gateway::Gateway;
 use super::job::Job;
 use super::limits::{
     FILTER_OVERHEAD_BYTES, MAILBOX_AGE, MAX_FILTER_BYTES, OUTPUT_BYTES, OWN_FILTER_BYTES,
-    RETRY_PAUSE, RIGHT_TIMEOUT, SUBSCRIBE_PATIENCE,
+    PLACING_TIMEOUT, RETRY_PAUSE, RIGHT_TIMEOUT, SUBSCRIBE_PATIENCE,
 };
 use super::mailbox::Next;
 use super::publication::Publication;
@@ -33,6 +34,8 @@ pub struct Subscriber {
     /// Covers the filters beyond [`OWN_FILTER_BYTES`].
     memory: Reservation,
     verdicts: BTreeMap<Arc<str>, Verdict>,
+    /// How long SUBACKs may wait for feeds. Pings wait behind them.
+    patience: Allowance,
     /// No message is sent while it runs.
     job: Option<Job<Event>>,
 }
@@ -45,7 +48,7 @@ pub enum Event {
         wishes: Vec<Result<Wish, Reason>>,
         verdicts: Vec<(Arc<str>, Verdict)>,
     },
-    /// The feeds have admitted the subscriptions, or have had their time.
+    /// The feeds have started the subscriptions.
     Admitted(Reply),
     /// The right to the next message is known.
     Renewed(Arc<str>, Verdict),
@@ -65,6 +68,7 @@ impl Subscriber {
         let share = gateway.hub.filter_memory.share_of(caller.principal.as_str());
         Subscriber {
             member: gateway.hub.enter(caller, client_id),
+            patience: Allowance::new(SUBSCRIBE_PATIENCE, 1, gateway.now()),
             gateway,
             filters: BTreeSet::new(),
             filter_bytes: 0,
@@ -105,12 +109,14 @@ impl Subscriber {
                     if next.is_acknowledged && !device.can_receive() {
                         break;
                     }
-                    let delivery = self.member.mailbox.pop()?;
+                    let delivery = self.member.mailbox.pop(self.gateway.now())?;
                     if device.deliver(&delivery, self.gateway.logins.host.clock.wall()) {
                         return Some(delivery.publication);
                     }
                 }
-                Some(verdict) if is_deleted(verdict, &next) => drop(self.member.mailbox.pop()),
+                Some(verdict) if is_deleted(verdict, &next) => {
+                    drop(self.member.mailbox.pop(self.gateway.now()))
+                }
                 _ => self.start(renew(self.gateway.clone(), self.member.clone(), next)),
             }
         }
@@ -145,9 +151,13 @@ impl Subscriber {
                 let mut tickets = BTreeMap::new();
                 let grants = wishes.into_iter().map(|wish| self.join(wish?, &mut tickets, device));
                 let reply = Reply::Suback { id, grants: grants.collect() };
-                self.start(admission(self.gateway.clone(), self.member.number, tickets, reply));
+                let deadline = self.patience.begin(self.gateway.now());
+                self.start(admission(self.gateway.clone(), deadline, tickets, reply));
             }
-            Event::Admitted(reply) => device.finish_change(reply),
+            Event::Admitted(reply) => {
+                self.patience.end(self.gateway.now());
+                device.finish_change(reply);
+            }
             Event::Renewed(_, Verdict { right: Right::Denied, .. }) => {
                 device.refuse(Reason::NotAuthorized)
             }
@@ -273,18 +283,21 @@ async fn check(
     Event::Checked { id, wishes, verdicts }
 }
 
-/// Waits for the feeds. One that cannot read its topic delays the answer only for a while.
+/// Waits for the feeds until `deadline`. A subscription that has no start is never granted.
 async fn admission(
     gateway: Arc<Gateway>,
-    member: u64,
+    deadline: Instant,
     tickets: BTreeMap<Arc<str>, u64>,
     reply: Reply,
 ) -> Event {
-    let deadline = gateway.now() + SUBSCRIBE_PATIENCE;
     for (topic, ticket) in tickets {
         let audience = &gateway.hub.audiences[&topic];
-        if tokio::time::timeout_at(deadline, audience.until_admitted(ticket)).await.is_err() {
-            audience.hurry(member);
+        if timeout_at(deadline, audience.until_admitted(ticket)).await.is_err()
+            && timeout_at(deadline + PLACING_TIMEOUT, audience.hurry(ticket)).await.is_err()
+        {
+            log_limited!(warn, &*topic, %topic,
+                "the MQTT gateway cannot start a subscription; check the leaders of the topic");
+            return Event::Failed;
         }
     }
     Event::Admitted(reply)

@@ -18,7 +18,10 @@ pub struct Survey {
     /// The log starts and the last stable offsets, as far as leaders have answered.
     pub starts: BTreeMap<i32, Offset>,
     pub ends: BTreeMap<i32, Offset>,
-    pub erasures: Erasures,
+    /// The high watermarks of the partitions in `ends`.
+    pub high_watermarks: BTreeMap<i32, Offset>,
+    /// `None` if the brokers have not told them.
+    pub erasures: Option<Erasures>,
 }
 
 /// Why a feed cannot go on with a login.
@@ -34,7 +37,7 @@ impl Survey {
     pub async fn take(
         client: &ClusterClient,
         topic: &str,
-        with_erasures: bool,
+        needs_erasures: bool,
     ) -> Result<Survey, ReadFailure> {
         match rights::ask(client, topic).await? {
             Right::Read => {}
@@ -45,21 +48,24 @@ impl Survey {
         let partitions = metadata.partitions.iter();
         let partitions =
             Vec::from_iter(partitions.map(|partition| (topic.to_owned(), partition.index)));
-        let lists =
-            [EARLIEST, LATEST].map(|time| Box::pin(client.list_offsets(&partitions, time, true)));
+        let lists = [(EARLIEST, true), (LATEST, true), (LATEST, false)]
+            .map(|(time, committed)| Box::pin(client.list_offsets(&partitions, time, committed)));
         let mut lists = futures::future::join_all(lists).await.into_iter().map(|found| {
             BTreeMap::from_iter(found.into_iter().map(|((_, index), (offset, _))| (index, offset)))
         });
         let starts = lists.next().unwrap_or_default();
         let mut ends = lists.next().unwrap_or_default();
+        let high_watermarks = lists.next().unwrap_or_default();
         drop(lists);
-        ends.retain(|index, _| starts.contains_key(index));
-        let erasures = if with_erasures { erasures(client, topic).await? } else { Vec::new() };
+        ends.retain(|index, _| starts.contains_key(index) && high_watermarks.contains_key(index));
+        let erasures = erasures(client, topic).await;
+        let erasures = if needs_erasures { Some(erasures?) } else { erasures.ok() };
         Ok(Survey {
             id: Some(metadata.id),
             partitions: partitions.len() as i32,
             starts,
             ends,
+            high_watermarks,
             erasures,
         })
     }

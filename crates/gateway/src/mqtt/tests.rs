@@ -1,6 +1,7 @@
 //! A device's bytes against the inbox and the state machine, with the cluster's outcomes scripted.
 
 mod delivering;
+mod feeding;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use tokio::time::Instant;
 
+use super::absences::Absences;
 use super::budget::Budget;
 use super::device::Device;
 use super::inbox::{Inbox, Need};
@@ -267,6 +269,51 @@ fn the_answers_of_other_topics_pass_a_stalled_one() {
 }
 
 #[test]
+fn a_message_above_the_packet_limit_is_skipped_and_answered() {
+    let large = [&b"\x32\x80\x10\0\x03s/a\0\x07"[..], &[0; 2041]].concat();
+    for (version, reply) in
+        [(Version::V3, &[0x40, 2, 0, 7][..]), (Version::V5, &[0x40, 3, 0, 7, 0x83])]
+    {
+        for piece in [1, 700, 9000] {
+            let mut bench = Bench::new(version);
+            for bytes in [&large[..], &large, &publish(version, 1, 8, "s/a")].concat().chunks(piece)
+            {
+                bench.feed(bytes);
+            }
+            assert_eq!(bench.replies(), reply.repeat(2));
+            assert_eq!(bench.serials(), [2]);
+            assert_eq!(bench.device.refusals[0].reason, Reason::Oversized);
+        }
+    }
+}
+
+#[test]
+fn a_message_for_a_missing_topic_is_refused_in_version_5_and_kept_in_version_3() {
+    for (version, reply, retries) in
+        [(Version::V3, &[][..], 1), (Version::V5, &[0x40, 3, 0, 1, 0x90], 0)]
+    {
+        let mut bench = Bench::new(version);
+        bench.publish(1, 1, "s/a");
+        assert_eq!(bench.serials(), [0]);
+        assert_eq!(bench.note(0, Outcome::NoTopic), reply);
+        assert_eq!(bench.serials().len(), retries);
+    }
+}
+
+#[test]
+fn only_a_lasting_absence_diverts_a_message_and_never_to_be_dropped() {
+    let topic = Arc::from("gone");
+    let absences = Absences::default();
+    let start = Instant::now();
+    let has_lasted =
+        [0, 4, 5, 100].map(|seconds| absences.note(&topic, start + Duration::from_secs(seconds)));
+    assert_eq!(has_lasted, [false, false, true, false]);
+    let routes = Routes::parse("a/#:gone,+/+:gone,+/noise:!drop,#:strays").unwrap();
+    assert_eq!(routes.fallback_of("a/b", &topic), Some(&"strays".into()));
+    assert_eq!(routes.fallback_of("a/noise", &topic), None);
+}
+
+#[test]
 fn connack_says_that_the_session_ends_with_the_connection() {
     let packet = v5::Packet::decode(&wire::accept(Version::V5, 1000, None)).unwrap();
     let Some(v5::Packet::Connack(connack)) = packet else { panic!("{packet:?}") };
@@ -308,9 +355,16 @@ fn a_will_waits_no_longer_than_the_session_and_only_a_normal_farewell_drops_it()
 
 #[test]
 fn a_user_property_cannot_pass_for_a_header_of_the_gateway() {
-    let record = read_connect(&connect_with_will(None)).unwrap().will.unwrap().record("meter");
+    let record = read_connect(&connect_with_will(None))
+        .unwrap()
+        .will
+        .unwrap()
+        .record(&Principal::anonymous(), "meter");
     let names = Vec::from_iter(record.headers.iter().map(|(name, _)| name.as_str()));
-    assert_eq!(names, ["mqtt.client.id", "mqtt.qos", "mqtt.retain", "mqtt.will", "site"]);
+    assert_eq!(
+        names,
+        ["mqtt.client.id", "mqtt.qos", "mqtt.retain", "mqtt.will", "mqtt.origin", "site"]
+    );
     assert_eq!(record.headers[0].1, Some("meter".into()));
     assert_eq!((record.key, record.value), (Some("s/state".into()), Some("gone".into())));
 }

@@ -14,7 +14,8 @@ use mqtt_proto::{Error, PollHeader, Protocol, QoS, TopicFilter, v3, v5};
 
 use super::filter::Options;
 use super::limits::{
-    MAX_FILTERS_PER_PACKET, MAX_USER_PROPERTIES, MAX_WILL_DELAY, RECEIVE_MAXIMUM, SEND_MAXIMUM,
+    MAX_FILTERS_PER_PACKET, MAX_PACKET_BYTES, MAX_USER_PROPERTIES, MAX_WILL_DELAY, RECEIVE_MAXIMUM,
+    SEND_MAXIMUM,
 };
 use super::message::Message;
 use super::reason::Reason;
@@ -100,6 +101,11 @@ pub enum Request {
         id: u16,
         message: Arc<Message>,
     },
+    /// A PUBLISH above the packet limit, without its properties and its payload.
+    Oversized {
+        id: u16,
+        message: Arc<Message>,
+    },
     Release {
         id: u16,
     },
@@ -152,6 +158,38 @@ pub fn extent(input: &[u8], max_bytes: usize) -> Result<Option<Extent>, Reason> 
         return Err(Reason::TooLarge);
     }
     Ok(Some(Extent { header_bytes, bytes: header_bytes + body }))
+}
+
+/// Like [`extent`], but of a PUBLISH above `max_bytes` it covers only the MQTT topic and the packet
+/// identifier. Also returns the number of bytes behind them, which are to be skipped.
+///
+/// # Errors
+/// If the length is malformed, or the packet is too large and cannot be skipped.
+pub fn kept_extent(input: &[u8], max_bytes: usize) -> Result<Option<(Extent, usize)>, Reason> {
+    let is_publish = input.first().is_some_and(|first| first >> 4 == 3);
+    let limit = if is_publish { MAX_PACKET_BYTES } else { max_bytes };
+    let Some(all) = extent(input, limit)? else { return Ok(None) };
+    if all.bytes <= max_bytes {
+        return Ok(Some((all, 0)));
+    }
+    let Some(length) = input[all.header_bytes..].first_chunk() else { return Ok(None) };
+    let id_bytes = if input[0] & 0b110 == 0 { 0 } else { 2 };
+    let bytes = all.header_bytes + 2 + usize::from(u16::from_be_bytes(*length)) + id_bytes;
+    if bytes > max_bytes {
+        return Err(Reason::TooLarge);
+    }
+    Ok(Some((Extent { bytes, ..all }, all.bytes - bytes)))
+}
+
+/// Reads what [`kept_extent`] has left of a PUBLISH. That part is the same in all versions.
+///
+/// # Errors
+/// If it is malformed.
+pub fn oversized(input: &[u8], extent: Extent) -> Result<Request, Reason> {
+    match request(Version::V3, input, extent)? {
+        Request::Publish { id, message } => Ok(Request::Oversized { id, message }),
+        _ => Err(Reason::Malformed),
+    }
 }
 
 /// Reads the whole CONNECT at the start of `input`. A refusal is to be sent in the version returned.

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use millrace_client::ConsumerRecord;
-use millrace_host::{Budget, Reservation};
+use millrace_host::{Budget, Mutex, Reservation};
 use millrace_model::{LeaderEpoch, Offset, Timestamp, Uuid};
 
 use super::*;
+use crate::mqtt::limits::DRAINING_GAP;
 use crate::mqtt::mailbox::Mailbox;
+use crate::mqtt::message::origin;
 use crate::mqtt::publication::{Delivery, Publication, name_of};
-use crate::mqtt::retained::Retained;
+use crate::mqtt::retained::{Cursor, Retained};
 
 /// A retained record whose timestamp is its offset.
 fn record(key: &'static str, value: &'static str, offset: i64) -> ConsumerRecord {
@@ -38,7 +40,7 @@ fn keep(retained: &mut Retained, record: ConsumerRecord) -> bool {
 }
 
 fn payloads(retained: &Retained) -> Vec<&[u8]> {
-    retained.matching("#").map(|message| message.tail(Version::V3)).collect()
+    retained.matching("#", None).map(|(_, message)| message.tail(Version::V3)).collect()
 }
 
 #[test]
@@ -66,6 +68,7 @@ fn a_device_gets_no_more_and_no_larger_messages_than_it_takes() {
         bench.device.deliver(&delivery(&record("a", value, 0)), Timestamp(0));
     }
     assert_eq!(bench.replies(), [0x32, 6, 0, 1, b'a', 0, 1, b'1']);
+    assert_eq!(bench.device.refusals[0].reason, Reason::AboveDeviceLimit);
     bench.feed(&[0x40, 2, 0, 9]);
     assert!(!bench.device.can_receive());
     bench.feed(&[0x40, 2, 0, 1]);
@@ -81,7 +84,7 @@ fn a_mailbox_that_overflows_gives_its_memory_back() {
         for mailbox in [&slow, &quick] {
             mailbox.push(delivery(&record("a", "1", 0)), 1000, Instant::now());
         }
-        assert!(quick.pop().is_some());
+        assert!(quick.pop(Instant::now()).is_some());
     }
     assert_eq!((slow.ended(), quick.ended(), budget.used()), (Some(Reason::TooSlow), None, 0));
 }
@@ -113,5 +116,66 @@ fn retained_messages_go_with_their_records() {
     assert!(!retained.note_erasures(Vec::new()));
     assert_eq!(payloads(&retained), [b"2"]);
     assert!(retained.note_erasures(vec![(Uuid::ZERO, true)]));
+    retained.clear();
     assert_eq!(budget.used(), 0);
+}
+
+#[test]
+fn a_crowded_mailbox_needs_a_pause_only_while_it_drains() {
+    let mailbox = Mailbox::new(&Budget::new(30_000));
+    let start = Instant::now();
+    for _ in 0..8 {
+        mailbox.push(delivery(&record("a", "1", 0)), 1000, start);
+    }
+    let later = start + DRAINING_GAP;
+    assert!(!mailbox.needs_pause(later));
+    mailbox.pop(later);
+    assert!(mailbox.needs_pause(later));
+    mailbox.pop(later);
+    assert!(!mailbox.needs_pause(later));
+}
+
+#[test]
+fn a_series_takes_the_memory_of_one_entry_and_keeps_its_turn() {
+    let budget = Budget::new(30_000);
+    let mailbox = Mailbox::new(&budget);
+    let now = Instant::now();
+    mailbox.push_series(Box::new((0..1000).map(|_| delivery(&record("a", "1", 0)))), now);
+    mailbox.push(delivery(&record("a", "2", 0)), 0, now);
+    assert!(budget.used() < 2000);
+    let sent = std::iter::from_fn(|| Some(mailbox.pop(now)?.publication.tail(Version::V3)[0]));
+    assert_eq!(Vec::from_iter(sent), [&[b'1'; 1000][..], b"2"].concat());
+    assert_eq!(budget.used(), 0);
+}
+
+#[test]
+fn a_cursor_leaves_out_what_comes_live() {
+    let retained = Arc::new(Mutex::new(Retained::new("t".into(), Budget::unlimited())));
+    for name in ["a", "b/1", "b/2", "b/3", "c"] {
+        keep(&mut retained.lock(), record(name, "old", 0));
+    }
+    let cursor = Cursor::new(&retained, "b/+".into());
+    keep(&mut retained.lock(), record("b/2", "new", 1));
+    assert_eq!(Vec::from_iter(cursor.map(|message| message.name.to_string())), ["b/1", "b/3"]);
+}
+
+#[test]
+fn cleared_messages_give_way_to_retained_ones() {
+    let budget = Budget::new(2 * Publication::cost(&record("a", "1", 0)));
+    let mut retained = Retained::new("t".into(), budget);
+    for (name, value) in [("a", ""), ("b", ""), ("a", "1"), ("c", "2"), ("d", "")] {
+        assert!(keep(&mut retained, record(name, value, 0)));
+    }
+    assert_eq!(payloads(&retained), [b"1", b"2"]);
+}
+
+#[test]
+fn a_message_of_another_user_or_with_copied_headers_is_not_local() {
+    for (user, name, is_local) in [("ann", "a", true), ("bob", "a", false), ("ann", "b", false)] {
+        let mut record = record("a", "1", 0);
+        let mark = origin(&Principal::user(user), "pi", name);
+        record.headers.push(("mqtt.client.id".to_owned(), Some("pi".into())));
+        record.headers.push(("mqtt.origin".to_owned(), Some(mark.into())));
+        assert_eq!(delivery(&record).publication.is_from(&Principal::user("ann"), "pi"), is_local);
+    }
 }
