@@ -73,11 +73,13 @@ impl LoadParams {
         let settings = Arc::new(directory.context.options.default_settings.clone());
         let progress = RecoveryProgress::new(&directory.context.host, &directory.path, logs);
         let maybe_unsynced = directory.maybe_unsynced;
+        // Only a start asks the metadata whether the order may hold.
+        let may_accept_loss = !directory.context.accepts_adopted.load(Ordering::Relaxed);
         LoadParams {
             directory,
             clean,
             maybe_unsynced,
-            may_accept_loss: true,
+            may_accept_loss,
             row_witness: None,
             settings,
             progress,

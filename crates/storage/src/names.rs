@@ -140,6 +140,14 @@ pub(crate) fn adopted_gap(from: Offset, to: Offset) -> String {
     format!("{ADOPTED}.{}.{}", from.get(), to.get())
 }
 
+/// The first offset of the gap in a name that [`accepted_gap`] or [`adopted_gap`] has made.
+pub(crate) fn parse_gap(name: &str) -> Option<Offset> {
+    match name.strip_prefix(ADOPTED) {
+        Some(offsets) => offsets.split('.').nth(1)?.parse().ok().map(Offset),
+        None => parse_offset(name.strip_suffix(".gap")?),
+    }
+}
+
 /// The offset in the name of a start mark of formats 6 to 10, `OFFSET.start`.
 pub(crate) fn parse_unbound_start(name: &str) -> Option<Offset> {
     parse_offset(name.strip_suffix(UNBOUND_START)?)

@@ -181,6 +181,46 @@ fn an_accepted_loss_proves_no_later_log_start() {
 }
 
 #[test]
+fn a_start_that_fails_vouches_for_no_log_start() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &EPOCHS).await;
+        let fault = |machine: &Machine| {
+            for part in [".millrace-", "00000", "leader-epoch"] {
+                remove_all(machine, FOLDER, part);
+            }
+            for kind in ["log", "start"] {
+                put_back(machine, &vec![(format!("{FOLDER}/{:020}.{kind}", 36), Vec::new())], "");
+            }
+        };
+        let machine = machine.restart(fault).await;
+        assert!(machine.wake(0).await.is_err(), "it ends before its recovery point");
+        let machine = machine.restart(|machine| remove_all(machine, "/data", "-checkpoint")).await;
+        assert!(replicated(&machine).await.is_unjudged());
+    });
+}
+
+#[test]
+fn the_notes_of_a_gap_go_with_a_truncation_before_it() {
+    for (to, notes_left) in [(0, 0), (6, 0), (30, 2)] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &EPOCHS).await;
+            let notes =
+                [format!("{FOLDER}/{:020}.gap", 12), format!("{FOLDER}/.millrace-adopted.12.24")];
+            let fault = |machine: &Machine| {
+                remove_all(machine, FOLDER, &format!("{:020}.log", 12));
+                put_back(machine, &notes.clone().map(|path| (path, Vec::new())).to_vec(), "");
+            };
+            let machine = machine.restart(fault).await;
+            replicated(&machine).await.truncate_to(Offset(to)).await.unwrap();
+            let left = notes.iter().filter(|path| machine.host.disk.exists(path.as_ref()));
+            assert_eq!(left.count(), notes_left, "to {to}");
+        });
+    }
+}
+
+#[test]
 fn a_single_segment_without_any_witness_is_doubted_after_a_crash() {
     simulate(async {
         let machine = Machine::new().await;

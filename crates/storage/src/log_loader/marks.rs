@@ -283,18 +283,22 @@ impl LogLoader<'_> {
             create(self.folder, UNJUDGED)?;
             self.marks.is_unjudged = true;
         }
-        let has_wrong_stamp = self.has_wrong_stamp(segments)? || (is_unknown && is_final);
+        let is_doubted = is_final && (is_unknown || (is_adopted && self.marks.is_unjudged));
+        let has_wrong_stamp = self.has_wrong_stamp(segments)? || is_doubted;
         if self.accepts_loss && (has_wrong_stamp || self.marks.are_doubtful(segments)) {
             // The order holds only if no other replica is known to be whole, which the metadata tells.
-            create(self.folder, UNJUDGED)?;
-            self.folder.sync()?;
-            self.marks.is_unjudged = true;
+            self.note_unjudged()?;
         }
         if has_wrong_stamp && self.accepts_loss {
             self.accept_stamp()?;
         }
         // The mark must also cover a log whose records are all deleted.
         self.store_mixed_end(offsets.end.plus(has_wrong_stamp.into()), has_wrong_stamp)?;
+        if is_doubted && self.marks.is_unjudged && self.marks.is_mixed() {
+            // The mixed mark is the verdict.
+            self.folder.remove(UNJUDGED)?;
+            self.marks.is_unjudged = false;
+        }
         if is_adopted {
             return self.adopt(segments, offsets.end);
         }
@@ -310,6 +314,25 @@ impl LogLoader<'_> {
         let mut suspects = self.marks.assign(self.folder, segments, marked)?;
         suspects.extend(resized(segments));
         Ok(suspects)
+    }
+
+    /// Records the doubt about a folder without marks, before a mark vouches for what this start has only guessed.
+    /// The start may still fail, and the next one would believe that mark.
+    pub(super) fn doubt_guess(&mut self) -> Result<(), StorageError> {
+        let context = &self.params.directory.context;
+        let is_accepted = context.accepts_adopted.load(Ordering::Relaxed)
+            && !context.tags_snapshots.load(Ordering::Relaxed);
+        if is_accepted || self.marks.is_adopting || self.needs_marks()? {
+            return Ok(());
+        }
+        self.note_unjudged()
+    }
+
+    /// Durably makes [`UNJUDGED`]. Fails on a full disk.
+    fn note_unjudged(&mut self) -> Result<(), StorageError> {
+        self.folder.open(UNJUDGED, OpenMode::Create)?;
+        self.marks.is_unjudged = true;
+        self.folder.sync()
     }
 
     /// Whether the log's row says that it had no marks, as after an older release.

@@ -163,7 +163,8 @@ impl LogLoader<'_> {
         let marked = self.marks.start.unwrap_or_default();
         let is_stale = marked > start && !bases.contains(&marked);
         if is_stale || start > marked.max(self.log_start) {
-            match start_mark::write(self.folder, self.marks.id, start) {
+            let doubted = if start > self.log_start { self.doubt_guess() } else { Ok(()) };
+            match doubted.and_then(|()| start_mark::write(self.folder, self.marks.id, start)) {
                 Err(StorageError::NoSpace) if !is_stale => {
                     // The log must open all the same, so that retention can make room.
                     self.marks.lacks_room = true;

@@ -392,7 +392,8 @@ fn find_truncation_point(log: &Log, to: Offset) -> Result<TruncationPoint, Stora
 /// the beginning of the log.
 fn remove_files(log: &Log, which: impl Fn(Offset, FileKind) -> bool) -> Result<(), StorageError> {
     let folder = log.folder();
-    let is_wanted = |name: &&String| match names::parse_missing_start(name) {
+    let gap_of = |name: &str| names::parse_missing_start(name).or_else(|| names::parse_gap(name));
+    let is_wanted = |name: &&String| match gap_of(name) {
         // The note goes with the segment behind the gap.
         Some(base) => which(base.next(), FileKind::Log),
         None => names::parse_file(name).is_some_and(|(at, kind)| which(at, kind)),
