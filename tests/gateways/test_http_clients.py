@@ -217,6 +217,25 @@ def test_a_write_creates_its_deleted_topic_again(nodes: Nodes, one: Caller) -> N
     assert one.values("again") == ["new"]
 
 
+@pytest.mark.parametrize("commit", ["automatic", "all", "named", "never"])
+def test_a_consumer_reads_a_recreated_topic_from_its_start(nodes: Nodes, one: Caller, commit: str) -> None:
+    topic = f"recreated-{commit}"
+    place = {"topic": topic, "partition": 0}
+    one.ok("POST", f"/v1/topics/{topic}?partition=0", b"1")
+    own = join(one, topic, "a", topic, EARLIEST | {"format": "json", "auto.commit.enable": str(commit == "automatic").lower()})
+    until("the old record", lambda: one.gets(f"{own}/records?timeout=100"))
+    tool(nodes, f"topics --delete --topic {topic}")
+    for broker, _ in nodes:
+        until("the topic is gone", lambda: not broker.segments(topic))
+    one.ok("POST", f"/v1/topics/{topic}?partition=0&lines", b"11\n12")
+    if commit in ("all", "named"):
+        body = {"offsets": [{**place, "offset": 0}]} if commit == "named" else None
+        until("the commit", lambda: one.call("POST", f"{own}/offsets", body).status in (200, 204))
+        assert all(found["offset"] == 0 for found in one.ok("GET", f"{own}/offsets", {"partitions": [place]})["offsets"])
+    assert until("the new records", lambda: one.gets(f"{own}/records?timeout=100"))[0]["value"] == 11
+    one.ok("DELETE", own)
+
+
 def test_version_3_reports_each_record_while_the_stream_is_open(one: Caller) -> None:
     path = version_3(one, "stream")
     first = string("a", key={"type": "BINARY", "data": "aw=="}, headers=[{"name": "unit", "value": "Vw=="}], timestamp="1970-01-01T00:00:07Z")

@@ -1,5 +1,7 @@
 //! One consumer instance: a member of a group, or a reader of the partitions that it was given.
 
+mod topics;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use millrace_client::{
     TopicPartition,
 };
 use millrace_host::Mutex;
-use millrace_model::{ErrorCode, Offset};
+use millrace_model::Offset;
 use regex::Regex;
 use tokio::time::Instant;
 
@@ -18,6 +20,7 @@ use super::format::Format;
 use crate::http::error::{Error, Result};
 use crate::http::limits::{FETCH_BYTES, INSTANCE_FETCH_WAIT, MAX_PAGE_RECORDS, PATTERN_REFRESH};
 use crate::http::write::no_partition;
+use topics::KnownTopic;
 
 /// What an instance was created with.
 pub struct Options {
@@ -50,6 +53,8 @@ pub struct Instance {
     /// Where it has begun at the end of partitions for which the group has no offset yet, and where a
     /// member has sought to (GATE-18).
     starts: BTreeMap<TopicPartition, Offset>,
+    /// The topics of the assignment, as the positions refer to them.
+    topics: BTreeMap<String, KnownTopic>,
 }
 
 enum Source {
@@ -87,6 +92,7 @@ impl Instance {
             ready: Vec::new(),
             uncommitted: BTreeMap::new(),
             starts: BTreeMap::new(),
+            topics: BTreeMap::new(),
         }
     }
 
@@ -136,6 +142,7 @@ impl Instance {
         let committed = self.commit_automatically().await;
         self.uncommitted.clear();
         self.starts.clear();
+        self.topics.clear();
         self.ready.clear();
         if let Source::Subscribed(subscription) = std::mem::replace(&mut self.source, Source::None)
         {
@@ -177,7 +184,7 @@ impl Instance {
             Source::Assigned(consumer, partitions)
         };
         self.forget_revoked();
-        Ok(())
+        self.follow_topics().await
     }
 
     /// The partitions that it reads now.
@@ -188,6 +195,8 @@ impl Instance {
     /// Moves partitions; none, if one of them is not assigned.
     pub async fn seek(&mut self, targets: &[(TopicPartition, StartPosition)]) -> Result<()> {
         self.keep_membership().await?;
+        let topics = BTreeSet::from_iter(targets.iter().map(|((topic, _), _)| topic.clone()));
+        self.refresh_topics(topics).await?;
         let owned = self.assignment();
         if let Some(((topic, index), _)) = targets.iter().find(|(one, _)| !owned.contains(one)) {
             let message = format!("{topic}-{index} is not assigned to this consumer.");
@@ -202,6 +211,7 @@ impl Instance {
             };
             self.ready.retain(|record| record.partition != *index || record.topic != *topic);
             self.uncommitted.insert(partition.clone(), next);
+            self.note_use(topic);
             if is_member {
                 self.starts.insert(partition.clone(), next);
             }
@@ -217,7 +227,8 @@ impl Instance {
     pub async fn poll(&mut self, wait: Duration, max_bytes: usize) -> Result<Vec<ConsumerRecord>> {
         self.commit_automatically().await?;
         self.keep_membership().await?;
-        let mut deadline = self.now() + wait;
+        let waits_until = self.now() + wait;
+        let mut deadline = waits_until;
         let mut bytes = self.ready.iter().map(size).sum::<usize>();
         while self.ready.len() < MAX_PAGE_RECORDS && (self.ready.is_empty() || bytes < max_bytes) {
             let polled = match &mut self.source {
@@ -250,6 +261,10 @@ impl Instance {
                 Err(error) => return Err(error.into()),
                 Ok(None) => self.forget_revoked(),
             }
+            if self.follow_last_topic().await? {
+                bytes = self.ready.iter().map(size).sum();
+                deadline = deadline.max(waits_until);
+            }
             // The next poll of the member may rebalance.
             if self.note_starts() {
                 self.commit_starts().await?;
@@ -263,6 +278,7 @@ impl Instance {
         let held_back = self.ready.split_off(readable);
         let records = std::mem::replace(&mut self.ready, held_back);
         for record in &records {
+            self.note_use(&record.topic);
             self.uncommitted.insert((record.topic.clone(), record.partition), record.offset.next());
         }
         Ok(records)
@@ -278,13 +294,19 @@ impl Instance {
         let is_all = given.is_none();
         if is_all {
             self.note_starts();
-            self.forget_deleted_topics().await;
         }
-        let offsets = given.unwrap_or_else(|| {
+        let name = |(topic, _): &TopicPartition| topic.clone();
+        let topics = match &given {
+            Some(given) => given.keys().map(name).collect(),
+            None => self.starts.keys().chain(self.uncommitted.keys()).map(name).collect(),
+        };
+        self.refresh_topics(topics).await?;
+        let mut offsets = given.unwrap_or_else(|| {
             let mut positions = self.starts.clone();
             positions.extend(self.uncommitted.clone());
             positions
         });
+        offsets.retain(|partition, offset| !self.is_of_deleted_topic(partition, *offset));
         if offsets.is_empty() {
             return Ok(());
         }
@@ -308,6 +330,7 @@ impl Instance {
             Box::pin(subscription.member.keep_membership()).await?;
         }
         self.forget_revoked();
+        self.follow_topics().await?;
         committed
     }
 
@@ -336,20 +359,6 @@ impl Instance {
         let has_new = !new.is_empty();
         self.starts.extend(new);
         has_new
-    }
-
-    /// A commit that names a deleted topic would wait for it, and fail.
-    async fn forget_deleted_topics(&mut self) {
-        let topics = BTreeSet::from_iter(
-            self.starts.keys().chain(self.uncommitted.keys()).map(|(topic, _)| topic.clone()),
-        );
-        for topic in topics {
-            let found = Box::pin(self.client.fetch_topic(&topic, false)).await;
-            if found.is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
-                self.starts.retain(|(other, _), _| *other != topic);
-                self.uncommitted.retain(|(other, _), _| *other != topic);
-            }
-        }
     }
 
     /// Commits where partitions begin, if the options say so (GATE-18).
