@@ -34,6 +34,7 @@ def test_records_reach_the_subscribers_of_each_broker_once_and_in_order(mqtt: Mq
         for key in range(10):
             assert [int(message.payload) for message in device.messages if message.topic == f"kept/order/{key}"] == list(range(key, 500, 10))
     until("the strays are logged", lambda: "no route leads from its key" in mqtt.log(1))
+    until("the bad key is logged", lambda: any("no valid MQTT topic" in line and "kept/order/#" in line for line in mqtt.log(1).splitlines()))
 
 
 def test_a_request_keeps_its_properties_and_a_subscription_can_end(mqtt: MqttCluster) -> None:
@@ -144,3 +145,29 @@ def test_a_subscription_follows_a_topic_that_is_created_widened_and_replaced(mqt
         until("all messages", lambda: len(device.messages) >= 10 * (step + 1))
     assert device.hear("2") == sorted("012" * 10)
     device.leave()
+
+
+def test_a_topic_without_a_leader_holds_only_its_own_subscriptions_and_messages(mqtt: MqttCluster) -> None:
+    mqtt.command("topics --create --topic lone --replica-assignment 3 --config min.insync.replicas=1")
+    old = Device(mqtt, "valve", node=2, user="admin")
+    old.client.will_set("lone/state", "gone")
+    old.connect()
+    assert old.publish("lone/state", "old") == 0
+    mqtt.brokers[3].end()
+    try:
+        new = Device(mqtt, "valve", user="admin")
+        new.connect()
+        assert new.subscribe("readings/valve") == 1
+        birth = new.client.publish("lone/state", "new", 1).mid
+        pending = [new.client.subscribe(wanted, 1)[1] for wanted in ("lone/set", "state/valve")]
+        assert new.publish("readings/valve", "21") == 0
+        assert new.hear("21") == ["21"]
+        assert not {birth, *pending} & set(new.answers)
+    finally:
+        mqtt.brokers[3].start()
+    assert [new.answer(packet) for packet in (birth, *pending)] == [0, 1, 1]
+    mqtt.produce("lone", "lone/set=open")
+    assert new.hear("open") == ["21", "open"]
+    new.leave()
+    assert mqtt.values("lone/state") == ["old", "gone", "new"]
+    until("all replicas are in sync", lambda: not mqtt.command("topics --describe --under-replicated-partitions").strip())

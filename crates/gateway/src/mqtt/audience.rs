@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::filter::{Options, matching};
 use super::mailbox::Mailbox;
 use super::publication::{Delivery, Publication};
+use super::reason::Reason;
 use super::retained::Cursor;
 use crate::logins::Caller;
 
@@ -203,6 +204,20 @@ impl Audience {
             }
         }
         (found.len(), crowded)
+    }
+
+    /// Ends the members that have a started subscription with a ticket before `late_from`. Returns
+    /// whether there are any.
+    pub fn end_before(&self, late_from: u64) -> bool {
+        let state = self.state.lock();
+        let mut has_ended = false;
+        for (number, holder) in state.filters.values().flatten() {
+            if holder.ticket < late_from && self.is_started(holder.ticket) {
+                state.members[number].0.mailbox.end(Reason::Outdated);
+                has_ended = true;
+            }
+        }
+        has_ended
     }
 
     /// The members whose connections go on, oldest first. Without any, the feed may give up its places.

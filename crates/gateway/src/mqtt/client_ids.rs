@@ -4,13 +4,15 @@
 //! A new connection tells the other gateways its stamp, and the later stamp wins. The winner writes
 //! nothing until the loser has written its messages and its will. A gateway may miss that question, so
 //! it asks again before it writes a will.
+//!
+//! If the loser stalls, it names the topics that it still writes to. The winner then writes to the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_host::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use super::limits::{
@@ -31,6 +33,9 @@ type Key = (String, String);
 /// The start of a connection in milliseconds of the wall clock, and a random number that breaks a tie.
 type Stamp = (i64, u64);
 
+/// The topics that connections which have ended still write to; `None` if that may be any topic.
+pub type Unfinished = Option<Vec<String>>;
+
 /// A connection as the gateways name it to each other, in JSON. Other releases read it too.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Claimant {
@@ -46,6 +51,8 @@ enum Rival {
     None,
     /// An older connection, which was told to end and has not finished.
     Older,
+    /// An older connection that has ended, and writes only to these topics.
+    Stalled(Vec<String>),
     /// A newer connection that has written nothing yet.
     NewerWaiting,
     NewerWriting,
@@ -65,16 +72,19 @@ struct Holder {
     stamp: Stamp,
     is_writing: bool,
     successor: Option<oneshot::Sender<bool>>,
-    finished: oneshot::Receiver<()>,
+    /// Closed when the connection has finished.
+    unfinished: watch::Receiver<Unfinished>,
 }
 
 /// A connection's hold on its id, until it is dropped.
 pub struct Claim {
     /// Yields once when another connection takes the id: whether that one has a clean start.
     pub successor: oneshot::Receiver<bool>,
+    /// The topics that this connection must not write to before its turn.
+    pub barred: watch::Receiver<Unfinished>,
     ids: Arc<ClientIds>,
     claimant: Claimant,
-    _finished: oneshot::Sender<()>,
+    unfinished: watch::Sender<Unfinished>,
 }
 
 impl ClientIds {
@@ -90,32 +100,37 @@ impl ClientIds {
         mut claimant: Claimant,
     ) -> (Claim, impl Future<Output = Turn> + use<>) {
         let (sender, successor) = oneshot::channel();
-        let (_finished, finished) = oneshot::channel();
+        let unfinished = watch::Sender::new(None);
+        let (barring, barred) = watch::channel(None);
         let mut holders = self.holders.lock();
         let predecessor = holders.remove(&claimant.key).map(|mut previous| {
             claimant.stamp.0 = claimant.stamp.0.max(previous.stamp.0 + 1);
             previous.end(&claimant);
-            previous.finished
+            previous.unfinished
         });
-        let holder =
-            Holder { stamp: claimant.stamp, is_writing: false, successor: Some(sender), finished };
+        let holder = Holder {
+            stamp: claimant.stamp,
+            is_writing: false,
+            successor: Some(sender),
+            unfinished: unfinished.subscribe(),
+        };
         holders.insert(claimant.key.clone(), holder);
-        let turn = self.clone().wait_for_turn(claimant.clone(), predecessor);
-        (Claim { successor, ids: self.clone(), claimant, _finished }, turn)
+        let turn = self.clone().wait_for_turn(claimant.clone(), predecessor, barring);
+        (Claim { successor, barred, ids: self.clone(), claimant, unfinished }, turn)
     }
 
     /// Answers the question of another gateway.
     pub fn answer(&self, question: &[u8]) -> Vec<u8> {
         let rival =
             serde_json::from_slice(question).map_or(Rival::None, |asking| self.meet(&asking));
-        serde_json::to_vec(&rival).expect("it is a name")
+        serde_json::to_vec(&rival).expect("it has only names")
     }
 
     fn meet(&self, claimant: &Claimant) -> Rival {
         match self.holders.lock().get_mut(&claimant.key) {
             Some(holder) if holder.stamp < claimant.stamp => {
                 holder.end(claimant);
-                Rival::Older
+                holder.unfinished.borrow().clone().map_or(Rival::Older, Rival::Stalled)
             }
             Some(holder) if holder.stamp == claimant.stamp => Rival::None,
             Some(holder) if holder.is_writing => Rival::NewerWriting,
@@ -127,29 +142,44 @@ impl ClientIds {
     async fn wait_for_turn(
         self: Arc<Self>,
         claimant: Claimant,
-        predecessor: Option<oneshot::Receiver<()>>,
+        mut predecessor: Option<watch::Receiver<Unfinished>>,
+        barring: watch::Sender<Unfinished>,
     ) -> Turn {
         let waiting = async {
-            if let Some(predecessor) = predecessor {
-                predecessor.await.ok();
+            if let Some(predecessor) = &mut predecessor {
+                drop(predecessor.wait_for(Option::is_some).await);
             }
             let mut pause = CLAIM_PAUSE;
             loop {
-                let rivals = self.ask_others(&claimant).await;
+                let mut rivals = self.ask_others(&claimant).await;
+                let running = predecessor.as_ref().filter(|topics| topics.has_changed().is_ok());
+                rivals
+                    .extend(running.and_then(|topics| topics.borrow().clone()).map(Rival::Stalled));
                 if !rivals.contains(&Rival::Older) {
-                    let is_alone =
-                        rivals.iter().all(|rival| matches!(rival, Rival::None | Rival::Unknown));
-                    return if is_alone { Turn::Own } else { Turn::Superseded };
+                    let has_newer = rivals.contains(&Rival::NewerWaiting)
+                        || rivals.contains(&Rival::NewerWriting);
+                    let barred = Vec::from_iter(rivals.into_iter().flat_map(Rival::stalled_topics));
+                    if barred.is_empty() {
+                        return if has_newer { Turn::Superseded } else { Turn::Own };
+                    }
+                    if !has_newer {
+                        self.note_writing(&claimant);
+                        barring.send_replace(Some(barred));
+                    }
                 }
                 sleep(pause).await;
                 pause = MAX_CLAIM_PAUSE.min(pause * 2);
             }
         };
         let turn = timeout(TURN_LIMIT, waiting).await.unwrap_or(Turn::Own);
+        self.note_writing(&claimant);
+        turn
+    }
+
+    fn note_writing(&self, claimant: &Claimant) {
         if let Some(holder) = self.holders.lock().get_mut(&claimant.key) {
             holder.is_writing |= holder.stamp == claimant.stamp;
         }
-        turn
     }
 
     async fn ask_others(&self, claimant: &Claimant) -> Vec<Rival> {
@@ -165,6 +195,12 @@ impl ClientIds {
     }
 }
 
+impl Rival {
+    fn stalled_topics(self) -> Vec<String> {
+        if let Rival::Stalled(topics) = self { topics } else { Vec::new() }
+    }
+}
+
 impl Holder {
     fn end(&mut self, newer: &Claimant) {
         if let Some(successor) = self.successor.take() {
@@ -174,6 +210,11 @@ impl Holder {
 }
 
 impl Claim {
+    /// Promises that this connection writes only to `topics` from now on. Call it after its turn.
+    pub fn narrow_to(&self, topics: Vec<String>) {
+        self.unfinished.send_replace(Some(topics));
+    }
+
     /// Whether a newer connection with this id may have written already. No will must follow that.
     pub async fn is_overtaken(&self) -> bool {
         // This broker may be the one that is cut off, so a silent gateway is asked again.
@@ -251,6 +292,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_stalled_connection_bars_only_its_own_topics() {
+        let ids = ClientIds::new(Arc::new(Alone));
+        let (old, _) = ids.claim(claimant("ann"));
+        let (new, turn) = ids.claim(claimant("ann"));
+        let mut turn = Box::pin(turn);
+        assert_eq!(turn.as_mut().now_or_never(), None);
+        assert_eq!(*new.barred.borrow(), None);
+        old.narrow_to(vec!["wills".into()]);
+        assert_eq!(turn.as_mut().now_or_never(), None);
+        assert_eq!(*new.barred.borrow(), Some(vec!["wills".into()]));
+        drop(old);
+        assert_eq!(turn.await, Turn::Own);
+    }
+
+    #[tokio::test]
     async fn only_a_later_stamp_of_another_gateway_ends_a_connection() {
         let ids = ClientIds::new(Arc::new(Alone));
         let ask = |time: i64| {
@@ -265,6 +321,8 @@ mod tests {
         assert!(own.successor.try_recv().is_err());
         assert_eq!(ask(6), br#""Older""#);
         assert_eq!(own.successor.try_recv(), Ok(false));
+        own.narrow_to(vec!["wills".into()]);
+        assert_eq!(ask(6), br#"{"Stalled":["wills"]}"#);
         drop(own);
         assert_eq!(ask(6), br#""None""#);
     }

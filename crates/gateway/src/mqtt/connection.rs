@@ -16,7 +16,7 @@ use super::gateway::Gateway;
 use super::greeting::Greeted;
 use super::inbox::{Inbox, Need};
 use super::job::until;
-use super::limits::{DRAIN_LIMIT, MAILBOX_AGE};
+use super::limits::{DRAIN_LIMIT, MAILBOX_AGE, STALL};
 use super::reason::Reason;
 use super::stream::{hang_up, send};
 use super::subscriber::Subscriber;
@@ -65,7 +65,13 @@ impl Connection {
         device.check_will();
         Connection {
             inbox: Inbox::new(version, gateway.max_packet_bytes, input, account),
-            writing: Writing::new(gateway.clone(), caller.clone(), client_id.clone(), turn),
+            writing: Writing::new(
+                gateway.clone(),
+                caller.clone(),
+                client_id.clone(),
+                turn,
+                claim.barred.clone(),
+            ),
             will_delay: connect.will_delay,
             subscriber: None,
             successor: None,
@@ -192,7 +198,7 @@ impl Connection {
         if is_drained && delay.is_some() {
             if self.successor.is_none() {
                 let successor = timeout_at(will_at, &mut self.claim.successor).await;
-                self.successor = successor.ok().and_then(Result::ok);
+                self.successor = successor.ok().map(|clean_start| clean_start.unwrap_or(true));
             }
             if self.successor.is_none_or(|clean_start| clean_start) {
                 self.publish_will().await;
@@ -212,6 +218,7 @@ impl Connection {
 
     /// Writes what the window has. Returns false if the cluster did not take it in time.
     async fn drain(&mut self) -> bool {
+        let mut stalls_at = Some(self.gateway.now() + STALL);
         let drained = timeout(DRAIN_LIMIT, async {
             loop {
                 self.dispatch();
@@ -219,7 +226,19 @@ impl Connection {
                 if self.device.window.oldest().is_none() {
                     break;
                 }
-                self.writing.progress(&mut self.device).await;
+                // A delayed will is not in the window yet, and must precede a successor's messages.
+                if stalls_at.is_none() && self.device.will.is_none() {
+                    self.claim.narrow_to(self.device.window.topics());
+                }
+                self.device.has_successor = self.successor.is_some();
+                tokio::select! {
+                    biased;
+                    clean_start = &mut self.claim.successor, if self.successor.is_none() => {
+                        self.successor = Some(clean_start.unwrap_or(true));
+                    }
+                    () = until(stalls_at) => stalls_at = None,
+                    () = self.writing.progress(&mut self.device) => {}
+                }
             }
         });
         let is_drained = drained.await.is_ok();

@@ -13,7 +13,9 @@ use mqtt_proto::QoS;
 use tokio::time::Instant;
 
 use super::lane::{Outcome, Settled};
-use super::limits::{DELIVERY_LIMIT, MAX_UNRELEASED, OUTPUT_BYTES};
+use super::limits::{
+    DELIVERY_LIMIT, MAX_UNRELEASED, OUTPUT_BYTES, QUEUED_CHANGE_BYTES, QUEUED_FILTER_BYTES,
+};
 use super::message::Message;
 use super::publication::Delivery;
 use super::reason::Reason;
@@ -26,6 +28,16 @@ use super::wire::{Change, Reception, Reply, Request, Version};
 enum Unreleased {
     InWindow,
     Acknowledged,
+}
+
+/// How far the present change of subscriptions is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Changing {
+    Finished,
+    /// Later packets wait, so that a device hears the answer to its next message.
+    Holding,
+    /// The change takes long, so only later changes wait.
+    Overdue,
 }
 
 /// Something to count and to log.
@@ -58,8 +70,11 @@ pub struct Device {
     pub change: Option<Change>,
     pub reception: Reception,
     pub version: Version,
-    /// Later packets wait for the change, so that a device hears the answer to its next message.
-    is_changing: bool,
+    /// Whether a newer connection with the same client id waits for this one.
+    pub has_successor: bool,
+    changing: Changing,
+    /// The changes behind an overdue one, each with its memory.
+    queued_changes: VecDeque<(Change, usize)>,
     /// The packet identifiers of the messages that the device has not acknowledged, oldest first.
     in_flight: VecDeque<u16>,
     routes: Arc<Routes>,
@@ -84,7 +99,9 @@ impl Device {
             will: None,
             change: None,
             reception: Reception::default(),
-            is_changing: false,
+            has_successor: false,
+            changing: Changing::Finished,
+            queued_changes: VecDeque::new(),
             in_flight: VecDeque::new(),
             version,
             routes,
@@ -102,7 +119,16 @@ impl Device {
 
     /// Whether the next packet may be handled.
     pub fn has_room(&self) -> bool {
-        self.is_open && !self.is_changing && self.window.has_room()
+        self.is_open && self.changing != Changing::Holding && self.window.has_room()
+    }
+
+    /// The memory of the packets that have no answer yet.
+    pub fn bytes(&self) -> usize {
+        self.window.bytes() + self.queued_bytes()
+    }
+
+    fn queued_bytes(&self) -> usize {
+        self.queued_changes.iter().map(|(_, bytes)| bytes).sum()
     }
 
     /// Handles a packet, for which `bytes` of memory are reserved.
@@ -126,6 +152,9 @@ impl Device {
                     self.in_flight.remove(index);
                 }
             }
+            Request::Change(change) if self.changing == Changing::Overdue => {
+                self.queue_change(change, bytes)
+            }
             Request::Change(change) => self.begin_change(change),
             Request::Ping => self.reply(Reply::Pong),
             Request::Disconnect { keeps_will } => {
@@ -133,6 +162,18 @@ impl Device {
                 self.close();
             }
         }
+    }
+
+    fn queue_change(&mut self, change: Change, packet_bytes: usize) {
+        let filters = match &change {
+            Change::Subscribe { subscriptions, .. } => subscriptions.len(),
+            Change::Unsubscribe { filters, .. } => filters.len(),
+        };
+        let bytes = packet_bytes + filters * QUEUED_FILTER_BYTES;
+        if self.queued_bytes() + bytes > QUEUED_CHANGE_BYTES {
+            return self.refuse(Reason::Unavailable);
+        }
+        self.queued_changes.push_back((change, bytes));
     }
 
     fn begin_change(&mut self, mut change: Change) {
@@ -143,13 +184,21 @@ impl Device {
             }
         }
         self.change = Some(change);
-        self.is_changing = true;
+        self.changing = Changing::Holding;
+    }
+
+    /// Goes on with later packets, although the change of subscriptions has no answer yet.
+    pub fn pass_change(&mut self) {
+        self.changing = Changing::Overdue;
     }
 
     /// Answers the change of subscriptions, and goes on with later packets.
     pub fn finish_change(&mut self, reply: Reply) {
-        self.is_changing = false;
+        self.changing = Changing::Finished;
         self.reply(reply);
+        if let Some((change, _)) = self.queued_changes.pop_front() {
+            self.begin_change(change);
+        }
     }
 
     /// Whether the device takes another message of QoS 1.
@@ -225,9 +274,12 @@ impl Device {
 
     /// Takes in the outcome of a write.
     pub fn note(&mut self, serial: u64, outcome: Outcome, now: Instant) {
-        // Version 3.1.1 cannot refuse a message, and the topic may still be created.
-        let must_wait = outcome == Outcome::NoTopic && self.version == Version::V3;
-        let outcome = if must_wait { Outcome::Failed } else { outcome };
+        let outcome = match outcome {
+            Outcome::NoTopic if self.has_successor => Outcome::Abandoned,
+            // Version 3.1.1 cannot refuse a message, and the topic may still be created.
+            Outcome::NoTopic if self.version == Version::V3 => Outcome::Failed,
+            other => other,
+        };
         if outcome == Outcome::LoggedOut {
             self.refuse(Reason::NotAuthorized);
         }

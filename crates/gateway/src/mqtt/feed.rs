@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use millrace_client::{
@@ -192,14 +193,23 @@ impl Feed {
         let position = |index| consumer.next_to_return(&self.topic, index);
         let has_better = self.lenders.lags(user, &survey.ends, position, self.gateway.now())
             && self.next_lender(None).is_some_and(|next| next.caller.principal != *user);
+        let topic = &*self.topic;
         if has_better {
-            let topic = &*self.topic;
             log_limited!(
                 warn,
                 topic,
                 topic,
                 user = user.as_str(),
                 "the MQTT gateway lags with a subscriber's login, and tries another; check the user's quota"
+            );
+        } else if self.lenders.has_lasting_lag(self.gateway.now()) {
+            log_limited!(
+                warn,
+                topic,
+                topic,
+                user = user.as_str(),
+                "the MQTT gateway keeps lagging behind a topic, so subscribers get messages late; \
+                 check the user's quota"
             );
         }
         has_better
@@ -307,13 +317,35 @@ impl Feed {
             let next = if self.retained.is_some() { start } else { live_from };
             let place =
                 self.progress.places.entry(*index).or_insert_with(|| Place::new(next, live_from));
-            if consumer.position(&self.topic, *index).is_none() {
-                consumer
-                    .assign(&self.topic, *index, StartPosition::At(place.next.max(start)))
-                    .await?;
+            let position = consumer.next_to_return(&self.topic, *index);
+            // Markers and aborted records that the consumer has passed are no gap.
+            place.skip_to(position.unwrap_or(place.next));
+            if position.is_none() {
+                let from = StartPosition::At(place.next.max(start));
+                if let Some((offsets, late_from)) = place.skip_to(start) {
+                    self.note_gap(*index, offsets, late_from);
+                }
+                consumer.assign(&self.topic, *index, from).await?;
             }
         }
         Ok(())
+    }
+
+    /// The keys of deleted records are unknown, so each subscriber that came before them is ended.
+    fn note_gap(&self, partition: i32, offsets: u64, late_from: u64) {
+        if self.audience.end_before(late_from) {
+            let topic = &*self.topic;
+            self.gateway.logins.counters.dropped_messages.fetch_add(offsets, Ordering::Relaxed);
+            log_limited!(
+                warn,
+                topic,
+                topic,
+                partition,
+                offsets,
+                "records were deleted before the MQTT gateway read them, so it disconnects their subscribers; \
+                 check the topic's retention and the users' quotas"
+            );
+        }
     }
 
     /// Lets the subscriptions that are not granted yet start at the high watermarks.
@@ -395,8 +427,16 @@ impl Feed {
     fn note_stray(&self, record: &ConsumerRecord) {
         let topic = &*self.topic;
         count(&self.gateway.logins.counters.dropped_messages);
+        let Some(name) = name_of(record) else {
+            let key = record.key.as_deref().map(String::from_utf8_lossy);
+            log_limited!(warn, topic, topic, partition = record.partition, offset = record.offset.get(),
+                key = ?short(key.as_deref().unwrap_or_default()),
+                "MQTT subscribers do not get a record, because its key is no valid MQTT topic; \
+                 use text without wildcards and control characters");
+            return;
+        };
         log_limited!(warn, topic, topic, partition = record.partition, offset = record.offset.get(),
-            mqtt_topic = ?short(name_of(record).unwrap_or_default()),
+            mqtt_topic = ?short(name),
             "MQTT subscribers do not get a record, because no route leads from its key to this topic");
     }
 

@@ -30,7 +30,7 @@ pub struct Inbox {
     version: Version,
     max_packet_bytes: usize,
     input: Vec<u8>,
-    /// Covers the window and the incomplete packet.
+    /// Covers the unanswered packets and the incomplete packet.
     account: Account,
     /// When the incomplete packet got its memory.
     begun_at: Option<Instant>,
@@ -67,7 +67,7 @@ impl Inbox {
                 }
             };
             let cost = self.cost(extent.bytes);
-            let bytes = device.window.bytes() + cost;
+            let bytes = device.bytes() + cost;
             // A whole packet of two bytes is a ping or a farewell, which must not wait for memory.
             if extent.bytes > 2 && !self.account.try_cover(bytes) {
                 break Need::Memory(bytes);
@@ -95,7 +95,7 @@ impl Inbox {
         self.input.drain(..start);
         self.begun_at = incomplete.map(|_| self.begun_at.unwrap_or(now));
         let (reserved, packet_bytes) = incomplete.unwrap_or_default();
-        self.keep(device.window.bytes() + reserved);
+        self.keep(device.bytes() + reserved);
         let is_idle = device.window.oldest().is_none();
         let read_bytes = if is_idle { IDLE_READ_BYTES } else { BUSY_READ_BYTES };
         let capacity = read_bytes.max(packet_bytes).max(self.input.len());

@@ -31,6 +31,8 @@ pub enum Outcome {
     Rejected,
     /// The topic has been missing for some time, and no fallback topic takes the message.
     NoTopic,
+    /// The topic is missing as for `NoTopic`, and a retry would hold up a newer connection.
+    Abandoned,
     /// The user may not write to the topic.
     Forbidden,
     /// The user's login holds no longer.
@@ -219,6 +221,7 @@ impl Lane {
             Outcome::Rejected if entry.rejections >= SHARED_REJECTIONS => {
                 State::Refused(Reason::Rejected)
             }
+            Outcome::Abandoned => State::Refused(Reason::NoTopic),
             // Only a device that waits for an answer learns of a refusal.
             Outcome::NoTopic if entry.id != 0 => State::Refused(Reason::NoTopic),
             Outcome::Failed | Outcome::NoTopic if gives_way => {

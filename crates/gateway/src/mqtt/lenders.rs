@@ -10,7 +10,7 @@ use millrace_model::{Offset, Principal};
 use tokio::time::Instant;
 
 use super::audience::Member;
-use super::limits::{LENDER_LAG, LENDER_RATE_LIFETIME};
+use super::limits::{LASTING_LAG, LENDER_LAG, LENDER_RATE_LIFETIME};
 
 /// See the module.
 #[derive(Default)]
@@ -21,6 +21,8 @@ pub struct Lenders {
     lap: Option<(Instant, BTreeMap<i32, Offset>)>,
     /// The records that the feed has read in the running measurement.
     pub records: usize,
+    /// Since when each measurement has shown a lag.
+    lags_since: Option<Instant>,
 }
 
 impl Lenders {
@@ -39,6 +41,12 @@ impl Lenders {
     /// Drops the running measurement, because it says nothing about the present login.
     pub fn restart(&mut self) {
         self.lap = None;
+        self.lags_since = None;
+    }
+
+    /// Whether the feed has lagged for [`LASTING_LAG`] with the present login.
+    pub fn has_lasting_lag(&self, now: Instant) -> bool {
+        self.lags_since.is_some_and(|since| since + LASTING_LAG <= now)
     }
 
     /// Takes in the present `ends`. Returns whether the feed has failed to reach earlier ones in time.
@@ -57,6 +65,7 @@ impl Lenders {
         let lags = due
             .iter()
             .any(|(index, end)| ends.contains_key(index) && position(*index) < Some(*end));
+        self.lags_since = lags.then_some(self.lags_since.unwrap_or(since));
         if lags {
             let rate = records as u128 * 1000 / (now - since).as_millis();
             self.rates.insert(user.clone(), (rate as u64, now));

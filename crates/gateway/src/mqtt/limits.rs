@@ -110,10 +110,12 @@ pub const OUTPUT_BYTES: usize = 4 << 10;
 pub const RIGHT_LIFETIME: Duration = Duration::from_secs(1);
 /// A subscriber is disconnected if no broker tells its rights for this long.
 pub const RIGHT_TIMEOUT: Duration = Duration::from_secs(45);
-/// The SUBACKs of a connection wait this long in all for feeds that lag. Time without a wait restores it.
+/// The packets behind SUBSCRIBEs wait this long in all for feeds that lag. Time without a wait restores it.
 pub const SUBSCRIBE_PATIENCE: Duration = Duration::from_secs(5);
-/// A subscriber is disconnected if a feed has not found the ends of its partitions after this further time.
-pub const PLACING_TIMEOUT: Duration = Duration::from_secs(5);
+/// The memory of the changes of subscriptions behind a pending SUBACK. With more, the connection ends.
+pub const QUEUED_CHANGE_BYTES: usize = 128 << 10;
+/// The memory of a filter in a queued change beside its bytes.
+pub const QUEUED_FILTER_BYTES: usize = 64;
 /// The starts of subscriptions that a lagging feed keeps for a partition. Further ones share the last.
 pub const MAX_STARTS: usize = 1024;
 /// The memory of a cursor over retained messages, with its filter.
@@ -126,6 +128,8 @@ pub const BURST_PAUSE_ONE_IN: u32 = 60;
 pub const DRAINING_GAP: Duration = Duration::from_millis(500);
 /// A feed that is this far behind tries the login of another user.
 pub const LENDER_LAG: Duration = Duration::from_secs(1);
+/// A feed that has lagged for this long logs it, even if it has no other login to try.
+pub const LASTING_LAG: Duration = Duration::from_secs(5);
 /// A feed trusts the rate that it has measured with a user's login for this long.
 pub const LENDER_RATE_LIFETIME: Duration = Duration::from_secs(30);
 /// After an erasure, a message that was read before it may wait in a mailbox up to this age.

@@ -35,6 +35,13 @@ impl Place {
         }
     }
 
+    /// Moves past all offsets before `offset`. If some of them are live, returns their number and the
+    /// first ticket that came too late for all of them.
+    pub fn skip_to(&mut self, offset: Offset) -> Option<(u64, u64)> {
+        let skipped = offset.get().abs_diff(self.live_from.get());
+        self.pass(Offset(offset.get() - 1)).map(|late_from| (skipped, late_from))
+    }
+
     /// Moves past a record. If the record is live, returns the first ticket that came too late for it.
     pub fn pass(&mut self, offset: Offset) -> Option<u64> {
         if offset < self.live_from {

@@ -31,12 +31,14 @@ pub enum Reason {
     TopicAlias,
     #[error(
         "the packet is above millrace.gateway.mqtt.max.packet.bytes, is a CONNECT above 8 KiB, or \
-         has more than 64 user properties or 512 filters"
+         has more than 512 filters or a will with more than 64 user properties"
     )]
     TooLarge,
     #[error("the topic does not take this record; check its max.message.bytes")]
     Rejected,
-    #[error("the message is above millrace.gateway.mqtt.max.packet.bytes")]
+    #[error(
+        "the message is above millrace.gateway.mqtt.max.packet.bytes, or has more than 64 user properties"
+    )]
     Oversized,
     #[error("the message is above the maximum packet size that this subscriber has asked for")]
     AboveDeviceLimit,

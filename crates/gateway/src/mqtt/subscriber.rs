@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures::future::OptionFuture;
 use millrace_host::{Reservation, log_limited};
 use millrace_model::Timestamp;
 use mqtt_proto::v5::RetainHandling;
@@ -16,7 +17,7 @@ use super::gateway::Gateway;
 use super::job::Job;
 use super::limits::{
     FILTER_OVERHEAD_BYTES, MAILBOX_AGE, MAX_FILTER_BYTES, OUTPUT_BYTES, OWN_FILTER_BYTES,
-    PLACING_TIMEOUT, RETRY_PAUSE, RIGHT_TIMEOUT, SUBSCRIBE_PATIENCE,
+    RETRY_PAUSE, RIGHT_TIMEOUT, SUBSCRIBE_PATIENCE,
 };
 use super::mailbox::Next;
 use super::publication::Publication;
@@ -34,10 +35,12 @@ pub struct Subscriber {
     /// Covers the filters beyond [`OWN_FILTER_BYTES`].
     memory: Reservation,
     verdicts: BTreeMap<Arc<str>, Verdict>,
-    /// How long SUBACKs may wait for feeds. Pings wait behind them.
+    /// How long the packets behind a SUBSCRIBE may wait for feeds.
     patience: Allowance,
     /// No message is sent while it runs.
     job: Option<Job<Event>>,
+    /// Yields an overdue SUBACK when its subscriptions have started. Messages are sent meanwhile.
+    overdue: Option<Job<Reply>>,
 }
 
 /// The result of a subscriber's job.
@@ -50,6 +53,10 @@ pub enum Event {
     },
     /// The feeds have started the subscriptions.
     Admitted(Reply),
+    /// The patience is over, and the feeds of these topics have not started these tickets.
+    Overdue(BTreeMap<Arc<str>, u64>, Reply),
+    /// The feeds have started the overdue subscriptions.
+    Started(Reply),
     /// The right to the next message is known.
     Renewed(Arc<str>, Verdict),
     Failed,
@@ -75,6 +82,7 @@ impl Subscriber {
             memory: Reservation::empty(&share),
             verdicts: BTreeMap::new(),
             job: None,
+            overdue: None,
         }
     }
 
@@ -137,10 +145,15 @@ impl Subscriber {
         }
         let mailbox = &self.member.mailbox;
         let has_work = mailbox.peek().is_some_and(|next| can_receive || !next.is_acknowledged);
-        if !has_work && mailbox.ended().is_none() {
-            mailbox.changed.notified().await;
+        let is_idle = !has_work && mailbox.ended().is_none();
+        tokio::select! {
+            biased;
+            Some(reply) = OptionFuture::from(self.overdue.as_mut()) => {
+                self.overdue = None;
+                Some(reply.map_or(Event::Failed, Event::Started))
+            }
+            _ = OptionFuture::from(is_idle.then(|| mailbox.changed.notified())) => None,
         }
-        None
     }
 
     /// Takes in the result of the job.
@@ -158,6 +171,13 @@ impl Subscriber {
                 self.patience.end(self.gateway.now());
                 device.finish_change(reply);
             }
+            Event::Overdue(tickets, reply) => {
+                self.patience.end(self.gateway.now());
+                self.overdue =
+                    Some(self.gateway.spawn(late_start(self.gateway.clone(), tickets, reply)));
+                device.pass_change();
+            }
+            Event::Started(reply) => device.finish_change(reply),
             Event::Renewed(_, Verdict { right: Right::Denied, .. }) => {
                 device.refuse(Reason::NotAuthorized)
             }
@@ -290,17 +310,30 @@ async fn admission(
     tickets: BTreeMap<Arc<str>, u64>,
     reply: Reply,
 ) -> Event {
+    let mut overdue = BTreeMap::new();
     for (topic, ticket) in tickets {
         let audience = &gateway.hub.audiences[&topic];
         if timeout_at(deadline, audience.until_admitted(ticket)).await.is_err()
-            && timeout_at(deadline + PLACING_TIMEOUT, audience.hurry(ticket)).await.is_err()
+            && timeout_at(deadline, audience.hurry(ticket)).await.is_err()
         {
             log_limited!(warn, &*topic, %topic,
-                "the MQTT gateway cannot start a subscription; check the leaders of the topic");
-            return Event::Failed;
+                "the MQTT gateway cannot start a subscription yet; check the leaders of the topic");
+            overdue.insert(topic, ticket);
         }
     }
-    Event::Admitted(reply)
+    if overdue.is_empty() { Event::Admitted(reply) } else { Event::Overdue(overdue, reply) }
+}
+
+/// Returns `reply` when the feeds have started all tickets, however long that takes.
+async fn late_start(
+    gateway: Arc<Gateway>,
+    tickets: BTreeMap<Arc<str>, u64>,
+    reply: Reply,
+) -> Reply {
+    for (topic, ticket) in tickets {
+        gateway.hub.audiences[&topic].hurry(ticket).await;
+    }
+    reply
 }
 
 async fn renew(gateway: Arc<Gateway>, member: Arc<Member>, next: Next) -> Event {

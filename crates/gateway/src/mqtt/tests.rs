@@ -256,6 +256,58 @@ fn packets_behind_a_change_of_subscriptions_wait_for_its_answer() {
 }
 
 #[test]
+fn only_a_bounded_number_of_changes_wait_behind_an_overdue_one() {
+    let subscribe = [0x82, 6, 0, 5, 0, 1, b'#', 1];
+    let mut bench = Bench::new(Version::V3);
+    bench.feed(&[&subscribe[..], &[0xA2, 5, 0, 6, 0, 1, b'#'], &PING].concat());
+    assert!(bench.device.change.take().is_some());
+    bench.device.pass_change();
+    bench.publish(1, 1, "s/a");
+    assert_eq!(bench.serials(), [0]);
+    assert_eq!(bench.note(0, Outcome::Written), [0xD0, 0, 0x40, 2, 0, 1]);
+    assert!(bench.device.change.is_none());
+    bench.device.finish_change(Reply::Suback { id: 5, grants: vec![Ok(true)] });
+    assert!(matches!(bench.device.change.take(), Some(wire::Change::Unsubscribe { id: 6, .. })));
+
+    bench.device.pass_change();
+    bench.feed(&subscribe.repeat(200));
+    assert!(bench.device.is_open() && bench.budget.taken() > 0);
+    bench.feed(&subscribe.repeat(100));
+    assert!(!bench.device.is_open());
+}
+
+#[test]
+fn a_will_for_a_missing_topic_is_dropped_once_a_successor_waits() {
+    for version in [Version::V3, Version::V5] {
+        let mut bench = Bench::new(version);
+        bench.device.will = read_connect(&connect_with_will(None)).unwrap().will;
+        bench.device.close();
+        bench.device.publish_will(bench.now);
+        for has_successor in [false, true] {
+            bench.device.has_successor = has_successor;
+            assert_eq!(bench.serials(), [0]);
+            bench.note(0, Outcome::NoTopic);
+        }
+        assert_eq!(bench.device.window.messages(), 0);
+        assert_eq!(bench.device.refusals[0].reason, Reason::NoTopic);
+    }
+}
+
+#[test]
+fn too_many_user_properties_cost_only_their_message() {
+    let mut bench = Bench::new(Version::V5);
+    for count in [65u16, 64] {
+        let qos = QosPid::Level1(Pid::try_from(count).unwrap());
+        let mut packet = v5::Publish::new(qos, TopicName::try_from("s/a").unwrap(), Bytes::new());
+        let property = v5::UserProperty { name: "k".into(), value: "v".into() };
+        packet.properties.user_properties = vec![property; usize::from(count)];
+        bench.feed(v5::Packet::from(packet).encode().unwrap().as_ref());
+    }
+    assert_eq!(bench.replies(), [0x40, 3, 0, 65, 0x83]);
+    assert_eq!(bench.serials(), [1]);
+}
+
+#[test]
 fn the_answers_of_other_topics_pass_a_stalled_one() {
     let mut bench = Bench::new(Version::V3);
     bench.publish(1, 1, "s/a");

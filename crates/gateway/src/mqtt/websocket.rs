@@ -52,7 +52,12 @@ impl Origins {
         let scheme = if self.has_tls { "https://" } else { "http://" };
         let name = host.rsplit_once(':').map_or(host, |(name, _)| name).trim_matches(['[', ']']);
         let is_own_name = self.has_tls || name == "localhost" || name.parse::<IpAddr>().is_ok();
-        (is_own_name && origin.strip_prefix(scheme) == Some(host))
+        // Paho 1.6 always says https. Without a port, the other scheme would name another server.
+        let has_port = host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        let is_own_site = origin.strip_suffix(host).is_some_and(|given| {
+            given == scheme || (has_port && matches!(given, "http://" | "https://"))
+        });
+        (is_own_name && is_own_site)
             || self.allowed.iter().any(|allowed| allowed.eq_ignore_ascii_case(origin))
     }
 }
@@ -128,5 +133,25 @@ impl Head<'_> {
     fn value(&self, wanted: &str) -> Option<&str> {
         let mut fields = self.0.lines().skip(1).filter_map(|line| line.split_once(':'));
         fields.find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value.trim())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_own_address_with_its_port_is_an_origin_in_either_scheme() {
+        let origins = Origins { allowed: Vec::new(), has_tls: false };
+        for (origin, host, is_allowed) in [
+            ("http://127.0.0.1:1883", "127.0.0.1:1883", true),
+            ("https://127.0.0.1:1883", "127.0.0.1:1883", true),
+            ("https://127.0.0.1:8443", "127.0.0.1:1883", false),
+            ("https://localhost", "localhost", false),
+            ("https://notlocalhost:1883", "localhost:1883", false),
+            ("https://rebound.test:1883", "rebound.test:1883", false),
+        ] {
+            assert_eq!(origins.allows(origin, host), is_allowed, "{origin}");
+        }
     }
 }

@@ -59,6 +59,11 @@ impl Window {
         self.messages
     }
 
+    /// The topics that have messages.
+    pub fn topics(&self) -> Vec<String> {
+        self.lanes.iter().filter_map(|lane| lane.target.topic()).map(ToString::to_string).collect()
+    }
+
     /// Whether an outcome is due for `topic`.
     pub fn has_sent(&self, topic: &Arc<str>) -> bool {
         self.lanes.iter().any(|lane| lane.target.topic() == Some(topic) && lane.has_sent())

@@ -101,7 +101,7 @@ pub enum Request {
         id: u16,
         message: Arc<Message>,
     },
-    /// A PUBLISH above the packet limit, without its properties and its payload.
+    /// A PUBLISH above the packet limit or with too many user properties. Only its MQTT topic and QoS count.
     Oversized {
         id: u16,
         message: Arc<Message>,
@@ -385,7 +385,12 @@ fn few<T>(filters: impl ExactSizeIterator<Item = T>) -> Result<Vec<T>, Reason> {
     }
 }
 
-fn publish(packet: v5::Publish) -> Result<Request, Reason> {
+fn publish(mut packet: v5::Publish) -> Result<Request, Reason> {
+    let is_oversized = packet.properties.user_properties.len() > MAX_USER_PROPERTIES;
+    if is_oversized {
+        // The connection has reserved no memory for so many.
+        packet.properties.user_properties = Vec::new();
+    }
     let message = checked(Message {
         name: Arc::from(&*packet.topic_name),
         payload: packet.payload,
@@ -395,7 +400,12 @@ fn publish(packet: v5::Publish) -> Result<Request, Reason> {
         properties: packet.properties,
     })?;
     let id = packet.qos_pid.pid().map_or(0, mqtt_proto::Pid::value);
-    Ok(Request::Publish { id, message: Arc::new(message) })
+    let message = Arc::new(message);
+    Ok(if is_oversized {
+        Request::Oversized { id, message }
+    } else {
+        Request::Publish { id, message }
+    })
 }
 
 fn checked(message: Message) -> Result<Message, Reason> {

@@ -34,6 +34,15 @@ fn a_feed_that_lags_gives_no_subscription_an_earlier_record() {
 }
 
 #[test]
+fn a_gap_concerns_only_the_subscriptions_that_started_before_its_end() {
+    let mut place = Place::new(Offset(0), Offset(3));
+    place.start_at(2, Offset(6));
+    place.start_at(3, Offset(7));
+    let gaps = [0, 3, 7, 7].map(|start| place.skip_to(Offset(start)));
+    assert_eq!(gaps, [None, None, Some((4, 3)), None]);
+}
+
+#[test]
 fn a_wait_cannot_be_repeated_at_once() {
     let start = Instant::now();
     let at = |seconds| start + Duration::from_secs(seconds);
