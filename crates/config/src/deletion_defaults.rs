@@ -6,12 +6,11 @@
 
 use millrace_host::properties::Properties;
 
-use crate::keys::{broker, topic};
-use crate::settings::{CLUSTER_WIDE, Settings};
-use crate::topic::{TopicOverrides, text};
+use crate::keys::broker;
+use crate::units::in_topics_unit;
 
-/// The defaults of `file`, which has no dynamic settings, by the names of a broker's settings.
-pub(crate) fn of_file(file: &Settings) -> Properties {
+/// The defaults of a file, by the names of a broker's settings. `value_of` gives the file's value, or else the table's.
+pub(crate) fn of_file<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Properties {
     let as_given = [
         broker::LOG_CLEANUP_POLICY.name,
         broker::LOG_RETENTION_BYTES.name,
@@ -20,11 +19,12 @@ pub(crate) fn of_file(file: &Settings) -> Properties {
         broker::OFFSETS_RETENTION_MINUTES.name,
         broker::LOG_MESSAGE_TIMESTAMP_TYPE.name,
     ];
-    let entry =
-        |name: &str| (name.to_owned(), file.value_by_name(name).unwrap_or_default().to_owned());
+    let entry = |name: &str| (name.to_owned(), value_of(name).unwrap_or_default().to_owned());
     let mut defaults = Properties::from(as_given.map(entry));
-    // The file may give it in hours or minutes.
-    let retention_ms = text(file, &TopicOverrides::new(), topic::RETENTION_MS);
+    let retention_ms = ["log.retention.ms", "log.retention.minutes", "log.retention.hours"]
+        .into_iter()
+        .find_map(|name| Some(in_topics_unit(name, value_of(name)?)))
+        .unwrap_or_default();
     defaults.insert(broker::LOG_RETENTION_MS.name.to_owned(), retention_ms);
     defaults
 }
@@ -56,11 +56,6 @@ pub(crate) fn shared_by(others: &[&Properties]) -> Properties {
     shared
 }
 
-/// Whether a broker's setting is one of those that say how logs are kept.
-pub(crate) fn is_of_logs(name: &str) -> bool {
-    name.starts_with("log.") || CLUSTER_WIDE.contains(&name)
-}
-
 /// Those of the `own` policies that one of the `others` has too.
 fn confirmed_policies(own: &str, others: &[&str]) -> Option<String> {
     let is_confirmed = |policy: &&str| {
@@ -79,10 +74,11 @@ fn confirmed_limit(own: &str, others: &[&str]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Settings;
 
     fn defaults(line: &str) -> Properties {
         let given = line.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
-        of_file(&Settings::at_start(given.into_iter().collect(), None))
+        Settings::at_start(given.into_iter().collect(), None).deletion_defaults()
     }
 
     fn check(own: &str, others: &[&str], expected: &str) {

@@ -9,7 +9,7 @@ use crate::rules::needs_restart;
 use crate::security::Layer;
 use crate::settings::CLUSTER_WIDE;
 use crate::table::{Effect, Property, Scope, Update, properties, property};
-use crate::{ConfigError, Sources, environment, refuse, suggestion, topic};
+use crate::{ConfigError, Sources, environment, refuse, suggestion, units};
 
 /// Each line has names between commas, a tab, and one consequence. A name that ends in a dot is a
 /// prefix. A broker's property has the consequences of its counterpart for a topic or group.
@@ -121,7 +121,7 @@ impl Setting {
             place: "by default".to_owned(),
         }));
         let value = origins.first().and_then(|first| match self.row.scope {
-            Scope::Topic => Some(topic::in_topics_unit(&first.name, first.value.as_ref()?)),
+            Scope::Topic => Some(units::in_topics_unit(&first.name, first.value.as_ref()?)),
             _ => first.value.clone(),
         });
         let replaced_by = self.stronger_names().into_iter().flat_map(given).next();

@@ -35,6 +35,7 @@ mod suggestion;
 pub mod table;
 mod threads;
 pub mod topic;
+mod units;
 mod unsupported;
 pub mod valid;
 

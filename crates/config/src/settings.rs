@@ -103,10 +103,8 @@ impl Settings {
     pub fn with_log_settings_of(&self, newer: &Settings) -> Settings {
         let merged = |old: &Properties, new: &Properties| {
             let mut merged = old.clone();
-            merged.retain(|name, _| !deletion_defaults::is_of_logs(name));
-            merged.extend(
-                new.clone().into_iter().filter(|(name, _)| deletion_defaults::is_of_logs(name)),
-            );
+            merged.retain(|name, _| !is_of_logs(name));
+            merged.extend(new.clone().into_iter().filter(|(name, _)| is_of_logs(name)));
             Arc::new(merged)
         };
         Settings {
@@ -119,7 +117,8 @@ impl Settings {
     /// The defaults of this node's start by which it deletes records. A broker registers them, since they hold only
     /// as far as those of a second broker agree.
     pub fn deletion_defaults(&self) -> Properties {
-        deletion_defaults::of_file(&self.with_dynamic(&NO_CONFIGS, &NO_CONFIGS))
+        let file = self.with_dynamic(&NO_CONFIGS, &NO_CONFIGS);
+        deletion_defaults::of_file(|name| file.value_by_name(name))
     }
 
     /// The value that was given; `None` if only the table has one.
@@ -224,6 +223,11 @@ static NO_CONFIGS: Properties = Properties::new();
 /// The dynamic settings of exactly this resource; empty if it has none.
 pub fn configs_of<'a>(image: &'a Image, resource: &Resource) -> &'a Properties {
     image.configs_of(resource).map_or(&NO_CONFIGS, Arc::as_ref)
+}
+
+/// Whether a broker's setting is one of those that say how logs are kept.
+fn is_of_logs(name: &str) -> bool {
+    name.starts_with("log.") || CLUSTER_WIDE.contains(&name)
 }
 
 /// The values in canonical form, without invalid ones.

@@ -11,6 +11,7 @@ use crate::key::{FitsIn, Key};
 pub use crate::keys::topic::*;
 use crate::settings::{CLUSTER_WIDE, Settings, Source};
 use crate::table::{Scope, property};
+use crate::units::in_topics_unit;
 pub use tiers::{TierLimits, tier_settings};
 
 /// A topic's own values by name, in canonical form.
@@ -64,21 +65,6 @@ pub fn get<T>(broker: &Settings, own: &TopicOverrides, key: Key<impl for<'a> Fit
 /// The value of a topic's setting, as it is written; empty if it is null.
 pub fn text<K>(broker: &Settings, own: &TopicOverrides, key: Key<K>) -> String {
     value_by_name(broker, own, key.name).unwrap_or_default()
-}
-
-/// Converts a broker's value to a topic's unit: hours and minutes become milliseconds of topics
-/// (`ConfigSynonym`).
-pub(super) fn in_topics_unit(broker_name: &str, value: &str) -> String {
-    let factor: i64 = match broker_name.rsplit('.').next() {
-        Some("hours") => 3_600_000,
-        Some("minutes") => 60_000,
-        _ => return value.to_owned(),
-    };
-    match value.parse::<i64>() {
-        Ok(number) if number < 0 => "-1".to_owned(),
-        Ok(number) => number.saturating_mul(factor).to_string(),
-        Err(_) => value.to_owned(),
-    }
 }
 
 /// Checks all values of a topic together, in the words of Kafka's `LogConfig`. Returns them in
