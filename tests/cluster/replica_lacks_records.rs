@@ -63,6 +63,15 @@ fn remove(cluster: &mut Cluster, broker: NodeId, segments: &[(&str, i64)]) {
         let folder = cluster.node(broker).partition(&format!("{topic}-0"));
         fs::remove_file(folder.join(format!("{offset:020}.log"))).expect("the segment exists");
         fs::write(folder.join(format!("{offset:020}.gap")), "").expect("the folder exists");
+        for file in fs::read_dir(&folder).expect("the folder exists").flatten() {
+            if file
+                .file_name()
+                .to_string_lossy()
+                .starts_with(&format!(".millrace-segment.{offset}."))
+            {
+                fs::remove_file(file.path()).expect("the mark exists");
+            }
+        }
         let end = offset + if segments.contains(&(*topic, offset + 1)) { 2 } else { 1 };
         let mark = folder.join(format!(".millrace-adopted.{offset}.{end}"));
         fs::write(mark, "").expect("the folder exists");

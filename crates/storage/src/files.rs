@@ -124,6 +124,11 @@ impl Folder {
         self.sync()
     }
 
+    /// Removes the files [`names::UNJUDGED`]. The caller syncs the folder.
+    pub(crate) fn end_doubt(&self) -> Result<(), StorageError> {
+        names::UNJUDGED.iter().try_for_each(|name| self.remove(name).if_exists().map(drop))
+    }
+
     /// An operator may have made the folder as another user. That fails this log, and not the whole disk.
     pub(crate) fn blame_owner(&self, error: StorageError) -> StorageError {
         let why = "the broker may not remove files here; give this folder to the user that runs the broker, and restart it";

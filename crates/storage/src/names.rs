@@ -42,8 +42,8 @@ pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
 /// A copy of the log start offsets, which no other file tells.
 pub(crate) const LOG_STARTS_COPY: &str = ".millrace-log-starts";
 /// Marks a folder that had no marks, or whose marks an operator has overruled, until the metadata says whether
-/// it must be copied anew.
-pub(crate) const UNJUDGED: &str = ".millrace-unjudged.deleted";
+/// it must be copied anew. The new marks would vouch for the folder, so the doubt has two files, and either counts.
+pub(crate) const UNJUDGED: [&str; 2] = [".millrace-unjudged", ".millrace-unjudged.deleted"];
 /// In the directory of a tiered partition: a copy of the producer snapshot at the local start.
 pub(crate) const PRODUCERS_COPY: &str = ".millrace-producers";
 /// High watermarks.

@@ -133,6 +133,7 @@ fn a_log_with_an_accepted_gap_is_copied_anew_if_it_has_other_replicas() {
             write(&machine, &EPOCHS).await;
             let fault = |machine: &Machine| {
                 remove_all(machine, FOLDER, &format!("{:020}.log", 12));
+                remove_all(machine, FOLDER, ".millrace-segment.12.");
                 put_back(machine, &vec![(format!("{FOLDER}/{:020}.gap", 12), Vec::new())], "");
             };
             expect_copy(restart(machine, stop, fault).await, &format!("{stop:?}")).await;
@@ -148,6 +149,7 @@ fn an_adopted_gap_excuses_no_wider_one() {
             write(&machine, &EPOCHS).await;
             let fault = |machine: &Machine| {
                 remove_all(machine, FOLDER, &format!("{:020}.log", 12));
+                remove_all(machine, FOLDER, ".millrace-segment.12.");
                 for name in
                     [format!("{:020}.gap", 12), format!(".millrace-adopted.12.{adopted_end}")]
                 {
@@ -210,12 +212,35 @@ fn the_notes_of_a_gap_go_with_a_truncation_before_it() {
                 [format!("{FOLDER}/{:020}.gap", 12), format!("{FOLDER}/.millrace-adopted.12.24")];
             let fault = |machine: &Machine| {
                 remove_all(machine, FOLDER, &format!("{:020}.log", 12));
+                remove_all(machine, FOLDER, ".millrace-segment.12.");
                 put_back(machine, &notes.clone().map(|path| (path, Vec::new())).to_vec(), "");
             };
             let machine = machine.restart(fault).await;
             replicated(&machine).await.truncate_to(Offset(to)).await.unwrap();
             let left = notes.iter().filter(|path| machine.host.disk.exists(path.as_ref()));
             assert_eq!(left.count(), notes_left, "to {to}");
+        });
+    }
+}
+
+#[test]
+fn a_log_that_was_dormant_at_the_judgement_is_judged_when_it_wakes() {
+    for lost in ["nothing", "unjudged.deleted"] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &EPOCHS).await;
+            let fault = |machine: &Machine| {
+                for part in [".millrace-", ".snapshot", "leader-epoch"] {
+                    remove_all(machine, FOLDER, part);
+                }
+            };
+            let machine = machine.restart(fault).await;
+            assert!(machine.wake(0).await.unwrap().is_unjudged());
+            let machine = restart(machine, Stop::Asleep, |machine: &Machine| {
+                remove_all(machine, FOLDER, lost)
+            })
+            .await;
+            assert!(replicated(&machine).await.has_unproven_segment(), "{lost}");
         });
     }
 }

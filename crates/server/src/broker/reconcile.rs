@@ -224,6 +224,10 @@ impl Reconciler {
     /// This runs before the first replica starts.
     async fn judge_adopted_logs(&self, image: &Image) {
         let store = &self.node.broker().store;
+        if image.has_snapshot_tags() {
+            // From now on the store judges each log that it opens.
+            store.enable_snapshot_tags();
+        }
         let mut judged = Vec::new();
         for log in store.logs().into_iter().filter(|log| log.is_unjudged()) {
             let has_other_member = image

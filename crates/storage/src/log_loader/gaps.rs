@@ -10,7 +10,7 @@ use millrace_host::disk::OpenMode;
 use millrace_host::{DiskFile, log_grouped};
 use millrace_model::Offset;
 
-use super::{LogLoader, marks};
+use super::LogLoader;
 use crate::batch::Header;
 use crate::error::StorageError;
 use crate::index::{self, OffsetEntry};
@@ -75,7 +75,7 @@ impl LogLoader<'_> {
     ) -> Result<bool, StorageError> {
         let Some(last) = self.found.segments.len().checked_sub(1) else { return Ok(true) };
         match self.found.segment_end {
-            Some(end) if end == next => {}
+            Some(end) if end == next => self.forget_gap(end)?,
             Some(end) if end < next => {
                 let was_missing = self.names.contains(&names::missing_start(end));
                 let may_be_torn = was_scanned && end >= self.recovery_point && !was_missing;
@@ -102,9 +102,12 @@ impl LogLoader<'_> {
     }
 
     /// Records the adopted gaps, so that later ones count as damage.
-    pub(super) fn finish_adoption(&self) -> Result<(), StorageError> {
-        let Some(gaps) = &self.adopted_gaps else { return Ok(()) };
-        for gap in gaps {
+    pub(super) fn finish_adoption(&mut self) -> Result<(), StorageError> {
+        let Some(gaps) = self.adopted_gaps.clone() else { return Ok(()) };
+        if !gaps.is_empty() {
+            self.doubt_guess()?;
+        }
+        for gap in &gaps {
             self.folder.open(&names::adopted_gap(gap.start, gap.end), OpenMode::Create)?;
             self.folder.open(&names::accepted_gap(gap.start), OpenMode::Create)?;
         }
@@ -122,15 +125,35 @@ impl LogLoader<'_> {
 
     /// Whether the gap at `end` is accepted, and no start has adopted all of it. An older release does not tell
     /// the two apart, so the gaps in a log that it has adopted get their marks here.
-    fn is_ordered_gap(&self, end: Offset, next: Offset) -> Result<bool, StorageError> {
+    fn is_ordered_gap(&mut self, end: Offset, next: Offset) -> Result<bool, StorageError> {
+        if !self.names.contains(&names::accepted_gap(end)) {
+            return Ok(false);
+        }
         let mark = names::adopted_gap(end, next);
-        if !self.names.contains(&names::accepted_gap(end)) || self.names.contains(&mark) {
+        if self.marks.first_base(end..next).is_some() {
+            // The log has had a segment there. This start removes that segment's mark.
+            return self.remove(&mark).map(|()| true);
+        }
+        if self.names.contains(&mark) {
             return Ok(false);
         }
         if !self.names.contains(ADOPTED) || self.needs_marks()? {
             return Ok(true);
         }
-        marks::create(self.folder, &mark).map(|_| false)
+        let doubted = if self.has_slept_without_marks() { Ok(()) } else { self.doubt_guess() };
+        match doubted.and_then(|()| self.folder.open(&mark, OpenMode::Create)) {
+            // The log must open on a full disk too.
+            Ok(_) | Err(StorageError::NoSpace) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Removes the notes of a gap at `from` that is filled. They would excuse a later loss.
+    fn forget_gap(&mut self, from: Offset) -> Result<(), StorageError> {
+        if !self.names.contains(&names::accepted_gap(from)) || self.size(from)? == 0 {
+            return Ok(());
+        }
+        self.remove_where(|name| names::parse_gap(name) == Some(from))
     }
 
     /// Whether a gap is accepted, or the format demands it.

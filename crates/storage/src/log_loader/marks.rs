@@ -75,7 +75,7 @@ impl FoundMarks {
             unchecked_end: UncheckedEnd::take(names, id),
             has_foreign_start: false,
             has_adopted_start: false,
-            is_unjudged: names.remove(UNJUDGED),
+            is_unjudged: UNJUDGED.map(|name| names.remove(name)).contains(&true),
             has_unproven: false,
             lacks_room: false,
             is_adopting: names.remove(ADOPTING),
@@ -279,11 +279,12 @@ impl LogLoader<'_> {
         let context = &self.params.directory.context;
         // From then on no older release can have run.
         let is_final = context.tags_snapshots.load(Ordering::Relaxed);
-        if is_unknown && !is_final && !context.accepts_adopted.load(Ordering::Relaxed) {
-            create(self.folder, UNJUDGED)?;
+        let is_accepted = self.is_accepted_at_once();
+        if is_unknown && !is_final && !is_accepted {
+            UNJUDGED.iter().try_for_each(|name| create(self.folder, name).map(drop))?;
             self.marks.is_unjudged = true;
         }
-        let is_doubted = is_final && (is_unknown || (is_adopted && self.marks.is_unjudged));
+        let is_doubted = is_final && (is_unknown || self.marks.is_unjudged);
         let has_wrong_stamp = self.has_wrong_stamp(segments)? || is_doubted;
         if self.accepts_loss && (has_wrong_stamp || self.marks.are_doubtful(segments)) {
             // The order holds only if no other replica is known to be whole, which the metadata tells.
@@ -294,9 +295,9 @@ impl LogLoader<'_> {
         }
         // The mark must also cover a log whose records are all deleted.
         self.store_mixed_end(offsets.end.plus(has_wrong_stamp.into()), has_wrong_stamp)?;
-        if is_doubted && self.marks.is_unjudged && self.marks.is_mixed() {
-            // The mixed mark is the verdict.
-            self.folder.remove(UNJUDGED)?;
+        if self.marks.is_unjudged && (is_accepted || (is_doubted && self.marks.is_mixed())) {
+            // The log was not open when the others were judged, so this is its verdict.
+            self.folder.end_doubt()?;
             self.marks.is_unjudged = false;
         }
         if is_adopted {
@@ -319,24 +320,28 @@ impl LogLoader<'_> {
     /// Records the doubt about a folder without marks, before a mark vouches for what this start has only guessed.
     /// The start may still fail, and the next one would believe that mark.
     pub(super) fn doubt_guess(&mut self) -> Result<(), StorageError> {
-        let context = &self.params.directory.context;
-        let is_accepted = context.accepts_adopted.load(Ordering::Relaxed)
-            && !context.tags_snapshots.load(Ordering::Relaxed);
-        if is_accepted || self.marks.is_adopting || self.needs_marks()? {
+        if self.is_accepted_at_once() || self.marks.is_adopting || self.needs_marks()? {
             return Ok(());
         }
         self.note_unjudged()
     }
 
+    /// Whether the owner of the store has found that an older release can have run last.
+    fn is_accepted_at_once(&self) -> bool {
+        let context = &self.params.directory.context;
+        context.accepts_adopted.load(Ordering::Relaxed)
+            && !context.tags_snapshots.load(Ordering::Relaxed)
+    }
+
     /// Durably makes [`UNJUDGED`]. Fails on a full disk.
     fn note_unjudged(&mut self) -> Result<(), StorageError> {
-        self.folder.open(UNJUDGED, OpenMode::Create)?;
+        UNJUDGED.iter().try_for_each(|name| self.folder.open(name, OpenMode::Create).map(drop))?;
         self.marks.is_unjudged = true;
         self.folder.sync()
     }
 
     /// Whether the log's row says that it had no marks, as after an older release.
-    fn has_slept_without_marks(&self) -> bool {
+    pub(super) fn has_slept_without_marks(&self) -> bool {
         let table = self.params.directory.table.lock();
         table.get(self.marks.id).is_some_and(|row| !row.has_marks)
     }
@@ -433,7 +438,7 @@ impl LogLoader<'_> {
 }
 
 /// Returns false on a full disk, where a log must open all the same.
-pub(super) fn create(folder: &Folder, mark: &str) -> Result<bool, StorageError> {
+fn create(folder: &Folder, mark: &str) -> Result<bool, StorageError> {
     match folder.open(mark, OpenMode::Create) {
         Ok(_) => Ok(true),
         Err(StorageError::NoSpace) => Ok(false),

@@ -46,7 +46,8 @@ impl LogLoader<'_> {
         match self.judge_start(start, checkpoint.start_run.is_some())? {
             UntaggedStart::Adopted => {
                 self.marks.has_adopted_start = true;
-                match self.folder.open(&adopted, OpenMode::Create) {
+                match self.doubt_guess().and_then(|()| self.folder.open(&adopted, OpenMode::Create))
+                {
                     // The log must open all the same. The other marks find no room either.
                     Err(StorageError::NoSpace) => {}
                     made => made.and_then(|_| self.folder.sync())?,

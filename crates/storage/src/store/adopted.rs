@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Store;
-use crate::error::IfExists;
 use crate::log::Log;
-use crate::names::UNJUDGED;
 
 impl Store {
     /// Durably ends [`Log::is_unjudged`] for these logs. The next checkpoint takes their log starts over, unless
@@ -23,9 +21,9 @@ impl Store {
 
 fn accept(logs: &[Arc<Log>]) {
     // All removals come first, so that their syncs share a commit of the journal.
-    let removed = Vec::from_iter(logs.iter().map(|log| log.folder().remove(UNJUDGED).if_exists()));
+    let removed = Vec::from_iter(logs.iter().map(|log| log.folder().end_doubt()));
     for (log, removed) in logs.iter().zip(removed) {
-        if let Err(error) = removed.and_then(|_| log.folder().sync()) {
+        if let Err(error) = removed.and_then(|()| log.folder().sync()) {
             log.directory().fail_if_broken(&error);
         }
         log.state().is_unjudged = false;
