@@ -246,6 +246,45 @@ fn a_log_that_was_dormant_at_the_judgement_is_judged_when_it_wakes() {
 }
 
 #[test]
+fn a_rebuilt_epoch_file_proves_no_deletion() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &EPOCHS).await;
+        let remove_first = |machine: &Machine| remove_all(machine, FOLDER, &format!("{:020}.", 0));
+        let fault = |machine: &Machine| {
+            remove_first(machine);
+            remove_all(machine, FOLDER, "leader-epoch");
+        };
+        let machine = machine.restart(fault).await.restart(remove_first).await;
+        assert!(replicated(&machine).await.is_unjudged());
+    });
+}
+
+#[test]
+fn a_log_of_an_older_release_must_have_the_size_of_its_row() {
+    for loses_segment in [false, true] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &EPOCHS).await;
+            let fault = |machine: &Machine| {
+                write_rows_of_older_release(machine);
+                for part in [".millrace-", ".snapshot"] {
+                    remove_all(machine, FOLDER, part);
+                }
+                if loses_segment {
+                    remove_all(machine, FOLDER, &format!("{:020}.", 12));
+                    for name in [format!("{:020}.gap", 12), ".millrace-adopted".into()] {
+                        put_back(machine, &vec![(format!("{FOLDER}/{name}"), Vec::new())], "");
+                    }
+                }
+            };
+            let machine = restart(machine, Stop::Asleep, fault).await;
+            assert_eq!(replicated(&machine).await.has_unproven_segment(), loses_segment);
+        });
+    }
+}
+
+#[test]
 fn a_single_segment_without_any_witness_is_doubted_after_a_crash() {
     simulate(async {
         let machine = Machine::new().await;

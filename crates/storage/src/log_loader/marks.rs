@@ -320,7 +320,12 @@ impl LogLoader<'_> {
     /// Records the doubt about a folder without marks, before a mark vouches for what this start has only guessed.
     /// The start may still fail, and the next one would believe that mark.
     pub(super) fn doubt_guess(&mut self) -> Result<(), StorageError> {
-        if self.is_accepted_at_once() || self.marks.is_adopting || self.needs_marks()? {
+        if self.needs_marks()? { Ok(()) } else { self.doubt() }
+    }
+
+    /// Records a doubt about any folder, unless the store accepts it anyway.
+    pub(super) fn doubt(&mut self) -> Result<(), StorageError> {
+        if self.is_accepted_at_once() || self.marks.is_adopting {
             return Ok(());
         }
         self.note_unjudged()
@@ -346,12 +351,26 @@ impl LogLoader<'_> {
         table.get(self.marks.id).is_some_and(|row| !row.has_marks)
     }
 
+    /// Whether the `segments` have the bytes that the log's row counts. A row also counts segments before its log
+    /// start, which retention may have removed while the log fell asleep.
+    fn has_size_of_row(&self, segments: &[Segment]) -> bool {
+        let size: u64 = segments.iter().map(|segment| segment.size).sum();
+        let has_gap = segments.iter().any(|segment| segment.ends_early);
+        let table = self.params.directory.table.lock();
+        table.get(self.marks.id).is_some_and(|row| {
+            let may_have_shrunk =
+                row.log_start > Offset::ZERO && segments.len() < row.segments as usize && !has_gap;
+            size == row.size_bytes || (size < row.size_bytes && may_have_shrunk)
+        })
+    }
+
     /// Whether a folder without marks has lost them, or has other `offsets` than this store has noted for it.
     fn lacks_witness(&self, segments: &[Segment], offsets: &Range<Offset>) -> bool {
         let begins_later = segments.first().is_some_and(|first| first.base > self.log_start);
         let has_known_end = self.has_tagged_end && self.high_watermark == offsets.end;
         // A log whose records are all deleted has no epoch, and so no tag.
-        let fits_row = offsets.is_empty() || (has_known_end && self.has_slept_without_marks());
+        let fits_row = offsets.is_empty()
+            || (has_known_end && self.has_slept_without_marks() && self.has_size_of_row(segments));
         let is_unknown = begins_later || self.marks.has_adopted_start || !fits_row;
         is_unknown && !self.marks.is_adopting
     }

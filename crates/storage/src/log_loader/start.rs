@@ -147,7 +147,8 @@ impl LogLoader<'_> {
         lacking: Range<Offset>,
         deleted: Option<Offset>,
     ) -> Result<bool, StorageError> {
-        // Epochs are dropped only when a log start is durable.
+        // Epochs are dropped when a log start is durable. But a rebuilt file lacks them too, so it proves nothing
+        // to other replicas; see `renew_start_mark`.
         let has_no_epoch = self.epoch_file.start() >= Some(lacking.end);
         if self.needs_marks()? {
             let has_mark = self.marks.first_base(lacking).is_some();
@@ -164,7 +165,14 @@ impl LogLoader<'_> {
         let marked = self.marks.start.unwrap_or_default();
         let is_stale = marked > start && !bases.contains(&marked);
         if is_stale || start > marked.max(self.log_start) {
-            let doubted = if start > self.log_start { self.doubt_guess() } else { Ok(()) };
+            let doubted = if !is_stale {
+                // Only derived files say so, and an earlier start may have made them from the segments.
+                self.doubt()
+            } else if start > self.log_start {
+                self.doubt_guess()
+            } else {
+                Ok(())
+            };
             match doubted.and_then(|()| start_mark::write(self.folder, self.marks.id, start)) {
                 Err(StorageError::NoSpace) if !is_stale => {
                     // The log must open all the same, so that retention can make room.
