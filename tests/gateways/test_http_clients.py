@@ -236,6 +236,24 @@ def test_a_consumer_reads_a_recreated_topic_from_its_start(nodes: Nodes, one: Ca
     one.ok("DELETE", own)
 
 
+def test_a_record_of_a_recreated_topic_admits_no_old_offset_of_another_partition(nodes: Nodes, one: Caller) -> None:
+    topic = "recreated-in-two"
+    place = {"topic": topic, "partition": 1}
+    one.ok("POST", f"/v1/topics/{topic}?partition=1", b"1")
+    own = join(one, topic, "a", topic, EARLIEST | {"format": "json", "auto.commit.enable": "false"})
+    one.ok("DELETE", f"{own}/subscription")
+    one.ok("POST", f"{own}/assignments", {"partitions": [{**place, "partition": 0}, place]})
+    until("the old record", lambda: one.gets(f"{own}/records?timeout=100"))
+    tool(nodes, f"topics --delete --topic {topic}")
+    for broker, _ in nodes:
+        until("the topic is gone", lambda: not broker.segments(topic))
+    one.ok("POST", f"/v1/topics/{topic}?partition=0", b"11")
+    until("the new record", lambda: one.gets(f"{own}/records?timeout=100"))
+    until("the commit", lambda: one.call("POST", f"{own}/offsets", {"offsets": [{**place, "offset": 0}]}).status in (200, 204))
+    assert all(found["offset"] == 0 for found in one.ok("GET", f"{own}/offsets", {"partitions": [place]})["offsets"])
+    one.ok("DELETE", own)
+
+
 def test_version_3_reports_each_record_while_the_stream_is_open(one: Caller) -> None:
     path = version_3(one, "stream")
     first = string("a", key={"type": "BINARY", "data": "aw=="}, headers=[{"name": "unit", "value": "Vw=="}], timestamp="1970-01-01T00:00:07Z")

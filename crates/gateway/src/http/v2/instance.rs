@@ -211,7 +211,7 @@ impl Instance {
             };
             self.ready.retain(|record| record.partition != *index || record.topic != *topic);
             self.uncommitted.insert(partition.clone(), next);
-            self.note_use(topic);
+            self.note_use(topic, *index);
             if is_member {
                 self.starts.insert(partition.clone(), next);
             }
@@ -278,7 +278,7 @@ impl Instance {
         let held_back = self.ready.split_off(readable);
         let records = std::mem::replace(&mut self.ready, held_back);
         for record in &records {
-            self.note_use(&record.topic);
+            self.note_use(&record.topic, record.partition);
             self.uncommitted.insert((record.topic.clone(), record.partition), record.offset.next());
         }
         Ok(records)

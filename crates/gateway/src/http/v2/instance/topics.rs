@@ -15,8 +15,8 @@ pub struct KnownTopic {
     id: TopicId,
     /// The id before the last deletion. A broker that lags may still name it.
     former_id: Option<TopicId>,
-    /// Whether the owner has got records of this topic, or has sought in it.
-    is_used: bool,
+    /// The partitions of which the owner has got records, or in which it has sought.
+    used: BTreeSet<i32>,
 }
 
 impl Instance {
@@ -47,10 +47,10 @@ impl Instance {
         self.follow_topic(&topic).await
     }
 
-    /// Notes that the owner knows offsets of the present topic with this name.
-    pub(super) fn note_use(&mut self, topic: &str) {
+    /// Notes that the owner knows offsets of a partition of the present topic with this name.
+    pub(super) fn note_use(&mut self, topic: &str, index: i32) {
         if let Some(known) = self.topics.get_mut(topic) {
-            known.is_used = true;
+            known.used.insert(index);
         }
     }
 
@@ -58,7 +58,7 @@ impl Instance {
     pub(super) fn is_of_deleted_topic(&self, partition: &TopicPartition, offset: Offset) -> bool {
         self.topics
             .get(&partition.0)
-            .is_some_and(|known| known.former_id.is_some() && !known.is_used)
+            .is_some_and(|known| known.former_id.is_some() && !known.used.contains(&partition.1))
             && self.starts.get(partition) != Some(&offset)
     }
 
@@ -87,12 +87,12 @@ impl Instance {
     /// If `found` is a new topic, moves to its start and returns true. All its records are newer than
     /// the instance's positions, so `auto.offset.reset` does not apply.
     async fn adopt(&mut self, topic: &str, found: &TopicMetadata) -> Result<bool> {
-        let new = KnownTopic { id: found.id, former_id: None, is_used: false };
+        let new = KnownTopic { id: found.id, former_id: None, used: BTreeSet::new() };
         let known = self.topics.entry(topic.to_owned()).or_insert(new);
         if known.id == found.id || known.former_id == Some(found.id) {
             return Ok(false);
         }
-        *known = KnownTopic { id: found.id, former_id: Some(known.id), is_used: false };
+        *known = KnownTopic { id: found.id, former_id: Some(known.id), used: BTreeSet::new() };
         self.note_starts();
         self.forget_offsets(topic);
         self.ready.retain(|record| record.topic != topic);
