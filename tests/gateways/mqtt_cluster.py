@@ -14,7 +14,7 @@ PASSWORD = "sesame"
 USERS = ("admin", "meter", "other", "panel", "nobody")
 TOPICS = ("readings", "state", "secret", "small", "faults", "kept")
 # These have routes, and single cases create them.
-MISSING_TOPICS = ("bulk", "later", "missing", "lone")
+MISSING_TOPICS = ("bulk", "later", "missing", "lone", "tardy")
 # No case creates the topic `never`.
 OTHER_ROUTES = ",noise/#:!drop,never/#:never,never/diverted:small"
 BAD_LOGIN, NOT_AUTHORIZED, TAKEN_OVER, NO_ROUTE, REJECTED = 0x86, 0x87, 0x8E, 0x90, 0x83

@@ -1,5 +1,5 @@
 """The MQTT gateway with `mosquitto_pub` and Paho. Most cases share one cluster, and each has MQTT topics of its own."""
-import signal, socket
+import os, signal, socket
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -154,12 +154,19 @@ def test_only_the_same_user_takes_an_id_over_and_the_old_will_comes_first(mqtt: 
     stranger.leave()
 
 
+def freeze(mqtt: MqttCluster, node: int) -> None:
+    """Returns when all threads of the broker stand still."""
+    process = mqtt.brokers[node].process
+    process.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, process.pid, os.WSTOPPED)
+
+
 def test_a_broker_that_was_paused_writes_no_will_behind_the_new_birth(mqtt: MqttCluster) -> None:
     old, new = Device(mqtt, "mover", node=2), Device(mqtt, "mover")
     old.client.will_set("state/mover", "gone")
     old.connect()
     assert old.publish("state/mover", "old") == 0
-    mqtt.brokers[2].process.send_signal(signal.SIGSTOP)
+    freeze(mqtt, 2)
     try:
         old.vanish()
         assert new.connect() == 0
@@ -170,6 +177,23 @@ def test_a_broker_that_was_paused_writes_no_will_behind_the_new_birth(mqtt: Mqtt
     until("all replicas are in sync", lambda: not mqtt.command("topics --describe --under-replicated-partitions").strip())
     assert mqtt.values("state/mover") == ["old", "new"]
     new.leave()
+
+
+def test_a_will_that_a_pause_makes_late_ends_the_new_connection(mqtt: MqttCluster) -> None:
+    old, new = Device(mqtt, "tardy", node=2, user="admin"), Device(mqtt, "tardy", user="admin")
+    old.client.will_set("tardy/state", "gone")
+    old.connect()
+    old.vanish()
+    until("the will waits for its topic", lambda: "route does not exist; create it topic=tardy" in mqtt.log(2))
+    freeze(mqtt, 2)
+    try:
+        assert new.connect() == 0
+        assert new.publish("state/tardy", "new") == 0
+    finally:
+        mqtt.brokers[2].process.send_signal(signal.SIGCONT)
+    until("all replicas are in sync", lambda: not mqtt.command("topics --describe --under-replicated-partitions").strip())
+    mqtt.command("topics --create --topic tardy")
+    assert until("the new connection ends", lambda: new.farewells)[0] == TAKEN_OVER
 
 
 def test_a_delayed_will_is_written_unless_the_device_returns(mqtt: MqttCluster) -> None:

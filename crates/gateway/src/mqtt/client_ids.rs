@@ -3,7 +3,8 @@
 //!
 //! A new connection tells the other gateways its stamp, and the later stamp wins. The winner writes
 //! nothing until the loser has written its messages and its will. A gateway may miss that question, so
-//! it asks again before it writes a will.
+//! it asks again before it writes a will. It may even be frozen between that question and the write. So it
+//! asks once more afterwards, and ends a winner that has not waited, whose device then repeats its birth.
 //!
 //! If the loser stalls, it names the topics that it still writes to. The winner then writes to the others.
 
@@ -55,6 +56,8 @@ enum Rival {
     Stalled(Vec<String>),
     /// A newer connection that has written nothing yet.
     NewerWaiting,
+    /// A newer connection that writes, but not to the topics of a stalled one.
+    NewerBarred,
     NewerWriting,
     /// The gateway has not answered.
     Unknown,
@@ -68,9 +71,17 @@ pub enum Turn {
     Superseded,
 }
 
+/// What a connection may write.
+#[derive(Clone, Copy)]
+enum Stage {
+    Waiting,
+    Barred,
+    Writing,
+}
+
 struct Holder {
     stamp: Stamp,
-    is_writing: bool,
+    stage: Stage,
     successor: Option<oneshot::Sender<bool>>,
     /// Closed when the connection has finished.
     unfinished: watch::Receiver<Unfinished>,
@@ -110,7 +121,7 @@ impl ClientIds {
         });
         let holder = Holder {
             stamp: claimant.stamp,
-            is_writing: false,
+            stage: Stage::Waiting,
             successor: Some(sender),
             unfinished: unfinished.subscribe(),
         };
@@ -133,8 +144,11 @@ impl ClientIds {
                 holder.unfinished.borrow().clone().map_or(Rival::Older, Rival::Stalled)
             }
             Some(holder) if holder.stamp == claimant.stamp => Rival::None,
-            Some(holder) if holder.is_writing => Rival::NewerWriting,
-            Some(_) => Rival::NewerWaiting,
+            Some(holder) => match holder.stage {
+                Stage::Waiting => Rival::NewerWaiting,
+                Stage::Barred => Rival::NewerBarred,
+                Stage::Writing => Rival::NewerWriting,
+            },
             None => Rival::None,
         }
     }
@@ -157,13 +171,13 @@ impl ClientIds {
                     .extend(running.and_then(|topics| topics.borrow().clone()).map(Rival::Stalled));
                 if !rivals.contains(&Rival::Older) {
                     let has_newer = rivals.contains(&Rival::NewerWaiting)
-                        || rivals.contains(&Rival::NewerWriting);
+                        || rivals.iter().any(Rival::may_have_written);
                     let barred = Vec::from_iter(rivals.into_iter().flat_map(Rival::stalled_topics));
                     if barred.is_empty() {
                         return if has_newer { Turn::Superseded } else { Turn::Own };
                     }
                     if !has_newer {
-                        self.note_writing(&claimant);
+                        self.note_stage(&claimant, Stage::Barred);
                         barring.send_replace(Some(barred));
                     }
                 }
@@ -172,13 +186,15 @@ impl ClientIds {
             }
         };
         let turn = timeout(TURN_LIMIT, waiting).await.unwrap_or(Turn::Own);
-        self.note_writing(&claimant);
+        self.note_stage(&claimant, Stage::Writing);
         turn
     }
 
-    fn note_writing(&self, claimant: &Claimant) {
-        if let Some(holder) = self.holders.lock().get_mut(&claimant.key) {
-            holder.is_writing |= holder.stamp == claimant.stamp;
+    fn note_stage(&self, claimant: &Claimant, stage: Stage) {
+        if let Some(holder) = self.holders.lock().get_mut(&claimant.key)
+            && holder.stamp == claimant.stamp
+        {
+            holder.stage = stage;
         }
     }
 
@@ -196,6 +212,10 @@ impl ClientIds {
 }
 
 impl Rival {
+    fn may_have_written(&self) -> bool {
+        matches!(self, Rival::NewerBarred | Rival::NewerWriting)
+    }
+
     fn stalled_topics(self) -> Vec<String> {
         if let Rival::Stalled(topics) = self { topics } else { Vec::new() }
     }
@@ -217,19 +237,34 @@ impl Claim {
 
     /// Whether a newer connection with this id may have written already. No will must follow that.
     pub async fn is_overtaken(&self) -> bool {
+        self.has_remote_rival(Rival::may_have_written).await
+            || self.ids.meet(&self.claimant).may_have_written()
+    }
+
+    /// Ends a newer connection that has not waited for this one, since the will may have followed its birth.
+    /// Call it when the will is written. Returns whether there was such a connection.
+    pub async fn end_overtaker(&self) -> bool {
+        let is_overtaken = self.has_remote_rival(|rival| *rival == Rival::NewerWriting).await;
+        if is_overtaken {
+            let latest = Claimant { stamp: (i64::MAX, 0), ..self.claimant.clone() };
+            self.ids.ask_others(&latest).await;
+        }
+        is_overtaken
+    }
+
+    async fn has_remote_rival(&self, is_wanted: fn(&Rival) -> bool) -> bool {
         // This broker may be the one that is cut off, so a silent gateway is asked again.
         let asking = async {
             loop {
                 let rivals = self.ids.ask_others(&self.claimant).await;
-                let is_overtaken = rivals.contains(&Rival::NewerWriting);
-                if is_overtaken || !rivals.contains(&Rival::Unknown) {
-                    return is_overtaken;
+                let is_found = rivals.iter().any(is_wanted);
+                if is_found || !rivals.contains(&Rival::Unknown) {
+                    return is_found;
                 }
                 sleep(MAX_CLAIM_PAUSE).await;
             }
         };
         timeout(WILL_PATIENCE, asking).await == Ok(true)
-            || self.ids.meet(&self.claimant) == Rival::NewerWriting
     }
 }
 

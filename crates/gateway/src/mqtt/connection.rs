@@ -189,11 +189,12 @@ impl Connection {
         let will_at = gateway.now() + self.will_delay;
         // A successor waits only for this connection, which must therefore outlast earlier ones.
         self.writing.wait_for_turn().await;
-        if delay.is_none() {
-            self.publish_will().await;
-        }
+        let has_will = delay.is_none() && self.publish_will().await;
         // The stream counts as a connection until here, which bounds the number of these tasks.
         let is_drained = self.drain().await;
+        if has_will {
+            self.correct_late_will().await;
+        }
         drop(stream);
         if is_drained && delay.is_some() {
             if self.successor.is_none() {
@@ -201,19 +202,32 @@ impl Connection {
                 self.successor = successor.ok().map(|clean_start| clean_start.unwrap_or(true));
             }
             if self.successor.is_none_or(|clean_start| clean_start) {
-                self.publish_will().await;
+                let has_will = self.publish_will().await;
                 self.drain().await;
+                if has_will {
+                    self.correct_late_will().await;
+                }
             }
         }
     }
 
-    async fn publish_will(&mut self) {
+    async fn correct_late_will(&mut self) {
+        if self.claim.end_overtaker().await {
+            log_limited!(warn, "", client_id = ?self.client_id,
+                "an MQTT will may have followed the messages of a newer connection; that one is ended, so that its device connects again");
+        }
+    }
+
+    /// Returns whether a will has entered the window.
+    async fn publish_will(&mut self) -> bool {
         let is_overtaken = self.device.will.is_some() && self.claim.is_overtaken().await;
         if let Some(will) = self.device.will.take_if(|_| is_overtaken) {
             let subject = Subject::Will(will.name);
             self.device.refusals.push(Refusal { reason: Reason::TakenOver, subject });
         }
+        let has_will = self.device.will.is_some();
         self.device.publish_will(self.gateway.now());
+        has_will
     }
 
     /// Writes what the window has. Returns false if the cluster did not take it in time.
