@@ -338,10 +338,10 @@ impl LogLoader<'_> {
             && !context.tags_snapshots.load(Ordering::Relaxed)
     }
 
-    /// Durably makes [`UNJUDGED`]. Fails on a full disk.
+    /// Durably makes [`UNJUDGED`]. Fails on a full disk, where the doubt still holds for this run.
     fn note_unjudged(&mut self) -> Result<(), StorageError> {
-        UNJUDGED.iter().try_for_each(|name| self.folder.open(name, OpenMode::Create).map(drop))?;
         self.marks.is_unjudged = true;
+        UNJUDGED.iter().try_for_each(|name| self.folder.open(name, OpenMode::Create).map(drop))?;
         self.folder.sync()
     }
 
