@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_host::Mutex;
+use millrace_host::{Backoff, Mutex};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -163,7 +163,7 @@ impl ClientIds {
             if let Some(predecessor) = &mut predecessor {
                 drop(predecessor.wait_for(Option::is_some).await);
             }
-            let mut pause = CLAIM_PAUSE;
+            let mut backoff = Backoff::doubling(CLAIM_PAUSE, MAX_CLAIM_PAUSE);
             loop {
                 let mut rivals = self.ask_others(&claimant).await;
                 let running = predecessor.as_ref().filter(|topics| topics.has_changed().is_ok());
@@ -181,8 +181,7 @@ impl ClientIds {
                         barring.send_replace(Some(barred));
                     }
                 }
-                sleep(pause).await;
-                pause = MAX_CLAIM_PAUSE.min(pause * 2);
+                backoff.pause().await;
             }
         };
         let turn = timeout(TURN_LIMIT, waiting).await.unwrap_or(Turn::Own);

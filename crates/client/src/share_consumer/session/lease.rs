@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use millrace_host::Backoff;
 use millrace_model::{BrokerId, ErrorCode, Offset, TopicId};
 
 use super::{GAP, Request, Run, Session};
@@ -80,13 +81,10 @@ impl ClusterClient {
         let deadline = self.host().clock.now() + options.max_wait;
         let options = ShareOptions { max_wait: Duration::ZERO, ..options.clone() };
         let mut sessions = BTreeMap::new();
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::doubling(FIRST_PAUSE, PAUSE);
         let outcome = loop {
             match self.ask_leaders(&options, &mut sessions).await {
-                Ok(None) if self.host().clock.now() < deadline => {
-                    tokio::time::sleep(pause).await;
-                    pause = PAUSE.min(pause * 2);
-                }
+                Ok(None) if self.host().clock.now() < deadline => backoff.pause().await,
                 outcome => break outcome,
             }
         };
