@@ -328,6 +328,7 @@ pub(crate) fn sync_closed(log: &Log) -> Result<(), StorageError> {
     let closed: Vec<_> = state.unsynced_closed_segments.iter().map(files_at).collect();
     drop(state);
     let Some(last) = closed.last() else { return Ok(()) };
+    log.directory().sync_closed_files(log.number)?;
     for segment in &closed {
         match sync_segment(segment) {
             // A compacted or moved segment is synced, and a deleted one need not be. A truncation

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::agenda::{Agenda, LogRef};
 use crate::checkpoint_contents::CheckpointContents;
+use crate::closed_unsynced::ClosedUnsynced;
 use crate::erasures::Erasures;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
@@ -126,6 +127,7 @@ pub(crate) struct Directory {
     pub(crate) root: Arc<dyn DiskDirectory>,
     /// One sync of the file system may replace syncs of many files.
     pub(crate) can_sync_all: bool,
+    pub(crate) closed_unsynced: Mutex<ClosedUnsynced>,
     /// The directory may have failed in an earlier run. Then bytes may be in the page cache only.
     pub(crate) maybe_unsynced: bool,
     /// The lock of the directory.
@@ -235,7 +237,16 @@ impl Directory {
 
     /// Syncs the whole file system.
     pub(crate) fn sync_all(&self) -> Result<(), StorageError> {
-        self.root.sync_filesystem().doing("syncing", &self.path)
+        let closings = self.closed_unsynced.lock().closings();
+        self.root.sync_filesystem().doing("syncing", &self.path)?;
+        self.closed_unsynced.lock().note_synced(closings);
+        Ok(())
+    }
+
+    /// Syncs the file system if a file of the log with this number was closed with unsynced bytes.
+    pub(crate) fn sync_closed_files(&self, log: u64) -> Result<(), StorageError> {
+        let is_needed = self.closed_unsynced.lock().contains(log);
+        if is_needed { self.sync_all() } else { Ok(()) }
     }
 
     /// A log that had a folder here and was not open has left, or is open now.

@@ -43,6 +43,7 @@ mod batch;
 mod checkpoint_contents;
 mod checkpoints;
 mod cleaner;
+mod closed_unsynced;
 mod damaged_ranges;
 mod digest;
 mod directory;

@@ -98,7 +98,7 @@ pub(crate) struct Writer {
     context: Arc<StoreContext>,
     directory: Arc<Directory>,
     /// Segment files with unsynced bytes that no group commit has taken. They stay open until they
-    /// are synced: closing a file loses its pending write error.
+    /// are synced, unless they are too many: closing a file loses its pending write error.
     dirty: DirtyFiles,
     /// The group commits of written rounds. They must finish before the writer changes a file other
     /// than by appending, or syncs one itself.

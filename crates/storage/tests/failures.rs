@@ -7,7 +7,8 @@ use std::time::Duration;
 use millrace_host::Host;
 use millrace_host::disk::sim::{DiskFault, DiskOperation, SimDisk};
 use millrace_model::{
-    BrokerEpoch, DirectoryId, ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, Uuid,
+    BrokerEpoch, DirectoryId, Durability, ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp,
+    Uuid,
 };
 use millrace_protocol::batch::{BatchBuilder, BatchHeader, RecordSet};
 use millrace_protocol::compression::Compression;
@@ -237,6 +238,40 @@ async fn many_logs_are_written_and_closed_with_few_files_open() {
         assert_eq!(report.clean_shutdown, Some(BrokerEpoch(1)), "{report:?}");
         assert!(store.logs().iter().all(|log| log.bounds().log_end == Offset(3)));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn page_cache_writes_to_more_logs_than_open_files_sync_only_on_demand() {
+    let sim = SimDisk::new(1);
+    sim.set_syncfs_reports_errors(true);
+    let mut options = options(Path::new("/data"), sim_host(&sim, 1), Arc::new(Told::default()));
+    options.max_open_files = 10;
+    options.max_dirty_files = 10;
+    let (store, _) = Store::open(options.clone()).await.unwrap();
+    let mut logs = Vec::new();
+    for index in 0..100 {
+        let relaxed = LogSettings { durability: Durability::PageCache, ..settings() };
+        let log = store.create(partition(1, index), &topic("t"), relaxed).await.unwrap();
+        append(&log, batch(1));
+        log.make_durable().await.unwrap();
+        logs.push(log);
+    }
+    let before = sim.syncs();
+    for log in &logs {
+        append(log, batch(1));
+    }
+    while logs.iter().any(|log| log.bounds().durable_end < Offset(6)) {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    assert_eq!(sim.syncs(), before);
+    assert!(sim.max_open() < 50, "{}", sim.max_open());
+
+    // The file of this log was closed without a sync.
+    logs[15].make_durable().await.unwrap();
+    options.host = sim_host(&sim.synced_copy(), 1);
+    let (store, _) = Store::open(options).await.unwrap();
+    let reopened = store.logs().into_iter().find(|log| log.id() == logs[15].id());
+    assert_eq!(reopened.unwrap().bounds().log_end, Offset(6));
 }
 
 #[tokio::test(start_paused = true)]

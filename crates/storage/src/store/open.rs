@@ -304,6 +304,7 @@ fn lock_directory(
         id,
         maybe_unsynced,
         can_sync_all: root.syncfs_reports_errors(),
+        closed_unsynced: Default::default(),
         root,
         guard: Mutex::new(Some(guard)),
         offline: OnceLock::new(),

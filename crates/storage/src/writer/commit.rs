@@ -120,7 +120,8 @@ impl Writer {
                     written.push(self.note_written(log, work, durability, &mut round));
                     if self.dirty.len() >= dirty_before + self.context.options.max_dirty_files {
                         // A round over many logs must not keep too many files open.
-                        self.sync_dirty_files().unwrap_or_else(|error| self.directory.fail(error));
+                        let closed = self.close_dirty_files(dirty_before);
+                        self.directory.fail_on_error(closed);
                         dirty_before = self.dirty.len();
                     }
                 }
@@ -137,6 +138,24 @@ impl Writer {
         }
         self.directory.room.notify_waiters();
         self.end_round(written, round);
+    }
+
+    /// Leaves at most `kept` files with unsynced bytes open. That takes no sync where a later one of the file
+    /// system reports their failed writes.
+    fn close_dirty_files(&mut self, kept: usize) -> Result<(), StorageError> {
+        if !self.directory.can_sync_all {
+            return self.sync_dirty_files();
+        }
+        self.close_unsynced(kept);
+        Ok(())
+    }
+
+    fn close_unsynced(&mut self, kept: usize) {
+        while self.dirty.len() > kept
+            && let Some(((log, _), _file)) = self.dirty.pop_last()
+        {
+            self.directory.closed_unsynced.lock().add(log);
+        }
     }
 
     /// Syncs and closes all files with unsynced bytes.
@@ -341,7 +360,7 @@ impl Writer {
     }
 
     /// Gives a round the files of its logs. It gets all others too if its sync covers them anyway, or
-    /// if too many are open.
+    /// if too many are open and none may be closed without a sync.
     fn take_dirty_files(&mut self, round: &mut Unsynced) {
         for unsynced in round.logs.values() {
             round.files.extend(self.dirty.extract_if(dirty_keys(&unsynced.log), |_, _| true));
@@ -349,6 +368,9 @@ impl Writer {
         let options = &self.context.options;
         let least = LEAST_RELAXED_DIRTY_FILES.min(options.max_dirty_files);
         let most_relaxed = least.max(options.max_open_files);
+        if self.directory.can_sync_all {
+            self.close_unsynced(most_relaxed);
+        }
         if self.dirty.len() > most_relaxed || round.syncs_all(&self.directory) {
             round.files.append(&mut self.dirty);
         }

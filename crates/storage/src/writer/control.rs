@@ -171,6 +171,7 @@ impl Writer {
 
     /// Syncs all files of a log.
     fn sync_log(&mut self, log: &Log) -> Result<(), StorageError> {
+        self.directory.sync_closed_files(log.number)?;
         let own = dirty_keys(log);
         for ((_, base), file) in self.dirty.extract_if(own, |_, _| true) {
             let path = log.path().join(names::file(base, FileKind::Log));
@@ -321,6 +322,7 @@ impl Writer {
 
     /// Drops the pending writes and the tail, and retires and closes all segments.
     fn drop_segments(&mut self, log: &Log) -> Vec<Arc<SegmentFiles>> {
+        self.directory.closed_unsynced.lock().remove(log.number);
         self.stalled.remove(&log.number);
         self.unremoved.remove(&log.number);
         let mut state = log.state();

@@ -131,6 +131,7 @@ impl Writer {
         drop(state);
 
         self.unremoved.remove(&log.number);
+        self.directory.closed_unsynced.lock().remove(log.number);
         old_segments.iter().for_each(|segment| self.close_files(log, segment));
         old_folder.retire();
         let aside = self.directory.retired_path(&log.name(), DELETED_DIRECTORY);

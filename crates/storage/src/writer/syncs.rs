@@ -160,7 +160,9 @@ impl Unsynced {
     /// Whether one sync of the file system replaces those of the files and folders.
     pub(super) fn syncs_all(&self, directory: &Directory) -> bool {
         let folders = self.logs.values().filter(|unsynced| unsynced.unsynced_dir_entries).count();
-        self.files.len() + folders >= SYNC_ALL_FROM && directory.can_sync_all
+        let closed = directory.closed_unsynced.lock();
+        (self.files.len() + folders >= SYNC_ALL_FROM && directory.can_sync_all)
+            || self.logs.keys().any(|log| closed.contains(*log))
     }
 
     fn is_empty(&self) -> bool {
