@@ -108,7 +108,8 @@ fn is_of_another_quorum(hello: &Hello, me: RaftId, own: &StoredMembership) -> bo
             error,
             node,
             "node {node} is in a quorum that shares no member with this node's metadata; if that \
-             quorum is the right one, start this node with an empty metadata directory"
+             quorum is the right one, start this node with an empty metadata directory. If node {node} \
+             was formatted by mistake, format it anew with --no-initial-controllers"
         );
     }
     is_other

@@ -190,8 +190,12 @@ impl Elections {
         let others = voters.iter().filter(|id| **id != status.me).map(|id| id.node);
         let times = self.member.peers.times;
         let asked_at = self.member.host.clock.now();
-        let answers =
+        let mut answers =
             hello::ask_all(&self.member.peers, others, times.leader_probe_timeout()).await;
+        // A voter's node may have formed a quorum of its own on a new disk.
+        answers.retain(|answer| {
+            answer.leader.is_none() || status.membership.get_node(&answer.id).is_some()
+        });
         // A voter that names this node as the leader means its process before a restart.
         let mut leaders = answers.iter().filter_map(|answer| answer.leader.as_ref());
         let led = leaders.any(|(leader, _)| *leader != status.me)

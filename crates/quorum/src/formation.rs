@@ -67,7 +67,29 @@ impl Formation {
                 hellos
                     .retain(|hello| !hello.members.is_empty() && !hello.members.contains(&now.me));
                 self.join(&hellos).await;
+            } else if now.membership.voter_ids().eq([now.me]) {
+                self.yield_to_first_quorum(&now).await;
             }
+        }
+    }
+
+    /// An only voter may have been formatted anew while the other controllers were down. It gives its
+    /// quorum up if they have a leader, and keep a voter's place for its node id.
+    async fn yield_to_first_quorum(&self, now: &QuorumStatus) {
+        let (hellos, _) = discovery::ask_configured(&self.member).await;
+        let is_of_first_quorum = |hello: &&Hello| {
+            hello.leader.is_some()
+                && hello.voters.len() > 2
+                && hello.voters.iter().any(|(voter, _)| voter.node == now.me.node)
+                && hello.members.iter().all(|id| now.membership.get_node(id).is_none())
+        };
+        if let Some(hello) = hellos.iter().find(is_of_first_quorum) {
+            tracing::error!(
+                "this node has formed a second quorum on a new disk, and controller {} is in the \
+                 first one; format a replaced disk with --no-initial-controllers",
+                hello.id.node
+            );
+            self.member.standing.note_outdated();
         }
     }
 

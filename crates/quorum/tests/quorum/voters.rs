@@ -333,6 +333,32 @@ fn a_controller_joins_by_itself_once_in_a_run() {
 }
 
 #[test]
+fn a_controller_that_formed_a_second_quorum_on_a_new_disk_yields_to_the_first() {
+    let mut cluster = dynamic(Knowing::BootstrapServers, 1, 3, 3);
+    let others = [2, 3].map(|id| cluster.place(id));
+    cluster.adjust(move |options| {
+        options.auto_join = true;
+        options.bootstrap_servers.extend(others.clone());
+    });
+    cluster.start_all();
+    cluster.expect_members(&[1, 2, 3], &[]);
+    cluster.expect_progress("before");
+    (1..=3).for_each(|id| cluster.kill(id));
+    cluster.wipe(1);
+    cluster.formatted[0] = cluster.directory(1);
+    cluster.start(1).unwrap();
+    cluster.expect_progress("alone");
+
+    (2..=3).for_each(|id| cluster.start(id).unwrap());
+    until("the second quorum to end", || logged(&["has formed a second quorum"]).pop());
+    let second = cluster.quorum(1).clone();
+    cluster.on(1, async move { second.failed().await });
+    cluster.restart(1..=1);
+    cluster.expect_members(&[1, 2, 3], &[]);
+    cluster.wait_for_setting("before", "yes");
+}
+
+#[test]
 fn a_forgotten_observer_joins_its_quorum_again_but_no_other() {
     let mut cluster = dynamic(Knowing::BootstrapServers, 1, 1, 2);
     cluster.timing.observer_timeout = Duration::from_millis(400);
