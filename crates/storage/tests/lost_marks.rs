@@ -474,6 +474,76 @@ fn a_log_that_has_slept_since_an_older_release_is_doubted_only_if_it_differs_fro
     }
 }
 
+#[test]
+fn an_interrupted_adoption_vouches_for_no_folder() {
+    for stop in [Stop::Clean, Stop::LateKill] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &EPOCHS).await;
+            let fault = |machine: &Machine| {
+                remove_all(machine, FOLDER, ".millrace-");
+                let note = format!("{FOLDER}/.millrace-adopting.deleted");
+                put_back(machine, &vec![(note, Vec::new())], "");
+            };
+            let machine = restart(machine, stop, fault).await;
+            assert!(replicated(&machine).await.is_unjudged());
+        });
+    }
+}
+
+#[test]
+fn a_log_that_has_slept_since_an_older_release_needs_the_size_and_the_age_of_its_row() {
+    for is_aged in [false, true] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &EPOCHS).await.advance_log_start(Offset(3));
+            tokio::time::sleep(A_WHILE).await;
+            let fault = |machine: &Machine| {
+                for part in [".millrace-", ".snapshot"] {
+                    remove_all(machine, FOLDER, part);
+                }
+                write_rows_of_older_release(machine);
+                let mut files = save(machine, FOLDER);
+                files.retain(|(path, _)| {
+                    path.ends_with(if is_aged { ".timeindex" } else { ".log" })
+                });
+                files.sort();
+                if is_aged {
+                    let last_entry = files[0].1.len() - 12;
+                    files[0].1[last_entry..][..8].fill(0);
+                } else {
+                    let (path, content) = files.remove(2);
+                    remove_all(machine, FOLDER, path.rsplit('/').next().unwrap());
+                    files[1].1 = content;
+                }
+                put_back(machine, &files, "");
+            };
+            let machine = restart(machine, Stop::Asleep, fault).await;
+            machine.store.accept_adopted(Vec::new()).await;
+            machine.store.enable_snapshot_tags();
+            assert!(machine.wake(0).await.unwrap().has_unproven_segment(), "{is_aged}");
+        });
+    }
+}
+
+#[test]
+fn a_copy_of_a_folder_under_another_name_does_not_replace_it() {
+    for name in ["a.t-0", "z.t-0"] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            write(&machine, &EPOCHS).await;
+            let copy = |machine: &Machine| {
+                let mut files = save(machine, FOLDER);
+                files.iter_mut().for_each(|(path, _)| *path = path.replacen("t-0", name, 1));
+                machine.host.disk.create_directories(format!("/data/{name}").as_ref()).unwrap();
+                put_back(machine, &files, "");
+            };
+            let machine = restart(machine, Stop::Clean, copy).await;
+            assert_eq!(replicated(&machine).await.topic().as_str(), "t");
+        });
+    }
+}
+
 /// Clears the flag in the row of `t-0` that older releases do not know.
 fn write_rows_of_older_release(machine: &Machine) {
     let format = Format(*b"MRRT");

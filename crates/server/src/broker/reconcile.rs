@@ -101,6 +101,7 @@ impl Reconciler {
                     return;
                 }
                 mark.update().await;
+                self.set_renamed_logs_aside(&image).await;
                 self.judge_adopted_logs(&image).await;
                 erasures.settle_outdated(&self.node, &image).await;
                 self.apply(
@@ -263,6 +264,26 @@ impl Reconciler {
         let has_worked = self.rename_logs(&is_spare).await;
         self.node.broker().store.expire_strays_of(StrayReason::Doubtful, |id| is_spare(&id)).await;
         has_worked
+    }
+
+    /// Sets aside the logs whose folders an operator has given another topic's name, if another replica has all
+    /// committed records. Their own folders are known to be missing, so the replicas are repaired.
+    async fn set_renamed_logs_aside(&self, image: &Image) {
+        let store = &self.node.broker().store;
+        let mut renamed = BTreeSet::new();
+        for log in store.logs() {
+            let id = log.id();
+            if let Some((topic, partition)) = image.topic(id.topic).zip(image.partition(id))
+                && topic.name != *log.topic()
+                && store.unusable(&topic.name, id.index).is_some()
+                && partition.isr_and_elr().any(|member| member != self.node.id)
+            {
+                renamed.insert(id);
+            }
+        }
+        if !renamed.is_empty() {
+            self.rename_logs(&|id| renamed.contains(id)).await;
+        }
     }
 
     /// Renames these logs to `-stray`. Returns whether that has worked for all.

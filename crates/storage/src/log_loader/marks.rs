@@ -6,12 +6,13 @@ use std::sync::atomic::Ordering;
 
 use millrace_host::disk::{self, OpenMode};
 use millrace_host::log_grouped;
-use millrace_model::{Matched, Offset, PartitionId};
+use millrace_model::{Matched, Offset, PartitionId, Timestamp};
 
 use super::LogLoader;
 use crate::end_mark::EndMark;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
+use crate::index::TimeEntry;
 use crate::log::LogState;
 use crate::names::{self, FileKind, UNJUDGED};
 use crate::number_mark::{CompactedEnd, DroppedEnd, FirstBase, MixedEnd, NumberMark, UncheckedEnd};
@@ -275,7 +276,7 @@ impl LogLoader<'_> {
     ) -> Result<Vec<Offset>, StorageError> {
         let is_newly_mixed = !self.marks.doubled.is_empty() && !self.accepts_loss;
         let is_adopted = !self.needs_marks()?;
-        let is_unknown = is_adopted && self.lacks_witness(segments, &offsets);
+        let is_unknown = is_adopted && self.lacks_witness(segments, &offsets)?;
         let context = &self.params.directory.context;
         // From then on no older release can have run.
         let is_final = context.tags_snapshots.load(Ordering::Relaxed);
@@ -325,7 +326,7 @@ impl LogLoader<'_> {
 
     /// Records a doubt about any folder, unless the store accepts it anyway.
     pub(super) fn doubt(&mut self) -> Result<(), StorageError> {
-        if self.is_accepted_at_once() || self.marks.is_adopting {
+        if self.is_accepted_at_once() {
             return Ok(());
         }
         self.note_unjudged()
@@ -351,28 +352,36 @@ impl LogLoader<'_> {
         table.get(self.marks.id).is_some_and(|row| !row.has_marks)
     }
 
-    /// Whether the `segments` have the bytes that the log's row counts. A row also counts segments before its log
-    /// start, which retention may have removed while the log fell asleep.
-    fn has_size_of_row(&self, segments: &[Segment]) -> bool {
+    /// Whether the `segments` have the bytes that the log's row counts, and the first one has the row's age.
+    /// A sound log fails if retention was under way when it fell asleep, which costs only a copy.
+    fn has_segments_of_row(&self, segments: &[Segment]) -> Result<bool, StorageError> {
+        let row = self.params.directory.table.lock().get(self.marks.id).cloned();
         let size: u64 = segments.iter().map(|segment| segment.size).sum();
-        let has_gap = segments.iter().any(|segment| segment.ends_early);
-        let table = self.params.directory.table.lock();
-        table.get(self.marks.id).is_some_and(|row| {
-            let may_have_shrunk =
-                row.log_start > Offset::ZERO && segments.len() < row.segments as usize && !has_gap;
-            size == row.size_bytes || (size < row.size_bytes && may_have_shrunk)
-        })
+        let Some(row) = row.filter(|row| row.size_bytes == size) else { return Ok(false) };
+        let Some(first) = segments.first() else {
+            return Ok(false);
+        };
+        let newest = match first.max_timestamp {
+            Some((timestamp, _)) => Some(timestamp),
+            None => segment::last_entry::<TimeEntry>(&first.files)?.1.map(|entry| entry.timestamp),
+        };
+        Ok(newest.is_none_or(|newest| newest == row.oldest || newest == Timestamp::NONE))
     }
 
     /// Whether a folder without marks has lost them, or has other `offsets` than this store has noted for it.
-    fn lacks_witness(&self, segments: &[Segment], offsets: &Range<Offset>) -> bool {
+    fn lacks_witness(
+        &self,
+        segments: &[Segment],
+        offsets: &Range<Offset>,
+    ) -> Result<bool, StorageError> {
         let begins_later = segments.first().is_some_and(|first| first.base > self.log_start);
         let has_known_end = self.has_tagged_end && self.high_watermark == offsets.end;
         // A log whose records are all deleted has no epoch, and so no tag.
         let fits_row = offsets.is_empty()
-            || (has_known_end && self.has_slept_without_marks() && self.has_size_of_row(segments));
-        let is_unknown = begins_later || self.marks.has_adopted_start || !fits_row;
-        is_unknown && !self.marks.is_adopting
+            || (has_known_end
+                && self.has_slept_without_marks()
+                && self.has_segments_of_row(segments)?);
+        Ok(begins_later || self.marks.has_adopted_start || !fits_row)
     }
 
     /// Whether another store has changed the folder or its log start, or it is from before an erasure.

@@ -10,10 +10,13 @@ use crate::strays::{StrayLabel, StrayReason};
 /// Whether `one` is used rather than `other`. The later epoch wins, since clients and other replicas
 /// have seen its offsets. A log that never had a record was only made while the other's disk was away.
 /// Of two equal logs, an unproven one loses: it may have missed an erasure.
+/// If the folders name two topics, one is an operator's copy, and the checkpoints know the other.
 pub(super) fn wins(one: &Log, other: &Log) -> bool {
     let rank = |log: &Log| {
         let end = log.bounds().log_end;
-        (end > Offset::ZERO, log.last_epoch(), end, !log.has_unproven_segment())
+        let has_known_name = one.topic() != other.topic()
+            && log.directory().checkpoint_of(&log.name()).has_records();
+        (has_known_name, end > Offset::ZERO, log.last_epoch(), end, !log.has_unproven_segment())
     };
     rank(one) > rank(other)
 }
