@@ -120,7 +120,7 @@ fn fetch(port: u16, offset: i64) -> PartitionData {
 #[test]
 fn a_replica_without_others_serves_what_is_sound() {
     const CORRUPT_MESSAGE: i16 = 2;
-    let cluster = Cluster::start(&watchful());
+    let mut cluster = Cluster::start(&watchful());
     let topic = NewTopic {
         name: "alone",
         assignment: vec![vec![1]],
@@ -140,7 +140,7 @@ fn a_replica_without_others_serves_what_is_sound() {
     let size = fs::metadata(&file).expect("it is there").len() as usize;
     assert!(size > 900_000, "three records are in the first segment");
     // The second record.
-    flip(&file, size / 2);
+    let copy = flip(&file, size / 2);
     let port = cluster.node(1).client_port();
     wait::until("the damage to be known", MINUTE, || match fetch(port, 1).error_code {
         CORRUPT_MESSAGE => Ok(()),
@@ -154,4 +154,19 @@ fn a_replica_without_others_serves_what_is_sound() {
     send_one(&bootstrap, "alone", 0, &value, "all").expect("it takes records as before");
     let after = fs::metadata(&file).expect("nothing is deleted").len() as usize;
     assert_eq!(after, size);
+
+    let doctor = |cluster: &Cluster| cluster.tool_output("doctor").unwrap_or_else(|said| said);
+    wait::until("doctor to name the damage", MINUTE, || match doctor(&cluster) {
+        said if said.contains("put the files back from a copy and restart") => Ok(()),
+        said => Err(said),
+    });
+    cluster.stop(1);
+    fs::write(&file, copy).expect("the folder is ours");
+    cluster.restart(1);
+    wait::until("the finding to go", MINUTE, || {
+        match (fetch(port, 1).error_code, doctor(&cluster)) {
+            (0, said) if said.contains("Result") && !said.contains("[damaged-data]") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
 }

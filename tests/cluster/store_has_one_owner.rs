@@ -164,6 +164,14 @@ fn a_cluster_that_is_put_back_adopts_the_newest_objects() {
     assert!(said.contains("has gone on") && said.contains("adopted: 1"), "{said}");
     site.cluster.wait_in_sync("orders", MINUTE);
     upload(&site.cluster, 20..30, 30);
+    wait::until("doctor's finding to go", MINUTE, || {
+        let (Ok(said) | Err(said)) = site.cluster.tool_output("doctor");
+        if said.contains("Result") && !said.contains("[store-not-owned]") {
+            Ok(())
+        } else {
+            Err(said)
+        }
+    });
     let said = site.cluster.tool_output("tier adopt").expect("there is nothing to ask");
     assert!(said.contains("nothing to adopt"), "{said}");
     site.cluster.kill(site.cluster.leader_of("orders", 0));

@@ -10,7 +10,7 @@ use millrace_testkit::{Cluster, Options, ports, wait};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::doctor::patient::{MINUTE, Patient};
+use crate::doctor::patient::{MINUTE, Patient, with_faults};
 
 /// Three brokers with the tiered topic `events`, whose one partition is on brokers 3 and 1.
 struct Tiered {
@@ -22,9 +22,13 @@ struct Tiered {
 
 impl Tiered {
     fn start() -> Tiered {
+        Tiered::start_with(Options::three())
+    }
+
+    fn start_with(options: Options) -> Tiered {
         let place = tempfile::tempdir().expect("a temporary folder can be made");
         fs::create_dir(place.path().join("store")).expect("the folder is new");
-        let options = Options::three()
+        let options = options
             .with("remote.log.storage.system.enable", "true")
             .with("millrace.remote.url", &format!("file://{}/store", place.path().display()))
             .with("remote.log.manager.task.interval.ms", "100")
@@ -82,6 +86,35 @@ fn expect_numbers(cluster: &Cluster, last: u32) {
     let line = format!("consume events --partition 0 --offset 0 --max-messages {last}");
     let read = cluster.tool_output(&line).expect("the topic is readable");
     assert!(read.lines().eq((1..=last).map(|number| number.to_string())), "{read}");
+}
+
+#[test]
+fn doctor_names_what_holds_uploads_back_until_it_is_mended() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let mut tiered = Tiered::start_with(with_faults(Options::three(), folder.path()));
+    tiered.write(1, 100);
+    let patient = &mut tiered.patient;
+    for (fault, check, advice) in
+        [("denied", "store-denied", "allow reading"), ("down", "store-down", "check the store")]
+    {
+        let switch = patient.switch(folder.path(), fault, patient.cluster.leader_of("events", 0));
+        fs::write(&switch, "").unwrap();
+        patient.run("seq 100 | millrace produce events $AT");
+        patient.find(check, advice);
+        fs::remove_file(switch).unwrap();
+        patient.expect_health();
+    }
+    let rate = "remote.log.manager.copy.max.bytes.per.second";
+    let alter = format!("millrace configs $AT --alter --broker-defaults --add-config {rate}");
+    patient.run(&format!("{alter}=1"));
+    patient.options = "--max-delay 1";
+    patient.run("seq 100 | millrace produce events $AT; millrace doctor $AT --max-delay 1 | grep uploads-behind");
+    assert!(patient.follow(&patient.find("uploads-behind", "raise the rate")).contains(rate));
+    patient.run(&format!("{alter}=100000000"));
+    patient.expect_health();
 }
 
 #[test]

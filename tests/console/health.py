@@ -33,6 +33,11 @@ def charts_show_a_known_load(tab: Tab, cluster: Cluster) -> None:
 
     cluster.create("grain", 3)
     commit(0)
+    cluster.create("chaff")
+    cluster.write("chaff", "waits")
+    cluster.tool("share-groups", "--reset-offsets", "--group", "sweepers", "--topic", "chaff", "--to-earliest", "--execute")
+    tab.go("groups/sweepers/charts")
+    tab.shows("the queue has no workers")
     a_look_needs_rights_and_causes_no_denial(tab, cluster)
     until("the group is watched", lambda: api(tab, "charts?group=mill")["lag"]["records"][-1:] == [0])
     began = time.time()
@@ -55,6 +60,14 @@ def charts_show_a_known_load(tab: Tab, cluster: Cluster) -> None:
     assert 0 < max(ms or 0 for ms in topic["flow"]["produce_mean_ms"]) < (time.time() - began) * 1000
     assert 0 < topic["lag"]["seconds"][-1] < time.time() - began + topic["seconds"][-1]
     assert not topic["lag"]["at_least"][-1]
+
+    by_broker = [total(api(tab, f"charts?broker={node}"), "flow", "records_in") for node in (1, 2, 3)]
+    assert min(by_broker) >= RECORDS // 3 and abs(sum(by_broker) - total(whole, "flow", "records_in")) <= 2, by_broker
+    tab.go("brokers/2/charts")
+    expect(tab.main.get_by_role("slider")).to_have_count(3)
+    tab.go("groups/sweepers/charts")
+    expect(chart(tab, "Lag in messages")).to_contain_text("Unread 1")
+    tab.picture("charts-queue")
 
     tab.go("groups/mill/charts")
     lag = chart(tab, "Lag in messages")
@@ -96,7 +109,7 @@ def a_look_needs_rights_and_causes_no_denial(admin: Tab, cluster: Cluster) -> No
     until("the lag of orders is charted", lambda: any(api(admin, "charts?topic=orders")["lag"]["records"]))
     assert not any(api(tab, "charts?topic=orders")["lag"]["records"])
     assert not denials(), denials()
-    for target in ("charts", "charts?topic=grain", "charts?group=mill"):
+    for target in ("charts", "charts?broker=1", "charts?topic=grain", "charts?group=mill", "charts?group=sweepers"):
         assert api(tab, target)["error"] == "denied", target
     until("these denials are logged", denials)
 

@@ -65,6 +65,10 @@ def pages_fit_a_phone(tab: Tab, _: Cluster) -> None:
             tab.shows(PAGES[route])
             tab.picture("phone-" + (route.split("/")[0] or "overview"))
             assert tab.page.evaluate("document.documentElement.scrollWidth") <= 360, route
+        tab.go("topics/orders")
+        expect(tab.rows.first).to_be_in_viewport(ratio=0.99)
+        tab.click("Search and formats")
+        expect(tab.field("Search for")).to_be_visible()
     finally:
         tab.page.set_viewport_size(size)
 

@@ -136,6 +136,30 @@ def moves_show_their_progress_and_are_cancelled(tab: Tab, cluster: Cluster) -> N
     cluster.tool("topics", "--delete", "--topic", "archive")
 
 
+def a_reassignment_is_previewed_and_started(tab: Tab, cluster: Cluster) -> None:
+    cluster.create("ledger-copy", assignment="1,1")
+    cluster.write("ledger-copy", "entry")
+    tab.go("moves")
+    tab.click("Move a topic")
+    tab.fill({"Topic": "ledger-copy", "Replication factor": "3"})
+    tab.field("Broker 1").uncheck()
+    tab.click("Preview")
+    tab.shows("the number of chosen brokers, 2; it is 3")
+    pictures(tab, "move-topic")
+    tab.audit()
+    tab.fill({"Replication factor": "2"})
+    tab.click("Preview")
+    expect(tab.dialog.locator("tbody tr")).to_have_text(["ledger-copy-012, 3", "ledger-copy-113, 2"])
+    pictures(tab, "move-preview")
+    with tab.page.expect_request("**/api/moves/start") as sent:
+        tab.confirm("Start moving", "Started 2 moves")
+    tab.revisit("moves", "No replica is moving")
+    cluster.prints(["topics", "--describe", "--topic", "ledger-copy"], "Replicas: 2,3\t", "Replicas: 3,2\t")
+    assert tab.page.request.fetch(sent.value).status == 409, "the preview is out of date"
+    expect(tab.other(cluster.open_url + "#/moves").button("Move a topic")).to_be_disabled()
+    cluster.tool("topics", "--delete", "--topic", "ledger-copy")
+
+
 def quotas_are_set_changed_and_removed(tab: Tab, cluster: Cluster) -> None:
     clients = ["configs", "--describe", "--entity-type", "users", "--entity-type", "clients"]
     cluster.tool("configs", "--alter", "--client", MARKUP, "--add-config", "consumer_byte_rate=1000001")
@@ -246,4 +270,4 @@ def settings_take_units_and_refuse_what_is_unclear(tab: Tab, cluster: Cluster) -
 
 CASES = [the_transaction_that_holds_consumers_back_is_named_and_aborted, moves_show_their_progress_and_are_cancelled,
          quotas_are_set_changed_and_removed, a_topic_is_emptied_of_what_the_preview_showed,
-         settings_take_units_and_refuse_what_is_unclear]
+         a_reassignment_is_previewed_and_started, settings_take_units_and_refuse_what_is_unclear]

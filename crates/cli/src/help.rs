@@ -5,9 +5,11 @@ use std::ffi::OsString;
 
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use millrace_config::explain::Setting;
+use millrace_config::table::Scope;
 use millrace_tools::address::VARIABLE;
-use millrace_tools::arguments;
 use millrace_tools::failure::Failure;
+use millrace_tools::{arguments, dialect};
 
 /// The headings of `--help`, each with its verbs.
 const GROUPS: &[(&str, &str)] = &[
@@ -91,7 +93,35 @@ pub fn failure(error: &clap::Error, line: &[OsString]) -> Failure {
     let failure = arguments::failure(error);
     // The status 1 of `get` says that a key has no record.
     if error.use_stderr() && line.get(1).is_some_and(|verb| verb == "get") {
+        let is_word = |value: &ContextValue| !value.to_string().starts_with('-');
+        if error.kind() == ErrorKind::UnknownArgument
+            && error.get(ContextKind::InvalidArg).is_some_and(is_word)
+        {
+            let tip = "error: get takes only options; try `millrace get --topic TOPIC --key KEY`";
+            return Failure::new(tip).with_exit_code(2);
+        }
         return failure.with_exit_code(2);
+    }
+    failure
+}
+
+/// Adds the setting that was probably meant to a broker's refusal of a name. The broker keeps to
+/// Kafka's words, and so do Kafka's tools.
+pub fn with_meant_setting(mut failure: Failure) -> Failure {
+    for (scope, noun) in [(Scope::Topic, "topic"), (Scope::Group, "group")]
+        .into_iter()
+        .filter(|_| !dialect::is_stock())
+    {
+        let refusal = format!("Unknown {noun} config name: ");
+        let name = failure
+            .message
+            .split_once(&refusal)
+            .and_then(|(_, rest)| rest.split_whitespace().next());
+        if let Some(Err(unknown)) = name.map(|name| Setting::find(name, Some(scope)))
+            && let Some((_, meant)) = unknown.0.split_once("; did you mean ")
+        {
+            failure.message += &format!("; did you mean {meant}");
+        }
     }
     failure
 }

@@ -98,6 +98,7 @@ fn main() -> ExitCode {
     match failure::conclude(parse_and_run(std::env::args_os().collect())) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
+            let failure = help::with_meant_setting(failure);
             if !failure.message.is_empty() {
                 eprintln!("{failure}");
             }

@@ -3,10 +3,12 @@
 mod pool;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use millrace_config::Config;
-use millrace_host::{Capacity, log_group};
+use millrace_host::network::is_loopback;
+use millrace_host::{Backoff, Capacity, log_group};
 use millrace_model::BrokerId;
 use millrace_server::broker::encryption::check_without_keys;
 use millrace_server::telemetry::logging;
@@ -16,6 +18,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::pool::Pool;
 use crate::{dev, encryption, memory, node_config, systemd};
 use millrace_tools::failure::Failure;
+
+/// The pauses between the lines that say what a start waits for.
+const WAIT_NOTICES: Backoff = Backoff::doubling(Duration::from_secs(5), Duration::from_secs(60));
 
 /// Start a node: a broker, a controller, or both.
 #[derive(Args, Debug)]
@@ -38,7 +43,10 @@ pub fn run(args: &StartArgs) -> Result<(), Failure> {
     let loading = async {
         node_config::load_by(Config::load_for_start, args.properties.as_deref(), &args.overrides)
     };
-    let (mut config, warnings) = control.runtime.block_on(loading)?;
+    let (mut config, mut warnings) = control.runtime.block_on(loading)?;
+    if config.listeners.iter().any(|endpoint| !is_loopback(&endpoint.host)) {
+        warnings.extend(config.listener_warnings());
+    }
     config.capacity = Capacity::of_this_process();
     logging::begin(&config.settings, std::env::var("RUST_LOG").ok().as_deref());
     let data = Pool::data(&config)?;
@@ -97,7 +105,7 @@ async fn serve(mut config: Config, host: Host) -> Result<(), Failure> {
     };
     let ends = async {
         systemd::notify("STATUS=waiting for a majority of the controllers");
-        if broker.ready().await.is_ok() {
+        if becomes_ready(&broker).await {
             announce(node, is_broker);
             systemd::notify("STATUS=serving clients; replicas are catching up");
             tokio::select! {
@@ -126,6 +134,17 @@ async fn serve(mut config: Config, host: Host) -> Result<(), Failure> {
         _ = interrupted.recv() => tracing::warn!("stopped at once"),
     }
     Ok(())
+}
+
+/// Waits until the node serves clients or has failed, and meanwhile logs what it waits for.
+async fn becomes_ready(broker: &Broker) -> bool {
+    let mut pauses = WAIT_NOTICES;
+    loop {
+        match tokio::time::timeout(pauses.advance(), broker.ready()).await {
+            Ok(outcome) => return outcome.is_ok(),
+            Err(_) => tracing::info!("the start waits for {}", broker.awaited()),
+        }
+    }
 }
 
 /// Logs the lines of Kafka that scripts and Testcontainers wait for.

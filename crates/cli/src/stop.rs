@@ -11,7 +11,7 @@ use millrace_tools::properties::GivenProperties;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use serde_json::json;
 
-/// Send SIGTERM to the nodes of this user on this machine.
+/// Send SIGTERM to the nodes of this user on this machine; as root, to those of all users.
 #[derive(Args, Debug)]
 pub struct StopArgs {
     /// Only nodes that have this role in their properties file: broker or controller
@@ -57,10 +57,11 @@ impl StopArgs {
     }
 }
 
-/// The properties in the file and the overrides of a process, if it is a node of this user.
+/// The properties in the file and the overrides of a process, if it is a node that this user may stop.
 fn node_properties(process: &Path) -> Option<GivenProperties> {
     let read = |name| fs::read_to_string(process.join(name)).ok();
-    if process.metadata().ok()?.uid() != geteuid().as_raw() || read("comm")? != "millrace\n" {
+    let owner = process.metadata().ok()?.uid();
+    if read("comm")? != "millrace\n" || !may_stop(geteuid().as_raw(), owner, &read("status")?) {
         return None;
     }
     let line = read("cmdline")?;
@@ -72,4 +73,23 @@ fn node_properties(process: &Path) -> Option<GivenProperties> {
     let (overrides, files): (Vec<_>, Vec<_>) = arguments.partition(|word| word.contains('='));
     let file = files.iter().map(|word| process.join("cwd").join(word)).find(|path| path.is_file());
     Some(GivenProperties::read(file.as_ref()).unwrap_or_default().with_arguments(&overrides))
+}
+
+/// Root also stops the nodes of other users, except those in containers, whose `status` has a second
+/// process id.
+fn may_stop(user: u32, owner: u32, status: &str) -> bool {
+    let ids = status.lines().find_map(|line| line.strip_prefix("NSpid:")).unwrap_or_default();
+    user == owner || user == 0 && ids.split_whitespace().count() <= 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::may_stop;
+
+    #[test]
+    fn root_stops_the_nodes_of_other_users_outside_containers() {
+        assert!(may_stop(0, 999, "Name:\tmillrace\nNSpid:\t70\n"));
+        assert!(!may_stop(0, 999, "NSpid:\t70\t1\n"));
+        assert!(!may_stop(1000, 999, "NSpid:\t70\n"));
+    }
 }

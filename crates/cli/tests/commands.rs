@@ -11,6 +11,7 @@ mod commands {
     mod files;
     mod get;
     mod old_broker;
+    mod operator;
     mod own_name;
     mod patterns;
     mod places;

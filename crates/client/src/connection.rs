@@ -79,12 +79,15 @@ pub(crate) struct PendingResponse<A> {
 }
 
 impl Connection {
-    /// Connects to a broker, asks for its versions and logs in, all within `limit`.
+    /// Connects to a broker, asks for its versions and logs in, all within `limit`. The look-up of the
+    /// host comes before, and has its own limit.
     pub(crate) async fn open(
         dialer: Dialer,
         waits: &Waits,
         limit: Duration,
     ) -> Result<Connection, ClientError> {
+        let found = dialer.host.network.look_up(&dialer.host_name).await;
+        found.map_err(|error| dialer.broken(error))?;
         let doing = format!("connecting to {}", dialer.address());
         with_timeout(waits, limit, doing, Box::pin(Connection::connect(dialer, waits))).await
     }

@@ -10,7 +10,9 @@ use millrace_host::gssapi::{self, Initiator};
 use millrace_host::tls::{Lookup, Tls};
 use millrace_host::{Host, disk};
 use millrace_model::limits::MAX_PROPERTIES_FILE_BYTES;
-use millrace_security::{ClientCredential, JaasEntry, JaasFile, Mechanism, SettingError};
+use millrace_security::{
+    ADMIN_NODE, ClientCredential, JaasEntry, JaasFile, Mechanism, SettingError,
+};
 
 pub use self::tokens::TokenSource;
 
@@ -124,6 +126,15 @@ impl Sasl {
         lookup: Lookup<'_>,
         jaas_file: Option<&str>,
     ) -> Result<Sasl, SettingError> {
+        // A file that names a mechanism means it, also if it is shared with a node.
+        if lookup("sasl.mechanism").is_none()
+            && let Some(secret) = lookup("millrace.node.secret")
+        {
+            return Ok(Sasl::Fixed(ClientCredential::Node {
+                id: ADMIN_NODE,
+                secret: secret.into(),
+            }));
+        }
         let name = lookup("sasl.mechanism").unwrap_or("GSSAPI");
         let Some(mechanism) = Mechanism::parse(name).filter(|known| *known != Mechanism::Node)
         else {

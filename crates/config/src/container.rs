@@ -44,6 +44,7 @@ impl Sources {
     /// Names the variable or file and what is wrong with it.
     pub fn in_container(self, root: &Path, host: &Host) -> Result<Sources, ConfigError> {
         let mut draft = Draft { sources: Sources { is_container: true, ..self }, root, host };
+        draft.sources.machine_name = crate::machine_name::read(root);
         secrets::read_variable_files(&mut draft)?;
         let mounted = mounted_file(&draft)?;
         draft.sources.file.extend(mounted);

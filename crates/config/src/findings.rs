@@ -38,7 +38,7 @@ impl Config {
                 // A reason that names a malformed setting is about the default that stands in for it.
                 let is_own = |why: &&str| !malformed.iter().any(|name| why.contains(name));
                 later.refusal().reasons().filter(is_own).for_each(|why| reasons.add(why));
-                findings.config = config;
+                findings.config = config.map(|config| config.on_machine(sources));
                 findings.settings = Some(settings);
             } else {
                 missing_values(&sources.merged()).for_each(|why| reasons.add(why));

@@ -5,6 +5,7 @@
 //! settings of topics; [`describe`] answers DescribeConfigs. Code names a setting by a [`Key`], such as
 //! [`broker::NUM_PARTITIONS`].
 
+mod advertised;
 mod budget_plan;
 mod container;
 mod deletion_defaults;
@@ -18,8 +19,10 @@ pub mod key;
 mod keys;
 mod listener_settings;
 mod listeners;
+mod machine_name;
 mod names;
 mod offset_reset;
+mod production;
 mod protocol;
 mod providers;
 mod reasons;
@@ -120,6 +123,8 @@ pub struct Config {
     /// `advertised.listeners`, else `listeners`, the controller's listeners included; a host
     /// may be empty, for the machine's own name.
     pub advertised_listeners: Vec<Endpoint>,
+    /// What is advertised for a listener without a host; `None` for `localhost`.
+    pub machine_name: Option<String>,
     /// `listener.security.protocol.map`.
     pub protocols: BTreeMap<String, SecurityProtocol>,
     /// `inter.broker.listener.name`.
@@ -214,7 +219,7 @@ impl Config {
         let (settings, mut warnings) =
             Settings::gather(sources, &mut obstacles)?.whole(&obstacles)?;
         let config = obstacles.keep(Config::from_settings(settings));
-        let config = config.ok_or_else(|| obstacles.refusal())?;
+        let config = config.ok_or_else(|| obstacles.refusal())?.on_machine(sources);
         warnings.extend(security::check(&config, sources, &mut obstacles));
         warnings.extend(remote::check(&config, &mut obstacles));
         let config = Config {
@@ -242,7 +247,13 @@ impl Config {
     pub fn at_image(&self, image: &Image) -> Result<Config, ConfigError> {
         let settings = self.settings.at_image(image, Some(self.node_id));
         let cluster_id = self.cluster_id.clone();
-        Ok(Config { cluster_id, capacity: self.capacity, ..Config::from_settings(settings)? })
+        let machine_name = self.machine_name.clone();
+        Ok(Config {
+            cluster_id,
+            machine_name,
+            capacity: self.capacity,
+            ..Config::from_settings(settings)?
+        })
     }
 
     /// The node that `settings` describe.
@@ -267,6 +278,7 @@ impl Config {
             first_start: FirstStart::default(),
             listeners: listeners.bound,
             advertised_listeners: listeners.advertised,
+            machine_name: None,
             protocols: listeners.protocols,
             inter_broker_listener: listeners.inter_broker,
             controller_listeners: listeners.controller,

@@ -24,6 +24,8 @@ pub struct Sources {
     pub is_default_node: bool,
     /// Whether the variables of other images have been turned into properties.
     pub is_container: bool,
+    /// The name of the machine, if it could be read.
+    pub machine_name: Option<String>,
     /// Settings for tools inside the container, as Bitnami's image provides them; mostly empty.
     pub client: Properties,
     /// Warnings that arose while the sources were gathered.
@@ -69,7 +71,8 @@ impl Sources {
                 ));
             }
         }
-        Ok(Sources { file, environment, warnings, ..Sources::default() })
+        let machine_name = crate::machine_name::read(Path::new("/"));
+        Ok(Sources { file, environment, machine_name, warnings, ..Sources::default() })
     }
 
     /// The sources from the lowest precedence to the highest.

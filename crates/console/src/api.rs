@@ -14,6 +14,7 @@ mod groups;
 mod messages;
 mod moves;
 mod quotas;
+mod reassign;
 mod resend;
 mod reset;
 mod topics;
@@ -72,7 +73,7 @@ macro_rules! routes {
 routes! {
     GET "cluster" => cluster::describe, "";
     GET "health" => cluster::health, "";
-    GET "charts" => charts::describe, "topic group";
+    GET "charts" => charts::describe, "topic group broker";
     GET "disks" => cluster::disks, "broker";
     GET "quorum" => cluster::quorum, "";
     GET "topics" => topics::list, "internal unhealthy q sort descending skip limit";
@@ -95,6 +96,8 @@ routes! {
     GET "transaction" => transactions::describe, "id skip limit";
     POST "transactions/abort" => transactions::abort, "id started";
     GET "moves" => moves::list, "q skip limit";
+    GET "moves/preview" => reassign::preview, "topic partition brokers replication_factor";
+    POST "moves/start" => reassign::start, "topic items";
     POST "moves/cancel" => moves::cancel, "topic partition";
     POST "moves/cancel-all" => moves::cancel_all, "";
     GET "quotas" => quotas::list, "q skip limit";

@@ -91,6 +91,12 @@ impl From<&ClientError> for Error {
             ClientError::Login { .. } => {
                 return Kind::Login.because("The broker refuses this name, password or token.");
             }
+            ClientError::Broker { code: ErrorCode::RequestTimedOut, .. } => {
+                return Kind::Unavailable.because(
+                    "The brokers could not finish this in time, as when replicas or a majority of the \
+                     controllers are down; the overview names the cause.",
+                );
+            }
             ClientError::Timeout { .. } => Kind::Timeout,
             ClientError::Broker { code, .. } => match code {
                 ErrorCode::TopicAuthorizationFailed => return denied("topic"),

@@ -114,6 +114,8 @@ pub const MAX_CHECKED_PARTITIONS: usize = 50_000;
 pub const MAX_HELD_PARTITIONS: usize = 2000;
 /// Partitions that are shown as held back.
 pub const MAX_SHOWN_HOLDS: usize = 10;
+/// Partitions that one reassignment of the console covers. They all copy at once.
+pub const MAX_REASSIGNED_PARTITIONS: usize = 500;
 /// Moves that one request to the controller cancels.
 pub const CANCELS_AT_ONCE: usize = 1000;
 /// A longer name in an assignment names no topic.

@@ -1,10 +1,12 @@
 //! The fields of a query or of a JSON body, and the paging that all lists share.
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use axum::body::{Body, to_bytes};
 use axum::extract::Query;
 use axum::http::Uri;
+use millrace_model::BrokerId;
 use serde_json::{Map, Value};
 use tokio::time::timeout;
 
@@ -78,6 +80,14 @@ impl Params {
     /// A required integer, written as a number or as a string.
     pub fn number<T: FromStr>(&self, name: &str) -> Result<T> {
         self.optional_number(name)?.ok_or_else(|| invalid(name, "is missing"))
+    }
+
+    /// Distinct ids of brokers, at least one, in a string with commas between them.
+    pub fn brokers(&self, name: &str) -> Result<Vec<BrokerId>> {
+        let ids = self.text(name)?.split(',').map(|id| id.trim().parse().ok().map(BrokerId));
+        ids.collect::<Option<Vec<_>>>()
+            .filter(|ids| BTreeSet::from_iter(ids).len() == ids.len())
+            .ok_or_else(|| invalid(name, "must be different ids of brokers, as in 1,2,3"))
     }
 
     /// The meaning of a word. The first choice is the default.

@@ -163,7 +163,7 @@ declare namespace Api {
     end: Long | null;
   }
   /** The changes that can fail in some partitions only. They answer with an `Outcome`. */
-  type PartialChange = "topics/empty" | "moves/cancel-all";
+  type PartialChange = "topics/empty" | "moves/start" | "moves/cancel-all";
   interface Outcome {
     done: number;
     failed: number;
@@ -288,6 +288,16 @@ declare namespace Api {
     bytes: Long | null;
     copied: Long | null;
   }
+  /** The replicas of a partition before and after a move, with commas between them. */
+  interface PlannedMove {
+    partition: number;
+    from: string;
+    to: string;
+  }
+  interface MovePlan {
+    items: PlannedMove[];
+    has_fewer_replicas: boolean;
+  }
   interface Move extends Progress {
     topic: string;
     partition: number;
@@ -350,6 +360,7 @@ declare namespace Api {
     transactions: Page<TransactionRow> & { warning: string | null };
     "transactions/holds": Holds;
     transaction: Transaction;
+    "moves/preview": MovePlan;
     moves: Page<Move> & Progress & { moving: number };
     quotas: Page<Quota>;
     configs: { items: Config[] };
@@ -382,6 +393,7 @@ declare namespace Api {
     "groups/reset": { group: string; items: Reset[] };
     "groups/delete": { group: string };
     "transactions/abort": { id: string; started: Long | null };
+    "moves/start": { topic: string; items: PlannedMove[] };
     "moves/cancel": { topic: string; partition: number };
     "moves/cancel-all": {};
     "quotas/alter": { entity: QuotaEntity; changes: Record<string, string | null> };

@@ -1,14 +1,17 @@
 //! Sockets: listen and connect give a byte stream.
 
+mod limits;
+mod names;
 pub mod sim;
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsRawFd, RawFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -44,6 +47,19 @@ pub trait Network: Send + Sync + 'static {
     fn listen<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<BoxListener>>;
     /// Connects to `host:port`. The caller sets the time limit.
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<BoxStream>>;
+    /// Waits until the addresses of `host` are known. A caller does so before its time limit for
+    /// [`Network::connect`] begins, since a name server may take longer.
+    fn look_up<'a>(&'a self, _host: &'a str) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+/// Whether a host means the machine of the one who uses it. No name server is asked.
+pub fn is_loopback(host: &str) -> bool {
+    let name = host.trim_end_matches('.').to_ascii_lowercase();
+    matches!(name.as_str(), "localhost" | "localhost.localdomain" | "ip6-localhost")
+        || name.ends_with(".localhost")
+        || name.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_loopback())
 }
 
 /// The machine's own network.
@@ -70,7 +86,37 @@ impl Network for RealNetwork {
     }
 
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<BoxStream>> {
-        Box::pin(async move { real_stream(TcpStream::connect((host, port)).await?) })
+        Box::pin(async move {
+            real_stream(connect_to_any(names::NAMES.addresses(host).await?, port).await?)
+        })
+    }
+
+    fn look_up<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async move { names::NAMES.addresses(host).await.map(drop) })
+    }
+}
+
+/// Connects to the first of `addresses` that answers, so that a silent one hides no other.
+async fn connect_to_any(addresses: Vec<SocketAddr>, port: u16) -> io::Result<TcpStream> {
+    let mut untried = addresses.into_iter();
+    let mut attempts = FuturesUnordered::new();
+    let mut failure = io::ErrorKind::AddrNotAvailable.into();
+    loop {
+        if let Some(mut address) = untried.next() {
+            address.set_port(port);
+            attempts.push(TcpStream::connect(address));
+        }
+        let ended = if untried.as_slice().is_empty() {
+            Ok(attempts.next().await)
+        } else {
+            tokio::time::timeout(limits::NEXT_ADDRESS_AFTER, attempts.next()).await
+        };
+        match ended {
+            Ok(Some(Ok(stream))) => return Ok(stream),
+            Ok(Some(Err(error))) => failure = error,
+            Ok(None) => return Err(failure),
+            Err(_) => {}
+        }
     }
 }
 
@@ -198,6 +244,22 @@ mod tests {
                 assert_eq!(accepted.peer_address().unwrap().ip().to_string(), *client);
             }
         }
+    }
+
+    /// A listener whose queue is full leaves further connections unanswered.
+    #[tokio::test]
+    async fn a_silent_or_refusing_address_hides_no_other() {
+        let good = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = good.local_addr().unwrap().port();
+        let at = |last: u8| SocketAddr::from(([127, 0, 0, last], port));
+        let silent = tokio::net::TcpSocket::new_v4().unwrap();
+        silent.bind(at(2)).unwrap();
+        let _silent = silent.listen(0).unwrap();
+        let _queued = TcpStream::connect(at(2)).await.unwrap();
+        let stream = connect_to_any(vec![at(2), at(3), at(1)], port).await.unwrap();
+        assert_eq!(stream.peer_addr().unwrap(), at(1));
+        let refused = connect_to_any(vec![at(3)], port).await.unwrap_err();
+        assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
     }
 
     /// The kernel has a timer for each idle connection that it keeps alive.

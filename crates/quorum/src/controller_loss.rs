@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use millrace_model::BrokerId;
 use millrace_model::limits::CONTROLLER_LOST_AFTER;
+use millrace_rpc::ChannelPurpose;
 
 use crate::hello;
 use crate::log::LogStore;
@@ -109,6 +110,19 @@ fn named(nodes: &BTreeSet<BrokerId>) -> String {
     }
 }
 
+/// Why each silent voter is silent. If all answer, the calls in the other direction may fail.
+fn reasons(member: &Member, outage: &Outage) -> String {
+    if outage.silent.is_empty() {
+        let place = &member.options.place;
+        return format!("the voters answer, but no active controller calls this node at {place}");
+    }
+    let reasons = outage.silent.iter().map(|node| {
+        let channel = member.peers.channels.channel(*node, ChannelPurpose::Control);
+        format!("controller {node}: {}", channel.explain_silence())
+    });
+    Vec::from_iter(reasons).join("; ")
+}
+
 /// Reports when this node has no active controller, and when the voters without metadata change. Runs
 /// until openraft stops.
 pub(crate) async fn report(mut member: Member, log: LogStore) {
@@ -120,6 +134,7 @@ pub(crate) async fn report(mut member: Member, log: LogStore) {
             if reported.as_ref().is_none_or(|old| old.without_metadata != outage.without_metadata) {
                 tracing::warn!(
                     silent = ?outage.silent.iter().map(|node| node.get()).collect::<Vec<_>>(),
+                    why = %reasons(&member, &outage),
                     seconds = since.as_secs(),
                     "{outage}. Until then no topic or setting can change, and no partition gets a \
                      new leader"

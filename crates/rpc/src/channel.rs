@@ -25,7 +25,7 @@ use crate::executor::TaskExecutor;
 use crate::read_ahead::read_ahead;
 use crate::server::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT};
 
-/// How long connecting may take, with name resolution.
+/// How long connecting may take, once the host has been looked up.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long TLS and the login may take on a new connection. A login may have to ask a Kerberos
@@ -99,12 +99,15 @@ struct ChannelInner {
     connection_state: watch::Sender<ConnectionState>,
 }
 
+#[derive(Default)]
 struct ChannelState {
     address: Option<PeerAddress>,
     attempt: u64,
     sender: Option<SendRequest<Body>>,
     /// Ends the task that drives the connection.
     connection: Option<AbortHandle>,
+    /// Why the last attempt failed, unless a later one succeeded.
+    failure: Option<ConnectionFailure>,
 }
 
 impl ChannelState {
@@ -121,7 +124,7 @@ impl PeerChannel {
     pub(crate) fn new(options: ChannelOptions, address: Option<PeerAddress>) -> PeerChannel {
         PeerChannel(Arc::new(ChannelInner {
             options,
-            state: Mutex::new(ChannelState { address, attempt: 0, sender: None, connection: None }),
+            state: Mutex::new(ChannelState { address, ..ChannelState::default() }),
             connection_state: watch::Sender::new(ConnectionState::Idle),
         }))
     }
@@ -137,10 +140,21 @@ impl PeerChannel {
         self.sender().await.map(drop)
     }
 
+    /// Why the peer may have given no answer, with its address.
+    pub fn explain_silence(&self) -> String {
+        let state = self.0.state.lock();
+        match (&state.failure, &state.address) {
+            (Some(failure), _) => failure.to_string(),
+            (None, Some(PeerAddress { host, port })) => format!("no answer from {host}:{port}"),
+            (None, None) => ConnectionFailure::NoAddress.to_string(),
+        }
+    }
+
     pub(crate) fn set_address(&self, address: Option<PeerAddress>) {
         let mut state = self.0.state.lock();
         if state.address != address {
             state.address = address;
+            state.failure = None;
             state.drop_connection();
             self.0.connection_state.send_replace(ConnectionState::Idle);
         }
@@ -199,6 +213,8 @@ impl ChannelInner {
         let host = &*address.host;
         let port = address.port;
         let slow = |_| ConnectionFailure::Unreachable(place.into(), "no answer in time".into());
+        let found = network.look_up(host).await;
+        found.map_err(|why| ConnectionFailure::Unreachable(place.into(), why.to_string()))?;
         let connected = timeout(CONNECT_TIMEOUT, network.connect(host, port)).await;
         let stream = connected.map_err(slow)?.map_err(|error| match error.kind() {
             std::io::ErrorKind::ConnectionRefused => ConnectionFailure::Refused(place.into()),
@@ -242,6 +258,7 @@ impl ChannelInner {
             }
         });
         state.sender = Some(sender);
+        state.failure = None;
         state.connection = Some(driver.abort_handle());
         self.connection_state.send_replace(ConnectionState::Connected(attempt));
         Ok(())
@@ -252,6 +269,7 @@ impl ChannelInner {
         if state.attempt == attempt {
             tracing::debug!(%failure, "no connection to a peer");
             state.sender = None;
+            state.failure = Some(failure.clone());
             self.connection_state.send_replace(ConnectionState::Disconnected(attempt, failure));
         }
     }

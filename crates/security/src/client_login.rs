@@ -9,6 +9,9 @@ use crate::error::shown;
 use crate::scram::random_text;
 use crate::{JaasEntry, LoginError, Mechanism, ScramHash, SettingError, UnsecuredLogin, oauth};
 
+/// The id under which a command logs in with the node secret (`millrace.node.secret.admin`).
+pub const ADMIN_NODE: BrokerId = BrokerId(i32::MAX);
+
 /// What a client, or a node that calls another, logs in with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientCredential {

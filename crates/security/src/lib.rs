@@ -20,7 +20,7 @@ mod server_login;
 mod tests;
 
 pub use accounts::{Accounts, TokenOwner};
-pub use client_login::{ClientCredential, ClientLogin};
+pub use client_login::{ADMIN_NODE, ClientCredential, ClientLogin};
 pub use error::{LoginError, SettingError};
 pub use identity::Identity;
 pub use jaas::{JaasEntry, JaasFile, jaas_file_path, system_property};

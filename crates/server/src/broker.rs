@@ -17,6 +17,7 @@ mod health;
 pub mod inspect;
 mod log_settings;
 mod logs;
+mod may_stop;
 mod only_voter;
 mod quorum;
 mod reconcile;
@@ -105,6 +106,11 @@ impl Broker {
     pub async fn caught_up(&self) {
         let mut behind = self.node.lifecycle.replicas_behind.subscribe();
         behind.wait_for(|count| *count == Some(0)).await.expect("the node holds the sender");
+    }
+
+    /// What the node waits for while it is not [`ready`](Broker::ready).
+    pub fn awaited(&self) -> String {
+        health::awaited(&self.node)
     }
 
     /// Returns when the node has failed and must stop.

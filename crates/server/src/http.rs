@@ -1,4 +1,7 @@
-//! The HTTP listener: `/live`, `/ready` and `/metrics`, off the data path.
+//! The HTTP listener: the probes and `/metrics`, off the data path.
+//!
+//! `/ready` says whether clients may connect, `/in-sync` whether the replicas are in sync now, and
+//! `/may-stop` whether the cluster can spare the node.
 //!
 //! Probes need no credential. With `millrace.http.token` everything else does. Without it a secured
 //! node shows no names of groups and topics, which its Kafka listeners would not show either.
@@ -32,6 +35,10 @@ pub trait Health: Send + Sync + 'static {
     fn ready(&self) -> Result<Vec<String>, String>;
     /// `Ok` once each replica has been in sync since the start, else what the node waits for.
     fn caught_up(&self) -> Result<(), String>;
+    /// `Ok` if each replica is in its ISR now.
+    fn in_sync(&self) -> Result<(), String>;
+    /// `Ok` with warnings if waiting would not make a stop safer, else what the stop would cost.
+    fn may_stop(&self) -> BoxFuture<'_, Result<Vec<String>, String>>;
     /// All metrics; `with_names` adds those of single groups and clients.
     fn metrics(&self, format: MetricsFormat, with_names: bool) -> BoxFuture<'_, String>;
 }
@@ -118,6 +125,8 @@ pub async fn serve(
     let routes = Router::new()
         .route("/live", get(async || "live\n"))
         .route("/ready", get(ready))
+        .route("/in-sync", get(in_sync))
+        .route("/may-stop", get(may_stop))
         .route("/metrics", get(move |health, headers| metrics(health, headers, with_names)))
         .layer(middleware::from_fn_with_state(access, guard))
         .with_state(health);
@@ -129,7 +138,7 @@ pub async fn serve(
 async fn guard(State(access): State<Access>, request: Request, next: Next) -> Response {
     if access.admits(&request) {
         next.run(request).await
-    } else if matches!(request.uri().path(), "/live" | "/ready") {
+    } else if matches!(request.uri().path(), "/live" | "/ready" | "/in-sync" | "/may-stop") {
         next.run(request).await.status().into_response()
     } else {
         (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")]).into_response()
@@ -144,12 +153,25 @@ async fn ready(
     let query = query.unwrap_or_default();
     let wants_in_sync = query.split('&').any(|pair| pair.split('=').next() == Some("in-sync"));
     let caught_up = if wants_in_sync { health.caught_up() } else { Ok(()) };
-    match health.ready().and_then(|warnings| caught_up.map(|()| warnings)) {
+    answer("ready", "not ready", health.ready().and_then(|warnings| caught_up.map(|()| warnings)))
+}
+
+async fn in_sync(State(health): State<Arc<dyn Health>>) -> (StatusCode, String) {
+    let verdict = health.ready().and_then(|warnings| health.in_sync().map(|()| warnings));
+    answer("in sync", "not in sync", verdict)
+}
+
+async fn may_stop(State(health): State<Arc<dyn Health>>) -> (StatusCode, String) {
+    answer("may stop", "may not stop", health.may_stop().await)
+}
+
+fn answer(yes: &str, no: &str, verdict: Result<Vec<String>, String>) -> (StatusCode, String) {
+    match verdict {
         Ok(warnings) => {
             let lines = warnings.iter().map(|what| format!("but {what}\n"));
-            (StatusCode::OK, format!("ready\n{}", lines.collect::<String>()))
+            (StatusCode::OK, format!("{yes}\n{}", lines.collect::<String>()))
         }
-        Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}\n")),
+        Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{no}: {why}\n")),
     }
 }
 

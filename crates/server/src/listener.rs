@@ -196,7 +196,7 @@ impl Acceptor {
             Some(Ok(peer)) if self.is_node_preface(peer.first) => {
                 Box::pin(self.serve_node(peer, place)).await
             }
-            // The node secret gives no right to Kafka's APIs.
+            // A node's login gives no right to Kafka's APIs.
             Some(Ok(peer)) if proven_node(&peer.principal).is_some() => {
                 CloseReason::Unauthenticated
             }

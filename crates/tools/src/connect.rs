@@ -10,16 +10,19 @@ use millrace_client::{ClusterClient, Security};
 use millrace_host::Host;
 use millrace_security::{jaas_file_path, system_property};
 
-use crate::address;
 use crate::failure::Failure;
 use crate::properties::GivenProperties;
 use crate::wait_notice::tell_long_waits;
+use crate::{address, dialect};
 
 /// How long a call may take, retries included, where no property says otherwise.
 const CALL_LIMIT: Duration = Duration::from_secs(30);
 
 /// How long a call may take in Java's clients, retries included (`default.api.timeout.ms`).
 const JAVA_CALL_LIMIT: Duration = Duration::from_secs(60);
+
+/// The variable of the environment that names a file with the properties of the connection.
+const CONFIG_VARIABLE: &str = "MILLRACE_COMMAND_CONFIG";
 
 static WAITS_FOR_BROKERS: AtomicBool = AtomicBool::new(false);
 
@@ -66,7 +69,14 @@ impl Bootstrap {
         let configured = properties.take("bootstrap.servers");
         let controllers = properties.take("bootstrap.controllers");
         let server = self.bootstrap_server.clone().or(configured).or(controllers);
-        let server = server.unwrap_or_else(address::by_default);
+        let has_own =
+            self.command_config.is_some() || properties.peek("security.protocol").is_some();
+        let file = std::env::var_os(CONFIG_VARIABLE).filter(|file| !file.is_empty());
+        let server = match file.filter(|_| !has_own && !dialect::is_stock()) {
+            Some(file) => add_default_file(file.into(), server, properties)
+                .map_err(|failure| Failure::new(format!("{CONFIG_VARIABLE}: {failure}")))?,
+            None => server.unwrap_or_else(address::by_default),
+        };
         let client_id =
             properties.take("client.id").unwrap_or_else(|| format!("millrace-{command}"));
         let request_limit = properties.take_ms("request.timeout.ms")?;
@@ -108,6 +118,23 @@ impl AnyBootstrap {
         let bootstrap_server = self.bootstrap_controller.clone().or(bootstrap_server);
         Bootstrap { bootstrap_server, command_config }.cluster(command)
     }
+}
+
+/// Adds the properties of `file`, unless the command has `named` other brokers than the file is for: a
+/// login must not go to another cluster. Returns the brokers to ask.
+fn add_default_file(
+    file: PathBuf,
+    named: Option<String>,
+    properties: &mut GivenProperties,
+) -> Result<String, Failure> {
+    let mut defaults = GivenProperties::read(Some(&file))?;
+    defaults.resolve_providers()?;
+    let own = defaults.take("bootstrap.servers").unwrap_or_else(address::by_default);
+    let asked = named.unwrap_or_else(|| own.clone());
+    if asked.split(',').all(|server| own.split(',').any(|known| known.trim() == server.trim())) {
+        properties.add_defaults(defaults);
+    }
+    Ok(asked)
 }
 
 /// Makes the clients of this process wait for a broker that is not up yet, as Java's clients do.

@@ -29,6 +29,7 @@ pub mod stop;
 pub mod table;
 pub mod text_file;
 mod time;
+mod topic_creation;
 mod topic_filter;
 mod wait_notice;
 mod workload;

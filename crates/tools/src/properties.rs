@@ -53,6 +53,11 @@ impl GivenProperties {
         self.0.entry(name.to_owned()).or_insert_with(|| value.to_string());
     }
 
+    /// Adds those of `defaults` that are not given.
+    pub fn add_defaults(&mut self, defaults: GivenProperties) {
+        defaults.0.into_iter().for_each(|(name, value)| self.set_default(&name, value));
+    }
+
     /// The value of a property, which stays unused.
     pub fn peek(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)

@@ -1,8 +1,10 @@
 // Preloaded into a broker. While the file $FAULTS/clock-PID exists, its wall clock is ten and a half
 // minutes ahead. While $FAULTS/disk-PID exists, the syncs of its logs are slow. While
-// $FAULTS/metadata-PID exists, the syncs of its metadata log stand still.
+// $FAULTS/metadata-PID exists, the syncs of its metadata log stand still. While
+// $FAULTS/denied-PID or $FAULTS/down-PID exists, no file in a folder named store can be opened.
 #define _GNU_SOURCE
 #include <errno.h>
+#include <linux/fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -31,6 +33,14 @@ static int slow_sync(long call, int file) {
 int fdatasync(int file) { return slow_sync(SYS_fdatasync, file); }
 
 int syncfs(int file) { return slow_sync(SYS_syncfs, file); }
+
+int open64(const char *path, int flags, int mode) {
+  if (strstr(path, "/store/") && (is_planted("denied") || is_planted("down"))) {
+    errno = is_planted("denied") ? EACCES : EIO;
+    return -1;
+  }
+  return syscall(SYS_openat, AT_FDCWD, path, flags, mode);
+}
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
   int result = syscall(SYS_clock_gettime, clock, time);

@@ -19,4 +19,8 @@ fn a_broker_that_is_fenced_again_and_again_is_found() {
     patient.options = "";
     let finding = patient.expect(2, &["broker-flaps"], &format!("broker {stalling} was fenced"));
     assert!(patient.follow(&finding).contains("broker.session.timeout.ms="));
+    for id in patient.cluster.ids() {
+        patient.restart_with(id, "broker.session.timeout.ms", "6000");
+    }
+    patient.expect_health();
 }

@@ -3,14 +3,18 @@
 
 use std::fs;
 
-use millrace_testkit::Options;
+use millrace_testkit::{Options, ports};
 
 use super::patient::{Patient, with_faults};
 
 #[test]
 fn faults_of_machines_are_found_with_their_effects() {
     let folder = tempfile::tempdir().unwrap();
-    let mut patient = Patient::start(with_faults(Options::three().proxied(), folder.path()));
+    let http = format!("127.0.0.1:{}", ports::free());
+    let options = with_faults(Options::three().proxied(), folder.path());
+    let mut patient = Patient::start_after(options, |cluster| {
+        cluster.node_mut(3).set_property("millrace.http.listener", &http);
+    });
     patient.create("load", "1:2:3");
     let load = patient.load(1);
     patient.expect_health();
@@ -27,6 +31,7 @@ fn faults_of_machines_are_found_with_their_effects() {
 
     patient.disks[2].fill();
     patient.expect(3, &["disk-full", "disk-full"], "second of broker 3 is full");
+    assert!(patient.run(&format!("millrace health --http {http}")).contains("but little space"));
     patient.disks[2].free();
     patient.expect_health();
     load.finish();
@@ -56,4 +61,12 @@ fn faults_of_machines_are_found_with_their_effects() {
     patient.expect(3, &["disk-failed", "broker-down"], "2 of 3 controllers are left");
     patient.cluster.kill(2);
     patient.expect(3, &["no-quorum", "broker-down", "broker-down"], "no majority");
+
+    // As advised: the silent controllers return, and the failed disk is replaced and formatted.
+    patient.cluster.resume(1);
+    let mut format = patient.cluster.node(2).format_command(patient.cluster.cluster_id());
+    assert!(format.arg("--ignore-formatted").output().unwrap().status.success());
+    patient.cluster.restart(2);
+    patient.options = "";
+    patient.expect_health();
 }

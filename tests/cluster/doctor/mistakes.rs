@@ -53,6 +53,11 @@ fn certificates(patient: &Patient, authority: &Authority, key_store: &Path) {
     let shorten = "openssl x509 -in ca.crt -signkey ca.key -days 2 -out new && mv new ca.crt";
     patient.run(&format!("cd '{}' && {shorten}", authority.folder().display()));
     patient.expect(3, &["certificate"], "CN=ca on listener SECURE of brokers 1, 2, 3 expires");
+    let renew = shorten.replace("-days 2", "-days 90");
+    patient.run(&format!("cd '{}' && {renew}", authority.folder().display()));
+    fs::rename(authority.issue_for("last", "/CN=node", 90).file(Store::Pem), key_store)
+        .expect("the folder is ours");
+    patient.expect_health();
 }
 
 fn settings(patient: &Patient) {

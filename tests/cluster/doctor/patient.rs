@@ -70,15 +70,31 @@ impl Patient {
     /// `words`. Returns the first finding.
     pub fn expect(&self, exit_code: i32, checks: &[&str], words: &str) -> Value {
         wait::until(&format!("{checks:?} with '{words}'"), MINUTE, || {
-            let output = self.shell(&format!("millrace doctor $AT -o json {}", self.options));
-            let report: Value =
-                serde_json::from_slice(&output.stdout).map_err(|_| format!("{output:?}"))?;
+            let (status, report) = self.examine()?;
             let findings = &report["findings"];
-            let is_expected = output.status.code() == Some(exit_code)
+            let is_expected = status == Some(exit_code)
                 && items(findings).map(|finding| &finding["check"]).eq(checks)
                 && findings.to_string().contains(words);
             if is_expected { Ok(findings[0].clone()) } else { Err(format!("{report:#}")) }
         })
+    }
+
+    /// Waits for a finding of this check that contains `words`, whatever else is found.
+    pub fn find(&self, check: &str, words: &str) -> Value {
+        wait::until(&format!("{check} with '{words}'"), MINUTE, || {
+            let (_, report) = self.examine()?;
+            let is_wanted =
+                |found: &&Value| found["check"] == check && found.to_string().contains(words);
+            let found = items(&report["findings"]).find(is_wanted).cloned();
+            found.ok_or_else(|| format!("{report:#}"))
+        })
+    }
+
+    /// Restarts a node with another value in its file.
+    pub fn restart_with(&mut self, id: NodeId, key: &str, value: &str) {
+        self.cluster.stop(id);
+        self.cluster.node_mut(id).set_property(key, value);
+        self.cluster.restart(id);
     }
 
     /// Waits until everything is checked and nothing is found.
@@ -101,6 +117,13 @@ impl Patient {
     /// The file that turns a fault of `faults.c` on for a node.
     pub fn switch(&self, folder: &Path, fault: &str, node: NodeId) -> PathBuf {
         folder.join(format!("{fault}-{}", self.cluster.node(node).pid()))
+    }
+
+    /// The exit code and the report of one run of doctor.
+    fn examine(&self) -> Result<(Option<i32>, Value), String> {
+        let output = self.shell(&format!("millrace doctor $AT -o json {}", self.options));
+        let report = serde_json::from_slice(&output.stdout).map_err(|_| format!("{output:?}"))?;
+        Ok((output.status.code(), report))
     }
 
     fn shell(&self, line: &str) -> Output {

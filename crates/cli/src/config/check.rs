@@ -78,6 +78,7 @@ async fn examine(sources: &Sources) -> Findings {
     if let Some(config) = &mut findings.config {
         config.capacity = Capacity::of_this_process();
         findings.warnings.extend(config.budget_plan().warnings);
+        findings.warnings.extend(config.production_warnings());
     }
     if let Some(config) = findings.config.take()
         && let Err(refusal) = Broker::check(config, host).await

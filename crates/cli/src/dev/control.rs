@@ -12,6 +12,7 @@ use super::leaders::{self, View};
 use super::limits::{LOCK_LIMIT, START_LIMIT, wait_until};
 use super::running::{self, Cluster};
 use super::welcome;
+use crate::gateways::HTTP_ANNOUNCEMENT;
 
 /// What to do to the cluster.
 #[derive(Subcommand, Debug)]
@@ -72,6 +73,7 @@ async fn kill(cluster: &Cluster, broker: &BrokerFolder) -> Result<(), Failure> {
     })?;
     ask(cluster, broker, Request::Kill).await?;
     println!("Killed broker {id} (process {}).", pid.as_raw_nonzero());
+    name_ended_services(broker);
     if !leaders::has_majority(cluster) {
         println!("{}", without_majority(cluster));
         return Ok(());
@@ -84,6 +86,16 @@ async fn kill(cluster: &Cluster, broker: &BrokerFolder) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// The welcome has commands with the addresses of broker 1, which alone has the console.
+fn name_ended_services(broker: &BrokerFolder) {
+    if let Some(url) = broker.console_url() {
+        println!("The web console at {url} is down until `millrace dev revive {}`.", broker.id);
+    }
+    if broker.id == 1 && broker.url_after(HTTP_ANNOUNCEMENT).is_some() {
+        println!("Its HTTP and MQTT gateways are down; `millrace dev status` shows the others.");
+    }
 }
 
 async fn revive(cluster: &Cluster, broker: &BrokerFolder) -> Result<(), Failure> {

@@ -30,6 +30,7 @@ fn run(folder: &Path, properties: &str, line: &str) -> (Option<i32>, String) {
 
 /// Checks that the lines of the report begin as expected, and returns the exit code.
 fn check(properties: &str, expected: &[&str]) -> Option<i32> {
+    let properties = &format!("{properties}\nlog.dir=data");
     let folder = tempfile::tempdir().unwrap();
     let (status, report) = run(folder.path(), properties, "millrace config check f");
     assert_eq!(report.lines().count(), expected.len(), "{report}");
@@ -65,6 +66,17 @@ fn every_problem_of_a_file_is_reported_with_its_line() {
     assert_eq!(check(&(node() + stores), &["f:8: error: ", "f: 1 error(s)"]), Some(1));
     let missing = "f: error: Missing required configuration";
     assert_eq!(check("process.roles=broker", &[missing, missing, "f: 2 error(s)"]), Some(1));
+}
+
+#[test]
+fn what_harms_production_is_a_warning_at_its_line() {
+    let harms = "log.dirs=/tmp/data\noffsets.topic.replication.factor=1\n";
+    let expected = [
+        "f:6: warning: log.dirs puts data in /tmp/data",
+        "f:7: warning: offsets.topic.replication.factor is 1",
+        "f: 0 error(s), 2 warning(s)",
+    ];
+    assert_eq!(check(&(node() + harms), &expected), Some(0));
 }
 
 #[test]

@@ -132,7 +132,7 @@ async fn other_sites_and_changes_are_refused() {
     let changes = "topics/create topics/delete topics/partitions messages/produce groups/reset \
                    messages/resend \
                    groups/delete configs/alter acls/create acls/delete users/set users/delete \
-                   topics/empty transactions/abort moves/cancel moves/cancel-all quotas/alter";
+                   topics/empty transactions/abort moves/start moves/cancel moves/cancel-all quotas/alter";
     for path in changes.split(' ') {
         browser.fails(path, json!({"topic": "new"}), "read_only").await;
         browser.fails(path, Value::Null, "not_found").await;

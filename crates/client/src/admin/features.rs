@@ -7,6 +7,7 @@ use millrace_protocol::messages::api_versions_request::ApiVersionsRequest;
 use millrace_protocol::messages::update_features_request::{
     FeatureUpdateKey, UpdateFeaturesRequest,
 };
+use millrace_protocol::{TaggedFields, report};
 
 use crate::{ClientError, ClusterClient};
 
@@ -42,7 +43,25 @@ impl ClusterClient {
         &self,
         node: Option<BrokerId>,
     ) -> Result<Vec<Feature>, ClientError> {
+        self.ask_features(node, TaggedFields::default()).await
+    }
+
+    /// As [`ClusterClient::describe_features`], with Millrace's own features, which Kafka's tools do
+    /// not see.
+    pub async fn describe_all_features(
+        &self,
+        node: Option<BrokerId>,
+    ) -> Result<Vec<Feature>, ClientError> {
+        self.ask_features(node, report::question()).await
+    }
+
+    async fn ask_features(
+        &self,
+        node: Option<BrokerId>,
+        question: TaggedFields,
+    ) -> Result<Vec<Feature>, ClientError> {
         let request = ApiVersionsRequest {
+            unknown_tagged_fields: question,
             client_software_name: "millrace".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
             ..Default::default()

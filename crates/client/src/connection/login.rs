@@ -35,6 +35,9 @@ const PROBE_LIMIT: Duration = Duration::from_secs(1);
 const NO_SASL: &str =
     "this listener takes no SASL login; set security.protocol to PLAINTEXT or SSL";
 
+const NO_NODE_SECRET: &str = "this listener does not take millrace.node.secret; use the \
+                              inter-broker listener or a controller listener of a node that has one";
+
 /// Carries one frame to the broker and brings its answer.
 pub(super) trait Exchange: Send {
     fn exchange<'a>(&'a mut self, frame: &'a [u8]) -> BoxFuture<'a, io::Result<Bytes>>;
@@ -120,6 +123,9 @@ impl Login<'_> {
         let answer = self.call(&handshake(mechanism)).await?;
         match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::IllegalSaslState) => Err(self.dialer.login_failed(NO_SASL)),
+            Some(ErrorCode::UnsupportedSaslMechanism) if mechanism == Mechanism::Node => {
+                Err(self.dialer.login_failed(NO_NODE_SECRET))
+            }
             Some(ErrorCode::UnsupportedSaslMechanism) => Err(self.dialer.login_failed(format!(
                 "this listener does not take {mechanism}; set sasl.mechanism to one of {}",
                 answer.mechanisms.join(", ")
@@ -161,8 +167,12 @@ impl Login<'_> {
         let answer = self.call(&request).await?;
         if let Err(error) = ClientError::check(answer.error_code, None) {
             let told = answer.error_message.unwrap_or_else(|| error.to_string());
+            let property = match self.dialer.security.sasl().map(Sasl::mechanism) {
+                Some(Mechanism::Node) => "millrace.node.secret",
+                _ => "sasl.jaas.config",
+            };
             return Err(self.dialer.login_failed(format!(
-                "{told}; check the credential in sasl.jaas.config (the broker's log has the reason)"
+                "{told}; check the credential in {property} (the broker's log has the reason)"
             )));
         }
         let lifetime_ms = u64::try_from(answer.session_lifetime_ms).ok().filter(|ms| *ms > 0);

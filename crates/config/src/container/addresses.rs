@@ -39,7 +39,7 @@ pub(super) fn advertise_own_name(draft: &mut Draft) {
         None if is_alone && !bitnami::is_meant(draft) => return,
         None => draft.text("listeners"),
     };
-    let Some(host) = own_name(draft) else { return };
+    let Some(host) = &draft.sources.machine_name else { return };
     let entries = split_list(listeners);
     let named = entries.iter().map(|entry| match entry.split_once("://:") {
         Some((name, port)) if !draft.serves_controllers(name) => format!("{name}://{host}:{port}"),
@@ -49,13 +49,4 @@ pub(super) fn advertise_own_name(draft: &mut Draft) {
     if named != entries {
         draft.set(ADVERTISED, named.join(","));
     }
-}
-
-/// The canonical name in `/etc/hosts`, where Kubernetes writes the full name of a pod.
-fn own_name(draft: &Draft) -> Option<String> {
-    let name = draft.read(ADVERTISED, "/proc/sys/kernel/hostname").ok()?;
-    let hosts = draft.read(ADVERTISED, "/etc/hosts").unwrap_or_default();
-    let mut entries = hosts.lines().filter_map(|line| line.split('#').next());
-    let own = entries.find(|entry| entry.split_whitespace().any(|word| word == name));
-    Some(own.and_then(|entry| entry.split_whitespace().nth(1)).unwrap_or(&name).to_owned())
 }

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
+use crate::explain::{Change, Setting};
+use crate::table::Scope;
+
 const TABLE: &str = include_str!("../properties.tsv");
 const WRITE: &str = "MILLRACE_WRITE_DOCS";
 
@@ -44,7 +47,10 @@ fn code(text: &str) -> String {
 }
 
 fn changes(row: &Row) -> &'static str {
+    let change = Setting::find(row.name, Some(Scope::Broker)).expect("it is in the table").change();
     match row.update {
+        _ if change == Change::Restart => "restart",
+        _ if change == Change::RestartOrListener => "running, one listener of one broker",
         "read-only" => "restart",
         "per-broker" => "running, one broker",
         "cluster-wide" => "running",
@@ -87,14 +93,13 @@ fn obeyed_properties() -> String {
     text
 }
 
-/// Kafka's properties of topics or of groups that are obeyed, each with the broker properties that stand
+/// The properties of topics or of groups that are obeyed, each with the broker properties that stand
 /// in for it.
 fn obeyed_in(scope: &str) -> String {
     let mut text = String::from(
         "| Property | Default | If unset, the broker's | Meaning |\n|---|---|---|---|\n",
     );
-    let rows = rows().filter(|row| !row.name.starts_with("millrace."));
-    for row in rows.filter(|row| row.scope == scope && row.effect == "yes") {
+    for row in rows().filter(|row| row.scope == scope && row.effect == "yes") {
         let Row { name, documentation, .. } = row;
         let synonyms = Vec::from_iter(row.synonyms.split(" > ").map(code)).join(", ");
         writeln!(text, "| `{name}` | {} | {synonyms} | {documentation} |", default(&row))

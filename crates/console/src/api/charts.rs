@@ -1,24 +1,27 @@
-//! The charts of the cluster, a topic or a group. The history holds everything, so the brokers are
+//! The charts of the cluster, a broker, a topic or a group. The history holds everything, so the brokers are
 //! asked, with the person's login, what the person may describe.
 
 use std::collections::BTreeSet;
 
 use millrace_client::ClusterClient;
-use millrace_model::{ErrorCode, Operation};
+use millrace_model::{BrokerId, ErrorCode, Operation};
 use millrace_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use serde_json::Value;
 use tokio::time::timeout;
 
+use super::groups::positions;
 use super::{Call, cluster};
 use crate::error::{Kind, Result};
 use crate::history::series::{Subject, Visible};
 use crate::limits::OPTIONAL_CALL_TIMEOUT;
 use crate::params::invalid;
 
-/// The last hour of the field `topic`, of the field `group`, or else of the cluster.
+/// The last hour of the field `broker`, `topic` or `group`, or else of the cluster.
 pub async fn describe(Call { state, client, params, .. }: Call) -> Result<Value> {
+    let broker = params.optional_number("broker")?.map(BrokerId);
     let subject = match (params.optional_text("topic")?, params.optional_text("group")?) {
-        (None, None) => Subject::Cluster,
+        (None, None) => broker.map_or(Subject::Cluster, Subject::Broker),
+        _ if broker.is_some() => return Err(invalid("broker", "must be given alone")),
         (Some(_), None) => Subject::Topic(params.text("topic")?),
         (None, Some(_)) => Subject::Group(params.text("group")?),
         (Some(_), Some(_)) => return Err(invalid("group", "cannot be given with topic")),
@@ -26,9 +29,10 @@ pub async fn describe(Call { state, client, params, .. }: Call) -> Result<Value>
     let has_cluster = cluster::rights(&client).await? & Operation::Describe.bit() != 0;
     let (groups, topics) = state.history.lock().names(subject);
     let (groups, topics) = match subject {
-        Subject::Cluster if !has_cluster => {
+        Subject::Cluster | Subject::Broker(_) if !has_cluster => {
             return Err(Kind::Denied.because("The charts of the cluster need Describe on it."));
         }
+        Subject::Broker(_) => (groups, topics),
         Subject::Cluster => {
             (checked_groups(&client, groups).await?, checked_topics(&client, topics).await?)
         }
@@ -43,7 +47,10 @@ pub async fn describe(Call { state, client, params, .. }: Call) -> Result<Value>
         }
         Subject::Group(group) => {
             // A coordinator refuses a group, and leaves out topics, that the person may not describe.
-            let commits = client.committed_offsets(group).await?;
+            let mut commits = positions(&client, group, false).await?;
+            if commits.is_empty() {
+                commits = positions(&client, group, true).await.unwrap_or_default();
+            }
             if !commits.is_empty() {
                 state.history.lock().watch(group);
             }

@@ -27,6 +27,8 @@ pub struct Meter {
 pub struct Flows {
     /// `None` if no broker is counted.
     pub cluster: Option<Flow>,
+    /// The counted brokers.
+    pub brokers: BTreeMap<BrokerId, Flow>,
     /// The busiest topics, by name.
     topics: Box<[(Arc<str>, Flow)]>,
     /// Whether a topic that is not in `topics` may have had traffic at a counted broker.
@@ -68,6 +70,7 @@ impl Meter {
         let mut cluster = Sum::default();
         let mut topics: BTreeMap<&str, Sum> = BTreeMap::new();
         let mut uncounted = Vec::new();
+        let mut brokers = BTreeMap::new();
         for (id, report) in &reports {
             let both = self.reports.get(id).zip(report.as_ref());
             let Some((before, after)) =
@@ -78,7 +81,9 @@ impl Meter {
             };
             let durations = durations_between(&before.produce, &after.produce);
             let is_crowded = before.has_more_topics || after.has_more_topics;
-            cluster.add(between(before.totals, after.totals), Some(&durations), is_crowded);
+            let traffic = between(before.totals, after.totals);
+            brokers.insert(*id, Flow { traffic, latency: latency(&durations), is_partial: false });
+            cluster.add(traffic, Some(&durations), is_crowded);
             for (name, topic) in &after.topics {
                 if let Some(base) = baseline(before, name, topic) {
                     let traffic = between(base, topic.totals);
@@ -101,7 +106,7 @@ impl Meter {
         let cluster = (uncounted.len() < reports.len()).then(|| cluster.flow(lacks_brokers));
         self.names = topics.iter().map(|(name, _)| name.clone()).collect();
         self.reports = reports.into_iter().filter_map(|(id, report)| Some((id, report?))).collect();
-        Flows { cluster, topics, has_more_topics, uncounted }
+        Flows { cluster, brokers, topics, has_more_topics, uncounted }
     }
 }
 

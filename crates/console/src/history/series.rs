@@ -1,9 +1,9 @@
-//! The history of the cluster, a topic or a group as JSON: one array for each line of a chart.
+//! The history of the cluster, a broker, a topic or a group as JSON: one array for each line of a chart.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use millrace_model::Timestamp;
+use millrace_model::{BrokerId, Timestamp};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -20,6 +20,7 @@ use crate::limits::{
 #[derive(Clone, Copy)]
 pub enum Subject<'a> {
     Cluster,
+    Broker(BrokerId),
     Topic(&'a str),
     Group(&'a str),
 }
@@ -47,6 +48,7 @@ impl Subject<'_> {
     fn covers(self, lag: &Lag) -> bool {
         match self {
             Subject::Cluster => true,
+            Subject::Broker(_) => false,
             Subject::Topic(topic) => *lag.topic == *topic,
             Subject::Group(group) => *lag.group == *group,
         }
@@ -55,6 +57,7 @@ impl Subject<'_> {
     fn flow(self, round: &Round) -> Option<Flow> {
         match self {
             Subject::Cluster => round.flows.cluster,
+            Subject::Broker(id) => round.flows.brokers.get(&id).copied(),
             Subject::Topic(topic) => round.flows.of_topic(topic),
             Subject::Group(_) => None,
         }

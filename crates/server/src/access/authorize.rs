@@ -32,6 +32,14 @@ pub use rule::Rule;
 /// The type of the principals that nodes have among themselves. No client can log in as one.
 pub const NODE_PRINCIPAL_KIND: &str = "Node";
 
+/// Whether a command has logged in with the node secret. Only a node with `millrace.node.secret.admin`
+/// completes that login.
+pub fn is_node_admin(principal: &millrace_model::Principal) -> bool {
+    principal.kind() == NODE_PRINCIPAL_KIND
+        && !principal.is_by_token()
+        && principal.name().parse() == Ok(millrace_security::ADMIN_NODE.get())
+}
+
 /// The authorizer of one node.
 pub struct Authorizer {
     /// What decides for clients that are no super users; `None` if all clients may do everything.

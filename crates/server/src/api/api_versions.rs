@@ -10,8 +10,10 @@
 //!
 //! What is served is advertised; the APIs of client metrics only while there is a subscription.
 //! Extension APIs are not in the list. A client that asks for a report gets them in a tagged field.
+//! Only such a client sees the feature `millrace.records.version`.
 
-use millrace_metadata::SUPPORTED_FEATURES;
+use millrace_metadata::FeatureRange;
+use millrace_metadata::feature_names::RECORDS;
 use millrace_model::ErrorCode;
 use millrace_protocol::TaggedFields;
 use millrace_protocol::api::ApiKey;
@@ -39,7 +41,9 @@ pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersio
     let apis = apis_served_on(context.caller.listener_kind);
     let apis = apis.filter(|api| !api.key.is_extension());
     let apis = apis.filter(|api| context.node.client_metrics.advertises(api.key, &image));
-    let finalized = image.features().filter(|(_, level)| *level > 0);
+    let is_own = report::is_asked(&request.unknown_tagged_fields);
+    let records = is_own.then(|| (RECORDS, image.feature(RECORDS)));
+    let finalized = image.features().chain(records).filter(|(_, level)| *level > 0);
     let finalized = finalized.map(|(name, level)| FinalizedFeatureKey {
         name: name.to_owned(),
         max_version_level: level,
@@ -48,7 +52,7 @@ pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersio
     });
     ApiVersionsResponse {
         api_keys: apis.map(|api| advertised(api.key, api.versions)).collect(),
-        supported_features: supported(context.api_version),
+        supported_features: supported(context.api_version, is_own),
         finalized_features_epoch: i64::try_from(image.version().get()).unwrap_or(i64::MAX),
         finalized_features: finalized.collect(),
         unknown_tagged_fields: extensions(context, &request),
@@ -87,12 +91,14 @@ fn advertised(key: ApiKey, versions: (i16, i16)) -> ApiVersion {
 
 /// The features that this node supports. Before version 4 clients cannot read a lowest version of
 /// 0, so those features are left out.
-fn supported(version: i16) -> Vec<SupportedFeatureKey> {
-    let listed = SUPPORTED_FEATURES.iter().filter(|(_, min, _)| version >= 4 || *min > 0);
-    let key = |(name, min, max): &(&str, i16, i16)| SupportedFeatureKey {
-        name: (*name).to_owned(),
-        min_version: *min,
-        max_version: *max,
+fn supported(version: i16, with_records: bool) -> Vec<SupportedFeatureKey> {
+    let listed = FeatureRange::supported().into_iter();
+    let listed = listed.filter(|range| version >= 4 || range.min > 0);
+    let listed = listed.filter(|range| with_records || range.name != RECORDS);
+    let key = |FeatureRange { name, min, max }| SupportedFeatureKey {
+        name,
+        min_version: min,
+        max_version: max,
         ..Default::default()
     };
     listed.map(key).collect()

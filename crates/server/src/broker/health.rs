@@ -9,6 +9,7 @@ use millrace_model::{BrokerId, PartitionId};
 use millrace_storage::DirectoryHealth;
 use tokio::sync::watch;
 
+use super::may_stop;
 use crate::http::{Health, MetricsFormat};
 use crate::node::Node;
 use crate::telemetry::metrics::to_text_format;
@@ -43,7 +44,7 @@ impl Health for NodeHealth {
         if self.node.broker.get().is_some() && !image.is_active(self.node.id) {
             Err("the controller has fenced it".to_owned())
         } else {
-            self.directories()
+            Ok(self.directories())
         }
     }
 
@@ -53,6 +54,21 @@ impl Health for NodeHealth {
             Some(count) => Err(format!("{count} of its replicas have not been in sync yet")),
             None => Err(NOT_JOINED.to_owned()),
         }
+    }
+
+    fn in_sync(&self) -> Result<(), String> {
+        let id = self.node.id;
+        let image = self.node.image();
+        let hosted = image.states().filter(|count| count.state.replicas.contains(&id));
+        let behind = hosted.filter(|count| !count.state.isr.contains(&id));
+        match behind.map(|count| count.partitions).sum::<usize>() {
+            0 => Ok(()),
+            count => Err(format!("{count} of its replicas are outside their ISR")),
+        }
+    }
+
+    fn may_stop(&self) -> BoxFuture<'_, Result<Vec<String>, String>> {
+        Box::pin(may_stop::ask(&self.node))
     }
 
     fn metrics(&self, format: MetricsFormat, with_names: bool) -> BoxFuture<'_, String> {
@@ -69,12 +85,11 @@ impl Health for NodeHealth {
 }
 
 impl NodeHealth {
-    /// The warnings about log directories, or why they make the broker unready. A broker without
-    /// disk space refuses producers, so it is not ready. A failed or slow log directory is only a
-    /// warning.
-    fn directories(&self) -> Result<Vec<String>, String> {
+    /// The warnings about log directories. None makes the broker unready: with full disks, consumers
+    /// must still read, and administrators must connect to make room.
+    fn directories(&self) -> Vec<String> {
         let Some(broker) = self.node.broker.get() else {
-            return Ok(Vec::new());
+            return Vec::new();
         };
         let mut wrong = Vec::new();
         for directory in broker.store.directories() {
@@ -85,14 +100,34 @@ impl NodeHealth {
                     wrong.push(format!("log directory {path} has failed: {why}"));
                 }
                 DirectoryHealth::LowSpace => {
-                    return Err(format!("little space is left in {path}"));
+                    wrong.push(format!("little space is left in {path}, so it refuses records"));
                 }
                 DirectoryHealth::SlowSync => {
                     wrong.push(format!("the disk under {path} takes long for every sync"));
                 }
             }
         }
-        Ok(wrong)
+        wrong
+    }
+}
+
+/// What a node that serves no clients yet waits for.
+pub(super) fn awaited(node: &Node) -> String {
+    let quorum = &node.quorum;
+    let voters = quorum.voters().borrow().clone();
+    let voters = Vec::from_iter(voters.iter().map(|(id, place)| format!("{id}@{place}")));
+    let image = node.image();
+    match image.broker(node.id).filter(|own| own.incarnation == node.incarnation) {
+        Some(own) if own.fenced => {
+            "the controller to unfence it, once it has all metadata".to_owned()
+        }
+        Some(_) => "its replicas to open".to_owned(),
+        None => format!(
+            "the active controller: this node must reach the voters [{}], and they must look up and \
+             reach it at {}",
+            voters.join(", "),
+            quorum.address()
+        ),
     }
 }
 

@@ -29,22 +29,10 @@ pub(super) fn options(
     let entries_per_checkpoint = settings.get(broker::MILLRACE_METADATA_ENTRIES_BETWEEN_SNAPSHOTS);
     let start_wait = u64::try_from(settings.get::<i64>(broker::MILLRACE_QUORUM_START_WAIT_MS));
     let start_wait = start_wait.map_or(Duration::MAX, Duration::from_millis);
-    let listeners = advertised(resources, |name| {
-        if config.is_controller {
-            config.is_controller_listener(name)
-        } else {
-            name == config.inter_broker_listener
-        }
-    });
-    // Other nodes dial a controller with their settings for the first of its listener names.
-    let dialled = listeners.iter().find(|listener| listener.name == config.controller_listener());
-    let advertised = dialled
-        .or_else(|| listeners.first())
-        .map(|first| NodeAddress { host: first.host.clone(), port: first.port })
-        .expect("the checks of the listeners require one for the node's role");
     let voters = voters(resources);
+    let (place, listeners) = own_listeners(resources, &voters);
     QuorumOptions {
-        place: own_address(config, &voters, advertised),
+        place,
         voters,
         bootstrap_servers: config.quorum_bootstrap_servers.clone(),
         is_controller: config.is_controller,
@@ -86,6 +74,28 @@ pub(super) fn options(
         }),
         forward,
     }
+}
+
+/// Where the other members call this node, and its listeners with that same address.
+fn own_listeners(resources: &NodeResources, voters: &[Voter]) -> (NodeAddress, Vec<Listener>) {
+    let config = &resources.config;
+    let mut listeners = advertised(resources, |name| {
+        if config.is_controller {
+            config.is_controller_listener(name)
+        } else {
+            name == config.inter_broker_listener
+        }
+    });
+    // Other nodes dial a controller with their settings for the first of its listener names.
+    let dialled = listeners
+        .iter_mut()
+        .min_by_key(|listener| listener.name != config.controller_listener())
+        .expect("the checks of the listeners require one for the node's role");
+    let advertised = NodeAddress { host: dialled.host.clone(), port: dialled.port };
+    let place = own_address(config, voters, advertised);
+    dialled.host.clone_from(&place.host);
+    dialled.port = place.port;
+    (place, listeners)
 }
 
 /// The voters that the configuration names, else those the quorum was formatted with.
@@ -132,7 +142,7 @@ pub(super) fn advertised(
 ) -> Vec<Listener> {
     let listener = |endpoint: &Endpoint| Listener {
         name: endpoint.name.clone(),
-        host: endpoint.connectable_host(),
+        host: resources.config.advertised_host(endpoint),
         port: match endpoint.port {
             0 => resources.ports.get(&endpoint.name).copied().unwrap_or(0),
             port => port,

@@ -2,7 +2,6 @@
 //! `kafka-console-consumer.sh`. Without a group it reads every partition itself; with one it reads
 //! what the group assigns to it.
 
-mod creation;
 mod format;
 mod formatter;
 mod reader;

@@ -1,5 +1,5 @@
 //! `millrace doctor`: says what is wrong with a running cluster, worst first, and what helps. It
-//! changes nothing.
+//! changes nothing, but for the topic of `--probe`.
 //!
 //! `gather` asks the brokers for `facts`. The `checks` are pure functions from facts to
 //! findings, one finding for one cause. The web console shows the same findings, through [`examine`].
@@ -9,6 +9,7 @@ mod facts;
 mod finding;
 mod gather;
 mod print;
+mod probe;
 mod verdict;
 mod wording;
 
@@ -46,6 +47,9 @@ pub struct DoctorArgs {
     /// Check only the brokers, their disks and the quorum, which is quick in a cluster of any size
     #[arg(long)]
     skip_partitions: bool,
+    /// Also write and read a record at each broker, in a topic that is created and deleted for that
+    #[arg(long)]
+    probe: bool,
     #[command(flatten)]
     output: Output,
 }
@@ -57,14 +61,20 @@ pub async fn run(args: DoctorArgs) -> Result<(), Failure> {
     let commands = Commands(connection_options(&args.bootstrap, &cluster));
     let skips_partitions = args.skip_partitions;
     let restraint = Restraint { skips_partitions, announces_long_work: true, ..Default::default() };
-    let facts = gather::facts(cluster, args.max_delay, restraint).await?;
+    let mut facts = gather::facts(cluster, args.max_delay, restraint).await?;
+    if args.probe {
+        let writer =
+            args.bootstrap.cluster_within("doctor", Some(timeout * probe::ANSWERS_PER_STEP))?;
+        Box::pin(probe::run(&writer, &mut facts)).await?;
+    }
     let mut findings = checks::all(&facts, &commands);
-    findings.retain(|finding| !args.ignore.contains(&finding.check));
+    let ignored = findings.extract_if(.., |finding| args.ignore.contains(&finding.check));
+    let ignored = ignored.filter(|finding| finding.severity == Severity::Critical).count();
     let (status, exit_code) = status(&facts, &findings);
     if args.output.is_json() {
         args.output.json(&print::document(&facts, &findings, status));
     } else {
-        print::text(&facts, &findings);
+        print::text(&facts, &findings, ignored);
     }
     if exit_code == 0 { Ok(()) } else { Err(Failure::silent(exit_code)) }
 }

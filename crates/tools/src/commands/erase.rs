@@ -35,9 +35,9 @@ const DEFAULT_WAIT_SECONDS: u32 = 60;
 /// Remove all records of a key from every replica and from the tier.
 #[derive(Args, Debug)]
 pub struct EraseArgs {
-    /// The topics, as names between `|`, or else as a regular expression over whole names
+    /// The topics, as names between `|`, or else as a regular expression over whole names; may be repeated
     #[arg(long, value_name = "REGEX", required_unless_present_any = ["status", "cancel"])]
-    topic: Option<String>,
+    topic: Vec<String>,
     /// A key to erase; may be repeated
     #[arg(long, allow_hyphen_values = true)]
     key: Vec<String>,
@@ -91,7 +91,11 @@ pub async fn run(args: EraseArgs) -> Result<(), Failure> {
         Some(None) => return status::list(&cluster, output).await,
         None => {}
     }
-    let topics = matching_topics(&cluster, args.topic.as_deref().unwrap_or_default()).await?;
+    let mut topics = BTreeSet::new();
+    for pattern in &args.topic {
+        topics.extend(matching_topics(&cluster, pattern).await?);
+    }
+    let topics = Vec::from_iter(topics);
     if topics.len() > MAX_ERASURE_TOPICS || topics.len() * keys.len() > MAX_ERASURE_KEYS {
         return Err(Failure::new(format!(
             "One erasure takes {MAX_ERASURE_TOPICS} topics, and {MAX_ERASURE_KEYS} keys times topics; \

@@ -18,6 +18,9 @@ use crate::failure::{self, Failure};
 use crate::java;
 use crate::output::Output;
 
+/// The feature that need not be finalized: a quorum with fixed voters stays at level 0 by choice.
+pub(crate) const OPTIONAL_FEATURE: &str = "kraft.version";
+
 /// Show or change the feature levels of a cluster.
 #[derive(Args, Debug)]
 pub struct FeaturesArgs {
@@ -41,6 +44,10 @@ enum Verb {
     Upgrade {
         #[command(flatten)]
         targets: Targets,
+        /// Finalize an upgrade: raise each feature but kraft.version to its highest level. No node
+        /// can then go back to an older version
+        #[arg(long, conflicts_with_all = ["release_version", "feature", "metadata"])]
+        all: bool,
         /// Only check whether the change is possible
         #[arg(long)]
         dry_run: bool,
@@ -104,7 +111,8 @@ pub async fn run(args: FeaturesArgs) -> Result<(), Failure> {
     let output = args.output;
     match &args.verb {
         Verb::Describe { node_id } => describe(&args, *node_id).await,
-        Verb::Upgrade { targets, dry_run } => {
+        Verb::Upgrade { all: true, dry_run, .. } => upgrade_all(&args, *dry_run).await,
+        Verb::Upgrade { targets, dry_run, .. } => {
             let mut levels = targets.levels(output)?;
             // A release that lacks a feature does not turn it off.
             levels.retain(|_, level| *level > 0 || targets.release_version.is_none());
@@ -165,9 +173,13 @@ async fn describe(args: &FeaturesArgs, node: Option<i32>) -> Result<(), Failure>
         refuse_if(id < 0, format!("Invalid node id {id}: must be non-negative."))?;
     }
     let cluster = args.bootstrap.cluster("features")?;
-    let features = cluster.describe_features(node.map(BrokerId)).await.map_err(thrown)?;
+    let features = if dialect::is_stock() {
+        cluster.describe_features(node.map(BrokerId)).await
+    } else {
+        cluster.describe_all_features(node.map(BrokerId)).await
+    };
     let mut described = Vec::new();
-    for Feature { name, min, max, finalized, epoch } in features {
+    for Feature { name, min, max, finalized, epoch } in features.map_err(thrown)? {
         described.push(json!({
             "feature": name,
             "supportedMinVersion": min,
@@ -191,6 +203,28 @@ async fn describe(args: &FeaturesArgs, node: Option<i32>) -> Result<(), Failure>
     }
     args.output.json(&described.into());
     Ok(())
+}
+
+/// Raises each feature to the highest level of any node. So while an older node is registered, the
+/// controller refuses and names it.
+async fn upgrade_all(args: &FeaturesArgs, dry_run: bool) -> Result<(), Failure> {
+    let cluster = args.bootstrap.cluster("features")?;
+    let mut levels = Levels::new();
+    for node in cluster.node_ids().await? {
+        for Feature { name, max, finalized, .. } in
+            cluster.describe_all_features(Some(node)).await?
+        {
+            if finalized < max && name != OPTIONAL_FEATURE {
+                let level = levels.entry(name).or_default();
+                *level = max.max(*level);
+            }
+        }
+    }
+    if levels.is_empty() {
+        args.output.print("The upgrade is finalized already.", &json!([]));
+        return Ok(());
+    }
+    update(args, "upgrade", levels, UpgradeType::Upgrade, dry_run).await
 }
 
 async fn update(

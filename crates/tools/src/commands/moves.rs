@@ -5,6 +5,7 @@
 //! from what it finds, so an interrupted command goes on when it is run again.
 
 pub mod drain;
+mod hosted;
 mod job;
 pub mod journal;
 pub mod layout;

@@ -21,6 +21,7 @@ use crate::output::Output;
 use crate::progress::Progress;
 use crate::properties::{GivenProperties, warn_of_options};
 use crate::stop::Stop;
+use crate::topic_creation::wait_for_topic;
 use lines::LineReader;
 
 /// The most lines that are read ahead of the producer.
@@ -128,7 +129,7 @@ pub async fn run(args: ProduceArgs) -> Result<(), Failure> {
     let (cluster, options) = connect(&args)?;
     let producer = Producer::new(&cluster, options);
     // A topic that is not there yet is made where brokers do that, before the first line is read.
-    if let Err(error) = cluster.wait_topic_ready(&args.topic, true).await {
+    if let Err(error) = wait_for_topic(&cluster, &args.topic, true).await {
         return Err(Failure::new(format!("{}: {error}", args.topic)));
     }
     let stop = Stop::on_signal();

@@ -159,10 +159,14 @@ fn check_required(args: &TopicsArgs) -> Result<(), Failure> {
     } else if !action.list && !action.describe && args.topic.is_none() {
         Err(Failure::missing("topic"))
     } else if action.alter && !args.config.is_empty() {
-        Err(Failure::new(
-            "Option combination \"[[bootstrap-server], [config]]\" can't be used with option \
+        let own = "topics alter changes only the partitions; for settings, use \
+                   `millrace configs --alter --topic NAME --add-config NAME=VALUE`.";
+        Err(Failure::new(own).or_stock(|_| {
+            Failure::new(
+                "Option combination \"[[bootstrap-server], [config]]\" can't be used with option \
              \"[alter]\" (To alter topic configurations, the kafka-configs tool can be used.)",
-        ))
+            )
+        }))
     } else if action.alter && args.partitions.is_none() {
         Err(Failure::missing("partitions"))
     } else {

@@ -8,6 +8,7 @@ import { may, refusal } from "../session.js";
 import { h } from "../ui/dom.js";
 import { badge, banner, figures, heading, link, meter, row, stack, tabs } from "../ui/parts.js";
 import { pagedTable, pageOf, table } from "../ui/table.js";
+import { chartsTab } from "./charts.js";
 import { configTable } from "./configs.js";
 
 /** @typedef {Api.Broker & { disks: Api.Disk[] | ApiError }} BrokerRow */
@@ -67,6 +68,7 @@ export async function brokerPage(name) {
   const contents = {
     Disks: async () =>
       h("div", "card", table("disks", (await get("disks", { broker: name })).items, columns)),
+    Charts: () => chartsTab({ broker: name }),
     Configuration: () => configTable({ kind: "broker", name }, refused),
     Logging: () => configTable({ kind: "logger", name }, refused),
   };

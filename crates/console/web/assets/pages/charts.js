@@ -1,4 +1,4 @@
-// The charts of the last hour, for the cluster, a topic or a group.
+// The charts of the last hour, for the cluster, a broker, a topic or a group.
 
 /** @import { Chart, Unit } from "../ui/chart.js" */
 import { ApiError, get } from "../api.js";
@@ -7,7 +7,7 @@ import { lineChart } from "../ui/chart.js";
 import { h } from "../ui/dom.js";
 import { failure, stack } from "../ui/parts.js";
 
-/** @typedef {{ topic?: string, group?: string }} Subject The cluster has neither. */
+/** @typedef {{ broker?: string, topic?: string, group?: string }} Subject The cluster has none. */
 /** @typedef {Omit<Chart, "now" | "times" | "gapMs">} Content */
 
 const SHORT = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
@@ -21,7 +21,11 @@ const UNITS = {
     text: (value) => `${bytes(value)}/s`,
     ceiling: (value) => 2 ** Math.ceil(Math.log2(Math.max(value, 2))),
   },
-  millis: { text: (value) => `${SHORT.format(value)} ms`, ceiling: round },
+  millis: {
+    text: (value) =>
+      value < 999.5 ? `${SHORT.format(value)} ms` : `${WHOLE.format(value / 1000)} s`,
+    ceiling: round,
+  },
   seconds: {
     text: (value) => `${WHOLE.format(value / timeUnit(value)[1])} ${timeUnit(value)[0]}`,
     ceiling: (value) => round(value / timeUnit(value)[1]) * timeUnit(value)[1],
@@ -40,7 +44,7 @@ export function charts(history, subject = {}) {
   const times = history.times.map(Number);
   const young = !times.length && `The first point comes within ${interval_seconds} seconds.`;
   const contents = flow
-    ? [...flowCharts(flow, subject), ...lagCharts(lag, subject)]
+    ? [...flowCharts(flow, subject), ...(subject.broker ? [] : lagCharts(lag, subject))]
     : [...lagCharts(lag, subject), commitChart(lag)];
   const shared = { now: Number(history.now), times, gapMs: gap_seconds * 1000 };
   const drawn = contents.map((content) =>
@@ -119,12 +123,13 @@ function noLag({ limited, partial }, isGroup) {
  * @param {Api.Charts} history
  * @param {Subject} subject
  */
-function* notes({ flow, lag, uncounted_brokers: missing, ...limits }, { topic, group }) {
+function* notes({ flow, lag, uncounted_brokers: missing, ...limits }, { broker, topic, group }) {
   yield `The last hour, as far as this broker has run. Each point covers ${limits.interval_seconds} seconds.`;
   if (flow?.produce_p99_ms) {
     const scope = topic ? ", of all topics at the brokers that took these messages" : "";
     yield `Latency is the time of a Produce request in the broker${scope}. Its p99 is an estimate.`;
   }
+  if (broker) return;
   if (missing.length && (flow || lag.partial.includes(true))) {
     const names = `${missing.length > 1 ? "Brokers" : "Broker"} ${missing.join(", ")}`;
     yield `${names} did not always report: down, just started, or of an older version. A dashed line is partial, and a gap is unknown.`;

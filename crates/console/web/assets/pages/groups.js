@@ -33,6 +33,8 @@ const STATES = ["", "Stable", "Empty", "NotReady", ...REBALANCING].map((state) =
   state,
   words(state) || "Any state",
 ]);
+const QUEUE_CHARTS =
+  "A queue is charted from the first look at this tab on. Its lag counts from the oldest unfinished message, and so includes later ones that are finished.";
 /** Kafka allows a group whose name is empty. */
 const NO_NAME = "(no name)";
 
@@ -97,7 +99,10 @@ export async function groupPage(name) {
     await tabs({
       Offsets: () => offsetTable(group),
       Members: () => memberTable(group),
-      ...(isQueue(group) ? {} : { Charts: () => chartsTab({ group: name }) }),
+      Charts: async () => [
+        await chartsTab({ group: name }),
+        isQueue(group) && h("small", "", QUEUE_CHARTS),
+      ],
       Configuration: () => configTable({ kind: "group", name }, refusal()),
     }),
   );
@@ -144,7 +149,8 @@ function offsetTable(head) {
  * What the state of a group says about its lag.
  * @param {Api.Group} group
  */
-function whyBehind({ state, lag }) {
+function whyBehind(group) {
+  const { state, lag } = group;
   if (state === "NotReady")
     return banner(
       "warn",
@@ -160,7 +166,9 @@ function whyBehind({ state, lag }) {
     state === "Empty" &&
     banner(
       "info",
-      "Messages are waiting, and the group has no members. Its consumers have stopped, or they assign partitions themselves.",
+      isQueue(group)
+        ? "Messages are waiting, and the queue has no workers. Start one."
+        : "Messages are waiting, and the group has no members. Its consumers have stopped, or they assign partitions themselves.",
     )
   );
 }

@@ -76,9 +76,20 @@ export function messagesTab(topic) {
   return h(
     "div",
     { class: "stack", "data-no-refresh": true },
+    optionsToggle(),
     searchForm(topic),
     h("div", "card", h("div", "row toolbar", status, stop, formats, follow, exportAll, save), body),
   );
+}
+
+/** On a narrow screen the form would fill the first view, so it is folded until it is used. */
+function optionsToggle() {
+  const toggle = h("button", { type: "button", class: "options-toggle" }, "Search and formats");
+  toggle.ariaExpanded = String(
+    Object.keys(params()).some((name) => !["live", "message"].includes(name)),
+  );
+  toggle.onclick = () => (toggle.ariaExpanded = String(toggle.ariaExpanded !== "true"));
+  return toggle;
 }
 
 /** The query of the URL. The parameter `text` is one literal text, so it may need quotes. */

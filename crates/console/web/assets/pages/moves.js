@@ -23,13 +23,15 @@ import {
   stack,
 } from "../ui/parts.js";
 import { pagedTable } from "../ui/table.js";
+import { moveButton } from "./reassign.js";
 
 const AFTER_CANCEL =
   "What was copied is deleted. The old replicas stay, perhaps with another preferred leader. " +
   "A throttle stays until the command that set it removes it.";
 
 export async function movesPage() {
-  const refused = refusal(await get("cluster"), "ALTER");
+  const cluster = await get("cluster");
+  const refused = refusal(cluster, "ALTER");
   const totals = h("div");
   const actions = h("div");
   const list = await pagedTable({
@@ -69,10 +71,10 @@ export async function movesPage() {
     ],
     empty:
       "No replica is moving. `millrace rebalance`, `millrace broker drain` and " +
-      "`millrace reassign-partitions` start moves.",
+      "`millrace reassign-partitions` also start moves.",
   });
   const note = "Partitions whose replicas are moving to other brokers.";
-  return stack(heading({ title: "Moves", note }, actions), totals, list);
+  return stack(heading({ title: "Moves", note }, actions, moveButton(cluster)), totals, list);
 }
 
 /** @param {Api.Move} move */

@@ -71,7 +71,7 @@ function partitionTable(topic) {
       { title: "Start offset", style: "number", cell: ({ start }) => start ?? UNKNOWN },
       { title: "End offset", style: "number", cell: ({ end }) => end ?? UNKNOWN },
       {
-        title: "Messages",
+        title: "Messages at most",
         style: "number",
         cell: ({ start, end }) => count(start && end && BigInt(end) - BigInt(start)),
       },

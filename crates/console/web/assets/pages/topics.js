@@ -33,13 +33,19 @@ export const TOPIC_COLUMNS = {
     cell: (topic) => count(topic.partitions),
   },
   replicas: { title: "Replication", style: "number", cell: (topic) => topic.replication_factor },
-  messages: { title: "Messages", style: "number", cell: (topic) => count(topic.records) },
+  messages: { title: "Messages at most", style: "number", cell: (topic) => count(topic.records) },
   size: { title: "Size", style: "number", sort: "bytes", cell: sizes },
 };
 
 export async function topicsPage() {
   return stack(
-    heading({ title: "Topics" }, unless(refusal(), button("Create topic", createTopic, "primary"))),
+    heading(
+      {
+        title: "Topics",
+        note: "Counts come from offsets, so they include erased and compacted messages.",
+      },
+      unless(refusal(), button("Create topic", createTopic, "primary")),
+    ),
     await pagedTable({
       noun: "topics",
       load: (query, signal) => get("topics", query, signal),

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::remote::{AccessRequest, Pending};
 use super::rule::Rule;
-use super::{Authorizer, Decider, Granted, Grants, NODE_PRINCIPAL_KIND, error_of};
+use super::{Authorizer, Decider, Granted, Grants, NODE_PRINCIPAL_KIND, error_of, is_node_admin};
 use crate::access::audit::{Action, Requester};
 
 /// Checks the rights of one requester.
@@ -172,6 +172,9 @@ impl Subject {
     fn decide(&self, request: AccessRequest<&str>) -> Result<Rule, Pending> {
         let AccessRequest { operation, kind, name } = request;
         let principal = &self.requester.principal;
+        if is_node_admin(principal) {
+            return Ok(Rule::SuperUser);
+        }
         if principal.kind() == NODE_PRINCIPAL_KIND {
             return Ok(Rule::Node { allows: !principal.is_by_token() && is_for_nodes(request) });
         }

@@ -165,7 +165,7 @@ pub(super) fn this_controller(
     let Some(endpoint) = config.controller_listeners.iter().find_map(advertised) else {
         return refuse("There is no controller listener.");
     };
-    let host = endpoint.connectable_host();
+    let host = config.advertised_host(endpoint);
     let port = endpoint.port;
     Ok(InitialController { id: config.node_id, host, port, directory })
 }

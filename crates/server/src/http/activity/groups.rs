@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
+use millrace_coordinator::group::share::ListSharePartitions;
 use millrace_coordinator::group::{CallVariant, ClientInfo, FetchOffsets, Request};
 use millrace_coordinator_runtime::{CoordinatorKind, Groups};
 use millrace_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -71,15 +72,41 @@ fn own_partition(node: &Node, group: &str) -> Option<i32> {
     (image.partition(id)?.leader == Some(node.id)).then_some(id.index)
 }
 
+/// The committed offsets of a group, or the start offsets of a share group.
 async fn commits(node: &Node, group: &str, deadline: Instant) -> Option<Vec<Commit>> {
+    let committed = timeout_at(deadline, committed_offsets(node, group)).await.ok()?;
+    if committed.as_ref().is_some_and(|offsets| !offsets.is_empty()) {
+        return committed;
+    }
+    timeout_at(deadline, Box::pin(start_offsets(node, group))).await.ok()?.or(committed)
+}
+
+async fn ask<R: CallVariant>(node: &Node, group: &str, call: R) -> Option<R::Response> {
     let partition = own_partition(node, group)?;
+    let request = Request { client: ClientInfo::default(), call: call.into() };
+    R::from_response(node.broker().coordinators.groups.call(partition, request).await.ok()?)
+}
+
+async fn start_offsets(node: &Node, group: &str) -> Option<Vec<Commit>> {
+    let ids = ask(node, group, ListSharePartitions(group.to_owned())).await?.ok()?.ready;
+    ids.first()?;
+    let progress = node.broker().coordinators.queues.progress(group, &ids).await;
+    let image = node.image();
+    let mut starts = Vec::new();
+    for (id, progress) in ids.iter().zip(progress) {
+        let start = progress.ok()?.map(|progress| progress.start.get()).filter(|start| *start >= 0);
+        if let Some((offset, topic)) = start.zip(image.topic(id.topic)) {
+            starts.push(Commit { topic: topic.name.to_string(), partition: id.index, offset });
+        }
+    }
+    Some(starts)
+}
+
+async fn committed_offsets(node: &Node, name: &str) -> Option<Vec<Commit>> {
     let group =
-        OffsetFetchRequestGroup { group_id: group.to_owned(), topics: None, ..Default::default() };
-    let call = FetchOffsets { group, require_stable: false }.into();
-    let request = Request { client: ClientInfo::default(), call };
-    let asking = node.broker().coordinators.groups.call(partition, request);
-    let response = timeout_at(deadline, asking).await.ok()?.ok()?;
-    let fetched = FetchOffsets::from_response(response).filter(|group| group.error_code == 0)?;
+        OffsetFetchRequestGroup { group_id: name.to_owned(), topics: None, ..Default::default() };
+    let call = FetchOffsets { group, require_stable: false };
+    let fetched = ask(node, name, call).await.filter(|group| group.error_code == 0)?;
     let commits = fetched.topics.iter().flat_map(|topic| {
         let committed = topic.partitions.iter().filter(|partition| partition.committed_offset >= 0);
         committed.map(|partition| Commit {

@@ -19,8 +19,8 @@ use millrace_protocol::{Message, Reader};
 use millrace_security::Mechanism;
 use tokio::time::Instant;
 
-use super::Authenticator;
 use super::exchange::{Exchange, Progress};
+use super::{Authenticator, node_secret};
 use crate::access::session::{Caller, Session};
 use crate::api::{Context, RequestError, api_versions, decode, sasl_authenticate, sasl_handshake};
 use crate::telemetry::client_metrics::Software;
@@ -238,6 +238,10 @@ impl Login {
             }
             Ok(Progress::Done { answer, principal, expires }) => {
                 self.check_unchanged(&principal)?;
+                let config = self.listener.node.config();
+                if let Some(why) = node_secret::refusal(&config.settings, &principal) {
+                    return Err(self.refuse(why));
+                }
                 self.listener.node.metrics.authentication_succeeded(&self.listener.policy().name);
                 let ends_at = self.session_end(mechanism, expires);
                 let software = self.software.take();

@@ -6,7 +6,7 @@
 use millrace_config::{ConfigError, Key, Settings, broker, key, refuse};
 use millrace_model::{BrokerId, Principal, Secret};
 
-use crate::access::authorize::NODE_PRINCIPAL_KIND;
+use crate::access::authorize::{NODE_PRINCIPAL_KIND, is_node_admin};
 
 const SECRET: Key<Option<key::Text>> = broker::MILLRACE_NODE_SECRET;
 const USE: Key<key::Text> = broker::MILLRACE_NODE_SECRET_USE;
@@ -48,7 +48,16 @@ pub(super) fn is_set(settings: &Settings) -> bool {
     settings.given(SECRET).is_some()
 }
 
+/// Why a login that has proved its credential is refused all the same.
+pub(super) fn refusal(settings: &Settings, principal: &Principal) -> Option<String> {
+    let key = broker::MILLRACE_NODE_SECRET_ADMIN;
+    (is_node_admin(principal) && !settings.get::<bool>(key)).then(|| {
+        format!("A command may log in with the node secret only if the nodes have {key}=true")
+    })
+}
+
 /// The id of a node that has logged in with the secret.
 pub fn proven_node(principal: &Principal) -> Option<BrokerId> {
-    principal.name().parse().ok().filter(|_| principal.kind() == NODE_PRINCIPAL_KIND).map(BrokerId)
+    let is_node = principal.kind() == NODE_PRINCIPAL_KIND && !is_node_admin(principal);
+    principal.name().parse().ok().filter(|_| is_node).map(BrokerId)
 }

@@ -3,9 +3,9 @@
 use millrace_client::{ClientError, ClusterClient, Consumer, ConsumerRecord, GroupConsumer};
 use tokio::time::Instant;
 
-use super::creation::wait_for_topic;
 use super::settings::{Settings, Topics};
 use crate::failure::Failure;
+use crate::topic_creation::wait_for_topic;
 
 pub(super) struct Reader {
     cluster: ClusterClient,

@@ -1,5 +1,6 @@
 //! Pure functions from the facts of a cluster to findings.
 
+mod addresses;
 mod budgets;
 pub mod causes;
 mod erasures;
@@ -15,6 +16,7 @@ mod settings;
 mod size;
 mod tiers;
 mod transactions;
+mod writes;
 
 #[cfg(test)]
 mod tests;
@@ -24,6 +26,8 @@ use super::finding::Finding;
 use super::wording::Commands;
 
 const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
+    addresses::loopback,
+    addresses::shared,
     budgets::check,
     erasures::check,
     faults::check,
@@ -45,6 +49,8 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     size::check,
     tiers::check,
     transactions::check,
+    writes::factors,
+    writes::probe,
 ];
 
 /// The findings of all checks, worst first.

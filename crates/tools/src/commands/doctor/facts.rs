@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millrace_client::admin::configs::ConfigEntry;
 use millrace_client::{TopicPartition, TransactionDescription};
-use millrace_model::{BrokerId, Offset, ProducerId, Timestamp};
+use millrace_model::{BrokerId, NodeAddress, Offset, ProducerId, Timestamp};
 use millrace_protocol::report::{
     BudgetReport, DirectoryReport, FencingReport, KeysReport, NodeReport, OpenErasureReport,
     RebalanceReport, SetAsideReport, TierReport,
@@ -17,6 +17,13 @@ pub mod keys {
         DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, TAKES_DEAD_LETTERS,
     };
 
+    pub const ADVERTISED: &str = "advertised.listeners";
+    /// The first of these that has a value names the inter-broker listener.
+    pub const INTER_BROKER: [&str; 2] =
+        ["inter.broker.listener.name", "security.inter.broker.protocol"];
+    pub const DEFAULT_FACTOR: &str = "default.replication.factor";
+    pub const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
+    pub const TRANSACTIONS_FACTOR: &str = "transaction.state.log.replication.factor";
     pub const CLEANUP_POLICY: &str = "cleanup.policy";
     pub const MIN_INSYNC: &str = "min.insync.replicas";
     pub const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
@@ -41,6 +48,7 @@ pub struct Facts {
     /// All registered brokers.
     pub brokers: BTreeMap<BrokerId, Broker>,
     pub quorum: Quorum,
+    pub probe: Probe,
     /// While the quorum is lost: for each voter, whether it runs without metadata.
     pub voters_without_metadata: BTreeMap<BrokerId, bool>,
     /// The finalized level of each feature that is on.
@@ -60,9 +68,24 @@ pub struct Facts {
     pub unchecked: BTreeMap<String, BTreeSet<&'static str>>,
 }
 
+/// What `--probe` has seen; empty without it.
+#[derive(Default)]
+pub struct Probe {
+    /// The brokers that took a record and served it.
+    pub passed: Vec<BrokerId>,
+    /// What failed, and why.
+    pub failures: Vec<String>,
+    /// The topic and the reason, if it could not be deleted.
+    pub leftover: Option<(String, String)>,
+}
+
 /// A registered broker.
 #[derive(Default)]
 pub struct Broker {
+    /// Where clients of this command's listener are sent.
+    pub address: Option<NodeAddress>,
+    /// Whether another broker answers at that address.
+    pub is_misdirected: bool,
     pub rack: Option<String>,
     pub is_fenced: bool,
     /// Why this command got no answer from the broker.

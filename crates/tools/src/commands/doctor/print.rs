@@ -4,15 +4,16 @@ use serde_json::{Value, json};
 
 use super::facts::Facts;
 use super::finding::{Advice, Finding, Severity};
-use super::wording::counted;
+use super::wording::{counted, named};
 use crate::admin::join;
 use crate::explanation::{paragraph, say};
 
 /// The most findings of one check, and commands of one step, that the text shows. JSON has all.
 pub const MAX_SHOWN: usize = 5;
 
-/// Prints the findings, what was not checked, and a summary.
-pub fn text(facts: &Facts, findings: &[Finding]) {
+/// Prints the findings, what was not checked, and a summary. `ignored` counts the critical findings
+/// that the user has left out.
+pub fn text(facts: &Facts, findings: &[Finding], ignored: usize) {
     for alike in findings.chunk_by(|a, b| (a.severity, a.check) == (b.severity, b.check)) {
         alike.iter().take(MAX_SHOWN).for_each(print_finding);
         if let more @ 1.. = alike.len().saturating_sub(MAX_SHOWN) {
@@ -23,8 +24,16 @@ pub fn text(facts: &Facts, findings: &[Finding]) {
     for (reason, subjects) in &facts.unchecked {
         say("Not checked", format!("{}: {reason}", join(subjects, ", ")));
     }
+    if !facts.probe.passed.is_empty() {
+        say(
+            "Probe",
+            format!("wrote and read a record at {}", named("broker", &facts.probe.passed)),
+        );
+    }
     let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count();
     let verdict = match (count(Severity::Critical), count(Severity::Warning)) {
+        (0, 0) if ignored > 0 => format!("{} ignored", counted(ignored, "critical finding")),
+        (0, 0) if !facts.unchecked.is_empty() => "no verdict, since not all was checked".to_owned(),
         (0, 0) => "no problem found".to_owned(),
         (critical, warnings) => format!("{critical} critical, {}", counted(warnings, "warning")),
     };
@@ -49,12 +58,16 @@ pub fn document(facts: &Facts, findings: &[Finding], status: &str) -> Value {
         })
     });
     let unchecked = facts.unchecked.iter().map(|(why, what)| json!({"what": what, "why": why}));
-    json!({
+    let mut document = json!({
         "clusterId": facts.cluster_id,
         "status": status,
         "findings": Value::from_iter(findings),
         "unchecked": Value::from_iter(unchecked),
-    })
+    });
+    if !facts.probe.passed.is_empty() {
+        document["probed"] = facts.probe.passed.iter().map(|id| id.get()).collect();
+    }
+    document
 }
 
 fn print_finding(finding: &Finding) {

@@ -9,7 +9,7 @@ use millrace_model::{BrokerId, ErrorCode};
 use super::job::{Job, MoveArgs};
 use super::layout::{Layout, Move};
 use super::mover::ignore_gone;
-use super::{planner, survey};
+use super::{hosted, planner, survey};
 use crate::admin::{join, partition_name};
 use crate::failure::Failure;
 
@@ -40,11 +40,19 @@ enum Verb {
         #[command(flatten)]
         options: MoveArgs,
     },
+    /// Count the replicas of brokers, before they are removed
+    Replicas(hosted::HostedArgs),
 }
 
-/// Runs `millrace broker drain`.
+/// Runs `millrace broker`.
 pub async fn run(args: BrokerArgs) -> Result<(), Failure> {
-    let Verb::Drain { mut ids, stop_timeout, options } = args.verb;
+    match args.verb {
+        Verb::Drain { ids, stop_timeout, options } => drain(ids, stop_timeout, options).await,
+        Verb::Replicas(args) => hosted::run(args).await,
+    }
+}
+
+async fn drain(mut ids: Vec<i32>, stop_timeout: u64, options: MoveArgs) -> Result<(), Failure> {
     ids.sort_unstable();
     ids.dedup();
     let ids = survey::brokers(&ids);

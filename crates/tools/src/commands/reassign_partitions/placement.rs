@@ -51,10 +51,13 @@ pub async fn assignment(
     let answer = cluster.refresh(Some(&Vec::from_iter(topics.iter().copied())), false).await?;
     let mut assignment = Assignment::new();
     for topic in answer.topics {
-        if topic.error_code != ErrorCode::UnknownTopicOrPartition.code() {
-            ClientError::check(topic.error_code, None)?;
-        }
         let name = topic.name.unwrap_or_default();
+        if topic.error_code != ErrorCode::UnknownTopicOrPartition.code() {
+            let is_invalid = topic.error_code == ErrorCode::InvalidTopicException.code();
+            let why = is_invalid
+                .then(|| format!("{name:?} is no valid name of a topic; correct it in the file."));
+            ClientError::check(topic.error_code, why)?;
+        }
         for partition in topic.partitions {
             let replicas = partition.replica_nodes.into_iter().map(BrokerId).collect();
             assignment.insert((name.clone(), partition.partition_index), replicas);

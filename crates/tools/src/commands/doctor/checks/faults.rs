@@ -7,7 +7,7 @@ use millrace_model::BrokerId;
 use serde_json::json;
 
 use super::causes::{Fault, Impact, trace};
-use super::{quorum, settings};
+use super::{addresses, quorum, settings};
 use crate::commands::doctor::facts::{Directory, Facts};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, counted, named, partitions, size};
@@ -69,6 +69,15 @@ impl Case<'_> {
     fn unreachable(&self) -> Finding {
         let id = self.id;
         let why = self.silence();
+        if self.facts.brokers[&id].is_misdirected {
+            let problem = format!("broker {id} advertises a wrong address: {why}");
+            return addresses::finding(
+                Severity::Critical,
+                problem,
+                addresses::CLIENTS_FAIL,
+                self.commands,
+            );
+        }
         let led =
             self.facts.partitions.values().filter(|partition| partition.leader == Some(id)).count();
         let problem = format!("broker {id} is not fenced, but does not answer here: {why}");
@@ -82,8 +91,8 @@ impl Case<'_> {
     fn failed(&self, path: &str) -> Finding {
         let (place, directory) = self.directory(path);
         let why = directory.state.failure.as_deref().unwrap_or_default();
-        let advice =
-            "replace the disk, format it and restart the broker, which copies the replicas";
+        let advice = "stop the broker, replace the disk, format it with `millrace format --ignore-formatted`, \
+             and start the broker, which copies the replicas";
         Check::DiskFailed
             .found(Severity::Critical, format!("{place} has failed: {why}"))
             .step(advice, [])
@@ -135,7 +144,8 @@ impl Case<'_> {
         let advice = "its log names them, and it fetches them again if another replica has them; \
                       if damage returns, replace the disk";
         let if_it_stays = "if this finding stays, partitions that it leads may take no requests; \
-                           follow \"Damaged data\" in the manual";
+                           put the files back from a copy and restart it, or follow \"Damaged data\" \
+                           in the manual";
         Check::DamagedData
             .found(Severity::Critical, problem)
             .step(advice, [])

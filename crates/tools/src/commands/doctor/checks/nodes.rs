@@ -10,6 +10,7 @@ use crate::admin::join;
 use crate::commands::doctor::facts::{Clock, Facts};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, named};
+use crate::commands::features::OPTIONAL_FEATURE;
 use crate::commands::txn::diagnosis::{moment, span};
 use crate::explanation::quoted;
 
@@ -24,9 +25,6 @@ const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
 /// A certificate with less time left gets a warning. A broker then begins to warn in its log too.
 const CERTIFICATE_WARNING_MS: i64 = 30 * DAY_MS;
 const CERTIFICATE_CRITICAL_MS: i64 = 7 * DAY_MS;
-
-/// The feature that need not be finalized: a quorum with fixed voters stays at level 0 by choice.
-const OPTIONAL_FEATURE: &str = "kraft.version";
 
 /// Compares each clock with the median.
 pub fn clocks(facts: &Facts, _: &Commands) -> Vec<Finding> {

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use futures::future::{join_all, select_ok};
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{BrokerNode, ClientError};
-use millrace_model::{BrokerId, ErrorCode, Operation};
+use millrace_model::{BrokerId, ErrorCode, NodeAddress, Operation};
 use millrace_protocol::messages::api_versions_request::ApiVersionsRequest;
 use millrace_protocol::messages::api_versions_response::ApiVersionsResponse;
 use millrace_protocol::messages::describe_cluster_request::DescribeClusterRequest;
@@ -43,19 +43,25 @@ type Visits = BTreeMap<BrokerNode, Result<Visit, ClientError>>;
 pub async fn gather(survey: &Survey, facts: &mut Facts) -> Result<BrokerId, Failure> {
     let mut visits = Visits::new();
     let first = first_answer(survey).await.map_err(explain_silence)?;
-    visit_new(survey, &first.cluster.brokers, &mut visits).await;
+    let cluster_id = &first.cluster.cluster_id;
+    visit_new(survey, cluster_id, &first.cluster.brokers, &mut visits).await;
     let answered = visits.iter().filter_map(|(node, visit)| Some((node.id, visit.as_ref().ok()?)));
     let Some((source, newest)) = answered.max_by_key(|(_, visit)| visit.freshness()) else {
-        let why = visits.values().find_map(|visit| Some(format!(": {}", visit.as_ref().err()?)));
+        let why = visits
+            .iter()
+            .find_map(|(node, visit)| Some(format!(": {}", silence(node, visit.as_ref().err()?))));
         let problem = "no broker answers at the address in its advertised.listeners";
-        return Err(Failure::new(format!("{problem}{}", why.unwrap_or_default())));
+        return Err(Failure::new(format!(
+            "{problem}{}; so clients here can neither write nor read",
+            why.unwrap_or_default()
+        )));
     };
     let finalized = newest.versions.finalized_features.iter();
     facts.features =
         finalized.map(|feature| (feature.name.clone(), feature.max_version_level)).collect();
     facts.cluster_id.clone_from(&newest.cluster.cluster_id);
     let registered = newest.cluster.brokers.clone();
-    visit_new(survey, &registered, &mut visits).await;
+    visit_new(survey, cluster_id, &registered, &mut visits).await;
     visits.iter().filter(|(_, visit)| visit.is_ok()).for_each(|(node, _)| survey.add(node.clone()));
     for listed in &registered {
         let node = node_of(listed);
@@ -80,7 +86,9 @@ fn explain_silence(error: ClientError) -> Failure {
 
 async fn first_answer(survey: &Survey) -> Result<Visit, ClientError> {
     let cluster = &survey.cluster;
-    match select_ok(cluster.bootstrap().iter().map(|node| Box::pin(visit(survey, node)))).await {
+    match select_ok(cluster.bootstrap().iter().map(|node| Box::pin(visit(survey, node, None))))
+        .await
+    {
         Ok((first, _)) => Ok(first),
         // The client's usual call finds out whether the listener demands a login.
         Err(lost @ ClientError::Network { .. }) => {
@@ -90,13 +98,23 @@ async fn first_answer(survey: &Survey) -> Result<Visit, ClientError> {
     }
 }
 
-async fn visit_new(survey: &Survey, listed: &[DescribeClusterBroker], visits: &mut Visits) {
+async fn visit_new(
+    survey: &Survey,
+    cluster_id: &str,
+    listed: &[DescribeClusterBroker],
+    visits: &mut Visits,
+) {
     let new = Vec::from_iter(listed.iter().map(node_of).filter(|node| !visits.contains_key(node)));
-    let outcomes = join_all(new.iter().map(|node| visit(survey, node))).await;
+    let outcomes = join_all(new.iter().map(|node| visit(survey, node, Some(cluster_id)))).await;
     visits.extend(new.into_iter().zip(outcomes));
 }
 
-async fn visit(survey: &Survey, node: &BrokerNode) -> Result<Visit, ClientError> {
+/// With a `cluster_id`, the broker that answers must be `node` of that cluster (KIP-1242).
+async fn visit(
+    survey: &Survey,
+    node: &BrokerNode,
+    cluster_id: Option<&str>,
+) -> Result<Visit, ClientError> {
     let client = &survey.cluster;
     let connection = client.connect(node).await?;
     let limit = client.request_timeout();
@@ -117,12 +135,35 @@ async fn visit(survey: &Survey, node: &BrokerNode) -> Result<Visit, ClientError>
     let ahead =
         report.as_ref().map(|report| report.wall_ms.saturating_sub(asked_ms + uncertainty_ms));
     let clock = ahead.map(|ahead_ms| Clock { ahead_ms, uncertainty_ms });
+    let can_compare = connection.version_of::<ApiVersionsRequest>(i16::MAX)? >= 5;
+    let cluster_id = cluster_id.filter(|_| can_compare);
     let request = ApiVersionsRequest {
+        cluster_id: cluster_id.map(str::to_owned),
+        node_id: cluster_id.map_or(-1, |_| node.id.get()),
+        unknown_tagged_fields: report::question(),
         client_software_name: "millrace".to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
-        ..Default::default()
     };
-    Ok(Visit { cluster, versions: connection.call(&request, limit).await?, report, clock })
+    let versions = connection.call(&request, limit).await?;
+    ClientError::check(versions.error_code, None)?;
+    Ok(Visit { cluster, versions, report, clock })
+}
+
+fn is_misdirected(error: &ClientError) -> bool {
+    error.code() == Some(ErrorCode::RebootstrapRequired)
+}
+
+/// Why a broker gave no answer.
+fn silence(node: &BrokerNode, error: &ClientError) -> String {
+    if is_misdirected(error) {
+        format!("another broker answers at {}", address_of(node))
+    } else {
+        error.to_string()
+    }
+}
+
+fn address_of(node: &BrokerNode) -> NodeAddress {
+    NodeAddress { host: node.host.clone(), port: node.port }
 }
 
 impl Visit {
@@ -141,11 +182,17 @@ fn node_of(listed: &DescribeClusterBroker) -> BrokerNode {
 }
 
 fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>) -> Broker {
-    let broker =
-        Broker { rack: listed.rack.clone(), is_fenced: listed.is_fenced, ..Broker::default() };
+    let node = node_of(listed);
+    let broker = Broker {
+        address: Some(address_of(&node)),
+        is_misdirected: visit.as_ref().is_err_and(is_misdirected),
+        rack: listed.rack.clone(),
+        is_fenced: listed.is_fenced,
+        ..Broker::default()
+    };
     let Visit { cluster, versions, report, clock } = match visit {
         Ok(visit) => visit,
-        Err(error) => return Broker { silence: Some(error.to_string()), ..broker },
+        Err(error) => return Broker { silence: Some(silence(&node, error)), ..broker },
     };
     let states = report.iter().flat_map(|report| report.directories.clone());
     let directories =
@@ -175,8 +222,14 @@ fn broker_of(listed: &DescribeClusterBroker, visit: &Result<Visit, ClientError>)
 
 async fn add_details(survey: &Survey, id: BrokerId, broker: &mut Broker) {
     if survey.tries(Operation::DescribeConfigs, SETTINGS) {
-        let keys =
-            [&keys::THROTTLED_RATES[..], &[keys::VERIFICATION, keys::DEAD_LETTER_PREFIX]].concat();
+        let factors = [keys::DEFAULT_FACTOR, keys::OFFSETS_FACTOR, keys::TRANSACTIONS_FACTOR];
+        let keys = [
+            &keys::THROTTLED_RATES[..],
+            &keys::INTER_BROKER,
+            &factors,
+            &[keys::ADVERTISED, keys::VERIFICATION, keys::DEAD_LETTER_PREFIX],
+        ]
+        .concat();
         let settings = survey.settings(id, ConfigKind::Broker, &[id.to_string()], &keys).await;
         broker.settings = settings.into_values().next().unwrap_or_default();
     }

@@ -1,4 +1,4 @@
-//! Tells the user when the consumer has made brokers create its topic, whose name is then probably
+//! Tells the user when a command has made brokers create its topic, whose name is then probably
 //! misspelt.
 
 use millrace_client::{ClientError, ClusterClient};
@@ -10,7 +10,7 @@ const MAX_EDITS: usize = 2;
 
 /// Waits until `topic` has leaders. With `may_create`, brokers that create topics create it, and a
 /// warning says so.
-pub(super) async fn wait_for_topic(
+pub(crate) async fn wait_for_topic(
     cluster: &ClusterClient,
     topic: &str,
     may_create: bool,
@@ -18,7 +18,7 @@ pub(super) async fn wait_for_topic(
     let was_missing = may_create && is_missing(cluster, topic).await?;
     cluster.wait_topic_ready(topic, may_create).await?;
     if was_missing {
-        // The suggestion is only a help, so the consumer goes on without the list.
+        // The suggestion is only a help, so the command goes on without the list.
         let topics = cluster.list_topics().await.unwrap_or_default();
         let similar = most_similar(topic, topics.iter().map(|(name, _)| name.as_str()));
         let hint = similar.map(|name| format!("; did you mean {name}?")).unwrap_or_default();

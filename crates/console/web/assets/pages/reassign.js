@@ -1,0 +1,91 @@
+// The start of a reassignment: choose brokers for a topic, see what moves, then start exactly that.
+
+import { get, post } from "../api.js";
+import { plural } from "../format.js";
+import { refusal } from "../session.js";
+import { openChange, openDialog } from "../ui/dialog.js";
+import { h } from "../ui/dom.js";
+import { unless } from "../ui/feedback.js";
+import { check, field, fields, form, input, numberOf } from "../ui/form.js";
+import { failureList, requireAll } from "../ui/outcome.js";
+import { banner, button, row } from "../ui/parts.js";
+import { table } from "../ui/table.js";
+
+/** @param {Api.Cluster} cluster */
+export function moveButton(cluster) {
+  return unless(
+    refusal(cluster, "ALTER"),
+    button("Move a topic", () => chooseBrokers(cluster), "primary"),
+  );
+}
+
+/** @param {Api.Cluster} cluster */
+function chooseBrokers(cluster) {
+  const name = input({ required: true });
+  const partition = input({ type: "number", min: 0, placeholder: "All" });
+  const factor = input({ type: "number", min: 1, placeholder: "As it is" });
+  const running = cluster.brokers.filter(({ fenced }) => !fenced);
+  const boxes = running.map(({ id }) => input({ type: "checkbox", value: id, checked: true }));
+  const content = [
+    field("Topic", name),
+    fields(field("Partition", partition), field("Replication factor", factor)),
+    h(
+      "fieldset",
+      "",
+      h("legend", "", "Spread it over"),
+      row(boxes.map((box) => check(`Broker ${box.value}`, box))),
+    ),
+  ];
+  const preview = async () => {
+    const topic = name.value.trim();
+    const brokers = boxes.flatMap((box) => (box.checked ? box.value : [])).join();
+    if (!brokers) throw new Error("Choose at least one broker.");
+    const plan = await get("moves/preview", {
+      topic,
+      brokers,
+      partition: numberOf(partition),
+      replication_factor: numberOf(factor),
+    });
+    if (!plan.items.length) throw new Error("The replicas are spread over these brokers already.");
+    if (!dialog.open) return;
+    dialog.close();
+    confirmMoves(topic, plan);
+  };
+  const note = h("span", "grow muted", "Nothing moves until you confirm the preview.");
+  const dialog = openDialog(
+    "Move a topic",
+    form(content, row(note, h("button", "primary", "Preview")), preview),
+  );
+}
+
+/** @param {string} topic @param {Api.MovePlan} plan */
+function confirmMoves(topic, { items, has_fewer_replicas }) {
+  const failures = failureList();
+  const moves = table("planned moves", items, [
+    { title: "Partition", cell: ({ partition }) => `${topic}-${partition}` },
+    { title: "From brokers", cell: ({ from }) => from },
+    { title: "To brokers", cell: ({ to }) => to },
+  ]);
+  openChange({
+    title: `Move ${plural(items.length, "partition")} of ${topic}?`,
+    content: [
+      has_fewer_replicas &&
+        banner(
+          "bad",
+          "The topic keeps fewer copies. Check that they exceed its min.insync.replicas.",
+        ),
+      banner(
+        "info",
+        "The brokers copy at full speed. For a limit, use millrace reassign-partitions --throttle.",
+      ),
+      h("div", "card", moves),
+      failures,
+    ],
+    verb: "Start moving",
+    destructive: has_fewer_replicas,
+    async apply() {
+      const outcome = await post("moves/start", { topic, items });
+      return requireAll(outcome, failures, `Started ${plural(outcome.done, "move")}.`);
+    },
+  });
+}
