@@ -94,7 +94,8 @@ fn doctor_names_what_holds_uploads_back_until_it_is_mended() {
         return;
     }
     let folder = tempfile::tempdir().unwrap();
-    let mut tiered = Tiered::start_with(with_faults(Options::three(), folder.path()));
+    let mut tiered =
+        Tiered::start_with(with_faults(Options::three().default_times(), folder.path()));
     tiered.write(1, 100);
     let patient = &mut tiered.patient;
     for (fault, check, advice) in

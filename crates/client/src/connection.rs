@@ -68,6 +68,10 @@ struct OutgoingFrame {
     written: Option<oneshot::Sender<()>>,
 }
 
+/// How long a connection waits for its host's addresses: enough for two dead name servers of 5 s each.
+/// The look-up goes on after that, and serves the next attempt.
+const LOOK_UP_LIMIT: Duration = Duration::from_secs(12);
+
 /// A request that is on its way.
 pub(crate) struct PendingResponse<A> {
     connection: Connection,
@@ -86,8 +90,12 @@ impl Connection {
         waits: &Waits,
         limit: Duration,
     ) -> Result<Connection, ClientError> {
-        let found = dialer.host.network.look_up(&dialer.host_name).await;
-        found.map_err(|error| dialer.broken(error))?;
+        let looking_up = async {
+            let found = dialer.host.network.look_up(&dialer.host_name).await;
+            found.map_err(|error| dialer.broken(error))
+        };
+        let doing = format!("looking up {}", dialer.host_name);
+        with_timeout(waits, LOOK_UP_LIMIT, doing, Box::pin(looking_up)).await?;
         let doing = format!("connecting to {}", dialer.address());
         with_timeout(waits, limit, doing, Box::pin(Connection::connect(dialer, waits))).await
     }

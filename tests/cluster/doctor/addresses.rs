@@ -17,6 +17,8 @@ fn wrong_addresses_are_found_and_the_advice_cures_them() {
     let listed = patient.follow(&patient.expect(3, &["wrong-address"], words));
     assert_eq!(listed.matches(&other_client.to_string()).count(), 2, "{listed}");
     patient.run("millrace doctor $AT --ignore wrong-address | grep '1 critical finding ignored'");
+    let by_internal = format!("millrace doctor --bootstrap-server 127.0.0.1:{other_internal}");
+    patient.run(&format!("{by_internal} | grep 'the same address, .* for listener PLAINTEXT'"));
 
     advertise(&mut patient, client, other_internal);
     patient.expect(3, &["wrong-address"], "brokers 1, 3 advertise the same address");
@@ -24,8 +26,8 @@ fn wrong_addresses_are_found_and_the_advice_cures_them() {
     advertise(&mut patient, ports::free(), internal);
     patient.expect(2, &["broker-unreachable"], "advertised.listeners");
 
-    // Only a write shows that the leaders do not reach broker 3.
     advertise(&mut patient, client, ports::free());
+    patient.expect(3, &["wrong-address"], "on listener INTERNAL, broker 3 takes no connection");
     patient.options = "--probe --timeout 1000";
     let failed = patient.find("probe", "advertised.listeners");
 

@@ -64,7 +64,7 @@ fn lost_records(patient: &mut Patient) {
     patient.run("millrace configs $AT --alter --topic pair --add-config min.insync.replicas=1");
     patient.cluster.stop(3);
     patient.run("echo rescued | millrace produce pair $AT");
-    patient.cluster.kill(2);
+    patient.cluster.stop(2);
     patient.cluster.restart(3);
     patient.follow(&patient.find("broker-down", "--election-type unclean"));
     patient.run("echo later | millrace produce pair $AT");
@@ -79,7 +79,7 @@ fn lost_records(patient: &mut Patient) {
 
 #[test]
 fn the_advice_on_a_weak_quorum_and_on_a_crash_of_all_cures() {
-    let mut patient = Patient::start(Options::three());
+    let mut patient = Patient::start(Options::three().default_times());
     patient.run("millrace features $AT upgrade --feature kraft.version=1");
     patient.run("millrace quorum $AT remove-controller --controller-id 3");
     patient.follow(&patient.expect(

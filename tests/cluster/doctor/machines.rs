@@ -64,8 +64,7 @@ fn faults_of_machines_are_found_with_their_effects() {
 
     // As advised: the silent controllers return, and the failed disk is replaced and formatted.
     patient.cluster.resume(1);
-    let mut format = patient.cluster.node(2).format_command(patient.cluster.cluster_id());
-    assert!(format.arg("--ignore-formatted").output().unwrap().status.success());
+    patient.cluster.node(2).format(patient.cluster.cluster_id());
     patient.cluster.restart(2);
     patient.options = "";
     patient.expect_health();

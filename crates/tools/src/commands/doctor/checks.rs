@@ -27,6 +27,7 @@ use super::wording::Commands;
 
 const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     addresses::loopback,
+    addresses::other_listeners,
     addresses::shared,
     budgets::check,
     erasures::check,

@@ -86,6 +86,8 @@ pub struct Broker {
     pub address: Option<NodeAddress>,
     /// Whether another broker answers at that address.
     pub is_misdirected: bool,
+    /// Its other listeners whose settings give a host and a port, by name.
+    pub listeners: BTreeMap<String, Listener>,
     pub rack: Option<String>,
     pub is_fenced: bool,
     /// Why this command got no answer from the broker.
@@ -108,6 +110,15 @@ pub struct Broker {
     /// The highest level of each feature that the broker supports.
     pub features: BTreeMap<String, i16>,
     pub settings: Settings,
+}
+
+/// A listener that this command does not ask by.
+pub struct Listener {
+    pub address: NodeAddress,
+    /// Whether the brokers replicate by it.
+    pub is_inter_broker: bool,
+    /// Whether its port took a connection from this command; `None` if that was not tried.
+    pub connection: Option<Result<(), String>>,
 }
 
 /// A clock, compared with that of this command.

@@ -2,6 +2,7 @@
 
 mod brokers;
 mod groups;
+mod listeners;
 mod metadata;
 mod offsets;
 mod survey;
@@ -29,6 +30,7 @@ pub async fn facts(
     let max_delay_ms = i64::from(max_delay_seconds) * 1_000;
     let mut facts = Facts { max_delay_ms, ..Facts::default() };
     let source = Box::pin(brokers::gather(&survey, &mut facts)).await?;
+    Box::pin(listeners::gather(&survey, &mut facts)).await;
     let own_time = survey.cluster.host().clock.wall();
     facts.now = Timestamp(own_time.get().saturating_add(facts.median_clock().ahead_ms));
     Box::pin(metadata::gather(&survey, source, &mut facts)).await;

@@ -32,6 +32,12 @@ enum Trouble {
 /// Probes the brokers that serve, and adds the outcome to `facts`. Fails only after a signal.
 pub async fn run(cluster: &ClusterClient, facts: &mut Facts) -> Result<(), Failure> {
     let brokers = facts.open_brokers();
+    for (id, broker) in &facts.brokers {
+        if broker.serves() && !brokers.contains(id) {
+            let reason = format!("broker {id} is cordoned, and takes no new topic");
+            facts.unchecked.entry(reason).or_default().insert(SUBJECT);
+        }
+    }
     if brokers.is_empty() {
         note(facts, Trouble::Failed("no broker takes a new topic".to_owned()));
         return Ok(());

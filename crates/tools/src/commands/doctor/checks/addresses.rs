@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use millrace_host::network::is_loopback;
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, NodeAddress};
 
-use crate::commands::doctor::facts::{Broker, Facts, keys};
+use crate::commands::doctor::facts::{Facts, Listener};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, named};
 
@@ -22,23 +22,10 @@ pub fn finding(severity: Severity, problem: String, effect: &str, commands: &Com
 
 /// Finds brokers with one address. A broker at whose address another one has answered has its own finding.
 pub fn shared(facts: &Facts, commands: &Commands) -> Vec<Finding> {
-    let mut owners: BTreeMap<(String, &str), Vec<BrokerId>> = BTreeMap::new();
-    for (id, broker) in facts.brokers.iter().filter(|(_, broker)| broker.serves()) {
-        let of_clients = broker.address.as_ref().map(ToString::to_string);
-        let of_brokers = between_brokers(broker).filter(|own| Some(own) != of_clients.as_ref());
-        let unreplicated = "leaders do not reach these followers, so acks=all waits or fails";
-        for (address, effect) in [(of_clients, CLIENTS_FAIL), (of_brokers, unreplicated)] {
-            if let Some(address) = address {
-                owners.entry((address, effect)).or_default().push(*id);
-            }
-        }
-    }
-    owners.retain(|_, ids| ids.len() > 1);
-    let findings = owners.into_iter().map(|((address, effect), ids)| {
-        let problem = format!("{} advertise the same address, {address}", named("broker", ids));
-        finding(Severity::Critical, problem, effect, commands)
-    });
-    findings.collect()
+    let serving = facts.brokers.iter().filter(|(_, broker)| broker.serves());
+    let addresses = serving.filter_map(|(id, broker)| Some((*id, broker.address.as_ref()?)));
+    let found = |problem| finding(Severity::Critical, problem, CLIENTS_FAIL, commands);
+    duplicates(addresses).into_iter().map(found).collect()
 }
 
 /// Finds brokers on loopback beside others that are not.
@@ -56,11 +43,50 @@ pub fn loopback(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     vec![finding(Severity::Warning, problem, effect, commands)]
 }
 
-/// The address of the inter-broker listener, if the settings give both its host and its port.
-fn between_brokers(broker: &Broker) -> Option<String> {
-    let name = keys::INTER_BROKER.iter().find_map(|key| broker.settings.get(key))?;
-    let entries = broker.settings.get(keys::ADVERTISED)?.split(',');
-    let mut entries = entries.filter_map(|entry| entry.trim().split_once("://"));
-    let (_, address) = entries.find(|(listener, _)| listener.eq_ignore_ascii_case(name))?;
-    (!address.starts_with(':') && !address.ends_with(":0")).then(|| address.to_owned())
+/// Compares the brokers on each listener that this command does not ask by.
+pub fn other_listeners(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let mut by_name: BTreeMap<&str, Vec<(BrokerId, &Listener)>> = BTreeMap::new();
+    for (id, broker) in &facts.brokers {
+        for (name, listener) in &broker.listeners {
+            by_name.entry(name).or_default().push((*id, listener));
+        }
+    }
+    by_name.iter().flat_map(|(name, all)| other_listener(name, all, commands)).collect()
+}
+
+/// A closed port counts only beside an open one: the whole listener may be out of this machine's reach.
+fn other_listener(name: &str, all: &[(BrokerId, &Listener)], commands: &Commands) -> Vec<Finding> {
+    let replicates = all.iter().any(|(_, listener)| listener.is_inter_broker);
+    let effect = if replicates {
+        "brokers cannot replicate by that address, so acks=all waits or fails"
+    } else {
+        "clients of that listener do not reach each broker"
+    };
+    let found = |problem| finding(Severity::critical_if(replicates), problem, effect, commands);
+    let same = duplicates(all.iter().map(|(id, listener)| (*id, &listener.address)));
+    let mut findings =
+        Vec::from_iter(same.iter().map(|problem| found(format!("{problem}, for listener {name}"))));
+    let mut closed = all.iter().filter_map(|(id, Listener { address, connection, .. })| {
+        let why = connection.as_ref()?.as_ref().err()?;
+        Some(format!("broker {id} takes no connection at {address}: {why}"))
+    });
+    if all.iter().any(|(_, listener)| listener.connection == Some(Ok(()))) {
+        findings.extend(closed.map(|problem| found(format!("on listener {name}, {problem}"))));
+    } else if let Some(example) = closed.next() {
+        let problem = format!("listener {name} could not be checked from this machine; {example}");
+        let advice = "run doctor also on a machine that uses this listener";
+        findings.push(Check::WrongAddress.found(Severity::Note, problem).step(advice, []));
+    }
+    findings
+}
+
+/// A sentence for each address that several brokers have.
+fn duplicates<'a>(addresses: impl Iterator<Item = (BrokerId, &'a NodeAddress)>) -> Vec<String> {
+    let mut owners: BTreeMap<&NodeAddress, Vec<BrokerId>> = BTreeMap::new();
+    addresses.for_each(|(id, address)| owners.entry(address).or_default().push(id));
+    owners.retain(|_, ids| ids.len() > 1);
+    let sentences = owners.into_iter().map(|(address, ids)| {
+        format!("{} advertise the same address, {address}", named("broker", ids))
+    });
+    sentences.collect()
 }
