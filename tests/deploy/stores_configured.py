@@ -85,6 +85,8 @@ def start_pod(container: Container, pod: Json, entries: dict[str, dict[str, str]
     [spec] = pod["containers"]
     places = {mount["name"]: mount["mountPath"] for mount in spec["volumeMounts"]}
     for volume in pod["volumes"]:
+        if "emptyDir" in volume:
+            continue
         source = volume["secret"]["secretName"] if "secret" in volume else volume["configMap"]["name"]
         for name, text in entries[source].items():
             container.write(f"{places[volume['name']]}/{name}", text)

@@ -34,3 +34,36 @@ http-gateway: 8082
 mqtt: {{ empty .Values.tls.secretName | ternary 1883 8883 }}
 {{- end }}
 {{- end }}
+
+{{/* The names of a Service in the cluster, between commas. Takes the root and the Service. */}}
+{{- define "millrace.hosts" -}}
+{{- $root := first . }}
+{{- $long := printf "%s.%s" (last .) $root.Release.Namespace }}
+{{- list (last .) $long (print $long ".svc") (print $long ".svc." $root.Values.clusterDomain) | join "," }}
+{{- end }}
+
+{{- define "millrace.nodeSecret" -}}
+{{ .Values.nodeSecretName | default (print (include "millrace.name" .) "-nodes") }}
+{{- end }}
+
+{{- define "millrace.usersSecret" -}}
+{{ (.Values.auth).secretName | default (print (include "millrace.name" .) "-users") }}
+{{- end }}
+
+{{/* Empty if the metrics need no token. */}}
+{{- define "millrace.tokenSecret" -}}
+{{- if (.Values.monitoring).tokenSecretName }}{{ .Values.monitoring.tokenSecretName }}
+{{- else if (.Values.auth).enabled }}{{ include "millrace.name" . }}-metrics
+{{- end }}
+{{- end }}
+
+{{/* The users of SCRAM, as a list in JSON. */}}
+{{- define "millrace.users" -}}
+{{- $users := (.Values.auth).users | default list }}
+{{- if (.Values.auth).enabled }}{{ $users = prepend $users "admin" }}{{ end }}
+{{- uniq $users | toJson }}
+{{- end }}
+
+{{- define "millrace.clusterId" -}}
+{{ .Values.clusterId | default (printf "%s/%s" .Release.Namespace .Release.Name | sha256sum | printf "%.21sA") }}
+{{- end }}

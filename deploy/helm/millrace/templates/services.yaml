@@ -5,6 +5,9 @@ kind: Service
 metadata:
   name: {{ include "millrace.name" . }}
   {{- include "millrace.metadata" . | nindent 2 }}
+  {{- with .Values.serviceAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
   selector: {{- include "millrace.selector" . | nindent 4 }}
   ports:
@@ -32,3 +35,34 @@ spec:
     - {name: client, port: 9092}
     - {name: controller, port: 9093}
     - {name: http, port: 9644}
+{{- with include "millrace.consoleService" . }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ . }}
+  {{- include "millrace.metadata" $ | nindent 2 }}
+spec:
+  selector: {{- include "millrace.selector" $ | nindent 4 }}
+  # A session lives in the broker that began it.
+  sessionAffinity: ClientIP
+  ports:
+    - {name: console, port: 8092}
+{{- end }}
+{{- if and $gateways (.Values.external).gatewaysType }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "millrace.name" . }}-gateways
+  {{- include "millrace.metadata" . | nindent 2 }}
+  annotations: {{ .Values.external.gatewaysAnnotations | default dict | toJson }}
+spec:
+  type: {{ .Values.external.gatewaysType }}
+  selector: {{- include "millrace.selector" . | nindent 4 }}
+  sessionAffinity: ClientIP
+  ports:
+    {{- range $name, $port := $gateways }}
+    - {name: {{ $name }}, port: {{ $port }}}
+    {{- end }}
+{{- end }}

@@ -1,5 +1,7 @@
 {{- $name := include "millrace.name" . }}
-{{- $derivedId := printf "%s/%s" .Release.Namespace .Release.Name | sha256sum | printf "%.21sA" }}
+{{- $config := .Values.config | default dict }}
+{{- $ownsTmp := true }}
+{{- range .Values.extraVolumeMounts }}{{ if eq (clean .mountPath) "/tmp" }}{{ $ownsTmp = false }}{{ end }}{{ end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -18,19 +20,14 @@ spec:
       labels: {{- include "millrace.selector" . | nindent 8 }}
         {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
-        checksum/config: {{ include (print .Template.BasePath "/config.yaml") . | sha256sum | quote }}
+        checksum/config: {{ include "millrace.serverProperties" . | sha256sum | quote }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       {{- with .Values.serviceAccountName }}
       serviceAccountName: {{ quote . }}
       {{- end }}
-      automountServiceAccountToken: false
-      enableServiceLinks: false
+      {{- include "millrace.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      securityContext: {{ toJson .Values.podSecurityContext }}
-      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
       topologySpreadConstraints: {{ toJson .Values.topologySpreadConstraints }}
       affinity:
         {{- with .Values.affinity }}{{ toYaml . | nindent 8 }}{{ else }}
@@ -42,34 +39,41 @@ spec:
                 labelSelector:
                   matchLabels: {{- include "millrace.selector" . | nindent 20 }}
         {{- end }}
+      {{- with .Values.initContainers }}
+      initContainers: {{ toJson . }}
+      {{- end }}
       containers:
         - name: millrace
-          {{- with .Values.image }}
-          image: "{{ required "set image.repository to where you have pushed the image" .repository }}:{{ .tag | default $.Chart.AppVersion }}"
-          imagePullPolicy: {{ .pullPolicy }}
-          {{- end }}
-          command:
-            - sh
-            - -c
-            - |
-              export POD_INDEX="${POD_NAME##*-}" POD_ROLES=broker POD_LISTENERS=CLIENT://:9092,INTERNAL://:9091
-              if [ "$POD_INDEX" -lt {{ .Values.controllers }} ]; then
-                POD_ROLES=broker,controller POD_LISTENERS=$POD_LISTENERS,CONTROLLER://:9093
-              fi
-              # These variables of the image would replace lines of the file.
-              unset MILLRACE_DEFAULT_LOG_DIRS MILLRACE_DEFAULT_MILLRACE_HTTP_LISTENER
-              exec millrace start /etc/millrace/config/server.properties
+          {{- include "millrace.container" . | nindent 10 }}
+          command: {{- list "bash" "-c" (.Files.Get "files/start") | toYaml | nindent 12 }}
+          # Commands keep their state files here.
+          workingDir: /data
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
             - name: CLUSTER_ID
-              value: {{ .Values.clusterId | default $derivedId | quote }}
+              value: {{ include "millrace.clusterId" . | quote }}
             - name: NODE_SECRET
               valueFrom:
                 secretKeyRef:
-                  name: {{ .Values.nodeSecretName | default (print $name "-nodes") }}
+                  name: {{ include "millrace.nodeSecret" . }}
                   key: secret
+            - {name: MILLRACE_COMMAND_CONFIG, value: /etc/millrace/config/client.properties}
+            # The image's values of these two would replace the lines of the file.
+            - {name: MILLRACE_DEFAULT_LOG_DIRS, value: {{ get $config "log.dirs" | default "/data/logs" | quote }}}
+            - {name: MILLRACE_DEFAULT_MILLRACE_HTTP_LISTENER, value: {{ get $config "millrace.http.listener" | default ":9644" | quote }}}
+            {{- with include "millrace.tokenSecret" . }}
+            - name: MILLRACE_HTTP_TOKEN
+              valueFrom:
+                secretKeyRef: {name: {{ . }}, key: token}
+            {{- end }}
+            {{- if (.Values.external).enabled }}
+            - {name: FIRST_NODE_PORT, value: {{ .Values.external.firstNodePort | default 31090 | quote }}}
+            - name: HOST_IP
+              valueFrom:
+                fieldRef: {fieldPath: status.hostIP}
+            {{- end }}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             - {name: internal, containerPort: 9091}
@@ -79,6 +83,17 @@ spec:
             {{- range $gateway, $port := include "millrace.gatewayPorts" . | fromYaml }}
             - {name: {{ $gateway }}, containerPort: {{ $port }}}
             {{- end }}
+            {{- if (.Values.external).enabled }}
+            - {name: external, containerPort: 9094}
+            {{- end }}
+            {{- if (.Values.console).enabled }}
+            - {name: console, containerPort: 8092}
+            {{- end }}
+          lifecycle:
+            # The broker serves on while its stop would take a partition below its minimum. The last 30 s are for the stop itself.
+            preStop:
+              exec:
+                command: [millrace, health, --may-stop, --wait, {{ sub .Values.terminationGracePeriodSeconds 30 | max 0 | quote }}]
           startupProbe:
             httpGet: {path: /live, port: http}
             periodSeconds: 2
@@ -93,12 +108,11 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
           resources: {{ toJson .Values.resources }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            {{- if $ownsTmp }}
+            - {name: millrace-tmp, mountPath: /tmp}
+            {{- end }}
             - {name: config, mountPath: /etc/millrace/config, readOnly: true}
             {{- if .Values.tls.secretName }}
             - {name: tls, mountPath: /etc/millrace/tls, readOnly: true}
@@ -110,7 +124,11 @@ spec:
             - {name: encryption, mountPath: /etc/millrace/encryption, readOnly: true}
             {{- end }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+        {{- with .Values.sidecars }}{{ toYaml . | nindent 8 }}{{ end }}
       volumes:
+        {{- if $ownsTmp }}
+        - {name: millrace-tmp, emptyDir: {}}
+        {{- end }}
         - name: config
           configMap:
             name: {{ $name }}
@@ -133,6 +151,9 @@ spec:
   volumeClaimTemplates:
     - metadata:
         name: data
+        {{- with .Values.storage.annotations }}
+        annotations: {{ toJson . }}
+        {{- end }}
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.storage.className }}

@@ -1,0 +1,92 @@
+{{/* Fails for values that do not fit each other. */}}
+{{- define "millrace.checkValues" -}}
+{{- $config := .Values.config | default dict }}
+{{- $tls := .Values.tls }}
+{{- $auth := .Values.auth | default dict }}
+{{- $security := include "millrace.security" . | fromYaml }}
+{{- $gateways := include "millrace.gatewayPorts" . | fromYaml }}
+{{- if gt (int .Values.controllers) (int .Values.replicas) }}
+  {{- fail "controllers is above replicas; for a single node set both to 1" }}
+{{- end }}
+{{- if and (not $tls.secretName) (or $tls.combinedFile (ne $tls.clientAuth "none")) }}
+  {{- fail "tls.clientAuth and tls.combinedFile need tls.secretName" }}
+{{- end }}
+{{- if and (or $gateways (.Values.console).enabled) (eq $tls.clientAuth "required") }}
+  {{- fail "gateways and the console have no client certificate for the brokers; turn them off, or use auth.enabled in place of tls.clientAuth=required" }}
+{{- end }}
+{{- $tiers := .Values.tiers }}
+{{- if and (not $tiers.url) (or $tiers.secretName $tiers.options (ne $tiers.credentials "keys")) }}
+  {{- fail "tiers.secretName, tiers.options and tiers.credentials need tiers.url" }}
+{{- end }}
+{{- if $auth.enabled }}
+  {{- if and $gateways (not $tls.secretName) }}
+    {{- fail "a gateway takes passwords only by TLS; with auth.enabled, set tls.secretName or turn the gateways off" }}
+  {{- end }}
+  {{- range $listener, $protocol := $security.protocols }}
+    {{- if not (hasPrefix "SASL_" $protocol) }}
+      {{- fail (printf "the listener %s would serve without a login; with auth.enabled, give it a protocol with SASL in config" $listener) }}
+    {{- end }}
+  {{- end }}
+  {{- if hasKey $config "super.users" }}{{ fail "with auth.enabled, move super.users from config to auth.superUsers" }}{{ end }}
+{{- else if or $auth.superUsers (and $auth.acls (not $security.hasAuthorizer)) }}
+  {{- fail "auth.acls and auth.superUsers need auth.enabled" }}
+{{- end }}
+{{- if and (eq (toString (.Values.jobs).enabled) "false") (or $auth.enabled $auth.users $auth.acls .Values.topics) }}
+  {{- fail "auth and topics need jobs.enabled" }}
+{{- end }}
+{{- $topics := list }}
+{{- range .Values.topics }}
+  {{- if has .name $topics }}{{ fail (printf "topics names %s twice; remove one" .name) }}{{ end }}
+  {{- if gt (int .replicationFactor) (int $.Values.replicas) }}
+    {{- fail (printf "the replicationFactor of the topic %s is above replicas; lower it, or add brokers" .name) }}
+  {{- end }}
+  {{- $topics = append $topics .name }}
+{{- end }}
+{{- $external := .Values.external | default dict }}
+{{- $hasLogins := or (hasPrefix "SASL_" $security.protocols.CLIENT) (eq $tls.clientAuth "required") }}
+{{- if and (or $external.enabled $external.gatewaysType) (not $hasLogins) (not $external.allowAnonymous) }}
+  {{- fail "external would open the cluster to the outside without a login; set auth.enabled, or external.allowAnonymous" }}
+{{- end }}
+{{- if and $external.gatewaysType (not $gateways) }}{{ fail "external.gatewaysType needs a gateway; turn one on in gateways" }}{{ end }}
+{{- if $external.enabled }}
+  {{- if and (eq (toString $external.type) "LoadBalancer") (not (contains "{index}" (toString $external.host))) }}
+    {{- fail "each broker has a load balancer of its own; set external.host to a name with {index}, such as kafka-{index}.example.com" }}
+  {{- end }}
+  {{- if pick $config "listeners" "advertised.listeners" }}
+    {{- fail "external.enabled sets listeners and advertised.listeners; remove them from config" }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Fails for changes that an upgrade cannot bring into effect. `helm template` sees no installed objects. */}}
+{{- define "millrace.checkChanges" -}}
+{{- $name := include "millrace.name" . }}
+{{- $controllers := toString (int .Values.controllers) }}
+{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "controllers" $controllers }}
+{{- if ne $installed $controllers }}
+  {{- fail (printf "controllers cannot change after the installation; set it to %s" $installed) }}
+{{- end }}
+{{- $stop := printf "kubectl --namespace %s delete statefulset %s" .Release.Namespace $name }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- if deepEqual .spec.selector.matchLabels (include "millrace.selector" $ | fromYaml) }}
+  {{- if ne .metadata.name $name }}
+    {{- fail (printf "fullnameOverride cannot change after the installation; set it to %s" .metadata.name) }}
+  {{- end }}
+  {{- $pod := .spec.template.spec }}
+  {{- $variables := dict }}
+  {{- range (first $pod.containers).env }}{{ if not (hasKey $variables .name) }}{{ $_ := set $variables .name . }}{{ end }}{{ end }}
+  {{- if ne $variables.CLUSTER_ID.value (include "millrace.clusterId" $) }}
+    {{- fail (printf "clusterId cannot change after the installation; set it to %s" $variables.CLUSTER_ID.value) }}
+  {{- end }}
+  {{- $oldSecret := lookup "v1" "Secret" $.Release.Namespace $variables.NODE_SECRET.valueFrom.secretKeyRef.name | dig "data" "secret" "" }}
+  {{- $newSecret := lookup "v1" "Secret" $.Release.Namespace (include "millrace.nodeSecret" $) | dig "data" "secret" "" }}
+  {{- $hadTls := false }}
+  {{- range (first $pod.containers).volumeMounts }}
+    {{- if and (eq .mountPath "/etc/millrace/tls") (not (toJson $.Values.extraVolumeMounts | contains "\"/etc/millrace/tls\"")) }}{{ $hadTls = true }}{{ end }}
+  {{- end }}
+  {{- if or (eq $hadTls (empty $.Values.tls.secretName)) (and $oldSecret (ne $oldSecret $newSecret)) }}
+    {{- fail (printf "all nodes must change TLS or their secret together; stop them, which keeps the volumes, and upgrade again: %s --cascade=foreground" $stop) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+{{- end }}

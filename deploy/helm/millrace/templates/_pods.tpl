@@ -1,0 +1,90 @@
+{{/* What the pods of nodes and of commands share. */}}
+{{- define "millrace.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext: {{ toJson .Values.podSecurityContext }}
+imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+{{- range $key, $value := pick .Values "priorityClassName" "runtimeClassName" "schedulerName" "dnsConfig" "hostAliases" }}
+{{- if $value }}
+{{ $key }}: {{ toJson $value }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "millrace.container" -}}
+{{- with .Values.image -}}
+image: "{{ required "set image.repository to where you have pushed the image" .repository }}:{{ .tag | default $.Chart.AppVersion }}{{ with .digest }}@{{ . }}{{ end }}"
+imagePullPolicy: {{ .pullPolicy }}
+{{- end }}
+terminationMessagePolicy: FallbackToLogsOnError
+{{- $strict := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+securityContext: {{ mergeOverwrite $strict (.Values.containerSecurityContext | default dict) | toJson }}
+{{- end }}
+
+{{/* Pods that run commands. They must not match the selector of the nodes, or Services and the budget would count them. */}}
+{{- define "millrace.commandSelector" -}}
+app.kubernetes.io/name: millrace-command
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/*
+The spec of such a pod. Takes `root`, `command`, `resources`, `env` as a map, and `volumes` by their folder below /etc/millrace.
+The release's objects are optional, since some tools run the hooks of an upgrade before the installation too.
+*/}}
+{{- define "millrace.commandPod" -}}
+{{- $root := .root }}
+{{- $volumes := dict "config" (dict "configMap" (dict "name" (include "millrace.name" $root) "optional" true)) | merge (.volumes | default dict) }}
+{{- with $root.Values.tls.secretName }}{{ $_ := set $volumes "tls" (dict "secret" (dict "secretName" . "optional" true)) }}{{ end }}
+{{- include "millrace.pod" $root }}
+containers:
+  - name: millrace
+    {{- include "millrace.container" $root | nindent 4 }}
+    command: {{- toYaml .command | nindent 6 }}
+    workingDir: /tmp
+    resources: {{ .resources | default dict | toJson }}
+    env:
+      - {name: MILLRACE_COMMAND_CONFIG, value: /etc/millrace/config/client.properties}
+      - name: NODE_SECRET
+        valueFrom:
+          secretKeyRef: {name: {{ include "millrace.nodeSecret" $root }}, key: secret, optional: true}
+      {{- range $name, $value := .env }}
+      - {name: {{ $name }}, value: {{ quote $value }}}
+      {{- end }}
+    volumeMounts:
+      - {name: tmp, mountPath: /tmp}
+      {{- range $name, $_ := $volumes }}
+      - {name: {{ $name }}, mountPath: /etc/millrace/{{ $name }}, readOnly: true}
+      {{- end }}
+volumes:
+  - {name: tmp, emptyDir: {}}
+  {{- range $name, $source := $volumes }}
+  - {{ merge (dict "name" $name) $source | toJson }}
+  {{- end }}
+{{- end }}
+
+{{/* A job that runs a `script` of files/ at the `hooks`. A failed one stays, with its log. Takes a `suffix`, and what commandPod takes. */}}
+{{- define "millrace.job" -}}
+{{- $jobs := .root.Values.jobs | default dict -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "millrace.name" .root }}-{{ .suffix }}
+  {{- include "millrace.metadata" .root | nindent 2 }}
+  annotations:
+    helm.sh/hook: {{ .hooks }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: 0
+  ttlSecondsAfterFinished: 86400
+  template:
+    metadata:
+      labels: {{ merge (include "millrace.commandSelector" .root | fromYaml) ($jobs.podLabels | default dict) | toJson }}
+      annotations: {{ $jobs.podAnnotations | default dict | toJson }}
+    spec:
+      restartPolicy: Never
+      {{- $_ := set . "command" (list "bash" "-c" (.root.Files.Get (print "files/" .script))) }}
+      {{- include "millrace.commandPod" (set . "resources" $jobs.resources) | nindent 6 }}
+{{- end }}
