@@ -1,4 +1,4 @@
-//! Divides a node's memory and open files among its budgets. `crates/BUDGETS.md` gives the reasons.
+//! Divides a node's memory and open files among its budgets. `docs/reference/budgets.md` gives the reasons.
 
 use millrace_host::Capacity;
 use millrace_model::limits::{

@@ -6,7 +6,7 @@
 //!
 //! In the other direction, one `feed` reads each topic. Its `audience` puts each `publication` into the
 //! `mailbox` of each connection that wants it, whose `subscriber` checks the `rights` and sends it.
-//! The rules and limits are in `MQTT.md` beside the crate.
+//! The rules and limits are in `docs/reference/mqtt.md`.
 
 mod absences;
 mod allowance;

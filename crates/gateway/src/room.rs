@@ -1,4 +1,4 @@
-//! How much of their process the gateways may take. `crates/BUDGETS.md` gives the reasons.
+//! How much of their process the gateways may take. `docs/reference/budgets.md` gives the reasons.
 
 use std::sync::Arc;
 

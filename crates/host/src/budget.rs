@@ -1,4 +1,4 @@
-//! Counts what clients make a node hold: bytes of memory, or open files. `crates/BUDGETS.md` lists the budgets.
+//! Counts what clients make a node hold: bytes of memory, or open files. `docs/reference/budgets.md` lists the budgets.
 //!
 //! A budget may be a part of another one. What is taken of the part is also taken of the whole.
 

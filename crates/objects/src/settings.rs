@@ -10,7 +10,7 @@ pub struct StoreSettings {
     /// `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or `file:///PATH`.
     pub url: String,
     /// Options by the names of the `object_store` crate, such as `endpoint` and `access_key_id`; see
-    /// `STORES.md`. A later value replaces an earlier one.
+    /// `docs/reference/stores.md`. A later value replaces an earlier one.
     pub options: Vec<(String, String)>,
     /// Where keys may come from.
     pub credentials: Credentials,

@@ -1,4 +1,4 @@
-//! The sizes and times by which a node keeps to its budgets. `crates/BUDGETS.md` has the rules.
+//! The sizes and times by which a node keeps to its budgets. `docs/reference/budgets.md` has the rules.
 
 /// One principal leaves this part of each budget to the others.
 pub const OTHERS_KEEP_ONE_IN: usize = 8;

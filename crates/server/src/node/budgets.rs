@@ -1,4 +1,4 @@
-//! The budgets of a node, and what each connection has taken of them. `crates/BUDGETS.md` has the rules.
+//! The budgets of a node, and what each connection has taken of them. `docs/reference/budgets.md` has the rules.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
