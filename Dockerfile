@@ -1,5 +1,6 @@
 # The image of Millrace. `docker compose up --build` builds it from source; `--build-arg BIN=prebuilt`
-# takes the binary from dist/ instead. `--build-arg RUNTIME=IMAGE` chooses another base, even `scratch`:
+# takes dist/millrace instead, and needs an empty folder dist/data.
+# `--build-arg RUNTIME=IMAGE` chooses another base, even `scratch`:
 # the binary is then static, and has no GSSAPI, and the image lacks the paths of Kafka's images.
 # `--build-arg MILLRACE_COMMIT=$(git rev-parse HEAD)` gives `millrace --version` its commit.
 ARG RUST=rust:1.95-slim-bookworm

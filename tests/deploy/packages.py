@@ -1,8 +1,10 @@
 """Shows that each package runs the main job outside the checkout: three brokers, a topic, records
 written before and after its leader is killed, and all of them read.
 
-    tests/run packages quick            the Debian package, unpacked; no crate's build needs a file of another
+    tests/run packages quick            the Debian package, unpacked, and its manual's links; no crate's build needs a file of another
+    tests/run packages archive          the archive of deploy/release; with MILLRACE_RELEASE, the one in that folder
     tests/run packages deb              installed under systemd in containers, upgraded and purged; needs Docker
+    tests/run packages chart            what the chart makes of its values; needs helm
     tests/run packages helm             the chart's pods as containers, with and without TLS; needs Docker and helm
     tests/run packages cargo [--debug]  `cargo install` of the last commit, from a git URL and from .crate files
 
@@ -37,7 +39,7 @@ Word = str | Path
 Json = dict[str, Any]
 
 
-def wait_for(what: str, is_so: Callable[[], object]) -> None:
+def wait_for(what: str, is_so: Callable[[], object], seconds: float = 90, pause: float = 0.2) -> None:
     """Waits for a state. The commands that look for it may fail meanwhile."""
     def wrong() -> object:
         try:
@@ -45,7 +47,7 @@ def wait_for(what: str, is_so: Callable[[], object]) -> None:
         except Failed as error:
             return error
 
-    until_none(what, wrong, pause=0.2)
+    until_none(what, wrong, seconds, pause)
 
 
 class Cluster(Protocol):
@@ -178,6 +180,26 @@ def missing_files(crate: Path) -> list[str]:
     return missing
 
 
+def check_links(manual: Path) -> None:
+    """Each link of an installed manual leads to one of its files. tests/tidy checks the headings."""
+    links = [(page, link) for page in manual.rglob("*.md")
+             for link in re.findall(r"\]\(([^)#]+)", re.sub(r"```.*?```", "", page.read_text(), flags=re.S)) if "://" not in link]
+    files = {file.resolve() for file in manual.rglob("*")}
+    dead = [f"{page.relative_to(manual)}: {link}" for page, link in links if (page.parent / link).resolve() not in files]
+    assert links and not dead, f"these links leave docs/, so they are dead in the installed manual: {dead}"
+    print(f"ok: {len(links)} links of the installed manual")
+
+
+def archive() -> None:
+    folder = Path(os.environ.get("MILLRACE_RELEASE", "release"))
+    if "MILLRACE_RELEASE" not in os.environ:
+        run(TOP / "deploy/release", "--binary", BINARY, folder, "archive")
+    run("env", "--chdir", folder, "sha256sum", "--check", "SHA256SUMS")
+    run("tar", "--strip-components=1", "-xf", *folder.glob("millrace-*-linux-*.tar.gz"))
+    main_job(Processes(Path("bin").resolve()), "from the archive")
+    check_links(Path("docs"))
+
+
 def quick() -> None:
     run("dpkg-deb", "--extract", build_package(), "root")
     main_job(Processes(Path("root/usr/bin").resolve()), "from the unpacked Debian package")
@@ -188,6 +210,7 @@ def quick() -> None:
     version = run(BINARY, "--version").split()[1]
     assert f"appVersion: {version}\n" in (CHART / "Chart.yaml").read_text(), "the chart names another version"
     print(f"ok: {len(crates)} crates hold what their builds read")
+    check_links(Path("root/usr/share/doc/millrace"))
 
 
 # systemd starts only the journal and the enabled service: the usual units would configure the kernel.
@@ -249,7 +272,7 @@ def deb() -> None:
 
 def render(values: Json, status: int = 0) -> str:
     Path("values.json").write_text(json.dumps({"image": {"repository": PREFIX, "tag": "latest"}, **values}))
-    return run("helm", "template", "kafka", CHART, "--namespace", "shop", "--values", "values.json", status=status)
+    return run("helm", "template", "kafka", CHART, "--no-hooks", "--namespace", "shop", "--values", "values.json", status=status)
 
 
 def parse_yaml(text: str) -> list[Json]:
@@ -263,8 +286,8 @@ def parse_yaml(text: str) -> list[Json]:
 
 
 def tls_secret() -> dict[str, str]:
-    """Made as docs/start/install.md says."""
-    script = re.findall(r"\n(openssl .*?)```", (TOP / "docs/start/install.md").read_text(), re.S)[0]
+    """Made as docs/start/kubernetes.md says."""
+    script = re.findall(r"\n(openssl .*?)```", (TOP / "docs/start/kubernetes.md").read_text(), re.S)[0]
     run("sh", "-ec", script + "cat tls.key tls.crt >tls-combined.pem")
     return {name: Path(name).read_text() for name in ("tls.key", "tls.crt", "ca.crt", "tls-combined.pem")}
 
@@ -286,7 +309,7 @@ def pod_options(name: str, pod: Json, entries: dict[str, dict[str, str]]) -> lis
         options += ["--env", f"{variable['name']}={value}"]
     volumes = {volume["name"]: volume for volume in pod["volumes"]}
     for mount in container["volumeMounts"]:
-        if not (volume := volumes.get(mount["name"])):
+        if not (volume := volumes.get(mount["name"])) or "emptyDir" in volume:
             options += ["--volume", mount["mountPath"]]
             continue
         source = volume["secret"]["secretName"] if "secret" in volume else volume["configMap"]["name"]
@@ -326,13 +349,38 @@ def run_pods(title: str, values: Json, client: str) -> None:
     main_job(pods, f"in the chart's pods ({title})")
 
 
-def helm() -> None:
+def chart() -> None:
+    """What the chart makes of values that `tests/run kubernetes` does not install."""
+    logins = render({"config": {"listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT, internal:plaintext"}})
+    assert "map=CLIENT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT,INTERNAL:SASL_PLAINTEXT\n" in logins
+    auth = {"auth": {"enabled": True}}
+    assert "OTHER would serve without a login" in render(auth | {"config": {"listener.security.protocol.map": "OTHER:SSL"}}, status=1)
+    assert "without a login" in render({"external": {"enabled": True}}, status=1)
+    assert "only by TLS" in render(auth | {"gateways": {"mqtt": {"enabled": True}}}, status=1)
+    assert "need auth.enabled" in render({"auth": {"acls": [{"user": "a", "topic": "b", "operations": ["Read"]}]}}, status=1)
+    assert "console.listener=http://127.0.0.1:8092" in render(auth | {"console": {"enabled": True}})
+    balanced = {"enabled": True, "type": "LoadBalancer", "host": "k{index}.example.com"}
+    assert "EXTERNAL://k${env:POD_INDEX}.example.com:9094" in render(auth | {"external": balanced})
+    options = {"monitoring": {"podMonitor": True, "alerts": True, "labels": {"release": "p"}}, "priorityClassName": "high",
+               "sidecars": [{"name": "beside"}], "containerSecurityContext": {"readOnlyRootFilesystem": False}}
+    objects = {found["kind"]: found for found in parse_yaml(render(auth | options))}
+    assert [objects["PrometheusRule"]["spec"]] == parse_yaml((TOP / "deploy/monitoring/alerts.yml").read_text())
+    assert objects["PodMonitor"]["metadata"]["labels"]["release"] == "p"
+    assert objects["PodMonitor"]["spec"]["podMetricsEndpoints"][0]["authorization"]["credentials"]["name"] == "kafka-metrics"
+    pod = objects["StatefulSet"]["spec"]["template"]["spec"]
+    node, sidecar = pod["containers"]
+    assert pod["priorityClassName"] == "high" and sidecar["name"] == "beside" and not node["securityContext"]["readOnlyRootFilesystem"]
     assert "log.retention.ms=604800000\n" in render({"config": {"log.retention.ms": 604800000}})
     assert "controllers is above replicas" in render({"replicas": 1}, status=1)
     assert "0@queue-0.queue-nodes.shop." in render({"fullnameOverride": "queue"})
     assert "no valid name of a Service" in render({"fullnameOverride": "1kafka.a"}, status=1)
     assert "need tls.secretName" in render({"tls": {"clientAuth": "required"}}, status=1)
     assert "secret" in render({"tls": {"secret": "kafka-tls"}}, status=1)
+    print("ok: the chart renders and refuses values")
+
+
+def helm() -> None:
+    chart()
     run(TOP / "tests/run", "image", "build", PREFIX, BINARY, seconds=900)
     CLEANUP.callback(run, "docker", "rmi", PREFIX)
     trust = "security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.location=/etc/millrace/tls/ca.crt\n"
@@ -363,7 +411,7 @@ def cargo() -> None:
 
 
 def main() -> None:
-    parts = {part.__name__: part for part in (quick, deb, helm, cargo)}
+    parts = {part.__name__: part for part in (quick, archive, deb, chart, helm, cargo)}
     names = [word for word in sys.argv[1:] if word != "--debug"] or list(parts)
     if not set(names) <= set(parts):
         sys.exit(__doc__)
