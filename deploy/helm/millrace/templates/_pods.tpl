@@ -23,6 +23,10 @@ terminationMessagePolicy: FallbackToLogsOnError
 securityContext: {{ mergeOverwrite $strict (.Values.containerSecurityContext | default dict) | toJson }}
 {{- end }}
 
+{{- define "millrace.usersVolume" -}}
+secret: {secretName: {{ include "millrace.usersSecret" . }}, optional: true}
+{{- end }}
+
 {{/* Pods that run commands. They must not match the selector of the nodes, or Services and the budget would count them. */}}
 {{- define "millrace.commandSelector" -}}
 app.kubernetes.io/name: millrace-command

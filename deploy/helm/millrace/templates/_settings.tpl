@@ -84,9 +84,6 @@ advertised.listeners={{ $advertised }}
 listener.security.protocol.map={{ join "," $map }}
 inter.broker.listener.name=INTERNAL
 controller.listener.names=CONTROLLER
-{{- if hasPrefix "SASL_" $security.protocols.INTERNAL }}
-millrace.node.secret.admin=true
-{{- end }}
 {{- range $security.closed }}
 listener.name.{{ lower . }}.sasl.enabled.mechanisms=SCRAM-SHA-512
 {{- if $.Values.tls.secretName }}

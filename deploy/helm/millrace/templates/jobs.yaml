@@ -1,11 +1,8 @@
 {{- $name := include "millrace.name" . }}
-{{- $users := dict "secret" (dict "secretName" (include "millrace.usersSecret" .) "optional" true) }}
-{{- $env := dict "AS_ADMIN" (not (empty (.Values.auth).enabled)) }}
-{{- include "millrace.job" (dict "root" . "suffix" "test" "script" "test" "hooks" "test" "env" $env "volumes" (dict "users" $users)) }}
 {{- if ne (toString (.Values.jobs).enabled) "false" }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" .Values.replicas | int }}
 {{- $inPod := printf "kubectl --namespace %s exec %s-0 --" .Release.Namespace $name }}
-{{- $env = dict "REPLICAS" (int .Values.replicas) "RUNNING_REPLICAS" $running "IN_POD" $inPod }}
+{{- $env := dict "REPLICAS" (int .Values.replicas) "RUNNING_REPLICAS" $running "IN_POD" $inPod }}
 ---
 {{ include "millrace.job" (dict "root" . "suffix" "scale-down" "script" "check-scale-down" "hooks" "pre-upgrade,pre-rollback" "env" $env) }}
 {{- if not .Values.maintenance }}
@@ -13,7 +10,7 @@
 {{- $env = dict "TIMEOUT_SECONDS" ((.Values.jobs).timeoutSeconds | default 240 | int) }}
 {{- $_ := set $env "HAS_AUTHORIZER" (include "millrace.security" . | fromYaml).hasAuthorizer }}
 {{- $_ = set $env "DEFAULTS_CHANGED" (ne (include "millrace.inSync" $running) (include "millrace.inSync" .Values.replicas)) }}
-{{- $volumes := dict "users" $users "applied" (dict "configMap" (dict "name" (print $name "-applied") "optional" true)) }}
+{{- $volumes := dict "users" (include "millrace.usersVolume" . | fromYaml) "applied" (dict "configMap" (dict "name" (print $name "-applied") "optional" true)) }}
 ---
 {{ include "millrace.job" (dict "root" . "suffix" "apply" "script" "apply" "hooks" $hooks "env" $env "volumes" $volumes) }}
 ---

@@ -60,6 +60,10 @@ spec:
                   name: {{ include "millrace.nodeSecret" . }}
                   key: secret
             - {name: MILLRACE_COMMAND_CONFIG, value: /etc/millrace/config/client.properties}
+            {{- if (include "millrace.security" . | fromYaml).protocols.INTERNAL | hasPrefix "SASL_" }}
+            # Lets commands log in with the secret. It is not in the file, which an older image may read during an upgrade.
+            - {name: KAFKA_MILLRACE_NODE_SECRET_ADMIN, value: "true"}
+            {{- end }}
             # The image's values of these two would replace the lines of the file.
             - {name: MILLRACE_DEFAULT_LOG_DIRS, value: {{ get $config "log.dirs" | default "/data/logs" | quote }}}
             - {name: MILLRACE_DEFAULT_MILLRACE_HTTP_LISTENER, value: {{ get $config "millrace.http.listener" | default ":9644" | quote }}}
