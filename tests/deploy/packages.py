@@ -359,6 +359,8 @@ def chart() -> None:
     assert "only by TLS" in render(auth | {"gateways": {"mqtt": {"enabled": True}}}, status=1)
     assert "need auth.enabled" in render({"auth": {"acls": [{"user": "a", "topic": "b", "operations": ["Read"]}]}}, status=1)
     assert "console.listener=http://127.0.0.1:8092" in render(auth | {"console": {"enabled": True}})
+    schemas = render({"gateways": {"schemas": {"enabled": True}}})
+    assert "schemas.listener=http://:8081" in schemas and "allowed.hosts=kafka," in schemas and "{name: schemas, port: 8081}" in schemas
     balanced = {"enabled": True, "type": "LoadBalancer", "host": "k{index}.example.com"}
     assert "EXTERNAL://k${env:POD_INDEX}.example.com:9094" in render(auth | {"external": balanced})
     options = {"monitoring": {"podMonitor": True, "alerts": True, "labels": {"release": "p"}}, "priorityClassName": "high",

@@ -94,6 +94,9 @@ gateways:
     allowedOrigins: []
     # Without logins: host names besides those of the service, such as that of an ingress.
     allowedHosts: []
+  # The schema registry, at port 8081. The allowed origins and hosts of `http` hold for it too.
+  schemas:
+    enabled: false
   # Port 1883, or 8883 with TLS.
   mqtt:
     enabled: false

@@ -30,6 +30,9 @@ labels:
 {{- if ((.Values.gateways).http).enabled }}
 http-gateway: 8082
 {{- end }}
+{{- if ((.Values.gateways).schemas).enabled }}
+schemas: 8081
+{{- end }}
 {{- if ((.Values.gateways).mqtt).enabled }}
 mqtt: {{ empty .Values.tls.secretName | ternary 1883 8883 }}
 {{- end }}

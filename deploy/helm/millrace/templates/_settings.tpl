@@ -113,8 +113,13 @@ super.users={{ prepend (.Values.auth.superUsers | default list) "User:admin" | j
 {{- if $ports }}
 millrace.gateway.broker.listener.name=CLIENT
 {{- with get $ports "http-gateway" }}
-{{- $http := $.Values.gateways.http }}
 millrace.gateway.http.listener=http{{ $secure }}://:{{ . }}
+{{- end }}
+{{- with $ports.schemas }}
+millrace.gateway.schemas.listener=http{{ $secure }}://:{{ . }}
+{{- end }}
+{{- if pick $ports "http-gateway" "schemas" }}
+{{- $http := .Values.gateways.http | default dict }}
 millrace.gateway.http.allowed.hosts={{ prepend ($http.allowedHosts | default list) $hosts | join "," }}
 millrace.gateway.http.allowed.origins={{ join "," $http.allowedOrigins }}
 {{- end }}
