@@ -361,6 +361,7 @@ def chart() -> None:
     assert "console.listener=http://127.0.0.1:8092" in render(auth | {"console": {"enabled": True}})
     schemas = render({"gateways": {"schemas": {"enabled": True}}})
     assert "schemas.listener=http://:8081" in schemas and "allowed.hosts=kafka," in schemas and "{name: schemas, port: 8081}" in schemas
+    assert "source.bootstrap.servers" in render({"mirrors": {"old": {"config": {"topics": "a"}}}}, status=1)
     balanced = {"enabled": True, "type": "LoadBalancer", "host": "k{index}.example.com"}
     assert "EXTERNAL://k${env:POD_INDEX}.example.com:9094" in render(auth | {"external": balanced})
     options = {"monitoring": {"podMonitor": True, "alerts": True, "labels": {"release": "p"}}, "priorityClassName": "high",

@@ -122,6 +122,15 @@ encryption:
   # Nodes read a change without a restart. Keep a copy elsewhere: without the keys, all records are lost.
   secretName: ""
 
+# Processes of `millrace mirror run`, which copy topics of other clusters into this one. By the name of the mirror:
+#   old:
+#     config: {source.bootstrap.servers: "kafka-1:9092", topics: "orders|billing-.*"}
+#     # A Secret that is mounted at /etc/millrace/source. `${dir:/etc/millrace/source:ENTRY}` in `config` reads an entry.
+#     secretName: ""
+#     replicas: 1
+#     resources: {}
+mirrors: {}
+
 # Objects for the Prometheus Operator.
 monitoring:
   podMonitor: false

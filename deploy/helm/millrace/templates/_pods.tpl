@@ -92,3 +92,28 @@ spec:
       {{- $_ := set . "command" (list "bash" "-c" (.root.Files.Get (print "files/" .script))) }}
       {{- include "millrace.commandPod" (set . "resources" $jobs.resources) | nindent 6 }}
 {{- end }}
+
+{{/* Has Prometheus scrape a `port` of the pods of a `selector` as a `job`. Takes `root`, a `name`, and perhaps the Secret of a `token`. */}}
+{{- define "millrace.podMonitor" -}}
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ .name }}
+  {{- include "millrace.metadata" .root | nindent 2 }}
+    {{- with .root.Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+spec:
+  selector:
+    matchLabels: {{ toJson .selector }}
+  podMetricsEndpoints:
+    - port: {{ .port }}
+      interval: 15s
+      {{- with .token }}
+      authorization:
+        credentials: {name: {{ . }}, key: token}
+      {{- end }}
+      # The alerts and the dashboard expect these labels.
+      relabelings:
+        - {action: replace, targetLabel: job, replacement: {{ .job }}}
+        - {action: replace, targetLabel: cluster, replacement: {{ .root.Release.Namespace }}/{{ include "millrace.name" .root }}}
+        - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+{{- end }}

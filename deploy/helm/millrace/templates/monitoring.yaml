@@ -1,26 +1,7 @@
 {{- $monitoring := .Values.monitoring | default dict }}
 {{- if $monitoring.podMonitor }}
-apiVersion: monitoring.coreos.com/v1
-kind: PodMonitor
-metadata:
-  name: {{ include "millrace.name" . }}
-  {{- include "millrace.metadata" . | nindent 2 }}
-    {{- with $monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
-spec:
-  selector:
-    matchLabels: {{- include "millrace.selector" . | nindent 6 }}
-  podMetricsEndpoints:
-    - port: http
-      interval: 15s
-      {{- with include "millrace.tokenSecret" . }}
-      authorization:
-        credentials: {name: {{ . }}, key: token}
-      {{- end }}
-      # The alerts and the dashboard expect these labels.
-      relabelings:
-        - {action: replace, targetLabel: job, replacement: millrace}
-        - {action: replace, targetLabel: cluster, replacement: {{ .Release.Namespace }}/{{ include "millrace.name" . }}}
-        - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+{{- $nodes := dict "root" . "name" (include "millrace.name" .) "selector" (include "millrace.selector" . | fromYaml) }}
+{{ include "millrace.podMonitor" (merge $nodes (dict "port" "http" "job" "millrace" "token" (include "millrace.tokenSecret" .))) }}
 {{- end }}
 {{- if $monitoring.alerts }}
 ---
