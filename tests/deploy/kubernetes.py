@@ -126,8 +126,10 @@ def values(release: Release) -> None:
     release.refuses("--set controllers=1", "controllers cannot change")
     release.refuses("--set fullnameOverride=other", "fullnameOverride cannot change")
     release.refuses("--set clusterId=MillraceOtherClusterAA", "clusterId cannot change")
-    release.refuses("--set topics[0].partitions=2", "cannot shrink to 2")
-    release.refuses("--set topics[0].config.retension=1", "retension")
+    release.refuses(r"--set topics[0].config.retention\.bytes=123456789,topics[1].config.retension=1", "retension")
+    assert "123456789" in millrace("topics describe orders")
+    helm("rollback kafka")
+    assert "123456789" not in millrace("topics describe orders")
     assert get("pod kafka-2")["metadata"]["uid"] == pod
 
 

@@ -95,8 +95,7 @@ class Release:
         """Replaces an earlier release, with its volumes."""
         if self.values:
             helm("uninstall kafka")
-            kubectl("delete pods --all --grace-period 1")
-            kubectl("delete pvc,configmap,job --selector app.kubernetes.io/instance=kafka")
+            kubectl("delete pod,pvc,configmap,job --timeout 90s --selector app.kubernetes.io/instance=kafka")
         self.values = {"minReadySeconds": 0, "resources": {"requests": {"cpu": "100m", "memory": "128Mi"}}} | values
         self.upgrade("--install", chart=chart)
         wait_ready(values.get("replicas", 3))

@@ -362,6 +362,10 @@ def chart() -> None:
     schemas = render({"gateways": {"schemas": {"enabled": True}}})
     assert "schemas.listener=http://:8081" in schemas and "allowed.hosts=kafka," in schemas and "{name: schemas, port: 8081}" in schemas
     assert "source.bootstrap.servers" in render({"mirrors": {"old": {"config": {"topics": "a"}}}}, status=1)
+    half_open = {"listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT,EXTERNAL:PLAINTEXT"}
+    assert "without a login" in render({"external": {"enabled": True}, "config": half_open}, status=1)
+    certificates = {"secretName": "tls", "clientAuth": "required"}
+    assert "INTERNAL:SASL_PLAINTEXT" in render({"tls": certificates, "config": {"listener.security.protocol.map": "INTERNAL:PLAINTEXT"}})
     balanced = {"enabled": True, "type": "LoadBalancer", "host": "k{index}.example.com"}
     assert "EXTERNAL://k${env:POD_INDEX}.example.com:9094" in render(auth | {"external": balanced})
     options = {"monitoring": {"podMonitor": True, "alerts": True, "labels": {"release": "p"}}, "priorityClassName": "high",

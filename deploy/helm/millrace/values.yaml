@@ -156,6 +156,7 @@ jobs:
   timeoutSeconds: 240
   resources:
     requests: {cpu: 50m, memory: 64Mi}
+    limits: {cpu: 1, memory: 512Mi}
   podAnnotations: {}
   podLabels: {}
 

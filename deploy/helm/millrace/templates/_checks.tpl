@@ -43,9 +43,12 @@
   {{- $topics = append $topics .name }}
 {{- end }}
 {{- $external := .Values.external | default dict }}
-{{- $hasLogins := or (hasPrefix "SASL_" $security.protocols.CLIENT) (eq $tls.clientAuth "required") }}
-{{- if and (or $external.enabled $external.gatewaysType) (not $hasLogins) (not $external.allowAnonymous) }}
-  {{- fail "external would open the cluster to the outside without a login; set auth.enabled, or external.allowAnonymous" }}
+{{- range $listener, $isOutside := dict "EXTERNAL" $external.enabled "CLIENT" $external.gatewaysType }}
+  {{- $protocol := get $security.protocols $listener }}
+  {{- $hasLogins := or (hasPrefix "SASL_" $protocol) (and (eq $protocol "SSL") (eq $tls.clientAuth "required")) }}
+  {{- if and $isOutside (not $hasLogins) (not $external.allowAnonymous) }}
+    {{- fail "external would open the cluster to the outside without a login; set auth.enabled, or external.allowAnonymous" }}
+  {{- end }}
 {{- end }}
 {{- if and $external.gatewaysType (not $gateways) }}{{ fail "external.gatewaysType needs a gateway; turn one on in gateways" }}{{ end }}
 {{- if $external.enabled }}

@@ -6,7 +6,7 @@ securityContext: {{ toJson .Values.podSecurityContext }}
 imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
 nodeSelector: {{ toJson .Values.nodeSelector }}
 tolerations: {{ toJson .Values.tolerations }}
-{{- range $key, $value := pick .Values "priorityClassName" "runtimeClassName" "schedulerName" "dnsConfig" "hostAliases" }}
+{{- range $key, $value := pick .Values "serviceAccountName" "priorityClassName" "runtimeClassName" "schedulerName" "dnsConfig" "hostAliases" }}
 {{- if $value }}
 {{ $key }}: {{ toJson $value }}
 {{- end }}

@@ -53,8 +53,9 @@ protocol is, so that change needs no pause.
 {{- end }}
 {{- if (.Values.external).enabled }}{{ $_ := merge $protocols (dict "EXTERNAL" $protocols.CLIENT) }}{{ end }}
 {{- $hasAuthorizer := or (.Values.auth).enabled (get $config "authorizer.class.name") | empty | not }}
+{{- $bypassesCertificates := and (eq .Values.tls.clientAuth "required") (list $protocols.INTERNAL $protocols.CONTROLLER | has "PLAINTEXT") }}
 {{- $closed := list }}
-{{- if or $hasAuthorizer (values $protocols | join "," | contains "SASL_") }}
+{{- if or $hasAuthorizer $bypassesCertificates (values $protocols | join "," | contains "SASL_") }}
   {{- range list "INTERNAL" "CONTROLLER" }}
     {{- if not (get $protocols . | hasPrefix "SASL_") }}
       {{- $_ := set $protocols . (print "SASL_" (get $protocols .)) }}
@@ -86,7 +87,7 @@ inter.broker.listener.name=INTERNAL
 controller.listener.names=CONTROLLER
 {{- range $security.closed }}
 listener.name.{{ lower . }}.sasl.enabled.mechanisms=SCRAM-SHA-512
-{{- if $.Values.tls.secretName }}
+{{- if and $.Values.tls.secretName (get $security.protocols . | eq "SASL_SSL") }}
 listener.name.{{ lower . }}.ssl.client.auth={{ get ($.Values.config | default dict) "ssl.client.auth" | default "required" }}
 {{- end }}
 {{- end }}

@@ -10,7 +10,27 @@
 {{- $env = dict "TIMEOUT_SECONDS" ((.Values.jobs).timeoutSeconds | default 240 | int) }}
 {{- $_ := set $env "HAS_AUTHORIZER" (include "millrace.security" . | fromYaml).hasAuthorizer }}
 {{- $_ = set $env "DEFAULTS_CHANGED" (ne (include "millrace.inSync" $running) (include "millrace.inSync" .Values.replicas)) }}
-{{- $volumes := dict "users" (include "millrace.usersVolume" . | fromYaml) "applied" (dict "configMap" (dict "name" (print $name "-applied") "optional" true)) }}
+{{- $volumes := dict "users" (include "millrace.usersVolume" . | fromYaml) }}
+{{- $records := dict }}
+{{- range list "attempted" "applied" }}
+  {{- $_ = set $volumes . (dict "configMap" (dict "name" (print $name "-" .) "optional" true)) }}
+  {{- $_ = set $records . (lookup "v1" "ConfigMap" $.Release.Namespace (print $name "-" .) | dig "data" dict) }}
+{{- end }}
+{{- $unfinished := eq (get $records.attempted "revision") (get $records.applied "revision") | ternary "" (get $records.attempted "wanted") }}
+---
+# What this job, and those that have failed since the last success, may have done. A rollback leaves it, and so undoes that.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-attempted
+  {{- include "millrace.metadata" . | nindent 2 }}
+  annotations:
+    helm.sh/hook: post-install,post-upgrade
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: before-hook-creation
+data:
+  revision: {{ quote .Release.Revision }}
+  wanted: {{ print $unfinished (include "millrace.wanted" .) | splitList "\n" | uniq | join "\n" | quote }}
 ---
 {{ include "millrace.job" (dict "root" . "suffix" "apply" "script" "apply" "hooks" $hooks "env" $env "volumes" $volumes) }}
 ---
@@ -25,6 +45,7 @@ metadata:
     helm.sh/hook-weight: "1"
     helm.sh/hook-delete-policy: before-hook-creation
 data:
+  revision: {{ quote .Release.Revision }}
   wanted: {{ include "millrace.wanted" . | quote }}
 {{- end }}
 {{- end }}

@@ -23,9 +23,6 @@ spec:
         checksum/config: {{ include "millrace.serverProperties" . | sha256sum | quote }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
-      {{- with .Values.serviceAccountName }}
-      serviceAccountName: {{ quote . }}
-      {{- end }}
       {{- include "millrace.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
       topologySpreadConstraints: {{ toJson .Values.topologySpreadConstraints }}
@@ -94,10 +91,11 @@ spec:
             - {name: console, containerPort: 8092}
             {{- end }}
           lifecycle:
-            # The broker serves on while its stop would take a partition below its minimum. The last 30 s are for the stop itself.
+            # The last 30 s are for the stop itself.
             preStop:
               exec:
-                command: [millrace, health, --may-stop, --wait, {{ sub .Values.terminationGracePeriodSeconds 30 | max 0 | quote }}]
+                {{- $seconds := sub .Values.terminationGracePeriodSeconds 30 | toString }}
+                command: {{- list "bash" "-c" (.Files.Get "files/before-stop") "before-stop" $seconds (include "millrace.domain" .) | toYaml | nindent 18 }}
           startupProbe:
             httpGet: {path: /live, port: http}
             periodSeconds: 2
