@@ -42,6 +42,7 @@ const CASES: &[Case] = &[
     ("tier_seeds", tier_seeds),
     ("wrong_node_seeds", wrong_node_seeds),
     ("clone_seeds", clone_seeds),
+    ("mirror_seeds", mirror_seeds),
 ];
 
 const ORDINARY: Recipe = Recipe::basic(Kind::Ordinary);
@@ -101,6 +102,8 @@ const WRONG_NODE: [u64; 2] = [40, 20];
 
 /// The same for seeds with clones.
 const CLONES: [u64; 2] = [16, 8];
+/// The same for seeds with a mirror.
+const MIRRORS: [u64; 2] = [24, 12];
 
 /// Runs the cases whose names contain `filter`.
 pub fn run(filter: Option<&str>) -> ExitCode {
@@ -275,6 +278,14 @@ fn clone_seeds() -> Result<String, String> {
     let recipe = Recipe::any(Kind::Clones);
     expect_counts(&repeat(recipe.plan(1))?, &["writes to a clone", "manifests", "fetches"], 1)?;
     let [fixed, fresh] = CLONES;
+    sound(recipe.plans(1, fixed).chain(recipe.plans(first_drawn_seed(), fresh)))
+}
+
+/// Seeds with a mirror. One gives the same run twice.
+fn mirror_seeds() -> Result<String, String> {
+    let recipe = Recipe::any(Kind::Mirrors);
+    expect_counts(&repeat(recipe.plan(1))?, &["comparisons"], 1)?;
+    let [fixed, fresh] = MIRRORS;
     sound(recipe.plans(1, fixed).chain(recipe.plans(first_drawn_seed(), fresh)))
 }
 

@@ -75,6 +75,8 @@ pub struct BrokerMachine {
     pub restart_at: Option<Duration>,
     /// Lines of properties that replace the usual ones.
     pub properties: String,
+    /// The id of its cluster, in a run with two.
+    pub cluster_id: Option<&'static str>,
     /// Why its last process ended without being told to.
     pub failure: Option<String>,
     status: SharedStatus,
@@ -173,6 +175,7 @@ impl Cluster {
                 machine: Machine::new(&broker_name(id), rng.random(), &network, &clock),
                 restart_at: None,
                 properties: String::new(),
+                cluster_id: None,
                 failure: None,
                 status: Arc::new(Mutex::new(Status::Down)),
                 stop: None,

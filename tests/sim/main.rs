@@ -12,6 +12,7 @@ mod faults;
 mod invariants;
 mod jobs;
 mod machine;
+mod mirrors;
 mod options;
 mod plan;
 mod planted;

@@ -5,7 +5,7 @@ That Kafka has no topic ids and no leader epoch in a fetch, and it stores messag
 before each of two backups. After the restore, librdkafka must read the same records and positions from both systems.
 `tests/run stores` installs Kafka's jars and Java 8.
 """
-import json, random, signal, socket, struct, subprocess, tempfile, time
+import json, random, socket, struct, subprocess, time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import zip_longest
@@ -16,6 +16,7 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition  # ty
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic  # type: ignore[import-not-found]
 
 import processes
+from mirrors import in_folder, say
 from processes import until
 from single_broker import BINARY, Broker, serves
 from stores import CACHE
@@ -34,7 +35,6 @@ FIRST_TIMESTAMP_MS = int(time.time() * 1000) - 3 * HOUR_MS
 COMPACTED = {"cleanup.policy": "compact", "segment.ms": str(HOUR_MS), "min.cleanable.dirty.ratio": "0.01"}
 # The records of one write to a partition.
 RECORDS = 60
-BEGAN = time.monotonic()
 
 
 @dataclass
@@ -85,25 +85,39 @@ class Record(NamedTuple):
 class OldKafka:
     """One broker and its ZooKeeper."""
 
-    def __init__(self, folder: Path) -> None:
+    last_started: subprocess.Popen
+
+    def __init__(self, folder: Path, session_ms: int = 60_000) -> None:
         self.folder, self.data = folder, folder / "data"
         zookeeper, port = processes.free_port(), processes.free_port()
         self.bootstrap = f"127.0.0.1:{port}"
         folder.mkdir()
         self.start("zookeeper", "org.apache.zookeeper.server.ZooKeeperServerMain", 32, lambda: accepts(zookeeper), {
             "dataDir": folder / "zookeeper", "clientPortAddress": "127.0.0.1", "clientPort": zookeeper, "forceSync": "no"})
-        self.start("kafka", "kafka.Kafka", 192, lambda: serves(port, 0), {
+        self.zookeeper = zookeeper
+        self.start_broker = lambda: self.start("kafka", "kafka.Kafka", 192, lambda: serves(port, 0), {
             "broker.id": 1, "listeners": f"PLAINTEXT://{self.bootstrap}", "log.dirs": self.data, "auto.create.topics.enable": "false",
-            "zookeeper.connect": f"127.0.0.1:{zookeeper}", "zookeeper.session.timeout.ms": 60_000,
+            "zookeeper.connect": f"127.0.0.1:{zookeeper}", "zookeeper.session.timeout.ms": session_ms,
             "offsets.topic.num.partitions": 1, "offsets.topic.replication.factor": 1, "transaction.state.log.num.partitions": 1,
             "transaction.state.log.replication.factor": 1, "transaction.state.log.min.isr": 1,
             "log.cleaner.backoff.ms": 100, "log.cleaner.dedupe.buffer.size": 2 << 20})
+        self.start_broker()
+
+    def kill_and_restart(self) -> None:
+        def is_forgotten() -> bool:
+            with socket.create_connection(("127.0.0.1", self.zookeeper), 5) as connection:
+                connection.sendall(b"dump")
+                return b"/brokers/ids/1" not in connection.makefile("rb").read()
+
+        self.last_started.kill()
+        until("the broker's session ends", is_forgotten, pause=0.5)
+        self.start_broker()
 
     def start(self, name: str, main_class: str, heap_mb: int, answers: Callable[[], bool], settings: dict[str, object]) -> None:
         properties = self.folder / f"{name}.properties"
         properties.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
         with open(self.folder / "output", "a") as output:
-            process = processes.begin([
+            self.last_started = process = processes.begin([
                 CACHE / "java-8/bin/java", f"-Xmx{heap_mb}m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData",
                 "-Dzookeeper.jmx.log4j.disable=true", "-cp", CACHE / "old-kafka/*", main_class, properties,
             ], cwd=self.folder, stdout=output, stderr=output)
@@ -132,10 +146,6 @@ class OldKafka:
 def accepts(port: int) -> bool:
     with socket.create_connection(("127.0.0.1", port), 5):
         return True
-
-
-def say(words: str) -> None:
-    print(f"{time.monotonic() - BEGAN:3.0f} s: {words}", flush=True)
 
 
 def millrace(bootstrap: str, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
@@ -278,7 +288,6 @@ def check_settings(bootstrap: str) -> None:
 
 
 def main(folder: Path) -> None:
-    processes.DEADLINE[0] = time.time() + 240
     place = folder / "move"
     broker = Broker("millrace", str(folder / "millrace"), {"offsets.topic.num.partitions": 1})
     broker.start()
@@ -312,13 +321,5 @@ def main(folder: Path) -> None:
     assert not different, "\n".join(different)
 
 
-signal.signal(signal.SIGTERM, signal.default_int_handler)
-with tempfile.TemporaryDirectory(prefix="millrace-old-kafka-") as temporary:
-    try:
-        main(Path(temporary))
-    except Exception:
-        for log in Path(temporary).glob("*/output"):
-            print(f"== {log}", *log.read_text(errors="replace").splitlines()[-20:], sep="\n")
-        raise
-    finally:
-        processes.end_all()
+if __name__ == "__main__":
+    in_folder(main, 240)

@@ -12,6 +12,7 @@ class Broker:
     """One broker, controller too, with its own directory."""
 
     process: subprocess.Popen
+    cluster_id = "AAAAAAAAAAAAAAAAAAAAAQ"
     # The options of Kafka's JVM.
     jvm = {"KAFKA_HEAP_OPTS": "-Xms1g -Xmx4g", "KAFKA_JVM_PERFORMANCE_OPTS": "-XX:+UseG1GC"}
 
@@ -37,7 +38,7 @@ class Broker:
         with open(self.properties, "w") as out:
             out.writelines(f"{key}={value}\n" for key, value in common.items())
         what = [binary] if system == "millrace" else [KIT + "/run-class", "kafka.tools.StorageTool"]
-        what += ["format", "-t", "AAAAAAAAAAAAAAAAAAAAAQ", "-c", self.properties]
+        what += ["format", "-t", self.cluster_id, "-c", self.properties]
         run(what)
 
     def start(self):

@@ -88,6 +88,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["tools", "decode", "model", "protocol", "metadata", "host", "tier", "storage", "quorum"],
     ),
     ("backup", &["tools", "client", "objects", "model", "protocol", "host"]),
+    ("mirror", &["tools", "client", "model", "protocol", "host"]),
     ("decode", &["model", "protocol"]),
     ("edge", &["client", "model", "security", "host"]),
     ("console", &["edge", "decode", "tools", "client", "model", "protocol", "security", "host"]),
@@ -96,8 +97,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
-            "server", "config", "tools", "offline", "backup", "console", "gateway", "client",
-            "model", "protocol", "security", "host",
+            "server", "config", "tools", "offline", "backup", "mirror", "console", "gateway",
+            "client", "model", "protocol", "security", "host",
         ],
     ),
 ];

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::source::Tree;
 
 /// Each prefix, and the document that defines its rules as a numbered list.
-pub const LISTS: [(&str, &str); 9] = [
+pub const LISTS: [(&str, &str); 10] = [
     ("REPL", "crates/replication/PROTOCOL.md"),
     ("TXN", "crates/coordinator/TRANSACTIONS.md"),
     ("QUEUE", "crates/queue/QUEUES.md"),
@@ -15,6 +15,7 @@ pub const LISTS: [(&str, &str); 9] = [
     ("FILE", "crates/storage/OWNERSHIP.md"),
     ("KEY", "crates/storage/KEYS.md"),
     ("CRYPT", "crates/host/ENCRYPTION.md"),
+    ("MIRROR", "crates/mirror/MIRRORS.md"),
     ("GATE", "crates/gateway/HTTP.md"),
 ];
 

@@ -3,7 +3,6 @@
 use millrace_client::{ClientError, ClusterClient};
 use millrace_model::ErrorCode;
 use millrace_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
-use millrace_protocol::messages::describe_client_quotas_request::DescribeClientQuotasRequest;
 use millrace_protocol::messages::describe_delegation_token_request::DescribeDelegationTokenRequest;
 use millrace_tools::failure::Failure;
 
@@ -57,16 +56,8 @@ pub async fn restore_acls(cluster: &ClusterClient, acls: &[Acl]) -> Result<(), F
 
 /// The quotas of all users, client ids and addresses.
 pub async fn quotas(cluster: &ClusterClient) -> Result<Vec<Quota>, Failure> {
-    let read = || async {
-        let answer = cluster.call(&DescribeClientQuotasRequest::default()).await?;
-        ClientError::check(answer.error_code, answer.error_message).map(|()| answer.entries)
-    };
-    let entries = retry(cluster, read).await.map_err(cannot("read the quotas"))?;
-    let quotas = entries.into_iter().flatten().map(|entry| Quota {
-        entity: entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name)).collect(),
-        values: entry.values.into_iter().map(|quota| (quota.key, quota.value)).collect(),
-    });
-    Ok(quotas.collect())
+    let all = retry(cluster, || cluster.all_quotas()).await.map_err(cannot("read the quotas"))?;
+    Ok(all.into_iter().map(|(entity, values)| Quota { entity, values }).collect())
 }
 
 /// Sets quotas. Other quotas stay.

@@ -3,8 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_client::{ClientError, ClusterClient, GroupListing};
-use millrace_model::topic_names::GROUP_OFFSETS;
+use millrace_client::{ClientError, ClusterClient};
 use millrace_model::{ErrorCode, Offset};
 use millrace_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -28,7 +27,8 @@ pub type Groups = BTreeMap<String, Vec<Position>>;
 /// The positions of all groups. Share groups are named in `not_saved` while they are switched off,
 /// since brokers do not tell their start offsets then.
 pub async fn save(cluster: &ClusterClient, not_saved: &mut Vec<String>) -> Result<Groups, Failure> {
-    let mut listed = retry(cluster, || list(cluster)).await.map_err(cannot("list the groups"))?;
+    let mut listed =
+        retry(cluster, || cluster.list_every_group()).await.map_err(cannot("list the groups"))?;
     let queues = listed.iter().filter(|group| group.is_share()).count();
     if queues > 0 {
         let level = retry(cluster, || share_support::level(cluster)).await;
@@ -111,23 +111,6 @@ pub async fn restore(cluster: &ClusterClient, groups: &Groups) -> Result<(), Fai
         })
     });
     concurrently(commits).await.map(drop)
-}
-
-/// No broker lists a group whose coordinator is absent or moving, so that is an error.
-async fn list(cluster: &ClusterClient) -> Result<Vec<GroupListing>, ClientError> {
-    let coordinators = || async {
-        let answer = cluster.refresh(Some(&[GROUP_OFFSETS]), false).await?;
-        let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        let leaders = partitions.map(|partition| (partition.partition_index, partition.leader_id));
-        Ok::<_, ClientError>(BTreeMap::from_iter(leaders))
-    };
-    let before = coordinators().await?;
-    let listed = cluster.list_groups(&[], &[]).await?;
-    if before.values().any(|leader| *leader < 0) || before != coordinators().await? {
-        let message = Some(format!("a partition of {GROUP_OFFSETS} has no leader"));
-        return Err(ClientError::Broker { code: ErrorCode::LeaderNotAvailable, message });
-    }
-    Ok(listed)
 }
 
 async fn fetch_shared(cluster: &ClusterClient, id: &str) -> Result<Vec<Position>, ClientError> {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use millrace_client::ClusterClient;
 use millrace_client::admin::configs::{ConfigEntry, ConfigKind};
 use millrace_client::admin::shared_configs::Derived;
+use millrace_model::MirrorOf;
 use millrace_tools::failure::Failure;
 
 use crate::manifest::{Inherited, Manifest, Settings, Topic};
@@ -119,7 +120,8 @@ pub async fn of_topics(cluster: &ClusterClient, names: &[&str]) -> BTreeMap<Stri
 fn topic_with(entries: &[ConfigEntry]) -> Topic {
     let mut settings = Settings::new();
     let mut inherited = Inherited::new();
-    for entry in entries {
+    // A restored topic follows no source (MIRROR-1).
+    for entry in entries.iter().filter(|entry| entry.name != MirrorOf::SETTING) {
         let Some(value) = &entry.value else { continue };
         // The throttles of a reassignment name brokers of this cluster.
         if entry.config_source == OF_TOPIC && !entry.name.ends_with(".throttled.replicas") {

@@ -20,7 +20,7 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Look after data",
-        "backup restore get-offsets records erase tier all-groups txn transactions share-groups \
+        "backup restore mirror get-offsets records erase tier all-groups txn transactions share-groups \
          console-share-consumer streams-groups streams-application-reset",
     ),
     ("Control access", "acls delegation-tokens security"),

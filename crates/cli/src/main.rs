@@ -77,6 +77,8 @@ enum Command {
     Backup(millrace_backup::save::BackupArgs),
     /// Bring a backup back, each record at its offset
     Restore(millrace_backup::restore::RestoreArgs),
+    /// Follow another cluster at the same offsets, and move from it
+    Mirror(millrace_mirror::cli::MirrorArgs),
     /// Find out why a client is let in or refused
     Security(security::SecurityArgs),
     /// Ask a broker on this machine whether it is ready
@@ -167,6 +169,10 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Config(args) => block_on(Box::pin(config::run(args))),
         Command::Backup(args) => millrace_backup::save::run(&args),
         Command::Restore(args) => millrace_backup::restore::run(&args),
+        Command::Mirror(args) => millrace_mirror::cli::run(&args, || {
+            let levels = std::env::var("RUST_LOG").ok();
+            millrace_server::telemetry::logging::begin_without_node(levels.as_deref());
+        }),
         Command::Security(args) => block_on(Box::pin(security::run(args))),
         Command::Health(args) => block_on(Box::pin(health::run(args))),
         Command::Bench(args) => bench::run(args),

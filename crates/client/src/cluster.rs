@@ -245,7 +245,7 @@ impl ClusterClient {
     }
 
     /// A connection for one caller alone, whose answers wait for room in `answer_memory`.
-    pub(crate) async fn open_within(
+    pub async fn open_within(
         &self,
         node: &BrokerNode,
         answer_memory: Option<Arc<Budget>>,
@@ -416,7 +416,7 @@ impl ClusterClient {
     }
 
     /// A broker's address as last seen.
-    pub(crate) fn cached_broker(&self, id: BrokerId) -> Option<BrokerNode> {
+    pub fn cached_broker(&self, id: BrokerId) -> Option<BrokerNode> {
         self.cache().nodes.get(&id).cloned()
     }
 
@@ -487,7 +487,7 @@ impl ClusterClient {
 
     /// Notes that a broker's metadata were wrong, for instance because it is cut off from the
     /// cluster: the next request goes to another broker.
-    pub(crate) fn note_stale_metadata(&self) {
+    pub fn note_stale_metadata(&self) {
         let mut cache = self.cache();
         if !std::mem::replace(&mut cache.is_counted_stale, true) {
             cache.stale_answers += 1;

@@ -5,7 +5,7 @@ mod seek;
 mod single_fetch;
 mod targets;
 mod unread;
-mod visible;
+pub mod visible;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use millrace_model::topic_names::GROUP_OFFSETS;
 use millrace_model::{ErrorCode, LeaderEpoch, Offset};
 use millrace_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use millrace_protocol::messages::consumer_group_describe_response as described;
@@ -167,6 +168,24 @@ impl ClusterClient {
             }
         }
         Ok(groups.into_values().collect())
+    }
+
+    /// All groups. No broker lists a group whose coordinator is absent or moving, so that is an error.
+    pub async fn list_every_group(&self) -> Result<Vec<GroupListing>, ClientError> {
+        let coordinators = || async {
+            let answer = self.refresh(Some(&[GROUP_OFFSETS]), false).await?;
+            let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+            let leaders =
+                partitions.map(|partition| (partition.partition_index, partition.leader_id));
+            Ok::<_, ClientError>(BTreeMap::from_iter(leaders))
+        };
+        let before = coordinators().await?;
+        let listed = self.list_groups(&[], &[]).await?;
+        if before.values().any(|leader| *leader < 0) || before != coordinators().await? {
+            let message = Some(format!("a partition of {GROUP_OFFSETS} has no leader"));
+            return Err(ClientError::Broker { code: ErrorCode::LeaderNotAvailable, message });
+        }
+        Ok(listed)
     }
 
     /// One group in full, of the consumer protocol or the classic one.

@@ -32,6 +32,7 @@ pub use cluster::{
     BrokerNode, ClusterClient, PartitionMetadata, Refresh, RetryLimit, RetryPolicy, TopicMetadata,
 };
 pub use connection::{Connection, KafkaRequest};
+pub use consumer::visible;
 pub use consumer::{
     CommittedBatches, Consumer, ConsumerOptions, ConsumerRecord, FetchedBatches, StartPosition,
 };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
-use millrace_model::{BrokerId, NodeAddress, Voter};
+use millrace_model::{BrokerId, MirrorOf, NodeAddress, Voter};
 
 /// The type of a property's value (`ConfigDef.Type`), with its number in DescribeConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,6 +100,10 @@ pub(super) fn check(rule: &str, name: &str, value: Option<&str>) -> Result<(), S
             split_list(text).into_iter().try_for_each(|entry| parse_voter(entry).map(drop))
         }
         ("list of host:port", Some(text)) => check_servers(name, text),
+        ("NAME:CLUSTER-ID:TOPIC-ID", Some(text)) => require(
+            MirrorOf::parse(text).is_some(),
+            "Value must be NAME:CLUSTER-ID:TOPIC-ID; leave this setting to millrace mirror",
+        ),
         ("[1,...,9] or -1", Some(text)) => require(
             matches!(text.parse(), Ok(-1 | 1..=9)),
             "Value must be between 1 and 9 or equal to -1",

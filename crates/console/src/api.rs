@@ -12,6 +12,7 @@ mod configs;
 mod empty;
 mod groups;
 mod messages;
+mod mirrors;
 mod moves;
 mod quotas;
 mod resend;

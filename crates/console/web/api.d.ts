@@ -142,6 +142,20 @@ declare namespace Api {
   }
   interface Topic extends TopicHead, Rights, Page<Partition> {
     id: string;
+    mirror: Mirror | null;
+  }
+  interface Mirror {
+    name: string;
+    source: string;
+    status: {
+      mirror: string;
+      state: string;
+      problem: string;
+      is_stale: boolean;
+      lag_records: number;
+      lag_ms: number;
+      skipped: number;
+    } | null;
   }
   interface Partition {
     partition: number;

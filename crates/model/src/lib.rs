@@ -13,6 +13,7 @@ mod id;
 pub mod limits;
 pub mod liveness;
 mod matched;
+mod mirror;
 mod number;
 mod planted;
 mod principal;
@@ -33,6 +34,7 @@ pub use erasure::{ErasedKeys, ErasureEnd};
 pub use error::ErrorCode;
 pub use id::{PartitionId, TopicName, TopicNameError};
 pub use matched::Matched;
+pub use mirror::MirrorOf;
 pub use number::{
     BrokerEpoch, BrokerId, ControllerEpoch, ImageVersion, LeaderEpoch, Offset, PartitionEpoch,
     ProducerEpoch, ProducerId, Sequence,

@@ -252,6 +252,26 @@ planted! {
     StateKeepsLeaderEpoch,
     /// Partitions keep their shared state when the replication settings of their topic change.
     StateKeepsOldSettings,
+    /// A transaction may include a mirror, and so writes its marker there.
+    MarkerInMirror,
+    /// A topic that is no mirror takes the batches of a mirror's process.
+    AppendAfterPromotion,
+    /// A mirror copies the records of aborted transactions.
+    AbortedKept,
+    /// A mirror takes a fetch without records for a gap up to the source's end.
+    EmptyAnswerIsGap,
+    /// A mirror goes on at its end without comparing the logs.
+    NoComparison,
+    /// A mirror's log start follows the source before the positions of groups do.
+    StartBeforePositions,
+    /// A mirror stores a position that lies beyond its records.
+    PositionBeyondEnd,
+    /// A mirror overwrites the positions of a group that has moved.
+    MovedGroupOverwritten,
+    /// A promotion waits for the source's high watermark, and not for its log end.
+    PromotedByHighWatermark,
+    /// A failover leaves no gap behind the copied records.
+    NoGap,
 }
 
 #[cfg(feature = "planted")]

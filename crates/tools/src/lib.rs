@@ -19,6 +19,7 @@ pub mod explanation;
 pub mod failure;
 pub mod java;
 pub mod measure;
+pub mod mirror_notes;
 pub mod output;
 mod plan_file;
 pub mod progress;
@@ -29,7 +30,7 @@ pub mod stop;
 pub mod table;
 pub mod text_file;
 mod time;
-mod topic_filter;
+pub mod topic_filter;
 mod wait_notice;
 mod workload;
 

@@ -109,8 +109,9 @@ impl Cluster {
         );
         let keys = self.encryption.as_ref().map(Encryption::properties).unwrap_or_default();
         let own = self.brokers.iter().filter(|broker| broker.id == id);
+        let cluster_id = own.clone().find_map(|broker| broker.cluster_id).unwrap_or(CLUSTER_ID);
         let text = own.fold(text + &keys, |text, broker| text + &broker.properties);
         let config = Config::parse(&text).expect("the simulation's own settings are valid");
-        Config { cluster_id: Some(CLUSTER_ID.to_owned()), ..config }
+        Config { cluster_id: Some(cluster_id.to_owned()), ..config }
     }
 }

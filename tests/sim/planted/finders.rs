@@ -41,6 +41,8 @@ pub enum Place {
     WrongNode,
     /// Seeds with clones.
     Clones,
+    /// Seeds with a mirror.
+    Mirrors,
     /// Ordinary seeds in which the metadata has snapshots.
     Snapshots,
 }
@@ -61,6 +63,7 @@ impl Place {
             Place::Transactions => (Recipe::basic(Kind::Transactions), 1_500),
             Place::WrongNode => (Recipe::any(Kind::WrongNode), 400),
             Place::Clones => (Recipe::any(Kind::Clones), 200),
+            Place::Mirrors => (Recipe::any(Kind::Mirrors), 400),
             Place::Snapshots => (Recipe::basic(Kind::Ordinary).with(&[Feature::SmallFilesRot]), 40),
         };
         recipe.plans(1, count).collect()
@@ -78,8 +81,8 @@ const SKIPPED: &str = "a fetch skipped a live record";
 pub fn of(bug: Planted) -> Finder {
     use Finder::{Case, Soak, UnitTest};
     use Place::{
-        Churn, Clones, Dormant, Drill, Encrypted, Erasure, Ordinary, Scenario, Snapshots, Tiers,
-        Transactions, WrongNode,
+        Churn, Clones, Dormant, Drill, Encrypted, Erasure, Mirrors, Ordinary, Scenario, Snapshots,
+        Tiers, Transactions, WrongNode,
     };
     #[allow(clippy::enum_glob_use, reason = "the table names every variant")]
     use Planted::*;
@@ -132,6 +135,16 @@ pub fn of(bug: Planted) -> Finder {
             Case(Erasure, "a disk holds an erased record")
         }
         ErasureIgnoresEnd => Case(Erasure, "a record that came after its order is lost"),
+
+        // Mirrors.
+        MarkerInMirror | AbortedKept | EmptyAnswerIsGap | NoComparison => {
+            Case(Mirrors, "one history")
+        }
+        AppendAfterPromotion => Case(Mirrors, "nothing foreign follows the cut"),
+        StartBeforePositions | PositionBeyondEnd => Case(Mirrors, "no group skips a record"),
+        MovedGroupOverwritten => Case(Mirrors, "a moved group stays"),
+        PromotedByHighWatermark => Case(Mirrors, "promotion loses nothing"),
+        NoGap => Case(Mirrors, "no offset names two records"),
 
         // Transactions.
         AnswersBeforeCommit | MarkerCleanedEarly => Case(Scenario, "whole or not at all"),

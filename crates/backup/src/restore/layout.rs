@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use millrace_model::{Offset, ProducerEpoch, ProducerId, Timestamp};
-use millrace_protocol::batch::restored::{MAX_SPAN, detached, filler};
-use millrace_protocol::batch::{self, BatchBuilder, BatchHeader, BatchOptions, ControlType};
+use millrace_protocol::batch::restored::{MAX_SPAN, abort_marker, detached, filler};
+use millrace_protocol::batch::{self, BatchHeader};
 
 use crate::limits::REQUEST_BYTES;
 use crate::manifest::Partition;
@@ -88,19 +88,9 @@ impl Layout<'_> {
         let mut piece = BytesMut::new();
         for ((id, (epoch, _)), offset) in self.saved.open_transactions.iter().zip(self.saved.end..)
         {
-            let mut marker = BatchBuilder::new(BatchOptions {
-                base_offset: Offset(offset),
-                producer_id: ProducerId(*id),
-                producer_epoch: ProducerEpoch(*epoch),
-                transactional: true,
-                control: true,
-                ..BatchOptions::default()
-            });
-            // The value is version 0 of Kafka's `EndTxnMarker`, with coordinator epoch 0.
-            marker.push(self.time, Some(&ControlType::Abort.key()), Some(&[0; 6]), &[]);
-            let marker = marker.build().expect("only compression can fail");
-            let header = BatchHeader::parse(&marker).expect("the batch is whole");
-            piece.extend_from_slice(&detached(&header, &marker));
+            let marker =
+                abort_marker(Offset(offset), ProducerId(*id), ProducerEpoch(*epoch), self.time);
+            piece.extend_from_slice(&marker);
         }
         piece.freeze()
     }
@@ -135,12 +125,6 @@ pub fn headers(piece: &[u8]) -> impl Iterator<Item = BatchHeader> {
     batch::batches(piece).map_while(|batch| batch.ok()?.header().ok())
 }
 
-/// Whether a restore made this batch to span a gap.
-pub fn is_filler(header: &BatchHeader) -> bool {
-    let own = filler(header.base_offset, header.next_offset());
-    BatchHeader::parse(&own).is_ok_and(|own| own.crc == header.crc)
-}
-
 /// The batches of a continuation from an offset on that fit one request, and the offset behind them.
 pub fn next_request(piece: &[u8], from: i64) -> Option<(&[u8], i64)> {
     let mut skipped = 0;
@@ -162,7 +146,8 @@ pub fn next_request(piece: &[u8], from: i64) -> Option<(&[u8], i64)> {
 
 #[cfg(test)]
 mod tests {
-    use millrace_protocol::batch::restored::RestoredBatches;
+    use millrace_protocol::batch::restored::{RestoredBatches, is_filler};
+    use millrace_protocol::batch::{BatchBuilder, BatchOptions};
 
     use super::*;
     use crate::manifest::DataFile;

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use millrace_client::ClientError;
 use millrace_model::{ErrorCode, Offset};
-use millrace_protocol::batch::BatchHeader;
+use millrace_protocol::batch::{BatchHeader, restored};
 use millrace_tools::failure::Failure;
 use millrace_tools::progress::Progress;
 
@@ -33,7 +33,7 @@ impl TargetLog<'_> {
         let fits = match self.leader.batch_before(end).await? {
             // Records are deleted only from a complete log.
             None => end == self.layout.end(),
-            Some(last) if layout::is_filler(&last) => self.is_gap(&last).await?,
+            Some(last) if restored::is_filler(&last) => self.is_gap(&last).await?,
             Some(last) => layout::headers(&self.piece(self.layout.piece_of(end - 1)).await?)
                 .any(|own| (own.base_offset, own.crc) == (last.base_offset, last.crc)),
         };

@@ -35,7 +35,21 @@ impl ClusterClient {
         let components = exact.chain(any).collect();
         let request =
             DescribeClientQuotasRequest { components, strict: true, ..Default::default() };
-        let answer = self.call_controller(&request).await?;
+        self.quotas_by(&request).await
+    }
+
+    /// The quotas of all users, client ids and addresses.
+    pub async fn all_quotas(
+        &self,
+    ) -> Result<BTreeMap<QuotaEntity, BTreeMap<String, f64>>, ClientError> {
+        self.quotas_by(&DescribeClientQuotasRequest::default()).await
+    }
+
+    async fn quotas_by(
+        &self,
+        request: &DescribeClientQuotasRequest,
+    ) -> Result<BTreeMap<QuotaEntity, BTreeMap<String, f64>>, ClientError> {
+        let answer = self.call_controller(request).await?;
         ClientError::check(answer.error_code, answer.error_message)?;
         let entries = answer.entries.into_iter().flatten().map(|entry| {
             let entity = entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name));

@@ -59,6 +59,8 @@ macro_rules! kafka_requests {
 kafka_requests! {
     look_up_key_request::LookUpKeyRequest => look_up_key_response::LookUpKeyResponse;
     list_offsets_request::ListOffsetsRequest => list_offsets_response::ListOffsetsResponse;
+    offset_for_leader_epoch_request::OffsetForLeaderEpochRequest
+        => offset_for_leader_epoch_response::OffsetForLeaderEpochResponse;
     create_topics_request::CreateTopicsRequest => create_topics_response::CreateTopicsResponse;
     delete_topics_request::DeleteTopicsRequest => delete_topics_response::DeleteTopicsResponse;
     create_partitions_request::CreatePartitionsRequest

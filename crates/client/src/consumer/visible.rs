@@ -12,18 +12,15 @@ use millrace_protocol::batch::{self, BatchError, ControlType, RawBatch};
 use millrace_protocol::messages::fetch_response::AbortedTransaction;
 
 /// The outcome for one partition of a fetch.
-pub(super) struct Visible {
+pub struct Visible {
     /// The positions, in bytes, of runs of batches to hand on.
-    pub(super) runs: Vec<Range<usize>>,
+    pub runs: Vec<Range<usize>>,
     /// The offset after the last whole batch, visible or not.
-    pub(super) next_offset: Offset,
+    pub next_offset: Offset,
 }
 
 /// Leaves out control batches, those of `aborted` transactions, and a last batch that is cut off.
-pub(super) fn select(
-    batches: &[u8],
-    aborted: &[AbortedTransaction],
-) -> Result<Visible, BatchError> {
+pub fn select(batches: &[u8], aborted: &[AbortedTransaction]) -> Result<Visible, BatchError> {
     let ahead: BTreeSet<_> =
         aborted.iter().map(|a| (Offset(a.first_offset), a.producer_id)).collect();
     let mut ahead = ahead.into_iter().peekable();

@@ -19,7 +19,7 @@ use millrace_protocol::report::{self, TierSizeReport};
 use serde_json::{Value, json};
 
 use super::{Call, cluster, long, once_shown, operations, sum};
-use crate::api::census;
+use crate::api::{census, mirrors};
 use crate::error::{Kind, Result};
 use crate::limits::OPTIONAL_CALL_TIMEOUT;
 
@@ -184,6 +184,7 @@ pub async fn describe(Call { state, client, principal, params }: Call) -> Result
         })
     });
     answer["id"] = topic.topic_id.to_string().into();
+    answer["mirror"] = Box::pin(mirrors::of_topic(&client, &topic)).await.into();
     answer["operations"] = operations(topic.topic_authorized_operations);
     answer["total"] = total.into();
     answer["items"] = items.collect();

@@ -171,6 +171,9 @@ impl SharePartition {
         if !is_enabled {
             return Err("the topic lacks errors.deadletterqueue.group.enable=true".to_owned());
         }
+        if own.contains_key(topic::MILLRACE_MIRROR_OF.name) {
+            return Err("the topic is a mirror; promote it first".to_owned());
+        }
         let max_bytes: usize = topic::get(given, own, topic::MAX_MESSAGE_BYTES);
         let segment_bytes: usize = topic::get(given, own, topic::SEGMENT_BYTES);
         let unpacked_bytes: usize = topic::get(given, own, topic::MAX_DECOMPRESSED_MESSAGE_BYTES);

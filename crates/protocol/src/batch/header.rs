@@ -20,7 +20,7 @@ const MAX_TIMESTAMP_AT: usize = 35;
 
 pub(super) const COMPRESSION_MASK: i16 = 0x07;
 const LOG_APPEND_TIME: i16 = 0x08;
-const TRANSACTIONAL: i16 = 0x10;
+pub(super) const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
 const DELETE_HORIZON: i16 = 0x40;
 
@@ -248,7 +248,7 @@ pub fn set_max_timestamp(batch: &mut [u8], timestamp_type: TimestampType, max: T
 }
 
 /// Computes the checksum of a whole batch and writes it into its header.
-fn write_crc(batch: &mut [u8]) {
+pub(super) fn write_crc(batch: &mut [u8]) {
     let crc = crc32c::crc32c(&batch[ATTRIBUTES_AT..]);
     batch[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
 }

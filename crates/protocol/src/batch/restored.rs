@@ -1,4 +1,4 @@
-//! Batches that come back from a backup, and keep their offsets and timestamps.
+//! Batches that come from a backup or from the source of a mirror, and keep their offsets and timestamps.
 //!
 //! They travel in a Produce request whose `acks` is [`ACKS`]. A broker without this extension
 //! refuses that value, so it never appends them at other offsets. The first batch must begin at the
@@ -9,13 +9,21 @@ use millrace_model::{
     ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp,
 };
 
-use super::{BatchError, BatchHeader, HEADER_BYTES, RecordSet, Refusal, check_crc, stamp};
+use super::header::{TRANSACTIONAL, write_crc};
+use super::{
+    BatchBuilder, BatchError, BatchHeader, BatchOptions, ControlType, HEADER_BYTES, RecordSet,
+    Refusal, check_crc, stamp,
+};
 use crate::compression::output_limit;
 
 /// The `acks` of a request with restored batches. The answer waits as for acks=all.
 pub const ACKS: i16 = -0x4d52;
 
-/// The empty tagged field of a Produce response by which a broker shows that it knows [`ACKS`].
+/// Like [`ACKS`], for a topic that is a mirror. Each topic takes only one of the two (MIRROR-3).
+pub const MIRROR_ACKS: i16 = -0x4d53;
+
+/// The empty tagged field of a Produce response by which a broker shows that it knows the request's
+/// [`ACKS`] or [`MIRROR_ACKS`].
 pub const RESPONSE_TAG: u32 = 0x4d52;
 
 /// The most offsets that one request adds to a partition. A log needs a segment for every 2^31.
@@ -122,6 +130,49 @@ pub fn detached(header: &BatchHeader, batch: &[u8]) -> BytesMut {
         header.base_sequence = Sequence::NONE;
     }
     header.into_batch(&batch[HEADER_BYTES..])
+}
+
+/// Adds the whole batch of `header` to `out`, without its producer and outside of any transaction.
+pub fn put_plain(out: &mut BytesMut, header: &BatchHeader, batch: &[u8]) {
+    let plain = BatchHeader {
+        attributes: header.attributes & !TRANSACTIONAL,
+        producer_id: ProducerId::NONE,
+        producer_epoch: ProducerEpoch::NONE,
+        base_sequence: Sequence::NONE,
+        ..*header
+    };
+    let start = out.len();
+    out.extend_from_slice(&plain.to_bytes());
+    out.extend_from_slice(&batch[HEADER_BYTES..]);
+    if plain != *header {
+        write_crc(&mut out[start..]);
+    }
+}
+
+/// A [`detached`] marker that aborts the transaction of this producer, if it has one.
+pub fn abort_marker(
+    base_offset: Offset,
+    producer_id: ProducerId,
+    producer_epoch: ProducerEpoch,
+    time: Timestamp,
+) -> BytesMut {
+    let mut marker = BatchBuilder::new(BatchOptions {
+        base_offset,
+        producer_id: ProducerId(producer_id.get() | FIRST_PRODUCER_ID),
+        producer_epoch,
+        transactional: true,
+        control: true,
+        ..BatchOptions::default()
+    });
+    // The value is version 0 of Kafka's `EndTxnMarker`, with coordinator epoch 0.
+    marker.push(time, Some(&ControlType::Abort.key()), Some(&[0; 6]), &[]);
+    marker.build().expect("only compression can fail")
+}
+
+/// Whether [`filler`] made this batch.
+pub fn is_filler(header: &BatchHeader) -> bool {
+    let own = filler(header.base_offset, header.next_offset());
+    BatchHeader::parse(&own).is_ok_and(|own| own.crc == header.crc)
 }
 
 /// Batches without records that take the offsets from `from` up to, but without, `to`. Consumers

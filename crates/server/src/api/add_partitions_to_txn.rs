@@ -4,7 +4,8 @@
 //! - 4: for brokers only, with several transactions and `verifyOnly`; 5: TRANSACTION_ABORTABLE
 //!   (both KIP-890). Millrace's own brokers use `proto/transactions.proto` for this.
 //!
-//! If one partition of a transaction is refused, none is added.
+//! If one partition of a transaction is refused, none is added. A mirror gets CONCURRENT_TRANSACTIONS,
+//! after which producers retry (MIRROR-2).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use millrace_protocol::messages::add_partitions_to_txn_response::{
 
 use super::Context;
 use crate::api::common::internal::is_internal;
+use crate::api::common::mirrors;
 use crate::api::common::transactions::{
     self, authorize_writer, code_for, connection_of, find_partition,
 };
@@ -88,6 +90,10 @@ async fn add(
             return results(context, topics, |partition| refusal(partition).or(others));
         }
         partitions.insert(partition);
+    }
+    let mut known = topics.iter().filter_map(|topic| image.topic_named(&topic.name));
+    if known.any(|topic| mirrors::refuses_transactions(&image, topic)) {
+        return results(context, topics, |_| Some(ErrorCode::ConcurrentTransactions));
     }
     let producer = Producer::new(transaction.producer_id, transaction.producer_epoch);
     let partitions = partitions.into_iter().collect();

@@ -10,6 +10,7 @@ pub(super) mod fields;
 pub(super) mod groups;
 pub(super) mod internal;
 pub(super) mod loggers;
+pub(super) mod mirrors;
 pub(super) mod mutations;
 pub(super) mod partition_reader;
 pub(super) mod repeats;

@@ -22,7 +22,8 @@
 //! The first batch of a transaction waits for its coordinator (`transaction`). Needs Write on the
 //! topic, and for transactional batches on the transactional id.
 //!
-//! One value of `acks` that Kafka refuses marks the batches of a backup (`restore`).
+//! Two values of `acks` that Kafka refuses mark the batches of a backup and of a mirror (`restore`). A
+//! mirror answers all other batches with NOT_ENOUGH_REPLICAS.
 
 mod append;
 mod append_blockers;
@@ -67,7 +68,7 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
     let start = move |context, produce| {
         append(context, produce, correlation_id, throttle_time_ms, deadline)
     };
-    if blockers.is_empty() && produce.transaction.is_none() && produce.acks != restored::ACKS {
+    if blockers.is_empty() && produce.transaction.is_none() && !restore::is_meant(produce.acks) {
         return Ok(PipelinedRequest::Started(start(context, produce)));
     }
     let held = append_blockers::hold_replicas(&context, &produce);
@@ -80,7 +81,7 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
         for blocker in blockers {
             blocker.wait(&context, deadline).await;
         }
-        if produce.acks == restored::ACKS {
+        if restore::is_meant(produce.acks) {
             let topics = Box::pin(restore::append_all(&context, produce)).await;
             return Ok(answer(
                 context,

@@ -2,7 +2,8 @@
 //!
 //! For `kafka-transactions.sh abort` (KIP-664): coordinators send their markers by gRPC. A marker is
 //! refused if the partition knows a newer producer epoch or coordinator epoch. The answer leaves when
-//! the marker is committed. Needs Alter or ClusterAction on the cluster.
+//! the marker is committed. Needs Alter or ClusterAction on the cluster. A mirror gets
+//! INVALID_TOPIC_EXCEPTION (MIRROR-2).
 //!
 //! - 1: flexible; 2: the transaction version (KIP-1228), which changes nothing for a tool's marker.
 
@@ -18,6 +19,7 @@ use millrace_storage::{Marker, MarkerSource};
 
 use super::Context;
 use crate::api::common::errors::{code_of_read, replica_of};
+use crate::api::common::mirrors;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 2);
@@ -54,8 +56,11 @@ async fn write(
     index: i32,
 ) -> Result<(), ErrorCode> {
     let image = context.node.image();
-    let topic = image.topic_named(name).ok_or(ErrorCode::UnknownTopicOrPartition)?.id;
-    let id = PartitionId { topic, index };
+    let topic = image.topic_named(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    if mirrors::refuses_transactions(&image, topic) {
+        return Err(ErrorCode::InvalidTopicException);
+    }
+    let id = PartitionId { topic: topic.id, index };
     let view = replica_of(context, &image, id).await?.offsets(None, false);
     let leader_epoch = view.map_err(|failure| code_of_read(&failure))?.leader_epoch;
     if sent.producer_id < 0 || sent.producer_epoch < 0 {

@@ -15,13 +15,18 @@ import { configTable } from "./configs.js";
 import { emptyButton } from "./empty.js";
 import { groupTable } from "./groups.js";
 import { messagesTab } from "./messages.js";
+import { mirrorBanner } from "./mirror.js";
 import { produce } from "./produce.js";
 
 /** @param {string} name */
 export async function topicPage(name) {
   const topic = await get("topic", { topic: name, limit: 1 });
   const note = `${plural(topic.partitions, "partition")} · replication factor ${topic.replication_factor} · id ${topic.id}`;
-  const badges = [topicBadge(topic), topic.internal && badge("Internal")];
+  const badges = [
+    topicBadge(topic),
+    topic.internal && badge("Internal"),
+    topic.mirror && badge("Mirror"),
+  ];
   const actions = [
     unless(
       refusal(topic, "DELETE"),
@@ -33,7 +38,7 @@ export async function topicPage(name) {
       button("Add partitions", () => addPartitions(topic)),
     ),
     unless(
-      refusal(topic, "WRITE"),
+      topic.mirror ? "A mirror takes messages only from its source." : refusal(topic, "WRITE"),
       button("Produce", () => produce(topic), "primary"),
     ),
   ];
@@ -42,6 +47,7 @@ export async function topicPage(name) {
       { title: name, parent: link("Topics", ["topics"]), badges, note },
       topic.internal ? emptyButton(topic) : actions,
     ),
+    topic.mirror && mirrorBanner(topic.mirror),
     await tabs({
       Messages: () => messagesTab(topic),
       Partitions: () => partitionTable(name),

@@ -18,6 +18,7 @@ use super::transaction;
 use crate::api::Context;
 use crate::api::common::errors::{PartitionError, append_error, code_of_append};
 use crate::api::common::internal::{self, is_internal};
+use crate::api::common::mirrors;
 use crate::net::refusal::ClientRefusal;
 
 /// The result for one topic.
@@ -116,6 +117,7 @@ pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcom
     let _wakeups = HeldWakeups::begin();
     let topics = produce.topics.into_iter().map(|sent| {
         let topic = writable_topic(context, &image, &sent);
+        let mirror = topic.ok().and_then(|topic| mirrors::mirror_of(&image, topic));
         let TopicBatches { name, id, partitions, .. } = sent;
         let partitions = partitions.into_iter().map(
             |PartitionBatches { index, batches, not_joined, checked, .. }| {
@@ -126,6 +128,7 @@ pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcom
                     id,
                     index,
                     topic,
+                    mirror,
                     not_joined,
                     acks,
                 };
@@ -152,6 +155,8 @@ struct PartitionTarget<'a> {
     index: i32,
     /// The topic, if it exists and the client may write to it.
     topic: Result<&'a Topic, ErrorCode>,
+    /// The mirror that the topic belongs to.
+    mirror: Option<&'a str>,
     /// Why the partition is not part of the batch's transaction.
     not_joined: Option<ErrorCode>,
     /// What the response waits for; `None` if the request's `acks` is invalid.
@@ -215,6 +220,9 @@ impl PartitionTarget<'_> {
         if is_closed_to_client(context, topic) {
             let message = format!("Cannot append to internal topic {name}");
             return Err(PartitionError::with(ErrorCode::InvalidTopicException, message));
+        }
+        if let Some(mirror) = self.mirror {
+            return Err(mirrors::refusal(name, mirror));
         }
         let id = PartitionId { topic: topic.id, index };
         // The replica may not have seen this image yet, and no follower checks such a batch (REPL-1).

@@ -11,6 +11,7 @@ use super::request::ProduceBatches;
 use crate::access::authorize::Granted;
 use crate::api::Context;
 use crate::api::common::errors::PartitionError;
+use crate::api::common::mirrors;
 
 /// Since this version clients know TRANSACTION_ABORTABLE.
 const FIRST_VERSION_WITH_ABORTABLE: i16 = 11;
@@ -47,12 +48,16 @@ pub async fn join(context: &Context, produce: &mut ProduceBatches) {
         if sent.denied.is_some() || is_closed_to_client(context, topic) {
             continue;
         }
+        let is_mirror = mirrors::refuses_transactions(&image, topic);
         for partition in &mut sent.partitions {
             let Some(BatchHeader { producer_id, producer_epoch, .. }) = partition.transactional()
             else {
                 continue;
             };
-            if (producer_id, producer_epoch) == (producer, epoch) {
+            if is_mirror {
+                // This holds also if the topic is promoted before the append.
+                partition.not_joined = Some(ErrorCode::NotEnoughReplicas);
+            } else if (producer_id, producer_epoch) == (producer, epoch) {
                 ids.push(PartitionId { topic: topic.id, index: partition.index });
                 asked.push(partition);
             } else {

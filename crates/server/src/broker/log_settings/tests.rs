@@ -68,6 +68,9 @@ const BY_REPLICATION: &[&str] =
 /// The property that lets share groups write dead letters; see `coordinator_runtime::queues`.
 const BY_QUEUES: &str = "errors.deadletterqueue.group.enable";
 
+/// The property that closes a topic to producers; see `api::common::mirrors`.
+const BY_MIRRORS: &str = "millrace.mirror.of";
+
 /// Properties that change the settings of a tiered topic's log, or of its tier.
 const BY_TIERS: &[(&str, &str)] = &[
     ("local.retention.bytes", "77"),
@@ -121,6 +124,7 @@ fn every_topic_property_is_known_here() {
     ours.extend(BY_TIERS.iter().map(|(name, _)| *name));
     ours.extend(TIER_SWITCHES);
     ours.push(BY_QUEUES);
+    ours.push(BY_MIRRORS);
     ours.sort_unstable();
     let rows = properties(Scope::Topic);
     let mut rows: Vec<&str> = rows.map(|row| row.name).collect();

@@ -7,6 +7,7 @@ mod faults;
 mod groups;
 mod leaders;
 mod master_keys;
+mod mirrors;
 mod nodes;
 mod placement;
 mod quorum;
@@ -32,6 +33,7 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     groups::rebalancing,
     leaders::check,
     master_keys::check,
+    mirrors::check,
     nodes::certificates,
     nodes::clocks,
     nodes::flapping,

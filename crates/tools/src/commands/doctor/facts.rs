@@ -23,6 +23,7 @@ pub mod keys {
     pub const DURABILITY: &str = "millrace.durability";
     pub const FLUSH_MESSAGES: &str = "flush.messages";
     pub const TIERED: &str = "remote.storage.enable";
+    pub const MIRROR_OF: &str = millrace_model::MirrorOf::SETTING;
     pub const THROTTLED_REPLICAS: [&str; 2] =
         ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
     pub const VERIFICATION: &str = "transaction.partition.verification.enable";
@@ -54,6 +55,8 @@ pub struct Facts {
     /// The partitions that are being reassigned, with their new replicas; `None` if not known.
     pub moves: Option<BTreeMap<TopicPartition, Vec<BrokerId>>>,
     pub groups: BTreeMap<String, Group>,
+    /// The topics that are mirrors.
+    pub mirrors: BTreeMap<String, crate::mirror_notes::TopicStatus>,
     /// The producers whose open records are older than `--max-delay`.
     pub transactions: BTreeMap<ProducerId, Transaction>,
     /// What could not be gathered, by reason.

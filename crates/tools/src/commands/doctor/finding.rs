@@ -41,6 +41,7 @@ pub enum Check {
     Certificate,
     MasterKey,
     OpenErasure,
+    Mirror,
     Clock,
     LongTransaction,
     GroupRebalances,

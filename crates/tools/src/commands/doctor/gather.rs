@@ -3,6 +3,7 @@
 mod brokers;
 mod groups;
 mod metadata;
+mod mirrors;
 mod offsets;
 mod survey;
 mod transactions;
@@ -40,6 +41,7 @@ pub async fn facts(
         Ok(transactions) => facts.transactions = transactions,
         Err(error) => survey.failed(transactions::SUBJECT, &error),
     }
+    facts.mirrors = Box::pin(mirrors::gather(&survey, &facts)).await;
     facts.unchecked = survey.into_unchecked();
     Ok(facts)
 }

@@ -1,0 +1,289 @@
+//! The command line of `millrace mirror`, and its file.
+
+mod print;
+
+use std::collections::BTreeMap;
+use std::future::{pending, ready};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::routing::get;
+use clap::{Args, Subcommand};
+use millrace_client::ClusterClient;
+use millrace_host::http::HttpListener;
+use millrace_tools::connect::Bootstrap;
+use millrace_tools::failure::Failure;
+use millrace_tools::output::Output;
+use millrace_tools::properties::GivenProperties;
+use millrace_tools::stop::Stop;
+
+use crate::commands::{self, Order};
+use crate::limits::{HTTP, REQUEST_TIMEOUT_MS};
+use crate::mirror::Mirror;
+use crate::process::Process;
+use crate::settings::Settings;
+
+/// Follow another cluster at the same offsets, and move from it.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "The file names the mirror, and has at least source.bootstrap.servers. It may have source.* and \
+target.* (properties of the two clients), topics, exclude, groups, acls, quotas, prefix, topic.SETTING, \
+replication.factor, interval.ms and name."
+)]
+pub struct MirrorArgs {
+    #[command(subcommand)]
+    verb: Verb,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Subcommand, Debug)]
+enum Verb {
+    /// Check addresses, settings and rights, and change nothing
+    Check(File),
+    /// Copy until it is stopped; several processes share the work
+    Run {
+        #[command(flatten)]
+        file: File,
+        /// Serve /metrics and /health at this address
+        #[arg(long, value_name = "HOST:PORT")]
+        metrics: Option<String>,
+    },
+    /// Show the state and the lag of topics and groups
+    Describe(Look),
+    /// Wait until the topics have caught up, or until a group can start here
+    Wait {
+        #[command(flatten)]
+        look: Look,
+        /// Wait until this group has stopped at the source and has its positions here; may be repeated
+        #[arg(long, value_name = "ID")]
+        group: Vec<String>,
+        /// Give up after this time [default: never]
+        #[arg(long, value_name = "MS")]
+        timeout_ms: Option<u32>,
+    },
+    /// Let topics take records here, once they have all of the source's
+    Promote {
+        #[command(flatten)]
+        change: Change,
+        /// How long the source must have taken no record
+        #[arg(long, value_name = "MS", default_value_t = 5_000)]
+        quiet_ms: u32,
+        /// Also promote compacted topics that may lack a tombstone
+        #[arg(long)]
+        force: bool,
+    },
+    /// Let topics take records here at once, without the source and what was not copied
+    Failover(Change),
+    /// Make topics that exist here mirrors; they refuse producers from then on
+    Adopt(Change),
+    /// Write the new records of promoted topics to the source, with the positions of groups
+    Return(Change),
+}
+
+#[derive(Args, Debug)]
+struct File {
+    /// The mirror's properties
+    file: PathBuf,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+#[derive(Args, Debug)]
+struct Look {
+    #[command(flatten)]
+    file: File,
+    /// Only the topics whose whole name here matches; may be repeated
+    #[arg(long, value_name = "REGEX")]
+    topic: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+struct Change {
+    #[command(flatten)]
+    file: File,
+    /// The topics whose whole name here matches; may be repeated
+    #[arg(long, value_name = "REGEX", required = true)]
+    topic: Vec<String>,
+    /// Stop waiting after this time
+    #[arg(long, value_name = "MS", default_value_t = 90_000)]
+    timeout_ms: u32,
+}
+
+/// Runs `millrace mirror`. `begin_log` is called if the verb writes a log.
+pub fn run(args: &MirrorArgs, begin_log: fn()) -> Result<(), Failure> {
+    if matches!(args.verb, Verb::Run { .. }) {
+        begin_log();
+    }
+    millrace_tools::block_on(Box::pin(execute(&args.verb, args.output)))
+}
+
+async fn execute(verb: &Verb, output: Output) -> Result<(), Failure> {
+    match verb {
+        Verb::Check(file) => {
+            print::outlook(output, &Box::pin(commands::check(&*file.open()?)).await?)
+        }
+        Verb::Run { file, metrics } => Box::pin(serve(&file.open()?, metrics.as_deref())).await?,
+        Verb::Describe(Look { file, topic }) => {
+            print::description(
+                output,
+                &Box::pin(commands::describe(&*file.open()?, &order(topic, None)?)).await?,
+            );
+        }
+        Verb::Wait { look, group, timeout_ms } => {
+            let mirror = look.file.open_both().await?;
+            print::waited(
+                output,
+                group,
+                &commands::wait(&mirror, &order(&look.topic, *timeout_ms)?, group).await?,
+            );
+        }
+        Verb::Promote { change, quiet_ms, force } => {
+            let quiet = Duration::from_millis((*quiet_ms).into());
+            let order = order(&change.topic, Some(change.timeout_ms.saturating_add(*quiet_ms)))?;
+            print::promoted(
+                output,
+                &commands::promote(&*change.file.open_both().await?, &order, quiet, *force).await?,
+            );
+        }
+        Verb::Failover(change) => {
+            let mirror = change.file.open_with(false)?;
+            mirror.here.look_up(&[]).await?;
+            print::failed_over(output, &commands::failover(&mirror, &change.order()?).await?);
+        }
+        Verb::Adopt(change) => {
+            print::adopted(output, &commands::adopt(&*change.file.open()?, &change.order()?).await?)
+        }
+        Verb::Return(change) => {
+            let mirror = change.file.open_both().await?;
+            let (partitions, groups) =
+                Box::pin(commands::give_back(&mirror, &change.order()?)).await?;
+            print::returned(output, &partitions, &groups);
+        }
+    }
+    Ok(())
+}
+
+fn order(topics: &[String], timeout_ms: Option<u32>) -> Result<Order, Failure> {
+    let limit = timeout_ms.map(|ms| Duration::from_millis(ms.into()));
+    Ok(Order::new(topics, limit, |what| eprintln!("Waiting: {what}"))?)
+}
+
+async fn serve(mirror: &Arc<Mirror>, metrics: Option<&str>) -> Result<(), Failure> {
+    let stop = Stop::on_signal();
+    let process = Arc::new(Process::new(mirror));
+    if let Some(address) = metrics {
+        serve_metrics(mirror, process.clone(), address).await?;
+    }
+    let running = async {
+        for note in commands::check_start(mirror).await? {
+            tracing::warn!("{note}");
+        }
+        tracing::info!(mirror = mirror.settings.name, "the mirror runs");
+        process.run().await;
+        Ok::<(), Failure>(())
+    };
+    stop.or(Box::pin(running)).await?;
+    process.leave().await;
+    Ok(())
+}
+
+async fn serve_metrics(
+    mirror: &Mirror,
+    process: Arc<Process>,
+    address: &str,
+) -> Result<(), Failure> {
+    let host = mirror.host();
+    let parts =
+        address.trim().rsplit_once(':').and_then(|(name, port)| Some((name, port.parse().ok()?)));
+    let (name, port) = parts.ok_or_else(|| {
+        Failure::new(format!("--metrics is '{address}'; write HOST:PORT, such as 127.0.0.1:9405"))
+    })?;
+    let socket = host.network.listen(name.trim_matches(['[', ']']), port).await;
+    let socket = socket.map_err(|error| {
+        Failure::new(format!("cannot listen at {address}: {error}; give --metrics another address"))
+    })?;
+    let routes = Router::new()
+        .route("/metrics", get(move || ready(process.metrics())))
+        .route("/health", get(|| ready("ok\n")));
+    host.tasks.spawn(HttpListener::new(socket, HTTP).serve(routes, host.tasks.clone(), pending()));
+    Ok(())
+}
+
+impl Change {
+    fn order(&self) -> Result<Order, Failure> {
+        order(&self.topic, Some(self.timeout_ms))
+    }
+}
+
+impl File {
+    fn open(&self) -> Result<Arc<Mirror>, Failure> {
+        self.open_with(true)
+    }
+
+    /// For a command that waits out errors, so that a wrong address ends it at once.
+    async fn open_both(&self) -> Result<Arc<Mirror>, Failure> {
+        let mirror = self.open()?;
+        mirror.here.look_up(&[]).await?;
+        let advice = "check the lines with source. in the mirror's file; only failover works without a source";
+        mirror.source.look_up(&[]).await.map_err(|error| error.advise(advice))?;
+        Ok(mirror)
+    }
+
+    /// Reads the file. Without `needs_source` it does not open the source's key stores, which may be gone too.
+    fn open_with(&self, needs_source: bool) -> Result<Arc<Mirror>, Failure> {
+        let in_file =
+            |failure: Failure| Failure::new(format!("{}: {failure}", self.file.display()));
+        let mut given = GivenProperties::read(Some(&self.file))?;
+        if !needs_source {
+            given.take_all("source.");
+        }
+        given.resolve_providers().map_err(in_file)?;
+        given.take_all("config.providers");
+        let mut all = BTreeMap::from_iter(
+            given
+                .names()
+                .map(|name| (name.to_owned(), given.peek(name).unwrap_or_default().to_owned())),
+        );
+        let [source, target] = ["source.", "target."]
+            .map(|prefix| Vec::from_iter(all.extract_if(.., |name, _| name.starts_with(prefix))));
+        let name = self.file.file_stem().unwrap_or_default().to_string_lossy();
+        let settings = Settings::read(&name, &all).map_err(|error| in_file(error.into()))?;
+        if needs_source && !source.iter().any(|(name, _)| name == "source.bootstrap.servers") {
+            return Err(in_file(Failure::new(
+                "source.bootstrap.servers is missing; set it to the brokers that are to be copied",
+            )));
+        }
+        let here = client(&self.bootstrap, "target.", &target).map_err(in_file)?;
+        let there = if needs_source {
+            client(&Bootstrap::default(), "source.", &source).map_err(in_file)?
+        } else {
+            here.clone()
+        };
+        Ok(Mirror::new(settings, there, here))
+    }
+}
+
+/// The client with these properties of the file, whose names begin with `prefix`.
+fn client(
+    bootstrap: &Bootstrap,
+    prefix: &str,
+    own: &[(String, String)],
+) -> Result<ClusterClient, Failure> {
+    let mut properties = GivenProperties::read(bootstrap.command_config.as_ref())?;
+    own.iter().for_each(|(name, value)| properties.set(&name[prefix.len()..], value));
+    properties.set_default("request.timeout.ms", REQUEST_TIMEOUT_MS);
+    let client = bootstrap.cluster_with("mirror", &mut properties, None);
+    let client = client.map_err(|failure| Failure::new(format!("in {prefix}*: {failure}")))?;
+    if let Some((name, _)) =
+        own.iter().find(|(name, _)| properties.peek(&name[prefix.len()..]).is_some())
+    {
+        return Err(Failure::new(format!(
+            "{name} is misspelt or has no effect on a mirror's connections; correct or remove it"
+        )));
+    }
+    properties.warn_of_unused();
+    Ok(client)
+}

@@ -1,0 +1,150 @@
+//! `adopt`: topics that exist here become mirrors (MIRROR-17).
+
+use std::collections::BTreeSet;
+
+use futures::future::BoxFuture;
+use millrace_client::admin::producers::TransactionFilter;
+use millrace_model::MirrorOf;
+use millrace_tools::mirror_notes::{Notes, PartitionNote};
+
+use super::check::check_clusters;
+use super::order::{self, Order};
+use crate::core::positions::GroupNote;
+use crate::error::{Error, Result};
+use crate::groups::Groups;
+use crate::journal::{Changes, TopicNote};
+use crate::mirror::{Mirror, Topic, all};
+use crate::side::for_each;
+
+/// The states of a transaction that will still write markers.
+const UNFINISHED: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
+
+/// Makes the chosen topics that both clusters have mirrors, and returns their names.
+///
+/// # Errors
+/// If a topic belongs to another mirror or has too many partitions, or if the order's time is over.
+pub fn adopt<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Result<Vec<String>>> {
+    Box::pin(async move {
+        let mut patience = order.patience(mirror);
+        check_clusters(mirror).await?;
+        let topics = patience.insist(|| choose(mirror, order)).await?;
+        patience.insist(|| note_topics(mirror, &topics)).await?;
+        patience.insist(|| order::switch(mirror, &topics, true)).await?;
+        patience.insist(|| check_transactions(mirror, &topics)).await?;
+        patience.insist(|| note_positions(mirror, &topics)).await?;
+        Ok(topics.into_iter().map(|topic| topic.name).collect())
+    })
+}
+
+async fn choose(mirror: &Mirror, order: &Order) -> Result<Vec<Topic>> {
+    let offer = mirror.offer().await?;
+    let survey = order.survey(mirror).await?;
+    let foreign = mirror.here.mirrors_among(&Vec::from_iter(survey.others), None).await?;
+    let mut topics = survey.topics;
+    topics.retain(|topic| topic.is_mirror);
+    let mirrors = BTreeSet::from_iter(topics.iter().map(|topic| topic.name.clone()));
+    // An adoption that was interrupted is finished, and other mirrors stay as they are.
+    topics.retain(|topic| topic.note.is_adopted);
+    for (source_name, there) in &offer.topics {
+        let name = mirror.settings.name_here(source_name);
+        let here = mirror.here.client.cached_topic(&name);
+        let Some(here) = here.filter(|_| order.has(&name) && !mirrors.contains(&name)) else {
+            continue;
+        };
+        if foreign.contains(&name) {
+            return Err(Error::refusal(format!(
+                "topic {name} belongs to another mirror; promote it there first"
+            )));
+        }
+        if here.partitions.len() > there.partitions.len() {
+            return Err(Error::refusal(format!(
+                "topic {name} has more partitions here than at the source; add them there first"
+            )));
+        }
+        let origin = MirrorOf {
+            name: mirror.settings.name.clone(),
+            cluster: offer.cluster.clone(),
+            topic: there.id,
+        };
+        topics.push(Topic {
+            name,
+            source_name: source_name.clone(),
+            id: here.id,
+            partitions: here.partitions.len() as i32,
+            is_mirror: false,
+            deletes: false,
+            tombstones_ms: None,
+            note: TopicNote {
+                id: here.id.0.to_string(),
+                origin: origin.to_string(),
+                is_adopted: true,
+                ..TopicNote::default()
+            },
+            origin,
+        });
+    }
+    order.check(mirror, &topics).map_err(|_| {
+        Error::refusal("a --topic matches no ordinary topic that both clusters have and the mirror's file chooses; check both")
+    })?;
+    Ok(topics)
+}
+
+/// Replaces what is noted from an earlier time as a mirror.
+async fn note_topics(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
+    mirror.open_journal().await?;
+    let mut decide = |_: &Notes, changes: &mut Changes| {
+        for topic in topics.iter().filter(|topic| !topic.is_mirror) {
+            (0..topic.partitions)
+                .for_each(|index| changes.remove(&PartitionNote::key(topic.id, index)));
+            changes.put(TopicNote::key(&topic.name), &topic.note);
+        }
+    };
+    mirror.journal.update(&mut decide).await
+}
+
+/// Checks that no transaction will write a marker to the topics.
+async fn check_transactions(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
+    const DOING: &str = "list the transactions";
+    let here = &mirror.here;
+    let filter = TransactionFilter {
+        state_filters: UNFINISHED.map(str::to_owned).into(),
+        ..Default::default()
+    };
+    let (listed, is_complete) = here.ask(DOING, here.client.list_all_transactions(&filter)).await?;
+    is_complete.map_err(|error| here.failed(DOING, &error))?;
+    for (id, (broker, _)) in listed {
+        for found in here.ask(DOING, here.client.describe_transactions_at(broker, vec![id])).await?
+        {
+            if let Some((name, _)) = found
+                .partitions
+                .iter()
+                .find(|(name, _)| topics.iter().any(|topic| topic.name == *name))
+            {
+                return Err(Error::not_yet(format!(
+                    "the transaction of {} still includes topic {name}",
+                    found.id
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Notes the positions in the topics as the mirror's own, so that the source's replace them.
+async fn note_positions(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
+    let groups = Groups::list_here(mirror, topics).await?;
+    let listed = Vec::from_iter(groups.here.values());
+    let standings = all(for_each(&listed, |group| groups.standing(group, false)).await)?;
+    let mut decide = |notes: &Notes, changes: &mut Changes| {
+        for (group, found) in
+            listed.iter().zip(&standings).filter(|(_, found)| !found.here.is_empty())
+        {
+            let key = GroupNote::key(&group.id);
+            let mut note: GroupNote = notes.get(&key).unwrap_or_default();
+            note.is_moved = false;
+            note.add(&found.here);
+            changes.put(key, &note);
+        }
+    };
+    mirror.journal.update(&mut decide).await
+}

@@ -1,0 +1,358 @@
+//! `return`: writes the records of promoted topics to the source as a producer, and translates the positions of
+//! the groups that have moved (MIRROR-18).
+//!
+//! The source's log is the progress: what it has behind the cut must be the first of our own records.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+
+use bytes::Bytes;
+use millrace_client::{
+    Compression, GroupListing, Producer, ProducerOptions, ProducerRecord, TopicPartition,
+};
+use millrace_protocol::batch::RecordSet;
+use millrace_protocol::compression::output_limit;
+use millrace_tools::mirror_notes::State;
+use serde::Serialize;
+
+use super::order::Order;
+use crate::core::convert::{checked, in_current_format};
+use crate::core::positions::Positions;
+use crate::error::{Error, Result};
+use crate::groups::{self, Groups, has_members};
+use crate::journal::TopicNote;
+use crate::limits::{FOLLOWING_BYTES, RETURNED_AT_ONCE};
+use crate::mirror::{Mirror, Topic, all, partitions_of};
+use crate::side::{Bound, CONSUMER, Place, Side};
+
+/// What became of one partition.
+#[derive(Serialize)]
+pub struct Returned {
+    pub topic: String,
+    pub partition: i32,
+    /// The own records that the source has now.
+    pub records: i64,
+    /// Own offsets that this cluster had deleted before.
+    pub deleted_offsets: i64,
+    /// The first offset here that has another number at the source.
+    pub changed_from: Option<i64>,
+}
+
+/// One partition on its way back.
+struct Journey {
+    there: Place,
+    here: Place,
+    /// Where the own records begin at the source.
+    cut: i64,
+    /// The offset that the next record gets there.
+    next: i64,
+    /// The own offsets that the source lacks.
+    rest: Range<i64>,
+    /// The positions behind the cut that no record has reached yet.
+    untranslated: BTreeSet<i64>,
+    translated: BTreeMap<i64, i64>,
+    outcome: Returned,
+}
+
+/// The committed records in a range of a log.
+struct Reader<'a> {
+    side: &'a Side,
+    place: Place,
+    unfetched: Range<i64>,
+    /// Fetched batches that an application sees, and the offsets that count in them.
+    batches: VecDeque<(Bytes, Range<i64>)>,
+    records: VecDeque<(i64, ProducerRecord)>,
+}
+
+/// Returns the chosen topics. Its result also has the groups whose positions were translated.
+pub async fn give_back(mirror: &Mirror, order: &Order) -> Result<(Vec<Returned>, Vec<String>)> {
+    order.patience(mirror).insist(|| attempt(mirror, order)).await
+}
+
+async fn attempt(mirror: &Mirror, order: &Order) -> Result<(Vec<Returned>, Vec<String>)> {
+    let mut topics = choose(mirror, order).await?;
+    let moved = moved_groups(mirror, &topics).await?;
+    // A topic that is still a mirror has no own records, and its positions go back as they are.
+    super::order::check_not_stopped(mirror, &topics).await?;
+    topics.retain(|topic| !topic.is_mirror);
+    let mut journeys = BTreeMap::new();
+    for (topic, index) in partitions_of(&topics) {
+        let key = (topic.name.clone(), index);
+        let positions = BTreeSet::from_iter(
+            moved.iter().filter_map(|(_, positions)| Some(positions.get(&key)?.offset)),
+        );
+        journeys.insert(key, Box::pin(Journey::resume(mirror, topic, index, positions)).await?);
+    }
+    let noted = |topic: &Topic| TopicNote { is_returned: true, ..topic.note.clone() };
+    mirror
+        .journal
+        .update(&mut |_, changes| {
+            topics.iter().for_each(|topic| changes.put(TopicNote::key(&topic.name), &noted(topic)))
+        })
+        .await?;
+    let options = ProducerOptions { compression: Compression::Lz4, ..ProducerOptions::default() };
+    let producer = Producer::new(&mirror.source.client, options);
+    for journey in journeys.values_mut() {
+        Box::pin(journey.send(mirror, &producer)).await?;
+    }
+    for Journey { here, rest, .. } in journeys.values() {
+        if mirror.here.offset(here, Bound::End).await? != rest.end {
+            return Err(Error::refusal(format!(
+                "{here} still takes records here; stop its producers, and repeat the command"
+            )));
+        }
+    }
+    let mut ids = Vec::new();
+    for (group, positions) in moved {
+        groups::commit(&mirror.source, &group, &translate(positions, &journeys)).await?;
+        ids.push(group.id);
+    }
+    Ok((journeys.into_values().map(|journey| journey.outcome).collect(), ids))
+}
+
+async fn choose(mirror: &Mirror, order: &Order) -> Result<Vec<Topic>> {
+    let offer = mirror.offer().await?;
+    let topics = order.survey(mirror).await?.topics;
+    order.check(mirror, &topics)?;
+    for topic in &topics {
+        let problem = match offer.origin_of(topic) {
+            None => "is gone at the source, or was replaced; leave it out",
+            Some(origin) if origin.partitions.len() < topic.partitions as usize => {
+                "has more partitions here than at the source; add them there"
+            }
+            _ => continue,
+        };
+        return Err(Error::refusal(format!("topic {} {problem}", topic.name)));
+    }
+    Ok(topics)
+}
+
+/// The groups that have run here, with their positions.
+async fn moved_groups(mirror: &Mirror, topics: &[Topic]) -> Result<Vec<(GroupListing, Positions)>> {
+    let groups = Groups::list(mirror, topics).await?;
+    let mut moved = Vec::new();
+    for (id, group) in &groups.here {
+        let found = groups.confirmed_standing(group, false).await?;
+        if !found.is_moved || found.here.is_empty() {
+            continue;
+        }
+        for (side, listed) in [(&mirror.here, Some(group)), (&mirror.source, groups.there.get(id))]
+        {
+            if let Some(listed) = listed
+                && has_members(side, listed).await?
+            {
+                return Err(Error::not_yet(format!(
+                    "group {id} has members {}; stop them",
+                    side.label
+                )));
+            }
+        }
+        moved.push((group.clone(), found.here));
+    }
+    Ok(moved)
+}
+
+fn translate(mut positions: Positions, journeys: &BTreeMap<TopicPartition, Journey>) -> Positions {
+    for (key, position) in &mut positions {
+        if let Some(journey) = journeys.get(key).filter(|journey| position.offset > journey.cut) {
+            position.offset = *journey.translated.get(&position.offset).unwrap_or(&journey.next);
+        }
+    }
+    positions
+}
+
+impl Journey {
+    /// Finds out how much the source has already. It writes nothing.
+    async fn resume(
+        mirror: &Mirror,
+        topic: &Topic,
+        index: i32,
+        untranslated: BTreeSet<i64>,
+    ) -> Result<Journey> {
+        let here = mirror.here.place(&topic.name, index)?;
+        let there = mirror.source.place(&topic.source_name, index)?;
+        let cut = topic.cut(index).unwrap_or(0);
+        let first = topic.note.gap_ends.get(index as usize).copied().unwrap_or(cut);
+        let start = mirror.here.offset(&here, Bound::Start).await?.max(first);
+        let end = settled_end(&mirror.here, &here).await?;
+        let source_end = settled_end(&mirror.source, &there).await?;
+        let note = mirror.journal.known().await.partition(topic.id, index).unwrap_or_default();
+        if source_end < cut || note.state == State::Stopped {
+            return Err(Error::refusal(format!(
+                "{there} at the source lacks records before the cut at offset {cut}; leave the topic out"
+            )));
+        }
+        let stranded = Error::refusal(format!(
+            "{there} has other records at the source from offset {cut} on; return does not mix two histories, so leave the topic out"
+        ));
+        let mut theirs = Reader::new(&mirror.source, &there, cut..source_end);
+        let mut ours = Reader::new(&mirror.here, &here, start..end);
+        let outcome = Returned {
+            topic: topic.name.clone(),
+            partition: index,
+            records: 0,
+            deleted_offsets: start - first,
+            changed_from: None,
+        };
+        let mut journey = Journey {
+            there,
+            here,
+            cut,
+            next: cut,
+            rest: start..end,
+            untranslated,
+            translated: BTreeMap::new(),
+            outcome,
+        };
+        while let Some((at, record)) = theirs.next().await? {
+            // The source may give records the time of their append.
+            let is_same = |own: &ProducerRecord| {
+                (&own.key, &own.value, &own.headers)
+                    == (&record.key, &record.value, &record.headers)
+            };
+            match ours.next().await? {
+                Some((offset, own)) if topic.note.is_returned && is_same(&own) => {
+                    journey.pass(offset, at)
+                }
+                _ => return Err(stranded),
+            }
+        }
+        journey.next = source_end;
+        Ok(journey)
+    }
+
+    /// Notes that the record at `offset` here is at `at` there.
+    fn pass(&mut self, offset: i64, at: i64) {
+        while let Some(position) =
+            self.untranslated.first().copied().filter(|position| *position <= offset)
+        {
+            self.untranslated.remove(&position);
+            self.translated.insert(position, at);
+        }
+        if offset != at {
+            self.outcome.changed_from.get_or_insert(offset);
+        }
+        self.outcome.records += 1;
+        self.rest.start = offset + 1;
+        self.next = at + 1;
+    }
+
+    async fn send(&mut self, mirror: &Mirror, producer: &Producer) -> Result<()> {
+        let doing = format!("write to {}", self.there);
+        let mut ours = Reader::new(&mirror.here, &self.here, self.rest.clone());
+        let mut has_more = true;
+        while has_more {
+            let mut sent = Vec::new();
+            let sending = async {
+                while sent.len() < RETURNED_AT_ONCE
+                    && let Some((offset, record)) = ours.next().await?
+                {
+                    sent.push((
+                        offset,
+                        mirror.source.ask(&doing, producer.send(&self.there.topic, record)).await?,
+                    ));
+                }
+                Ok(())
+            };
+            // No record may be on its way when the next attempt reads the source.
+            let mut outcomes = vec![sending.await];
+            has_more = sent.len() == RETURNED_AT_ONCE;
+            producer.flush().await;
+            for (offset, receipt) in sent {
+                match receipt.await {
+                    Ok(Ok(written)) if written.offset.get() == self.next => {
+                        self.pass(offset, self.next)
+                    }
+                    Ok(Err(error)) => outcomes.push(Err(mirror.source.failed(&doing, &error))),
+                    _ => outcomes.push(Err(Error::refusal(format!(
+                        "another client writes to {} at the source; stop it",
+                        self.there
+                    )))),
+                }
+            }
+            all(outcomes)?;
+        }
+        if self.next != self.rest.end {
+            self.outcome.changed_from.get_or_insert(self.rest.end);
+        }
+        Ok(())
+    }
+}
+
+/// The end of a log in which all is committed.
+async fn settled_end(side: &Side, place: &Place) -> Result<i64> {
+    let end = side.offset(place, Bound::End).await?;
+    if side.offset(place, Bound::LastStable).await? != end {
+        return Err(Error::not_yet(format!(
+            "{place} {} has an open transaction or new records; stop its producers",
+            side.label
+        )));
+    }
+    Ok(end)
+}
+
+impl<'a> Reader<'a> {
+    fn new(side: &'a Side, place: &Place, unfetched: Range<i64>) -> Reader<'a> {
+        Reader {
+            side,
+            place: place.clone(),
+            unfetched,
+            batches: VecDeque::new(),
+            records: VecDeque::new(),
+        }
+    }
+
+    async fn next(&mut self) -> Result<Option<(i64, ProducerRecord)>> {
+        while self.records.is_empty() {
+            match self.batches.pop_front() {
+                Some((batch, wanted)) => self.unpack(&batch, &wanted)?,
+                None if self.unfetched.is_empty() => break,
+                None => self.fetch().await?,
+            }
+        }
+        Ok(self.records.pop_front())
+    }
+
+    async fn fetch(&mut self) -> Result<()> {
+        let wanted = self.unfetched.clone();
+        let fetched = self.side.read(&self.place, wanted.start, CONSUMER, FOLLOWING_BYTES).await?;
+        let bytes = in_current_format(&fetched.batches)?;
+        for batch in checked(&bytes, &fetched.aborted)? {
+            let batch = batch?;
+            self.unfetched.start = self.unfetched.start.max(batch.header.next_offset().get());
+            self.batches.extend(
+                batch.is_visible.then(|| (bytes.slice_ref(batch.raw.bytes), wanted.clone())),
+            );
+        }
+        if self.unfetched == wanted {
+            return Err(Error::not_yet(format!(
+                "{} gives no whole batch at offset {}",
+                self.place, wanted.start
+            )));
+        }
+        Ok(())
+    }
+
+    fn unpack(&mut self, batch: &[u8], wanted: &Range<i64>) -> Result<()> {
+        for record in RecordSet::of_batch(batch, output_limit(batch.len()))?.iter() {
+            let record = record?;
+            let headers = record.headers().map(|header| {
+                (
+                    String::from_utf8_lossy(header.key).into_owned(),
+                    header.value.map(Bytes::copy_from_slice),
+                )
+            });
+            let copy = ProducerRecord {
+                partition: Some(self.place.index),
+                key: record.key.map(Bytes::copy_from_slice),
+                value: record.value.map(Bytes::copy_from_slice),
+                headers: headers.collect(),
+                timestamp: Some(record.timestamp),
+            };
+            self.records.extend(
+                wanted.contains(&record.offset.get()).then_some((record.offset.get(), copy)),
+            );
+        }
+        Ok(())
+    }
+}

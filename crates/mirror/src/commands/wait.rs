@@ -1,0 +1,125 @@
+//! `wait`: returns when topics have caught up, or when groups can start here (MIRROR-14).
+
+use std::collections::BTreeSet;
+
+use futures::future::BoxFuture;
+use millrace_host::Mutex;
+
+use super::describe::percent;
+use super::order::{self, Order, behind};
+use crate::core::positions::differing;
+use crate::error::{Error, Result};
+use crate::groups::{Groups, has_members};
+use crate::mirror::{Mirror, all, partitions_of};
+use crate::side::{Bound, Offsets, Place};
+
+/// Waits until each of `groups` has stopped at the source and has its positions here. Without groups it waits
+/// until the topics have what the source had committed at the call. Returns the other topics that the groups
+/// read, whose positions are not copied.
+///
+/// # Errors
+/// If that can never happen, or the order's time is over.
+pub fn wait<'a>(
+    mirror: &'a Mirror,
+    order: &'a Order,
+    groups: &'a [String],
+) -> BoxFuture<'a, Result<BTreeSet<String>>> {
+    Box::pin(async move {
+        let mut patience = order.patience(mirror);
+        if groups.is_empty() {
+            let goals = Mutex::default();
+            patience.insist(|| check_topics(mirror, order, &goals)).await?;
+        }
+        let mut others = BTreeSet::new();
+        for id in groups {
+            others.extend(patience.insist(|| check_group(mirror, order, id)).await?);
+        }
+        Ok(others)
+    })
+}
+
+async fn check_topics(mirror: &Mirror, order: &Order, goals: &Mutex<Offsets>) -> Result<()> {
+    let mut topics = order.complete_topics(mirror, &mirror.offer().await?).await?;
+    topics.retain(|topic| topic.is_mirror && mirror.settings.has_topic(&topic.source_name));
+    order::check_not_stopped(mirror, &topics).await?;
+    let there = all(mirror.places_there(&topics))?;
+    let starts = mirror.source.all_offsets(&there, Bound::Start).await?;
+    let stable = mirror.source.all_offsets(&there, Bound::LastStable).await?;
+    let ends =
+        mirror.here.all_offsets(&all(mirror.places_here(&topics))?, Bound::HighWatermark).await?;
+    let mut is_reached = true;
+    let mut lag = 0;
+    let mut total = 0;
+    for (at, place) in there.iter().enumerate() {
+        let goal = *goals.lock().entry(place.key()).or_insert(stable[at]);
+        is_reached &= ends[at] >= goal;
+        lag += (goal - ends[at].max(starts[at])).max(0);
+        total += (goal - starts[at]).max(0);
+    }
+    if is_reached {
+        return Ok(());
+    }
+    let notes = mirror.journal.known().await;
+    let statuses = Vec::from_iter(
+        topics.iter().map(|topic| notes.status(topic.id, mirror.host().clock.wall())),
+    );
+    drop(notes);
+    let seconds = statuses.iter().map(|status| status.lag_ms).max().unwrap_or(0) / 1_000;
+    let mut what =
+        format!("{} % copied, {lag} records and {seconds} s behind", percent(lag, total));
+    if let Some((topic, status)) =
+        topics.iter().zip(&statuses).find(|(_, status)| !status.problem.is_empty())
+    {
+        what += &format!(" ({}, {})", topic.name, status.problem);
+    }
+    Err(behind(mirror, what).await)
+}
+
+async fn check_group(mirror: &Mirror, order: &Order, id: &str) -> Result<BTreeSet<String>> {
+    if !mirror.settings.has_group(id) {
+        return Err(Error::refusal(format!(
+            "the mirror does not copy group {id}; see groups and prefix in its file"
+        )));
+    }
+    let mut topics = order.complete_topics(mirror, &mirror.offer().await?).await?;
+    let groups = Groups::list(mirror, &topics).await?;
+    let Some(group) = groups.there.get(id) else {
+        return Err(Error::refusal(format!(
+            "the source shows no group {id}; check the name, and Describe on that group"
+        )));
+    };
+    if has_members(&mirror.source, group).await? {
+        return Err(Error::not_yet(format!("group {id} has members at the source; stop them")));
+    }
+    let found = groups.confirmed_standing(group, true).await?;
+    topics.retain(|topic| found.there.keys().any(|(name, _)| *name == topic.name));
+    if topics.is_empty() {
+        return Err(Error::refusal(format!(
+            "group {id} has no position in the mirror's topics; add its topics to the file"
+        )));
+    }
+    order::check_not_stopped(mirror, &topics).await?;
+    topics
+        .iter_mut()
+        .filter(|topic| !topic.is_mirror)
+        .for_each(|topic| topic.partitions = topic.note.cuts.len() as i32);
+    // A client may have committed an offset that the log never had.
+    let there = all(mirror.places_there(&topics))?;
+    let ends = mirror.source.all_offsets(&there, Bound::End).await?;
+    let limits = Vec::from_iter(
+        partitions_of(&topics)
+            .into_iter()
+            .zip(ends)
+            .map(|((topic, index), end)| topic.cut(index).unwrap_or(end)),
+    );
+    let limits = Offsets::from_iter(there.iter().map(Place::key).zip(limits));
+    match differing(&found.there, &found.here, &limits).len() {
+        0 => Ok(found.other_topics),
+        _ if found.is_moved => Err(Error::refusal(format!(
+            "group {id} has already run here, so its positions no longer follow; to take the source's, delete the group here"
+        ))),
+        count => {
+            Err(behind(mirror, format!("{count} positions of group {id} are not copied yet")).await)
+        }
+    }
+}

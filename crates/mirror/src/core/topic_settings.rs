@@ -1,0 +1,60 @@
+//! Which settings of a topic follow the source (MIRROR-11).
+
+use std::collections::BTreeMap;
+
+use millrace_client::admin::configs::ConfigEntry;
+
+/// The settings that decide which records a topic takes and keeps. Their values are copied, also
+/// inherited ones, since the defaults of this cluster may differ.
+const COPIED: [&str; 14] = [
+    "cleanup.policy",
+    "compression.type",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    AFTER,
+    BEFORE,
+    "message.timestamp.type",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+    SEGMENT_BYTES,
+    "segment.ms",
+];
+const AFTER: &str = "message.timestamp.after.max.ms";
+const BEFORE: &str = "message.timestamp.before.max.ms";
+/// Kafka before 3.6 has this for both directions.
+const DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+const SEGMENT_BYTES: &str = "segment.bytes";
+/// Kafka before 4.0 allows smaller segments.
+const MIN_SEGMENT_BYTES: i64 = 1 << 20;
+/// The `ConfigSource` of a topic's own setting.
+const OF_TOPIC: i8 = 1;
+
+/// The settings of the mirror of a topic.
+pub fn wanted(
+    source: &[ConfigEntry],
+    overrides: &BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    let value = |key: &str| source.iter().find(|entry| entry.name == key)?.value.clone();
+    let copied = COPIED.into_iter().filter_map(|key| {
+        let value = match key {
+            AFTER | BEFORE => value(key).or_else(|| value(DIFFERENCE))?,
+            SEGMENT_BYTES => value(key)?.parse::<i64>().ok()?.max(MIN_SEGMENT_BYTES).to_string(),
+            _ => value(key)?,
+        };
+        Some((key.to_owned(), value))
+    });
+    copied.chain(overrides.clone()).collect()
+}
+
+/// The topic's own settings that its mirror does not get, as a list of `NAME=VALUE`.
+pub fn left_out(source: &[ConfigEntry], wanted: &BTreeMap<String, String>) -> String {
+    let left = source
+        .iter()
+        .filter(|entry| entry.config_source == OF_TOPIC && !wanted.contains_key(&entry.name));
+    let pairs =
+        left.map(|entry| format!("{}={}", entry.name, entry.value.as_deref().unwrap_or_default()));
+    Vec::from_iter(pairs).join(", ")
+}

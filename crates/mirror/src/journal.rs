@@ -1,0 +1,171 @@
+//! Writes the notes of a mirror (MIRROR-10). A write states the offset behind the notes that it was decided
+//! on, so it fails if another one came first, and a request that arrives late changes nothing.
+
+use bytes::BytesMut;
+use futures::future::BoxFuture;
+use millrace_client::{Compression, NewTopic};
+use millrace_model::{ErrorCode, Offset, Timestamp};
+use millrace_protocol::batch::{BatchBuilder, BatchError, BatchOptions, restored};
+use millrace_tools::mirror_notes::{Notes, TOPIC_PREFIX};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, MutexGuard};
+
+use crate::error::{Error, Result};
+use crate::limits::{NOTE_ATTEMPTS, NOTE_BATCH_BYTES, PAUSE};
+use crate::settings::Settings;
+use crate::side::Side;
+
+/// The key of a [`TopicNote`] has this before the topic's name here.
+pub const TOPICS: &str = "topic/";
+
+/// Small segments keep the notes quick to read, whatever the cluster's defaults are.
+const TOPIC_SETTINGS: [(&str, &str); 5] = [
+    ("cleanup.policy", "compact"),
+    ("segment.bytes", "1048576"),
+    ("min.compaction.lag.ms", "0"),
+    ("millrace.durability", "fsync"),
+    ("unclean.leader.election.enable", "false"),
+];
+
+/// What commands have done to a topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TopicNote {
+    /// The id of the topic here.
+    pub id: String,
+    /// The value of its `millrace.mirror.of`, which a promotion removes.
+    pub origin: String,
+    /// Whether it had records before it became a mirror.
+    pub is_adopted: bool,
+    /// Where the source's records end in each partition. Empty before a promotion or failover.
+    pub cuts: Vec<i64>,
+    /// Where the topic's own records begin in each partition. Empty without a failover.
+    pub gap_ends: Vec<i64>,
+    /// Whether `return` has begun to write to the source.
+    pub is_returned: bool,
+}
+
+/// New values of notes. A note without a value is removed.
+#[derive(Default)]
+pub struct Changes(Vec<(String, Option<Vec<u8>>)>);
+
+/// The notes of one mirror.
+pub struct Journal {
+    pub topic: String,
+    /// It has its own connections, so that no slow request delays a sign of life.
+    side: Side,
+    notes: Mutex<Notes>,
+}
+
+impl TopicNote {
+    pub fn key(topic: &str) -> String {
+        format!("{TOPICS}{topic}")
+    }
+
+    /// Whether a failover has begun, after which nothing is copied.
+    pub fn has_gap(&self) -> bool {
+        !self.gap_ends.is_empty()
+    }
+}
+
+impl Changes {
+    pub fn put(&mut self, key: String, note: &impl Serialize) {
+        self.0.push((key, Some(serde_json::to_vec(note).expect("a note is plain data"))));
+    }
+
+    pub fn remove(&mut self, key: &str) {
+        self.0.push((key.to_owned(), None));
+    }
+
+    fn batches(&self, mut base_offset: Offset, now: Timestamp) -> Result<BytesMut, BatchError> {
+        let mut batches = BytesMut::new();
+        let mut rest = self.0.iter().peekable();
+        while rest.peek().is_some() {
+            let options =
+                BatchOptions { base_offset, compression: Compression::Lz4, ..Default::default() };
+            let mut batch = BatchBuilder::new(options);
+            while let Some((key, value)) = rest.next_if(|_| batch.size() < NOTE_BATCH_BYTES) {
+                batch.push(now, Some(key.as_bytes()), value.as_deref(), &[]);
+                base_offset = base_offset.next();
+            }
+            batches.extend_from_slice(&batch.build()?);
+        }
+        Ok(batches)
+    }
+}
+
+impl Journal {
+    pub fn new(name: &str, here: &Side) -> Journal {
+        let side = Side::new(here.client.with_own_connections(), here.label);
+        Journal {
+            topic: format!("{TOPIC_PREFIX}{name}"),
+            side,
+            notes: Mutex::new(Notes::new(name)),
+        }
+    }
+
+    /// The topic of the notes, as it is created.
+    pub fn new_topic(&self, settings: &Settings) -> NewTopic {
+        NewTopic {
+            name: self.topic.clone(),
+            partitions: Some(1),
+            replication_factor: settings.replication_factor,
+            configs: TOPIC_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+            ..NewTopic::default()
+        }
+    }
+
+    /// Whether the topic of the notes exists.
+    pub async fn exists(&self) -> Result<bool> {
+        self.side.look_up(&[&self.topic]).await?;
+        Ok(self.side.client.cached_topic(&self.topic).is_some())
+    }
+
+    /// The notes as they were last read.
+    pub async fn known(&self) -> MutexGuard<'_, Notes> {
+        self.notes.lock().await
+    }
+
+    /// The notes as they are now.
+    pub async fn read(&self) -> Result<MutexGuard<'_, Notes>> {
+        let mut notes = self.notes.lock().await;
+        if let Err(error) = notes.catch_up(&self.side.client).await {
+            self.side.client.forget_topics();
+            return Err(self.side.failed(format_args!("read {}", self.topic), &error));
+        }
+        Ok(notes)
+    }
+
+    /// Writes what `decide` makes of the newest notes. It is called again if they change meanwhile.
+    pub fn update<'a>(
+        &'a self,
+        decide: &'a mut (dyn FnMut(&Notes, &mut Changes) + Send),
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let host = self.side.client.host();
+            for _ in 0..NOTE_ATTEMPTS {
+                let mut notes = self.read().await?;
+                let mut changes = Changes::default();
+                decide(&notes, &mut changes);
+                if changes.0.is_empty() {
+                    return Ok(());
+                }
+                let batches = changes.batches(notes.end(), host.clock.wall())?;
+                match self
+                    .side
+                    .append(&self.side.place(&self.topic, 0)?, restored::ACKS, &batches)
+                    .await
+                {
+                    Ok(()) => return Ok(notes.apply(&batches)?),
+                    Err(error) if error.code == Some(ErrorCode::OffsetOutOfRange) => {}
+                    Err(error) => {
+                        self.side.client.forget_topics();
+                        return Err(error);
+                    }
+                }
+                tokio::time::sleep(PAUSE * host.random.range(1..50) as u32 / 100).await;
+            }
+            Err(Error::not_yet(format!("other writes to {} keep coming first", self.topic)))
+        })
+    }
+}

@@ -1,0 +1,154 @@
+//! What only one process does, once a round: topics and their settings, positions, log starts, ACLs and
+//! quotas. A step that fails holds up no other.
+
+pub mod access;
+mod positions;
+pub mod topics;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use futures::future::BoxFuture;
+use millrace_host::{Mutex, log_limited};
+use millrace_tools::mirror_notes::{PARTITIONS, PartitionNote};
+use tokio::sync::Notify;
+
+use crate::error::{Error, Result};
+use crate::mirror::{Mirror, Offer, Survey, Topic, available, partitions_of};
+use crate::side::Bound;
+
+/// The manager's part of the metrics.
+#[derive(Default)]
+pub struct Report {
+    pub stranded: BTreeMap<String, i64>,
+    pub failed_rounds: u64,
+}
+
+/// The manager's work in one process.
+pub struct Manager {
+    mirror: Arc<Mirror>,
+    /// Notified when topics or partitions were added.
+    changed: Arc<Notify>,
+    rounds: AtomicUsize,
+    pub report: Mutex<Report>,
+}
+
+impl Manager {
+    pub fn new(mirror: Arc<Mirror>, changed: Arc<Notify>) -> Manager {
+        Manager { mirror, changed, rounds: AtomicUsize::new(0), report: Mutex::default() }
+    }
+
+    /// Does all steps once, and logs those that fail.
+    pub fn round(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            let outcomes = self.steps().await.unwrap_or_else(|error| vec![Err(error)]);
+            self.report.lock().failed_rounds += u64::from(outcomes.iter().any(Result::is_err));
+            for (step, outcome) in outcomes.into_iter().enumerate() {
+                if let Err(error) = outcome {
+                    log_limited!(warn, step, "the next round tries again: {error}");
+                }
+            }
+        })
+    }
+
+    async fn steps(&self) -> Result<Vec<Result<()>>> {
+        let mirror = &*self.mirror;
+        let round = self.rounds.fetch_add(1, Ordering::Relaxed);
+        let survey = mirror.survey().await?;
+        let offer = mirror.offer().await;
+        let offer = match offer.and_then(|offer| check_source(&survey, &offer).map(|()| offer)) {
+            Ok(offer) => offer,
+            Err(error) => {
+                return Ok(vec![Err(error), Box::pin(positions::renew(mirror, &survey)).await]);
+            }
+        };
+        Ok(vec![
+            Box::pin(positions::follow(mirror, &survey, &offer)).await,
+            Box::pin(topics::create(mirror, &survey, &offer, &self.changed)).await,
+            Box::pin(topics::follow_settings(mirror, &survey, &offer, round)).await,
+            Box::pin(access::follow_acls(mirror)).await,
+            Box::pin(access::follow_quotas(mirror)).await,
+            Box::pin(self.report_stranded(&survey, &offer)).await,
+            Box::pin(self.forget_deleted(&survey)).await,
+        ])
+    }
+
+    async fn report_stranded(&self, survey: &Survey, offer: &Offer) -> Result<()> {
+        let found = stranded(&self.mirror, &survey.topics, offer).await?;
+        let mut report = self.report.lock();
+        for (topic, count) in &found {
+            if count > report.stranded.get(topic).unwrap_or(&0) {
+                log_limited!(
+                    warn,
+                    topic,
+                    topic,
+                    "{count} records are stranded at the source behind the cut; move its producers here"
+                );
+            }
+        }
+        report.stranded = found;
+        Ok(())
+    }
+
+    /// Removes the notes of partitions whose topics were deleted here.
+    async fn forget_deleted(&self, survey: &Survey) -> Result<()> {
+        let Mirror { journal, here, .. } = &*self.mirror;
+        let now = self.mirror.host().clock.wall().get();
+        let is_among = |key: &str, ids: &BTreeSet<String>| {
+            key.split('/').nth(1).is_some_and(|id| ids.contains(id))
+        };
+        let ids = survey.topics.iter().map(|topic| topic.note.id.clone()).collect();
+        let notes = journal.known().await;
+        let mut unused = Vec::from_iter(
+            notes.keys(PARTITIONS).filter(|key| !is_among(key, &ids)).map(str::to_owned),
+        );
+        unused
+            .retain(|key| notes.get::<PartitionNote>(key).is_none_or(|note| note.expires_ms < now));
+        drop(notes);
+        if unused.is_empty() {
+            return Ok(());
+        }
+        // A topic that the file no longer chooses keeps its notes.
+        let listed = here.ask("list the topics", here.client.find_topics("", &|_, _| true)).await?;
+        let ids = listed.iter().map(|topic| topic.id.0.to_string()).collect();
+        unused.retain(|key| !is_among(key, &ids));
+        journal.update(&mut |_, changes| unused.iter().for_each(|key| changes.remove(key))).await
+    }
+}
+
+/// Refuses a source that is not the cluster which the topics were copied from.
+pub fn check_source(survey: &Survey, offer: &Offer) -> Result<()> {
+    let Some(topic) = survey.topics.iter().find(|topic| topic.origin.cluster != offer.cluster)
+    else {
+        return Ok(());
+    };
+    Err(Error::refusal(format!(
+        "the source is cluster {}, but topic {} was copied from cluster {}; correct source.bootstrap.servers, or give the mirror of another cluster another name",
+        offer.cluster, topic.name, topic.origin.cluster
+    )))
+}
+
+/// How many offsets the source has behind the cut of each promoted topic (MIRROR-15).
+pub async fn stranded(
+    mirror: &Mirror,
+    topics: &[Topic],
+    offer: &Offer,
+) -> Result<BTreeMap<String, i64>> {
+    let mut promoted = Vec::from_iter(topics.iter().filter(|topic| !topic.is_mirror).cloned());
+    promoted.retain(|topic| !topic.note.is_returned && offer.origin_of(topic).is_some());
+    let names = Vec::from_iter(promoted.iter().map(|topic| topic.source_name.clone()));
+    // After a swap, the source's later records are copies of ours.
+    let swapped = mirror.source.mirrors_among(&names, None).await?;
+    promoted.retain(|topic| !swapped.contains(&topic.source_name));
+    let places = available(mirror.places_there(&promoted));
+    let (ends, _) = mirror.source.offsets(&places, Bound::HighWatermark).await;
+    let mut counts = BTreeMap::new();
+    for (topic, index) in partitions_of(&promoted) {
+        if let Some(end) = ends.get(&(topic.source_name.clone(), index)) {
+            *counts.entry(topic.name.clone()).or_default() +=
+                (end - topic.cut(index).unwrap_or(0)).max(0);
+        }
+    }
+    Ok(counts)
+}

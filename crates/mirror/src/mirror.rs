@@ -1,0 +1,270 @@
+//! One mirror: its two clusters, and the topics that it has in each.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use millrace_client::{ClusterClient, NewTopic, TopicMetadata};
+use millrace_host::Host;
+use millrace_model::{ErrorCode, MirrorOf, TopicId};
+use millrace_protocol::batch::restored::MIRROR_ACKS;
+use millrace_tools::topic_filter::TopicFilter;
+
+use crate::error::{Error, Result};
+use crate::journal::{Journal, TopicNote};
+use crate::settings::{Settings, is_internal};
+use crate::side::{Place, Side, value_of};
+
+const POLICY: &str = "cleanup.policy";
+const TOMBSTONES: &str = "delete.retention.ms";
+
+/// A mirror, as its processes and commands see it.
+pub struct Mirror {
+    pub(crate) settings: Settings,
+    pub(crate) source: Side,
+    pub(crate) here: Side,
+    pub(crate) journal: Journal,
+}
+
+/// A topic here that belongs to the mirror, or did until its promotion.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Topic {
+    pub name: String,
+    pub source_name: String,
+    pub id: TopicId,
+    pub partitions: i32,
+    pub origin: MirrorOf,
+    /// Whether it still has the setting.
+    pub is_mirror: bool,
+    /// Whether its `cleanup.policy` has `delete`.
+    pub deletes: bool,
+    /// Its `delete.retention.ms`, if it is compacted.
+    pub tombstones_ms: Option<i64>,
+    pub note: TopicNote,
+}
+
+/// The topics of this cluster.
+#[derive(Default)]
+pub struct Survey {
+    pub topics: Vec<Topic>,
+    /// The names of the topics that do not belong to the mirror.
+    pub others: BTreeSet<String>,
+}
+
+/// The topics of the source that the mirror's file chooses.
+pub struct Offer {
+    pub cluster: String,
+    pub topics: BTreeMap<String, Arc<TopicMetadata>>,
+}
+
+impl Topic {
+    /// Why a topic with these ids is not the one that was copied so far.
+    pub fn replacement(&self, cluster: &str, id: TopicId) -> Option<String> {
+        let MirrorOf { cluster: known, topic, .. } = &self.origin;
+        if known != cluster {
+            return Some(format!("the source is now cluster {cluster}, and was {known}"));
+        }
+        let is_other = *topic != id && !topic.0.is_zero() && !id.0.is_zero();
+        is_other.then(|| "the source's topic was deleted and made anew".to_owned())
+    }
+
+    /// Whether processes copy it.
+    pub fn is_copied(&self) -> bool {
+        self.is_mirror && !self.note.has_gap()
+    }
+
+    /// Where the source's records end in a partition that is no longer copied.
+    pub fn cut(&self, index: i32) -> Option<i64> {
+        self.note.cuts.get(index as usize).copied().filter(|_| !self.is_copied())
+    }
+}
+
+impl Offer {
+    /// The topic that `topic` follows, unless it is gone or was replaced.
+    pub fn origin_of(&self, topic: &Topic) -> Option<&TopicMetadata> {
+        let found = self.topics.get(&topic.source_name)?;
+        topic.replacement(&self.cluster, found.id).is_none().then_some(&**found)
+    }
+}
+
+impl Mirror {
+    /// A mirror of `source` in the cluster `here`. Nothing is connected yet.
+    pub fn new(settings: Settings, source: ClusterClient, here: ClusterClient) -> Arc<Mirror> {
+        let here = Side::new(here, "in this cluster");
+        let journal = Journal::new(&settings.name, &here);
+        Arc::new(Mirror { settings, source: Side::new(source, "at the source"), here, journal })
+    }
+
+    pub(crate) fn host(&self) -> &Host {
+        self.here.client.host()
+    }
+
+    /// Looks at the topics here whose names at the source the file chooses.
+    pub(crate) async fn survey(&self) -> Result<Survey> {
+        self.survey_of(&|name| self.settings.has_topic(&name[self.settings.prefix.len()..])).await
+    }
+
+    /// Looks at the topics here whose names are wanted, and at their notes.
+    pub(crate) fn survey_of<'a>(
+        &'a self,
+        is_wanted: &'a (dyn Fn(&str) -> bool + Sync),
+    ) -> BoxFuture<'a, Result<Survey>> {
+        Box::pin(async move {
+            let Settings { prefix, name, .. } = &self.settings;
+            let choice = |name: &str, _: bool| !is_internal(name) && is_wanted(name);
+            let listed = self
+                .here
+                .ask("list the topics", self.here.client.find_topics(prefix, &choice))
+                .await?;
+            let names = Vec::from_iter(listed.iter().map(|topic| topic.name.clone()));
+            let settings =
+                self.here.settings(&names, &[MirrorOf::SETTING, POLICY, TOMBSTONES], None).await?;
+            // A cut is noted before the setting goes, so the notes are read last.
+            let notes = self.journal.read().await?;
+            let mut survey = Survey::default();
+            for topic in listed {
+                let value = |key| value_of(settings.get(&topic.name)?, key);
+                let id = topic.id.0.to_string();
+                let note = notes.get::<TopicNote>(&TopicNote::key(&topic.name));
+                let note = note.filter(|note| note.id == id).unwrap_or_default();
+                let former = (!note.cuts.is_empty()).then_some(note.origin.as_str());
+                let origin = value(MirrorOf::SETTING).or(former).and_then(MirrorOf::parse);
+                let (Some(origin), Some(policy)) =
+                    (origin.filter(|origin| origin.name == *name), value(POLICY))
+                else {
+                    survey.others.insert(topic.name.clone());
+                    continue;
+                };
+                survey.topics.push(Topic {
+                    name: topic.name.clone(),
+                    source_name: topic.name[prefix.len()..].to_owned(),
+                    id: topic.id,
+                    partitions: topic.partitions.len() as i32,
+                    is_mirror: value(MirrorOf::SETTING).is_some(),
+                    deletes: policy.contains("delete"),
+                    tombstones_ms: value(TOMBSTONES)
+                        .and_then(|ms| ms.parse().ok())
+                        .filter(|_| policy.contains("compact")),
+                    note: TopicNote { id, origin: origin.to_string(), ..note },
+                    origin,
+                });
+            }
+            Ok(survey)
+        })
+    }
+
+    /// Looks at the source.
+    pub(crate) async fn offer(&self) -> Result<Offer> {
+        let cluster = self.source.look_up(&[]).await?;
+        let prefix = self.settings.topics.as_ref().map_or("", TopicFilter::prefix);
+        let choice = |name: &str, is_internal: bool| !is_internal && self.settings.has_topic(name);
+        let listed = self
+            .source
+            .ask("list the topics", self.source.client.find_topics(prefix, &choice))
+            .await?;
+        Ok(Offer {
+            cluster,
+            topics: listed.into_iter().map(|topic| (topic.name.clone(), topic)).collect(),
+        })
+    }
+
+    /// The names at the source of the topics that are still to be created here (MIRROR-11).
+    pub(crate) async fn missing(&self, survey: &Survey, offer: &Offer) -> Vec<String> {
+        let notes = self.journal.known().await;
+        let present = BTreeSet::from_iter(
+            survey.topics.iter().map(|topic| &topic.name).chain(&survey.others),
+        );
+        let missing = offer.topics.keys().filter(|name| {
+            let name = self.settings.name_here(name);
+            let was_promoted = |note: TopicNote| !note.cuts.is_empty() && !note.is_returned;
+            !present.contains(&name) && !notes.get(&TopicNote::key(&name)).is_some_and(was_promoted)
+        });
+        missing.cloned().collect()
+    }
+
+    /// The setting of a mirror of this topic of the source.
+    pub(crate) fn origin(&self, offer: &Offer, topic: &TopicMetadata) -> String {
+        MirrorOf {
+            name: self.settings.name.clone(),
+            cluster: offer.cluster.clone(),
+            topic: topic.id,
+        }
+        .to_string()
+    }
+
+    /// The partitions of topics here, as last looked up.
+    pub(crate) fn places_here(&self, topics: &[Topic]) -> Vec<Result<Place>> {
+        partitions_of(topics)
+            .into_iter()
+            .map(|(topic, index)| self.here.place(&topic.name, index))
+            .collect()
+    }
+
+    /// The same partitions at the source.
+    pub(crate) fn places_there(&self, topics: &[Topic]) -> Vec<Result<Place>> {
+        partitions_of(topics)
+            .into_iter()
+            .map(|(topic, index)| self.source.place(&topic.source_name, index))
+            .collect()
+    }
+
+    /// Creates a topic here, unless another process has just done so.
+    pub(crate) async fn create(&self, new: &NewTopic) -> Result<()> {
+        let doing = format!("create topic {}", new.name);
+        match self.here.ask(&doing, self.here.client.create_topic(new)).await {
+            Err(error) if error.code == Some(ErrorCode::TopicAlreadyExists) => Ok(()),
+            created => created,
+        }
+    }
+
+    /// Creates the topic of the notes, if it is missing.
+    pub(crate) async fn open_journal(&self) -> Result<()> {
+        if self.journal.exists().await? {
+            Ok(())
+        } else {
+            self.create(&self.journal.new_topic(&self.settings)).await
+        }
+    }
+
+    /// Checks that each live broker here guards mirrors and lets this client append (MIRROR-3). It names a
+    /// topic that cannot exist.
+    pub(crate) async fn probe_brokers(&self) -> Result<()> {
+        self.here.look_up(&[]).await?;
+        let id = TopicId(self.host().random.uuid());
+        for leader in self.here.client.nodes() {
+            let nowhere = Place { topic: String::new(), index: 0, id, leader, epoch: -1 };
+            let Err(error) = self.here.append(&nowhere, MIRROR_ACKS, &[]).await else { continue };
+            match error.code {
+                Some(ErrorCode::UnknownTopicId) => {}
+                Some(ErrorCode::ClusterAuthorizationFailed) => {
+                    return Err(lacks_right(&self.here, "Alter on the cluster"));
+                }
+                _ => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Each partition of these topics, in order.
+pub fn partitions_of(topics: &[Topic]) -> Vec<(&Topic, i32)> {
+    topics.iter().flat_map(|topic| (0..topic.partitions).map(move |index| (topic, index))).collect()
+}
+
+/// All values, or the first error.
+pub fn all<T>(results: Vec<Result<T>>) -> Result<Vec<T>> {
+    results.into_iter().collect()
+}
+
+/// The values, without the errors.
+pub fn available<T>(results: Vec<Result<T>>) -> Vec<T> {
+    results.into_iter().flatten().collect()
+}
+
+/// The refusal for a missing right.
+pub fn lacks_right(side: &Side, right: &str) -> Error {
+    Error::refusal(format!(
+        "the mirror's user {} lacks {right}; grant it with `millrace acls`",
+        side.label
+    ))
+}

@@ -1,0 +1,225 @@
+//! `millrace mirror run`: three loops that give signs of life, choose this process's partitions, and do the
+//! manager's rounds if it is the oldest process (MIRROR-10).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::{BoxFuture, join3};
+use millrace_host::{Backoff, Mutex, log_limited};
+use millrace_model::{Timestamp, TopicId};
+use millrace_tools::mirror_notes::{Notes, PROCESSES, ProcessNote};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::copier::{Copier, Job};
+use crate::core::members::{Members, owner};
+use crate::error::Result;
+use crate::journal::{Changes, TOPICS, TopicNote};
+use crate::limits::{FAREWELL, PAUSE};
+use crate::manager::Manager;
+use crate::metrics;
+use crate::mirror::{Mirror, Topic};
+
+/// One process of a mirror.
+pub struct Process {
+    mirror: Arc<Mirror>,
+    /// The key of its note. Keys sort by the start of their process.
+    key: String,
+    copier: Arc<Copier>,
+    manager: Manager,
+    living: Mutex<Vec<String>>,
+    jobs: Mutex<BTreeMap<(TopicId, i32), Running>>,
+    /// Notified when this process has become the manager.
+    appointed: Notify,
+    /// Notified when the topics or the processes have changed.
+    changed: Arc<Notify>,
+}
+
+struct Running {
+    job: Arc<Job>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Process {
+    /// A process that does nothing yet.
+    pub fn new(mirror: &Arc<Mirror>) -> Process {
+        let host = mirror.host();
+        let changed = Arc::new(Notify::new());
+        Process {
+            mirror: mirror.clone(),
+            key: format!("{PROCESSES}{:015}-{}", host.clock.wall().get(), host.random.uuid()),
+            copier: Copier::new(mirror),
+            manager: Manager::new(mirror.clone(), changed.clone()),
+            living: Mutex::default(),
+            jobs: Mutex::default(),
+            appointed: Notify::new(),
+            changed,
+        }
+    }
+
+    /// Copies until the future is dropped. It outlasts all errors of both clusters.
+    pub fn run(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            join3(
+                Box::pin(self.keep_alive()),
+                Box::pin(self.keep_share()),
+                Box::pin(self.keep_managing()),
+            )
+            .await;
+        })
+    }
+
+    /// Hands the partitions over at once, after [`Process::run`] was dropped.
+    pub(crate) async fn leave(&self) {
+        let now = self.mirror.host().clock.wall();
+        let mut decide = |notes: &Notes, changes: &mut Changes| {
+            self.save_jobs(notes, changes, now);
+            changes.remove(&self.key);
+        };
+        // Without this note the other processes take over after a session.
+        let _ = timeout(FAREWELL, self.mirror.journal.update(&mut decide)).await;
+    }
+
+    /// The metrics, in the text format of Prometheus.
+    pub(crate) fn metrics(&self) -> String {
+        let jobs = Vec::from_iter(self.jobs.lock().values().map(|running| running.job.clone()));
+        metrics::page(&self.mirror, &jobs, &self.manager.report.lock(), self.copier.memory.used())
+    }
+
+    fn is_manager(&self) -> bool {
+        self.living.lock().first() == Some(&self.key)
+    }
+
+    async fn keep_alive(&self) {
+        let times = self.mirror.settings.times;
+        let mut members = Members::default();
+        let mut backoff = Backoff::doubling(PAUSE, times.beat);
+        let mut known_cuts = 0;
+        loop {
+            if let Err(error) = self.beat(&mut members).await {
+                let error = self.mirror.open_journal().await.err().unwrap_or(error);
+                if backoff.is_at_longest() {
+                    log_limited!(
+                        warn,
+                        "",
+                        "this process cannot note its state, and tries again: {error}"
+                    );
+                }
+                backoff.pause().await;
+                continue;
+            }
+            backoff.reset();
+            let cuts = count_cuts(&*self.mirror.journal.known().await);
+            if std::mem::replace(&mut known_cuts, cuts) != cuts {
+                self.changed.notify_one();
+            }
+            sleep(times.beat).await;
+        }
+    }
+
+    async fn beat(&self, members: &mut Members) -> Result<()> {
+        let clock = &self.mirror.host().clock;
+        let times = self.mirror.settings.times;
+        let mut living = Vec::new();
+        let mut decide = |notes: &Notes, changes: &mut Changes| {
+            let now = clock.wall();
+            let own = ProcessNote { expires_ms: now.after(times.session).get() };
+            let expiry = |key| notes.get::<ProcessNote>(key).unwrap_or_default().expires_ms;
+            let mut signs =
+                BTreeMap::from_iter(notes.keys(PROCESSES).map(|key| (key.to_owned(), expiry(key))));
+            signs.insert(self.key.clone(), own.expires_ms);
+            members.observe(signs, clock.now(), now.get());
+            living = members.living(clock.now(), times.session);
+            for dead in notes.keys(PROCESSES).filter(|key| !living.iter().any(|one| one == key)) {
+                changes.remove(dead);
+            }
+            changes.put(self.key.clone(), &own);
+            self.save_jobs(notes, changes, now);
+        };
+        self.mirror.journal.update(&mut decide).await?;
+        if *self.living.lock() != living {
+            let processes = living.len();
+            *self.living.lock() = living;
+            tracing::info!(
+                processes,
+                is_manager = self.is_manager(),
+                "the processes of the mirror share its partitions anew"
+            );
+            self.changed.notify_one();
+            self.appointed.notify_one();
+        }
+        Ok(())
+    }
+
+    fn save_jobs(&self, notes: &Notes, changes: &mut Changes, now: Timestamp) {
+        for Running { job, .. } in self.jobs.lock().values() {
+            job.save(notes, changes, now, &self.mirror.settings.times);
+        }
+    }
+
+    async fn keep_share(&self) {
+        let times = self.mirror.settings.times;
+        loop {
+            let pause = match self.mirror.survey().await {
+                Ok(survey) => {
+                    self.take_share(survey.topics, &*self.mirror.journal.known().await);
+                    times.round
+                }
+                Err(error) => {
+                    log_limited!(warn, "", "this process keeps its partitions for now: {error}");
+                    times.fetch_wait.max(PAUSE)
+                }
+            };
+            // Either ends the pause.
+            let _ = timeout(pause, self.changed.notified()).await;
+        }
+    }
+
+    /// Starts the jobs that are new, and ends those that belong to another process or to no mirror.
+    fn take_share(&self, topics: Vec<Topic>, notes: &Notes) {
+        let living = self.living.lock().clone();
+        let mut jobs = self.jobs.lock();
+        let mut before = std::mem::take(&mut *jobs);
+        for topic in topics.into_iter().filter(Topic::is_copied).map(Arc::new) {
+            let own = (0..topic.partitions)
+                .filter(|index| owner(&living, topic.id, *index) == Some(&self.key));
+            for (index, rank) in own.zip(0..) {
+                let kept =
+                    before.remove(&(topic.id, index)).filter(|running| running.job.topic == topic);
+                let running = kept.unwrap_or_else(|| {
+                    let job = Arc::new(Job::new(topic.clone(), index, rank, notes));
+                    let task =
+                        self.mirror.host().tasks.spawn(self.copier.clone().copy(job.clone()));
+                    Running { job, _task: AbortOnDropHandle::new(task) }
+                });
+                jobs.insert((topic.id, index), running);
+            }
+        }
+    }
+
+    async fn keep_managing(&self) {
+        let times = self.mirror.settings.times;
+        loop {
+            let next = self.mirror.host().clock.now() + times.round;
+            if self.is_manager() {
+                self.manager.round().await;
+                // A round that takes longer than its time is followed by a pause too.
+                sleep(times.fetch_wait).await;
+            } else {
+                self.manager.report.lock().stranded.clear();
+            }
+            // Either ends the pause.
+            let _ = timeout_at(next, self.appointed.notified()).await;
+        }
+    }
+}
+
+/// How many topics a command has begun to promote or to fail over.
+fn count_cuts(notes: &Notes) -> usize {
+    notes
+        .keys(TOPICS)
+        .filter_map(|key| notes.get::<TopicNote>(key))
+        .filter(|note| !note.cuts.is_empty())
+        .count()
+}

@@ -1,0 +1,211 @@
+//! What the file of a mirror says, apart from the properties of its two clients.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use millrace_model::topic_names::{CLUSTER_METADATA, INTERNAL};
+use millrace_model::{MirrorOf, TopicName};
+use millrace_tools::mirror_notes::TOPIC_PREFIX;
+use millrace_tools::topic_filter::TopicFilter;
+
+use crate::error::{Error, Result};
+use crate::limits::{INTERVAL_MS, INTERVALS_MS, MAX_NAME_BYTES, Times};
+
+/// The keys that a misspelt one may mean.
+const KEYS: [&str; 11] = [
+    "name",
+    "topics",
+    "exclude",
+    "groups",
+    "acls",
+    "quotas",
+    "prefix",
+    "replication.factor",
+    "interval.ms",
+    "source.bootstrap.servers",
+    "target.bootstrap.servers",
+];
+/// Kafka keeps the state of its tiers in this topic, and does not call it internal.
+const KAFKAS_TIERS: &str = "__remote_log_metadata";
+
+/// The settings of one mirror.
+#[derive(Debug)]
+pub struct Settings {
+    pub(crate) name: String,
+    /// `None` stands for all topics.
+    pub(crate) topics: Option<TopicFilter>,
+    exclude: Option<TopicFilter>,
+    /// `None` stands for no groups.
+    pub(crate) groups: Option<TopicFilter>,
+    pub(crate) copies_acls: bool,
+    pub(crate) copies_quotas: bool,
+    pub(crate) prefix: String,
+    pub(crate) replication_factor: Option<i16>,
+    /// The settings that each topic gets in place of the source's.
+    pub(crate) overrides: BTreeMap<String, String>,
+    pub(crate) times: Times,
+}
+
+impl Settings {
+    /// Reads the properties of a file with this name.
+    ///
+    /// # Errors
+    /// For an unknown key, a wrong value, and keys that exclude each other.
+    pub fn read(name: &str, given: &BTreeMap<String, String>) -> Result<Settings> {
+        let mut settings = Settings {
+            name: name.to_owned(),
+            topics: None,
+            exclude: None,
+            groups: None,
+            copies_acls: false,
+            copies_quotas: false,
+            prefix: String::new(),
+            replication_factor: None,
+            overrides: BTreeMap::new(),
+            times: Times::of(Duration::from_millis(INTERVAL_MS)),
+        };
+        for (key, value) in given {
+            settings.set(key, value.trim())?;
+        }
+        let name = &settings.name;
+        if TopicName::new(name).is_err() || name.len() > MAX_NAME_BYTES {
+            return Err(Error::refusal(format!(
+                "'{name}' cannot name a mirror; set name to at most {MAX_NAME_BYTES} letters, digits, dots, dashes and underscores"
+            )));
+        }
+        if !settings.prefix.is_empty() && (settings.groups.is_some() || settings.copies_acls) {
+            return Err(Error::refusal(
+                "prefix renames topics, so groups and ACLs cannot follow; remove prefix, or groups and acls",
+            ));
+        }
+        if settings.prefix.is_empty() && !given.contains_key("groups") {
+            settings.set("groups", "(?s).*")?;
+        }
+        Ok(settings)
+    }
+
+    fn set(&mut self, key: &str, value: &str) -> Result<()> {
+        let wrong = |wanted: &str| Error::refusal(format!("{key} is '{value}'; write {wanted}"));
+        let expression =
+            || wrong("a regular expression over whole names, such as orders|billing-.*");
+        let filter = || {
+            (!value.is_empty())
+                .then(|| TopicFilter::new(value).map_err(|_| expression()))
+                .transpose()
+        };
+        let flag =
+            || value.to_ascii_lowercase().parse::<bool>().map_err(|_| wrong("true or false"));
+        match key {
+            "name" => self.name = value.to_owned(),
+            "topics" => self.topics = Some(filter()?.ok_or_else(expression)?),
+            "exclude" => self.exclude = filter()?,
+            "groups" => self.groups = filter()?,
+            "acls" => self.copies_acls = flag()?,
+            "quotas" => self.copies_quotas = flag()?,
+            "prefix" if TopicName::new(&format!("{value}t")).is_err() || is_internal(value) => {
+                return Err(wrong("the beginning of an ordinary topic's name, such as old."));
+            }
+            "prefix" => self.prefix = value.to_owned(),
+            "replication.factor" => {
+                let factor = value.parse::<i16>().ok().filter(|factor| *factor > 0);
+                self.replication_factor = Some(factor.ok_or_else(|| wrong("a number from 1 on"))?);
+            }
+            "interval.ms" => {
+                let ms = value.parse().ok().filter(|ms| INTERVALS_MS.contains(ms));
+                let range =
+                    format!("a number from {} to {}", INTERVALS_MS.start(), INTERVALS_MS.end());
+                self.times = Times::of(Duration::from_millis(ms.ok_or_else(|| wrong(&range))?));
+            }
+            _ => {
+                let name = key.strip_prefix("topic.").filter(|name| *name != MirrorOf::SETTING);
+                self.overrides
+                    .insert(name.ok_or_else(|| unknown(key))?.to_owned(), value.to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the source's topic of this name is to be copied.
+    pub(crate) fn has_topic(&self, name: &str) -> bool {
+        !is_internal(name)
+            && self.topics.as_ref().is_none_or(|topics| topics.matches(name))
+            && !self.exclude.as_ref().is_some_and(|exclude| exclude.matches(name))
+    }
+
+    /// Whether the positions of this group are to be copied.
+    pub(crate) fn has_group(&self, id: &str) -> bool {
+        self.groups.as_ref().is_some_and(|groups| groups.matches(id))
+    }
+
+    /// The name here of a topic of the source.
+    pub(crate) fn name_here(&self, source_name: &str) -> String {
+        format!("{}{source_name}", self.prefix)
+    }
+
+    /// Whether the mirrors have a retention of their own, and so keep what the source deletes.
+    pub(crate) fn has_own_retention(&self) -> bool {
+        self.overrides.keys().any(|key| key.starts_with("retention."))
+    }
+}
+
+/// Whether a topic holds the state of its cluster or of a mirror.
+pub fn is_internal(name: &str) -> bool {
+    INTERNAL.contains(&name)
+        || [CLUSTER_METADATA, KAFKAS_TIERS].contains(&name)
+        || name.starts_with(TOPIC_PREFIX)
+}
+
+fn unknown(key: &str) -> Error {
+    let lower = key.to_lowercase();
+    let advice = match KEYS.iter().find(|known| strsim::damerau_levenshtein(known, &lower) <= 2) {
+        Some(known) => format!("did you mean {known}?"),
+        None => {
+            "put source., target. or topic. before the settings of clients and topics".to_owned()
+        }
+    };
+    Error::refusal(format!("{key} is no setting of a mirror; {advice}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Result<Settings> {
+        Settings::read("old", &millrace_host::properties::parse(text.as_bytes()).unwrap())
+    }
+
+    #[test]
+    fn a_wrong_line_gets_one_sentence() {
+        for (text, expected) in [
+            ("Topic=a", "did you mean topics?"),
+            ("retention.ms=1", "put source., target. or topic."),
+            ("topics=*(", "write a regular expression"),
+            ("topics=", "write a regular expression"),
+            ("acls=yes", "write true or false"),
+            ("interval.ms=0", "from 100 to 60000"),
+            ("replication.factor=-1", "from 1 on"),
+            ("name=a:b", "cannot name a mirror"),
+            ("prefix=a/", "the beginning of"),
+            ("prefix=a.\nacls=true", "remove prefix"),
+            ("topic.millrace.mirror.of=x", "is no setting"),
+        ] {
+            let said = read(text).unwrap_err().to_string();
+            assert!(said.contains(expected), "{text}: {said}");
+        }
+    }
+
+    #[test]
+    fn internal_and_excluded_topics_are_left_out() {
+        let settings = read("exclude = a, b \r\nacls= TRUE \r\n").unwrap();
+        let names = ["a", "b", "ab", "_schemas", "__consumer_offsets", "_mirror-x"];
+        assert_eq!(
+            names.map(|name| settings.has_topic(name)),
+            [false, false, true, true, false, false]
+        );
+        assert!(settings.copies_acls && settings.has_group("any group"));
+        assert!(
+            !read("prefix=old.").unwrap().has_group("g")
+                && !read("groups=").unwrap().has_group("g")
+        );
+    }
+}

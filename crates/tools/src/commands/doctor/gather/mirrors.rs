@@ -1,0 +1,52 @@
+//! What the notes of mirrors say of their topics.
+
+use std::collections::BTreeMap;
+
+use millrace_client::{ClientError, ClusterClient};
+use millrace_model::{MirrorOf, Timestamp, TopicId};
+
+use super::survey::{BATCH, Subject, Survey};
+use crate::commands::doctor::facts::{Facts, keys};
+use crate::mirror_notes::{Notes, TOPIC_PREFIX, TopicStatus};
+
+const SUBJECT: Subject = Subject { name: "mirrors", right: "Read on the topics _mirror-*" };
+
+/// The status of each topic that is a mirror.
+pub async fn gather(survey: &Survey, facts: &Facts) -> BTreeMap<String, TopicStatus> {
+    let mut mirrors: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for (topic, settings) in &facts.topics {
+        if let Some(mirror) = settings.get(keys::MIRROR_OF).and_then(MirrorOf::parse) {
+            mirrors.entry(mirror.name).or_default().push(topic);
+        }
+    }
+    let mut all = BTreeMap::new();
+    for (name, topics) in mirrors {
+        let is_listed = facts.partitions.contains_key(&(format!("{TOPIC_PREFIX}{name}"), 0));
+        if survey.restraint.avoids_denials && !is_listed && !facts.has_all_topics {
+            survey.denied(SUBJECT);
+            continue;
+        }
+        match of_mirror(&survey.cluster, &name, &topics, facts.now).await {
+            Ok(found) => all.extend(found),
+            Err(error) => survey.failed(SUBJECT, &error),
+        }
+    }
+    all
+}
+
+async fn of_mirror(
+    cluster: &ClusterClient,
+    name: &str,
+    topics: &[&str],
+    now: Timestamp,
+) -> Result<Vec<(String, TopicStatus)>, ClientError> {
+    let mut notes = Notes::new(name);
+    notes.catch_up(cluster).await?;
+    let mut found = Vec::new();
+    for batch in topics.chunks(BATCH) {
+        for topic in cluster.refresh(Some(batch), false).await?.topics {
+            found.extend(topic.name.map(|name| (name, notes.status(TopicId(topic.topic_id), now))));
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,154 @@
+#!/usr/bin/env python3
+"""Measures one process of `millrace mirror` beside MirrorMaker 2, between the same brokers. MILLRACE_BIN should be of the profile `dist`.
+
+    tests/run mirrors beside-mm2 [--mb 1500] [--seconds 15] [--partitions 1000] [--only millrace]
+
+Each copies --mb of records of 1,000 bytes in 12 partitions. The first third warms it up, and the CPU of a JVM's compilers is not counted.
+Then each follows 5,000 records a second. The lag is the time from a producer's call at the source to a consumer of the copy.
+Last, the mirror alone idles with twice --partitions, promotes one half and fails the other over.
+Each cluster is one broker of Millrace that acknowledges from its page cache, so that most of the machine is left to the copy.
+"""
+import argparse, os, re, shutil, subprocess, sys, time
+from collections.abc import Callable
+from pathlib import Path
+
+from confluent_kafka import OFFSET_END, Consumer, TopicPartition  # type: ignore[import-not-found]
+
+from mirrors import Mirror, in_folder, say
+from processes import TOP, begin, left, until
+from single_broker import BINARY, KIT, Broker
+
+sys.path.append(TOP + "/tests/figures")
+from harness.cluster import Node
+from harness.cost import compiler_seconds, process_seconds
+
+TOPIC = "copied"
+PARTITIONS = 12
+RATE = 5000
+
+
+def start_broker(folder: Path) -> Broker:
+    broker = Broker("millrace", str(folder), {"offsets.topic.num.partitions": 1, "group.initial.rebalance.delay.ms": 0})
+    broker.start()
+    broker.wait_serving()
+    return broker
+
+
+def address(broker: Broker) -> str:
+    return f"127.0.0.1:{broker.port}"
+
+
+def produce(source: Broker, records: int, rate: int) -> subprocess.Popen:
+    words = f"producer-perf-test --topic {TOPIC} --num-records {records} --record-size 1000 --throughput {rate}"
+    return begin([BINARY, *words.split(), "--bootstrap-server", address(source)], stdout=subprocess.DEVNULL)
+
+
+def start_mirror(folder: Path, source: Broker, target: Broker) -> subprocess.Popen:
+    return Mirror(folder / "old.properties", address(source), address(target), f"topics={TOPIC}").start()
+
+
+def start_mm2(folder: Path, source: Broker, target: Broker) -> subprocess.Popen:
+    """It copies at least once, which is its cheaper mode, and with larger batches than by default."""
+    factors = ["", "checkpoints.topic.", "heartbeats.topic.", "offset-syncs.topic.", "offset.storage.", "status.storage.", "config.storage."]
+    (folder / "mm2.properties").write_text("\n".join([
+        "clusters=old,new", f"old.bootstrap.servers={address(source)}", f"new.bootstrap.servers={address(target)}", "old->new.enabled=true",
+        f"topics={TOPIC}", "replication.policy.class=org.apache.kafka.connect.mirror.IdentityReplicationPolicy", "sync.topic.acls.enabled=false",
+        "old.consumer.isolation.level=read_committed", "new.producer.batch.size=262144", *(f"{name}replication.factor=1" for name in factors)]))
+    command = [KIT + "/run-class", "org.apache.kafka.connect.mirror.MirrorMaker", str(folder / "mm2.properties"), "--clusters", "new"]
+    with open(folder / "mm2.output", "w") as log:
+        return begin(command, stdout=log, stderr=log, env=os.environ | Node.jvm)
+
+
+def cpu(process: subprocess.Popen) -> float:
+    return process_seconds(process.pid) - compiler_seconds(process.pid)
+
+
+def ends(broker: Broker) -> str:
+    return subprocess.check_output([BINARY, "get-offsets", "--topic", TOPIC, "--bootstrap-server", address(broker)], text=True)
+
+
+def measure_copy(process: subprocess.Popen, source: Broker, target: Broker) -> dict[str, float]:
+    total = source.log_bytes(TOPIC)
+    marks = []
+    # MirrorMaker makes other batches, so the sizes of the logs differ a little.
+    for share in (1 / 3, 0.98):
+        until("the copy goes on", lambda: target.log_bytes(TOPIC) >= total * share, left(), 0.02)
+        marks.append((target.log_bytes(TOPIC), time.monotonic(), cpu(process)))
+    size, seconds, used = (after - before for before, after in zip(*marks))
+    assert size > 0, "the copy was too quick to measure: raise --mb"
+    until("all records are copied", lambda: ends(target) == ends(source))
+    peak = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{process.pid}/status").read_text())[0]
+    return {"copy, MB/s": size / 1e6 / seconds, "CPU for a GB, s": used * 1e9 / size, "peak memory, MiB": int(peak) / 1024}
+
+
+def measure_lag(process: subprocess.Popen, source: Broker, target: Broker, seconds: int) -> dict[str, float]:
+    consumer = Consumer({"bootstrap.servers": address(target), "group.id": "lag", "enable.auto.commit": False, "enable.partition.eof": True})
+    consumer.assign([TopicPartition(TOPIC, index, OFFSET_END) for index in range(PARTITIONS)])
+    for _ in range(PARTITIONS):
+        consumer.poll(left())
+    used = cpu(process)
+    began = time.monotonic()
+    producer = produce(source, RATE * seconds, RATE)
+    lags: list[float] = []
+    while len(lags) < RATE * seconds:
+        if (message := consumer.poll(left())) is not None and not message.error():
+            lags.append(time.time() * 1000 - message.timestamp()[1])
+    cores = (cpu(process) - used) / (time.monotonic() - began)
+    assert producer.wait(left()) == 0
+    consumer.close()
+    lags = sorted(lags[len(lags) // 3:])
+    return {"lag p50, ms": lags[len(lags) // 2], "lag p99, ms": lags[len(lags) * 99 // 100], "CPU while it follows, cores": cores}
+
+
+def timed(work: Callable[[], object]) -> float:
+    began = time.monotonic()
+    work()
+    return time.monotonic() - began
+
+
+def measure_many(folder: Path, source: Broker, partitions: int) -> None:
+    target = start_broker(folder / "many")
+    for topic in ("many-a", "many-b"):
+        source.create(topic, partitions)
+        words = f"producer-perf-test --topic {topic} --num-records {partitions * 2} --record-size 17000 --throughput -1"
+        subprocess.run([BINARY, *words.split(), "--bootstrap-server", address(source)], stdout=subprocess.DEVNULL, check=True)
+    mirror = Mirror(folder / "many.properties", address(source), address(target), "topics=many-.*")
+    process = mirror.start()
+    mirror.do("wait")
+    until("all follow", lambda: all(row["state"] == "following" for row in mirror.do("describe")["topics"]), pause=1)
+    used = cpu(process)
+    time.sleep(10)
+    say(f"{2 * partitions} idle partitions take {(cpu(process) - used) * 10:.1f} % of a core")
+    say(f"promote takes {timed(lambda: mirror.do('promote', '--topic', 'many-a')):.1f} s for {partitions} partitions, with 5 s of quiet")
+    say(f"failover takes {timed(lambda: mirror.do('failover', '--topic', 'many-b')):.1f} s for {partitions} partitions")
+
+
+def main(folder: Path) -> None:
+    copiers = {"millrace": start_mirror, "mm2": start_mm2}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--only", choices=copiers)
+    for option, default in {"mb": 1500, "seconds": 15, "partitions": 1000}.items():
+        parser.add_argument(f"--{option}", type=int, default=default)
+    sizes = parser.parse_args()
+    source = start_broker(folder / "source")
+    source.create(TOPIC, PARTITIONS)
+    assert produce(source, sizes.mb * 1000, -1).wait(left()) == 0
+    columns = {}
+    for name in [sizes.only] if sizes.only else copiers:
+        target = start_broker(folder / name)
+        os.sync()
+        process = copiers[name](folder, source, target)
+        columns[name] = measure_copy(process, source, target)
+        os.sync()
+        columns[name] |= measure_lag(process, source, target, sizes.seconds)
+        process.kill()
+        target.end()
+        shutil.rmtree(target.data)
+    print("| |", " | ".join(columns), "|\n|---|" + "---|" * len(columns))
+    for figure in next(iter(columns.values())):
+        print(f"| {figure} |", " | ".join(f"{column[figure]:.2f}" for column in columns.values()), "|")
+    if sizes.partitions:
+        measure_many(folder, source, sizes.partitions)
+
+
+in_folder(main, 900)

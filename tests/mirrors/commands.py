@@ -1,0 +1,348 @@
+#!/usr/bin/env python3
+"""Every verb of `millrace mirror`, between two brokers of Millrace. With WORDs, the cases whose names contain one.
+
+The mirror logs in to both, with no more rights than docs/operate/mirrors.md names. librdkafka writes and reads.
+"""
+import json, signal, subprocess, sys, time, urllib.request
+from pathlib import Path
+
+from confluent_kafka import Producer, TopicPartition  # type: ignore[import-not-found]
+
+from mirrors import Mirror, consumer_of, in_folder, millrace, read, say
+from processes import TOP, begin, free_port, left, output_of, until
+from single_broker import BINARY, Broker
+
+JAAS = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+QUIET = ("--quiet-ms", "200")
+
+
+class Site(Broker):
+    """A broker with a listener for the test, and one at which mirrors log in."""
+
+    def __init__(self, folder: Path, cluster_id: str) -> None:
+        self.cluster_id = cluster_id
+        port, login, controller = (free_port() for _ in range(3))
+        self.address = f"127.0.0.1:{port}"
+        self.login = f"127.0.0.1:{login}"
+        listeners = f"PLAINTEXT://{self.address},LOGIN://{self.login}"
+        super().__init__("millrace", str(folder), {
+            "listeners": f"{listeners},CONTROLLER://127.0.0.1:{controller}", "advertised.listeners": listeners,
+            "controller.quorum.voters": f"1@127.0.0.1:{controller}", "sasl.enabled.mechanisms": "PLAIN",
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT",
+            "listener.name.login.plain.sasl.jaas.config": f'{JAAS} user_mirror="secret" user_new="secret" user_admin="secret";',
+            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS;User:admin",
+            "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1, "transaction.state.log.min.isr": 1,
+            "transaction.state.log.replication.factor": 1, "share.coordinator.state.topic.num.partitions": 1,
+            "share.coordinator.state.topic.replication.factor": 1, "share.coordinator.state.topic.min.isr": 1, "log.cleaner.backoff.ms": 100})
+        self.port = port
+        self.start()
+
+    def do(self, words: str) -> str:
+        return millrace(self.address, words)
+
+    def grant(self, user: str, operations: str, resource: str) -> None:
+        self.do(f"acls --add --allow-principal User:{user} {resource}" + "".join(f" --operation {one}" for one in operations.split()))
+
+    def producer(self, topic: str, **settings: object) -> Producer:
+        named = {name.replace("_", "."): value for name, value in settings.items()}
+        producer = Producer({"bootstrap.servers": self.address, "enable.idempotence": True, "retry.backoff.max.ms": 100, **named})
+        if "transactional_id" in settings:
+            producer.init_transactions(left())
+        producer.list_topics(topic, left())
+        return producer
+
+    def write(self, topic: str, words: str, partition: int = 0) -> None:
+        """Writes one batch, with each word as key and value."""
+        send(self.producer(topic, enable_idempotence=False, linger_ms=1000, compression_type="zstd"), topic, words, partition)
+
+    def values(self, topic: str) -> dict[int, str]:
+        return {offset: record[1].decode() for (index, offset), record in read(self.address, topic).items() if index == 0}
+
+    def position(self, group: str, topic: str, commit: int | None = None) -> tuple[int, str]:
+        consumer = consumer_of(self.address, group)
+        found = consumer.committed([TopicPartition(topic, 0)], left())[0]
+        if commit is not None:
+            consumer.commit(offsets=[TopicPartition(topic, 0, commit, "text")], asynchronous=False)
+        consumer.close()
+        return found.offset, found.metadata
+
+    def delete_before(self, topic: str, offset: int) -> None:
+        plan = json.dumps({"version": 1, "partitions": [{"topic": topic, "partition": 0, "offset": offset}]})
+        output_of(BINARY, "records", "--offset-json-file", "/dev/stdin", "--bootstrap-server", self.address, stdin=plan)
+
+    def doctor(self) -> str:
+        return subprocess.run([BINARY, "doctor", "--bootstrap-server", self.address], capture_output=True, text=True, check=False).stdout
+
+
+def send(producer: Producer, topic: str, words: str, partition: int = 0) -> None:
+    errors: list[object] = []
+    for word in words.split():
+        producer.produce(topic, word, word, partition, headers=[("a", word)], on_delivery=lambda error, _: errors.append(error))
+    assert producer.flush(left()) == 0 and not any(errors), errors
+
+
+def metrics(address: str) -> str:
+    return str(urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{address}/metrics").read().decode())
+
+
+def mirror_of(old: Site, new: Site, name: str, *lines: str, user: str = "mirror") -> Mirror:
+    """A mirror of the topics whose names begin with its own."""
+    login = ["security.protocol=SASL_PLAINTEXT", "sasl.mechanism=PLAIN", f'sasl.jaas.config={JAAS} username="{user}" password="secret";']
+    logins = [f"{side}.{line}" for side in ("source", "target") for line in login]
+    return Mirror(Path(new.folder) / f"{name}.properties", old.login, new.login, f"topics={name}.*", "interval.ms=300", *logins, *lines)
+
+
+def copied(old: Site, new: Site, name: str, words: str, *lines: str, **settings: object) -> Mirror:
+    """A running mirror of one new topic."""
+    old.create(name, 1, **settings)
+    old.write(name, words)
+    mirror = mirror_of(old, new, name, *lines)
+    mirror.start()
+    mirror.do("wait")
+    return mirror
+
+
+def bad_input_creates_nothing(old: Site, new: Site) -> None:
+    old.create("bad", 1)
+    old.position("bad-group", "bad", commit=0)
+    for line, words in {
+        f"source.bootstrap.servers=127.0.0.1:{free_port()}": "at the source: no broker listens",
+        f"source.bootstrap.servers={new.login}": "the source is this cluster",
+        f'source.sasl.jaas.config={JAAS} username="mirror" password="wrong";': "at the source: cannot log in",
+        "source.securty.protocol=SSL": "source.securty.protocol is misspelt", "topic.retension.ms=1": "retension.ms",
+        "exlude=a": "did you mean exclude?", "topics=none": "matches no topic", "replication.factor=3": "INVALID_REPLICATION_FACTOR",
+    }.items():
+        mirror_of(old, new, "bad", line).refuses(words, "run")
+    mirror = mirror_of(old, new, "bad", user="new")
+    old.grant("new", "Describe", "--topic bad --group bad-group")
+    for site, operations, resource in [
+        (new, "Alter", "cluster"), (new, "Create Read Write", "topic _mirror-bad"), (old, "DescribeConfigs", "topic bad"),
+        (new, "Create", "topic bad"), (old, "Read", "topic bad"), (new, "Read Write AlterConfigs Alter Delete", "topic bad"),
+        (new, "Read", "group bad-group"),
+    ]:
+        for operation in operations.split():
+            where = "at the source" if site is old else "in this cluster"
+            mirror.refuses(f"{where} lacks {operation} on {resource.replace('cluster', 'the cluster')}", "run")
+            site.grant("new", operation, "--" + resource)
+    assert mirror.do("check")["topics"] == 1
+    assert "bad" not in new.do("topics list") + new.do("groups list")
+
+
+def a_move_and_the_return(old: Site, new: Site) -> None:
+    old.create("move", 2, retention_ms=77_000_000)
+    writer = old.producer("move", transactional_id="writer")
+    for words, end in (("a b", writer.commit_transaction), ("x y", writer.abort_transaction)):
+        writer.begin_transaction()
+        send(writer, "move", words)
+        end(left())
+    old.position("billing", "move", commit=1)
+    old.do("share-groups --reset-offsets --group jobs --topic move --to-earliest --execute")
+    mirror = mirror_of(old, new, "move")
+    address = f"127.0.0.1:{free_port()}"
+    mirror.start()
+    mirror.do("wait")
+    mirror.start("--metrics", address)
+    until("two processes run", lambda: mirror.do("describe")["processes"] == 2)
+    mirror.kill_oldest()
+    old.do("topics --alter --topic move --partitions 3")
+    old.do("configs --alter --topic move --add-config max.message.bytes=555555")
+    for partition in range(3):
+        old.write("move", "c d", partition)
+    mirror.do("wait")
+    assert read(new.address, "move", "read_uncommitted") == read(old.address, "move")
+    until("the settings follow", lambda: all(value in new.do("topics describe move") for value in ("=555555", "=77000000")))
+    until("all partitions follow", lambda: 'partitions{mirror="move",topic="move",state="following"} 3' in metrics(address))
+    manual = Path(TOP, "docs/operate/mirrors.md").read_text()
+    assert all(f"`{line.split()[2]}`" in manual for line in metrics(address).splitlines() if line.startswith("# TYPE"))
+    mirror.do("wait", "--group", "billing", "--group", "jobs")
+    assert new.position("billing", "move", commit=7) == (1, "text")
+    mirror.refuses("has already run here", "wait", "--group", "billing")
+
+    # These producers have moved early. They retry, and take no offset before the promotion.
+    early = new.producer("move", transactional_id="early")
+    early.begin_transaction()
+    early.produce("move", "e", partition=0)
+    plain = new.producer("move")
+    plain.produce("move", "p", partition=1)
+    writer.begin_transaction()
+    send(writer, "move", "last")
+    assert "an open transaction" in output_of(*mirror.line("describe"))
+    mirror.refuses("transactions must end", "promote", "--topic", "move", "--timeout-ms", "1000", *QUIET)
+    writer.commit_transaction(left())
+    assert [row["cut"] for row in mirror.do("promote", "--topic", "move", *QUIET)["partitions"]] == [10, 2, 2]
+    early.commit_transaction(left())
+    assert plain.flush(left()) == 0
+    until("the marker is written", lambda: 10 in new.values("move"))
+    new.write("move", "f g")
+    before = {0: "a", 1: "b", 6: "c", 7: "d", 8: "last"}
+    assert new.values("move") == before | {10: "e", 12: "f", 13: "g"}
+    assert new.position("billing", "move", commit=13)[0] == 7
+
+    mirror.stop()
+    old.grant("mirror", "Write Read", "--topic move")
+    old.grant("mirror", "Read", "--group billing")
+    for _ in range(2):
+        rows = mirror.do("return", "--topic", "move")["partitions"]
+        assert [(row["records"], row["changed_from"]) for row in rows] == [(3, 12), (1, None), (0, None)], rows
+    assert old.values("move") == before | {10: "e", 11: "f", 12: "g"} and old.position("billing", "move")[0] == 12
+
+
+def a_failover_needs_no_source(old: Site, new: Site) -> None:
+    mirror = copied(old, new, "site", "a b")
+    mirror.stop()
+    old.write("site", "stranded")
+    assert mirror.topic("site")["lag_records"] == 1 and "no process of mirror site" in new.doctor()
+    old.end(signal.SIGKILL)
+    assert mirror.topic("site")["state"] == "unattended"
+    mirror.refuses("only failover works", "promote", "--topic", "site")
+    first = mirror.do("failover", "--topic", "site")
+    old.start()
+    new.write("site", "own")
+    assert mirror.do("failover", "--topic", "site") == first and new.values("site") == {0: "a", 1: "b", 10**9 + 2: "own"}
+    old.wait_serving()
+    until("the record is stranded", lambda: mirror.topic("site")["stranded_records"] == 1)
+    mirror.refuses("other records at the source", "return", "--topic", "site")
+    back = mirror_of(new, old, "site", user="admin")
+    back.do("adopt", "--topic", "site")
+    back.start()
+    back.refuses("the source lacks the last records", "wait")
+    back.stop()
+    assert old.values("site") == {0: "a", 1: "b", 2: "stranded"}
+
+
+def two_clusters_swap(old: Site, new: Site) -> None:
+    mirror = copied(old, new, "swap", "a b")
+    old.position("swapper", "swap", commit=1)
+    back = mirror_of(new, old, "swap", user="admin")
+    back.do("adopt", "--topic", "swap")
+    mirror.do("promote", "--topic", "swap", *QUIET)
+    back.start()
+    new.write("swap", "c")
+    assert new.position("swapper", "swap", commit=3)[0] == 1
+    back.do("wait", "--group", "swapper")
+    assert old.values("swap") == {0: "a", 1: "b", 2: "c"} and old.position("swapper", "swap")[0] == 3
+    assert mirror.topic("swap")["stranded_records"] == 0
+    mirror.stop()
+    back.stop()
+
+
+def a_source_overtakes_and_is_replaced(old: Site, new: Site) -> None:
+    mirror = copied(old, new, "gap", "a b")
+    mirror.stop()
+    old.write("gap", "c d e f")
+    old.delete_before("gap", 4)
+    mirror.start()
+    until("the log start follows", lambda: new.do("get-offsets --topic gap --time -2") == "gap:0:4\n")
+    mirror.do("wait")
+    assert new.values("gap") == {4: "e", 5: "f"} and mirror.topic("gap")["skipped_offsets"] == 2
+    old.do("topics --delete --topic gap")
+    old.create("gap", 1)
+    old.write("gap", "0 1 2 3 4 5 6 7")
+    old.delete_before("gap", 7)
+    until("the copy stops", lambda: mirror.topic("gap")["state"] == "stopped")
+    mirror.refuses("made anew", "promote", "--topic", "gap")
+    assert "mirror gap has stopped" in new.doctor() and new.values("gap") == {4: "e", 5: "f"}
+    new.do("topics --delete --topic gap")
+    mirror.do("wait")
+    assert new.values("gap") == {7: "7"}
+    mirror.stop()
+
+
+def a_compacted_mirror_becomes_stale(old: Site, new: Site) -> None:
+    mirror = copied(old, new, "table", "a b", "prefix=old.", cleanup_policy="compact", delete_retention_ms=1, segment_ms=1,
+                    min_cleanable_dirty_ratio=0)
+    mirror.stop()
+    for words in ("c", "c", "d"):
+        old.write("table", words)
+    until("the source compacts", lambda: 2 not in old.values("table"))
+    mirror.start()
+    mirror.do("wait")
+    mirror.refuses("is stale", "promote", "--topic", "old.table")
+    mirror.do("promote", "--topic", "old.table", "--force", *QUIET)
+    assert read(new.address, "old.table") == read(old.address, "table")
+    mirror.stop()
+
+
+def only_copied_rights_are_removed(old: Site, new: Site) -> None:
+    old.grant("mirror", "Describe DescribeConfigs", "--cluster")
+    new.grant("mirror", "AlterConfigs", "--cluster")
+    for site, user in ((old, "ann"), (old, "bob"), (new, "bob")):
+        site.grant(user, "Read", "--topic rights")
+        site.do(f"configs --alter --user {user} --add-config consumer_byte_rate=9000")
+
+    def count(user: str) -> int:
+        return sum(user in new.do(words) for words in ("acls --list --topic rights", "configs --describe --entity-type users"))
+
+    mirror = copied(old, new, "rights", "a", "acls=true", "quotas=true")
+    until("both are copied", lambda: count("ann") == 2)
+    old.do("acls --remove --force --topic rights")
+    for user in ("bob", "ann"):
+        old.do(f"configs --alter --user {user} --delete-config consumer_byte_rate")
+    until("both are removed", lambda: count("ann") == 0)
+    assert count("bob") == 2
+    mirror.stop()
+
+
+def a_mirror_is_erased_saved_and_restored(old: Site, new: Site) -> None:
+    mirror = copied(old, new, "kept", "a")
+    old.write("kept", "secret")
+    mirror.do("wait")
+    mirror.stop()
+    for site in (old, new):
+        site.do("erase --topic kept --key secret --yes")
+    old.write("kept", "b")
+    mirror.start()
+    mirror.do("wait")
+    mirror.stop()
+    new.do(f"backup {new.folder}/backup --topic kept --skip groups,settings,quotas,acls")
+    new.do("topics --delete --topic kept")
+    new.do(f"restore {new.folder}/backup")
+    new.write("kept", "own")
+    assert new.values("kept") == {0: "a", 2: "b", 3: "own"}
+
+
+def a_stalled_target_bounds_the_buffers(old: Site, new: Site) -> None:
+    old.create("bulk", 12)
+    mirror = mirror_of(old, new, "bulk")
+    address = f"127.0.0.1:{free_port()}"
+    mirror.start("--metrics", address)
+    until("all partitions follow", lambda: mirror.topic("bulk").get("state") == "following")
+    new.process.send_signal(signal.SIGSTOP)
+    producer = old.producer("bulk")
+    for number in range(180):
+        producer.produce("bulk", bytes(500_000), partition=number % 12)
+    held = []
+    while producer.flush(0.01) or not held:
+        held.append(int(metrics(address).split()[-1]))
+    new.process.send_signal(signal.SIGCONT)
+    waiting = begin(mirror.line("wait"), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    while waiting.poll() is None and left():
+        held.append(int(metrics(address).split()[-1]))
+        time.sleep(0.02)
+    assert waiting.returncode == 0 and 0 < max(held) <= 64 << 20, max(held)
+    until("the buffers are given back", lambda: metrics(address).split()[-1] == "0")
+    mirror.stop()
+
+
+CASES = [bad_input_creates_nothing, a_move_and_the_return, a_failover_needs_no_source, two_clusters_swap, a_source_overtakes_and_is_replaced,
+         a_compacted_mirror_becomes_stale, a_mirror_is_erased_saved_and_restored, a_stalled_target_bounds_the_buffers, only_copied_rights_are_removed]
+
+
+def main(folder: Path) -> None:
+    old = Site(folder / "old", "b2xkb2xkb2xkb2xkb2xkbw")
+    new = Site(folder / "new", "bmV3bmV3bmV3bmV3bmV3bg")
+    old.wait_serving()
+    new.wait_serving()
+    old.grant("mirror", "Read DescribeConfigs", "--topic *")
+    old.grant("mirror", "Describe", "--group *")
+    new.grant("mirror", "Alter", "--cluster")
+    new.grant("mirror", "Create Read Write Delete Alter AlterConfigs", "--topic *")
+    new.grant("mirror", "Read", "--group *")
+    cases = [case for case in CASES if any(word in case.__name__ for word in sys.argv[1:] or [""])]
+    for case in cases:
+        case(old, new)
+        say(case.__name__)
+    print(f"test result: ok. {len(cases)} passed; 0 failed")
+
+
+in_folder(main, 300)
