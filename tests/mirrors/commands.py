@@ -89,7 +89,7 @@ def mirror_of(old: Site, new: Site, name: str, *lines: str, user: str = "mirror"
     """A mirror of the topics whose names begin with its own."""
     login = ["security.protocol=SASL_PLAINTEXT", "sasl.mechanism=PLAIN", f'sasl.jaas.config={JAAS} username="{user}" password="secret";']
     logins = [f"{side}.{line}" for side in ("source", "target") for line in login]
-    return Mirror(Path(new.folder) / f"{name}.properties", old.login, new.login, f"topics={name}.*", "interval.ms=300", *logins, *lines)
+    return Mirror(Path(new.folder) / f"{name}.properties", old.login, new.login, f"topics={name}.*", "interval.ms=500", *logins, *lines)
 
 
 def copied(old: Site, new: Site, name: str, words: str, *lines: str, **settings: object) -> Mirror:

@@ -55,6 +55,7 @@ pub struct Journal {
     /// It has its own connections, so that no slow request delays a sign of life.
     side: Side,
     notes: Mutex<Notes>,
+    read_at: millrace_host::Mutex<Timestamp>,
 }
 
 impl TopicNote {
@@ -101,6 +102,7 @@ impl Journal {
             topic: format!("{TOPIC_PREFIX}{name}"),
             side,
             notes: Mutex::new(Notes::new(name)),
+            read_at: Default::default(),
         }
     }
 
@@ -126,13 +128,20 @@ impl Journal {
         self.notes.lock().await
     }
 
+    /// When the notes were last read. Their signs of life are judged by this time, however slow the caller is.
+    pub fn read_at(&self) -> Timestamp {
+        *self.read_at.lock()
+    }
+
     /// The notes as they are now.
     pub async fn read(&self) -> Result<MutexGuard<'_, Notes>> {
         let mut notes = self.notes.lock().await;
+        let began = self.side.client.host().clock.wall();
         if let Err(error) = notes.catch_up(&self.side.client).await {
             self.side.client.forget_topics();
             return Err(self.side.failed(format_args!("read {}", self.topic), &error));
         }
+        *self.read_at.lock() = began;
         Ok(notes)
     }
 

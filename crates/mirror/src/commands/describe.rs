@@ -71,7 +71,7 @@ pub async fn describe(mirror: &Mirror, order: &Order) -> Result<Description> {
         let row = topic_row(mirror, topic, &live, &mut found.problems).await;
         found.topics.push(row);
     }
-    found.processes = mirror.journal.known().await.processes(mirror.host().clock.wall());
+    found.processes = mirror.journal.known().await.processes(mirror.journal.read_at());
     Ok(found)
 }
 
@@ -87,7 +87,7 @@ async fn topic_row(
     problems: &mut Vec<String>,
 ) -> TopicRow {
     let notes = mirror.journal.known().await;
-    let status = notes.status(topic.id, mirror.host().clock.wall());
+    let status = notes.status(topic.id, mirror.journal.read_at());
     let name = &topic.name;
     let mut row = TopicRow {
         topic: name.clone(),

@@ -160,7 +160,7 @@ impl Patience<'_> {
 /// A reason to wait that only a process of the mirror ends.
 pub async fn behind(mirror: &Mirror, what: String) -> Error {
     let error = Error::not_yet(what);
-    match mirror.journal.known().await.processes(mirror.host().clock.wall()) {
+    match mirror.journal.known().await.processes(mirror.journal.read_at()) {
         0 => error.advise("no process of the mirror runs, so start `millrace mirror run`"),
         _ => error,
     }
@@ -171,7 +171,7 @@ pub async fn check_not_stopped(mirror: &Mirror, topics: &[Topic]) -> Result<()> 
     let notes = mirror.journal.known().await;
     for topic in topics.iter().filter(|topic| topic.is_mirror) {
         let name = &topic.name;
-        let status = notes.status(topic.id, mirror.host().clock.wall());
+        let status = notes.status(topic.id, mirror.journal.read_at());
         if topic.note.has_gap() {
             return Err(Error::refusal(format!(
                 "a failover of {name} has begun; finish it with `millrace mirror failover`"

@@ -60,9 +60,8 @@ async fn check_topics(mirror: &Mirror, order: &Order, goals: &Mutex<Offsets>) ->
         return Ok(());
     }
     let notes = mirror.journal.known().await;
-    let statuses = Vec::from_iter(
-        topics.iter().map(|topic| notes.status(topic.id, mirror.host().clock.wall())),
-    );
+    let statuses =
+        Vec::from_iter(topics.iter().map(|topic| notes.status(topic.id, mirror.journal.read_at())));
     drop(notes);
     let seconds = statuses.iter().map(|status| status.lag_ms).max().unwrap_or(0) / 1_000;
     let mut what =

@@ -98,7 +98,7 @@ pub async fn follow_settings(
     let mut topics = Vec::from_iter(
         survey.topics.chunks(SETTINGS_PER_ROUND).nth(round % parts).unwrap_or_default(),
     );
-    let now = mirror.host().clock.wall();
+    let now = journal.read_at();
     let notes = journal.known().await;
     // The retention of another history must not delete this one.
     topics.retain(|topic| {
