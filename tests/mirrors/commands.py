@@ -3,14 +3,14 @@
 
 The mirror logs in to both, with no more rights than docs/operate/mirrors.md names. librdkafka writes and reads.
 """
-import json, signal, subprocess, sys, time, urllib.request
+import json, signal, struct, subprocess, sys, time, urllib.request
 from pathlib import Path
 
 from confluent_kafka import Producer, TopicPartition  # type: ignore[import-not-found]
 
 from mirrors import Mirror, consumer_of, in_folder, millrace, read, say
 from processes import TOP, begin, free_port, left, output_of, until
-from single_broker import BINARY, Broker
+from single_broker import BINARY, Broker, exchange
 
 JAAS = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 QUIET = ("--quiet-ms", "200")
@@ -166,7 +166,7 @@ def a_move_and_the_return(old: Site, new: Site) -> None:
     plain.produce("move", "p", partition=1)
     writer.begin_transaction()
     send(writer, "move", "last")
-    assert "an open transaction" in output_of(*mirror.line("describe"))
+    mirror.refuses("an open transaction at the source holds move-0", "wait", "--timeout-ms", "500")
     mirror.refuses("transactions must end", "promote", "--topic", "move", "--timeout-ms", "1000", *QUIET)
     writer.commit_transaction(left())
     assert [row["cut"] for row in mirror.do("promote", "--topic", "move", *QUIET)["partitions"]] == [10, 2, 2]
@@ -179,6 +179,7 @@ def a_move_and_the_return(old: Site, new: Site) -> None:
     assert new.position("billing", "move", commit=13)[0] == 7
 
     mirror.stop()
+    mirror.refuses("at the source lacks Write on topic move", "return", "--topic", "move")
     old.grant("mirror", "Write Read", "--topic move")
     old.grant("mirror", "Read", "--group billing")
     for _ in range(2):
@@ -203,11 +204,15 @@ def a_failover_needs_no_source(old: Site, new: Site) -> None:
     until("the record is stranded", lambda: mirror.topic("site")["stranded_records"] == 1)
     mirror.refuses("other records at the source", "return", "--topic", "site")
     back = mirror_of(new, old, "site", user="admin")
-    back.do("adopt", "--topic", "site")
-    back.start()
-    back.refuses("the source lacks the last records", "wait")
-    back.stop()
+    back.refuses("the source lacks the last records", "adopt", "--topic", "site")
     assert old.values("site") == {0: "a", 1: "b", 2: "stranded"}
+    new.do("topics --delete --topic site")
+    mirror.refuses("was promoted and then deleted here", "wait")
+    mirror.do("adopt", "--topic", "site")
+    mirror.start()
+    mirror.do("wait")
+    assert new.values("site") == old.values("site")
+    mirror.stop()
 
 
 def two_clusters_swap(old: Site, new: Site) -> None:
@@ -246,6 +251,24 @@ def a_source_overtakes_and_is_replaced(old: Site, new: Site) -> None:
     mirror.do("wait")
     assert new.values("gap") == {7: "7"}
     mirror.stop()
+
+
+def no_gate_passes_what_was_not_copied(old: Site, new: Site) -> None:
+    mirror = copied(old, new, "gate", "a b c")
+    old.position("gated", "gate", commit=1)
+    mirror.do("wait", "--group", "gated")
+    mirror.stop()
+    # AlterConfigs replaces all settings, here by none.
+    assert exchange(new.port, 33, 0, False, struct.pack(">ibh4sib", 1, 2, 4, b"gate", 0, 0))[8:10] == bytes(2)
+    assert "retention.ms" not in new.do("topics describe gate") and mirror.topic("gate")["state"] == "unattended"
+    new.delete_before("gate", 2)
+    mirror.refuses("behind the position of group gated", "wait", "--group", "gated")
+    mirror_of(old, new, "gat").refuses("belongs to the mirror gate", "wait")
+    for site in (old, new):
+        site.create("gate-2", 1)
+    mirror.refuses("gate-2 is not copied", "promote", "--topic", ".*")
+    new.do("topics --alter --topic gate --partitions 2")
+    mirror.refuses("or some of its partitions", "wait", "--topic", "gate")
 
 
 def a_compacted_mirror_becomes_stale(old: Site, new: Site) -> None:
@@ -325,7 +348,8 @@ def a_stalled_target_bounds_the_buffers(old: Site, new: Site) -> None:
 
 
 CASES = [bad_input_creates_nothing, a_move_and_the_return, a_failover_needs_no_source, two_clusters_swap, a_source_overtakes_and_is_replaced,
-         a_compacted_mirror_becomes_stale, a_mirror_is_erased_saved_and_restored, a_stalled_target_bounds_the_buffers, only_copied_rights_are_removed]
+         no_gate_passes_what_was_not_copied, a_compacted_mirror_becomes_stale, a_mirror_is_erased_saved_and_restored,
+         a_stalled_target_bounds_the_buffers, only_copied_rights_are_removed]
 
 
 def main(folder: Path) -> None:

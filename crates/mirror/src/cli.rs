@@ -168,7 +168,7 @@ async fn execute(verb: &Verb, output: Output) -> Result<(), Failure> {
 
 fn order(topics: &[String], timeout_ms: Option<u32>) -> Result<Order, Failure> {
     let limit = timeout_ms.map(|ms| Duration::from_millis(ms.into()));
-    Ok(Order::new(topics, limit, |what| eprintln!("Waiting: {what}"))?)
+    Ok(Order::new(topics, limit, |what| eprintln!("{what}"))?)
 }
 
 async fn serve(mirror: &Arc<Mirror>, metrics: Option<&str>) -> Result<(), Failure> {

@@ -24,8 +24,8 @@ use self::lane::{Lane, Seat};
 use crate::core::members::turn;
 use crate::error::{Error, Result};
 use crate::limits::{CONCURRENCY, FETCHED_BYTES, LANES_BEHIND, PAUSE};
-use crate::mirror::{Mirror, Topic};
-use crate::side::Side;
+use crate::mirror::{Mirror, TOMBSTONES, Topic};
+use crate::side::{Side, value_of};
 use crate::verify::{Logs, verify};
 
 /// What the partitions of a process share.
@@ -113,7 +113,18 @@ impl Copier {
             self.save(job).await?;
         }
         self.span_gap(&mut logs).await?;
-        Ok(Box::new(Cursor::new(job.clone(), logs, mirror.host().clock.wall())))
+        let mut tombstones_ms = job.topic.tombstones_ms;
+        if tombstones_ms.is_some() && mirror.settings.overrides.contains_key(TOMBSTONES) {
+            let theirs = mirror
+                .source
+                .settings(std::slice::from_ref(&logs.there.topic), &[TOMBSTONES], None)
+                .await?;
+            tombstones_ms = theirs
+                .values()
+                .find_map(|all| value_of(all, TOMBSTONES)?.parse().ok())
+                .or(tombstones_ms);
+        }
+        Ok(Box::new(Cursor::new(job.clone(), logs, tombstones_ms, mirror.host().clock.wall())))
     }
 
     /// Fills the log up to the source's start (MIRROR-7).

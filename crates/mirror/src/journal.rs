@@ -17,6 +17,8 @@ use crate::side::Side;
 
 /// The key of a [`TopicNote`] has this before the topic's name here.
 pub const TOPICS: &str = "topic/";
+/// The key of the note with the errors of the manager's last round.
+pub const PROBLEMS: &str = "problems";
 
 /// Small segments keep the notes quick to read, whatever the cluster's defaults are.
 const TOPIC_SETTINGS: [(&str, &str); 5] = [
@@ -43,6 +45,8 @@ pub struct TopicNote {
     pub gap_ends: Vec<i64>,
     /// Whether `return` has begun to write to the source.
     pub is_returned: bool,
+    /// Whether `return` has finished.
+    pub is_back: bool,
 }
 
 /// New values of notes. A note without a value is removed.

@@ -2,6 +2,7 @@
 //! quotas. A step that fails holds up no other.
 
 pub mod access;
+mod agreement;
 mod positions;
 pub mod topics;
 
@@ -11,10 +12,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
 use millrace_host::{Mutex, log_limited};
-use millrace_tools::mirror_notes::{PARTITIONS, PartitionNote};
+use millrace_tools::mirror_notes::{Notes, PARTITIONS, PartitionNote};
 use tokio::sync::Notify;
 
+use self::agreement::Agreement;
 use crate::error::{Error, Result};
+use crate::journal::{Changes, PROBLEMS};
 use crate::mirror::{Mirror, Offer, Survey, Topic, available, partitions_of};
 use crate::side::Bound;
 
@@ -31,12 +34,19 @@ pub struct Manager {
     /// Notified when topics or partitions were added.
     changed: Arc<Notify>,
     rounds: AtomicUsize,
+    agreement: Mutex<Agreement>,
     pub report: Mutex<Report>,
 }
 
 impl Manager {
     pub fn new(mirror: Arc<Mirror>, changed: Arc<Notify>) -> Manager {
-        Manager { mirror, changed, rounds: AtomicUsize::new(0), report: Mutex::default() }
+        Manager {
+            mirror,
+            changed,
+            rounds: AtomicUsize::new(0),
+            agreement: Mutex::default(),
+            report: Mutex::default(),
+        }
     }
 
     /// Does all steps once, and logs those that fail.
@@ -44,17 +54,32 @@ impl Manager {
         Box::pin(async {
             let outcomes = self.steps().await.unwrap_or_else(|error| vec![Err(error)]);
             self.report.lock().failed_rounds += u64::from(outcomes.iter().any(Result::is_err));
-            for (step, outcome) in outcomes.into_iter().enumerate() {
-                if let Err(error) = outcome {
-                    log_limited!(warn, step, "the next round tries again: {error}");
-                }
+            let problems = Vec::from_iter(
+                outcomes.into_iter().filter_map(|outcome| Some(outcome.err()?.to_string())),
+            );
+            for (number, problem) in problems.iter().enumerate() {
+                log_limited!(warn, number, "the next round tries again: {problem}");
             }
+            let mut decide = |notes: &Notes, changes: &mut Changes| {
+                if notes.get::<Vec<String>>(PROBLEMS).unwrap_or_default() != problems {
+                    changes.put(PROBLEMS.to_owned(), &problems);
+                }
+            };
+            // The log has the problems, and the next round notes them.
+            let _ = self.mirror.journal.update(&mut decide).await;
         })
+    }
+
+    /// Forgets what it knows, since another process is the manager.
+    pub fn resign(&self) {
+        self.report.lock().stranded.clear();
+        *self.agreement.lock() = Agreement::default();
     }
 
     async fn steps(&self) -> Result<Vec<Result<()>>> {
         let mirror = &*self.mirror;
         let round = self.rounds.fetch_add(1, Ordering::Relaxed);
+        let known = std::mem::take(&mut *self.agreement.lock());
         let survey = mirror.survey().await?;
         let offer = mirror.offer().await;
         let offer = match offer.and_then(|offer| check_source(&survey, &offer).map(|()| offer)) {
@@ -63,15 +88,21 @@ impl Manager {
                 return Ok(vec![Err(error), Box::pin(positions::renew(mirror, &survey)).await]);
             }
         };
-        Ok(vec![
-            Box::pin(positions::follow(mirror, &survey, &offer)).await,
+        let agreed = Box::pin(known.renew(mirror, &survey, &offer)).await;
+        let mut outcomes = vec![
+            Box::pin(positions::follow(mirror, &survey, &offer, &agreed)).await,
             Box::pin(topics::create(mirror, &survey, &offer, &self.changed)).await,
-            Box::pin(topics::follow_settings(mirror, &survey, &offer, round)).await,
-            Box::pin(access::follow_acls(mirror)).await,
-            Box::pin(access::follow_quotas(mirror)).await,
+            Box::pin(topics::follow_settings(mirror, &survey, &agreed, round)).await,
             Box::pin(self.report_stranded(&survey, &offer)).await,
             Box::pin(self.forget_deleted(&survey)).await,
-        ])
+        ];
+        *self.agreement.lock() = agreed;
+        // After the last promotion the rights are this cluster's own.
+        if survey.topics.is_empty() || survey.topics.iter().any(Topic::is_copied) {
+            outcomes.push(Box::pin(access::follow_acls(mirror)).await);
+            outcomes.push(Box::pin(access::follow_quotas(mirror)).await);
+        }
+        Ok(outcomes)
     }
 
     async fn report_stranded(&self, survey: &Survey, offer: &Offer) -> Result<()> {

@@ -16,7 +16,7 @@ use crate::settings::{Settings, is_internal};
 use crate::side::{Place, Side, value_of};
 
 const POLICY: &str = "cleanup.policy";
-const TOMBSTONES: &str = "delete.retention.ms";
+pub const TOMBSTONES: &str = "delete.retention.ms";
 
 /// A mirror, as its processes and commands see it.
 pub struct Mirror {
@@ -47,8 +47,8 @@ pub struct Topic {
 #[derive(Default)]
 pub struct Survey {
     pub topics: Vec<Topic>,
-    /// The names of the topics that do not belong to the mirror.
-    pub others: BTreeSet<String>,
+    /// The topics that do not belong to the mirror, each with the name of the mirror that it belongs to.
+    pub others: BTreeMap<String, Option<String>>,
 }
 
 /// The topics of the source that the mirror's file chooses.
@@ -132,7 +132,8 @@ impl Mirror {
                 let (Some(origin), Some(policy)) =
                     (origin.filter(|origin| origin.name == *name), value(POLICY))
                 else {
-                    survey.others.insert(topic.name.clone());
+                    let other = value(MirrorOf::SETTING).and_then(MirrorOf::parse);
+                    survey.others.insert(topic.name.clone(), other.map(|other| other.name));
                     continue;
                 };
                 survey.topics.push(Topic {
@@ -172,14 +173,37 @@ impl Mirror {
     pub(crate) async fn missing(&self, survey: &Survey, offer: &Offer) -> Vec<String> {
         let notes = self.journal.known().await;
         let present = BTreeSet::from_iter(
-            survey.topics.iter().map(|topic| &topic.name).chain(&survey.others),
+            survey.topics.iter().map(|topic| &topic.name).chain(survey.others.keys()),
         );
         let missing = offer.topics.keys().filter(|name| {
             let name = self.settings.name_here(name);
-            let was_promoted = |note: TopicNote| !note.cuts.is_empty() && !note.is_returned;
+            let was_promoted = |note: TopicNote| !note.cuts.is_empty() && !note.is_back;
             !present.contains(&name) && !notes.get(&TopicNote::key(&name)).is_some_and(was_promoted)
         });
         missing.cloned().collect()
+    }
+
+    /// The topics that the file chooses and that will not be copied, by their names here, each with a sentence.
+    pub(crate) async fn left_out(
+        &self,
+        survey: &Survey,
+        offer: &Offer,
+    ) -> BTreeMap<String, String> {
+        let missing = self.missing(survey, offer).await;
+        let copied = BTreeSet::from_iter(
+            survey.topics.iter().map(|topic| &topic.source_name).chain(&missing),
+        );
+        let left = offer.topics.keys().filter(|name| !copied.contains(name)).map(|name| {
+let name = self.settings.name_here(name);
+let why = match survey.others.get(&name) {
+Some(Some(other)) => format!("it belongs to the mirror {other}; set name={other} if this is that mirror's file"),
+Some(None) => "this cluster has an ordinary topic of that name; delete that if it was made by mistake".to_owned(),
+None => "it was promoted and then deleted here; have it copied anew with `millrace mirror adopt`".to_owned(),
+};
+let sentence = format!("{name} is not copied, since {why}, or add it to exclude");
+(name, sentence)
+});
+        left.collect()
     }
 
     /// The setting of a mirror of this topic of the source.

@@ -48,7 +48,12 @@ impl Process {
         let changed = Arc::new(Notify::new());
         Process {
             mirror: mirror.clone(),
-            key: format!("{PROCESSES}{:015}-{}", host.clock.wall().get(), host.random.uuid()),
+            key: format!(
+                "{PROCESSES}{:015}-{}-{}",
+                host.clock.wall().get(),
+                host.random.uuid(),
+                mirror.settings.choice
+            ),
             copier: Copier::new(mirror),
             manager: Manager::new(mirror.clone(), changed.clone()),
             living: Mutex::default(),
@@ -178,7 +183,14 @@ impl Process {
 
     /// Starts the jobs that are new, and ends those that belong to another process or to no mirror.
     fn take_share(&self, topics: Vec<Topic>, notes: &Notes) {
-        let living = self.living.lock().clone();
+        let mut living = self.living.lock().clone();
+        if living.extract_if(.., |key| !key.ends_with(&self.mirror.settings.choice)).count() > 0 {
+            log_limited!(
+                warn,
+                "",
+                "another process of this mirror chooses other topics, and only the oldest one's get positions; give all the same file"
+            );
+        }
         let mut jobs = self.jobs.lock();
         let mut before = std::mem::take(&mut *jobs);
         for topic in topics.into_iter().filter(Topic::is_copied).map(Arc::new) {
@@ -207,7 +219,7 @@ impl Process {
                 // A round that takes longer than its time is followed by a pause too.
                 sleep(times.fetch_wait).await;
             } else {
-                self.manager.report.lock().stranded.clear();
+                self.manager.resign();
             }
             // Either ends the pause.
             let _ = timeout_at(next, self.appointed.notified()).await;

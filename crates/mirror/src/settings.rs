@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use millrace_model::topic_names::{CLUSTER_METADATA, INTERNAL};
 use millrace_model::{MirrorOf, TopicName};
+use millrace_protocol::hash::murmur2;
 use millrace_tools::mirror_notes::TOPIC_PREFIX;
 use millrace_tools::topic_filter::TopicFilter;
 
@@ -44,6 +45,8 @@ pub struct Settings {
     /// The settings that each topic gets in place of the source's.
     pub(crate) overrides: BTreeMap<String, String>,
     pub(crate) times: Times,
+    /// A hash of the lines that choose the topics. Only processes with the same one share partitions.
+    pub(crate) choice: String,
 }
 
 impl Settings {
@@ -52,6 +55,8 @@ impl Settings {
     /// # Errors
     /// For an unknown key, a wrong value, and keys that exclude each other.
     pub fn read(name: &str, given: &BTreeMap<String, String>) -> Result<Settings> {
+        let choice = ["topics", "exclude", "prefix"]
+            .map(|key| given.get(key).map_or("", |value| value.trim()));
         let mut settings = Settings {
             name: name.to_owned(),
             topics: None,
@@ -62,6 +67,7 @@ impl Settings {
             prefix: String::new(),
             replication_factor: None,
             overrides: BTreeMap::new(),
+            choice: format!("{:08x}", murmur2(choice.join("\n").as_bytes())),
             times: Times::of(Duration::from_millis(INTERVAL_MS)),
         };
         for (key, value) in given {

@@ -22,6 +22,8 @@ pub struct Logs {
     pub source_end: i64,
     /// A leader epoch of the source, and an offset up to which it must reach there.
     pub source_epoch: Option<(i32, i64)>,
+    /// The timestamp of the last record here.
+    pub last_time_ms: Option<i64>,
     /// Why the logs have different histories.
     pub divergence: Option<String>,
 }
@@ -49,8 +51,16 @@ pub fn verify<'a>(
         }
         let (source_start, source_end) = bounds?;
         let divergence = topic.replacement(&source.cluster_id(), there.id);
-        let mut logs =
-            Logs { there, here: ours, end, source_start, source_end, source_epoch, divergence };
+        let mut logs = Logs {
+            there,
+            here: ours,
+            end,
+            source_start,
+            source_end,
+            source_epoch,
+            last_time_ms: None,
+            divergence,
+        };
         if logs.divergence.is_none() && end > 0 {
             logs.divergence = compare(mirror, topic, &mut logs).await?;
         }
@@ -77,6 +87,7 @@ async fn compare(mirror: &Mirror, topic: &Topic, logs: &mut Logs) -> Result<Opti
         return Ok(Some(shorter));
     }
     let tail = read_tail(mirror, logs).await?;
+    logs.last_time_ms = tail.last_time_ms();
     let mut from = tail.offsets.start.max(source_start);
     let mut shared = None;
     while from < end {

@@ -87,7 +87,7 @@ impl Run {
         self.insist("a commit", |run| run.commit(At::Source, MOVING, 0))?;
         self.start_process(1);
         self.command(WAIT)?;
-        match self.rng.random_range(0..3) {
+        match self.rng.random_range(0..4) {
             0 => {
                 self.command(WAIT_FOR_GROUP)?;
                 self.insist("a commit", |run| run.commit(At::Target, MOVING, 1))?;
@@ -95,6 +95,14 @@ impl Run {
                 self.count("moved groups");
             }
             1 => self.watch_log_start()?,
+            2 => {
+                // The group is ahead of the mirror for a whole round.
+                self.transact(0)?;
+                self.write_both(At::Source)?;
+                self.consume()?;
+                self.pass(ROUND * 3 / 2)?;
+                self.check()?;
+            }
             _ => {}
         }
         if self.rng.random() {

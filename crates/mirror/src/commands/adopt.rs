@@ -11,10 +11,11 @@ use super::check::check_clusters;
 use super::order::{self, Order};
 use crate::core::positions::GroupNote;
 use crate::error::{Error, Result};
-use crate::groups::Groups;
+use crate::groups::{Groups, has_members};
 use crate::journal::{Changes, TopicNote};
-use crate::mirror::{Mirror, Topic, all};
+use crate::mirror::{Mirror, Topic, all, partitions_of};
 use crate::side::for_each;
+use crate::verify::verify;
 
 /// The states of a transaction that will still write markers.
 const UNFINISHED: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
@@ -27,19 +28,24 @@ pub fn adopt<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Result<V
     Box::pin(async move {
         let mut patience = order.patience(mirror);
         check_clusters(mirror).await?;
-        let topics = patience.insist(|| choose(mirror, order)).await?;
-        patience.insist(|| note_topics(mirror, &topics)).await?;
+        let (topics, absent) = patience.insist(|| choose(mirror, order)).await?;
+        patience.insist(|| check_histories(mirror, &topics)).await?;
+        patience.insist(|| check_groups(mirror, &topics)).await?;
+        patience.insist(|| note_topics(mirror, &topics, &absent)).await?;
         patience.insist(|| order::switch(mirror, &topics, true)).await?;
         patience.insist(|| check_transactions(mirror, &topics)).await?;
         patience.insist(|| note_positions(mirror, &topics)).await?;
-        Ok(topics.into_iter().map(|topic| topic.name).collect())
+        Ok(topics.into_iter().map(|topic| topic.name).chain(absent).collect())
     })
 }
 
-async fn choose(mirror: &Mirror, order: &Order) -> Result<Vec<Topic>> {
+/// The topics to adopt, and the names of those that were promoted and then deleted here.
+async fn choose(mirror: &Mirror, order: &Order) -> Result<(Vec<Topic>, Vec<String>)> {
     let offer = mirror.offer().await?;
+    mirror.here.client.forget_topics();
     let survey = order.survey(mirror).await?;
-    let foreign = mirror.here.mirrors_among(&Vec::from_iter(survey.others), None).await?;
+    let mut absent = Vec::from_iter(mirror.left_out(&survey, &offer).await.into_keys());
+    absent.retain(|name| order.has(name) && !survey.others.contains_key(name));
     let mut topics = survey.topics;
     topics.retain(|topic| topic.is_mirror);
     let mirrors = BTreeSet::from_iter(topics.iter().map(|topic| topic.name.clone()));
@@ -51,7 +57,7 @@ async fn choose(mirror: &Mirror, order: &Order) -> Result<Vec<Topic>> {
         let Some(here) = here.filter(|_| order.has(&name) && !mirrors.contains(&name)) else {
             continue;
         };
-        if foreign.contains(&name) {
+        if survey.others.get(&name).is_some_and(Option::is_some) {
             return Err(Error::refusal(format!(
                 "topic {name} belongs to another mirror; promote it there first"
             )));
@@ -83,16 +89,54 @@ async fn choose(mirror: &Mirror, order: &Order) -> Result<Vec<Topic>> {
             origin,
         });
     }
-    order.check(mirror, &topics).map_err(|_| {
-        Error::refusal("a --topic matches no ordinary topic that both clusters have and the mirror's file chooses; check both")
-    })?;
-    Ok(topics)
+    if absent.is_empty() && order.check(mirror, &topics).is_err() {
+        return Err(Error::refusal(
+            "a --topic matches no ordinary topic that both clusters have and the mirror's file chooses; check both",
+        ));
+    }
+    Ok((topics, absent))
+}
+
+/// Refuses a topic that would stop at once. A source that is a mirror itself may still lack records.
+async fn check_histories(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
+    let names = Vec::from_iter(topics.iter().map(|topic| topic.source_name.clone()));
+    let following = mirror.source.mirrors_among(&names, None).await?;
+    let mut partitions = partitions_of(topics);
+    partitions.retain(|(topic, _)| !topic.is_mirror && !following.contains(&topic.source_name));
+    for logs in
+        all(for_each(&partitions, |(topic, index)| verify(mirror, topic, *index, None)).await)?
+    {
+        if let Some(why) = logs.divergence {
+            return Err(Error::refusal(format!(
+                "{} is no copy of the source ({why}); leave the topic out, or save what you need of it and delete it here",
+                logs.here
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// A group that ran on in both clusters would count as moved, and never follow.
+async fn check_groups(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
+    let groups = Groups::list(mirror, topics).await?;
+    for (id, group) in &groups.here {
+        if groups.there.contains_key(id)
+            && has_members(&mirror.here, group).await?
+            && !groups.standing(group, false).await?.here.is_empty()
+        {
+            return Err(Error::not_yet(format!(
+                "group {id} reads the topics in this cluster; stop it, or leave it out of groups"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Replaces what is noted from an earlier time as a mirror.
-async fn note_topics(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
+async fn note_topics(mirror: &Mirror, topics: &[Topic], absent: &[String]) -> Result<()> {
     mirror.open_journal().await?;
     let mut decide = |_: &Notes, changes: &mut Changes| {
+        absent.iter().for_each(|name| changes.remove(&TopicNote::key(name)));
         for topic in topics.iter().filter(|topic| !topic.is_mirror) {
             (0..topic.partitions)
                 .for_each(|index| changes.remove(&PartitionNote::key(topic.id, index)));

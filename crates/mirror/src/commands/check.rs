@@ -18,7 +18,6 @@ use millrace_protocol::messages::produce_request::{
 };
 use serde::Serialize;
 
-use super::describe::name_clashes;
 use crate::error::{Error, Result};
 use crate::groups::Groups;
 use crate::limits::SETTINGS_PER_ROUND;
@@ -55,7 +54,7 @@ pub async fn check(mirror: &Mirror) -> Result<Outlook> {
             "topics matches no topic of the source; check the expression, and Describe on the topics there",
         ));
     }
-    let mut notes = name_clashes(mirror, &survey, &offer);
+    let mut notes = Vec::from_iter(mirror.left_out(&survey, &offer).await.into_values());
     let mut names = mirror.missing(&survey, &offer).await;
     for some in names.chunks(SETTINGS_PER_ROUND) {
         let planned = all(plan(mirror, &offer, some).await?)?;
@@ -106,7 +105,8 @@ pub async fn check_start(mirror: &Mirror) -> Result<Vec<String>> {
         check_clusters(mirror).await?;
         let survey = mirror.survey().await?;
         let offer = mirror.offer().await?;
-        check_source(&survey, &offer).map(|()| name_clashes(mirror, &survey, &offer))
+        check_source(&survey, &offer)?;
+        Ok::<_, Error>(Vec::from_iter(mirror.left_out(&survey, &offer).await.into_values()))
     };
     match Box::pin(checked).await {
         Err(error) if error.is_temporary => Ok(vec![error.to_string()]),
@@ -241,7 +241,8 @@ async fn check_read(side: &Side, name: &str) -> Result<()> {
     )
 }
 
-async fn check_write(side: &Side, name: &str) -> Result<()> {
+/// Checks the right to write to a topic.
+pub async fn check_write(side: &Side, name: &str) -> Result<()> {
     let partition_data = vec![PartitionProduceData { index: NO_PARTITION, ..Default::default() }];
     let topic_data = vec![TopicProduceData { name, partition_data, ..Default::default() }];
     let request = ProduceRequest { acks: 1, topic_data, ..Default::default() };

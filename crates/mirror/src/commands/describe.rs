@@ -9,9 +9,10 @@ use serde::Serialize;
 use super::order::Order;
 use crate::error::Result;
 use crate::groups::{Groups, has_members};
+use crate::journal::PROBLEMS;
 use crate::limits::{CONCURRENCY, LONG_TRANSACTION_MS};
 use crate::manager;
-use crate::mirror::{Mirror, Offer, Survey, Topic, all, available};
+use crate::mirror::{Mirror, Survey, Topic, all, available};
 use crate::side::{Bound, Offsets, for_each};
 
 /// How a mirror is doing.
@@ -72,6 +73,18 @@ pub async fn describe(mirror: &Mirror, order: &Order) -> Result<Description> {
         found.topics.push(row);
     }
     found.processes = mirror.journal.known().await.processes(mirror.journal.read_at());
+    if found.processes > 0 {
+        found
+            .problems
+            .extend(mirror.journal.known().await.get::<Vec<String>>(PROBLEMS).unwrap_or_default());
+    }
+    for row in found
+        .groups
+        .iter()
+        .filter(|row| row.state == "runs-in-both" || (row.state == "moved" && row.lag_records > 0))
+    {
+        found.problems.push(format!("group {:?} has run here and no longer follows, but goes on at the source; stop it there, or delete it here", row.group));
+    }
     Ok(found)
 }
 
@@ -94,7 +107,8 @@ async fn topic_row(
         state: match (topic.is_mirror, topic.note.has_gap()) {
             (true, false) => status.state.name(),
             (true, true) => "failing-over",
-            (false, _) if topic.note.is_returned => "returned",
+            (false, _) if topic.note.is_back => "returned",
+            (false, _) if topic.note.is_returned => "returning",
             (false, true) => "failed-over",
             (false, false) => "promoted",
         },
@@ -153,7 +167,9 @@ async fn ask_source(
             .problems
             .extend(order.has(&name).then(|| format!("{name}: it is not created here yet")));
     }
-    found.problems.extend(name_clashes(mirror, survey, &offer));
+    let mut left_out = mirror.left_out(survey, &offer).await;
+    left_out.retain(|name, _| order.has(name));
+    found.problems.extend(left_out.into_values());
     let mirrors = Vec::from_iter(survey.topics.iter().filter(|topic| topic.is_mirror).cloned());
     let mut places = available(mirror.places_there(&mirrors));
     (live.source_starts, _) = source.offsets(&places, Bound::Start).await;
@@ -191,16 +207,6 @@ async fn ask_source(
     let rows = for_each(&listed, |group| group_row(mirror, &groups, group)).await;
     found.groups = all(rows)?.into_iter().flatten().collect();
     Ok(())
-}
-
-/// A sentence for each topic of the source whose name is taken here.
-pub fn name_clashes(mirror: &Mirror, survey: &Survey, offer: &Offer) -> Vec<String> {
-    let taken = offer
-        .topics
-        .keys()
-        .map(|name| mirror.settings.name_here(name))
-        .filter(|name| survey.others.contains(name));
-    taken.map(|name| format!("{name}: it is not copied, since this cluster has a topic of that name; delete or adopt that")).collect()
 }
 
 async fn group_row(

@@ -18,18 +18,29 @@ use crate::side::{Bound, by_leader};
 /// # Errors
 /// If the order matches no topic, or its time is over.
 pub fn failover<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Result<Vec<Cut>>> {
-    Box::pin(async move {
-        let mut patience = order.patience(mirror);
-        let topics = patience.insist(|| leave_gaps(mirror, order)).await?;
-        patience.insist(|| order::switch(mirror, &topics, false)).await?;
-        Ok(order::cuts(mirror, &topics).await)
-    })
+    Box::pin(async move { order.patience(mirror).insist(|| attempt(mirror, order)).await })
+}
+
+/// A topic with a partition that has no leader holds up no other.
+async fn attempt(mirror: &Mirror, order: &Order) -> Result<Vec<Cut>> {
+    let mut chosen = order.survey(mirror).await?.topics;
+    order.check(mirror, &chosen)?;
+    let mut offline = None;
+    chosen.retain(|topic| {
+        all(mirror.places_here(std::slice::from_ref(topic)))
+            .map_err(|error| offline = Some(error))
+            .is_ok()
+    });
+    let topics = leave_gaps(mirror, chosen).await?;
+    order::switch(mirror, &topics, false).await?;
+    match offline {
+        Some(error) => Err(error.advise("the topics that have all their leaders take records")),
+        None => Ok(order::cuts(mirror, &topics).await),
+    }
 }
 
 /// Notes the cuts and appends the gaps. If a process appends in between, the next attempt notes a later cut.
-async fn leave_gaps(mirror: &Mirror, order: &Order) -> Result<Vec<Topic>> {
-    let chosen = order.survey(mirror).await?.topics;
-    order.check(mirror, &chosen)?;
+async fn leave_gaps(mirror: &Mirror, chosen: Vec<Topic>) -> Result<Vec<Topic>> {
     let (mut topics, done): (Vec<_>, Vec<_>) =
         chosen.into_iter().partition(|topic| topic.is_mirror);
     mirror.open_journal().await?;

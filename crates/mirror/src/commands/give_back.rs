@@ -12,15 +12,16 @@ use millrace_client::{
 };
 use millrace_protocol::batch::RecordSet;
 use millrace_protocol::compression::output_limit;
-use millrace_tools::mirror_notes::State;
+use millrace_tools::mirror_notes::{Notes, State};
 use serde::Serialize;
 
+use super::check::check_write;
 use super::order::Order;
 use crate::core::convert::{checked, in_current_format};
 use crate::core::positions::Positions;
 use crate::error::{Error, Result};
-use crate::groups::{self, Groups, has_members};
-use crate::journal::TopicNote;
+use crate::groups::{self, Groups, Standing, has_members};
+use crate::journal::{Changes, TopicNote};
 use crate::limits::{FOLLOWING_BYTES, RETURNED_AT_ONCE};
 use crate::mirror::{Mirror, Topic, all, partitions_of};
 use crate::side::{Bound, CONSUMER, Place, Side};
@@ -79,17 +80,14 @@ async fn attempt(mirror: &Mirror, order: &Order) -> Result<(Vec<Returned>, Vec<S
     for (topic, index) in partitions_of(&topics) {
         let key = (topic.name.clone(), index);
         let positions = BTreeSet::from_iter(
-            moved.iter().filter_map(|(_, positions)| Some(positions.get(&key)?.offset)),
+            moved.iter().filter_map(|(_, found)| Some(found.here.get(&key)?.offset)),
         );
         journeys.insert(key, Box::pin(Journey::resume(mirror, topic, index, positions)).await?);
     }
-    let noted = |topic: &Topic| TopicNote { is_returned: true, ..topic.note.clone() };
-    mirror
-        .journal
-        .update(&mut |_, changes| {
-            topics.iter().for_each(|topic| changes.put(TopicNote::key(&topic.name), &noted(topic)))
-        })
-        .await?;
+    for topic in &topics {
+        check_write(&mirror.source, &topic.source_name).await?;
+    }
+    note_progress(mirror, &topics, false).await?;
     let options = ProducerOptions { compression: Compression::Lz4, ..ProducerOptions::default() };
     let producer = Producer::new(&mirror.source.client, options);
     for journey in journeys.values_mut() {
@@ -103,11 +101,33 @@ async fn attempt(mirror: &Mirror, order: &Order) -> Result<(Vec<Returned>, Vec<S
         }
     }
     let mut ids = Vec::new();
-    for (group, positions) in moved {
-        groups::commit(&mirror.source, &group, &translate(positions, &journeys)).await?;
+    for (group, found) in moved {
+        let positions = translate(found.here, &journeys);
+        groups::commit(&mirror.source, &group, &positions).await?;
+        for (key @ (topic, index), new) in &positions {
+            if let Some(old) = found.there.get(key).filter(|old| old.offset != new.offset) {
+                (order.tell)(&format!(
+                    "Group {} goes from offset {} to {} in {topic}-{index} at the source.",
+                    group.id, old.offset, new.offset
+                ));
+            }
+        }
         ids.push(group.id);
     }
+    note_progress(mirror, &topics, true).await?;
     Ok((journeys.into_values().map(|journey| journey.outcome).collect(), ids))
+}
+
+async fn note_progress(mirror: &Mirror, topics: &[Topic], is_back: bool) -> Result<()> {
+    let mut decide = |_: &Notes, changes: &mut Changes| {
+        for topic in topics {
+            changes.put(
+                TopicNote::key(&topic.name),
+                &TopicNote { is_returned: true, is_back, ..topic.note.clone() },
+            );
+        }
+    };
+    mirror.journal.update(&mut decide).await
 }
 
 async fn choose(mirror: &Mirror, order: &Order) -> Result<Vec<Topic>> {
@@ -128,7 +148,7 @@ async fn choose(mirror: &Mirror, order: &Order) -> Result<Vec<Topic>> {
 }
 
 /// The groups that have run here, with their positions.
-async fn moved_groups(mirror: &Mirror, topics: &[Topic]) -> Result<Vec<(GroupListing, Positions)>> {
+async fn moved_groups(mirror: &Mirror, topics: &[Topic]) -> Result<Vec<(GroupListing, Standing)>> {
     let groups = Groups::list(mirror, topics).await?;
     let mut moved = Vec::new();
     for (id, group) in &groups.here {
@@ -147,7 +167,7 @@ async fn moved_groups(mirror: &Mirror, topics: &[Topic]) -> Result<Vec<(GroupLis
                 )));
             }
         }
-        moved.push((group.clone(), found.here));
+        moved.push((group.clone(), found));
     }
     Ok(moved)
 }

@@ -12,6 +12,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::error::{Error, Result};
+use crate::journal::PROBLEMS;
 use crate::limits::{POLLING, TELL_EVERY};
 use crate::mirror::{Mirror, Offer, Survey, Topic, partitions_of};
 
@@ -19,7 +20,7 @@ use crate::mirror::{Mirror, Offer, Survey, Topic, partitions_of};
 pub struct Order {
     topics: Vec<(String, TopicFilter)>,
     limit: Option<Duration>,
-    tell: fn(&str),
+    pub(super) tell: fn(&str),
 }
 
 /// Where a partition has ceased to follow its source.
@@ -50,7 +51,7 @@ pub struct Patience<'a> {
 
 impl Order {
     /// An order for the topics here whose names match one of the expressions, or for all without one. A
-    /// command gives up after `limit`, and calls `tell` now and then with what it waits for.
+    /// command gives up after `limit`, and calls `tell` with lines for the operator.
     ///
     /// # Errors
     /// If an expression is malformed.
@@ -87,7 +88,7 @@ impl Order {
             .find(|(_, filter)| !topics.iter().any(|topic| filter.matches(&topic.name)))
         {
             Some((text, _)) => Err(Error::refusal(format!(
-                "--topic '{text}' matches no topic of mirror {name}; `millrace mirror describe` lists them"
+                "--topic '{text}' matches no topic of mirror {name}; the file's name is the mirror's, and `millrace mirror describe` lists its topics"
             ))),
             None if topics.is_empty() => Err(Error::refusal(format!(
                 "mirror {name} has no topic; `millrace mirror check` says why"
@@ -104,9 +105,26 @@ impl Order {
     ) -> Result<Vec<Topic>> {
         let survey = self.survey(mirror).await?;
         crate::manager::check_source(&survey, offer)?;
+        if let Some((_, why)) =
+            mirror.left_out(&survey, offer).await.into_iter().find(|(name, _)| self.has(name))
+        {
+            return Err(Error::refusal(why));
+        }
         let mut missing = mirror.missing(&survey, offer).await;
         missing.retain(|name| self.has(&mirror.settings.name_here(name)));
         for topic in survey.topics.iter().filter(|topic| topic.is_mirror) {
+            let name = &topic.name;
+            let is_chosen = mirror.settings.has_topic(&topic.source_name);
+            if is_chosen
+                && offer
+                    .topics
+                    .get(&topic.source_name)
+                    .is_none_or(|origin| origin.partitions.len() < topic.partitions as usize)
+            {
+                return Err(Error::refusal(format!(
+                    "the source lacks topic {name} or some of its partitions; add the partitions there, fail the topic over, or leave it out with --topic"
+                )));
+            }
             let count = offer.origin_of(topic).map_or(0, |origin| origin.partitions.len() as i32);
             missing.extend((count > topic.partitions).then(|| topic.source_name.clone()));
         }
@@ -136,7 +154,7 @@ impl Patience<'_> {
             )));
         }
         if now >= self.told + TELL_EVERY {
-            (self.order.tell)(&error.to_string());
+            (self.order.tell)(&format!("Waiting: {error}"));
             self.told = now;
         }
         self.backoff.pause().await;
@@ -160,9 +178,13 @@ impl Patience<'_> {
 /// A reason to wait that only a process of the mirror ends.
 pub async fn behind(mirror: &Mirror, what: String) -> Error {
     let error = Error::not_yet(what);
-    match mirror.journal.known().await.processes(mirror.journal.read_at()) {
-        0 => error.advise("no process of the mirror runs, so start `millrace mirror run`"),
-        _ => error,
+    let notes = mirror.journal.known().await;
+    if notes.processes(mirror.journal.read_at()) == 0 {
+        return error.advise("no process of the mirror runs, so start `millrace mirror run`");
+    }
+    match notes.get::<Vec<String>>(PROBLEMS).unwrap_or_default().first() {
+        Some(problem) => error.advise(&format!("the mirror says: {problem}")),
+        None => error,
     }
 }
 

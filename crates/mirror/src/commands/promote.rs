@@ -83,7 +83,8 @@ impl Promotion<'_> {
         self.check_quiet()?;
         let groups = Groups::list(mirror, &topics).await?;
         let listed = Vec::from_iter(groups.there.values());
-        all(for_each(&listed, |group| check_group(mirror, &groups, group, &ends)).await)?;
+        let left_behind =
+            all(for_each(&listed, |group| check_group(mirror, &groups, group, &ends)).await)?;
         mirror.source.confirm(&self.leaders).await?;
         self.watch_source(&topics).await?;
         self.check_quiet()?;
@@ -108,6 +109,11 @@ impl Promotion<'_> {
         mirror.journal.update(&mut decide).await?;
         if is_overtaken {
             return Err(Error::not_yet("a failover has begun"));
+        }
+        for id in left_behind.into_iter().flatten() {
+            (self.order.tell)(&format!(
+                "WARN: group {id} still runs at the source, where it gets no new records of these topics"
+            ));
         }
         Ok([promoted, topics].concat())
     }
@@ -179,19 +185,18 @@ impl Promotion<'_> {
     }
 }
 
-/// Checks that a group which has stopped at the source has its positions here.
+/// Checks that a group which has stopped at the source has its positions here. Returns the id of one that still
+/// reads the topics there.
 async fn check_group(
     mirror: &Mirror,
     groups: &Groups<'_>,
     group: &GroupListing,
     ends: &Offsets,
-) -> Result<()> {
-    if has_members(&mirror.source, group).await? {
-        return Ok(());
-    }
-    let found = groups.confirmed_standing(group, true).await?;
-    if found.is_moved || differing(&found.there, &found.here, ends).is_empty() {
-        return Ok(());
+) -> Result<Option<String>> {
+    let is_running = has_members(&mirror.source, group).await?;
+    let found = groups.confirmed_standing(group, !is_running).await?;
+    if is_running || found.is_moved || differing(&found.there, &found.here, ends).is_empty() {
+        return Ok((is_running && !found.there.is_empty()).then(|| group.id.clone()));
     }
     Err(behind(mirror, format!("the positions of group {} are not copied yet", group.id)).await)
 }

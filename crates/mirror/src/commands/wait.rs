@@ -9,12 +9,12 @@ use super::describe::percent;
 use super::order::{self, Order, behind};
 use crate::core::positions::differing;
 use crate::error::{Error, Result};
-use crate::groups::{Groups, has_members};
+use crate::groups::{Groups, Standing, has_members};
 use crate::mirror::{Mirror, all, partitions_of};
 use crate::side::{Bound, Offsets, Place};
 
 /// Waits until each of `groups` has stopped at the source and has its positions here. Without groups it waits
-/// until the topics have what the source had committed at the call. Returns the other topics that the groups
+/// until the topics have all that the source had at the call. Returns the other topics that the groups
 /// read, whose positions are not copied.
 ///
 /// # Errors
@@ -45,13 +45,14 @@ async fn check_topics(mirror: &Mirror, order: &Order, goals: &Mutex<Offsets>) ->
     let there = all(mirror.places_there(&topics))?;
     let starts = mirror.source.all_offsets(&there, Bound::Start).await?;
     let stable = mirror.source.all_offsets(&there, Bound::LastStable).await?;
+    let source_ends = mirror.source.all_offsets(&there, Bound::HighWatermark).await?;
     let ends =
         mirror.here.all_offsets(&all(mirror.places_here(&topics))?, Bound::HighWatermark).await?;
     let mut is_reached = true;
     let mut lag = 0;
     let mut total = 0;
     for (at, place) in there.iter().enumerate() {
-        let goal = *goals.lock().entry(place.key()).or_insert(stable[at]);
+        let goal = *goals.lock().entry(place.key()).or_insert(source_ends[at]);
         is_reached &= ends[at] >= goal;
         lag += (goal - ends[at].max(starts[at])).max(0);
         total += (goal - starts[at]).max(0);
@@ -70,6 +71,11 @@ async fn check_topics(mirror: &Mirror, order: &Order, goals: &Mutex<Offsets>) ->
         topics.iter().zip(&statuses).find(|(_, status)| !status.problem.is_empty())
     {
         what += &format!(" ({}, {})", topic.name, status.problem);
+    }
+    if let Some(at) =
+        (0..there.len()).find(|at| ends[*at] >= stable[*at] && stable[*at] < source_ends[*at])
+    {
+        what += &format!("; an open transaction at the source holds {} back", there[at]);
     }
     Err(behind(mirror, what).await)
 }
@@ -113,12 +119,41 @@ async fn check_group(mirror: &Mirror, order: &Order, id: &str) -> Result<BTreeSe
     );
     let limits = Offsets::from_iter(there.iter().map(Place::key).zip(limits));
     match differing(&found.there, &found.here, &limits).len() {
-        0 => Ok(found.other_topics),
+        0 => check_no_skip(mirror, id, &found).await.map(|()| found.other_topics),
         _ if found.is_moved => Err(Error::refusal(format!(
             "group {id} has already run here, so its positions no longer follow; to take the source's, delete the group here"
         ))),
         count => {
             Err(behind(mirror, format!("{count} positions of group {id} are not copied yet")).await)
         }
+    }
+}
+
+/// Refuses a group that would begin later here than at the source.
+async fn check_no_skip(mirror: &Mirror, id: &str, found: &Standing) -> Result<()> {
+    let mut here = Vec::new();
+    let mut there = Vec::new();
+    for key @ (topic, index) in found.here.keys() {
+        if !found.there.contains_key(key) {
+            return Err(Error::refusal(format!(
+                "group {id} has a position in {topic}-{index} here, and none at the source; delete the group here, and wait again"
+            )));
+        }
+        here.push(mirror.here.place(topic, *index)?);
+        there.push(mirror.source.place(topic, *index)?);
+    }
+    let starts = mirror.here.all_offsets(&here, Bound::Start).await?;
+    let source_starts = mirror.source.all_offsets(&there, Bound::Start).await?;
+    match found
+        .here
+        .values()
+        .enumerate()
+        .find(|(at, position)| position.offset.max(source_starts[*at]) < starts[*at])
+    {
+        Some((at, _)) => Err(Error::refusal(format!(
+            "{} begins at offset {} here, behind the position of group {id}; let the group read that far at the source",
+            here[at], starts[at]
+        ))),
+        None => Ok(()),
     }
 }

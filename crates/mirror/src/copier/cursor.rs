@@ -26,6 +26,8 @@ pub struct Cursor {
     /// Which kind of lane it belongs in.
     pub is_behind: bool,
     last_stable: i64,
+    /// How long the source keeps tombstones, if the topic is compacted.
+    tombstones_ms: Option<i64>,
     /// An end of the source that is not reached yet, and when the source had it.
     goal: (i64, Timestamp),
 }
@@ -40,7 +42,7 @@ pub struct Delivery {
 }
 
 impl Cursor {
-    pub fn new(job: Arc<Job>, logs: Logs, now: Timestamp) -> Cursor {
+    pub fn new(job: Arc<Job>, logs: Logs, tombstones_ms: Option<i64>, now: Timestamp) -> Cursor {
         let Logs { there, here, end, source_end, .. } = logs;
         job.note().end = end;
         let is_behind = source_end - end > NEAR_OFFSETS;
@@ -51,6 +53,7 @@ impl Cursor {
             next: end,
             is_behind,
             last_stable: source_end,
+            tombstones_ms,
             goal: (source_end, now),
         }
     }
@@ -77,7 +80,7 @@ impl Cursor {
             return Err(Error::not_yet("the source has elected a leader"));
         }
         let was_long_behind =
-            self.job.topic.tombstones_ms.is_some_and(|ms| now.get() - note.caught_up_ms > ms);
+            self.tombstones_ms.is_some_and(|ms| now.get() - note.caught_up_ms > ms);
         if converted.has_removed
             && was_long_behind
             && self.next > note.source_start

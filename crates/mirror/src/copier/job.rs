@@ -73,7 +73,11 @@ impl Job {
             );
         }
         if is_first {
-            note.caught_up_ms = now.get();
+            // An adopted topic that is behind may have been so since its last record.
+            let since = logs
+                .last_time_ms
+                .filter(|_| self.topic.note.is_adopted && logs.end < logs.source_end);
+            note.caught_up_ms = since.unwrap_or(i64::MAX).min(now.get()).max(1);
         }
         note.end = logs.end;
         note.source_start = logs.source_start;

@@ -44,6 +44,11 @@ impl Tail {
         !self.digests.is_empty()
     }
 
+    /// The timestamp of its last record.
+    pub fn last_time_ms(&self) -> Option<i64> {
+        self.digests.last_key_value().map(|(_, (_, time_ms, _))| *time_ms)
+    }
+
     /// Grows by the first batch of a fetch just before its start. False if that batch is not earlier.
     pub fn extend_back(&mut self, fetched: &[u8]) -> Result<bool, BatchError> {
         let Checked { header, raw, .. } =

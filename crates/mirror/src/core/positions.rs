@@ -52,6 +52,17 @@ impl GroupNote {
         self.is_moved || here.iter().any(|(key, position)| !self.has(key, position.offset))
     }
 
+    /// Forgets the older offsets where the newest has arrived, so that a reset to one of them counts as a move.
+    pub fn settle(&mut self, here: &Positions) {
+        for ((topic, index), position) in here {
+            let noted =
+                self.offsets.get_mut(topic).and_then(|partitions| partitions.get_mut(index));
+            if let Some(noted) = noted.filter(|noted| noted.first() == Some(&position.offset)) {
+                noted.truncate(1);
+            }
+        }
+    }
+
     /// Notes positions as the mirror's own.
     pub fn add(&mut self, positions: &Positions) {
         for ((topic, index), position) in positions {

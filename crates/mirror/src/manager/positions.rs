@@ -6,6 +6,7 @@ use millrace_client::GroupListing;
 use millrace_model::{Offset, Planted};
 use millrace_tools::mirror_notes::{Notes, State};
 
+use super::agreement::Agreement;
 use crate::core::positions::{GROUPS, GroupNote, Positions, differing};
 use crate::error::{Error, Result};
 use crate::groups::{self, Groups, Standing};
@@ -24,7 +25,12 @@ struct Step<'a> {
 }
 
 /// One round with a source that answers.
-pub async fn follow(mirror: &Mirror, survey: &Survey, offer: &Offer) -> Result<()> {
+pub async fn follow(
+    mirror: &Mirror,
+    survey: &Survey,
+    offer: &Offer,
+    agreed: &Agreement,
+) -> Result<()> {
     let places = available(mirror.places_here(&survey.topics));
     let (ends, _) = mirror.here.offsets(&places, Bound::HighWatermark).await;
     let mut limits = Offsets::new();
@@ -40,7 +46,8 @@ pub async fn follow(mirror: &Mirror, survey: &Survey, offer: &Offer) -> Result<(
         {
             continue;
         }
-        let limit = if topic.is_copied() { ends.get(&key).copied() } else { topic.cut(index) };
+        let limit =
+            if agreed.has(topic, index) { ends.get(&key).copied() } else { topic.cut(index) };
         let Some(limit) = limit else { continue };
         if topic.is_copied()
             && topic.deletes
@@ -56,27 +63,35 @@ pub async fn follow(mirror: &Mirror, survey: &Survey, offer: &Offer) -> Result<(
         move_starts(mirror, places.clone(), &starts).await?;
     }
     let groups = Groups::list(mirror, &survey.topics).await?;
-    copy(mirror, &groups, Vec::from_iter(groups.there.values()), &limits).await?;
+    let outcomes =
+        copy(mirror, &groups, Vec::from_iter(groups.there.values()), &limits, &mut starts).await?;
     move_starts(mirror, places, &starts).await?;
+    all(outcomes)?;
     forget(mirror, &groups).await
 }
 
 /// Keeps the copied positions from expiring while the source does not answer.
 pub async fn renew(mirror: &Mirror, survey: &Survey) -> Result<()> {
     let groups = Groups::list_here(mirror, &survey.topics).await?;
-    copy(mirror, &groups, Vec::from_iter(groups.here.values()), &Offsets::new()).await
+    let listed = Vec::from_iter(groups.here.values());
+    all(copy(mirror, &groups, listed, &Offsets::new(), &mut Offsets::new()).await?).map(drop)
 }
 
+/// Copies the positions of groups. A log start that a missing position may lie before is taken out of `starts`.
 async fn copy(
     mirror: &Mirror,
     groups: &Groups<'_>,
     listed: Vec<&GroupListing>,
     limits: &Offsets,
-) -> Result<()> {
+    starts: &mut Offsets,
+) -> Result<Vec<Result<()>>> {
     let mut outcomes = Vec::new();
     for some in listed.chunks(GROUPS_AT_ONCE) {
         let mut steps = Vec::new();
         let standings = for_each(some, |group| groups.standing(group, false)).await;
+        if standings.iter().any(Result::is_err) {
+            starts.clear();
+        }
         for (group, standing) in some.iter().zip(standings) {
             outcomes.push(
                 standing.map(|standing| steps.extend(decide(mirror, group, standing, limits))),
@@ -95,16 +110,20 @@ async fn copy(
         };
         mirror.journal.update(&mut note_all).await?;
         if steps.len() < count {
+            starts.clear();
             outcomes.push(Err(Error::not_yet("another process copies positions too")));
         }
         for step in steps.iter().filter(|step| step.note.is_moved) {
             tracing::info!(group = ?step.group.id, "the group has moved here, and its positions no longer follow the source");
         }
-        outcomes.extend(
-            for_each(&steps, |step| groups::commit(&mirror.here, step.group, &step.commit)).await,
-        );
+        let commits =
+            for_each(&steps, |step| groups::commit(&mirror.here, step.group, &step.commit)).await;
+        for (step, _) in steps.iter().zip(&commits).filter(|(_, outcome)| outcome.is_err()) {
+            starts.retain(|key, _| !step.commit.contains_key(key));
+        }
+        outcomes.extend(commits);
     }
-    all(outcomes).map(drop)
+    Ok(outcomes)
 }
 
 fn decide<'a>(
@@ -127,6 +146,9 @@ fn decide<'a>(
             commit.clone_from(&here);
         }
         commit.extend(differing(&there, &here, limits));
+        if commit.is_empty() && here.keys().all(|key| limits.contains_key(key)) {
+            note.settle(&here);
+        }
         // The present positions stay noted, however many commits fail.
         note.add(&here);
         note.add(&commit);

@@ -3,9 +3,9 @@
 use millrace_client::NewTopic;
 use millrace_client::admin::configs::ConfigKind;
 use millrace_model::MirrorOf;
-use millrace_tools::mirror_notes::State;
 use tokio::sync::Notify;
 
+use super::agreement::Agreement;
 use crate::core::topic_settings;
 use crate::error::Result;
 use crate::limits::SETTINGS_PER_ROUND;
@@ -90,23 +90,15 @@ async fn create_one(mirror: &Mirror, planned: &Result<Planned>) -> Result<()> {
 pub async fn follow_settings(
     mirror: &Mirror,
     survey: &Survey,
-    offer: &Offer,
+    agreed: &Agreement,
     round: usize,
 ) -> Result<()> {
-    let Mirror { source, here, settings, journal } = mirror;
+    let Mirror { source, here, settings, .. } = mirror;
     let parts = survey.topics.len().div_ceil(SETTINGS_PER_ROUND).max(1);
     let mut topics = Vec::from_iter(
         survey.topics.chunks(SETTINGS_PER_ROUND).nth(round % parts).unwrap_or_default(),
     );
-    let now = journal.read_at();
-    let notes = journal.known().await;
-    // The retention of another history must not delete this one.
-    topics.retain(|topic| {
-        topic.is_copied()
-            && offer.origin_of(topic).is_some()
-            && notes.status(topic.id, now).state < State::Waiting
-    });
-    drop(notes);
+    topics.retain(|topic| (0..topic.partitions).all(|index| agreed.has(topic, index)));
     let names = Vec::from_iter(topics.iter().map(|topic| topic.source_name.clone()));
     let theirs = source.settings(&names, &[], None).await?;
     let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));

@@ -8,8 +8,9 @@
 use std::collections::BTreeMap;
 
 use millrace_config::fold_case;
-use millrace_metadata::Refusal;
-use millrace_metadata::decide::replace_configs;
+use millrace_metadata::decide::{ConfigRules, replace_configs};
+use millrace_metadata::{Decision, Image, Refusal, Resource};
+use millrace_model::MirrorOf;
 use millrace_protocol::messages::alter_configs_request::{
     AlterConfigsRequest, AlterConfigsResource,
 };
@@ -29,7 +30,7 @@ pub async fn handle(
     request: &AlterConfigsRequest,
 ) -> Result<AlterConfigsResponse, Refusal> {
     let alterations = request.resources.iter().map(read).collect();
-    let results = alter(context, alterations, request.validate_only, replace_configs).await;
+    let results = alter(context, alterations, request.validate_only, replace).await;
     for (resource, result) in request.resources.iter().zip(&results) {
         if result.is_ok() && !request.validate_only {
             let changes = resource.configs.iter().map(|c| ("set", &*c.name, c.value.as_deref()));
@@ -42,6 +43,22 @@ pub async fn handle(
 /// The response to a request that failed as a whole.
 pub fn refuse(request: &AlterConfigsRequest, why: Refusal) -> AlterConfigsResponse {
     respond(request, vec![Err(why); request.resources.len()])
+}
+
+/// A tool that does not know the setting of a mirror must not end that mirror (MIRROR-1).
+fn replace(
+    image: &Image,
+    rules: &dyn ConfigRules,
+    changes: &[(Resource, BTreeMap<String, String>)],
+    validate_only: bool,
+) -> Decision<Vec<(Resource, Altered)>> {
+    let mut changes = changes.to_vec();
+    for (resource, settings) in &mut changes {
+        if let Some(value) = image.config(resource, MirrorOf::SETTING) {
+            settings.entry(MirrorOf::SETTING.to_owned()).or_insert_with(|| value.to_owned());
+        }
+    }
+    replace_configs(image, rules, &changes, validate_only)
 }
 
 fn read(resource: &AlterConfigsResource) -> Alteration<'_, BTreeMap<String, String>> {
