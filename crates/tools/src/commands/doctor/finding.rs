@@ -44,6 +44,7 @@ pub enum Check {
     Certificate,
     MasterKey,
     OpenErasure,
+    Mirror,
     Clock,
     LongTransaction,
     GroupRebalances,

@@ -4,6 +4,7 @@ mod brokers;
 mod groups;
 mod listeners;
 mod metadata;
+mod mirrors;
 mod offsets;
 mod survey;
 mod transactions;
@@ -42,6 +43,7 @@ pub async fn facts(
         Ok(transactions) => facts.transactions = transactions,
         Err(error) => survey.failed(transactions::SUBJECT, &error),
     }
+    facts.mirrors = Box::pin(mirrors::gather(&survey, &facts)).await;
     facts.unchecked = survey.into_unchecked();
     Ok(facts)
 }
