@@ -1,5 +1,6 @@
 //! The cluster as a client sees it: its brokers, its topics, and who leads what.
 
+mod lanes;
 mod metadata;
 mod retry;
 
@@ -46,6 +47,7 @@ struct ClusterState {
     waits: Waits,
     waits_for_brokers: AtomicBool,
     read_memory: OnceLock<ReadMemory>,
+    lanes: [lanes::Lanes; 2],
 }
 
 #[derive(Default)]
@@ -144,6 +146,7 @@ impl ClusterClient {
             waits,
             waits_for_brokers: AtomicBool::new(false),
             read_memory: OnceLock::new(),
+            lanes: Default::default(),
         };
         Ok(ClusterClient(Arc::new(state)))
     }
@@ -163,6 +166,7 @@ impl ClusterClient {
             waits: Waits::new(state.host.clock.clone()),
             waits_for_brokers: AtomicBool::new(false),
             read_memory: state.read_memory.clone(),
+            lanes: Default::default(),
         }))
     }
 

@@ -20,6 +20,7 @@ mod memory;
 mod offsets;
 mod producer;
 mod quorum;
+mod registry;
 mod security;
 mod share_consumer;
 mod share_groups;
@@ -52,6 +53,7 @@ pub use producer::{
     RequestTotals, SendResult,
 };
 pub use quorum::{BrokerVersions, QuorumInfo, QuorumReplica, known_apis, listener_text};
+pub use registry::{RegistryAnswer, path_segment};
 pub use security::{Sasl, Security, TokenSource};
 pub use share_consumer::{Acknowledged, Lease, LeaseHold, ShareConsumer, ShareOptions, Verdict};
 pub use share_groups::{ShareGroup, ShareProgress};

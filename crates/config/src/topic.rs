@@ -5,7 +5,7 @@ mod tiers;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use millrace_metadata::internal_topics::{GUARDED_SETTINGS, is_internal};
+use millrace_metadata::internal_topics::{GUARDED_SETTINGS, is_guarded};
 
 use crate::key::{FitsIn, Key};
 pub use crate::keys::topic::*;
@@ -25,7 +25,7 @@ pub fn overrides<'a>(
     own: &'a TopicOverrides,
 ) -> Cow<'a, TopicOverrides> {
     let mut overrides = Cow::Borrowed(own);
-    if !is_internal(topic) {
+    if !is_guarded(topic, own) {
         return overrides;
     }
     for setting in GUARDED_SETTINGS.iter().filter(|setting| !own.contains_key(setting.name)) {
@@ -105,6 +105,15 @@ fn check_together(broker: &Settings, own: &TopicOverrides) -> Result<(), String>
             "conflict topic config setting min.compaction.lag.ms ({shortest}) > \
              max.compaction.lag.ms ({longest})"
         ));
+    }
+    let is_on = |key| get::<bool>(broker, own, key);
+    if is_on(MILLRACE_SCHEMA_CONTENT_VALIDATION)
+        && !is_on(CONFLUENT_KEY_SCHEMA_VALIDATION)
+        && !is_on(CONFLUENT_VALUE_SCHEMA_VALIDATION)
+    {
+        let why = "millrace.schema.content.validation=true checks nothing by itself; also set \
+                   confluent.value.schema.validation=true or confluent.key.schema.validation=true.";
+        return Err(why.to_owned());
     }
     let flushes = [FLUSH_MESSAGES.name, FLUSH_MS.name];
     let flush =

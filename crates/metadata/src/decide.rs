@@ -32,6 +32,7 @@ mod quotas;
 mod reassign;
 mod register_broker;
 mod register_controller;
+mod registry;
 mod releases;
 mod scram_users;
 mod security_limits;

@@ -82,6 +82,10 @@ pub(crate) const EPOCH_JUMPS: i16 = 7;
 /// without asking, so only the operator or a new cluster raises it.
 pub(crate) const STORE_OWNERS: i16 = 8;
 
+/// The level of [`RECORDS_FEATURE`] with the schema registry. An older broker would let clients write to its
+/// topic, and check no record. The first use raises it, but only from [`STORE_OWNERS`].
+pub(crate) const SCHEMA_REGISTRY: i16 = 9;
+
 /// `metadata.version` 4.3-IV0, the highest of the releases without [`KAFKA_4_4_RECORDS`].
 pub(crate) const LEVEL_OF_KAFKA_4_3: i16 = 30;
 
@@ -99,7 +103,7 @@ pub(crate) fn supports(ranges: &[FeatureRange], name: &str, level: i16) -> bool 
 impl FeatureRange {
     /// What this build can run, as a registration carries it.
     pub fn supported() -> Vec<FeatureRange> {
-        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, STORE_OWNERS)]);
+        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, SCHEMA_REGISTRY)]);
         let ranges = rows.map(|&(name, min, max)| FeatureRange { name: name.to_owned(), min, max });
         let mut ranges = Vec::from_iter(ranges);
         ranges.sort();

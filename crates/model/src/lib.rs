@@ -17,6 +17,7 @@ mod number;
 mod planted;
 mod principal;
 pub mod release;
+mod schema_checks;
 mod secret;
 mod situation;
 pub mod special_timestamps;
@@ -39,6 +40,7 @@ pub use number::{
 };
 pub use planted::Planted;
 pub use principal::Principal;
+pub use schema_checks::{SchemaChecks, SubjectStrategy};
 pub use secret::Secret;
 pub use situation::Situation;
 pub use tier::{ObjectName, StoreClaim, StoreOwner, Tier, TierSettings};

@@ -204,6 +204,26 @@ planted! {
     ArchivedBeforeDeadLetter,
     /// A new leader does not write the dead letters that its predecessor left.
     ArchivingNotResumed,
+    /// The schema registry answers a registration before its record is committed.
+    IdBeforeCommit,
+    /// The schema registry takes a change that was decided on an older state.
+    CheckedAgainstOldVersion,
+    /// A new schema is compared with the first version of its subject, and not with the latest.
+    ChecksFirstVersion,
+    /// A permanent deletion of schemas does not record the highest id.
+    ForgetsHighestId,
+    /// A deletion of a schema writes no tombstone for other spellings of its key.
+    OneTombstone,
+    /// The schema registry says "not found" without proof that its state is the newest.
+    StaleNotFound,
+    /// A broker caches that an id has no schema.
+    CachesNotFound,
+    /// The mark of the schema registry does not raise the leader epoch.
+    AdoptsInSameEpoch,
+    /// A batch that the log has already is checked against the schema registry again.
+    RefusesRepeatedBatch,
+    /// A batch passes if the schema registry does not answer.
+    PassesUnchecked,
     /// An erasure leaves the active segment as it is.
     ErasureSkipsActive,
     /// An erasure leaves deleted files, and deleted or stray folders.

@@ -13,5 +13,11 @@ pub const SHARE_GROUP_STATE: &str = "__share_group_state";
 /// The internal topics. Brokers create them, and read their records as their own state.
 pub const INTERNAL: [&str; 3] = [GROUP_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE];
 
+/// The topic of a schema registry. It is an ordinary topic, unless it has [`REGISTRY_MARK`].
+pub const SCHEMAS: &str = "_schemas";
+
+/// The setting of [`SCHEMAS`] that makes it the topic of the brokers' own registry.
+pub const REGISTRY_MARK: &str = "millrace.registry";
+
 /// The name of Kafka's metadata log, which is not a topic.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";

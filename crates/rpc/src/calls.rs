@@ -21,7 +21,7 @@ use tower::Service;
 
 use crate::channel::PeerChannel;
 use crate::identity::PeerIdentity;
-use crate::pieces::{PREFIX_BYTES, ReceiveBuffer, encode_message};
+use crate::pieces::{PREFIX_BYTES, ReceiveBuffer};
 
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
@@ -30,11 +30,6 @@ const REVISION_HEADER: &str = "millrace-revision";
 
 /// Messages to send, each in pieces as [`crate::PieceWriter`] makes them.
 pub type OutgoingMessages = Pin<Box<dyn Stream<Item = Vec<Bytes>> + Send>>;
-
-/// A stream of just this message.
-pub fn only_message(message: &impl Message) -> OutgoingMessages {
-    Box::pin(futures::stream::iter([encode_message(message)]))
-}
 
 /// Messages to receive. Cancelling [`IncomingMessages::next`] loses nothing.
 pub struct IncomingMessages {

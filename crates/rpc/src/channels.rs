@@ -22,7 +22,7 @@ pub enum ChannelPurpose {
     Replication(usize),
     /// Requests to transaction coordinators, their markers, and relayed offset commits.
     Transactions,
-    /// The state of share groups, their dead letters, and the claims of MQTT client ids.
+    /// The state of share groups, their dead letters, claims of MQTT client ids, and the schema registry.
     Queues,
     /// Batches from disk for followers that lag.
     CatchUp,

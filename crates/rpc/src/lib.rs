@@ -5,6 +5,7 @@
 //! - [`PeerServer`] serves them on a connection. [`is_peer_connection`] recognizes such a
 //!   connection by its first bytes, and [`PrefixedStream`] puts those back.
 //! - [`StreamingService`] and [`PeerChannel::open`] stream long messages without copying them.
+//! - [`UnaryService`] and [`PeerChannel::ask`] carry one request and its answer.
 //! - An [`Exchange`] carries many small requests on one stream for each peer, and matches the
 //!   responses to them by number.
 //! - [`PeerChannels`] connects to a peer at the first call, with one connection for each
@@ -25,19 +26,19 @@ mod pieces;
 mod prefixed_stream;
 mod read_ahead;
 mod server;
+mod unary;
 
 /// The generated messages, clients and servers.
 pub mod proto {
     #![allow(missing_docs, clippy::all, clippy::pedantic)]
     include!(concat!(env!("OUT_DIR"), "/packages.rs"));
     pub use millrace::{
-        activity, commits, control, gateways, queues, raft, replication, transactions,
+        activity, commits, control, gateways, queues, raft, replication, schemas, transactions,
     };
 }
 
 pub use calls::{
-    IncomingCall, IncomingMessages, OutgoingMessages, StreamingService, only_message,
-    streaming_routes,
+    IncomingCall, IncomingMessages, OutgoingMessages, StreamingService, streaming_routes,
 };
 pub use channel::{ConnectionFailure, ConnectionState, PeerChannel};
 pub use channels::{ChannelPurpose, PeerChannels};
@@ -49,3 +50,4 @@ pub use prefixed_stream::{PrefixedStream, is_peer_connection};
 pub use server::PeerServer;
 pub use tonic;
 pub use tonic::service::Routes;
+pub use unary::{UnaryService, unary_routes};

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::{Budget, Host, Random};
-use millrace_model::{DirectoryId, Durability, Offset, PartitionId, Planted, Tier, Timestamp};
+use millrace_model::{
+    DirectoryId, Durability, Offset, PartitionId, Planted, SchemaChecks, Tier, Timestamp,
+};
 use millrace_protocol::compression::Compression;
 
 use crate::agenda::NEVER;
@@ -28,6 +30,8 @@ pub struct LogSettings {
     pub segment_index_bytes: u64,
     /// `millrace.key.index`: whether segments get an index of their keys.
     pub key_index: bool,
+    /// What Produce checks against the schema registry. The log itself does not look at it.
+    pub schema_checks: SchemaChecks,
     /// `millrace.durability`: when a batch counts as durable.
     pub durability: Durability,
     /// `max.message.bytes`: the largest batch that a leader accepts.
@@ -182,6 +186,7 @@ impl Default for LogSettings {
     fn default() -> Self {
         LogSettings {
             key_index: false,
+            schema_checks: SchemaChecks::default(),
             segment_bytes: 1 << 30,
             segment_ms: 604_800_000,
             segment_jitter_ms: 0,

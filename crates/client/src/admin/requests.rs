@@ -21,6 +21,7 @@ admin_requests! {
         => alter_replica_log_dirs_response::AlterReplicaLogDirsResponse;
     alter_user_scram_credentials_request::AlterUserScramCredentialsRequest
         => alter_user_scram_credentials_response::AlterUserScramCredentialsResponse;
+    call_registry_request::CallRegistryRequest => call_registry_response::CallRegistryResponse;
     create_delegation_token_request::CreateDelegationTokenRequest
         => create_delegation_token_response::CreateDelegationTokenResponse;
     delete_acls_request::DeleteAclsRequest

@@ -148,13 +148,15 @@ fn change_all<Asked>(
             .and_then(|values| draft.settings_changed(rules, resource, values))
             .and_then(|records| check_exists(image, resource).map(|()| records))
             .map(|records| draft.extend(records))
-            .map(|()| draft.follow_tier_settings(resource));
+            .map(|()| draft.follow_tier_settings(resource))
+            .map(|()| draft.follow_schema_settings(resource));
         results.push((resource.clone(), result));
     }
     if validate_only {
         return Decision::unchanged(results);
     }
     draft.settle_consequences(image);
+    draft.follow_registry_mark(image);
     draft.finish(results)
 }
 
@@ -206,6 +208,7 @@ impl Draft {
         if resource.kind == ResourceKind::Topic {
             internal_topics::check_settings(&resource.name, &known, &settings)?;
             self.check_tier_settings(&resource.name, &settings)?;
+            self.check_schema_settings(&resource.name, &settings)?;
         }
         Ok(records)
     }

@@ -42,6 +42,7 @@ impl Draft {
         let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let additional = check_count(&topic, asked)?;
         internal_topics::check_more_partitions(&asked.topic)?;
+        self.image.check_not_registry(&asked.topic, "get more partitions")?;
         if additional > MAX_PARTITIONS_AT_ONCE {
             return Err(too_many_partitions());
         }

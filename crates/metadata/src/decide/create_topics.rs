@@ -119,6 +119,7 @@ impl Draft {
         let settings = internal_topics::initial_settings(&topic.name, &topic.configs);
         let settings = self.settings_changed(rules, &Resource::topic(&name), settings)?;
         let assignments = self.assignments(topic, defaults, random)?;
+        super::registry::check_new_topic(topic, assignments.len())?;
         // Groups and transactions must work in a full cluster too.
         if !internal_topics::is_internal(&topic.name) {
             check_new_partitions(&self.image, &assignments)?;
@@ -126,6 +127,7 @@ impl Draft {
         self.push(Record::Topic { id, name: name.clone(), unknown: UnknownFields::default() });
         self.extend(settings);
         self.add_partitions_in(id, 0, &assignments, first_epoch);
+        self.follow_schema_settings(&Resource::topic(&name));
         let factor = assignments.first().map_or(0, Vec::len);
         let replication_factor = i16::try_from(factor).unwrap_or(i16::MAX);
         Ok(CreatedTopic { id, name, partitions: assignments.len() as i32, replication_factor })

@@ -17,6 +17,7 @@ pub fn delete_topics(image: &Image, topics: &[TopicId]) -> Decision<Vec<Result<(
             return refuse(ErrorCode::UnknownTopicId, "This server does not host this topic ID.");
         };
         internal_topics::check_deletion(topic.name.as_str())?;
+        draft.image.check_not_registry(topic.name.as_str(), "be deleted")?;
         draft.remove_tier(*id);
         draft.push(Record::RemoveTopic { id: *id });
         Ok(())

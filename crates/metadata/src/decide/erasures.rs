@@ -136,6 +136,7 @@ fn check_topic(image: &Image, erased: &ErasedTopic) -> Result<(), Refusal> {
         let why = format!("Keys cannot be erased from the internal topic {name}.");
         return refuse(ErrorCode::InvalidTopicException, why);
     }
+    image.check_not_registry(name.as_str(), "have keys erased")?;
     let Some(topic) = image.topic(erased.id).filter(|topic| topic.name == *name) else {
         return refuse(ErrorCode::UnknownTopicId, format!("The topic {name} was deleted."));
     };

@@ -7,7 +7,9 @@
 use std::collections::BTreeMap;
 
 use millrace_model::limits::{MIN_INTERNAL_MESSAGE_BYTES, MIN_INTERNAL_TIMESTAMP_AGE_MS};
-use millrace_model::topic_names::{GROUP_OFFSETS, INTERNAL, SHARE_GROUP_STATE, TRANSACTION_STATE};
+use millrace_model::topic_names::{
+    GROUP_OFFSETS, INTERNAL, REGISTRY_MARK, SCHEMAS, SHARE_GROUP_STATE, TRANSACTION_STATE,
+};
 use millrace_model::{ErrorCode, TopicName};
 
 use super::Refusal;
@@ -76,6 +78,11 @@ pub fn is_internal(topic: &str) -> bool {
     content_of(topic).is_some()
 }
 
+/// Whether [`GUARDED_SETTINGS`] hold for a topic with these settings: it is internal, or the schema registry's.
+pub fn is_guarded(topic: &str, settings: &BTreeMap<String, String>) -> bool {
+    is_internal(topic) || (topic == SCHEMAS && super::tiers::is_true(settings, REGISTRY_MARK))
+}
+
 fn content_of(topic: &str) -> Option<&'static str> {
     TOPICS.iter().find(|(name, _)| *name == topic).map(|(_, content)| *content)
 }
@@ -130,10 +137,10 @@ pub(crate) fn check_settings(
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
 ) -> Result<(), Refusal> {
-    if !is_internal(topic) {
+    if !is_guarded(topic, after) {
         return Ok(());
     }
-    let is_changed = |name: &str| before.get(name) != after.get(name);
+    let is_changed = |name: &str| before.get(name) != after.get(name) || !is_guarded(topic, before);
     for setting in GUARDED_SETTINGS.iter().filter(|setting| is_changed(setting.name)) {
         let GuardedSetting { name, minimum, harm } = *setting;
         // A broker of an older version would inherit `log.cleanup.policy`, so the policy stays set.

@@ -83,7 +83,7 @@ pub(super) fn if_all_can_read<T>(
     })
 }
 
-fn check_readers(image: &Image, voters: &[BrokerId], level: i16) -> Result<(), Refusal> {
+pub(super) fn check_readers(image: &Image, voters: &[BrokerId], level: i16) -> Result<(), Refusal> {
     let brokers = image.brokers().map(|broker| (broker.id, Some(&broker.features)));
     let voters = voters.iter().map(|id| (*id, image.controller(*id).map(|node| &node.features)));
     for (id, features) in brokers.chain(voters) {
@@ -111,7 +111,8 @@ fn records_of(level: i16) -> &'static str {
         TIERS_AND_ERASURE => "tiers and erasures",
         VERIFIED_REPLICAS => "verified replicas",
         EPOCH_JUMPS => "jumps of leader epochs",
-        _ => "owners of stores",
+        STORE_OWNERS => "owners of stores",
+        _ => "schemas",
     }
 }
 

@@ -189,7 +189,7 @@ pub(super) fn check_home(image: &Image, home: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn is_true(settings: &BTreeMap<String, String>, name: &str) -> bool {
+pub(super) fn is_true(settings: &BTreeMap<String, String>, name: &str) -> bool {
     settings.get(name).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 

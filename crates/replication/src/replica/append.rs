@@ -68,6 +68,20 @@ impl Replica {
         self.append_when(None, |_, wall| Ok(batch?.appended_at(wall)), acks, previous)
     }
 
+    /// Like [`Replica::append`], for a batch that a later leader epoch may forbid.
+    ///
+    /// # Errors
+    /// Nothing is appended then.
+    pub fn append_while(
+        self: &Arc<Self>,
+        epoch: LeaderEpoch,
+        batch: UnvalidatedBatch,
+        acks: Acks,
+        previous: PreviousBatch,
+    ) -> Result<(Appended, LeaderEpoch), AppendFailure> {
+        self.append_when(Some(epoch), |log, wall| log.validate(batch, wall), acks, previous)
+    }
+
     /// Appends a batch in one leadership only: for a caller that knows the log up to its end and
     /// appends what follows from that. Sequences are not checked.
     ///

@@ -11,7 +11,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use millrace_model::limits::MAX_PEER_MESSAGE_BYTES;
 use millrace_model::{BrokerId, PartitionId};
 use millrace_protocol::api::ApiKey;
 use millrace_replication::TrafficTotals;
@@ -19,16 +18,11 @@ use millrace_rpc::proto::activity::activity_server::SERVICE_NAME;
 pub use millrace_rpc::proto::activity::{ActivityReport, ActivityRequest, Counters, Limits};
 use millrace_rpc::proto::activity::{Bucket, Topic};
 use millrace_rpc::tonic::Status;
-use millrace_rpc::{
-    ChannelPurpose, IncomingCall, OutgoingMessages, Routes, StreamingService, only_message,
-};
+use millrace_rpc::{ChannelPurpose, Routes, UnaryService};
 use tokio::time::timeout;
 
 use super::scrape::high_watermarks;
 use crate::node::Node;
-
-/// The method's name in `proto/`.
-const METHOD: &str = "Report";
 
 /// How long a broker may take for its report, and a caller for its request.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -67,21 +61,19 @@ pub fn of_cluster(
 
 /// The gRPC service that the brokers with a console call.
 pub(crate) fn routes(node: &Arc<Node>) -> Routes {
-    millrace_rpc::streaming_routes(Service(Arc::downgrade(node)))
+    millrace_rpc::unary_routes(Service(Arc::downgrade(node)))
 }
 
-impl StreamingService for Service {
+impl UnaryService for Service {
     const SERVICE: &'static str = SERVICE_NAME;
-    const MAX_MESSAGE_BYTES: usize = MAX_PEER_MESSAGE_BYTES;
+    const METHOD: &'static str = "Report";
+    const REQUEST_TIMEOUT: Duration = CALL_TIMEOUT;
+    type Request = ActivityRequest;
+    type Answer = ActivityReport;
 
-    async fn answer(self, mut call: IncomingCall) -> Result<OutgoingMessages, Status> {
-        if call.method != METHOD {
-            return Err(Status::unimplemented(format!("there is no call {}", call.method)));
-        }
-        let request = timeout(CALL_TIMEOUT, call.messages.next::<ActivityRequest>()).await;
-        let request = request.map_err(|_| Status::deadline_exceeded("no request in time"))??;
+    async fn answer(self, request: ActivityRequest) -> Result<ActivityReport, Status> {
         let node = self.0.upgrade().ok_or_else(|| Status::unavailable("the broker has stopped"))?;
-        Ok(only_message(&report(&node, &request.unwrap_or_default()).await))
+        Ok(report(&node, &request).await)
     }
 }
 
@@ -92,15 +84,13 @@ async fn of_broker(
 ) -> Option<ActivityReport> {
     let asking = async {
         if id == node.id {
-            return Ok(Some(report(node, request).await));
+            return Ok(report(node, request).await);
         }
         let channel = node.broker().channels.channel(id, ChannelPurpose::CatchUp);
-        let opening =
-            channel.open(SERVICE_NAME, METHOD, only_message(request), MAX_PEER_MESSAGE_BYTES);
-        opening.await?.next::<ActivityReport>().await
+        channel.ask::<Service>(request).await
     };
     let answer = timeout(CALL_TIMEOUT, Box::pin(asking)).await.ok()?;
-    answer.inspect_err(|error| tracing::debug!(%id, %error, "a broker reports no activity")).ok()?
+    answer.inspect_err(|error| tracing::debug!(%id, %error, "a broker reports no activity")).ok()
 }
 
 async fn report(node: &Arc<Node>, request: &ActivityRequest) -> ActivityReport {

@@ -6,19 +6,13 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use millrace_model::BrokerId;
-use millrace_model::limits::MAX_PEER_MESSAGE_BYTES;
 use millrace_rpc::proto::gateways::GatewayMessage;
 use millrace_rpc::proto::gateways::gateways_server::SERVICE_NAME;
 use millrace_rpc::tonic::{Code, Status};
-use millrace_rpc::{
-    ChannelPurpose, IncomingCall, OutgoingMessages, Routes, StreamingService, only_message,
-};
+use millrace_rpc::{ChannelPurpose, Routes, UnaryService};
 use tokio::time::timeout;
 
 use crate::node::Node;
-
-/// The method's name in `proto/`.
-const METHOD: &str = "ClaimClientId";
 
 /// How long a broker may take for its answer, and a caller for its request.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -41,13 +35,8 @@ pub fn ask_all(node: Arc<Node>, claim: Vec<u8>) -> BoxFuture<'static, Vec<Vec<u8
 
 async fn ask(node: &Node, id: BrokerId, request: &GatewayMessage) -> Option<Vec<u8>> {
     let channel = node.broker.get()?.channels.channel(id, ChannelPurpose::Queues);
-    let asking = async {
-        let opening =
-            channel.open(SERVICE_NAME, METHOD, only_message(request), MAX_PEER_MESSAGE_BYTES);
-        opening.await?.next::<GatewayMessage>().await
-    };
-    match timeout(CALL_TIMEOUT, Box::pin(asking)).await {
-        Ok(Ok(Some(answer))) => Some(answer.body.into()),
+    match timeout(CALL_TIMEOUT, Box::pin(channel.ask::<Service>(request))).await {
+        Ok(Ok(answer)) => Some(answer.body.into()),
         Ok(Err(status)) if status.code() == Code::Unimplemented => None,
         _ => Some(Vec::new()),
     }
@@ -55,22 +44,20 @@ async fn ask(node: &Node, id: BrokerId, request: &GatewayMessage) -> Option<Vec<
 
 /// The gRPC service that the brokers with an MQTT gateway call.
 pub(crate) fn routes(node: &Arc<Node>) -> Routes {
-    millrace_rpc::streaming_routes(Service(Arc::downgrade(node)))
+    millrace_rpc::unary_routes(Service(Arc::downgrade(node)))
 }
 
-impl StreamingService for Service {
+impl UnaryService for Service {
     const SERVICE: &'static str = SERVICE_NAME;
-    const MAX_MESSAGE_BYTES: usize = MAX_PEER_MESSAGE_BYTES;
+    const METHOD: &'static str = "ClaimClientId";
+    const REQUEST_TIMEOUT: Duration = CALL_TIMEOUT;
+    type Request = GatewayMessage;
+    type Answer = GatewayMessage;
 
-    async fn answer(self, mut call: IncomingCall) -> Result<OutgoingMessages, Status> {
-        if call.method != METHOD {
-            return Err(Status::unimplemented(format!("there is no call {}", call.method)));
-        }
-        let request = timeout(CALL_TIMEOUT, call.messages.next::<GatewayMessage>()).await;
-        let request = request.map_err(|_| Status::deadline_exceeded("no request in time"))??;
+    async fn answer(self, request: GatewayMessage) -> Result<GatewayMessage, Status> {
         let node = self.0.upgrade().ok_or_else(|| Status::unavailable("the broker has stopped"))?;
         let answer = node.mqtt_claims.get();
         let answer = answer.ok_or_else(|| Status::unimplemented("there is no MQTT gateway"))?;
-        Ok(only_message(&GatewayMessage { body: answer(&request.unwrap_or_default().body).into() }))
+        Ok(GatewayMessage { body: answer(&request.body).into() })
     }
 }

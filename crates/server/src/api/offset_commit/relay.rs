@@ -12,25 +12,20 @@ use std::time::Duration;
 
 use millrace_coordinator::group::{CallVariant, ClientInfo, GroupRequest, Request};
 use millrace_coordinator_runtime::{CoordinatorKind, Groups};
-use millrace_model::limits::{COMMIT_RELAY_WAIT, MAX_PEER_MESSAGE_BYTES};
+use millrace_model::limits::COMMIT_RELAY_WAIT;
 use millrace_model::{BrokerId, ErrorCode, Uuid};
 use millrace_protocol::messages::offset_commit_request::OffsetCommitRequest;
 use millrace_protocol::messages::offset_commit_response::OffsetCommitResponse;
 use millrace_rpc::proto::commits::commits_server::SERVICE_NAME;
 use millrace_rpc::proto::commits::{RelayReply, RelayRequest};
 use millrace_rpc::tonic::Status;
-use millrace_rpc::{
-    ChannelPurpose, IncomingCall, OutgoingMessages, Routes, StreamingService, only_message,
-};
+use millrace_rpc::{ChannelPurpose, Routes, UnaryService};
 use tokio::time::{sleep, timeout};
 
 use super::VERSIONS;
 use crate::api::common::groups::ask;
 use crate::api::{Context, RequestError, decode, encode};
 use crate::node::Node;
-
-/// The method's name in `proto/`.
-const METHOD: &str = "Relay";
 
 /// The clients that speak later versions look for the coordinator, and commit again.
 const LAST_RELAYED_VERSION: i16 = 5;
@@ -62,7 +57,7 @@ pub(super) async fn commit(
 
 /// The gRPC service that other brokers call.
 pub(crate) fn routes(node: &Arc<Node>) -> Routes {
-    millrace_rpc::streaming_routes(Service(Arc::downgrade(node)))
+    millrace_rpc::unary_routes(Service(Arc::downgrade(node)))
 }
 
 /// Repeats the commit until a coordinator has judged it. `None` if the coordinator cannot be asked.
@@ -105,8 +100,7 @@ async fn commit_at(
         topic_ids: request.topics.iter().map(|topic| topic.topic_id.0.to_vec().into()).collect(),
     };
     let channel = node.broker().channels.channel(coordinator, ChannelPurpose::Transactions);
-    let call = channel.open(SERVICE_NAME, METHOD, only_message(&message), MAX_PEER_MESSAGE_BYTES);
-    let reply = call.await.ok()?.next::<RelayReply>().await.ok()??;
+    let reply = channel.ask::<Service>(&message).await.ok()?;
     let mut response: OffsetCommitResponse = decode(&reply.body, version).ok()?;
     // This version has no ids, and the caller matches topics by name and id.
     for topic in &mut response.topics {
@@ -148,21 +142,19 @@ fn read(message: &RelayRequest) -> Option<(OffsetCommitRequest, i16)> {
     Some((request, version))
 }
 
-impl StreamingService for Service {
+impl UnaryService for Service {
     const SERVICE: &'static str = SERVICE_NAME;
-    const MAX_MESSAGE_BYTES: usize = MAX_PEER_MESSAGE_BYTES;
+    const METHOD: &'static str = "Relay";
+    const REQUEST_TIMEOUT: Duration = COMMIT_RELAY_WAIT;
+    type Request = RelayRequest;
+    type Answer = RelayReply;
 
-    async fn answer(self, mut call: IncomingCall) -> Result<OutgoingMessages, Status> {
-        if call.method != METHOD {
-            return Err(Status::unimplemented(format!("there is no call {}", call.method)));
-        }
-        let message = timeout(COMMIT_RELAY_WAIT, call.messages.next::<RelayRequest>()).await;
-        let message = message.map_err(|_| Status::deadline_exceeded("no request in time"))??;
-        let commit = message.as_ref().and_then(read);
+    async fn answer(self, message: RelayRequest) -> Result<RelayReply, Status> {
+        let commit = read(&message);
         let (request, version) = commit.ok_or_else(|| Status::invalid_argument("not a commit"))?;
         let node = self.0.upgrade().ok_or_else(|| Status::unavailable("the broker has stopped"))?;
         let response = commit_here(&node, request, version).await;
         let unwritable = |error: RequestError| Status::internal(error.to_string());
-        Ok(only_message(&RelayReply { body: encode(&response, version).map_err(unwritable)? }))
+        Ok(RelayReply { body: encode(&response, version).map_err(unwritable)? })
     }
 }

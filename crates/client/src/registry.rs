@@ -1,0 +1,53 @@
+//! Calls of the brokers' schema registry.
+
+use bytes::Bytes;
+use millrace_protocol::messages::call_registry_request::CallRegistryRequest;
+
+use crate::cluster::ClusterClient;
+use crate::error::ClientError;
+
+/// What the registry answers, as its REST interface has it.
+#[derive(Clone, Debug)]
+pub struct RegistryAnswer {
+    /// The HTTP status.
+    pub status: u16,
+    /// JSON; that of an error has `error_code` and `message`.
+    pub body: Bytes,
+}
+
+impl ClusterClient {
+    /// Makes a call of the registry's REST interface at any broker, with this client's login. `path` is
+    /// percent-encoded, and may have a query.
+    ///
+    /// # Errors
+    /// If no broker answers, or [`ClientError::NeedsMillrace`]. A refusal of the registry is an answer.
+    pub async fn call_registry(
+        &self,
+        method: &str,
+        path: &str,
+        body: &[u8],
+    ) -> Result<RegistryAnswer, ClientError> {
+        let request = CallRegistryRequest {
+            method: method.to_owned(),
+            path: path.to_owned(),
+            body: Bytes::copy_from_slice(body),
+            ..Default::default()
+        };
+        // Brokers answer these from their cache, also while other calls wait for a leader.
+        let is_by_id = path.contains("/schemas/ids/") || path.contains("/schemas/guids/");
+        let response = Box::pin(self.call_alone(&request, is_by_id, method != "DELETE")).await?;
+        Ok(RegistryAnswer { status: response.status.cast_unsigned(), body: response.body })
+    }
+}
+
+/// Percent-encodes a subject for a path, or for a value of a query.
+pub fn path_segment(text: &str) -> String {
+    let encoded = text.bytes().map(|byte| {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
+    });
+    encoded.collect()
+}

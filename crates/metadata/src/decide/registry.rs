@@ -1,0 +1,119 @@
+//! The mark that gives the topic `_schemas` to the brokers' own schema registry (SCHEMA-2, SCHEMA-14).
+
+use std::collections::BTreeMap;
+
+use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
+use millrace_model::{ErrorCode, Planted};
+
+use super::create_topics::NewTopic;
+use super::releases::check_readers;
+use super::tiers::is_true;
+use super::{Draft, Refusal, refuse};
+use crate::config::{Resource, ResourceKind, names};
+use crate::feature::{RECORDS_FEATURE, SCHEMA_REGISTRY, STORE_OWNERS};
+use crate::image::Image;
+
+/// The beginnings of the topic settings that need [`SCHEMA_REGISTRY`].
+const SCHEMA_SETTINGS: [&str; 3] = ["confluent.", "millrace.schema.", "millrace.registry"];
+
+/// The setting of a topic that a mirror still fills.
+const MIRROR_OF: &str = "millrace.mirror.of";
+
+impl Image {
+    /// Whether this is the topic of the brokers' own schema registry.
+    pub fn is_registry(&self, topic: &str) -> bool {
+        let resource = || Resource { kind: ResourceKind::Topic, name: topic.to_owned() };
+        topic == SCHEMAS
+            && self.configs_of(&resource()).is_some_and(|own| is_true(own, REGISTRY_MARK))
+    }
+
+    /// Refuses a change that would harm the registry's topic. `change` follows the words "it cannot".
+    pub(super) fn check_not_registry(&self, topic: &str, change: &str) -> Result<(), Refusal> {
+        if !self.is_registry(topic) {
+            return Ok(());
+        }
+        let why = format!(
+            "The topic {topic} holds the schema registry, so it cannot {change}; `millrace schemas \
+             adopt --undo` ends the registry."
+        );
+        refuse(ErrorCode::InvalidTopicException, why)
+    }
+}
+
+impl Draft {
+    /// Refuses settings of the registry and of validation that the topic or the cluster cannot have.
+    pub(super) fn check_schema_settings(
+        &self,
+        topic: &str,
+        settings: &BTreeMap<String, String>,
+    ) -> Result<(), Refusal> {
+        if is_true(settings, REGISTRY_MARK) {
+            if topic != SCHEMAS {
+                return refuse_mark("be named _schemas");
+            }
+            if settings.get(MIRROR_OF).is_some_and(|source| !source.trim().is_empty()) {
+                return refuse_mark("be no mirror any more; finish the cutover first");
+            }
+            if is_true(settings, names::REMOTE_STORAGE_ENABLE) {
+                return refuse_mark("have no tiered storage");
+            }
+            if self.image.topic_named(topic).is_some_and(|known| known.partitions != 1) {
+                return refuse_mark("have one partition");
+            }
+        }
+        let level = self.image.feature(RECORDS_FEATURE);
+        if level >= SCHEMA_REGISTRY || !uses_schemas(settings) {
+            return Ok(());
+        }
+        let controllers = Vec::from_iter(self.image.controllers().map(|node| node.id));
+        check_readers(&self.image, &controllers, SCHEMA_REGISTRY)?;
+        if level == STORE_OWNERS {
+            return Ok(());
+        }
+        let why = format!(
+            "The schema registry needs a finalized upgrade, which ends the way back to older releases; \
+             run: millrace features upgrade --feature {RECORDS_FEATURE}={SCHEMA_REGISTRY}"
+        );
+        refuse(ErrorCode::UnsupportedVersion, why)
+    }
+
+    /// Keeps older nodes out once the checked settings of a topic need the registry.
+    pub(super) fn follow_schema_settings(&mut self, resource: &Resource) {
+        let settings = self.image.configs_of(resource);
+        if resource.kind == ResourceKind::Topic && settings.is_some_and(|own| uses_schemas(own)) {
+            self.finalize_records(SCHEMA_REGISTRY);
+        }
+    }
+
+    /// Raises the leader epoch if the mark has come or gone. So clients and the registry never append in
+    /// the same epoch.
+    pub(super) fn follow_registry_mark(&mut self, before: &Image) {
+        if Planted::AdoptsInSameEpoch.is_here() {
+            return;
+        }
+        if before.is_registry(SCHEMAS) != self.image.is_registry(SCHEMAS)
+            && let Some(topic) = before.topic_named(SCHEMAS)
+        {
+            let partitions = before.partitions_of(topic.id).map(|(id, _)| id).collect();
+            self.change_each(partitions, |change| change.new_epoch = true);
+        }
+    }
+}
+
+/// Refuses a new topic with the mark and several partitions.
+pub(super) fn check_new_topic(topic: &NewTopic, partitions: usize) -> Result<(), Refusal> {
+    let given =
+        topic.configs.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
+    if topic.name == SCHEMAS && partitions != 1 && is_true(&given.collect(), REGISTRY_MARK) {
+        return refuse_mark("have one partition");
+    }
+    Ok(())
+}
+
+fn uses_schemas(settings: &BTreeMap<String, String>) -> bool {
+    settings.keys().any(|name| SCHEMA_SETTINGS.iter().any(|start| name.starts_with(start)))
+}
+
+fn refuse_mark(need: &str) -> Result<(), Refusal> {
+    refuse(ErrorCode::InvalidConfig, format!("A topic with {REGISTRY_MARK}=true must {need}."))
+}
