@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::source::Tree;
 
 const PURE: &[&str] =
-    &["model", "protocol", "metadata", "queue", "coordinator", "security", "decode"];
+    &["model", "protocol", "metadata", "queue", "coordinator", "security", "decode", "schemas"];
 
 /// What a pure crate must not even link: with these in reach, time, I/O or chance creep in.
 const IMPURE: &[&str] =
@@ -19,6 +19,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("metadata", &["model"]),
     ("queue", &["model"]),
     ("coordinator", &["model", "protocol", "queue"]),
+    ("schemas", &["model", "protocol", "coordinator", "decode"]),
     ("security", &["model"]),
     ("host", &["model"]),
     ("storage", &["model", "protocol", "host"]),
@@ -51,6 +52,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "metadata",
             "queue",
             "coordinator",
+            "schemas",
             "config",
             "partition",
             "host",
@@ -71,6 +73,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "metadata",
             "queue",
             "coordinator",
+            "schemas",
             "security",
             "host",
             "objects",
@@ -82,7 +85,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("client", &["model", "protocol", "security", "host"]),
-    ("tools", &["client", "model", "protocol", "security", "host"]),
+    ("tools", &["schemas", "client", "model", "protocol", "security", "host"]),
     (
         "offline",
         &["tools", "decode", "model", "protocol", "metadata", "host", "tier", "storage", "quorum"],

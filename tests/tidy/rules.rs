@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use crate::source::Tree;
 
 /// Each prefix, and the document that defines its rules as a numbered list.
-pub const LISTS: [(&str, &str); 9] = [
+pub const LISTS: [(&str, &str); 10] = [
     ("REPL", "crates/replication/PROTOCOL.md"),
     ("TXN", "crates/coordinator/TRANSACTIONS.md"),
     ("QUEUE", "crates/queue/QUEUES.md"),
+    ("SCHEMA", "crates/schemas/REGISTRY.md"),
     ("TIER", "crates/tier/TIERS.md"),
     ("ERASE", "crates/ERASURE.md"),
     ("FILE", "crates/storage/OWNERSHIP.md"),

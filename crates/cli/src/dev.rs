@@ -32,6 +32,7 @@ const DEFAULT_PORT: u16 = 9092;
 const DEFAULT_CONSOLE_PORT: u16 = 8092;
 const DEFAULT_HTTP_GATEWAY_PORT: u16 = 8082;
 const DEFAULT_MQTT_GATEWAY_PORT: u16 = 1883;
+const DEFAULT_SCHEMAS_PORT: u16 = 8081;
 /// The distance between the gateways' ports of two brokers. Kafka Connect has the port after 8082.
 const GATEWAY_PORT_STEP: u16 = 100;
 
@@ -59,10 +60,13 @@ pub struct DevArgs {
     /// Run without the web console
     #[arg(long, conflicts_with = "console_port")]
     no_console: bool,
-    /// Run without the gateways for HTTP and MQTT, which take the ports 8082 and 1883, 8182 and 1983
-    /// and so on, or free ones
+    /// Run without the gateways for HTTP and MQTT, and without the port of the schema registry. They take
+    /// the ports 8082, 1883 and 8081, at each further broker 100 more, or free ones
     #[arg(long)]
     no_gateways: bool,
+    /// The schema registry's port at the first broker [default: 8081; a free one if that is taken, or with another --port]
+    #[arg(long, value_name = "PORT", conflicts_with = "no_gateways")]
+    schemas_port: Option<u16>,
     /// Where the gateways listen; with 0.0.0.0 every machine of the network can read and write, without a login
     #[arg(long, value_name = "IP", default_value = "127.0.0.1", conflicts_with = "no_gateways")]
     gateway_address: IpAddr,
@@ -129,7 +133,11 @@ async fn serve(
         if !args.no_gateways {
             let http = args.gateway_socket(DEFAULT_HTTP_GATEWAY_PORT, id);
             let mqtt = args.gateway_socket(DEFAULT_MQTT_GATEWAY_PORT, id);
-            text += &properties::of_gateways(http, mqtt, &args.gateway_origin);
+            let mut schemas = args.gateway_socket(DEFAULT_SCHEMAS_PORT, id);
+            if let Some(port) = args.schemas_port.filter(|_| id == 1) {
+                schemas.set_port(port);
+            }
+            text += &properties::of_gateways(http, mqtt, schemas, &args.gateway_origin);
         }
         BrokerFolder::new(&cluster.directory, id).prepare(&text, &cluster_id).await?;
     }

@@ -58,7 +58,7 @@ pub async fn run(args: GatewayArgs) -> Result<(), Failure> {
     for (setting, url) in [(HTTP_LISTENER, &args.http), (MQTT_LISTENER, &args.mqtt)] {
         url.iter().for_each(|url| given.set(setting, url));
     }
-    if given.peek(MQTT_LISTENER).is_none() {
+    if !Settings::is_any_on(&|name| given.peek(name)) {
         given.set_default(HTTP_LISTENER, "http://127.0.0.1:8082");
     }
     let bootstrap = args.bootstrap_server.or_else(|| given.take("bootstrap.servers"));

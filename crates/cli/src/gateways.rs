@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::future::BoxFuture;
 use millrace_config::{Config, Settings};
 use millrace_gateway::{
-    Answerer, AuditVerdict, Brokers, Gateways, HTTP_LISTENER, MQTT_LISTENER, Room, Serving,
+    Answerer, AuditVerdict, Brokers, Gateways, HTTP_LISTENER, MQTT_LISTENER, Room,
+    SCHEMAS_LISTENER, Serving,
 };
 use millrace_model::Principal;
 use millrace_server::http::console::{ClientListener, GATEWAYS, GatewayVerdict};
@@ -24,6 +25,8 @@ use crate::console::{self, Threads};
 pub const HTTP_ANNOUNCEMENT: &str = "the HTTP gateway is at ";
 /// In a log, the URL of the MQTT gateway follows these words.
 pub const MQTT_ANNOUNCEMENT: &str = "the MQTT gateway is at ";
+/// In a log, the URL of the schema registry follows these words.
+pub const SCHEMAS_ANNOUNCEMENT: &str = "the schema registry is at ";
 
 struct OwnBroker(Arc<ClientListener>, Arc<Node>);
 
@@ -75,8 +78,8 @@ pub async fn start(broker: &Broker) -> Result<Option<Threads>, Failure> {
     let Some(settings) = read(&config.settings) else {
         if let Some(name) = console::first_given(&config.settings, "millrace.gateway.") {
             tracing::warn!(
-                "The setting {name} has no effect: only a broker with {HTTP_LISTENER} or \
-                 {MQTT_LISTENER} has a gateway."
+                "The setting {name} has no effect: only a broker with {HTTP_LISTENER}, \
+                 {MQTT_LISTENER} or {SCHEMAS_LISTENER} has a gateway."
             );
         }
         return Ok(None);
@@ -98,7 +101,7 @@ pub async fn start(broker: &Broker) -> Result<Option<Threads>, Failure> {
     let gateways = started.map_err(Failure::new)?;
     announce(&gateways);
     node.metrics.gateways.read_by(Box::new(move || {
-        [("http", &gateways.http), ("mqtt", &gateways.mqtt)]
+        [("http", &gateways.http), ("mqtt", &gateways.mqtt), ("schemas", &gateways.schemas)]
             .into_iter()
             .filter_map(|(protocol, gateway)| Some(counts(protocol, gateway.as_ref()?)))
             .collect()
@@ -114,9 +117,11 @@ pub async fn start(broker: &Broker) -> Result<Option<Threads>, Failure> {
 
 /// Logs where the gateways listen.
 pub fn announce(gateways: &Gateways) {
-    for (words, gateway) in
-        [(HTTP_ANNOUNCEMENT, &gateways.http), (MQTT_ANNOUNCEMENT, &gateways.mqtt)]
-    {
+    for (words, gateway) in [
+        (HTTP_ANNOUNCEMENT, &gateways.http),
+        (MQTT_ANNOUNCEMENT, &gateways.mqtt),
+        (SCHEMAS_ANNOUNCEMENT, &gateways.schemas),
+    ] {
         if let Some(Serving { url, .. }) = gateway {
             tracing::info!("{words}{url}");
         }

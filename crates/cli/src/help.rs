@@ -11,7 +11,7 @@ use millrace_tools::failure::Failure;
 
 /// The headings of `--help`, each with its verbs.
 const GROUPS: &[(&str, &str)] = &[
-    ("Get started", "dev topics produce consume get groups queue doctor"),
+    ("Get started", "dev topics produce consume get groups queue schemas doctor"),
     ("Run a node", "start stop health config format storage random-uuid gateway"),
     (
         "Operate a cluster",

@@ -107,10 +107,14 @@ fn check_together(broker: &Settings, own: &TopicOverrides) -> Result<(), String>
         ));
     }
     let is_on = |key| get::<bool>(broker, own, key);
-    if is_on(MILLRACE_SCHEMA_CONTENT_VALIDATION)
-        && !is_on(CONFLUENT_KEY_SCHEMA_VALIDATION)
-        && !is_on(CONFLUENT_VALUE_SCHEMA_VALIDATION)
-    {
+    let validates =
+        is_on(CONFLUENT_KEY_SCHEMA_VALIDATION) || is_on(CONFLUENT_VALUE_SCHEMA_VALIDATION);
+    if is_on(ERRORS_DEADLETTERQUEUE_GROUP_ENABLE) && (validates || is_on(MILLRACE_REGISTRY)) {
+        let why = "Brokers write dead letters unchecked, so errors.deadletterqueue.group.enable=true \
+                   goes neither with schema validation nor with millrace.registry.";
+        return Err(why.to_owned());
+    }
+    if is_on(MILLRACE_SCHEMA_CONTENT_VALIDATION) && !validates {
         let why = "millrace.schema.content.validation=true checks nothing by itself; also set \
                    confluent.value.schema.validation=true or confluent.key.schema.validation=true.";
         return Err(why.to_owned());

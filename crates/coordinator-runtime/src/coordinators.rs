@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use crate::groups::Groups;
 use crate::kind::CoordinatorKind;
 use crate::queues::Queues;
+use crate::schemas::Schemas;
 use crate::service::{Coordinator, DriverMetrics};
 use crate::share_states::ShareStates;
 use crate::transactional_ids::TransactionalIds;
@@ -28,6 +29,8 @@ pub struct Coordinators {
     pub transactions: Arc<Transactions>,
     /// The state of share groups, and their windows.
     pub queues: Arc<Queues>,
+    /// The schema registry.
+    pub schemas: Arc<Schemas>,
 }
 
 impl Coordinators {
@@ -54,43 +57,55 @@ impl Coordinators {
             channels.clone(),
             orders,
         );
+        let schemas = Schemas::new(
+            &config,
+            host.clone(),
+            quorum.clone(),
+            replicas.clone(),
+            channels.clone(),
+            memory,
+        );
         let transactions =
             Transactions::start(config, host, quorum, replicas, groups.clone(), channels);
-        Coordinators { groups, transactions, queues }
+        Coordinators { groups, transactions, queues, schemas }
     }
 
     /// Follows a new image. Call it after [`Queues::update_settings`], and after the replicas have
     /// been updated.
     pub fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
-        let Coordinators { groups, transactions, queues } = self;
+        let Coordinators { groups, transactions, queues, schemas } = self;
         queues.update(config, image, delta);
         groups.update(config, image, delta);
         transactions.update(config, image, delta);
+        schemas.update(config, image, delta);
     }
 
     /// Ends all coordinators; waiting requests get NOT_COORDINATOR.
     pub fn stop(&self) {
-        let Coordinators { groups, transactions, queues } = self;
+        let Coordinators { groups, transactions, queues, schemas } = self;
         groups.stop();
         transactions.stop();
         queues.stop();
+        schemas.coordinator.stop();
     }
 
     /// The gRPC services that the coordinators offer to other brokers.
     pub fn routes(&self) -> Routes {
-        let Coordinators { groups: _, transactions, queues } = self;
+        let Coordinators { groups: _, transactions, queues, schemas } = self;
         // Only one of two merged routers may have a fallback.
         let queues = queues.routes().into_axum_router().reset_fallback();
-        transactions.routes().into_axum_router().merge(queues).into()
+        let schemas = schemas.routes().into_axum_router().reset_fallback();
+        transactions.routes().into_axum_router().merge(queues).merge(schemas).into()
     }
 
     /// The state of each coordinator's drivers, in the order of the page of metrics.
     pub fn driver_metrics(&self) -> Vec<DriverMetrics> {
-        let Coordinators { groups, transactions, queues } = self;
+        let Coordinators { groups, transactions, queues, schemas } = self;
         vec![
             transactions.coordinator.driver_metrics(),
             groups.driver_metrics(),
             queues.coordinator.driver_metrics(),
+            schemas.coordinator.driver_metrics(),
         ]
     }
 

@@ -51,6 +51,14 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     /// How many ticks may follow each other before requests have their turn.
     const TICKS_AT_ONCE: usize = 1;
 
+    /// Whether another program may have written the topic. A record without a key is then skipped.
+    const ADOPTS_TOPIC: bool = false;
+
+    /// Whether [`Self::TOPIC`] is this coordinator's.
+    fn owns_topic(_image: &Image) -> bool {
+        true
+    }
+
     /// The partitions, replication factor and settings with which [`Self::TOPIC`] is created.
     fn new_topic(config: &Config) -> CreatableTopic;
 

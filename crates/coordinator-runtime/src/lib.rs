@@ -10,6 +10,7 @@
 //!   with both of their coordinators;
 //! - [`transactions`] connects the transaction coordinator with the leaders of partitions: Join
 //!   before a transaction's first batch, End for its markers;
+//! - [`schemas`] runs the schema registry over `_schemas`, and brings the questions of any broker to it;
 //! - `connections` keeps an old transactional client's requests in order;
 //! - [`producer_ids`] hands out the ids that the controller gave to this broker;
 //! - [`append_errors`] has Kafka's error codes for failed appends.
@@ -46,6 +47,7 @@ mod log;
 mod new_topics;
 pub mod producer_ids;
 pub mod queues;
+pub mod schemas;
 mod service;
 mod share_settings;
 mod share_states;

@@ -105,6 +105,9 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
         for record in records.iter() {
             let record = record?;
             let Some(key) = record.key else {
+                if K::ADOPTS_TOPIC {
+                    continue;
+                }
                 return Err(format!("the record at offset {} has no key", record.offset).into());
             };
             if header.is_control() {

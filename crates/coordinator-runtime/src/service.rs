@@ -86,7 +86,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
     /// Starts and ends drivers for a new image. Call it after the replicas have been updated.
     pub(crate) fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
         self.kind.update(config, image, delta);
-        let topic = image.topic_named(K::TOPIC);
+        let topic = image.topic_named(K::TOPIC).filter(|_| K::owns_topic(image));
         let partitions = topic.into_iter().flat_map(|topic| image.partitions_of(topic.id));
         let led: BTreeMap<PartitionId, LeaderEpoch> = partitions
             .filter(|(_, partition)| partition.leader == Some(config.node_id))

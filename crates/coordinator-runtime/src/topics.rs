@@ -1,8 +1,11 @@
 //! The topics of the coordinators, as Kafka creates them.
 
 use millrace_config::{Config, broker};
-use millrace_model::topic_names::{GROUP_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
+use millrace_model::topic_names::{
+    GROUP_OFFSETS, REGISTRY_MARK, SCHEMAS, SHARE_GROUP_STATE, TRANSACTION_STATE,
+};
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use millrace_schemas::limits::{MAX_BATCH_BYTES, SEGMENT_BYTES};
 
 /// The smallest `segment.bytes` that a topic may have.
 const MIN_TOPIC_SEGMENT_BYTES: i64 = 1 << 20;
@@ -62,6 +65,23 @@ pub(super) fn share_group_state(config: &Config) -> CreatableTopic {
                 settings.text(broker::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR),
             ),
             set("segment.bytes", &segment_bytes.max(MIN_TOPIC_SEGMENT_BYTES).to_string()),
+            set("unclean.leader.election.enable", "false"),
+        ],
+        ..Default::default()
+    }
+}
+
+/// The topic of the schema registry (SCHEMA-2).
+pub(super) fn schemas(config: &Config) -> CreatableTopic {
+    CreatableTopic {
+        name: SCHEMAS.to_owned(),
+        num_partitions: 1,
+        replication_factor: config.offsets.replication_factor,
+        configs: vec![
+            set("cleanup.policy", "compact"),
+            set("max.message.bytes", &MAX_BATCH_BYTES.to_string()),
+            set(REGISTRY_MARK, "true"),
+            set("segment.bytes", &SEGMENT_BYTES.to_string()),
             set("unclean.leader.election.enable", "false"),
         ],
         ..Default::default()

@@ -20,6 +20,8 @@ pub struct Gateways {
     pub http: Option<Serving>,
     /// The MQTT gateway, if it is on.
     pub mqtt: Option<Serving>,
+    /// The port of the schema registry, if it is on.
+    pub schemas: Option<Serving>,
 }
 
 /// One gateway that serves.
@@ -47,7 +49,7 @@ impl Gateways {
         let upstream = Arc::new(Upstream::open(&host, listener, &settings.trust)?);
         settings.fit_open_files(room.files);
         let opener = Opener { host, upstream, brokers, room };
-        let mut gateways = Gateways { http: None, mqtt: None };
+        let mut gateways = Gateways { http: None, mqtt: None, schemas: None };
         if let Some((listening, settings)) = settings.http {
             let (frame, serving) =
                 opener.open(listening, "millrace-gateway-http", http::REFUSAL).await?;
@@ -58,6 +60,12 @@ impl Gateways {
             let (frame, serving) = opener.open(listening, "millrace-gateway-mqtt", b"").await?;
             opener.host.tasks.spawn(mqtt::serve(frame, settings));
             gateways.mqtt = Some(serving);
+        }
+        if let Some((listening, settings)) = settings.schemas {
+            let (frame, serving) =
+                opener.open(listening, "millrace-gateway-schemas", http::REGISTRY_REFUSAL).await?;
+            opener.host.tasks.spawn(http::serve_registry(frame, settings));
+            gateways.schemas = Some(serving);
         }
         Ok(gateways)
     }

@@ -1,4 +1,4 @@
-//! Access by HTTP and MQTT.
+//! Access by HTTP and MQTT, and the port of the schema registry.
 //!
 //! **A gateway has no rights of its own.** It is a Kafka client with the login of its caller, so the
 //! brokers' ACLs, quotas and audit log apply. It reports success only for a record that all in-sync
@@ -26,4 +26,4 @@ pub use counters::Counters;
 pub use gateways::{Gateways, Serving};
 pub use millrace_edge::KafkaListener;
 pub use room::Room;
-pub use settings::{HTTP_LISTENER, MQTT_LISTENER, Settings};
+pub use settings::{HTTP_LISTENER, MQTT_LISTENER, SCHEMAS_LISTENER, Settings};

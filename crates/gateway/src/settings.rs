@@ -12,17 +12,26 @@ use crate::{http, mqtt};
 pub const HTTP_LISTENER: &str = "millrace.gateway.http.listener";
 /// The setting that turns the MQTT gateway on.
 pub const MQTT_LISTENER: &str = "millrace.gateway.mqtt.listener";
+/// The setting that opens the port of the schema registry.
+pub const SCHEMAS_LISTENER: &str = "millrace.gateway.schemas.listener";
 
 const PREFIX: &str = "millrace.gateway.";
 const HTTP: PortNames =
     PortNames { service: "HTTP gateway", setting: HTTP_LISTENER, prefix: PREFIX, scheme: "http" };
 const MQTT: PortNames =
     PortNames { service: "MQTT gateway", setting: MQTT_LISTENER, prefix: PREFIX, scheme: "mqtt" };
+const SCHEMAS: PortNames = PortNames {
+    service: "schema registry",
+    setting: SCHEMAS_LISTENER,
+    prefix: PREFIX,
+    scheme: "http",
+};
 
-/// The settings of both gateways.
+/// The settings of all gateways.
 pub struct Settings {
     pub(crate) http: Option<(Listening, http::Settings)>,
     pub(crate) mqtt: Option<(Listening, mqtt::Settings)>,
+    pub(crate) schemas: Option<(Listening, http::Settings)>,
     /// The `ssl.truststore.*` settings for the brokers.
     pub(crate) trust: StoreSettings,
 }
@@ -36,7 +45,9 @@ pub(crate) struct Listening {
 impl Settings {
     /// Whether the settings turn a gateway on.
     pub fn is_any_on(lookup: Lookup<'_>) -> bool {
-        given(lookup, HTTP_LISTENER).or_else(|| given(lookup, MQTT_LISTENER)).is_some()
+        [HTTP_LISTENER, MQTT_LISTENER, SCHEMAS_LISTENER]
+            .into_iter()
+            .any(|name| given(lookup, name).is_some())
     }
 
     /// Reads the settings of the gateways that are on.
@@ -47,14 +58,18 @@ impl Settings {
         let mut settings = Settings {
             http: None,
             mqtt: None,
+            schemas: None,
             trust: StoreSettings::read(lookup, PREFIX, "ssl.truststore."),
         };
-        if given(lookup, HTTP_LISTENER).is_some() {
+        for (names, place) in [(&HTTP, &mut settings.http), (&SCHEMAS, &mut settings.schemas)] {
+            if given(lookup, names.setting).is_none() {
+                continue;
+            }
             let limit = "millrace.gateway.http.max.connections";
             let max_connections = number(lookup, limit, DEFAULT_HTTP_CONNECTIONS)?;
-            let listening = Listening { port: Port::read(&HTTP, lookup)?, max_connections };
+            let listening = Listening { port: Port::read(names, lookup)?, max_connections };
             let own = http::Settings::read(lookup, &listening.port.host)?;
-            settings.http = Some((listening, own));
+            *place = Some((listening, own));
         }
         if given(lookup, MQTT_LISTENER).is_some() {
             let limit = "millrace.gateway.mqtt.max.connections";
@@ -64,7 +79,9 @@ impl Settings {
             settings.mqtt = Some((Listening { port, max_connections }, own));
         }
         if HTTP.has_key(lookup) && !settings.ports().any(Port::has_tls) {
-            return Err(if settings.http.is_some() { HTTP } else { MQTT }.key_mismatch());
+            let first =
+                [HTTP, SCHEMAS].into_iter().find(|names| given(lookup, names.setting).is_some());
+            return Err(first.unwrap_or(MQTT).key_mismatch());
         }
         Ok(settings)
     }
@@ -86,7 +103,9 @@ impl Settings {
     pub(crate) fn fit_open_files(&mut self, open_files: usize) {
         let http = self.http.as_mut().map(|(listening, _)| (listening, "HTTP", open_files / 4));
         let mqtt = self.mqtt.as_mut().map(|(listening, _)| (listening, "MQTT", open_files / 4 * 3));
-        for (listening, protocol, most) in http.into_iter().chain(mqtt) {
+        let schemas =
+            self.schemas.as_mut().map(|(listening, _)| (listening, "schema", open_files / 4));
+        for (listening, protocol, most) in http.into_iter().chain(mqtt).chain(schemas) {
             if listening.max_connections > most {
                 listening.max_connections = most;
                 tracing::info!(
@@ -108,7 +127,7 @@ impl Settings {
     }
 
     fn ports(&self) -> impl Iterator<Item = &Port> {
-        let http = self.http.as_ref().map(|(listening, _)| &listening.port);
-        http.into_iter().chain(self.mqtt.as_ref().map(|(listening, _)| &listening.port))
+        let http = self.http.iter().chain(&self.schemas).map(|(listening, _)| &listening.port);
+        http.chain(self.mqtt.as_ref().map(|(listening, _)| &listening.port))
     }
 }

@@ -27,6 +27,7 @@ pub(crate) mod reassign_partitions;
 pub(crate) mod records;
 pub(crate) mod replica_verification;
 pub(crate) mod replicas;
+pub(crate) mod schemas;
 pub(crate) mod streams_reset;
 pub(crate) mod tier;
 pub mod topics;

@@ -39,8 +39,8 @@ use crate::commands::{
     acls, api_versions, client_metrics, cluster, configs, consume, consumer_perf, cub,
     delegation_tokens, doctor, e2e_latency, erase, features, get, get_offsets, groups,
     leader_election, log_dirs, moves, produce, producer_perf, queue, quorum, reassign_partitions,
-    records, replica_verification, replicas, streams_reset, tier, topics, transactions, txn,
-    verifiable,
+    records, replica_verification, replicas, schemas, streams_reset, tier, topics, transactions,
+    txn, verifiable,
 };
 use crate::failure::Failure;
 
@@ -80,6 +80,8 @@ verbs! {
     Groups(groups::GroupsArgs) => groups::run,
     /// Make a queue with its dead-letter topic, look at it, or send dead letters back
     Queue(queue::QueueArgs) => queue::run,
+    /// List, print, register, check or delete schemas, or adopt those of another registry
+    Schemas(schemas::SchemasArgs) => schemas::run,
     /// List, describe or delete share groups, or move their start offsets
     ShareGroups(groups::ShareGroupsArgs) => groups::run_share,
     /// Take records from a queue, and print them

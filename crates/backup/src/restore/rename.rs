@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use millrace_model::ResourceKind;
-use millrace_model::topic_names::INTERNAL;
+use millrace_model::topic_names::{INTERNAL, REGISTRY_MARK};
 use millrace_tools::failure::Failure;
 
 use crate::manifest::Manifest;
@@ -53,11 +53,13 @@ impl Rename {
 pub fn apply(manifest: &mut Manifest, renames: &[Rename]) -> Result<(), Failure> {
     let mut taken = Vec::new();
     for Rename { old, new } in renames {
-        let topic = manifest.topics.remove(old).ok_or_else(|| {
+        let mut topic = manifest.topics.remove(old).ok_or_else(|| {
             Failure::new(format!(
                 "--rename {old}={new} names no chosen topic, or one a second time"
             ))
         })?;
+        // Under another name, the topic of the schema registry is an ordinary one.
+        topic.settings.remove(REGISTRY_MARK);
         taken.push((new, topic));
     }
     for (new, topic) in taken {

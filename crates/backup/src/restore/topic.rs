@@ -10,6 +10,7 @@ use millrace_client::admin::configs::{ConfigKind, TopicChanges};
 use millrace_client::admin::shared_configs::SharedConfigs;
 use millrace_client::{ClientError, ClusterClient, TopicMetadata, TopicPartition};
 use millrace_model::special_timestamps::LATEST;
+use millrace_model::topic_names::REGISTRY_MARK;
 use millrace_model::{ErrorCode, Timestamp, TopicId, Uuid};
 use millrace_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
@@ -272,6 +273,10 @@ impl Target<'_> {
     fn held_settings(&self) -> Settings {
         let mut settings = self.saved.settings.clone();
         settings.extend(self.hold().map(|(name, value)| (name.to_owned(), value)));
+        // The schema registry begins when its topic is complete (SCHEMA-13).
+        if let Some(mark) = settings.get_mut(REGISTRY_MARK) {
+            *mark = false.to_string();
+        }
         // Brokers refuse these local retentions beside the retention of the hold.
         let is_read_only = self.saved.value("remote.log.copy.disable").eq_ignore_ascii_case("true");
         for name in ["local.retention.bytes", "local.retention.ms"] {

@@ -59,12 +59,18 @@ pub fn of_broker(cluster: &Cluster, id: u16, console_port: Option<u16>) -> Strin
     )
 }
 
-/// The properties that turn both gateways on. Every MQTT message goes to the topic `mqtt`.
-pub fn of_gateways(http: SocketAddr, mqtt: SocketAddr, origins: &[String]) -> String {
+/// The properties that turn the gateways on. Every MQTT message goes to the topic `mqtt`.
+pub fn of_gateways(
+    http: SocketAddr,
+    mqtt: SocketAddr,
+    schemas: SocketAddr,
+    origins: &[String],
+) -> String {
     let origins = origins.join(",");
     format!(
         "millrace.gateway.http.listener=http://{http}\n\
          millrace.gateway.http.allowed.origins={origins}\n\
+         millrace.gateway.schemas.listener=http://{schemas}\n\
          millrace.gateway.mqtt.listener=mqtt://{mqtt}\n\
          millrace.gateway.mqtt.allowed.origins={origins}\n\
          millrace.gateway.mqtt.retained.topics=mqtt\n\

@@ -9,7 +9,7 @@ use super::folder::BrokerFolder;
 use super::leaders::View;
 use super::properties;
 use super::running::{self, Cluster};
-use crate::gateways::{HTTP_ANNOUNCEMENT, MQTT_ANNOUNCEMENT};
+use crate::gateways::{HTTP_ANNOUNCEMENT, MQTT_ANNOUNCEMENT, SCHEMAS_ANNOUNCEMENT};
 
 /// Prints the addresses, and what to try next.
 pub fn print(cluster: &Cluster) {
@@ -83,14 +83,18 @@ pub fn print_brokers(cluster: &Cluster, view: Option<&View>) {
     if let Some(url) = first.console_url().filter(|_| first.is_running()) {
         println!("  web console at {url}");
     }
-    for (protocol, words) in [("HTTP", HTTP_ANNOUNCEMENT), ("MQTT", MQTT_ANNOUNCEMENT)] {
+    for (service, words) in [
+        ("HTTP gateway", HTTP_ANNOUNCEMENT),
+        ("MQTT gateway", MQTT_ANNOUNCEMENT),
+        ("schema registry", SCHEMAS_ANNOUNCEMENT),
+    ] {
         let running = cluster
             .ids()
             .map(|id| BrokerFolder::new(&cluster.directory, id))
             .filter(BrokerFolder::is_running);
         let urls = Vec::from_iter(running.filter_map(|broker| broker.url_after(words)));
         if !urls.is_empty() {
-            println!("  {protocol} gateway at {}", urls.join(" and "));
+            println!("  {service} at {}", urls.join(" and "));
         }
     }
 }

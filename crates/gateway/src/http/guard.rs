@@ -14,7 +14,7 @@ use super::call::{EVENT_STREAM, KnownCaller, PROXY_JSON};
 use super::error::{Error, Result};
 use super::limits::REQUEST_TIMEOUT;
 use super::state::State;
-use super::v3;
+use super::{registry_port, v3};
 
 /// Runs a request, unless it comes from a site that is not allowed.
 pub async fn respond(
@@ -37,7 +37,9 @@ pub async fn respond(
     let origin = headers.get("origin").filter(|_| checked.is_ok()).cloned();
     let mut response = match checked {
         Err(error) => error.into_response(),
-        Ok(()) if request.method() == Method::OPTIONS && origin.is_some() => preflight(headers),
+        Ok(()) if request.method() == Method::OPTIONS && origin.is_some() => {
+            preflight(headers, state.settings.is_registry)
+        }
         Ok(()) => {
             let answered = tokio::time::timeout(REQUEST_TIMEOUT, next.run(request)).await;
             let late = "The cluster did not answer in time; a write may still happen.";
@@ -49,7 +51,7 @@ pub async fn respond(
     }
     // A handler may have answered a failure with a body of its own.
     if response.status().as_u16() >= 400 && !response.headers().contains_key(CONTENT_TYPE) {
-        response = explain(response, uri.path(), wants_events);
+        response = explain(response, uri.path(), wants_events, state.settings.is_registry);
     }
     let headers = response.headers_mut();
     headers.insert("cache-control", HeaderValue::from_static("no-store"));
@@ -93,9 +95,9 @@ fn check_origin(allowed: &[String], headers: &HeaderMap) -> Result<()> {
     Err(Error::new(403, format!("The gateway takes no requests from this site; {advice}.")))
 }
 
-fn preflight(request: &HeaderMap) -> Response {
-    let allowed =
-        [("access-control-allow-methods", "GET, POST, DELETE"), ("access-control-max-age", "600")];
+fn preflight(request: &HeaderMap, is_registry: bool) -> Response {
+    let methods = if is_registry { "GET, POST, PUT, DELETE" } else { "GET, POST, DELETE" };
+    let allowed = [("access-control-allow-methods", methods), ("access-control-max-age", "600")];
     let mut response = (StatusCode::NO_CONTENT, allowed).into_response();
     if let Some(names) = request.get("access-control-request-headers") {
         response.headers_mut().insert("access-control-allow-headers", names.clone());
@@ -104,13 +106,15 @@ fn preflight(request: &HeaderMap) -> Response {
 }
 
 /// Gives a failure its body. Those of axum itself have no [`Error`].
-fn explain(response: Response, path: &str, wants_events: bool) -> Response {
+fn explain(response: Response, path: &str, wants_events: bool, is_registry: bool) -> Response {
     let (mut head, _) = response.into_parts();
     let error = head.extensions.remove::<Error>().unwrap_or_else(|| {
         let message = "The gateway has no such route or method; /v1/openapi.json lists its own.";
         Error::new(head.status.as_u16().into(), message)
     });
-    let (media_type, body) = if wants_events && error.is_temporary() {
+    let (media_type, body) = if is_registry {
+        (registry_port::MEDIA_TYPE, error.proxy_text())
+    } else if wants_events && error.is_temporary() {
         // After any other status an EventSource gives up for good.
         head.status = StatusCode::OK;
         (EVENT_STREAM, format!("retry: 1000\nevent: problem\ndata: {}\n\n", error.problem()))

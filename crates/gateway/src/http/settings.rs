@@ -17,6 +17,8 @@ pub struct Settings {
     pub allowed_hosts: Vec<String>,
     pub max_body_bytes: usize,
     pub max_tails: usize,
+    /// Whether this is the port of the schema registry, whose errors have their own form.
+    pub is_registry: bool,
 }
 
 impl Settings {
@@ -38,6 +40,7 @@ impl Settings {
             allowed_hosts,
             max_body_bytes: number(lookup, body_limit, DEFAULT_BODY_BYTES)?,
             max_tails: number(lookup, "millrace.gateway.http.max.tails", DEFAULT_TAILS)?,
+            is_registry: false,
         })
     }
 }

@@ -44,7 +44,7 @@ impl State {
         let fitting =
             |bytes: usize| (room.readers.limit() / bytes).min(files / FILES_PER_READER).max(1);
         let tails = fitting(TAIL_BYTES);
-        if tails < settings.max_tails {
+        if tails < settings.max_tails && !settings.is_registry {
             tracing::info!(
                 "the HTTP gateway takes only {tails} tails; for more, raise the limits of memory and open files"
             );

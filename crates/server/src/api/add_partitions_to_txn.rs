@@ -66,7 +66,11 @@ async fn add_for_client(context: &Context, request: AddPartitionsToTxnRequest) -
     }
     let names = transaction.topics.iter().map(|topic| topic.name.as_str());
     let grants = context.authorize_each(Operation::Write, ResourceKind::Topic, names).await;
-    add(context, &transaction, |topic| grants.allows(topic) && !is_internal(topic)).await
+    let image = context.node.image();
+    add(context, &transaction, |topic| {
+        grants.allows(topic) && !is_internal(topic) && !image.is_registry(topic)
+    })
+    .await
 }
 
 async fn add(

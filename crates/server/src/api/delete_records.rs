@@ -62,7 +62,8 @@ async fn delete(
     deadline: Instant,
 ) -> Result<Offset, ErrorCode> {
     let replica = find_replica(context, grants.get(topic)?, partition.partition_index).await;
-    if is_internal(topic) && !matches!(replica, Err(ErrorCode::UnknownTopicOrPartition)) {
+    let is_closed = is_internal(topic) || context.node.image().is_registry(topic);
+    if is_closed && !matches!(replica, Err(ErrorCode::UnknownTopicOrPartition)) {
         return Err(ErrorCode::InvalidTopicException);
     }
     let to = match partition.offset {

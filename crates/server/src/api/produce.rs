@@ -22,6 +22,8 @@
 //! The first batch of a transaction waits for its coordinator (`transaction`). Needs Write on the
 //! topic, and for transactional batches on the transactional id.
 //!
+//! A topic may demand that its records have registered schemas (`schemas`).
+//!
 //! One value of `acks` that Kafka refuses marks the batches of a backup (`restore`).
 
 mod append;
@@ -31,6 +33,7 @@ mod long_checks;
 mod request;
 mod response;
 mod restore;
+mod schemas;
 mod sent_batches;
 mod transaction;
 
@@ -63,7 +66,7 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
     let throttle_time_ms = context.meter.produced(request.frame.len());
     let mut produce = ProduceBatches::split(request, context.api_version)?;
     let deadline = context.node.host.clock.now() + timeout_from_ms(produce.timeout_ms);
-    let blockers = append_blockers::find_blockers(&context, &produce);
+    let blockers = append_blockers::find_blockers(&context, &mut produce);
     let start = move |context, produce| {
         append(context, produce, correlation_id, throttle_time_ms, deadline)
     };
@@ -90,6 +93,9 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
                 throttle_time_ms,
                 deadline,
             ));
+        }
+        if may_take_long {
+            schemas::check_all(&context, &mut produce, deadline).await;
         }
         transaction::join(&context, &mut produce).await;
         if may_take_long {

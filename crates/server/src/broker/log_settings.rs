@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use millrace_config::topic::{self, TierLimits, TopicOverrides};
 use millrace_config::{BudgetPlan, Config, Settings, broker, millis_or_zero, unless_negative};
-use millrace_model::Durability;
+use millrace_model::{Durability, SchemaChecks, SubjectStrategy};
 use millrace_protocol::compression::Compression;
 use millrace_storage::{
     CleanerOptions, LogSettings, Store, StoreOptions, TimestampType, TopicCompression,
@@ -53,6 +53,7 @@ pub fn log_settings(settings: &Settings, own: &TopicOverrides) -> LogSettings {
         timestamp_after_max_ms: topic::get(settings, own, topic::MESSAGE_TIMESTAMP_AFTER_MAX_MS),
         compression: compression(settings, own),
         key_index: topic::get(settings, own, topic::MILLRACE_KEY_INDEX),
+        schema_checks: schema_checks(settings, own),
         preallocate: topic::get(settings, own, topic::PREALLOCATE),
         // With an empty policy the tier keeps all, and local retention still applies.
         delete: has_policy("delete") || (is_tiered && !is_copy_disabled),
@@ -83,6 +84,18 @@ pub fn replicated_log_settings(settings: &Settings, own: &TopicOverrides) -> Log
         here.timestamp_type = TimestampType::LogAppendTime;
     }
     here
+}
+
+fn schema_checks(settings: &Settings, own: &TopicOverrides) -> SchemaChecks {
+    let is_on = |key| topic::get::<bool>(settings, own, key);
+    let strategy = |key| SubjectStrategy::of_class(&topic::text(settings, own, key));
+    SchemaChecks {
+        key: is_on(topic::CONFLUENT_KEY_SCHEMA_VALIDATION)
+            .then(|| strategy(topic::CONFLUENT_KEY_SUBJECT_NAME_STRATEGY)),
+        value: is_on(topic::CONFLUENT_VALUE_SCHEMA_VALIDATION)
+            .then(|| strategy(topic::CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY)),
+        content: is_on(topic::MILLRACE_SCHEMA_CONTENT_VALIDATION),
+    }
 }
 
 /// The compression by the broker; `None` leaves it to producers.

@@ -273,12 +273,25 @@ fn of_security(name: (&str, &str), v: i16, _: Uuid) -> Option<Call> {
     })
 }
 
+fn of_registry(variant: &str, v: i16) -> Call {
+    let (verb, url) = match variant {
+        "register" => ("POST", "/subjects/topic-a-value/versions"),
+        "delete" => ("DELETE", "/subjects/topic-a-value"),
+        "level" => ("PUT", "/config/topic-a-key"),
+        "global" => ("PUT", "/mode"),
+        "status" => ("GET", "/v1/status"),
+        _ => ("GET", "/subjects/topic-a-value/versions/1"),
+    };
+    call!(CallRegistry v; method = verb, path = url)
+}
+
 fn of_cluster(name: (&str, &str), v: i16, id: Uuid) -> Option<Call> {
     Some(match name {
         ("EraseKeys", "") => call!(EraseKeys v; erasure_id: ERASURE, digests: vec![Uuid::ONE],
             topics[name = TOPIC, topic_id: id, fingerprints: vec![1], ends[]]),
         ("DescribeErasures", "") => call!(DescribeErasures v; erasure_id: ERASURE),
         ("ManageStore", "") => call!(ManageStore v;),
+        ("CallRegistry", variant) => of_registry(variant, v),
         ("DescribeErasures", "all") => call!(DescribeErasures v;),
         ("ApiVersions", "") => {
             call!(ApiVersions v; client_software_name = "wire", client_software_version = "1")

@@ -16,10 +16,12 @@ use millrace_client::admin::erasures::ErasurePlan;
 use millrace_client::admin::pages::name_of;
 use millrace_client::{ClusterClient, Producer, ProducerOptions, ProducerRecord};
 use millrace_model::limits::{MAX_ERASURE_KEYS, MAX_ERASURE_TOPICS};
+use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{TopicName, Uuid};
 use serde_json::json;
 
 use crate::admin::confirm;
+use crate::commands::schemas::is_adopted;
 use crate::connect::Bootstrap;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -207,7 +209,8 @@ async fn matching_topics(cluster: &ClusterClient, pattern: &str) -> Result<Vec<S
     while let Some(page) = pages.next_page().await? {
         for topic in page.iter().filter(|topic| filter.matches(name_of(topic))) {
             let name = name_of(topic).to_owned();
-            if topic.is_internal { internal = Some(name) } else { names.push(name) }
+            let is_registry = name == SCHEMAS && is_adopted(cluster).await.unwrap_or(false);
+            if topic.is_internal || is_registry { internal = Some(name) } else { names.push(name) }
         }
     }
     match internal {

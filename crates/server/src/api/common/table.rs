@@ -206,6 +206,7 @@ pub static API_TABLE: &[Api] = &[
     at_controller!(EraseKeys, erase_keys, ByResource),
     at_controller!(DescribeErasures, describe_erasures, ByResource),
     serial!(ManageStore, manage_store, Broker, Cluster(Alter)),
+    serial!(CallRegistry, call_registry, Broker, ByResource),
 ];
 
 /// The APIs that a kind of listener serves.

@@ -83,12 +83,17 @@ async fn wait_for_leaders(context: &Context, names: &[&str]) {
 
 /// Creates internal topics in the name of this node, so the client needs no right to create them.
 pub async fn create(context: &Context, topics: Vec<CreatableTopic>) {
+    request_creation(&as_node(context), topics).await;
+}
+
+/// The context of a request that this node makes in its own name.
+pub fn as_node(context: &Context) -> Context {
     let node = Principal::new(NODE_PRINCIPAL_KIND, &context.node.id.to_string());
     let Session { address, ref listener, listener_kind, protocol, .. } = *context.caller;
     let session = Session::new(node, address, listener.clone(), listener_kind, protocol);
     let mut as_node = context.clone();
     as_node.caller.session = Arc::new(session);
-    request_creation(&as_node, topics).await;
+    as_node
 }
 
 /// Asks the controller to create `topics` and waits briefly for it. Failures are only logged.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use millrace_host::{HeldWakeups, log_limited};
 use millrace_metadata::{Image, Topic};
+use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{ErrorCode, LeaderEpoch, Operation, PartitionId, ResourceKind, TopicId};
 use millrace_protocol::batch::{BatchHeader, Origin, OutOfRangeTimestamp, UnvalidatedBatch};
 use millrace_replication::{Acks, AppendFailure, Replica};
@@ -12,9 +13,9 @@ use millrace_storage::{AppendError, Appended, PreviousBatch};
 use tokio::time::Instant;
 
 use super::duplicates::Resent;
-use super::request::{CheckedBatch, PartitionBatches, ProduceBatches, TopicBatches};
+use super::request::{CheckedBatch, PartitionBatches, ProduceBatches, SchemaVerdict, TopicBatches};
 use super::sent_batches::{SendOutcome, SentTo, Standing};
-use super::transaction;
+use super::{schemas, transaction};
 use crate::api::Context;
 use crate::api::common::errors::{PartitionError, append_error, code_of_append};
 use crate::api::common::internal::{self, is_internal};
@@ -81,7 +82,11 @@ pub fn find_topic<'a>(
 
 /// Whether the topic is one that only coordinators write to.
 pub fn is_closed_to_client(context: &Context, topic: &Topic) -> bool {
-    is_internal(topic.name.as_str()) && context.caller.client_id.as_deref() != Some(ADMIN_CLIENT)
+    let name = topic.name.as_str();
+    if name == SCHEMAS {
+        return context.image().is_registry(name);
+    }
+    is_internal(name) && context.caller.client_id.as_deref() != Some(ADMIN_CLIENT)
 }
 
 /// The topic that a request names, if the client may write to it. A client without that right does
@@ -118,7 +123,7 @@ pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcom
         let topic = writable_topic(context, &image, &sent);
         let TopicBatches { name, id, partitions, .. } = sent;
         let partitions = partitions.into_iter().map(
-            |PartitionBatches { index, batches, not_joined, checked, .. }| {
+            |PartitionBatches { index, batches, not_joined, checked, schemas, .. }| {
                 let target = PartitionTarget {
                     context,
                     image: &image,
@@ -127,6 +132,7 @@ pub fn append_all(context: &Context, produce: ProduceBatches) -> Vec<TopicOutcom
                     index,
                     topic,
                     not_joined,
+                    schemas,
                     acks,
                 };
                 let partition = topic.ok().map(|topic| PartitionId { topic: topic.id, index });
@@ -154,6 +160,7 @@ struct PartitionTarget<'a> {
     topic: Result<&'a Topic, ErrorCode>,
     /// Why the partition is not part of the batch's transaction.
     not_joined: Option<ErrorCode>,
+    schemas: SchemaVerdict,
     /// What the response waits for; `None` if the request's `acks` is invalid.
     acks: Option<Acks>,
 }
@@ -192,6 +199,10 @@ impl PartitionTarget<'_> {
             Standing::Only => memory.free() <= memory.limit() / 8,
             Standing::Further => true,
         }
+    }
+
+    fn epoch_of(&self, id: PartitionId) -> Result<LeaderEpoch, ErrorCode> {
+        Ok(self.image.partition(id).ok_or(ErrorCode::UnknownTopicOrPartition)?.leader_epoch)
     }
 
     /// Checks the request in Kafka's order, then passes the batch to the replica. `Err` is a failed
@@ -239,10 +250,13 @@ impl PartitionTarget<'_> {
         let size = batch.size();
         let records = batch.header().record_count;
         let resent = Resent::find(&replica, batch.header(), batch.bytes());
+        schemas::admit(&self.schemas, &replica, resent.is_some())?;
         let checked = checked.filter(|checked| {
             replica.open_log().is_some_and(|log| Arc::ptr_eq(&log.settings(), &checked.settings))
         });
         let appended = match checked {
+            // The registry may have taken the topic over since this image (SCHEMA-14).
+            _ if name == SCHEMAS => replica.append_while(self.epoch_of(id)?, batch, acks, previous),
             Some(checked) => replica.append_validated(checked.result, acks, previous),
             None => replica.append(batch, acks, previous),
         };

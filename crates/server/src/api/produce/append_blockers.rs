@@ -11,8 +11,8 @@ use millrace_storage::Log;
 use tokio::time::Instant;
 
 use super::append::find_topic;
-use super::long_checks::{codec_of, work_for};
-use super::request::ProduceBatches;
+use super::long_checks::work_for;
+use super::request::{ProduceBatches, SchemaVerdict};
 use crate::access::authorize::Pending;
 use crate::api::{Context, decode};
 
@@ -26,26 +26,35 @@ pub enum AppendBlocker {
     Undecided(Pending),
     /// Checking the batches takes longer than a turn. That follows when the other blockers are gone.
     LongCheck,
+    /// A topic checks records against their schemas. That follows too.
+    Validation,
 }
 
-/// The blockers of all partitions of the request.
-pub fn find_blockers(context: &Context, produce: &ProduceBatches) -> Vec<AppendBlocker> {
+/// The blockers of all partitions of the request. Batches that need no validation get their verdict here.
+pub fn find_blockers(context: &Context, produce: &mut ProduceBatches) -> Vec<AppendBlocker> {
     let image = context.image();
     let replicas = &context.node.broker().replicas;
     let mut blockers = Vec::new();
     let mut work = 0;
-    for topic in &produce.topics {
+    for topic in &mut produce.topics {
         let Some(known) = find_topic(context, &image, topic) else {
             continue;
         };
-        for partition in &topic.partitions {
+        for partition in &mut topic.partitions {
             let id = PartitionId { topic: known.id, index: partition.index };
             let replica = replicas.used(id);
             let log = replica.as_ref().and_then(|replica| replica.open_log());
-            if let Some(log) = log {
-                work = work_for(&partition.batches, codec_of(log)).saturating_add(work);
+            let serves = replica.as_ref().is_some_and(|replica| replica.serves());
+            if let Some(settings) = log.map(|log| log.settings()) {
+                let codec = settings.compression.map(|wanted| wanted.codec);
+                work = work_for(&partition.batches, codec).saturating_add(work);
+                if settings.schema_checks.is_on() {
+                    blockers.push(AppendBlocker::Validation);
+                } else if serves {
+                    partition.schemas = SchemaVerdict::Passed;
+                }
             }
-            match log.filter(|_| replica.as_ref().is_some_and(|replica| replica.serves())) {
+            match log.filter(|_| serves) {
                 Some(log) if log.has_room() => {}
                 Some(log) => blockers.push(AppendBlocker::NoRoom(log.clone())),
                 None if leads(context, &image, id)
@@ -131,7 +140,7 @@ impl AppendBlocker {
             AppendBlocker::NoRoom(log) => log.wait_for_queue_capacity().await,
             AppendBlocker::NotLeading(id) => wait_until_leading(context, id, deadline).await,
             AppendBlocker::Undecided(pending) => pending.wait().await,
-            AppendBlocker::LongCheck => {}
+            AppendBlocker::LongCheck | AppendBlocker::Validation => {}
         }
     }
 }

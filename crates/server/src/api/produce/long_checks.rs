@@ -64,7 +64,7 @@ fn logs_of(
 }
 
 /// The codec in which a log keeps all batches; `None` if it keeps that of the producer.
-pub fn codec_of(log: &Log) -> Option<Compression> {
+fn codec_of(log: &Log) -> Option<Compression> {
     log.settings().compression.map(|wanted| wanted.codec)
 }
 

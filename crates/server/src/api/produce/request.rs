@@ -11,6 +11,7 @@ use millrace_protocol::messages::produce_request::ProduceRequest;
 use millrace_protocol::range_in;
 use millrace_storage::{AppendError, LogSettings};
 
+use crate::api::common::errors::PartitionError;
 use crate::api::{RequestError, RequestFrame, decode};
 
 /// A Produce request whose batches are buffers of their own.
@@ -50,8 +51,20 @@ pub struct PartitionBatches {
     pub not_joined: Option<ErrorCode>,
     /// The result of checking the batch, if another thread has done that.
     pub checked: Option<Box<CheckedBatch>>,
+    /// Whether the records have the schemas that their topic demands.
+    pub schemas: SchemaVerdict,
     /// The position of `batches` in the frame.
     range: Range<usize>,
+}
+
+/// What the validation of schemas says about a batch.
+pub enum SchemaVerdict {
+    /// The batch is not checked, and its topic may demand that.
+    Open,
+    /// The batch has passed, or its topic has no validation.
+    Passed,
+    /// A record is invalid, or the registry has not answered.
+    Refused(Box<PartitionError>),
 }
 
 /// A batch that was checked before its append.
@@ -90,6 +103,7 @@ impl ProduceBatches {
                     batches: BytesMut::new(),
                     not_joined: None,
                     checked: None,
+                    schemas: SchemaVerdict::Open,
                     range,
                 }
             });

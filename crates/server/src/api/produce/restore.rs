@@ -56,6 +56,10 @@ async fn append(
     let replica =
         replica_of(context, &node.image(), PartitionId { topic: topic.id, index }).await?;
     let batches = node.host.tasks.blocking(move || RestoredBatches::validate(batches)).await?;
+    if node.image().is_registry(name) {
+        let message = format!("Cannot restore into {name}, which holds the schema registry");
+        return Err(PartitionError::with(ErrorCode::InvalidTopicException, message));
+    }
     let records = batches.record_count();
     let (appended, epoch) =
         replica.append_restored(batches).map_err(|failure| append_error(failure, name, index))?;

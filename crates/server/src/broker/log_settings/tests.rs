@@ -80,6 +80,16 @@ const BY_TIERS: &[(&str, &str)] = &[
 /// Properties by which the controller makes and removes tiers; see `metadata::decide::tiers`.
 const TIER_SWITCHES: &[&str] = &["remote.log.delete.on.disable", "remote.storage.enable"];
 
+/// Properties of the schema registry; see `api::produce::schemas` and `metadata::decide::registry`.
+const BY_REGISTRY: &[&str] = &[
+    "confluent.key.schema.validation",
+    "confluent.key.subject.name.strategy",
+    "confluent.value.schema.validation",
+    "confluent.value.subject.name.strategy",
+    "millrace.registry",
+    "millrace.schema.content.validation",
+];
+
 /// Properties that are refused unless they are at their defaults: the packer of lz4 knows no levels.
 const REFUSED: &[(&str, &str)] = &[("compression.lz4.level", "10")];
 
@@ -118,6 +128,7 @@ fn every_topic_property_is_known_here() {
     let replication = BY_REPLICATION.iter().copied();
     let mut ours: Vec<&str> = logs.chain(controller).chain(replication).collect();
     ours.extend(refused);
+    ours.extend(BY_REGISTRY);
     ours.extend(BY_TIERS.iter().map(|(name, _)| *name));
     ours.extend(TIER_SWITCHES);
     ours.push(BY_QUEUES);
@@ -127,7 +138,7 @@ fn every_topic_property_is_known_here() {
     rows.sort_unstable();
     assert_eq!(ours, rows);
     let kafkas: Vec<&str> = KAFKAS.split_whitespace().collect();
-    rows.retain(|name| !name.starts_with("millrace."));
+    rows.retain(|name| !name.starts_with("millrace.") && !BY_REGISTRY.contains(name));
     assert_eq!(rows, kafkas);
 }
 

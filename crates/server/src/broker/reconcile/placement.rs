@@ -9,6 +9,7 @@ use millrace_host::Mutex;
 use millrace_metadata::internal_topics::is_internal;
 use millrace_metadata::{Image, Partition, Recovery, Resource, SharedState, UNASSIGNED_DIRECTORY};
 use millrace_model::limits::MIN_HEALTHY_ISR;
+use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{BrokerId, Durability, PartitionId, TopicName};
 use millrace_replication::{
     AssignedReplica, Assignment, Following, Leadership, PlacedReplica, Placement,
@@ -114,7 +115,8 @@ impl Placement for ImagePlacement {
         let mut settings = self.settings.of(&own, partition.replicas.len() > 1);
         settings.keeps_expired = partition.isr.len() < partition.replicas.len();
         settings.tier = self.image.tier(id).map(Arc::new);
-        settings.uses_reserve = is_internal(topic.as_str());
+        settings.uses_reserve =
+            is_internal(topic.as_str()) || self.image.is_registry(topic.as_str());
         if self.image.configured_durability(topic) == Durability::Fsync {
             // The controller assumes that this topic is synced, so no broker setting may weaken that.
             settings.durability = Durability::Fsync;
@@ -139,7 +141,8 @@ impl Placement for ImagePlacement {
             has_unverified_leader: partition.has_unverified_leader(),
             epoch: partition.leader_epoch,
             partition_epoch: partition.partition_epoch,
-            stays_awake: is_internal(topic.as_str()),
+            // The registry may adopt its topic at any moment.
+            stays_awake: is_internal(topic.as_str()) || topic.as_str() == SCHEMAS,
             tier: self.image.tier(id),
         })
     }

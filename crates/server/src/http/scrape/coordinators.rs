@@ -7,8 +7,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use millrace_coordinator::group::GroupStateCounts;
 use millrace_coordinator::txn::{State, TransactionCounts};
+use millrace_coordinator_runtime::schemas::Schemas;
 use millrace_coordinator_runtime::{DriverMetrics, GroupShardMetrics, ShardId};
 use millrace_model::{BrokerId, Offset, PartitionId};
+use millrace_schemas::Size;
 use millrace_storage::StoreMetrics;
 use tokio::time::timeout;
 
@@ -44,6 +46,7 @@ const GROUP_STATES: &[GroupState] = &[
 pub(super) struct Coordinators {
     groups: Vec<(ShardId, GroupShardMetrics)>,
     transactions: Vec<(ShardId, TransactionCounts)>,
+    registry: Size,
     /// For each committed offset that is shown, its partition's high watermark.
     ends: Vec<Option<Offset>>,
 }
@@ -55,7 +58,10 @@ impl Coordinators {
         let groups = timeout(ANSWER_TIMEOUT, groups).await.unwrap_or_default();
         let transactions = broker.coordinators.transactions.coordinator.collect_metrics();
         let transactions = timeout(ANSWER_TIMEOUT, transactions).await.unwrap_or_default();
-        let mut answers = Coordinators { groups, transactions, ends: Vec::new() };
+        let registry = broker.coordinators.schemas.coordinator.collect_metrics();
+        let registry = timeout(ANSWER_TIMEOUT, registry).await.unwrap_or_default();
+        let registry = registry.first().map(|(_, size)| *size).unwrap_or_default();
+        let mut answers = Coordinators { groups, transactions, registry, ends: Vec::new() };
         let image = node.image();
         let limit = node.config().shown_group_lags;
         let shown = answers.offsets().take(if with_names { limit } else { 0 });
@@ -93,9 +99,21 @@ impl Coordinators {
             catalog::TRANSACTION_VERIFICATION_FAILURES,
             transactions.failed_joins.load(Relaxed),
         );
+        self.write_schemas(&broker.coordinators.schemas, page);
         for drivers in broker.coordinators.driver_metrics() {
             write_drivers(&drivers, page);
         }
+    }
+
+    fn write_schemas(&self, schemas: &Schemas, page: &mut Page) {
+        for (outcome, calls) in ["succeeded", "refused", "failed"].iter().zip(&schemas.calls) {
+            page.add(catalog::SCHEMA_CALLS, &[outcome], calls.load(Relaxed));
+        }
+        page.set(catalog::SCHEMA_REFUSED_BATCHES, schemas.refused_batches.load(Relaxed));
+        page.set(catalog::SCHEMA_CACHE_BYTES, schemas.cached_bytes());
+        page.set(catalog::SCHEMA_VERSIONS, self.registry.versions);
+        page.set(catalog::SCHEMA_REGISTRY_BYTES, self.registry.bytes);
+        page.set(catalog::SCHEMA_REGISTRY_LIMIT_BYTES, schemas.max_bytes);
     }
 
     fn write_groups(&self, node: &Node, page: &mut Page) {

@@ -79,6 +79,8 @@ apis! {
         describe_producers_response::DescribeProducersResponse;
     ManageStore: manage_store_request::ManageStoreRequest,
         manage_store_response::ManageStoreResponse;
+    CallRegistry: call_registry_request::CallRegistryRequest,
+        call_registry_response::CallRegistryResponse;
     LookUpKey: look_up_key_request::LookUpKeyRequest, look_up_key_response::LookUpKeyResponse;
     DescribeQuorum: describe_quorum_request::DescribeQuorumRequest,
         describe_quorum_response::DescribeQuorumResponse;

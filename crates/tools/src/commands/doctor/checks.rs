@@ -10,6 +10,7 @@ mod master_keys;
 mod nodes;
 mod placement;
 mod quorum;
+mod schemas;
 mod set_aside;
 mod settings;
 mod size;
@@ -38,6 +39,7 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     nodes::upgrade,
     placement::check,
     quorum::check,
+    schemas::check,
     set_aside::check,
     settings::of_brokers,
     settings::of_topics,

@@ -53,6 +53,8 @@ pub struct Facts {
     pub topics: BTreeMap<String, Settings>,
     /// The partitions that are being reassigned, with their new replicas; `None` if not known.
     pub moves: Option<BTreeMap<TopicPartition, Vec<BrokerId>>>,
+    /// The schema registry's answer to `/v1/status`; null if there is none.
+    pub registry: serde_json::Value,
     pub groups: BTreeMap<String, Group>,
     /// The producers whose open records are older than `--max-delay`.
     pub transactions: BTreeMap<ProducerId, Transaction>,

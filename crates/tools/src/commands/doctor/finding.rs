@@ -41,6 +41,7 @@ pub enum Check {
     Certificate,
     MasterKey,
     OpenErasure,
+    SchemaRegistry,
     Clock,
     LongTransaction,
     GroupRebalances,

@@ -4,6 +4,7 @@ mod brokers;
 mod groups;
 mod metadata;
 mod offsets;
+mod schemas;
 mod survey;
 mod transactions;
 
@@ -40,6 +41,7 @@ pub async fn facts(
         Ok(transactions) => facts.transactions = transactions,
         Err(error) => survey.failed(transactions::SUBJECT, &error),
     }
+    facts.registry = Box::pin(schemas::gather(&survey, &facts)).await;
     facts.unchecked = survey.into_unchecked();
     Ok(facts)
 }

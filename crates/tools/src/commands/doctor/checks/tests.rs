@@ -376,6 +376,19 @@ fn an_erasure_that_stays_open_is_named_once() {
 }
 
 #[test]
+fn a_schema_registry_is_named_if_it_is_silent_full_or_has_lost_ids() {
+    for (found, words, status) in [
+        ("", "", r#"{"bytes": 800, "maxBytes": 1000, "uncleanElection": null}"#),
+        ("", "", r#"{"error_code": 503}"#),
+        ("Critical schema-registry", "does not answer", r#"{"error_code": 50004}"#),
+        ("Warning schema-registry", "900 of", r#"{"bytes": 900, "maxBytes": 1000}"#),
+        ("Warning schema-registry", "lost", r#"{"uncleanElection": {"timeMs": 0}}"#),
+    ] {
+        check(found, words, |facts| facts.registry = status.parse().unwrap());
+    }
+}
+
+#[test]
 fn a_budget_is_named_before_it_runs_out() {
     let held = |facts: &mut Facts, name: &str, used| {
         let report = millrace_protocol::report::BudgetReport {

@@ -1,0 +1,175 @@
+//! The schema registry of a broker. `crates/schemas/REGISTRY.md` has the rules.
+//!
+//! Any broker takes a question to the leader of `_schemas` (`ask`), unless it has the answer in a cache. The
+//! leader decides on a blocking thread, and has its shard commit the result (`lead`).
+
+mod ask;
+mod kind;
+mod lead;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use millrace_config::Config;
+use millrace_host::{Budget, Host, Mutex};
+use millrace_metadata::{Delta, Image, Partition, Recovery};
+use millrace_model::topic_names::SCHEMAS;
+use millrace_model::{BrokerId, PartitionId};
+use millrace_quorum::Quorum;
+use millrace_replication::Replicas;
+use millrace_rpc::PeerChannels;
+use millrace_schemas::limits::{
+    CACHE_PART_OF_BUDGET, LEADER_WAIT, MAX_CACHE_BYTES, MAX_REGISTRY_BYTES, MAX_THREADS,
+    PART_OF_BUDGET, REFRESH_WAIT,
+};
+use millrace_schemas::validation::{KnownSchema, Wanted};
+use millrace_schemas::{Answer, Cache, Code, Question, Reply, SchemaId, UncleanElection};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+pub use self::kind::RegistryTopic;
+use crate::service::Coordinator;
+
+/// The schema registry, as one broker takes part in it.
+pub struct Schemas {
+    /// Runs the shard while this broker leads `_schemas`.
+    pub coordinator: Coordinator<RegistryTopic>,
+    /// The most bytes that the registry holds while this broker leads.
+    pub max_bytes: usize,
+    /// The answers to calls by id, by the caller's principal and the path. Their times are [`Schemas::now`].
+    pub answers: Mutex<Cache<(String, String), Arc<Answer>>>,
+    /// The calls that this broker has answered: with success, with a caller's error, and with its own.
+    pub calls: [AtomicU64; 3],
+    /// The batches that validation has refused.
+    pub refused_batches: AtomicU64,
+    parsed: Mutex<Cache<SchemaId, Arc<KnownSchema>>>,
+    node: BrokerId,
+    host: Host,
+    quorum: Quorum,
+    channels: PeerChannels,
+    started_at: Instant,
+    unclean_election: Mutex<Option<UncleanElection>>,
+    /// Permits for the threads that parse nothing, and for those that parse.
+    threads: [Arc<Semaphore>; 2],
+    /// Held while a change is committed, or decided again.
+    changing: tokio::sync::Mutex<()>,
+    proofs: lead::Proofs,
+}
+
+impl Schemas {
+    pub(crate) fn new(
+        config: &Config,
+        host: Host,
+        quorum: Quorum,
+        replicas: Replicas,
+        channels: PeerChannels,
+        memory: &Arc<Budget>,
+    ) -> Arc<Schemas> {
+        let cache_bytes = MAX_CACHE_BYTES.min(memory.limit() / CACHE_PART_OF_BUDGET);
+        Arc::new(Schemas {
+            coordinator: Coordinator::new(RegistryTopic, host.clone(), replicas, memory.clone()),
+            max_bytes: MAX_REGISTRY_BYTES.min(memory.limit() / PART_OF_BUDGET),
+            answers: Mutex::new(Cache::new(cache_bytes)),
+            calls: Default::default(),
+            refused_batches: AtomicU64::new(0),
+            parsed: Mutex::new(Cache::new(cache_bytes)),
+            node: config.node_id,
+            started_at: host.clock.now(),
+            host,
+            quorum,
+            channels,
+            unclean_election: Mutex::default(),
+            threads: std::array::from_fn(|_| Arc::new(Semaphore::new(MAX_THREADS))),
+            changing: tokio::sync::Mutex::default(),
+            proofs: lead::Proofs::default(),
+        })
+    }
+
+    pub(crate) fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
+        match partition_in(image) {
+            // The next topic of this name may have other schemas under the same ids.
+            None => {
+                self.forget();
+                *self.unclean_election.lock() = None;
+            }
+            Some(partition) if partition.recovery == Recovery::Recovering => {
+                let epoch = partition.leader_epoch.get();
+                let time_ms = self.host.clock.wall().get();
+                *self.unclean_election.lock() = Some(UncleanElection { epoch, time_ms });
+            }
+            Some(_) => {}
+        }
+        self.coordinator.update(config, image, delta);
+    }
+
+    /// The time of the caches.
+    pub fn now(&self) -> Duration {
+        self.host.clock.now() - self.started_at
+    }
+
+    /// Empties the caches.
+    pub fn forget(&self) {
+        self.answers.lock().clear();
+        self.parsed.lock().clear();
+    }
+
+    /// The bytes of both caches.
+    pub fn cached_bytes(&self) -> usize {
+        let answers = self.answers.lock().bytes();
+        answers + self.parsed.lock().bytes()
+    }
+
+    /// A schema for the check of records, if the leader need not be asked.
+    pub fn cached(&self, id: SchemaId) -> Option<Arc<KnownSchema>> {
+        self.parsed.lock().fresh(&id, self.now())
+    }
+
+    /// Asks the leader for such a schema; `None` if there is none (SCHEMA-8).
+    ///
+    /// # Errors
+    /// Why the registry has not answered.
+    pub async fn fetch(
+        &self,
+        wanted: Wanted,
+        deadline: Instant,
+    ) -> Result<Option<Arc<KnownSchema>>, String> {
+        let Wanted { id, is_final, .. } = wanted;
+        let old = if is_final { None } else { self.parsed.lock().renew(&id, self.now()) };
+        let wait = if old.is_some() { REFRESH_WAIT } else { LEADER_WAIT };
+        let question = Question::Sources { id: id.to_string(), is_final };
+        match self.ask(question, deadline.min(self.host.clock.now() + wait)).await {
+            Reply::Sources(sources) => {
+                let schema = Arc::new(self.on_thread(true, || KnownSchema::parse(sources)).await);
+                self.parsed.lock().insert(id, schema.clone(), schema.weight(), self.now());
+                Ok(Some(schema))
+            }
+            Reply::Refused(refusal) if refusal.code == Code::NoSchema => {
+                self.parsed.lock().remove(&id);
+                Ok(None)
+            }
+            _ if old.is_some() => Ok(old),
+            Reply::Refused(refusal) => Err(refusal.message),
+            _ => Err("The leader of the schema registry has sent no schema.".to_owned()),
+        }
+    }
+
+    async fn on_thread<T: Send + 'static>(
+        &self,
+        parses: bool,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let permit = self.threads[usize::from(parses)].clone().acquire_owned().await;
+        let working = self.host.tasks.blocking(move || {
+            let _permit = permit;
+            work()
+        });
+        working.await
+    }
+}
+
+/// The registry's partition; `None` if the topic is missing, or another registry's.
+fn partition_in(image: &Image) -> Option<&Partition> {
+    let topic = image.topic_named(SCHEMAS).filter(|_| image.is_registry(SCHEMAS))?;
+    image.partition(PartitionId { topic: topic.id, index: 0 })
+}

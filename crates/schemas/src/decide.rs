@@ -1,0 +1,218 @@
+//! Answers a question from one state of the registry. A change is returned as records.
+
+mod candidate;
+mod compatibility;
+mod configure;
+mod delete;
+mod list;
+mod read;
+mod register;
+mod rights;
+
+use std::collections::BTreeSet;
+
+use millrace_decode::{Definition, Referenced};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use self::rights::Access;
+use crate::question::{Answer, Call, Question, Reply, Sources};
+use crate::record::Record;
+use crate::refusal::{Code, Refusal, Result};
+use crate::registry::Registry;
+use crate::route::{Route, Verb};
+use crate::schema::{Version, parse_guid};
+use crate::settings::{Mode, UncleanElection};
+
+/// What a decision knows beside the registry.
+#[derive(Clone, Copy, Debug)]
+pub struct Circumstances {
+    /// The most bytes that the registry may hold.
+    pub max_bytes: usize,
+    /// The last unclean election in the topic that this broker has seen.
+    pub unclean_election: Option<UncleanElection>,
+}
+
+/// A reply, which holds once its records are committed.
+#[derive(Debug)]
+pub struct Decision {
+    /// The reply.
+    pub reply: Reply,
+    /// The change; mostly none.
+    pub records: Vec<Record>,
+}
+
+/// A call under way.
+struct Draft<'a> {
+    registry: &'a Registry,
+    route: &'a Route,
+    body: &'a str,
+    access: Access<'a>,
+    max_bytes: usize,
+    records: Vec<Record>,
+    change: Option<String>,
+}
+
+/// Answers a question. This may parse and compare schemas, which takes long.
+pub fn decide(registry: &Registry, question: &Question, circumstances: Circumstances) -> Decision {
+    let unchanged = |reply| Decision { reply, records: Vec::new() };
+    let decided = match question {
+        Question::Call(call) => decide_call(registry, call, circumstances),
+        Question::Sources { id, .. } => sources(registry, id).map(Reply::Sources).map(unchanged),
+        Question::HasTopic => Ok(unchanged(Reply::Answered(Answer::default()))),
+    };
+    decided.unwrap_or_else(|refusal| unchanged(Reply::Refused(refusal)))
+}
+
+fn decide_call(registry: &Registry, call: &Call, circumstances: Circumstances) -> Result<Decision> {
+    let route = Route::parse(&call.method, &call.path)?;
+    let skips =
+        circumstances.unclean_election.map(|seen| registry.after_loss(seen)).unwrap_or_default();
+    let mut registry = registry.clone();
+    skips.iter().for_each(|record| registry.apply(record.clone()));
+    let mut draft = Draft {
+        registry: &registry,
+        route: &route,
+        body: call.body.trim_start_matches('\u{feff}'),
+        access: Access::new(call.rights.as_ref()),
+        max_bytes: circumstances.max_bytes,
+        records: Vec::new(),
+        change: None,
+    };
+    let body = draft.answer();
+    let Draft { access, mut records, change, .. } = draft;
+    let granted_by = access.granted_by.clone();
+    if let Some(reply) = access.objection() {
+        return Ok(Decision { reply, records: Vec::new() });
+    }
+    if !records.is_empty() {
+        records.splice(0..0, skips);
+    }
+    Ok(Decision { reply: Reply::Answered(Answer { body: body?, change, granted_by }), records })
+}
+
+fn sources(registry: &Registry, id: &str) -> Result<Sources> {
+    let mut versions = match (parse_guid(id), id.parse()) {
+        (Some(guid), _) => Vec::from_iter(registry.with_guid(guid)),
+        (None, Ok(number)) => registry.with_id("", number),
+        (None, Err(_)) => Vec::new(),
+    };
+    versions.retain(|version| version.subject.context.is_empty());
+    let first = versions.first().ok_or_else(|| no_schema(id))?;
+    // With a reference missing, the schema does not parse, but its id still counts.
+    let references = registry.resolve(&first.subject, &first.schema.references).unwrap_or_default();
+    Ok(Sources {
+        kind: first.schema.kind.name().to_owned(),
+        text: first.schema.text.clone(),
+        references: references
+            .into_iter()
+            .map(|(name, text)| (name.to_owned(), text.to_owned()))
+            .collect(),
+        subjects: BTreeSet::from_iter(versions.iter().map(|version| version.subject.to_string())),
+    })
+}
+
+fn no_schema(id: &str) -> Refusal {
+    Code::NoSchema.because(format!("Schema {id} not found."))
+}
+
+/// Parses a stored version.
+pub(crate) fn definition_of(registry: &Registry, version: &Version) -> Result<Definition> {
+    let schema = &version.schema;
+    let references = referenced(registry.resolve(&version.subject, &schema.references)?);
+    Ok(Definition::parse_stored(schema.kind, &schema.text, &references)?)
+}
+
+fn referenced<'a>(texts: Vec<(&'a str, &'a str)>) -> Vec<Referenced<'a>> {
+    texts.into_iter().map(|(name, text)| Referenced { name, text }).collect()
+}
+
+impl<'a> Draft<'a> {
+    fn answer(&mut self) -> Result<String> {
+        let json = match self.route.verb {
+            Verb::Probe => json!({}),
+            Verb::Status => self.status(),
+            Verb::Types => json!(["JSON", "PROTOBUF", "AVRO"]),
+            Verb::ById | Verb::ByGuid => self.by_id()?,
+            Verb::TextById => return self.by_id().map(bare_text),
+            Verb::Version => self.by_version()?,
+            Verb::TextOfVersion => return self.by_version().map(bare_text),
+            Verb::ByMetadata => self.by_metadata()?,
+            Verb::Schemas => return self.list_schemas(),
+            Verb::Subjects => return self.list_subjects(),
+            Verb::Versions => return self.list_versions(),
+            Verb::SubjectsOfId | Verb::VersionsOfId | Verb::IdsOfGuid => return self.list_uses(),
+            Verb::Referrers => return self.list_referrers(),
+            Verb::Contexts => return self.list_contexts(),
+            Verb::LookUp => self.look_up()?,
+            Verb::Register => self.register()?,
+            Verb::Check => self.check()?,
+            Verb::DeleteSubject => self.delete_subject()?,
+            Verb::DeleteVersion => self.delete_version()?,
+            Verb::DeleteContext => return self.delete_context().map(|()| String::new()),
+            Verb::Config => self.config()?,
+            Verb::SetConfig => self.set_config()?,
+            Verb::DeleteConfig => self.delete_config()?,
+            Verb::Mode => self.mode()?,
+            Verb::SetMode => self.set_mode()?,
+            Verb::DeleteMode => self.delete_mode()?,
+        };
+        Ok(json.to_string())
+    }
+
+    fn status(&self) -> Value {
+        let size = self.registry.size();
+        json!({
+            "versions": size.versions,
+            "bytes": size.bytes,
+            "maxBytes": self.max_bytes,
+            "uncleanElection": self.registry.own_config("").unclean_election,
+        })
+    }
+
+    /// Reads the body. `code` is that of JSON which does not fit the route.
+    fn read_body<T: Deserialize<'a>>(&self, code: Code, example: &str) -> Result<T> {
+        let advice = format!("send JSON such as {example}");
+        if !self.body.trim_start().starts_with('{') {
+            return Err(Code::Malformed.because(format!("The body is no JSON object; {advice}.")));
+        }
+        serde_json::from_str(self.body).map_err(|why| {
+            let code = if why.is_data() { code } else { Code::Malformed };
+            code.because(format!("The body cannot be read: {:.300}; {advice}.", why.to_string()))
+        })
+    }
+
+    /// Refuses a change while the subject is read-only.
+    fn check_writable(&self) -> Result<()> {
+        if matches!(self.registry.mode_of(&self.route.subject), Mode::Readwrite | Mode::Import) {
+            return Ok(());
+        }
+        Err(Code::NotPermitted.because(format!(
+            "The mode of {} is read-only; set it to READWRITE first.",
+            self.scope()
+        )))
+    }
+
+    /// Refuses to store further bytes in a full registry.
+    fn check_room(&self, bytes: usize) -> Result<()> {
+        let limit = self.max_bytes;
+        if self.registry.size().bytes + bytes <= limit {
+            return Ok(());
+        }
+        Err(Code::TooLarge.because(format!("The registry is full: it holds at most {limit} bytes; delete unused subjects permanently.")))
+    }
+
+    /// What the call is about, for messages.
+    fn scope(&self) -> String {
+        let subject = &self.route.subject;
+        match (&*subject.context, &*subject.name) {
+            ("", "") => "the registry".to_owned(),
+            (context, "") => format!("the context '.{context}'"),
+            _ => format!("the subject '{subject}'"),
+        }
+    }
+}
+
+fn bare_text(version: Value) -> String {
+    version["schema"].as_str().unwrap_or_default().to_owned()
+}

@@ -1,0 +1,167 @@
+//! Registration, import, and the look-up of a schema by its text.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use super::Draft;
+use super::candidate::Candidate;
+use crate::record::Record;
+use crate::refusal::{Code, Refusal, Result};
+use crate::registry::missing_reference;
+use crate::schema::Version;
+use crate::settings::Mode;
+
+impl<'a> Draft<'a> {
+    pub(super) fn look_up(&mut self) -> Result<Value> {
+        let versions = self.versions(self.route.flag("deleted")?)?;
+        let candidate = self.candidate()?;
+        let missing = || {
+            Code::NoSchema
+                .because(format!("Schema not found in {}; register it first.", self.scope()))
+        };
+        self.show(self.find_same(&candidate, versions).ok_or_else(missing)?)
+    }
+
+    /// Answers with the version that has the schema, and adds one if there is none.
+    pub(super) fn register(&mut self) -> Result<Value> {
+        let subject = &self.route.subject;
+        subject.check()?;
+        if subject.name.is_empty() {
+            return Err(Code::InvalidSubject
+                .because("The subject is only a context; write :.CONTEXT:NAME."));
+        }
+        let candidate = self.candidate()?;
+        let as_asked = self.registry.versions_of(subject, false).filter(|version| {
+            candidate.id.is_none_or(|id| id == version.id)
+                && candidate.number.is_none_or(|number| number == version.number)
+        });
+        if let Some(known) = self.find_same(&candidate, as_asked) {
+            return self.show(known);
+        }
+        self.check_writable()?;
+        let (verb, version) = match (self.registry.mode_of(subject), candidate.id) {
+            (Mode::Import, Some(id)) => ("imported", self.imported(candidate, id)?),
+            (Mode::Import, None) => {
+                return Err(self
+                    .not_permitted("is in the mode IMPORT; send an id, or set the mode READWRITE"));
+            }
+            (_, Some(_)) => {
+                return Err(
+                    self.not_permitted("is not in the mode IMPORT; set that mode, or send no id")
+                );
+            }
+            (_, None) => ("registered", self.evolved(candidate)?),
+        };
+        if self
+            .registry
+            .with_guid(version.guid)
+            .next()
+            .is_some_and(|known| known.schema != version.schema)
+        {
+            return Err(self.not_permitted(
+                "cannot have this schema, since another one has its GUID; add a description to it",
+            ));
+        }
+        self.check_room(version.bytes())?;
+        let answer = self.show(&version)?;
+        self.change = Some(format!(
+            "{verb} version {} of {} with the id {}",
+            version.number,
+            self.scope(),
+            version.id
+        ));
+        self.records.push(Record::of_version(version));
+        Ok(answer)
+    }
+
+    /// The next version of the subject, if the schema may follow the earlier ones.
+    fn evolved(&self, mut candidate: Candidate) -> Result<Version> {
+        let subject = &self.route.subject;
+        candidate.flaw.take().map_or(Ok(()), Err)?;
+        for reference in &candidate.schema.references {
+            let place = reference.place(subject);
+            if self.registry.version(&place).is_none_or(|version| version.is_deleted) {
+                return Err(missing_reference(&reference.name, &place));
+            }
+        }
+        let number = self.next_number()?;
+        if candidate.number.is_some_and(|asked| asked != number) {
+            return Err(Code::InvalidSchema.because(format!(
+                "The next version of {} is {number}; send that, or no version.",
+                self.scope()
+            )));
+        }
+        self.require_compatible(&candidate)?;
+        if let Some(twin) = self.twin(&candidate) {
+            return Ok(self.copy_of(twin, number));
+        }
+        let id = self.registry.highest_id(&subject.context).checked_add(1);
+        let id = id.ok_or_else(|| {
+            self.not_permitted("is in a context that has used its highest id; use another context")
+        })?;
+        Ok(self.version_of(candidate, id, number))
+    }
+
+    /// A version in the subject's context whose id stands for this schema, and for no other.
+    fn twin(&self, candidate: &Candidate) -> Option<&'a Version> {
+        let context = &self.route.subject.context;
+        let is_same = |version: &&Version| *version.schema == candidate.schema;
+        let twin = self
+            .registry
+            .with_guid(candidate.schema.guid())
+            .find(|version| version.subject.context == *context)?;
+        self.registry.with_id(context, twin.id).iter().all(is_same).then_some(twin)
+    }
+
+    /// The version with the caller's id. Compatibility is not checked, but nothing is overwritten.
+    fn imported(&mut self, candidate: Candidate, id: i32) -> Result<Version> {
+        self.access.require_import()?;
+        let subject = &self.route.subject;
+        let number = candidate.number.map_or_else(|| self.next_number(), Ok)?;
+        if let Some(known) =
+            self.registry.version(&(subject.clone(), number)).filter(|known| known.id != id)
+        {
+            return Err(self.not_permitted(&format!(
+                "has a version {number} with the id {}; delete that permanently first",
+                known.id
+            )));
+        }
+        let holders = self.registry.with_id(&subject.context, id);
+        if holders.is_empty() {
+            return Ok(self.version_of(candidate, id, number));
+        }
+        let taken = || {
+            self.not_permitted(&format!(
+                "cannot get the id {id}, which another schema has; import into another context"
+            ))
+        };
+        Ok(self.copy_of(self.find_same(&candidate, holders).ok_or_else(taken)?, number))
+    }
+
+    fn next_number(&self) -> Result<i32> {
+        let last = self.registry.versions_of(&self.route.subject, true).next_back();
+        let next = last.map_or(0, |version| version.number).checked_add(1);
+        next.ok_or_else(|| self.not_permitted("has used its highest version; use another subject"))
+    }
+
+    fn copy_of(&self, twin: &Version, number: i32) -> Version {
+        Version { subject: self.route.subject.clone(), number, is_deleted: false, ..twin.clone() }
+    }
+
+    fn version_of(&self, candidate: Candidate, id: i32, number: i32) -> Version {
+        Version {
+            subject: self.route.subject.clone(),
+            number,
+            id,
+            guid: candidate.schema.guid(),
+            schema: Arc::new(candidate.schema),
+            is_deleted: false,
+            normal_digest: candidate.normal_digest.into(),
+        }
+    }
+
+    fn not_permitted(&self, why: &str) -> Refusal {
+        Code::NotPermitted.because(format!("The subject '{}' {why}.", self.route.subject))
+    }
+}

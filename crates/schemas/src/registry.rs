@@ -1,0 +1,286 @@
+//! What the records of `_schemas` say, with the indexes that calls need.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+use millrace_decode::limits::MAX_REFERENCES;
+
+use crate::limits::IDS_SKIPPED_AFTER_LOSS;
+use crate::record::{Entry, Key, Record};
+use crate::refusal::{Code, Refusal, Result};
+use crate::schema::{Place, Reference, Version, entry_bytes};
+use crate::settings::{Config, Level, Mode, UncleanElection};
+use crate::subject::Subject;
+
+/// The state of the registry. A clone shares all with its original, and does not change with it.
+#[derive(Clone, Debug, Default)]
+pub struct Registry {
+    /// The offset behind the last record that has changed anything.
+    pub revision: i64,
+    versions: OrdMap<Place, Arc<Version>>,
+    by_id: Index<i32>,
+    by_guid: Index<u128>,
+    /// The versions that reference a version.
+    referrers: Index<Place>,
+    pub(crate) configs: OrdMap<Subject, Config>,
+    pub(crate) modes: OrdMap<Subject, Mode>,
+    /// For each context, the highest id that any record has had.
+    highest_ids: OrdMap<Arc<str>, i32>,
+    bytes: usize,
+}
+
+/// Versions by something that several may share.
+type Index<K> = OrdSet<(K, Place)>;
+
+/// How much a registry holds.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Size {
+    /// The versions of all subjects, also after a soft deletion.
+    pub versions: usize,
+    /// What counts in the registry's limit.
+    pub bytes: usize,
+}
+
+impl Registry {
+    /// How much it holds.
+    pub fn size(&self) -> Size {
+        Size { versions: self.versions.len(), bytes: self.bytes }
+    }
+
+    pub(crate) fn apply(&mut self, record: Record) {
+        match (record.key, record.entry) {
+            (_, Some(Entry::Version(version))) => self.insert(version),
+            (Key::Schema(subject, number), _) => self.remove(&(subject, number)),
+            (Key::Config(subject), Some(Entry::Config(config))) => {
+                if let Some(id) = config.max_id {
+                    self.note_id(&subject, id);
+                }
+                set(&mut self.configs, &mut self.bytes, subject, Some(config));
+            }
+            (Key::Config(subject), _) => set(&mut self.configs, &mut self.bytes, subject, None),
+            (Key::Mode(subject), Some(Entry::Mode(mode))) => {
+                set(&mut self.modes, &mut self.bytes, subject, Some(mode))
+            }
+            (Key::Mode(subject), _) => set(&mut self.modes, &mut self.bytes, subject, None),
+            (Key::DeleteSubject(subject), Some(Entry::DeletedUpTo(last))) => {
+                let hit =
+                    self.versions_of(&subject, false).filter(|version| version.number <= last);
+                for version in Vec::from_iter(hit.cloned()) {
+                    self.versions
+                        .insert(version.place(), Arc::new(Version { is_deleted: true, ..version }));
+                }
+            }
+            (Key::DeleteSubject(_) | Key::Noop, _) => {}
+        }
+    }
+
+    fn insert(&mut self, version: Arc<Version>) {
+        let place = version.place();
+        self.remove(&place);
+        self.note_id(&version.subject, version.id);
+        self.bytes += version.bytes();
+        self.by_id.insert((version.id, place.clone()));
+        self.by_guid.insert((version.guid, place.clone()));
+        for referenced in version.referenced() {
+            self.referrers.insert((referenced, place.clone()));
+        }
+        self.versions.insert(place, version);
+    }
+
+    fn remove(&mut self, place: &Place) {
+        let Some(version) = self.versions.remove(place) else { return };
+        self.bytes -= version.bytes();
+        self.by_id.remove(&(version.id, place.clone()));
+        self.by_guid.remove(&(version.guid, place.clone()));
+        for referenced in version.referenced() {
+            self.referrers.remove(&(referenced, place.clone()));
+        }
+    }
+
+    fn note_id(&mut self, subject: &Subject, id: i32) {
+        if id > self.highest_id(&subject.context) {
+            self.highest_ids.insert(subject.context.clone(), id);
+        }
+    }
+
+    pub(crate) fn highest_id(&self, context: &str) -> i32 {
+        self.highest_ids.get(context).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn version(&self, place: &Place) -> Option<&Version> {
+        self.versions.get(place).map(Arc::as_ref)
+    }
+
+    /// All versions, by context, subject and number.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Version> {
+        self.versions.values().map(Arc::as_ref)
+    }
+
+    /// The versions of a subject, the oldest first.
+    pub(crate) fn versions_of<'a>(
+        &'a self,
+        subject: &Subject,
+        with_deleted: bool,
+    ) -> impl DoubleEndedIterator<Item = &'a Version> + use<'a> {
+        let all = self.versions.range((subject.clone(), 0)..=(subject.clone(), i32::MAX));
+        all.map(|(_, version)| &**version)
+            .filter(move |version| with_deleted || !version.is_deleted)
+    }
+
+    /// The versions with this id in one context. Another registry may have given the id to several schemas, so
+    /// those that are not deleted come first.
+    pub(crate) fn with_id(&self, context: &str, id: i32) -> Vec<&Version> {
+        let mut found = Vec::from_iter(
+            self.indexed(&self.by_id, id).filter(|version| &*version.subject.context == context),
+        );
+        found.sort_by_key(|version| version.is_deleted);
+        found
+    }
+
+    pub(crate) fn with_guid(&self, guid: u128) -> impl Iterator<Item = &Version> {
+        self.indexed(&self.by_guid, guid)
+    }
+
+    /// The versions that reference this one directly.
+    pub(crate) fn referrers_of(&self, place: Place) -> impl Iterator<Item = &Version> {
+        self.indexed(&self.referrers, place)
+    }
+
+    fn indexed<'a, K: Ord + Clone>(
+        &'a self,
+        index: &'a Index<K>,
+        key: K,
+    ) -> impl Iterator<Item = &'a Version> {
+        let from = index.range((key.clone(), Place::default())..);
+        from.take_while(move |(found, _)| *found == key)
+            .filter_map(|(_, place)| self.version(place))
+    }
+
+    /// The name and text of all that a schema of `owner` references, also indirectly.
+    pub(crate) fn resolve<'a>(
+        &'a self,
+        owner: &Subject,
+        references: &'a [Reference],
+    ) -> Result<Vec<(&'a str, &'a str)>> {
+        let mut open =
+            Vec::from_iter(references.iter().map(|one| (one.name.as_str(), one.place(owner))));
+        let mut seen = BTreeSet::new();
+        let mut texts = Vec::new();
+        let mut next = 0;
+        while let Some((name, place)) = open.get(next).cloned() {
+            next += 1;
+            let Some(version) = self.version(&place) else {
+                return Err(missing_reference(name, &place));
+            };
+            if !seen.insert((name, place)) {
+                continue;
+            }
+            if texts.len() == MAX_REFERENCES {
+                return Err(too_many_references());
+            }
+            texts.push((name, version.schema.text.as_str()));
+            let names = version.schema.references.iter().map(|one| one.name.as_str());
+            open.extend(names.zip(version.referenced()));
+        }
+        Ok(texts)
+    }
+
+    /// The settings in force: the subject's, else its context's, else the registry's.
+    pub(crate) fn config_of(&self, subject: &Subject) -> Config {
+        let default = Config { compatibility_level: Some(Level::default()), ..Config::default() };
+        let given =
+            scopes(subject).into_iter().filter_map(|scope| self.configs.get(&scope).copied());
+        given.chain([default]).fold(Config::default(), Config::or)
+    }
+
+    /// The mode in force.
+    pub(crate) fn mode_of(&self, subject: &Subject) -> Mode {
+        let given = scopes(subject).map(|scope| self.modes.get(&scope).copied());
+        if given.contains(&Some(Mode::ReadonlyOverride)) {
+            return Mode::ReadonlyOverride;
+        }
+        given.into_iter().flatten().next().unwrap_or_default()
+    }
+
+    /// What the registry has stored for itself in a context.
+    pub(crate) fn own_config(&self, context: &str) -> Config {
+        let stored = self.configs.get(&Subject::own(context)).copied().unwrap_or_default();
+        // Other registries expect a level in each such record.
+        Config { compatibility_level: Some(Level::None), ..stored }
+    }
+
+    /// The record that keeps the highest id of a context through compaction (SCHEMA-5).
+    pub(crate) fn highest_id_record(&self, context: &str) -> Record {
+        own_record(
+            context,
+            Config { max_id: Some(self.highest_id(context)), ..self.own_config(context) },
+        )
+    }
+
+    /// Such records for the contexts whose highest id another registry has deleted.
+    pub(crate) fn unrecorded_highest_ids(&self) -> impl Iterator<Item = Record> {
+        let unrecorded = self.highest_ids.iter().filter(|(context, id)| {
+            self.own_config(context).max_id < Some(**id) && self.with_id(context, **id).is_empty()
+        });
+        unrecorded.map(|(context, _)| self.highest_id_record(context))
+    }
+
+    /// The records that skip the ids which an election may have lost, unless that is done (SCHEMA-21).
+    pub(crate) fn after_loss(&self, election: UncleanElection) -> Vec<Record> {
+        let known = self.own_config("").unclean_election;
+        if known
+            .is_some_and(|known| known.epoch == election.epoch || known.time_ms > election.time_ms)
+        {
+            return Vec::new();
+        }
+        let contexts =
+            BTreeSet::from_iter(self.highest_ids.keys().map(|context| &**context).chain([""]));
+        let records = contexts.into_iter().map(|context| {
+            let max_id = Some(self.highest_id(context).saturating_add(IDS_SKIPPED_AFTER_LOSS));
+            own_record(
+                context,
+                Config { max_id, unclean_election: Some(election), ..self.own_config(context) },
+            )
+        });
+        records.collect()
+    }
+}
+
+/// The refusal of a reference to a version that does not exist.
+pub(crate) fn missing_reference(name: &str, place: &Place) -> Refusal {
+    let (subject, number) = place;
+    Code::InvalidSchema.because(format!(
+        "Invalid schema: the reference '{name}' names version {number} of the subject '{subject}', which \
+         does not exist or is deleted; register that schema first."
+    ))
+}
+
+pub(crate) fn too_many_references() -> Refusal {
+    Code::TooLarge.because(format!("The schema has more than {MAX_REFERENCES} references, with the indirect ones; merge some of them."))
+}
+
+fn own_record(context: &str, config: Config) -> Record {
+    Record::new(Key::Config(Subject::own(context)), Some(Entry::Config(config)))
+}
+
+/// Whose settings hold for a subject, the nearest first. Confluent has a context for those of all contexts.
+fn scopes(subject: &Subject) -> [Subject; 4] {
+    [subject.clone(), subject.whole_context(), Subject::default(), Subject::within("__GLOBAL", "")]
+}
+
+/// Sets or removes a setting, and counts its bytes.
+fn set<T: Clone>(
+    map: &mut OrdMap<Subject, T>,
+    bytes: &mut usize,
+    subject: Subject,
+    value: Option<T>,
+) {
+    if map.remove(&subject).is_some() {
+        *bytes -= entry_bytes(&subject);
+    }
+    if let Some(value) = value {
+        *bytes += entry_bytes(&subject);
+        map.insert(subject, value);
+    }
+}

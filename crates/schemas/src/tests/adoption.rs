@@ -1,0 +1,65 @@
+//! Topics that another registry has written.
+
+use super::*;
+
+/// Keys and values. Version 2 of `a` has a tombstone in another spelling, and the highest id.
+const FOREIGN: [(&str, Option<&str>); 10] = [
+    (r#"{"keytype":"NOOP","magic":0}"#, None),
+    (
+        r#"{"subject":"a","version":1,"magic":1,"keytype":"SCHEMA"}"#,
+        Some(r#"{"id":3,"schema":"{\"type\": \"int\"}"}"#),
+    ),
+    (
+        r#"{"subject":"a","version":2,"magic":1,"keytype":"SCHEMA"}"#,
+        Some(r#"{"id":9,"schema":"\"long\"","deleted":true}"#),
+    ),
+    (r#"{"keytype":"SCHEMA","subject":"a","version":2,"magic":1}"#, None),
+    (
+        r#"{"keytype":"SCHEMA","subject":"b","version":1,"magic":1}"#,
+        Some(r#"{"id":3,"schema":"{"}"#),
+    ),
+    (r#"{"keytype":"CONFIG","subject":"a","magic":0}"#, Some(r#"{"compatibilityLevel":"NONE"}"#)),
+    (r#"{"keytype":"CONFIG","subject":"a","magic":0}"#, Some("")),
+    (
+        r#"{"keytype":"CONFIG","subject":null,"magic":0}"#,
+        Some(r#"{"compatibilityLevel":"FULL","compatibilityGroup":"g"}"#),
+    ),
+    (r#"{"keytype":"EXPORTER"}"#, Some("{}")),
+    ("no JSON", Some("")),
+];
+
+#[test]
+fn what_is_deleted_in_an_adopted_topic_stays_deleted_and_keeps_its_id() {
+    let mut bench = Bench::default();
+    for (key, value) in FOREIGN {
+        bench.append((key.into(), value.map(Vec::from)));
+    }
+    bench.handle(Input::Loaded);
+    bench.compact();
+    assert_eq!(bench.call("GET /subjects/a/versions?deleted=true"), json!([1]));
+    assert_eq!(bench.call("GET /config/a?defaultToGlobal=true")["compatibilityLevel"], "FULL");
+    assert_eq!(bench.register("a", "\"int\"")["id"], 3);
+    assert_eq!(bench.call("GET /schemas/ids/3?subject=b")["schema"], "{");
+    assert_eq!(bench.register("c", "\"float\"")["id"], 10);
+    bench.call("DELETE /subjects/a/versions/1");
+    bench.call("DELETE /subjects/a/versions/1?permanent=true");
+    bench.compact();
+    assert_eq!(bench.call("GET /subjects?deleted=true"), json!(["b", "c"]));
+}
+
+#[test]
+fn a_survey_names_all_that_would_not_work() {
+    let mut survey = Survey::default();
+    for (offset, (key, value)) in (0..).zip(FOREIGN) {
+        survey.read(offset, Some(key.as_bytes()), value.map(str::as_bytes));
+    }
+    assert_eq!(survey.finish(), (2, 2));
+    let wanted = json!([
+        "~EXPORTER",
+        "~offset 9",
+        "~compatibilityGroup",
+        "~has the id 3",
+        "~Version 1 of 'b' is served"
+    ]);
+    assert!(has(&json!(survey.problems), &wanted), "{:?}", survey.problems);
+}

@@ -1,0 +1,66 @@
+//! The checks of produced records.
+
+use std::sync::Arc;
+
+use millrace_model::{SchemaChecks, SubjectStrategy};
+use millrace_protocol::batch::{BatchBuilder, RecordHeader, RecordSet};
+use millrace_protocol::compression::Compression;
+
+use super::*;
+use crate::validation::{BatchCheck, Halt, KnownSchema};
+
+/// The schema with the id 1, under `t-value`, `n.R` and `u-n.R`.
+const SCHEMA: &str = r#"{"type":"record","name":"n.R","fields":[{"name":"a","type":"boolean"}]}"#;
+const FITS: &[u8] = &[0, 0, 0, 0, 1, 1];
+
+/// Checks a batch with a null record, and one whose key and value are `bytes`. Returns the refusal of the second.
+fn refusal(topic: &str, checks: SchemaChecks, has_header: bool, bytes: &[u8]) -> String {
+    let mut bench = Bench::default();
+    let [version, ..] = ["t-value", "n.R", "u-n.R"].map(|subject| bench.register(subject, SCHEMA));
+    let guid = schema::parse_guid(version["guid"].as_str().unwrap()).unwrap();
+    let named = [&[1][..], &guid.to_be_bytes()].concat();
+    let header =
+        has_header.then_some(RecordHeader { key: b"__value_schema_id", value: Some(&named) });
+    let mut batch = BatchBuilder::compressed(Compression::None);
+    batch.push(Timestamp(0), None, None, &[]);
+    batch.push(Timestamp(0), Some(bytes), Some(bytes), header.as_slice());
+    let batch = batch.build().unwrap();
+    let mut check = BatchCheck::new(topic, checks);
+    loop {
+        match check.run(&RecordSet::of_batch(&batch, 0).unwrap(), &|_| None) {
+            Ok(()) => return "none".to_owned(),
+            Err(Halt::Refused(index, why)) => return format!("{index}: {why}"),
+            Err(Halt::Needs(wanted)) => match bench
+                .ask(&Question::Sources { id: wanted.id.to_string(), is_final: wanted.is_final })
+            {
+                Reply::Sources(sources) => {
+                    check.supply(wanted, Some(Arc::new(KnownSchema::parse(sources))))
+                }
+                _ => check.supply(wanted, None),
+            },
+        }
+    }
+}
+
+#[test]
+fn a_record_passes_only_with_a_schema_of_its_subject() {
+    let by = |strategy| SchemaChecks { value: Some(strategy), ..SchemaChecks::default() };
+    let ids = by(SubjectStrategy::Topic);
+    let contents = SchemaChecks { content: true, ..ids };
+    for (topic, checks, has_header, bytes, wanted) in [
+        ("t", contents, false, FITS, "none"),
+        ("t", contents, true, &[1], "none"),
+        ("t", ids, false, &FITS[..5], "none"),
+        ("t", contents, false, &FITS[..5], "1: The value does not fit the schema 1"),
+        ("t", ids, false, b"", "1: The value names no schema"),
+        ("t", ids, false, &[0, 0, 0, 0, 2], "registry does not have"),
+        ("u", ids, true, FITS, "subject 'u-value'"),
+        ("t", SchemaChecks { key: ids.value, ..ids }, false, FITS, "subject 't-key'"),
+        ("x", by(SubjectStrategy::Record), false, FITS, "none"),
+        ("u", by(SubjectStrategy::TopicRecord), false, FITS, "none"),
+        ("t", by(SubjectStrategy::TopicRecord), false, FITS, "subject 't-n.R'"),
+    ] {
+        let found = refusal(topic, checks, has_header, bytes);
+        assert!(found.contains(wanted), "{found}, not {wanted}");
+    }
+}

@@ -1,0 +1,59 @@
+//! The schema registry: whether it answers, has room, and may have lost ids.
+
+use millrace_model::Timestamp;
+use millrace_schemas::Code;
+
+use crate::commands::doctor::facts::Facts;
+use crate::commands::doctor::finding::{Check, Finding, Severity};
+use crate::commands::doctor::wording::Commands;
+
+/// For so long an unclean election is reported: the default retention of the records that may have lost ids.
+const LOSS_REPORTED_MS: i64 = 7 * 24 * 3_600_000;
+
+/// From this use of its limit on, the registry is nearly full.
+const NEARLY_FULL_PERCENT: u64 = 90;
+
+/// The findings about the brokers' own registry.
+pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let status = &facts.registry;
+    let mut findings = Vec::new();
+    if status["error_code"] == Code::NoLeader as u16 {
+        let finding = Check::SchemaRegistry
+            .found(Severity::Critical, "the schema registry does not answer".to_owned());
+        findings.push(
+            finding
+                .effect("clients can use only the schemas that they or the brokers have cached")
+                .step(
+                    "read the log of the broker that leads its topic",
+                    [commands.line("topics", "--describe --topic _schemas")],
+                ),
+        );
+    }
+    if let Some(time) = status["uncleanElection"]["timeMs"].as_i64()
+        && facts.now.get().saturating_sub(time) < LOSS_REPORTED_MS
+    {
+        let problem = format!(
+            "the schema registry may have lost schemas in an unclean election at {}",
+            Timestamp(time).to_utc()
+        );
+        findings.push(Check::SchemaRegistry.warning(problem).effect("consumers cannot read records with a lost id").step(
+            "compare the subjects with your sources, and import each lost schema under its old id",
+            [commands.line("schemas list", "")],
+        ));
+    }
+    if let Some((bytes, limit)) = status["bytes"].as_u64().zip(status["maxBytes"].as_u64())
+        && bytes >= limit / 100 * NEARLY_FULL_PERCENT
+    {
+        let problem = format!("the schema registry holds {bytes} of at most {limit} bytes");
+        findings.push(
+            Check::SchemaRegistry
+                .warning(problem)
+                .effect("a full registry refuses new schemas")
+                .step(
+                    "find unused subjects, and delete them permanently",
+                    [commands.line("schemas list", "--deleted")],
+                ),
+        );
+    }
+    findings
+}

@@ -1,0 +1,272 @@
+//! `millrace schemas`: the schema registry from a shell. It asks the brokers, and needs no port of the registry.
+
+mod adopt;
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+use millrace_client::path_segment;
+use serde_json::{Value, json};
+
+pub(crate) use self::adopt::is_adopted;
+use crate::connect::Bootstrap;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::text_file;
+
+/// Work with the schema registry.
+#[derive(Args, Debug)]
+pub struct SchemasArgs {
+    #[command(subcommand)]
+    verb: Verb,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Subcommand, Debug)]
+enum Verb {
+    /// List the subjects, or the versions of one
+    List(ListArgs),
+    /// Print a schema
+    Get(GetArgs),
+    /// Make a schema the next version of a subject, unless the subject has it
+    Register(SchemaArgs),
+    /// Say whether a schema could be registered; the status is 1 if not
+    Check(SchemaArgs),
+    /// Print or set the compatibility level of a subject, or of all
+    Level(LevelArgs),
+    /// Delete a subject, or one of its versions
+    Delete(DeleteArgs),
+    /// Take over the topic _schemas of Confluent's registry or of Karapace
+    Adopt(adopt::AdoptArgs),
+}
+
+#[derive(Args, Debug)]
+struct ListArgs {
+    /// List the versions of this subject
+    subject: Option<String>,
+    /// Also list what is deleted, but not permanently
+    #[arg(long)]
+    deleted: bool,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+#[derive(Args, Debug)]
+struct GetArgs {
+    /// The subject, such as orders-value
+    #[arg(required_unless_present = "id")]
+    subject: Option<String>,
+    /// This version, and not the latest
+    #[arg(long, value_name = "N", conflicts_with = "id")]
+    schema_version: Option<u32>,
+    /// The schema with this id or GUID
+    #[arg(long)]
+    id: Option<String>,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+#[derive(Args, Debug)]
+struct SchemaArgs {
+    /// The subject, such as orders-value
+    subject: String,
+    /// The file with the schema; - is standard input
+    file: PathBuf,
+    /// The schema's format [default: protobuf for *.proto, json for *.json, else avro]
+    #[arg(long = "type", value_enum, ignore_case = true, value_name = "TYPE")]
+    kind: Option<Kind>,
+    /// A schema that this one uses, by the name of its type or import; may be repeated
+    #[arg(long, value_name = "NAME=SUBJECT[:VERSION]", value_parser = reference)]
+    reference: Vec<Value>,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Kind {
+    Avro,
+    Protobuf,
+    Json,
+}
+
+#[derive(Args, Debug)]
+struct LevelArgs {
+    /// The subject; without one, the level of all that have none of their own
+    subject: Option<String>,
+    /// NONE, BACKWARD, FORWARD or FULL; the last three may end in _TRANSITIVE
+    #[arg(long, value_name = "LEVEL")]
+    set: Option<String>,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+#[derive(Args, Debug)]
+struct DeleteArgs {
+    /// The subject
+    subject: String,
+    /// Only this version
+    #[arg(long, value_name = "N")]
+    schema_version: Option<u32>,
+    /// Remove what is deleted already. Records with its ids cannot be read afterwards
+    #[arg(long)]
+    permanent: bool,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+/// Runs `millrace schemas`.
+pub async fn run(args: SchemasArgs) -> Result<(), Failure> {
+    let output = args.output;
+    match args.verb {
+        Verb::List(args) => list(args, output).await,
+        Verb::Get(args) => get(args, output).await,
+        Verb::Register(args) => register(args, output).await,
+        Verb::Check(args) => check(args, output).await,
+        Verb::Level(args) => level(args, output).await,
+        Verb::Delete(args) => delete(args, output).await,
+        Verb::Adopt(args) => Box::pin(adopt::run(args, output)).await,
+    }
+}
+
+async fn list(args: ListArgs, output: Output) -> Result<(), Failure> {
+    let path = match &args.subject {
+        Some(subject) => format!("/subjects/{}/versions", segment(subject)?),
+        None => "/subjects".to_owned(),
+    };
+    let list =
+        call(&args.bootstrap, "GET", &format!("{path}?deleted={}", args.deleted), None).await?;
+    output.json(&list);
+    texts(&list).for_each(|line| output.line(line));
+    Ok(())
+}
+
+async fn get(args: GetArgs, output: Output) -> Result<(), Failure> {
+    let subject = args.subject.as_deref().map(segment).transpose()?.unwrap_or_default();
+    let path = match (args.id, args.schema_version) {
+        (Some(id), _) if id.parse::<i64>().is_ok() => {
+            format!("/schemas/ids/{id}?subject={subject}")
+        }
+        (Some(guid), _) => format!("/schemas/guids/{}", path_segment(&guid)),
+        (None, Some(number)) => format!("/subjects/{subject}/versions/{number}?deleted=true"),
+        (None, None) => format!("/subjects/{subject}/versions/latest"),
+    };
+    let version = call(&args.bootstrap, "GET", &path, None).await?;
+    output.print(text(&version["schema"]).trim_end(), &version);
+    Ok(())
+}
+
+async fn register(args: SchemaArgs, output: Output) -> Result<(), Failure> {
+    let path = format!("/subjects/{}/versions", segment(&args.subject)?);
+    let version = call(&args.bootstrap, "POST", &path, Some(args.body()?)).await?;
+    let line = format!(
+        "The schema is version {} of {}, and has the id {}.",
+        version["version"], args.subject, version["id"]
+    );
+    output.print(line, &version);
+    Ok(())
+}
+
+async fn check(args: SchemaArgs, output: Output) -> Result<(), Failure> {
+    let subject = &args.subject;
+    let path = format!("/compatibility/subjects/{}/versions?verbose=true", segment(subject)?);
+    let verdict = call(&args.bootstrap, "POST", &path, Some(args.body()?)).await?;
+    if verdict["is_compatible"] == true {
+        output.print(format!("The schema is compatible with {subject}."), &verdict);
+        return Ok(());
+    }
+    output.print(format!("The schema is not compatible with {subject}:"), &verdict);
+    texts(&verdict["messages"]).for_each(|message| output.line(format!("  {message}")));
+    Err(Failure::silent(1))
+}
+
+async fn level(args: LevelArgs, output: Output) -> Result<(), Failure> {
+    let subject = args.subject.as_deref().map(segment).transpose()?.unwrap_or_default();
+    let path = format!("/config/{subject}?defaultToGlobal=true");
+    if let Some(level) = args.set {
+        call(&args.bootstrap, "PUT", &path, Some(json!({"compatibility": level}))).await?;
+    }
+    let config = call(&args.bootstrap, "GET", &path, None).await?;
+    output.print(text(&config["compatibilityLevel"]), &config);
+    Ok(())
+}
+
+async fn delete(args: DeleteArgs, output: Output) -> Result<(), Failure> {
+    let version =
+        args.schema_version.map(|number| format!("/versions/{number}")).unwrap_or_default();
+    let path =
+        format!("/subjects/{}{version}?permanent={}", segment(&args.subject)?, args.permanent);
+    let deleted = call(&args.bootstrap, "DELETE", &path, None).await?;
+    let deleted = if deleted.is_array() { deleted } else { json!([deleted]) };
+    let numbers = Vec::from_iter(texts(&deleted)).join(", ");
+    let rest = if args.permanent {
+        " permanently."
+    } else {
+        ". The ids still work; --permanent removes them."
+    };
+    output.print(format!("Deleted version(s) {numbers} of {}{rest}", args.subject), &deleted);
+    Ok(())
+}
+
+impl SchemaArgs {
+    fn body(&self) -> Result<Value, Failure> {
+        let ending = self.file.extension().unwrap_or_default().to_ascii_lowercase();
+        let kind = match (self.kind, ending.to_str()) {
+            (Some(Kind::Protobuf), _) | (None, Some("proto")) => "PROTOBUF",
+            (Some(Kind::Json), _) | (None, Some("json")) => "JSON",
+            (Some(Kind::Avro) | None, _) => "AVRO",
+        };
+        let schema = text_file::read(if self.file.as_os_str() == "-" {
+            "/dev/stdin".as_ref()
+        } else {
+            &self.file
+        })?;
+        if schema.trim().is_empty() {
+            return Err(Failure::new(format!(
+                "{} is empty; name a file with a schema",
+                self.file.display()
+            )));
+        }
+        Ok(json!({"schemaType": kind, "schema": schema, "references": self.reference}))
+    }
+}
+
+/// Makes one call. A refusal becomes a failure with the registry's message.
+async fn call(
+    bootstrap: &Bootstrap,
+    method: &str,
+    path: &str,
+    body: Option<Value>,
+) -> Result<Value, Failure> {
+    let body = body.map(|body| body.to_string()).unwrap_or_default();
+    let answer = bootstrap.cluster("schemas")?.call_registry(method, path, body.as_bytes()).await?;
+    let json: Value = serde_json::from_slice(&answer.body)
+        .map_err(|why| Failure::new(format!("the registry's answer is not JSON: {why}")))?;
+    if answer.status < 400 { Ok(json) } else { Err(Failure::new(text(&json["message"]))) }
+}
+
+/// An empty subject, as from a shell's unset variable, would make the path that of the whole registry.
+fn segment(subject: &str) -> Result<String, Failure> {
+    if subject.is_empty() {
+        return Err(Failure::new("the subject is empty; name one, such as orders-value"));
+    }
+    Ok(path_segment(subject))
+}
+
+/// Reads `NAME=SUBJECT[:VERSION]`. Without a version it means the latest.
+fn reference(text: &str) -> Result<Value, &'static str> {
+    let parts = text.split_once('=').filter(|(name, place)| !name.is_empty() && !place.is_empty());
+    let (name, place) = parts.ok_or("write NAME=SUBJECT or NAME=SUBJECT:VERSION")?;
+    let numbered =
+        place.rsplit_once(':').and_then(|(subject, number)| Some((subject, number.parse().ok()?)));
+    let (subject, version): (&str, i32) = numbered.unwrap_or((place, -1));
+    Ok(json!({"name": name, "subject": subject, "version": version}))
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+fn texts(list: &Value) -> impl Iterator<Item = String> {
+    list.as_array().into_iter().flatten().map(text)
+}

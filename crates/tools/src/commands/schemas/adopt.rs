@@ -1,0 +1,156 @@
+//! `millrace schemas adopt`: gives the topic of another registry to the brokers' own (SCHEMA-13).
+
+use clap::Args;
+use millrace_client::admin::configs::ConfigKind;
+use millrace_client::{ClientError, ClusterClient, Consumer, ConsumerOptions, StartPosition};
+use millrace_host::Backoff;
+use millrace_model::ErrorCode;
+use millrace_model::special_timestamps::LATEST;
+use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
+use millrace_schemas::Survey;
+use millrace_schemas::limits::{FIRST_PAUSE, LONGEST_PAUSE, MAX_BATCH_BYTES, SEGMENT_BYTES};
+use serde_json::json;
+
+use crate::connect::Bootstrap;
+use crate::failure::Failure;
+use crate::output::Output;
+
+/// The protocol of the group in which the servers of another registry elect their leader.
+const REGISTRY_PROTOCOL: &str = "sr";
+
+/// The arguments of `adopt`.
+#[derive(Args, Debug)]
+pub struct AdoptArgs {
+    /// Only read the topic, and say what would not work. The other registry may still run
+    #[arg(long)]
+    dry_run: bool,
+    /// End the brokers' registry, and leave its topic to another one
+    #[arg(long, conflicts_with = "dry_run")]
+    undo: bool,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+/// Runs the verb.
+pub async fn run(args: AdoptArgs, output: Output) -> Result<(), Failure> {
+    let cluster = args.bootstrap.cluster("schemas")?;
+    // Kafka and older releases fail here, with the reason.
+    cluster.call_registry("GET", "/", b"").await?;
+    cluster.fetch_topic(SCHEMAS, false).await.map_err(|error| match error.code() {
+        Some(ErrorCode::UnknownTopicOrPartition) => Failure::new("there is no topic _schemas; mirror or restore it first. A new registry needs no adoption"),
+        _ => error.into(),
+    })?;
+    if args.undo {
+        cluster.alter_configs(ConfigKind::Topic, SCHEMAS, &[(REGISTRY_MARK, None)]).await?;
+        let line = "_schemas is an ordinary topic now. Topics with schema validation take no records until you turn that off, or adopt again.";
+        output.print(line, &json!({"adopted": false}));
+        return Ok(());
+    }
+    let was_adopted = is_adopted(&cluster).await?;
+    let adopts = !was_adopted && !args.dry_run;
+    if adopts {
+        Box::pin(check_unused(&cluster)).await?;
+    }
+    let mut survey = Box::pin(read_topic(&cluster)).await?;
+    let (subjects, versions) = survey.finish();
+    let Survey { problems, problem_count, .. } = survey;
+    problems.iter().for_each(|problem| output.line(problem));
+    if problem_count > problems.len() {
+        output.line(format!("There are {} further problems.", problem_count - problems.len()));
+    }
+    if adopts {
+        Box::pin(set_mark(&cluster)).await?;
+    }
+    let verb = match (was_adopted, adopts) {
+        (true, _) => "The brokers' registry has already",
+        (_, true) => "Adopted",
+        _ => "Would adopt",
+    };
+    let document = json!({
+        "adopted": was_adopted || adopts,
+        "subjects": subjects,
+        "versions": versions,
+        "problems": problems,
+        "problem_count": problem_count,
+    });
+    output.print(format!("{verb} {subjects} subject(s) with {versions} version(s)."), &document);
+    Ok(())
+}
+
+/// Whether the topic `_schemas`, which must exist, is that of the brokers' own registry.
+pub(crate) async fn is_adopted(cluster: &ClusterClient) -> Result<bool, ClientError> {
+    Ok(setting(cluster, REGISTRY_MARK).await?.eq_ignore_ascii_case("true"))
+}
+
+/// A setting of the topic; empty if it has none.
+async fn setting(cluster: &ClusterClient, name: &str) -> Result<String, ClientError> {
+    let entries = Box::pin(cluster.describe_configs(ConfigKind::Topic, SCHEMAS)).await?;
+    Ok(entries
+        .into_iter()
+        .find(|entry| entry.name == name)
+        .and_then(|entry| entry.value)
+        .unwrap_or_default())
+}
+
+async fn check_unused(cluster: &ClusterClient) -> Result<(), Failure> {
+    // A restore holds its topics with another policy, until they are complete.
+    if setting(cluster, "cleanup.policy").await? != "compact" {
+        return Err(Failure::new(
+            "_schemas lacks cleanup.policy=compact, so it may lack schemas; if a restore fills it, finish that, and else set the policy first",
+        ));
+    }
+    let groups = cluster.list_groups(&[], &[]).await?;
+    let running = groups.iter().find(|group| {
+        group.protocol_type == REGISTRY_PROTOCOL
+            && !["Empty", "Dead"].contains(&group.state.as_str())
+    });
+    let Some(group) = running else { return Ok(()) };
+    Err(Failure::new(format!(
+        "another schema registry still runs, in the group {}; stop all its servers first",
+        group.id
+    )))
+}
+
+async fn read_topic(cluster: &ClusterClient) -> Result<Survey, Failure> {
+    let end = cluster.list_offset(SCHEMAS, 0, LATEST).await?;
+    let mut consumer = Consumer::new(
+        cluster,
+        ConsumerOptions { read_committed: false, ..ConsumerOptions::default() },
+    );
+    consumer.assign(SCHEMAS, 0, StartPosition::Earliest).await?;
+    let mut survey = Survey::default();
+    while !consumer.is_drained()
+        || consumer.position(SCHEMAS, 0).is_some_and(|(next, _)| next < end)
+    {
+        for record in consumer.poll().await? {
+            survey.read(record.offset.get(), record.key.as_deref(), record.value.as_deref());
+        }
+    }
+    Ok(survey)
+}
+
+/// Gives the topic the mark and the settings of a new registry, and waits until the registry answers.
+async fn set_mark(cluster: &ClusterClient) -> Result<(), Failure> {
+    let [batch_bytes, segment_bytes] =
+        [MAX_BATCH_BYTES, SEGMENT_BYTES].map(|bytes| bytes.to_string());
+    let changes = [
+        ("cleanup.policy", Some("compact")),
+        ("max.message.bytes", Some(batch_bytes.as_str())),
+        (REGISTRY_MARK, Some("true")),
+        ("segment.bytes", Some(segment_bytes.as_str())),
+        ("unclean.leader.election.enable", Some("false")),
+    ];
+    cluster.alter_configs(ConfigKind::Topic, SCHEMAS, &changes).await?;
+    let clock = &cluster.host().clock;
+    let deadline = clock.now() + cluster.request_timeout();
+    let mut backoff = Backoff::doubling(FIRST_PAUSE, LONGEST_PAUSE);
+    while cluster.call_registry("GET", "/", b"").await?.status != 200 {
+        if clock.now() > deadline {
+            return Err(Failure::new(
+                "_schemas is adopted, but the registry does not answer yet; run `millrace doctor`",
+            ));
+        }
+        backoff.pause().await;
+    }
+    Ok(())
+}
