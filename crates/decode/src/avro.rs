@@ -1,26 +1,53 @@
-//! Avro's binary encoding as JSON. A union shows the value of its branch, bytes are Base64, and
-//! logical types have their usual notation.
+//! Avro's binary encoding as JSON. In the plain notation, a union shows the value of its branch,
+//! bytes are Base64, and logical types are written as people write them.
 //!
 //! Each value writes at least one byte of text. So the limit of the text also ends an array that
 //! claims billions of nulls.
 
+mod compatible;
+mod encode;
+mod print;
 mod schema;
+mod strict;
+mod validate;
 
+pub use self::compatible::cannot_read;
+pub use self::encode::encode;
+pub use self::print::print;
 pub use self::schema::Schema;
 use self::schema::{BytesMeaning, IntegerMeaning, Type, TypeId};
+pub use self::strict::check;
+pub use self::validate::validate;
 use crate::error::{DecodeError, DecodeResult, Stop, deeper};
 use crate::input::Input;
 use crate::notation::{self, NANOS_PER_SECOND};
 use crate::output::{Decoded, Format, Output};
+use crate::source::Notation;
 
 /// Decodes what follows the registry's header.
-pub fn decode(schema: &Schema, body: &[u8], max_bytes: usize) -> Result<Decoded, DecodeError> {
-    let mut decoder = Decoder { schema, input: Input(body), output: Output::new(max_bytes) };
+pub fn decode(
+    schema: &Schema,
+    body: &[u8],
+    notation: Notation,
+    max_bytes: usize,
+) -> Result<Decoded, DecodeError> {
+    let mut decoder =
+        Decoder { schema, notation, input: Input(body), output: Output::new(max_bytes) };
     let outcome = decoder.whole();
     decoder.output.finish(Format::Avro, outcome)
 }
 
+/// The full name of a value's type, if it has one. In a union it is that of the value's branch.
+pub fn record_name<'a>(schema: &'a Schema, body: &[u8]) -> Option<&'a str> {
+    let id = match &schema.types[schema.root] {
+        Type::Union(branches) => *Input(body).choice(branches).ok()?,
+        _ => schema.root,
+    };
+    Some(&schema.names.get(&schema.resolved(id))?.full)
+}
+
 struct Decoder<'a> {
+    notation: Notation,
     schema: &'a Schema,
     input: Input<'a>,
     output: Output,
@@ -31,42 +58,48 @@ impl Decoder<'_> {
         // The registry's serializers write a value that is only bytes without its length, whatever
         // its logical type.
         if let Type::Bytes(None, meaning) = self.schema.types[self.schema.root] {
-            return write_bytes(&mut self.output, self.input.0, meaning);
+            return write_bytes(&mut self.output, self.input.0, meaning, self.notation);
         }
         self.value(self.schema.root, 0)?;
         if self.input.0.is_empty() { Ok(()) } else { Err(Stop::Invalid("more follows the value")) }
     }
 
     fn value(&mut self, id: TypeId, depth: usize) -> DecodeResult {
-        let Decoder { schema, input, output } = self;
+        let Decoder { schema, notation, input, output } = self;
         match &schema.types[id] {
             Type::Null => output.push("null"),
             Type::Boolean => output.display(&(input.array()? != [0])),
             Type::Float => output.float(f32::from_le_bytes(input.array()?)),
             Type::Double => output.float(f64::from_le_bytes(input.array()?)),
             Type::String => output.string(sized(input)?),
-            Type::Enum(symbols) => output.string(input.choice(symbols)?.as_bytes()),
-            Type::Integer(meaning) => {
+            Type::Enum { symbols, .. } => output.string(input.choice(symbols)?.as_bytes()),
+            Type::Int(meaning) | Type::Long(meaning) => {
                 let number = input.signed()?;
-                match integer_notation(number, *meaning) {
+                match integer_notation(number, *meaning).filter(|_| *notation == Notation::Plain) {
                     Some(text) => output.quoted(&text),
                     None => output.display(&number),
                 }
             }
             Type::Bytes(size, meaning) => {
                 let bytes = if let Some(size) = size { input.take(*size)? } else { sized(input)? };
-                write_bytes(output, bytes, *meaning)
+                write_bytes(output, bytes, *meaning, *notation)
             }
             Type::Named(definition) => self.value(*definition, depth),
             Type::Union(branches) => {
                 let branch = *input.choice(branches)?;
-                self.value(branch, deeper(depth)?)
+                if *notation == Notation::Plain || matches!(schema.types[branch], Type::Null) {
+                    return self.value(branch, deeper(depth)?);
+                }
+                output.push("{")?;
+                output.key(schema.name(branch).as_bytes())?;
+                self.value(branch, deeper(depth)?)?;
+                self.output.push("}")
             }
             Type::Record(fields) => {
                 output.push("{")?;
-                for (name, field) in fields {
-                    self.output.key(name.as_bytes())?;
-                    self.value(*field, deeper(depth)?)?;
+                for field in fields {
+                    self.output.key(field.name.as_bytes())?;
+                    self.value(field.id, deeper(depth)?)?;
                 }
                 self.output.push("}")
             }
@@ -101,6 +134,7 @@ impl Decoder<'_> {
 }
 
 /// Bytes after their length. A negative length is longer than any input.
+#[inline]
 fn sized<'a>(input: &mut Input<'a>) -> DecodeResult<&'a [u8]> {
     let length = input.signed()?;
     input.take(length.cast_unsigned())
@@ -122,7 +156,16 @@ fn integer_notation(number: i64, meaning: IntegerMeaning) -> Option<String> {
     }
 }
 
-fn write_bytes(output: &mut Output, bytes: &[u8], meaning: BytesMeaning) -> DecodeResult {
+fn write_bytes(
+    output: &mut Output,
+    bytes: &[u8],
+    meaning: BytesMeaning,
+    notation: Notation,
+) -> DecodeResult {
+    if notation == Notation::Standard {
+        let characters = output.visible(bytes).iter().copied().map(char::from);
+        return output.string(String::from_iter(characters).as_bytes());
+    }
     match bytes_notation(bytes, meaning) {
         Some(text) => output.quoted(&text),
         None => output.base64(bytes),
@@ -133,7 +176,7 @@ fn bytes_notation(bytes: &[u8], meaning: BytesMeaning) -> Option<String> {
     let input = &mut Input(bytes);
     match meaning {
         BytesMeaning::Plain => None,
-        BytesMeaning::Decimal { scale } => notation::decimal(bytes, scale),
+        BytesMeaning::Decimal { scale, .. } => notation::decimal(bytes, scale),
         BytesMeaning::BigDecimal => notation::decimal(sized(input).ok()?, input.signed().ok()?),
         BytesMeaning::Uuid => Some(notation::uuid(u128::from_be_bytes(input.array().ok()?))),
         BytesMeaning::Duration => {

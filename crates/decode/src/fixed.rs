@@ -43,7 +43,5 @@ pub fn likely_fixed(bytes: &[u8], max_bytes: usize) -> Option<Decoded> {
 }
 
 fn written_uuid(bytes: &[u8]) -> Option<u128> {
-    let written = str::from_utf8(<&[u8; 36]>::try_from(bytes).ok()?).ok()?;
-    let number = u128::from_str_radix(&written.replace('-', ""), 16).ok()?;
-    notation::uuid(number).eq_ignore_ascii_case(written).then_some(number)
+    notation::read::uuid(str::from_utf8(<&[u8; 36]>::try_from(bytes).ok()?).ok()?)
 }

@@ -4,6 +4,9 @@
 //! [`guess`] needs only the bytes. If they name a schema ([`SchemaId`]), the caller fetches it from
 //! the registry into [`Sources`], and decodes with the compiled [`Schema`].
 //!
+//! A [`Definition`] is a schema as the registry needs it: checked, in a normal form, and compared with
+//! other versions. It also validates records, and writes them from JSON.
+//!
 //! This code runs in the broker, on bytes and schemas that clients chose. **No decoder builds a tree
 //! of values**: each writes its text as it reads, and stops when the text is full. Depth and sizes
 //! have [`limits`]. That is why Avro, and the linking and decoding of Protobuf, are our own code:
@@ -12,23 +15,31 @@
 
 mod avro;
 pub mod coordinator;
+mod definition;
+mod document;
 mod error;
 mod fixed;
 mod input;
+mod json_schema;
 pub mod limits;
 mod notation;
 mod output;
 mod plain;
 mod protobuf;
 mod registry;
+mod source;
+mod steps;
 #[cfg(test)]
 mod tests;
 
-pub use error::DecodeError;
+pub use definition::{Definition, SchemaType};
+pub use error::{DecodeError, Misfit, SchemaError};
 pub use fixed::{integer, likely_fixed, possible_fixed, uuid};
 pub use output::{Decoded, Format};
 pub use plain::{binary, json, text};
+pub use protobuf::is_built_in_import;
 pub use registry::{Reference, Schema, SchemaId, Sources, raw_protobuf, schema_id};
+pub use source::{Notation, Referenced};
 
 /// Shows bytes as the first that fits: a JSON object or array, text, Protobuf without a schema,
 /// binary. The text has at most `max_bytes`.

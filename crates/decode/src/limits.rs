@@ -13,7 +13,7 @@ pub(crate) const MAX_PROTO_FILE_BYTES: usize = 128 << 10;
 pub(crate) const MAX_BLOCK_HEAD_BYTES: usize = 1 << 10;
 
 /// The references of a schema, indirect ones included. Each costs a request to the registry.
-pub(crate) const MAX_REFERENCES: usize = 100;
+pub const MAX_REFERENCES: usize = 100;
 
 /// How deeply values may nest; the default of Protobuf's own libraries.
 pub(crate) const MAX_DEPTH: usize = 100;
@@ -35,3 +35,61 @@ pub(crate) const MAX_DECIMAL_BYTES: usize = 64;
 
 /// The length of an error about a schema, which may quote the schema.
 pub(crate) const MAX_ERROR_BYTES: usize = 300;
+
+/// The text of a schema and all its references together.
+pub const MAX_SCHEMA_BYTES: usize = 1 << 20;
+
+/// The comparisons of types, fields and names that the checks of one registration may take.
+pub const MAX_COMPATIBILITY_STEPS: u64 = 10_000_000;
+
+/// The reasons that a check of compatibility lists.
+pub(crate) const MAX_FINDINGS: usize = 20;
+
+/// The steps that validation may take for each byte of a record.
+pub(crate) const STEPS_PER_BYTE: u64 = 16;
+
+/// Validation counts a record as this much longer, so that `{}` can meet many alternatives.
+pub(crate) const FREE_BYTES: u64 = 64;
+
+/// The steps of encoding a record, beyond those of its bytes. Defaults take steps and no input.
+pub(crate) const FREE_ENCODING_STEPS: u64 = 20_000;
+
+/// The bytes that one step scans, compares or copies.
+pub(crate) const BYTES_PER_STEP: usize = 16;
+
+/// How deeply arrays and objects of JSON may nest.
+pub(crate) const MAX_JSON_DEPTH: usize = 128;
+
+/// The values and keys of a JSON text. Its index takes 16 bytes for each.
+pub(crate) const MAX_JSON_VALUES: usize = 1 << 20;
+
+/// The subschemas of a JSON Schema. Each takes half a kilobyte.
+pub(crate) const MAX_SUBSCHEMAS: usize = 30_000;
+
+/// How many subschemas may be open at once while `$ref` is followed.
+pub(crate) const MAX_SUBSCHEMA_DEPTH: usize = 300;
+
+/// The text of one regular expression.
+pub(crate) const MAX_PATTERN_BYTES: usize = 4 << 10;
+
+/// The automaton of one regular expression.
+pub(crate) const MAX_AUTOMATON_BYTES: usize = 1 << 20;
+
+/// The automata of one JSON Schema together.
+pub(crate) const MAX_AUTOMATA_BYTES: usize = 4 << 20;
+
+/// The different regular expressions of one JSON Schema.
+pub(crate) const MAX_PATTERNS: usize = 200;
+
+/// How deeply the brackets of a `.proto` file may nest. The parser of options recurses along them.
+pub(crate) const MAX_PROTO_DEPTH: usize = 40;
+
+/// The reserved and extension ranges of a message or enum. The linker tries each for each field.
+pub(crate) const MAX_RANGES: usize = 500;
+
+/// The ranges of an `extensions` statement with options, which the parser copies for each range.
+pub(crate) const MAX_RANGES_WITH_OPTIONS: usize = 4;
+
+/// The size of a `.proto` file, in names and numbers, up to which the linker's errors get a line.
+/// The linker searches them all for each error.
+pub(crate) const MAX_LOCATIONS: usize = 3_000;

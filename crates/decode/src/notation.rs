@@ -1,6 +1,8 @@
 //! Times and decimals as people write them. `None` means that a value has no such notation; the
 //! caller then shows it as it is stored.
 
+pub mod read;
+
 use std::ops::Range;
 
 use millrace_model::Timestamp;

@@ -1,17 +1,28 @@
 //! Protobuf in its JSON mapping, with the names of fields as the schema writes them. A field that
 //! the schema lacks is shown under its number, so a message without a schema is no special case.
 
+mod built_in;
+mod compatible;
+mod encode;
+mod file;
 mod message;
+mod print;
 mod schema;
 mod simplify;
+mod strict;
+mod validate;
 mod wire;
 
+pub use self::built_in::is_built_in_import;
+pub use self::compatible::cannot_read;
+pub use self::encode::encode;
+pub use self::file::File;
 use self::message::Decoder;
 pub use self::message::may_be_message;
-use self::schema::Message;
-pub use self::schema::Schema;
-use crate::error::{DecodeError, DecodeResult, Stop};
-use crate::input::Input;
+pub use self::schema::{Message, Schema};
+pub use self::validate::validate;
+use crate::error::{DecodeError, DecodeResult, Misfit, Stop, shortened};
+use crate::input::{Input, write_signed};
 use crate::output::{Decoded, Format};
 
 /// Decodes what follows the registry's header: the indexes of a message, and the message.
@@ -53,8 +64,44 @@ pub fn skip_indexes(body: &[u8]) -> Option<&[u8]> {
     Some(input.0)
 }
 
+/// Appends the indexes of the message `name`, with or without its package, or of the first message.
+pub fn write_indexes(
+    schema: &Schema,
+    name: Option<&str>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), Misfit> {
+    let unknown = || {
+        Misfit(shortened(format!("the schema has no message {}", name.unwrap_or("")).trim_end()))
+    };
+    let wanted = match name {
+        Some(name) => {
+            schema.message(name).or_else(|| schema.message(&format!("{}.{name}", schema.package)))
+        }
+        None => schema.top_level.first().map(|id| &schema.messages[*id]),
+    };
+    let wanted = &wanted.ok_or_else(unknown)?.full_name;
+    let rest = |id: usize| wanted.strip_prefix(&schema.messages[id].full_name);
+    let leads_there =
+        |id: &usize| rest(*id).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
+    let mut indexes = Vec::new();
+    let mut choices = &schema.top_level;
+    loop {
+        let index = choices.iter().position(leads_there).ok_or_else(unknown)?;
+        indexes.push(index);
+        if rest(choices[index]) == Some("") {
+            break;
+        }
+        choices = &schema.messages[choices[index]].nested;
+    }
+    if indexes != [0] {
+        write_signed(indexes.len() as i64, bytes);
+    }
+    indexes.into_iter().for_each(|index| write_signed(index as i64, bytes));
+    Ok(())
+}
+
 /// Follows the indexes from the top of the file to a nested message. No index means the first.
-fn select<'a>(schema: &'a Schema, input: &mut Input) -> DecodeResult<&'a Message> {
+pub fn select<'a>(schema: &'a Schema, input: &mut Input) -> DecodeResult<&'a Message> {
     let mut choices = &schema.top_level;
     let mut chosen = choices.first().ok_or(Stop::Invalid("the schema has no message"))?;
     for _ in 0..input.signed()?.cast_unsigned() {

@@ -12,6 +12,7 @@ use serde::Deserialize;
 use crate::error::DecodeError;
 use crate::limits::{MAX_ANSWER_BYTES, MAX_REFERENCES};
 use crate::output::Decoded;
+use crate::source::{Notation, Referenced};
 use crate::{avro, notation, plain, protobuf};
 
 /// How a record names its schema.
@@ -56,8 +57,8 @@ pub struct Reference {
 /// A schema and its references, while the caller fetches them.
 #[derive(Debug)]
 pub struct Sources {
-    kind: String,
-    text: String,
+    pub(crate) kind: String,
+    pub(crate) text: String,
     /// `None` until a reference is fetched.
     references: BTreeMap<Reference, Option<String>>,
     answer_bytes: usize,
@@ -99,13 +100,13 @@ pub fn raw_protobuf(bytes: &[u8], max_bytes: usize) -> Result<Decoded, DecodeErr
     protobuf::decode_raw(message.unwrap_or(bytes), max_bytes)
 }
 
-fn split_header(bytes: &[u8]) -> Option<(u32, &[u8])> {
+pub(crate) fn split_header(bytes: &[u8]) -> Option<(u32, &[u8])> {
     let (id, rest) = bytes.strip_prefix(&[0])?.split_first_chunk()?;
     let id = i32::from_be_bytes(*id);
     (id > 0).then_some((id.cast_unsigned(), rest))
 }
 
-fn split_record_header(header: &[u8]) -> Option<(SchemaId, &[u8])> {
+pub(crate) fn split_record_header(header: &[u8]) -> Option<(SchemaId, &[u8])> {
     match header.strip_prefix(&[1]).and_then(<[u8]>::split_first_chunk) {
         Some((guid, rest)) => Some((SchemaId::Guid(u128::from_be_bytes(*guid)), rest)),
         None => split_header(header).map(|(id, rest)| (SchemaId::Number(id), rest)),
@@ -118,6 +119,19 @@ impl Sources {
     /// # Errors
     /// If that is no schema, or exceeds a limit.
     pub fn new(answer: &[u8]) -> Result<Sources, DecodeError> {
+        let mut sources = Sources::with_all_references(answer)?;
+        // JSON is shown without its schema.
+        if sources.kind == "JSON" {
+            sources.references.clear();
+        }
+        Ok(sources)
+    }
+
+    /// Like [`Sources::new`], but a JSON Schema needs its references too.
+    ///
+    /// # Errors
+    /// As [`Sources::new`].
+    pub fn with_all_references(answer: &[u8]) -> Result<Sources, DecodeError> {
         let Response { schema, subject, schema_type, references } = parse_response(answer, 0)?;
         let mut sources = Sources {
             kind: schema_type.unwrap_or_else(|| "AVRO".to_owned()),
@@ -125,10 +139,7 @@ impl Sources {
             references: BTreeMap::new(),
             answer_bytes: answer.len(),
         };
-        // JSON is shown without its schema.
-        if sources.kind != "JSON" {
-            sources.require(subject.as_deref(), references)?;
-        }
+        sources.require(subject.as_deref(), references)?;
         Ok(sources)
     }
 
@@ -155,14 +166,24 @@ impl Sources {
     /// # Errors
     /// If one of them is invalid, or exceeds a limit.
     pub fn compile(&self) -> Result<Schema, DecodeError> {
-        let references = Vec::from_iter(self.references.values().flatten().map(String::as_str));
+        let references = self.referenced();
         let types = match self.kind.as_str() {
             "AVRO" => Types::Avro(avro::Schema::parse(&self.text, &references)?),
             "PROTOBUF" => Types::Protobuf(protobuf::Schema::parse(&self.text, &references)?),
             "JSON" => Types::Json,
-            kind => return Err(DecodeError::schema(format!("its type {kind} is unknown"))),
+            _ => return Err(self.unknown_kind()),
         };
         Ok(Schema { types, source_bytes: self.answer_bytes })
+    }
+
+    pub(crate) fn unknown_kind(&self) -> DecodeError {
+        DecodeError::schema(format!("its type {} is unknown", self.kind))
+    }
+
+    pub(crate) fn referenced(&self) -> Vec<Referenced<'_>> {
+        let all = self.references.iter();
+        all.filter_map(|(key, text)| Some(Referenced { name: &key.name, text: text.as_ref()? }))
+            .collect()
     }
 
     /// A subject in a context is `:.CONTEXT:NAME`. A reference that names none is in its parent's.
@@ -204,7 +225,7 @@ impl Schema {
     pub fn decode(&self, bytes: &[u8], max_bytes: usize) -> Result<Decoded, DecodeError> {
         let (_, body) = split_header(bytes).ok_or(DecodeError::Bytes("they name no schema"))?;
         match &self.types {
-            Types::Avro(schema) => avro::decode(schema, body, max_bytes),
+            Types::Avro(schema) => avro::decode(schema, body, Notation::Plain, max_bytes),
             Types::Protobuf(schema) => protobuf::decode(schema, body, max_bytes),
             Types::Json => plain::json(body, max_bytes),
         }
@@ -225,7 +246,7 @@ impl Schema {
             return self.decode(bytes, max_bytes);
         };
         match &self.types {
-            Types::Avro(schema) => avro::decode(schema, bytes, max_bytes),
+            Types::Avro(schema) => avro::decode(schema, bytes, Notation::Plain, max_bytes),
             Types::Protobuf(schema) => protobuf::decode_apart(schema, indexes, bytes, max_bytes),
             Types::Json => plain::json(bytes, max_bytes),
         }

@@ -1,40 +1,70 @@
-//! Reads what decoding needs of an Avro schema. The registry has checked the rest.
+//! Reads an Avro schema and its references into one list of types.
 //!
-//! The parser recurses along the JSON, whose depth serde_json limits, and never along a name.
+//! The parser recurses along the JSON, whose depth is limited, and never along a name.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use serde_json::Value;
-
-use crate::error::DecodeError;
+use crate::document::{Document, Json, Shape};
+use crate::error::SchemaError;
 use crate::limits::MAX_NAME_BYTES;
+use crate::source::Referenced;
+
+pub const PRIMITIVES: [&str; 8] =
+    ["null", "boolean", "int", "long", "float", "double", "string", "bytes"];
 
 /// An index of [`Schema::types`].
 pub type TypeId = usize;
 
+/// A document of [`Schema::documents`], and a value in it.
+pub type Place = (usize, usize);
+
 /// The types of a schema and of its references.
+#[derive(Default)]
 pub struct Schema {
     pub(super) types: Vec<Type>,
+    /// The types from this one on are the schema's own.
     pub(super) root: TypeId,
+    /// The names of records, enums and fixed types.
+    pub(super) names: BTreeMap<TypeId, Name>,
+    /// Where each type is written, in ascending order.
+    pub(super) places: Vec<Place>,
+    documents: Vec<Document<'static>>,
 }
 
 pub enum Type {
     Null,
     Boolean,
-    /// `int` or `long`, which are encoded alike.
-    Integer(IntegerMeaning),
+    Int(IntegerMeaning),
+    Long(IntegerMeaning),
     Float,
     Double,
     String,
     /// `bytes`, or `fixed` with its size.
     Bytes(Option<u64>, BytesMeaning),
-    Enum(Vec<String>),
+    Enum {
+        symbols: Vec<String>,
+        has_default: bool,
+    },
     Array(TypeId),
     Map(TypeId),
     Union(Vec<TypeId>),
-    Record(Vec<(String, TypeId)>),
+    Record(Vec<Field>),
     /// A use of a record, enum or fixed by its name.
     Named(TypeId),
+}
+
+pub struct Name {
+    pub full: String,
+    /// As they are written.
+    pub aliases: Vec<String>,
+}
+
+pub struct Field {
+    pub name: String,
+    pub id: TypeId,
+    pub aliases: Vec<String>,
+    pub default: Option<Place>,
 }
 
 /// The logical type of an integer. A time has its units per second.
@@ -51,99 +81,168 @@ pub enum IntegerMeaning {
 #[derive(Clone, Copy)]
 pub enum BytesMeaning {
     Plain,
-    Decimal { scale: i64 },
+    Decimal { scale: i64, precision: usize },
     BigDecimal,
     Uuid,
     Duration,
 }
 
-/// A namespace and a name in it.
-type FullName<'a> = (&'a str, &'a str);
-
 #[derive(Default)]
-struct Parser<'a> {
-    types: Vec<Type>,
-    definitions: BTreeMap<FullName<'a>, TypeId>,
-    /// The places in `types` that wait for the definition of a name.
-    uses: Vec<(TypeId, FullName<'a>)>,
+struct Parser {
+    schema: Schema,
+    definitions: BTreeMap<String, TypeId>,
+    /// The types that wait for the definition of a name, each with the record around it.
+    uses: Vec<(TypeId, Option<TypeId>)>,
 }
 
 impl Schema {
     /// Reads a schema. Its references may come in any order.
-    pub fn parse(text: &str, references: &[&str]) -> Result<Schema, DecodeError> {
-        let documents = references.iter().chain([&text]).map(|text| text.parse());
-        let documents: Vec<Value> = Result::from_iter(documents).map_err(DecodeError::schema)?;
+    pub fn parse(text: &str, references: &[Referenced]) -> Result<Schema, SchemaError> {
         let mut parser = Parser::default();
-        let mut root = 0;
-        for document in &documents {
-            root = parser.add(document, "")?;
+        for source in references.iter().chain([&Referenced { name: "", text }]) {
+            parser.add_document(source.text).map_err(|error| error.within(source.name))?;
         }
-        let Parser { mut types, definitions, uses } = parser;
-        for (id, (namespace, name)) in uses {
+        let Parser { mut schema, definitions, uses } = parser;
+        for (id, outer) in uses {
+            let json = schema.json(schema.places[id]);
+            let name = type_name(json)?;
             // Java's parser also tries the name without a namespace.
-            let found =
-                [namespace, ""].into_iter().find_map(|space| definitions.get(&(space, name)));
-            let undefined = || DecodeError::schema(format!("the type {name} is not defined"));
-            types[id] = Type::Named(*found.ok_or_else(undefined)?);
+            let found = definitions.get(&qualified(&name, schema.namespace(outer)));
+            let Some(found) = found.or_else(|| definitions.get(&*name)) else {
+                let why = format!("the type {name} is not defined; define it, or add a reference");
+                let source = references.get(schema.places[id].0);
+                return Err(json.invalid(why).within(source.map_or("", |source| source.name)));
+            };
+            schema.types[id] = Type::Named(*found);
         }
-        Ok(Schema { types, root })
+        Ok(schema)
+    }
+
+    pub(super) fn json(&self, place: Place) -> Json<'_> {
+        self.documents[place.0].at(place.1)
+    }
+
+    /// The definition that a type stands for.
+    pub(super) fn resolved(&self, id: TypeId) -> TypeId {
+        if let Type::Named(definition) = self.types[id] { definition } else { id }
+    }
+
+    /// The full name of a named type, and else the name of its kind.
+    pub(super) fn name(&self, id: TypeId) -> &str {
+        match self.types[id] {
+            Type::Null => "null",
+            Type::Boolean => "boolean",
+            Type::Int(_) => "int",
+            Type::Long(_) => "long",
+            Type::Float => "float",
+            Type::Double => "double",
+            Type::String => "string",
+            Type::Bytes(None, _) => "bytes",
+            Type::Array(_) => "array",
+            Type::Map(_) => "map",
+            Type::Union(_) => "union",
+            _ => &self.names[&self.resolved(id)].full,
+        }
+    }
+
+    /// About the bytes of memory that do not follow from the size of the text.
+    pub fn weight(&self) -> usize {
+        let names: usize = self.names.values().map(|name| name.full.len()).sum();
+        names + self.types.len() * size_of::<Type>()
+    }
+
+    fn namespace(&self, record: Option<TypeId>) -> &str {
+        record.map_or("", |id| split_name(&self.names[&id].full).0)
     }
 }
 
-impl<'a> Parser<'a> {
-    fn add(&mut self, json: &'a Value, namespace: &'a str) -> Result<TypeId, DecodeError> {
-        let id = self.types.len();
-        self.types.push(Type::Null);
-        if let Value::Array(branches) = json {
-            let branches = branches.iter().map(|branch| self.add(branch, namespace));
-            self.types[id] = Type::Union(branches.collect::<Result<_, _>>()?);
+impl Parser {
+    fn add_document(&mut self, text: &str) -> Result<(), SchemaError> {
+        let document = Document::of_schema(text)?;
+        self.schema.root = self.add(document.root(), None)?;
+        self.schema.documents.push(document);
+        Ok(())
+    }
+
+    fn place(&self, json: Json) -> Place {
+        (self.schema.documents.len(), json.index)
+    }
+
+    fn add(&mut self, json: Json, outer: Option<TypeId>) -> Result<TypeId, SchemaError> {
+        let id = self.schema.types.len();
+        self.schema.types.push(Type::Null);
+        self.schema.places.push(self.place(json));
+        if json.is(Shape::Array) {
+            let mut branches = Vec::new();
+            for branch in json.children() {
+                branches.push(self.add(branch, outer)?);
+            }
+            self.schema.types[id] = Type::Union(branches);
             return Ok(id);
         }
-        self.types[id] = match json.as_str().map_or_else(|| text(json, "type"), Ok)? {
+        let is_object = json.is(Shape::Object);
+        self.schema.types[id] = match &*type_name(json)? {
             "null" => Type::Null,
             "boolean" => Type::Boolean,
-            "int" | "long" => Type::Integer(integer_meaning(json)),
+            "int" => Type::Int(integer_meaning(json)),
+            "long" => Type::Long(integer_meaning(json)),
             "float" => Type::Float,
             "double" => Type::Double,
             "string" => Type::String,
             "bytes" => Type::Bytes(None, bytes_meaning(json, None)),
-            "array" if json.is_object() => Type::Array(self.add(&json["items"], namespace)?),
-            "map" if json.is_object() => Type::Map(self.add(&json["values"], namespace)?),
-            kind @ ("record" | "error" | "enum" | "fixed") if json.is_object() => {
-                let namespace = json["namespace"].as_str().unwrap_or(namespace);
-                let name = full_name(text(json, "name")?, namespace)?;
-                self.definitions.insert(name, id);
-                self.definition(kind, json, name.0)?
+            "array" if is_object => Type::Array(self.add(attribute(json, "items")?, outer)?),
+            "map" if is_object => Type::Map(self.add(attribute(json, "values")?, outer)?),
+            kind @ ("record" | "error" | "enum" | "fixed") if is_object => {
+                self.add_name(id, json, outer)?;
+                self.definition(id, kind, json)?
             }
-            name => {
-                self.uses.push((id, full_name(name, namespace)?));
+            _ => {
+                self.uses.push((id, outer));
                 return Ok(id);
             }
         };
         Ok(id)
     }
 
-    fn definition(
+    fn add_name(
         &mut self,
-        kind: &str,
-        json: &'a Value,
-        namespace: &'a str,
-    ) -> Result<Type, DecodeError> {
-        let list = |key| json[key].as_array().ok_or_else(|| lacks(key));
+        id: TypeId,
+        json: Json,
+        outer: Option<TypeId>,
+    ) -> Result<(), SchemaError> {
+        let namespace = json.get_string("namespace");
+        let namespace = namespace.as_deref().unwrap_or_else(|| self.schema.namespace(outer));
+        let full = qualified(&string(attribute(json, "name")?)?, namespace);
+        if full.len() > MAX_NAME_BYTES {
+            let why = json.invalid(format!("a name has over {MAX_NAME_BYTES} bytes"));
+            return Err(SchemaError::too_large(why));
+        }
+        self.definitions.insert(full.clone(), id);
+        self.schema.names.insert(id, Name { full, aliases: aliases(json) });
+        Ok(())
+    }
+
+    fn definition(&mut self, id: TypeId, kind: &str, json: Json) -> Result<Type, SchemaError> {
         match kind {
             "fixed" => {
-                let size = Some(json["size"].as_u64().ok_or_else(|| lacks("size"))?);
-                Ok(Type::Bytes(size, bytes_meaning(json, size)))
+                let size = attribute(json, "size")?;
+                let size =
+                    size.integer().ok_or_else(|| size.invalid("expected a count of bytes"))?;
+                Ok(Type::Bytes(Some(size), bytes_meaning(json, Some(size))))
             }
             "enum" => {
-                let symbols = list("symbols")?.iter().map(|name| name.as_str().map(str::to_owned));
-                Option::from_iter(symbols).map(Type::Enum).ok_or_else(|| lacks("symbols"))
+                let symbols = strings(attribute(json, "symbols")?)?;
+                Ok(Type::Enum { symbols, has_default: json.get_string("default").is_some() })
             }
             _ => {
                 let mut fields = Vec::new();
-                for field in list("fields")? {
-                    let name = text(field, "name")?.to_owned();
-                    fields.push((name, self.add(&field["type"], namespace)?));
+                for field in list(attribute(json, "fields")?)?.children() {
+                    fields.push(Field {
+                        name: string(attribute(field, "name")?)?.into_owned(),
+                        id: self.add(attribute(field, "type")?, Some(id))?,
+                        aliases: aliases(field),
+                        default: field.get("default").map(|default| self.place(default)),
+                    });
                 }
                 Ok(Type::Record(fields))
             }
@@ -151,25 +250,48 @@ impl<'a> Parser<'a> {
     }
 }
 
-fn full_name<'a>(name: &'a str, namespace: &'a str) -> Result<FullName<'a>, DecodeError> {
-    let (namespace, name) = name.rsplit_once('.').unwrap_or((namespace, name));
-    if namespace.len() + name.len() > MAX_NAME_BYTES {
-        return Err(DecodeError::schema(format!("a name is too long: {namespace}.{name}")));
+/// The full name that `name` means within `namespace`.
+pub fn qualified(name: &str, namespace: &str) -> String {
+    match name.rsplit_once('.').unwrap_or((namespace, name)) {
+        ("", name) => name.to_owned(),
+        (namespace, name) => format!("{namespace}.{name}"),
     }
-    Ok((namespace, name))
 }
 
-fn text<'a>(json: &'a Value, key: &str) -> Result<&'a str, DecodeError> {
-    json[key].as_str().ok_or_else(|| lacks(key))
+/// The namespace of a full name, and the rest.
+pub fn split_name(full: &str) -> (&str, &str) {
+    full.rsplit_once('.').unwrap_or(("", full))
 }
 
-fn lacks(key: &str) -> DecodeError {
-    DecodeError::schema(format!("an attribute \"{key}\" is missing or invalid"))
+fn type_name(json: Json<'_>) -> Result<Cow<'_, str>, SchemaError> {
+    let name = if json.is(Shape::Object) { attribute(json, "type")? } else { json };
+    name.string().ok_or_else(|| name.invalid("expected the name of a type, in double quotes"))
+}
+
+pub fn attribute<'a>(json: Json<'a>, key: &str) -> Result<Json<'a>, SchemaError> {
+    json.get(key).ok_or_else(|| json.invalid(format!("the attribute \"{key}\" is missing")))
+}
+
+fn string(json: Json<'_>) -> Result<Cow<'_, str>, SchemaError> {
+    json.string().ok_or_else(|| json.invalid("expected a string"))
+}
+
+fn list(json: Json) -> Result<Json, SchemaError> {
+    if json.is(Shape::Array) { Ok(json) } else { Err(json.invalid("expected an array")) }
+}
+
+pub fn strings(json: Json) -> Result<Vec<String>, SchemaError> {
+    list(json)?.children().map(|name| string(name).map(Cow::into_owned)).collect()
+}
+
+fn aliases(json: Json) -> Vec<String> {
+    let names = json.get("aliases").into_iter().flat_map(Json::children);
+    names.map(|name| name.text().into_owned()).collect()
 }
 
 /// The specification says to ignore an unknown logical type.
-fn integer_meaning(json: &Value) -> IntegerMeaning {
-    match json["logicalType"].as_str().unwrap_or_default() {
+fn integer_meaning(json: Json) -> IntegerMeaning {
+    match &*json.get_string("logicalType").unwrap_or_default() {
         "date" => IntegerMeaning::Date,
         "time-millis" => IntegerMeaning::Time(1_000),
         "time-micros" => IntegerMeaning::Time(1_000_000),
@@ -183,9 +305,12 @@ fn integer_meaning(json: &Value) -> IntegerMeaning {
     }
 }
 
-fn bytes_meaning(json: &Value, size: Option<u64>) -> BytesMeaning {
-    match (json["logicalType"].as_str().unwrap_or_default(), size) {
-        ("decimal", _) => BytesMeaning::Decimal { scale: json["scale"].as_i64().unwrap_or(0) },
+fn bytes_meaning(json: Json, size: Option<u64>) -> BytesMeaning {
+    match (&*json.get_string("logicalType").unwrap_or_default(), size) {
+        ("decimal", _) => BytesMeaning::Decimal {
+            scale: json.get("scale").and_then(Json::integer).unwrap_or(0),
+            precision: json.get("precision").and_then(Json::integer).unwrap_or(usize::MAX),
+        },
         ("big-decimal", None) => BytesMeaning::BigDecimal,
         ("uuid", Some(16)) => BytesMeaning::Uuid,
         ("duration", Some(12)) => BytesMeaning::Duration,

@@ -8,6 +8,7 @@ use std::slice;
 
 use prost::encoding::WireType;
 
+pub use self::well_known::Form;
 use super::schema::{Field, Kind, Message, Scalar, Schema};
 use super::wire::{Item, Splitter};
 use crate::error::{DecodeResult, Stop, deeper};
@@ -138,7 +139,7 @@ impl<'a> Decoder<'a> {
         match kind {
             Kind::Message(id) => self.message(&self.schema.messages[id], items, depth),
             Kind::Scalar(scalar) => write_scalar(&mut self.output, scalar, last),
-            Kind::Enum(id) => match self.schema.enums[id].get(&(last.bits as i32)) {
+            Kind::Enum(id) => match self.schema.enums[id].names.get(&(last.bits as i32)) {
                 Some(name) => self.output.string(name.as_bytes()),
                 None => write_scalar(&mut self.output, Scalar::Int32, last),
             },

@@ -11,41 +11,61 @@ use protox::prost_reflect::prost_types::field_descriptor_proto::Label;
 pub use protox::prost_reflect::prost_types::field_descriptor_proto::Type as Scalar;
 use protox::prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
+    UninterpretedOption,
 };
 
+use super::built_in;
 use super::simplify::simplify;
-use crate::error::DecodeError;
+use crate::error::SchemaError;
 use crate::limits::{MAX_NAME_BYTES, MAX_NAME_PARTS};
+use crate::source::Referenced;
 
-/// A registry knows these types, so schemas have no references to them.
-const BUILT_IN: &str = include_str!("built_in.proto");
+/// Ends a file that was printed from a descriptor, if an entry of a map precedes a nested message.
+/// Clients that send descriptors count such entries in a record's indexes, and others do not.
+pub const COUNTS_ENTRIES: &str = "// The message indexes of records count the entries of maps.";
 
 /// The types of a file and of its references.
 #[derive(Default)]
 pub struct Schema {
     pub(super) messages: Vec<Message>,
-    pub(super) enums: Vec<BTreeMap<i32, String>>,
+    pub(super) enums: Vec<Enum>,
     /// Messages and enums by their full names.
     pub(super) names: BTreeMap<String, Kind>,
     /// The messages at the top of the file.
     pub(super) top_level: Vec<usize>,
+    pub(super) package: String,
+}
+
+#[derive(Default)]
+pub struct Enum {
+    pub names: BTreeMap<i32, String>,
+    pub numbers: BTreeMap<String, i32>,
 }
 
 #[derive(Default)]
 pub struct Message {
     pub full_name: String,
     /// Sorted by number.
-    fields: Vec<Field>,
+    pub fields: Vec<Field>,
+    pub required_fields: usize,
+    oneofs: Vec<String>,
     /// The messages that the text declares inside this one.
     pub nested: Vec<usize>,
     pub is_map_entry: bool,
 }
 
 pub struct Field {
-    number: u32,
+    pub number: u32,
     pub name: String,
+    pub json_name: String,
     pub kind: Kind,
     pub is_repeated: bool,
+    pub is_required: bool,
+    pub is_group: bool,
+    pub is_packed: bool,
+    pub is_proto3: bool,
+    /// Whether `oneof` only stands for the word `optional`.
+    is_optional: bool,
     pub oneof: Option<i32>,
 }
 
@@ -61,6 +81,9 @@ pub enum Kind {
 #[derive(Default)]
 struct Linker {
     schema: Schema,
+    counts_entries: bool,
+    /// Of the file that is being added.
+    is_proto3: bool,
     /// Fields and extensions that wait for all types to be known, with their scope and message.
     pending: Vec<(String, Option<usize>, Vec<Declared>)>,
 }
@@ -73,13 +96,37 @@ struct Declared {
 
 impl Schema {
     /// Reads a file. Its references may come in any order.
-    pub fn parse(text: &str, references: &[&str]) -> Result<Schema, DecodeError> {
-        let mut linker = Linker::default();
-        for text in [BUILT_IN].iter().chain(references) {
-            linker.add_file(text)?;
+    pub fn parse(text: &str, references: &[Referenced]) -> Result<Schema, SchemaError> {
+        let mut linker = Linker::new(text);
+        linker.add_file(built_in::TYPES.clone())?;
+        for text in references.iter().map(|reference| reference.text).chain([text]) {
+            let file = File::from_source("schema", &simplify(text)?);
+            linker.add_file(file.map_err(SchemaError::invalid)?.into())?;
         }
-        linker.schema.top_level = linker.add_file(text)?;
         linker.link()
+    }
+
+    /// Links parsed files. The last is the schema's own, and has `text`.
+    pub fn link(files: Vec<FileDescriptorProto>, text: &str) -> Result<Schema, SchemaError> {
+        let mut linker = Linker::new(text);
+        // An `Any` may hold a well-known type that no file imports.
+        if files.iter().any(|file| file.name() == "google/protobuf/any.proto") {
+            linker.add_file(built_in::TYPES.clone())?;
+        }
+        files.into_iter().try_for_each(|file| linker.add_file(file))?;
+        linker.link()
+    }
+
+    /// About the bytes of memory that do not follow from the size of the text.
+    pub fn weight(&self) -> usize {
+        let fields: usize = self.messages.iter().map(|message| message.fields.len()).sum();
+        let types = self.names.keys().map(|name| 2 * name.len() + size_of::<Message>());
+        2 * fields * size_of::<Field>() + types.sum::<usize>()
+    }
+
+    pub fn message(&self, full_name: &str) -> Option<&Message> {
+        let Kind::Message(id) = self.names.get(full_name)? else { return None };
+        Some(&self.messages[*id])
     }
 
     /// Looks for a type from the innermost scope outwards.
@@ -93,6 +140,12 @@ impl Schema {
 }
 
 impl Message {
+    /// The name of the oneof in which the text declares `field`.
+    pub fn oneof(&self, field: &Field) -> Option<&str> {
+        let index = usize::try_from(field.oneof.filter(|_| !field.is_optional)?).ok()?;
+        self.oneofs.get(index).map(String::as_str)
+    }
+
     pub fn field(&self, number: u32) -> Option<&Field> {
         self.fields.get(self.fields.binary_search_by_key(&number, |field| field.number).ok()?)
     }
@@ -128,14 +181,18 @@ impl Field {
 }
 
 impl Linker {
-    /// Returns the messages at the top of the file.
-    fn add_file(&mut self, text: &str) -> Result<Vec<usize>, DecodeError> {
-        let file = File::from_source("schema", &simplify(text)?).map_err(DecodeError::schema)?;
-        let file = FileDescriptorProto::from(file);
+    fn new(text: &str) -> Linker {
+        Linker { counts_entries: text.trim_end().ends_with(COUNTS_ENTRIES), ..Linker::default() }
+    }
+
+    fn add_file(&mut self, file: FileDescriptorProto) -> Result<(), SchemaError> {
         let package = full_name("", file.package())?;
-        let top_level = self.add_types(&package, file.message_type, file.enum_type)?;
-        self.pending.push((package, None, file.extension.into_iter().map(declare).collect()));
-        Ok(top_level)
+        self.is_proto3 = file.syntax() == "proto3";
+        self.schema.top_level = self.add_types(&package, file.message_type, file.enum_type)?;
+        let extensions = file.extension.into_iter().map(|field| declare(field, self.is_proto3));
+        self.pending.push((package.clone(), None, extensions.collect()));
+        self.schema.package = package;
+        Ok(())
     }
 
     fn add_types(
@@ -143,32 +200,36 @@ impl Linker {
         scope: &str,
         messages: Vec<DescriptorProto>,
         enums: Vec<EnumDescriptorProto>,
-    ) -> Result<Vec<usize>, DecodeError> {
+    ) -> Result<Vec<usize>, SchemaError> {
         for declared in enums {
             let kind = Kind::Enum(self.schema.enums.len());
             self.schema.names.insert(full_name(scope, declared.name())?, kind);
             // Of several names for a number, the first holds.
-            let values = declared.value.iter().rev();
-            self.schema.enums.push(values.map(|v| (v.number(), v.name().to_owned())).collect());
+            let mut values = Enum::default();
+            for value in declared.value.iter().rev() {
+                values.names.insert(value.number(), value.name().to_owned());
+                values.numbers.insert(value.name().to_owned(), value.number());
+            }
+            self.schema.enums.push(values);
         }
         let mut written = Vec::new();
         for declared in messages {
             let full_name = full_name(scope, declared.name())?;
+            let is_map_entry = is_map_entry(&declared);
             let nested = self.add_types(&full_name, declared.nested_type, declared.enum_type)?;
             let id = self.schema.messages.len();
-            let options = declared.options.unwrap_or_default();
-            // The parser makes an entry for each `map<K, V>`, which the registry's indexes do not
-            // count. A registry may also write such an entry out, with its option.
-            let mut option_names = options.uninterpreted_option.iter().flat_map(|set| &set.name);
-            let is_map_entry =
-                options.map_entry() || option_names.any(|name| name.name_part == "map_entry");
-            written.extend((!options.map_entry()).then_some(id));
-            let fields = declared.field.into_iter().chain(declared.extension).map(declare);
+            // The parser makes an entry for each `map<K, V>`, which the text does not declare.
+            let is_implied = declared.options.is_some_and(|options| options.map_entry());
+            written.extend((!is_implied || self.counts_entries).then_some(id));
+            let fields = declared.field.into_iter().chain(declared.extension);
+            let fields = fields.map(|field| declare(field, self.is_proto3));
             self.pending.push((full_name.clone(), Some(id), fields.collect()));
             self.schema.names.insert(full_name.clone(), Kind::Message(id));
             self.schema.messages.push(Message {
                 full_name,
                 fields: Vec::new(),
+                required_fields: 0,
+                oneofs: declared.oneof_decl.into_iter().filter_map(|oneof| oneof.name).collect(),
                 nested,
                 is_map_entry,
             });
@@ -176,14 +237,15 @@ impl Linker {
         Ok(written)
     }
 
-    fn link(self) -> Result<Schema, DecodeError> {
-        let Linker { mut schema, pending } = self;
+    fn link(self) -> Result<Schema, SchemaError> {
+        let Linker { mut schema, pending, .. } = self;
         for (scope, message, fields) in pending {
             for Declared { mut field, type_name, extendee } in fields {
                 field.kind = type_name.map_or(field.kind, |name| schema.resolve(&scope, &name));
                 let mut owner = message.map(Kind::Message);
                 if let Some(extendee) = extendee {
                     field.name = format!("[{}]", full_name(&scope, &field.name)?);
+                    field.json_name.clone_from(&field.name);
                     owner = Some(schema.resolve(&scope, &extendee));
                 }
                 if let Some(Kind::Message(id)) = owner {
@@ -193,26 +255,72 @@ impl Linker {
         }
         for message in &mut schema.messages {
             message.fields.sort_unstable_by_key(|field| field.number);
+            message.required_fields =
+                message.fields.iter().filter(|field| field.is_required).count();
         }
         Ok(schema)
     }
 }
 
-fn declare(declared: FieldDescriptorProto) -> Declared {
+fn declare(declared: FieldDescriptorProto, is_proto3: bool) -> Declared {
+    let options = declared.options.as_ref();
+    let packed =
+        options.and_then(|set| set.packed.or_else(|| flag(&set.uninterpreted_option, "packed")));
     let field = Field {
         number: declared.number().cast_unsigned(),
         name: declared.name().to_owned(),
         kind: Kind::Scalar(declared.r#type()),
         is_repeated: declared.label() == Label::Repeated,
+        json_name: declared.json_name.clone().unwrap_or_else(|| json_name(declared.name())),
+        is_required: declared.label() == Label::Required,
+        is_group: declared.r#type() == Scalar::Group,
+        is_packed: packed.unwrap_or(is_proto3),
+        is_proto3,
+        is_optional: declared.proto3_optional(),
         oneof: declared.oneof_index,
     };
     Declared { field, type_name: declared.type_name, extendee: declared.extendee }
 }
 
-fn full_name(scope: &str, name: &str) -> Result<String, DecodeError> {
+/// A registry may write the entry of a map out, with its option.
+pub fn is_map_entry(declared: &DescriptorProto) -> bool {
+    let options = declared.options.as_ref();
+    options.is_some_and(|set| {
+        set.map_entry() || flag(&set.uninterpreted_option, "map_entry") == Some(true)
+    })
+}
+
+fn flag(options: &[UninterpretedOption], name: &str) -> Option<bool> {
+    let is_meant = |option: &&UninterpretedOption| {
+        option.name.iter().all(|part| part.name_part == name && !part.is_extension)
+    };
+    options.iter().find(is_meant).map(|option| option.identifier_value() == "true")
+}
+
+/// `order_id` becomes `orderId`.
+pub fn json_name(name: &str) -> String {
+    let mut words = name.split('_');
+    let mut result = words.next().unwrap_or_default().to_owned();
+    for mut letters in words.map(str::chars) {
+        result.extend(letters.next().map(|first| first.to_ascii_uppercase()));
+        result.push_str(letters.as_str());
+    }
+    result
+}
+
+/// The word of the language for a type.
+pub fn scalar_name(scalar: Scalar) -> &'static str {
+    const BY_NUMBER: [&str; 18] = [
+        "double", "float", "int64", "uint64", "int32", "fixed64", "fixed32", "bool", "string",
+        "group", "message", "bytes", "uint32", "enum", "sfixed32", "sfixed64", "sint32", "sint64",
+    ];
+    BY_NUMBER[scalar as usize - 1]
+}
+
+pub fn full_name(scope: &str, name: &str) -> Result<String, SchemaError> {
     let name = if scope.is_empty() { name.to_owned() } else { format!("{scope}.{name}") };
     if name.len() > MAX_NAME_BYTES || name.split('.').count() > MAX_NAME_PARTS {
-        return Err(DecodeError::schema(format!("a name is too long: {name}")));
+        return Err(SchemaError::too_large(format!("a name is too long: {name}")));
     }
     Ok(name)
 }

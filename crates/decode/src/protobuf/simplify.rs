@@ -3,11 +3,14 @@
 //! protox copies the options of `extensions` for each range, and the name after `extend` for each
 //! field. Decoding needs neither comments, nor the contents of strings, nor options in brackets.
 
-use crate::error::DecodeError;
-use crate::limits::{MAX_BLOCK_HEAD_BYTES, MAX_PROTO_FILE_BYTES};
+use crate::error::SchemaError;
+use crate::limits::{
+    MAX_BLOCK_HEAD_BYTES, MAX_NAME_PARTS, MAX_PROTO_DEPTH, MAX_PROTO_FILE_BYTES,
+    MAX_RANGES_WITH_OPTIONS,
+};
 
 /// The file in ASCII, without comments and brackets, and with single spaces.
-pub fn simplify(mut rest: &str) -> Result<String, DecodeError> {
+pub fn simplify(mut rest: &str) -> Result<String, SchemaError> {
     let mut text = String::new();
     let mut statement_start = 0;
     let mut open_brackets = 0_usize;
@@ -19,7 +22,7 @@ pub fn simplify(mut rest: &str) -> Result<String, DecodeError> {
             _ if open_brackets > 0 => {}
             " " if text.is_empty() || text.ends_with(' ') => {}
             "{" if text.len() - statement_start > MAX_BLOCK_HEAD_BYTES => {
-                return Err(DecodeError::schema("the text before a brace is too long"));
+                return Err(SchemaError::too_large("the text before a brace is too long"));
             }
             ";" | "{" | "}" => {
                 text.push_str(kept);
@@ -29,7 +32,9 @@ pub fn simplify(mut rest: &str) -> Result<String, DecodeError> {
         }
     }
     if text.len() > MAX_PROTO_FILE_BYTES {
-        return Err(DecodeError::schema(format!("a file has over {MAX_PROTO_FILE_BYTES} bytes")));
+        return Err(SchemaError::too_large(format!(
+            "a file has over {MAX_PROTO_FILE_BYTES} bytes"
+        )));
     }
     // protox knows no editions. They declare fields as proto3 does.
     Ok(match text.strip_prefix("edition").and_then(|rest| rest.split_once(';')) {
@@ -66,4 +71,79 @@ fn next_piece(text: &str) -> Option<(usize, &str)> {
         [byte, ..] if byte.is_ascii_graphic() => (1, &text[..1]),
         _ => (text.chars().next()?.len_utf8(), " "),
     })
+}
+
+/// The file with its options and lines but without comments, if protox can parse that in bounded
+/// time and stack.
+pub fn guarded(mut rest: &str) -> Result<String, SchemaError> {
+    simplify(rest)?;
+    let mut text = String::new();
+    let mut counts = Counts::default();
+    while let Some((length, kept)) = next_piece(rest) {
+        let piece = &rest[..length];
+        if counts.bytes == 0 && rest.starts_with("edition") {
+            return Err(SchemaError::invalid("editions are not supported; use proto2 or proto3"));
+        }
+        rest = &rest[length..];
+        // An unfinished comment stays, so that the parser names it.
+        if piece.starts_with("/*") && !piece.ends_with("*/") {
+            text.push_str("/*");
+        } else if kept == " "
+            && piece.starts_with(|char: char| char.is_whitespace() || "/#".contains(char))
+        {
+            text.extend(piece.chars().map(|char| if char == '\n' { char } else { ' ' }));
+        } else if let Some((what, limit)) = counts.add(piece, &text) {
+            let line = text.matches('\n').count() + 1;
+            return Err(SchemaError::too_large(format!("at line {line}: over {limit} {what}")));
+        } else {
+            text.push_str(piece);
+        }
+    }
+    Ok(text)
+}
+
+#[derive(Default)]
+struct Counts {
+    bytes: usize,
+    depth: usize,
+    /// In the name that is being read.
+    dots: usize,
+    /// Since the statement began.
+    commas: usize,
+    /// Where the statement's first word stands in the text.
+    statement: Option<usize>,
+}
+
+impl Counts {
+    /// Counts the piece that follows `text`. Returns the limit that it exceeds.
+    fn add(&mut self, piece: &str, text: &str) -> Option<(&'static str, usize)> {
+        self.bytes += piece.len();
+        let statement = &text[*self.statement.get_or_insert(text.len())..];
+        let has_options = piece == "[" && statement.starts_with("extensions");
+        match piece {
+            "{" | "[" | "<" => self.depth += 1,
+            "}" | "]" | ">" => self.depth = self.depth.saturating_sub(1),
+            "." => self.dots += 1,
+            "," => self.commas += 1,
+            _ => {}
+        }
+        if [";", "{", "}", ",", "=", ":"].contains(&piece) {
+            self.dots = 0;
+        }
+        if [";", "{", "}"].contains(&piece) {
+            self.commas = 0;
+            self.statement = None;
+        }
+        let ranges = if has_options { self.commas + 1 } else { 0 };
+        let limits = [
+            (self.bytes, "bytes without comments; split the file", MAX_PROTO_FILE_BYTES),
+            (self.depth, "levels of brackets", MAX_PROTO_DEPTH),
+            (self.dots, "dots in a name", MAX_NAME_PARTS),
+            (ranges, "ranges with the same options", MAX_RANGES_WITH_OPTIONS),
+        ];
+        limits
+            .iter()
+            .find(|(count, _, limit)| count > limit)
+            .map(|(_, what, limit)| (*what, *limit))
+    }
 }

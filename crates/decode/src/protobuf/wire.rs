@@ -1,6 +1,6 @@
 //! Splits a Protobuf message into its fields. This needs no schema.
 
-use prost::encoding::{WireType, decode_key};
+use prost::encoding::{WireType, decode_key, encode_key, encode_varint};
 
 use crate::error::{DecodeResult, Stop, deeper};
 use crate::input::Input;
@@ -33,6 +33,28 @@ impl<'a> Item<'a> {
             WireType::StartGroup | WireType::EndGroup => {}
         }
         Ok(item)
+    }
+
+    /// Appends the tag and the value.
+    pub fn write(self, bytes: &mut Vec<u8>) {
+        encode_key(self.number, self.wire_type, bytes);
+        self.write_value(bytes);
+    }
+
+    pub fn write_value(self, bytes: &mut Vec<u8>) {
+        match self.wire_type {
+            WireType::Varint => encode_varint(self.bits, bytes),
+            WireType::SixtyFourBit => bytes.extend(self.bits.to_le_bytes()),
+            WireType::ThirtyTwoBit => bytes.extend((self.bits as u32).to_le_bytes()),
+            WireType::LengthDelimited => {
+                encode_varint(self.bytes.len() as u64, bytes);
+                bytes.extend(self.bytes);
+            }
+            WireType::StartGroup | WireType::EndGroup => {
+                bytes.extend(self.bytes);
+                encode_key(self.number, WireType::EndGroup, bytes);
+            }
+        }
     }
 
     /// The occurrence that holds for a field that is not repeated.

@@ -6,7 +6,7 @@ use crate::notation;
 use crate::protobuf::schema::{Kind, Message};
 use crate::protobuf::wire::Item;
 
-enum Form {
+pub enum Form {
     Any,
     Timestamp,
     Duration,
@@ -19,7 +19,7 @@ enum Form {
 }
 
 impl Form {
-    fn of(message: &Message) -> Option<Form> {
+    pub fn of(message: &Message) -> Option<Form> {
         Some(match message.full_name.rsplit_once('.')? {
             ("confluent.type", "Decimal") => Form::Decimal,
             ("google.protobuf", name) => match name {
