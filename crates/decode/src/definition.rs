@@ -5,12 +5,12 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::document::{Document, Style};
+use crate::document::{Document, Style, Wrong};
 use crate::error::{DecodeError, Misfit, SchemaError};
 use crate::input::Input;
-use crate::limits::{MAX_NAME_BYTES, MAX_OUTPUT_BYTES, MAX_REFERENCES, MAX_SCHEMA_BYTES};
+use crate::limits::{MAX_NAME_BYTES, MAX_OUTPUT_BYTES, MAX_REFERENCES};
 use crate::registry::{Sources, split_header, split_record_header};
-use crate::source::{Checks, Notation, Referenced};
+use crate::source::{Checks, Notation, Referenced, total_bytes};
 use crate::steps::Steps;
 use crate::{avro, json_schema, protobuf};
 
@@ -104,12 +104,7 @@ impl Definition {
     ) -> Result<Definition, SchemaError> {
         let text = text.trim_start_matches('\u{feff}');
         let references = &distinct(references)?;
-        let source_bytes = references.iter().fold(text.len(), |sum, other| sum + other.text.len());
-        if source_bytes > MAX_SCHEMA_BYTES {
-            return Err(SchemaError::too_large(format!(
-                "the schema and its references have {source_bytes} bytes; {MAX_SCHEMA_BYTES} are allowed"
-            )));
-        }
+        let source_bytes = total_bytes(text, references)?;
         if text.trim().is_empty() {
             return Err(SchemaError::invalid("the schema is empty"));
         }
@@ -266,7 +261,10 @@ impl Definition {
                 bytes.extend(protobuf::encode(schema, message(schema, None, prefix)?.0, json)?);
             }
             Types::Json(schema) => {
-                json_schema::validate(schema, json)?;
+                // What cannot be checked is left to the topic, which may not validate at all.
+                if let Err(wrong @ Wrong::Value(..)) = json_schema::validate(schema, json) {
+                    return Err(wrong.into());
+                }
                 bytes.extend(json.print(Style::Compact).as_bytes());
             }
         }

@@ -3,8 +3,9 @@
 /// The longest text of one key or value, whatever the caller allows.
 pub const MAX_OUTPUT_BYTES: usize = 4 << 20;
 
-/// The size of the registry's answers for a schema and all its references together.
-pub const MAX_ANSWER_BYTES: usize = 1 << 20;
+/// The size of the registry's answers for a schema and all its references together. Escapes make
+/// them longer than the texts.
+pub const MAX_ANSWER_BYTES: usize = 3 * MAX_SCHEMA_BYTES;
 
 /// The size of one `.proto` file without comments. Its parser needs many times as much memory.
 pub(crate) const MAX_PROTO_FILE_BYTES: usize = 128 << 10;
@@ -69,20 +70,29 @@ pub(crate) const MAX_SUBSCHEMAS: usize = 30_000;
 /// How many subschemas may be open at once while `$ref` is followed.
 pub(crate) const MAX_SUBSCHEMA_DEPTH: usize = 300;
 
+/// How many pairs of subschemas a check of compatibility may have open at once.
+pub(crate) const MAX_COMPARISON_DEPTH: usize = 150;
+
 /// The text of one regular expression.
 pub(crate) const MAX_PATTERN_BYTES: usize = 4 << 10;
 
 /// The automaton of one regular expression.
-pub(crate) const MAX_AUTOMATON_BYTES: usize = 1 << 20;
+pub(crate) const MAX_AUTOMATON_BYTES: usize = 4 << 20;
 
 /// The automata of one JSON Schema together.
-pub(crate) const MAX_AUTOMATA_BYTES: usize = 4 << 20;
+pub(crate) const MAX_AUTOMATA_BYTES: usize = 12 << 20;
 
 /// The different regular expressions of one JSON Schema.
-pub(crate) const MAX_PATTERNS: usize = 200;
+pub(crate) const MAX_PATTERNS: usize = 1_000;
+
+/// The states of an automaton that one step visits.
+pub(crate) const STATES_PER_STEP: usize = 4;
 
 /// How deeply the brackets of a `.proto` file may nest. The parser of options recurses along them.
 pub(crate) const MAX_PROTO_DEPTH: usize = 40;
+
+/// The nested messages that are searched for a record whose index names the entry of a map.
+pub(crate) const MAX_RECOUNTED_MESSAGES: usize = 100;
 
 /// The reserved and extension ranges of a message or enum. The linker tries each for each field.
 pub(crate) const MAX_RANGES: usize = 500;

@@ -23,6 +23,7 @@ pub use self::schema::{Message, Schema};
 pub use self::validate::validate;
 use crate::error::{DecodeError, DecodeResult, Misfit, Stop, shortened};
 use crate::input::{Input, write_signed};
+use crate::limits::MAX_RECOUNTED_MESSAGES;
 use crate::output::{Decoded, Format};
 
 /// Decodes what follows the registry's header: the indexes of a message, and the message.
@@ -102,11 +103,27 @@ pub fn write_indexes(
 
 /// Follows the indexes from the top of the file to a nested message. No index means the first.
 pub fn select<'a>(schema: &'a Schema, input: &mut Input) -> DecodeResult<&'a Message> {
-    let mut choices = &schema.top_level;
-    let mut chosen = choices.first().ok_or(Stop::Invalid("the schema has no message"))?;
-    for _ in 0..input.signed()?.cast_unsigned() {
-        chosen = input.choice(choices)?;
-        choices = &schema.messages[*chosen].nested;
+    let mut chosen = *schema.top_level.first().ok_or(Stop::Invalid("the schema has no message"))?;
+    for level in 0..input.signed()?.cast_unsigned() {
+        chosen = if level == 0 {
+            *input.choice(&schema.top_level)?
+        } else {
+            let found = nested(schema, &schema.messages[chosen], input.signed()? as usize);
+            found.ok_or(Stop::Invalid("an index is not in the schema"))?
+        };
     }
-    Ok(&schema.messages[*chosen])
+    Ok(&schema.messages[chosen])
+}
+
+/// Clients differ in whether an index counts the entries of maps. Where only one way of counting
+/// gives a message, that way holds.
+fn nested(schema: &Schema, outer: &Message, index: usize) -> Option<usize> {
+    let is_written = |id: &usize| !schema.messages[*id].is_map_entry;
+    match outer.nested[..] {
+        [only] if index < outer.nested_count => Some(only),
+        _ if is_written(outer.nested.get(index)?) => Some(outer.nested[index]),
+        _ => {
+            outer.nested.iter().copied().take(MAX_RECOUNTED_MESSAGES).filter(is_written).nth(index)
+        }
+    }
 }

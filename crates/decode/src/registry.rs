@@ -12,7 +12,7 @@ use serde::Deserialize;
 use crate::error::DecodeError;
 use crate::limits::{MAX_ANSWER_BYTES, MAX_REFERENCES};
 use crate::output::Decoded;
-use crate::source::{Notation, Referenced};
+use crate::source::{Notation, Referenced, total_bytes};
 use crate::{avro, notation, plain, protobuf};
 
 /// How a record names its schema.
@@ -167,6 +167,7 @@ impl Sources {
     /// If one of them is invalid, or exceeds a limit.
     pub fn compile(&self) -> Result<Schema, DecodeError> {
         let references = self.referenced();
+        total_bytes(&self.text, &references)?;
         let types = match self.kind.as_str() {
             "AVRO" => Types::Avro(avro::Schema::parse(&self.text, &references)?),
             "PROTOBUF" => Types::Protobuf(protobuf::Schema::parse(&self.text, &references)?),

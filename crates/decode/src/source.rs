@@ -1,5 +1,8 @@
 //! What the parsers of all three formats are given.
 
+use crate::error::SchemaError;
+use crate::limits::MAX_SCHEMA_BYTES;
+
 /// The text of a schema that another schema refers to, directly or through others.
 #[derive(Clone, Copy, Debug)]
 pub struct Referenced<'a> {
@@ -7,6 +10,16 @@ pub struct Referenced<'a> {
     pub name: &'a str,
     /// The text as the registry stores it.
     pub text: &'a str,
+}
+
+/// The size of a schema with its references, if it is within the limit.
+pub fn total_bytes(text: &str, references: &[Referenced]) -> Result<usize, SchemaError> {
+    match references.iter().fold(text.len(), |sum, other| sum + other.text.len()) {
+        bytes @ ..=MAX_SCHEMA_BYTES => Ok(bytes),
+        bytes => Err(SchemaError::too_large(format!(
+            "the schema and its references have {bytes} bytes; {MAX_SCHEMA_BYTES} are allowed"
+        ))),
+    }
 }
 
 /// How closely a schema is checked.

@@ -1,6 +1,9 @@
 //! Records of the real libraries, and formats without a schema.
 
+mod compatibility;
+mod definitions;
 mod limits;
+mod records;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -20,14 +23,24 @@ fn compile(kind: &str, text: &str) -> Result<Schema, DecodeError> {
     Sources::new(json!({"schemaType": kind, "schema": text}).to_string().as_bytes())?.compile()
 }
 
-fn for_each_vector(check: impl Fn(&Schema, &[u8], &Value)) {
-    for line in VECTORS.lines() {
+fn define(kind: SchemaType, text: &str) -> Definition {
+    Definition::parse(kind, text, &[]).expect(text)
+}
+
+fn vectors() -> impl Iterator<Item = (Sources, Value)> {
+    VECTORS.lines().map(|line| {
         let case: Value = line.parse().unwrap();
         let mut sources = Sources::new(case["answer"].to_string().as_bytes()).unwrap();
         while let Some(reference) = sources.missing() {
             let answer = case["subjects"][&reference.subject].to_string();
             sources.add(reference, answer.as_bytes()).unwrap();
         }
+        (sources, case)
+    })
+}
+
+fn for_each_vector(check: impl Fn(&Schema, &[u8], &Value)) {
+    for (sources, case) in vectors() {
         let schema = sources.compile().unwrap();
         for record in case["records"].as_array().unwrap() {
             check(&schema, &STANDARD.decode(record[0].as_str().unwrap()).unwrap(), &record[1]);

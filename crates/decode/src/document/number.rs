@@ -48,10 +48,15 @@ impl Number {
         self.digits.checked_mul(10_i128.checked_pow(self.exponent.try_into().ok()?)?)
     }
 
+    /// The size of the digits, which is also the most divisions that a test of a multiple takes.
+    pub fn bits(self) -> u32 {
+        self.digits.abs().checked_ilog2().unwrap_or(0)
+    }
+
     /// `divisor` is positive.
     pub fn is_multiple_of(self, divisor: Number) -> bool {
         // More tens than the divisor has bits cannot remove another factor of it.
-        let tens = (self.exponent - divisor.exponent).min(divisor.digits.ilog2().into());
+        let tens = (self.exponent - divisor.exponent).min(divisor.bits().into());
         let rest = self.digits % divisor.digits;
         let rest = (0..tens).fold(rest, |rest, _| rest * 10 % divisor.digits);
         self.digits == 0 || tens >= 0 && rest == 0

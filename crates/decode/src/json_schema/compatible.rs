@@ -10,7 +10,7 @@ use super::node::{
     ALL_TYPES, ANYTHING, ARRAY, Count, NUMBER, Node, NodeId, OBJECT, STRING, Schema, Types,
     type_name,
 };
-use crate::limits::MAX_SUBSCHEMA_DEPTH;
+use crate::limits::MAX_COMPARISON_DEPTH;
 use crate::steps::{Exhausted, Findings, Steps};
 
 /// What a pair of subschemas costs: its verdict stays in memory until the check ends.
@@ -155,7 +155,7 @@ impl<'a> Check<'a> {
     }
 
     fn follows(&mut self, demand: Demand<'a>, written: NodeId, types: Types) -> Verdict<'a> {
-        if self.depth == MAX_SUBSCHEMA_DEPTH {
+        if self.depth == MAX_COMPARISON_DEPTH {
             return Err(Failure::Exhausted);
         }
         self.depth += 1;
@@ -292,8 +292,7 @@ impl<'a> Check<'a> {
     fn applying(&mut self, schema: &Schema, node: &Node, name: &str) -> Verdict<'a, Vec<NodeId>> {
         let mut ids = Vec::from_iter(node.properties.get(name).copied());
         for (pattern, id) in &node.pattern_properties {
-            self.steps.scan(name)?;
-            ids.extend(schema.patterns.is_match(*pattern, name).then_some(*id));
+            ids.extend(schema.patterns.is_match(*pattern, name, self.steps)?.then_some(*id));
         }
         Ok(if ids.is_empty() { vec![node.other_properties] } else { ids })
     }

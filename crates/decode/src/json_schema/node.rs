@@ -82,6 +82,8 @@ pub struct Node {
     pub all_of: Vec<NodeId>,
     pub any_of: Vec<NodeId>,
     pub one_of: Vec<NodeId>,
+    /// If each alternative lists its values, the alternatives that list a value.
+    pub choices_by_value: Option<BTreeMap<String, Vec<NodeId>>>,
     pub not: Option<NodeId>,
     pub condition: Option<NodeId>,
     pub then: NodeId,

@@ -131,7 +131,19 @@ impl<'a> Parser<'a> {
                 outcome => outcome?,
             }
         }
+        self.nodes[id].choices_by_value = self.choices_by_value(&self.nodes[id]);
         Ok(id)
+    }
+
+    /// An enum whose values have titles is written as hundreds of alternatives.
+    fn choices_by_value(&self, node: &Node) -> Option<BTreeMap<String, Vec<NodeId>>> {
+        let mut index = BTreeMap::<String, Vec<NodeId>>::new();
+        for choice in node.any_of.iter().chain(&node.one_of) {
+            for value in self.nodes[*choice].values.as_ref()? {
+                index.entry(value.clone()).or_default().push(*choice);
+            }
+        }
+        (node.any_of.is_empty() != node.one_of.is_empty()).then_some(index)
     }
 
     /// Notes the names of a subschema, and returns the scope within it.

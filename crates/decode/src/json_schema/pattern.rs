@@ -1,21 +1,21 @@
-//! The regular expressions of a schema, as complete automata: a search takes one step a byte,
-//! whatever the expression is.
+//! The regular expressions of a schema. The library compiles them, and the search is ours, because
+//! it must count its steps: an automaton may be in thousands of states at each byte.
 
-use regex_automata::dfa::{Automaton, StartKind, dense};
-use regex_automata::nfa::thompson;
-use regex_automata::{Input, util::syntax};
+use regex_automata::nfa::thompson::{self, NFA, State};
+use regex_automata::util::syntax;
 
-use crate::limits::{MAX_AUTOMATA_BYTES, MAX_AUTOMATON_BYTES, MAX_PATTERN_BYTES, MAX_PATTERNS};
+use crate::limits::{
+    MAX_AUTOMATA_BYTES, MAX_AUTOMATON_BYTES, MAX_PATTERN_BYTES, MAX_PATTERNS, STATES_PER_STEP,
+};
+use crate::steps::{Exhausted, Steps};
 
 /// Names an expression of [`Patterns`].
 pub type PatternId = usize;
 
-type Search = dense::DFA<Vec<u32>>;
-
 #[derive(Default)]
 pub struct Patterns {
     /// An expression that looks around, refers back or is too large has no automaton.
-    known: Vec<(String, Option<Search>)>,
+    known: Vec<(String, Option<NFA>)>,
     /// The memory of the automata. An attempt that met its limit counts in full.
     pub bytes: usize,
 }
@@ -30,22 +30,20 @@ impl Patterns {
         })
     }
 
-    fn compile(&mut self, text: &str) -> Option<Search> {
+    fn compile(&mut self, text: &str) -> Option<NFA> {
         let room = MAX_AUTOMATA_BYTES.saturating_sub(self.bytes).min(MAX_AUTOMATON_BYTES);
         if text.len() > MAX_PATTERN_BYTES || self.known.len() >= MAX_PATTERNS || room == 0 {
             return None;
         }
+        // The parsed expression is many times its text, and counts also if it is invalid.
+        self.bytes += 64 * text.len();
         let parsed = syntax::parse_with(&translated(text), &syntax::Config::new().nest_limit(40));
         let limits = thompson::Config::new().nfa_size_limit(Some(room));
         let limits = limits.which_captures(thompson::WhichCaptures::None);
-        let states = thompson::Compiler::new().configure(limits).build_from_hir(&parsed.ok()?).ok();
-        let limits = dense::Config::new().start_kind(StartKind::Unanchored);
-        let limits = limits.dfa_size_limit(Some(room)).determinize_size_limit(Some(room));
-        let search = states.and_then(|states| {
-            dense::Builder::new().configure(limits).build_from_nfa(&states).ok()
-        });
-        self.bytes += search.as_ref().map_or(room, Search::memory_usage);
-        search
+        let automaton =
+            thompson::Compiler::new().configure(limits).build_from_hir(&parsed.ok()?).ok();
+        self.bytes += automaton.as_ref().map_or(room, NFA::memory_usage);
+        automaton
     }
 
     pub fn text(&self, id: PatternId) -> &str {
@@ -56,13 +54,57 @@ impl Patterns {
         self.known[id].1.is_some()
     }
 
-    pub fn is_match(&self, id: PatternId, text: &str) -> bool {
-        let input = Input::new(text).earliest(true);
-        matches!(
-            self.known[id].1.as_ref().map(|search| search.try_search_fwd(&input)),
-            Some(Ok(Some(_)))
-        )
+    pub fn is_match(
+        &self,
+        id: PatternId,
+        text: &str,
+        steps: &mut Steps,
+    ) -> Result<bool, Exhausted> {
+        steps.take(1)?;
+        self.known[id]
+            .1
+            .as_ref()
+            .map_or(Ok(false), |automaton| search(automaton, text.as_bytes(), steps))
     }
+}
+
+/// Follows all paths through the automaton at once (Thompson's algorithm).
+fn search(automaton: &NFA, text: &[u8], steps: &mut Steps) -> Result<bool, Exhausted> {
+    let mut is_reached = vec![false; automaton.states().len()];
+    steps.take(is_reached.len() >> 10)?;
+    let mut reached = Vec::new();
+    let mut waiting = vec![automaton.start_unanchored()];
+    let mut following = Vec::new();
+    let mut at = 0;
+    while !waiting.is_empty() {
+        let mut visits = 0;
+        while let Some(id) = waiting.pop() {
+            steps.take(usize::from(visits % STATES_PER_STEP == 0))?;
+            visits += 1;
+            if std::mem::replace(&mut is_reached[id.as_usize()], true) {
+                continue;
+            }
+            reached.push(id);
+            match automaton.state(id) {
+                State::Match { .. } => return Ok(true),
+                State::ByteRange { trans } => {
+                    following.extend(trans.matches(text, at).then_some(trans.next))
+                }
+                State::Sparse(ranges) => following.extend(ranges.matches(text, at)),
+                State::Dense(table) => following.extend(table.matches(text, at)),
+                State::Look { look, next } => waiting
+                    .extend(automaton.look_matcher().matches(*look, text, at).then_some(*next)),
+                State::Union { alternates } => waiting.extend(alternates.iter()),
+                State::BinaryUnion { alt1, alt2 } => waiting.extend([alt1, alt2]),
+                State::Capture { next, .. } => waiting.push(*next),
+                State::Fail => {}
+            }
+        }
+        reached.drain(..).for_each(|id| is_reached[id.as_usize()] = false);
+        std::mem::swap(&mut waiting, &mut following);
+        at += 1;
+    }
+    Ok(false)
 }
 
 /// Whether the brackets of an expression pair up. Dialects differ in nearly all else.
@@ -100,6 +142,10 @@ fn translated(text: &str) -> String {
                 'b' if is_in_class => result.push_str("\\x08"),
                 'b' => result.push_str("(?-u:\\b)"),
                 'B' => result.push_str("(?-u:\\B)"),
+                letter @ ('p' | 'P' | 'u') if chars.as_str().starts_with('{') => {
+                    result.extend(['\\', letter]);
+                    result.extend(chars.next());
+                }
                 plain @ ('<' | '>') => result.push(plain),
                 other => result.extend(['\\', other]),
             },

@@ -62,7 +62,7 @@ impl<'a> Walk<'a> {
             holds(is_listed, json, "enum or const")?;
         }
         match json.shape() {
-            Shape::Number => number(node, json),
+            Shape::Number => number(node, json, &mut self.steps),
             Shape::String => self.string(node, json),
             Shape::Array => self.array(node, json),
             Shape::Object => self.object(node, json),
@@ -76,16 +76,16 @@ impl<'a> Walk<'a> {
         Ok(json.print(Style::Comparable))
     }
 
-    fn string(&self, node: &Node, json: Json<'a>) -> Outcome<'a> {
+    fn string(&mut self, node: &Node, json: Json<'a>) -> Outcome<'a> {
         if node.length != Count::default() {
             within(&node.length, json.text().chars().count(), json, ["minLength", "maxLength"])?;
         }
         let patterns = &self.schema.patterns;
-        match node.pattern.filter(|pattern| !patterns.is_match(*pattern, &json.text())) {
-            Some(pattern) => {
+        match node.pattern {
+            Some(pattern) if !patterns.is_match(pattern, &json.text(), &mut self.steps)? => {
                 Err(Wrong::Value(json, "expected the pattern {}", patterns.text(pattern)))
             }
-            None => Ok(()),
+            _ => Ok(()),
         }
     }
 
@@ -121,8 +121,7 @@ impl<'a> Walk<'a> {
             let declared = node.properties.get(&*name);
             let mut other = node.other_properties;
             for (pattern, inner) in &node.pattern_properties {
-                self.steps.scan(&name)?;
-                if self.schema.patterns.is_match(*pattern, &name) {
+                if self.schema.patterns.is_match(*pattern, &name, &mut self.steps)? {
                     self.check(*inner, value)?;
                     other = ANYTHING;
                 }
@@ -148,7 +147,11 @@ impl<'a> Walk<'a> {
         }
         for (keyword, choices, enough) in [("anyOf", &node.any_of, 1), ("oneOf", &node.one_of, 2)] {
             let mut fitting = 0;
-            for choice in choices {
+            let candidates = match &node.choices_by_value {
+                Some(index) if !choices.is_empty() => index.get(&self.comparable(json)?),
+                _ => Some(choices),
+            };
+            for choice in candidates.into_iter().flatten() {
                 fitting += usize::from(self.fits(*choice, json)?);
                 if fitting == enough {
                     break;
@@ -171,10 +174,13 @@ impl<'a> Walk<'a> {
     }
 }
 
-fn number<'a>(node: &Node, json: Json<'a>) -> Outcome<'a> {
+fn number<'a>(node: &Node, json: Json<'a>, steps: &mut Steps) -> Outcome<'a> {
     if node.minimum.is_none() && node.maximum.is_none() && node.multiple_of.is_none() {
         return Ok(());
     }
+    steps.take(
+        json.raw().len() / 2 + node.multiple_of.map_or(0, |divisor| divisor.bits() as usize),
+    )?;
     let number = json.number().unwrap_or_default();
     holds(node.minimum.is_none_or(|bound| (number, false) >= bound), json, "minimum")?;
     holds(node.maximum.is_none_or(|bound| (number, true) <= bound), json, "maximum")?;

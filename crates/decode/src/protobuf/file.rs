@@ -14,7 +14,7 @@ use protox::prost_reflect::{DescriptorPool, DynamicMessage, ReflectMessage};
 
 use super::built_in::{self, DESCRIPTOR};
 use super::print::{Order, print};
-use super::schema::Schema;
+use super::schema::{Schema, counts_entries};
 use super::simplify::guarded;
 use super::strict;
 use super::wire::{Item, Splitter};
@@ -88,7 +88,8 @@ impl Linker<'_> {
         self.add(OWN, file)?;
         let linked = self.pool.get_file_by_name(OWN).expect("the file was added").encode_to_vec();
         let descriptor = [without(&linked, &IMPORTS)?, imports.encode_to_vec()].concat();
-        let normal_form = print(&self.reflected(&descriptor)?, Order::Normal);
+        let order = if counts_entries(text) { Order::Declared } else { Order::Normal };
+        let normal_form = print(&self.reflected(&descriptor)?, order);
         let schema = Schema::link(self.files, text)?;
         Ok(File { schema, text: text.to_owned(), normal_form, descriptor: Some(descriptor) })
     }

@@ -100,6 +100,13 @@ impl<'a> Scope<'a> {
     }
 }
 
+/// Whether an index can mean two of these messages, by whether it counts the entries of maps.
+fn has_shifted_index(nested: &[Part]) -> bool {
+    let is_written = |message: &&Part| !message.is_map_entry();
+    let written = nested.iter().filter(is_written).count();
+    written > 1 && nested.iter().take_while(is_written).count() < written
+}
+
 fn implies(field: Part, message: Part) -> bool {
     is_group(field)
         || message.is_map_entry()
@@ -167,9 +174,7 @@ impl Printer {
 
     fn contents(&mut self, owner: Part, mut scope: Scope) {
         let mut fields = owner.parts("field");
-        let entry = scope.implied.iter().find(|(_, message)| message.is_map_entry());
-        let last = scope.plain.last_key_value();
-        self.has_shifted_index |= entry.zip(last).is_some_and(|(entry, last)| entry.0 < last.0);
+        self.has_shifted_index |= has_shifted_index(&owner.parts("nested_type"));
         if self.order == Order::Normal && scope.implied.values().all(|part| part.is_map_entry()) {
             fields.sort_by_cached_key(|field| field.number("number"));
             self.messages_before(usize::MAX, &mut scope);

@@ -20,8 +20,8 @@ use crate::error::SchemaError;
 use crate::limits::{MAX_NAME_BYTES, MAX_NAME_PARTS};
 use crate::source::Referenced;
 
-/// Ends a file that was printed from a descriptor, if an entry of a map precedes a nested message.
-/// Clients that send descriptors count such entries in a record's indexes, and others do not.
+/// Ends a file that was printed from a descriptor, if entries of maps make an index ambiguous.
+/// Python's and Go's clients send descriptors, and count such entries in a record's indexes.
 pub const COUNTS_ENTRIES: &str = "// The message indexes of records count the entries of maps.";
 
 /// The types of a file and of its references.
@@ -51,6 +51,8 @@ pub struct Message {
     oneofs: Vec<String>,
     /// The messages that the text declares inside this one.
     pub nested: Vec<usize>,
+    /// Those, and the entries of its maps.
+    pub nested_count: usize,
     pub is_map_entry: bool,
 }
 
@@ -182,7 +184,7 @@ impl Field {
 
 impl Linker {
     fn new(text: &str) -> Linker {
-        Linker { counts_entries: text.trim_end().ends_with(COUNTS_ENTRIES), ..Linker::default() }
+        Linker { counts_entries: counts_entries(text), ..Linker::default() }
     }
 
     fn add_file(&mut self, file: FileDescriptorProto) -> Result<(), SchemaError> {
@@ -216,6 +218,7 @@ impl Linker {
         for declared in messages {
             let full_name = full_name(scope, declared.name())?;
             let is_map_entry = is_map_entry(&declared);
+            let nested_count = declared.nested_type.len();
             let nested = self.add_types(&full_name, declared.nested_type, declared.enum_type)?;
             let id = self.schema.messages.len();
             // The parser makes an entry for each `map<K, V>`, which the text does not declare.
@@ -231,6 +234,7 @@ impl Linker {
                 required_fields: 0,
                 oneofs: declared.oneof_decl.into_iter().filter_map(|oneof| oneof.name).collect(),
                 nested,
+                nested_count,
                 is_map_entry,
             });
         }
@@ -280,6 +284,10 @@ fn declare(declared: FieldDescriptorProto, is_proto3: bool) -> Declared {
         oneof: declared.oneof_index,
     };
     Declared { field, type_name: declared.type_name, extendee: declared.extendee }
+}
+
+pub fn counts_entries(text: &str) -> bool {
+    text.trim_end().ends_with(COUNTS_ENTRIES)
 }
 
 /// A registry may write the entry of a map out, with its option.

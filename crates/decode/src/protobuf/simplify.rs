@@ -96,10 +96,17 @@ pub fn guarded(mut rest: &str) -> Result<String, SchemaError> {
             let line = text.matches('\n').count() + 1;
             return Err(SchemaError::too_large(format!("at line {line}: over {limit} {what}")));
         } else {
-            text.push_str(piece);
+            push_as_ascii(piece, &mut text);
         }
     }
     Ok(text)
+}
+
+/// Writes other bytes as escapes, because protox's lexer recurses for each character beyond ASCII.
+fn push_as_ascii(piece: &str, text: &mut String) {
+    for byte in piece.bytes() {
+        if byte.is_ascii() { text.push(byte.into()) } else { text.push_str(&format!("\\{byte:o}")) }
+    }
 }
 
 #[derive(Default)]
