@@ -21,6 +21,7 @@ mod offsets;
 mod producer;
 mod quorum;
 mod registry;
+pub mod schemas;
 mod security;
 mod share_consumer;
 mod share_groups;

@@ -16,6 +16,7 @@ mod moves;
 mod quotas;
 mod resend;
 mod reset;
+mod schemas;
 mod topics;
 mod transactions;
 mod users;
@@ -94,6 +95,9 @@ routes! {
     GET "transactions/holds" => transactions::holds, "";
     GET "transaction" => transactions::describe, "id skip limit";
     POST "transactions/abort" => transactions::abort, "id started";
+    GET "subjects" => schemas::list, "q skip limit";
+    GET "subject" => schemas::subject, "subject";
+    GET "schema" => schemas::version, "subject version";
     GET "moves" => moves::list, "q skip limit";
     POST "moves/cancel" => moves::cancel, "topic partition";
     POST "moves/cancel-all" => moves::cancel_all, "";

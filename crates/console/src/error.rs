@@ -4,6 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use millrace_client::ClientError;
+use millrace_client::schemas::SchemaFailure;
 use millrace_edge::Busy;
 use millrace_model::ErrorCode;
 use serde_json::json;
@@ -75,6 +76,20 @@ impl IntoResponse for Error {
 impl From<Busy> for Error {
     fn from(_: Busy) -> Error {
         Kind::Busy.because("The console is busy; try again in a moment.")
+    }
+}
+
+impl From<SchemaFailure> for Error {
+    fn from(failure: SchemaFailure) -> Error {
+        let kind = match &failure {
+            SchemaFailure::Client(error) => return Error::from(&**error),
+            SchemaFailure::Refused { status: 403, .. } => Kind::Denied,
+            SchemaFailure::Refused { status: 404, .. } => Kind::NotFound,
+            SchemaFailure::Refused { status: 429, .. } => Kind::Busy,
+            SchemaFailure::Refused { status: 500.., .. } => Kind::Unavailable,
+            _ => Kind::Invalid,
+        };
+        kind.because(format!("{failure}."))
     }
 }
 

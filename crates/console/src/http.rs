@@ -40,7 +40,7 @@ pub fn routes(state: &Arc<State>) -> Router {
         port: state.settings.port.number,
         features: vec![
             ("allow_changes", state.settings.allow_changes.into()),
-            ("schema_registry", state.registry.is_some().into()),
+            ("schema_registry", state.registry.is_external().into()),
         ],
     };
     login::protect(routes, state.logins.clone(), site)

@@ -170,9 +170,12 @@ pub const MAX_CURSOR_AGE: Duration = Duration::from_secs(15 * 60);
 pub const REGISTRY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Schemas that one request fetches. Binary data can look like many different schema ids.
 pub const MAX_SCHEMA_LOOKUPS: usize = 32;
+/// The subjects of a page whose newest versions are fetched at once.
+pub const PARALLEL_SUBJECTS: usize = 4;
 /// Cached schemas and failures.
 pub const MAX_SCHEMAS: usize = 512;
 /// The source text of the cached schemas.
 pub const MAX_SCHEMA_BYTES: usize = 8 << 20;
-/// How long the registry is not asked again for a schema that it failed to give.
+/// How long the registry is not asked again for a schema that it failed to give, or that it gave
+/// by one person's rights.
 pub const SCHEMA_RETRY: Duration = Duration::from_secs(30);

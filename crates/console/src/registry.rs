@@ -1,4 +1,4 @@
-//! Fetches and caches the schemas of a registry with Confluent's REST API.
+//! Fetches and caches the schemas of the brokers' own registry, or of the one that the settings name.
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -7,19 +7,22 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use millrace_client::schemas::SchemaFailure;
+use millrace_client::{ClientError, ClusterClient, path_segment};
 use millrace_decode::limits::MAX_ANSWER_BYTES;
 use millrace_decode::{Schema, SchemaId, Sources};
 use millrace_edge::Stores;
 use millrace_host::http::{HttpClient, HttpError};
 use millrace_host::{Host, Mutex};
-use millrace_model::Secret;
+use millrace_model::{Principal, Secret};
 use tokio::time::Instant;
 
 use crate::limits::{MAX_SCHEMA_BYTES, MAX_SCHEMAS, REGISTRY_TIMEOUT, SCHEMA_RETRY};
 use crate::settings::Settings;
 
-/// A schema, or why the registry did not give it.
-pub type Fetched = Result<Arc<Schema>, String>;
+/// A schema, or why the registry did not give it. `None` if the brokers' own registry lacks it or
+/// is not in use: the bytes may only look as if they named a schema.
+pub type Fetched = Result<Option<Arc<Schema>>, String>;
 
 /// A schema as a record names it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,12 +30,14 @@ pub struct Lookup {
     pub id: SchemaId,
     /// `TOPIC-key` or `TOPIC-value`. The registry finds the context of a number by it.
     pub subject: String,
+    /// The person by whose rights the brokers' own registry answers.
+    pub viewer: Option<Principal>,
 }
 
 /// The registry of the settings. No request can name another one.
 pub struct Registry {
     host: Host,
-    /// Servers of the same registry; at least one.
+    /// Servers of the same registry; none for the brokers' own.
     urls: Vec<String>,
     /// The place in `urls` of the server that is asked first.
     preferred: AtomicUsize,
@@ -43,13 +48,10 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// The registry, if the settings name one. Blocks. The error is a sentence for the operator.
-    pub fn open(host: &Host, settings: &Settings) -> Result<Option<Registry>, String> {
+    /// Blocks. The error is a sentence for the operator.
+    pub fn open(host: &Host, settings: &Settings) -> Result<Registry, String> {
         let urls = settings.registry_url.iter().flat_map(|list| list.split_terminator(','));
         let urls = Vec::from_iter(urls.map(|url| url.trim().trim_end_matches('/').to_owned()));
-        if urls.is_empty() {
-            return Ok(None);
-        }
         for url in &urls {
             HttpClient::new(host, url, None, REGISTRY_TIMEOUT, MAX_ANSWER_BYTES)
                 .map_err(|why| format!("Check millrace.console.schema.registry.url: {why}."))?;
@@ -57,30 +59,39 @@ impl Registry {
         let basic = |login: &Secret| format!("Basic {}", BASE64_STANDARD.encode(login.expose()));
         let has_tls = urls.iter().any(|url| url.starts_with("https:"));
         let trust = has_tls.then(|| Stores::open(host, settings.trust.clone()));
-        Ok(Some(Registry {
+        Ok(Registry {
             host: host.clone(),
             urls,
             preferred: AtomicUsize::new(0),
             authorization: settings.registry_login.as_ref().map(basic).map(Secret::new),
             trust: trust.transpose()?,
             cache: Mutex::default(),
-        }))
+        })
+    }
+
+    /// Whether the settings name a registry.
+    pub fn is_external(&self) -> bool {
+        !self.urls.is_empty()
     }
 
     /// The outcome of [`Registry::load`] for a schema, while it is kept.
     pub fn cached(&self, lookup: &Lookup) -> Option<Fetched> {
         let cache = self.cache.lock();
         let (_, at, fetched) = cache.iter().rfind(|(known, ..)| known == lookup)?;
-        (fetched.is_ok() || self.host.clock.now() - *at < SCHEMA_RETRY).then(|| fetched.clone())
+        let is_lasting = fetched.is_ok() && self.is_external();
+        (is_lasting || self.host.clock.now() - *at < SCHEMA_RETRY).then(|| fetched.clone())
     }
 
-    /// Fetches a schema into the cache.
-    pub async fn load(&self, lookup: Lookup) {
-        let fetched = match tokio::time::timeout(REGISTRY_TIMEOUT, self.fetch(&lookup)).await {
-            Ok(fetched) => fetched.map(Arc::new).map_err(|why| why.to_string()),
-            Err(_) => Err("the schema registry did not answer in time".to_owned()),
+    /// Fetches a schema into the cache. `client` has the login of the viewer.
+    pub async fn load(&self, client: &ClusterClient, lookup: Lookup) {
+        let fetched =
+            match tokio::time::timeout(REGISTRY_TIMEOUT, self.fetch(client, &lookup)).await {
+                Ok(fetched) => fetched.map_err(|why| why.to_string()),
+                Err(_) => Err("the schema registry did not answer in time".to_owned()),
+            };
+        let size = |fetched: &Fetched| {
+            if let Ok(Some(schema)) = fetched { schema.source_bytes() } else { 0 }
         };
-        let size = |fetched: &Fetched| fetched.as_ref().map_or(0, |schema| schema.source_bytes());
         let mut cache = self.cache.lock();
         cache.retain(|(known, ..)| *known != lookup);
         while cache.len() >= MAX_SCHEMAS
@@ -91,22 +102,46 @@ impl Registry {
         cache.push_back((lookup, self.host.clock.now(), fetched));
     }
 
-    async fn fetch(&self, lookup: &Lookup) -> Result<Schema, Box<dyn Error + Send + Sync>> {
+    async fn fetch(
+        &self,
+        client: &ClusterClient,
+        lookup: &Lookup,
+    ) -> Result<Option<Arc<Schema>>, Box<dyn Error + Send + Sync>> {
+        let sources = if self.is_external() {
+            self.fetch_external(lookup).await?
+        } else {
+            match client.schema_sources(&lookup.subject, lookup.id).await {
+                Err(SchemaFailure::Refused { status: 404 | 503, .. }) => return Ok(None),
+                Err(SchemaFailure::Client(error))
+                    if matches!(*error, ClientError::NeedsMillrace { .. }) =>
+                {
+                    return Ok(None);
+                }
+                sources => sources?,
+            }
+        };
+        Ok(Some(Arc::new(self.host.tasks.blocking(move || sources.compile()).await?)))
+    }
+
+    async fn fetch_external(
+        &self,
+        lookup: &Lookup,
+    ) -> Result<Sources, Box<dyn Error + Send + Sync>> {
         let mut sources = Sources::new(&self.get_schema(lookup).await?)?;
         while let Some(reference) = sources.missing() {
-            let subject = percent_encode(&reference.subject);
+            let subject = path_segment(&reference.subject);
             // Old records still need a version that was deleted since.
             let path = format!("subjects/{subject}/versions/{}?deleted=true", reference.version);
             sources.add(reference, &self.get(&path).await?)?;
         }
-        Ok(self.host.tasks.blocking(move || sources.compile()).await?)
+        Ok(sources)
     }
 
-    async fn get_schema(&self, Lookup { id, subject }: &Lookup) -> Result<Bytes, HttpError> {
+    async fn get_schema(&self, Lookup { id, subject, .. }: &Lookup) -> Result<Bytes, HttpError> {
         if let SchemaId::Guid(_) = id {
             return self.get(&format!("schemas/guids/{id}")).await;
         }
-        match self.get(&format!("schemas/ids/{id}?subject={}", percent_encode(subject))).await {
+        match self.get(&format!("schemas/ids/{id}?subject={}", path_segment(subject))).await {
             // The subject is a guess: a producer may name subjects after its types.
             Err(error) if matches!(error.status(), Some(403 | 404)) => {
                 self.get(&format!("schemas/ids/{id}")).await
@@ -144,12 +179,4 @@ impl Registry {
         let login = self.authorization.as_ref().map(|value| ("authorization", value.expose()));
         client.get_with(login.as_slice()).await
     }
-}
-
-fn percent_encode(segment: &str) -> String {
-    let encode = |byte: u8| match byte {
-        _ if byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) => char::from(byte).into(),
-        _ => format!("%{byte:02X}"),
-    };
-    segment.bytes().map(encode).collect()
 }

@@ -184,11 +184,11 @@ impl Search<'_> {
             let (scanned, _) = host.tasks.blocking(move || (scan.run(&filter, &clock), turn)).await;
             let allowed = MAX_SCHEMA_LOOKUPS - self.found.schema_lookups;
             let ids = Vec::from_iter(scanned.notes.missing_schemas.iter().take(allowed).cloned());
-            let Some(registry) = self.filter.registry.as_ref().filter(|_| !ids.is_empty()) else {
+            if ids.is_empty() {
                 return scanned;
-            };
+            }
             self.found.schema_lookups += ids.len();
-            join_all(ids.into_iter().map(|id| registry.load(id))).await;
+            join_all(ids.into_iter().map(|id| self.filter.registry.load(self.client, id))).await;
         }
     }
 

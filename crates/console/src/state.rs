@@ -25,7 +25,7 @@ pub struct State {
     /// The key for HTTPS.
     pub key: Option<PortTls>,
     pub logins: Arc<Logins>,
-    pub registry: Option<Arc<Registry>>,
+    pub registry: Arc<Registry>,
     pub cursors: Mutex<Cursors>,
     pub verdicts: Arc<Verdicts>,
     pub passes: Passes,
@@ -53,7 +53,7 @@ impl State {
                 CLIENT_ID,
                 &settings.trust,
             )?),
-            registry: Registry::open(&host, &settings)?.map(Arc::new),
+            registry: Arc::new(Registry::open(&host, &settings)?),
             cursors: Mutex::default(),
             verdicts: Arc::new(Verdicts::new(broker.clone())),
             passes: Passes::default(),

@@ -326,6 +326,22 @@ declare namespace Api {
     operation: string;
     permission: string;
   }
+  interface Schema {
+    version: number;
+    id: number;
+    guid: string;
+    type: "AVRO" | "PROTOBUF" | "JSON";
+    text: string;
+    references: { name: string; subject: string; version: number }[];
+  }
+
+  interface SubjectRow {
+    subject: string;
+    type: Schema["type"] | null;
+    version: number | null;
+    id: number | null;
+  }
+
   interface User {
     user: string;
     credentials: { mechanism: string; iterations: number }[];
@@ -351,6 +367,9 @@ declare namespace Api {
     "transactions/holds": Holds;
     transaction: Transaction;
     moves: Page<Move> & Progress & { moving: number };
+    subjects: Page<SubjectRow>;
+    subject: { versions: number[]; compatibility: string | null };
+    schema: Schema;
     quotas: Page<Quota>;
     configs: { items: Config[] };
     acls: Page<Acl>;

@@ -12,6 +12,7 @@ mod leases;
 mod limits;
 mod query;
 mod registry_port;
+mod schemas;
 mod settings;
 mod state;
 mod time;

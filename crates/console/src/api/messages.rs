@@ -29,7 +29,7 @@ const VIEWS: [(&str, View); 7] = [
 ];
 
 /// The next records of a search. Until `cursor` is null, the same query with it brings more.
-pub async fn search(Call { state, client, params, .. }: Call) -> Result<Value> {
+pub async fn search(Call { state, client, principal, params }: Call) -> Result<Value> {
     let order = params.choice("order", &[("newest", Order::Newest), ("oldest", Order::Oldest)])?;
     let start = start(&params)?;
     let limit = params.limit()?;
@@ -45,6 +45,7 @@ pub async fn search(Call { state, client, params, .. }: Call) -> Result<Value> {
         shown_bytes: if params.flag("full")? { FULL_BYTES } else { PREVIEW_BYTES },
         topic: params.text("topic")?.to_owned(),
         registry: state.registry.clone(),
+        viewer: (!state.registry.is_external()).then_some(principal),
     });
     let turn = Arc::new(state.searches.take().await?);
     let topic = client.fetch_topic(params.text("topic")?, false).await?;

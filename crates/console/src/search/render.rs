@@ -6,12 +6,13 @@ use std::sync::Arc;
 use millrace_decode::coordinator::Coordinator;
 use millrace_decode::limits::MAX_OUTPUT_BYTES;
 use millrace_decode::{self as decode, DecodeError, Decoded, Format, SchemaId};
+use millrace_model::Principal;
 use millrace_protocol::batch::Record;
 use serde_json::{Value, json};
 
 use super::query::{Content, Message, Path, Query};
 use crate::limits::{MAX_READ_HEADERS, MAX_SCHEMA_LOOKUPS, MAX_SHOWN_HEADERS, MAX_WARNINGS};
-use crate::registry::{Lookup, Registry};
+use crate::registry::{Fetched, Lookup, Registry};
 
 /// What a shown key, value or header counts besides its text.
 const PART_OVERHEAD_BYTES: usize = 128;
@@ -45,7 +46,9 @@ pub struct Filter {
     /// The most text of a key, of a value, of all headers, and of all columns.
     pub shown_bytes: usize,
     pub topic: String,
-    pub registry: Option<Arc<Registry>>,
+    pub registry: Arc<Registry>,
+    /// See [`Lookup::viewer`].
+    pub viewer: Option<Principal>,
 }
 
 /// The key or the value of a record.
@@ -230,6 +233,16 @@ impl Filter {
         })
     }
 
+    /// A cached schema. One that is not cached is noted, so that the search fetches it.
+    fn schema(&self, lookup: Lookup, notes: &mut Notes) -> Fetched {
+        self.registry.cached(&lookup).unwrap_or_else(|| {
+            if notes.missing_schemas.len() < MAX_SCHEMA_LOOKUPS {
+                notes.missing_schemas.insert(lookup);
+            }
+            Err(format!("one request fetches at most {MAX_SCHEMA_LOOKUPS} schemas"))
+        })
+    }
+
     /// The text of some bytes. If the view does not fit them, a guess and the reason.
     fn decode(
         &self,
@@ -239,9 +252,13 @@ impl Filter {
     ) -> (Decoded, Option<String>) {
         let reason = |error: DecodeError| error.to_string();
         let ending = if matches!(role, Role::Key) { "key" } else { "value" };
-        let lookup = |id| Lookup { id, subject: format!("{}-{ending}", self.topic) };
+        let lookup = |id| Lookup {
+            id,
+            subject: format!("{}-{ending}", self.topic),
+            viewer: self.viewer.clone(),
+        };
         let lookup = SchemaId::of(schema_header, bytes).map(lookup);
-        let decoded = match (view, self.registry.as_ref().zip(lookup)) {
+        let decoded = match (view, lookup) {
             (View::Text, _) => Ok(decode::text(bytes, max_bytes)),
             (View::Hex, _) => Ok(decode::binary(bytes, max_bytes)),
             (View::Json, _) => decode::json(bytes, max_bytes).map_err(reason),
@@ -253,17 +270,18 @@ impl Filter {
                 Role::Value { key } => owner.show_value(key, bytes, max_bytes).map_err(reason),
             },
             (View::Auto, None) => Ok(guess(bytes, max_bytes)),
-            (View::Auto, Some((registry, lookup))) => match registry.cached(&lookup) {
-                Some(schema) => schema.and_then(|schema| {
-                    schema.decode_with_header(schema_header, bytes, max_bytes).map_err(reason)
-                }),
-                None => {
-                    if notes.missing_schemas.len() < MAX_SCHEMA_LOOKUPS {
-                        notes.missing_schemas.insert(lookup);
+            (View::Auto, Some(lookup)) => {
+                let decoded = self.schema(lookup, notes).and_then(|schema| match schema {
+                    Some(schema) => {
+                        schema.decode_with_header(schema_header, bytes, max_bytes).map_err(reason)
                     }
-                    Err(format!("one request fetches at most {MAX_SCHEMA_LOOKUPS} schemas"))
-                }
-            },
+                    None => Ok(guess(bytes, max_bytes)),
+                });
+                // A long integer begins like the id of a schema.
+                let is_integer = !self.registry.is_external() && bytes.len() == size_of::<i64>();
+                decoded
+                    .or_else(|why| if is_integer { Ok(guess(bytes, max_bytes)) } else { Err(why) })
+            }
         };
         match decoded {
             Ok(decoded) => (decoded, None),

@@ -9,6 +9,7 @@ import { movesPage } from "./pages/moves.js";
 import { overviewPage } from "./pages/overview.js";
 import { quorumPage } from "./pages/quorum.js";
 import { quotasPage } from "./pages/quotas.js";
+import { schemasPage, subjectPage } from "./pages/schemas.js";
 import { topicPage } from "./pages/topic.js";
 import { topicsPage } from "./pages/topics.js";
 import { transactionPage, transactionsPage } from "./pages/transactions.js";
@@ -29,6 +30,14 @@ export const SECTIONS = [
   { path: "", title: "Overview", icon: "overview", key: "o", page: overviewPage },
   { path: "topics", title: "Topics", icon: "topic", key: "t", page: topicsPage, detail: topicPage },
   { path: "groups", title: "Groups", icon: "group", key: "g", page: groupsPage, detail: groupPage },
+  {
+    path: "schemas",
+    title: "Schemas",
+    icon: "schema",
+    key: "s",
+    page: schemasPage,
+    detail: subjectPage,
+  },
   {
     path: "transactions",
     title: "Transactions",

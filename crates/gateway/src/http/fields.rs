@@ -15,19 +15,10 @@ use super::limits::MAX_WRITTEN_RECORDS;
 #[derive(Clone, Copy)]
 pub struct Whole<N>(pub N);
 
-/// A field that names a schema. Only `null` is taken for it.
-pub enum NoSchema {}
-
 impl<'de, N: FromStr> Deserialize<'de> for Whole<N> {
     fn deserialize<D: Deserializer<'de>>(given: D) -> Result<Whole<N>, D::Error> {
         let text = <&RawValue>::deserialize(given)?.get().trim_matches('"');
         text.parse().map(Whole).map_err(|_| D::Error::custom("expected a whole number"))
-    }
-}
-
-impl<'de> Deserialize<'de> for NoSchema {
-    fn deserialize<D: Deserializer<'de>>(_: D) -> Result<NoSchema, D::Error> {
-        Err(D::Error::custom("the gateway takes no schemas; send encoded records as binary"))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use millrace_client::schemas::SchemaCache;
 use millrace_host::{Budget, Mutex, Reservation};
 use tokio::time::Instant;
 
@@ -31,6 +32,8 @@ pub struct State {
     pub cluster_id: Mutex<String>,
     /// When a principal last prepared a group for a topic.
     pub prepared_queues: Mutex<BTreeMap<[String; 3], Instant>>,
+    /// The schemas that callers have used.
+    pub schemas: SchemaCache,
     readers: Arc<Budget>,
     tails: Arc<Budget>,
 }
@@ -55,6 +58,7 @@ impl State {
             max_instances: (files / FILES_PER_SESSION).clamp(1, MAX_INSTANCES),
             tails: Budget::new(tails.min(settings.max_tails)),
             leases: Leases::default(),
+            schemas: SchemaCache::default(),
             cluster_id: Mutex::default(),
             prepared_queues: Mutex::default(),
             readers: Budget::new(fitting(READER_BYTES).min(MAX_READERS)),

@@ -1,5 +1,5 @@
 //! Version 2 of the interface that Confluent's REST proxy, Redpanda, Karapace and Strimzi's bridge
-//! share, with the formats `json` and `binary`. Formats that need a schema registry are refused.
+//! share, with the formats `json`, `binary`, `avro`, `protobuf` and `jsonschema`.
 
 mod consumers;
 mod format;

@@ -93,6 +93,9 @@ struct FormatArgs {
     /// How values are printed: the same
     #[arg(long, value_name = "CLASS")]
     value_deserializer: Option<String>,
+    /// Print keys and values that name a schema of the registry as JSON
+    #[arg(long)]
+    decode: bool,
     /// Print shutdown_complete at the end
     #[arg(long, hide = true)]
     enable_systest_events: bool,
@@ -147,7 +150,9 @@ impl FormatArgs {
         let properties = GivenProperties::read(self.formatter_config.as_ref())?;
         let mut properties =
             properties.with_arguments(&deserializers).with_arguments(&self.property);
-        let format = RecordFormat::new(&mut properties, formatter, self.output, skips_malformed)?;
+        let mut format =
+            RecordFormat::new(&mut properties, formatter, self.output, skips_malformed)?;
+        format.schemas = self.decode.then(Default::default);
         properties.warn_of_unused();
         Ok(format)
     }
@@ -213,7 +218,7 @@ async fn read(
         } else if idle_limit.is_some_and(|limit| idle_since.elapsed() >= limit) {
             break;
         }
-        if !printer.print(&polled, &mut reader)? {
+        if !printer.print(cluster, &polled, &mut reader).await? {
             break;
         }
     }
@@ -245,13 +250,19 @@ struct Printer {
 
 impl Printer {
     /// Prints records as far as they are wanted; false when the output is closed.
-    fn print(&mut self, records: &[ConsumerRecord], reader: &mut Reader) -> Result<bool, Failure> {
+    async fn print(
+        &mut self,
+        cluster: &ClusterClient,
+        records: &[ConsumerRecord],
+        reader: &mut Reader,
+    ) -> Result<bool, Failure> {
         for record in records {
             if self.left == Some(0) {
                 break;
             }
+            let decoded = self.format.decode(cluster, record).await?;
             self.printed += 1;
-            let line = self.format.line(record)?;
+            let line = self.format.line(record, decoded)?;
             if self.output.write_all(&line).is_err() {
                 return Ok(false);
             }

@@ -2,6 +2,7 @@
 //! `kafka-console-producer.sh`.
 
 mod lines;
+mod schemas;
 mod settings;
 
 use std::collections::VecDeque;
@@ -22,6 +23,7 @@ use crate::progress::Progress;
 use crate::properties::{GivenProperties, warn_of_options};
 use crate::stop::Stop;
 use lines::LineReader;
+use schemas::{Encoder, SchemaArgs};
 
 /// The most lines that are read ahead of the producer.
 const LINES_AHEAD: usize = 4096;
@@ -85,6 +87,8 @@ pub struct ProduceArgs {
     #[arg(long, hide = true)]
     line_reader: Option<String>,
     #[command(flatten)]
+    schemas: SchemaArgs,
+    #[command(flatten)]
     output: Output,
     #[command(flatten)]
     unused: UnusedOptions,
@@ -123,9 +127,13 @@ pub async fn run(args: ProduceArgs) -> Result<(), Failure> {
     }
     let mut given =
         GivenProperties::read(args.reader_config.as_ref())?.with_arguments(&args.property);
+    if args.schemas.key_schema.is_some() {
+        given.set_default("parse.key", true);
+    }
     let reader = LineReader::new(&mut given)?;
     given.warn_of_unused();
     let (cluster, options) = connect(&args)?;
+    let encoders = args.schemas.encoders(&cluster, &args.topic).await?;
     let producer = Producer::new(&cluster, options);
     // A topic that is not there yet is made where brokers do that, before the first line is read.
     if let Err(error) = cluster.wait_topic_ready(&args.topic, true).await {
@@ -133,7 +141,7 @@ pub async fn run(args: ProduceArgs) -> Result<(), Failure> {
     }
     let stop = Stop::on_signal();
     let mut pending = Pending::default();
-    let sent = stop.or(send_lines(&args, &reader, &producer, &mut pending)).await;
+    let sent = stop.or(send_lines(&args, &reader, &encoders, &producer, &mut pending)).await;
     // The lines before a malformed one, or before a signal, are still written.
     pending.settle_down_to(0).await?;
     args.output.json(&json!({"topic": args.topic, "records": pending.acknowledged}));
@@ -143,6 +151,7 @@ pub async fn run(args: ProduceArgs) -> Result<(), Failure> {
 async fn send_lines(
     args: &ProduceArgs,
     reader: &LineReader,
+    encoders: &[Encoder],
     producer: &Producer,
     pending: &mut Pending,
 ) -> Result<(), Failure> {
@@ -155,7 +164,12 @@ async fn send_lines(
             None => eprint!(">"),
         }
         let Some(line) = lines.recv().await else { break };
-        let record = reader.record(&line?, number)?;
+        let line = line?;
+        if !encoders.is_empty() && reader.is_blank(&line) {
+            continue;
+        }
+        let mut record = reader.record(&line, number)?;
+        encoders.iter().try_for_each(|encoder| encoder.encode(&mut record, number))?;
         pending.waiting.push_back(producer.send(&args.topic, record).await?);
         // A person learns of a refused record before the next prompt.
         pending.settle_down_to(if args.sync || is_typed { 0 } else { UNACKNOWLEDGED }).await?;

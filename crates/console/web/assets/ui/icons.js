@@ -7,6 +7,7 @@ const PATHS = {
   topic: "M12 3l9 5-9 5-9-5zM3 12.5l9 5 9-5M3 17l9 5 9-5",
   group: "M3 12h18M8 12V5h13M8 12v7h13M19 3l2 2-2 2M19 10l2 2-2 2M19 17l2 2-2 2",
   transaction: "M8 4H4v16h4M16 4h4v16h-4M8.5 12l2.5 3 4.5-6",
+  schema: "M5 3h10l4 4v14H5zM9 9h3M9 13h6M9 17h6",
   move: "M4 8h16M16 4l4 4-4 4M20 16H4M8 12l-4 4 4 4",
   gauge: "M5 19a9 9 0 1 1 14 0zM12 14l4-5",
   user: "M8 8a4 4 0 1 0 8 0a4 4 0 1 0-8 0M4 21c1-8 15-8 16 0",

@@ -74,14 +74,23 @@ export function preview(payload, wanted) {
   );
 }
 
-/** @param {Api.Payload} payload */
+/** @param {Pick<Api.Payload, "format" | "text">} payload */
 export function whole({ format, text }) {
   const plain = !isJson(format) || text.length > MAX_STYLED_CHARS;
   return h("pre", "", plain ? text : indented(text));
 }
 
-/** @param {string} json @returns {Leaf[]} */
-function indented(json) {
+/** @param {string} json */
+export function indentedText(json) {
+  return indented(json, (_, token) => token).join("");
+}
+
+/**
+ * @param {string} json
+ * @param {(style: string, token: string) => Leaf} styled
+ * @returns {Leaf[]}
+ */
+function indented(json, styled = (style, token) => h("span", style, token)) {
   let depth = 0;
   /** @param {number} step */
   const newline = (step) => {
@@ -93,7 +102,7 @@ function indented(json) {
     if (token === "}" || token === "]") return newline(-1) + token;
     if (token === ",") return token + newline(0);
     if (token === ":") return ": ";
-    if (!token.startsWith('"')) return h("span", "json-literal", token);
-    return h("span", tokens[index + 1] === ":" ? "json-name" : "json-string", token);
+    if (!token.startsWith('"')) return styled("json-literal", token);
+    return styled(tokens[index + 1] === ":" ? "json-name" : "json-string", token);
   });
 }

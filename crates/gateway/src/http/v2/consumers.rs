@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use millrace_client::{OffsetNotes, StartPosition};
+use millrace_client::{OffsetNotes, StartPosition, path_segment};
 use regex::RegexBuilder;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -59,8 +59,12 @@ pub async fn create(mut call: Call) -> Result<Response> {
     call.session.client.committed_offsets(&group).await?;
     let instance = Instance::new(call.session.client.with_own_connections(), options);
     Instances::insert(&call, &name, instance)?;
-    let base_uri =
-        format!("{}/consumers/{}/instances/{}", call.base_url(), escaped(&group), escaped(&name),);
+    let base_uri = format!(
+        "{}/consumers/{}/instances/{}",
+        call.base_url(),
+        path_segment(&group),
+        path_segment(&name),
+    );
     Ok(answer(PROXY_JSON, &json!({"instance_id": name, "base_uri": base_uri})))
 }
 
@@ -89,7 +93,7 @@ fn options(group: String, text: &dyn Fn(&str) -> Option<String>) -> Result<Optio
     };
     Ok(Options {
         group,
-        format: [Format::Binary, Format::Json][choice("format", &["binary", "json"])?],
+        format: Format::ALL[choice("format", &Format::NAMES)?],
         reset: resets[reset % resets.len()],
         commits_automatically: choice(commit_name, &["true", "false"])? == 0,
         read_committed: choice("isolation.level", &["read_uncommitted", "read_committed"])? == 1,
@@ -228,14 +232,4 @@ pub async fn committed(mut call: Call) -> Result<Response> {
 
 fn done((): ()) -> StatusCode {
     StatusCode::NO_CONTENT
-}
-
-/// A name as a part of a path.
-fn escaped(name: &str) -> String {
-    let escape = |byte: u8| match byte {
-        b'-' | b'.' | b'_' | b'~' => char::from(byte).to_string(),
-        _ if byte.is_ascii_alphanumeric() => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    name.bytes().map(escape).collect()
 }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_client::schemas::Schemas;
 use millrace_client::{
     ClassicOptions, ClientError, ClusterClient, Consumer, ConsumerOptions, ConsumerRecord,
     GroupConsumer, GroupOptions, GroupProtocol, OffsetNotes, Rebalance, StartPosition,
@@ -224,7 +225,12 @@ impl Instance {
     }
 
     /// The next records, up to the one that reaches `max_bytes`. Waits up to `wait` for the first.
-    pub async fn poll(&mut self, wait: Duration, max_bytes: usize) -> Result<Vec<ConsumerRecord>> {
+    pub async fn poll(
+        &mut self,
+        schemas: &Schemas<'_>,
+        wait: Duration,
+        max_bytes: usize,
+    ) -> Result<Vec<ConsumerRecord>> {
         self.commit_automatically().await?;
         self.keep_membership().await?;
         let waits_until = self.now() + wait;
@@ -248,13 +254,14 @@ impl Instance {
             }
             match polled {
                 Ok(Some(record)) => {
+                    let record = self.options.format.trimmed(record);
                     let was_short = self.ready.is_empty() || bytes < self.options.min_bytes;
                     bytes += size(&record);
                     if was_short && bytes >= self.options.min_bytes {
                         // An answer that is large enough waits only briefly for further records.
                         deadline = self.now() + INSTANCE_FETCH_WAIT;
                     }
-                    self.ready.push(ConsumerRecord { headers: Vec::new(), ..record });
+                    self.ready.push(record);
                 }
                 Ok(None) if bytes < self.options.min_bytes => self.forget_revoked(),
                 _ if !self.ready.is_empty() => break,
@@ -274,9 +281,8 @@ impl Instance {
             }
         }
         self.forget_revoked();
-        let readable = self.options.format.count_readable(&self.ready)?;
-        let held_back = self.ready.split_off(readable);
-        let records = std::mem::replace(&mut self.ready, held_back);
+        let records = self.options.format.readable(schemas, &self.ready).await?;
+        self.ready = self.ready.split_off(records.len());
         for record in &records {
             self.note_use(&record.topic, record.partition);
             self.uncommitted.insert((record.topic.clone(), record.partition), record.offset.next());
@@ -438,9 +444,10 @@ pub async fn topic_names(client: &ClusterClient) -> std::result::Result<Vec<Stri
         .collect())
 }
 
-/// The bytes of a record's key and value.
+/// The bytes of a record's key and value, and of the headers that it has kept.
 pub fn size(record: &ConsumerRecord) -> usize {
-    [&record.key, &record.value].into_iter().flatten().map(|part| part.len()).sum()
+    let headers = record.headers.iter().map(|(_, value)| value);
+    [&record.key, &record.value].into_iter().chain(headers).flatten().map(|part| part.len()).sum()
 }
 
 /// An automatic commit that a rebalance prevents is no error.

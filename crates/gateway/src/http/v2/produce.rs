@@ -2,8 +2,9 @@
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use bytes::Bytes;
+use millrace_client::schemas::{RecordPart, SchemaChoice};
 use millrace_client::{ProducerRecord, SendResult};
+use millrace_decode::SchemaId;
 use millrace_model::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -13,8 +14,9 @@ use super::metadata::partition_in_path;
 use crate::http::call::{Call, PROXY_JSON, answer, parse};
 use crate::http::compact::Role;
 use crate::http::error::{Error, Result};
-use crate::http::fields::{NoSchema, Whole, up_to_limit};
+use crate::http::fields::{Whole, up_to_limit};
 use crate::http::limits::{MAX_WRITTEN_RECORDS, RECORD_OVERHEAD_BYTES};
+use crate::http::schemas;
 use crate::http::write::{check_target, no_partition, write};
 
 #[derive(Deserialize)]
@@ -22,14 +24,10 @@ use crate::http::write::{check_target, no_partition, write};
 struct Request<'a> {
     #[serde(borrow, deserialize_with = "up_to_limit")]
     records: Vec<Given<'a>>,
-    #[serde(rename = "key_schema")]
-    _key_schema: Option<NoSchema>,
-    #[serde(rename = "key_schema_id")]
-    _key_schema_id: Option<NoSchema>,
-    #[serde(rename = "value_schema")]
-    _value_schema: Option<NoSchema>,
-    #[serde(rename = "value_schema_id")]
-    _value_schema_id: Option<NoSchema>,
+    key_schema: Option<String>,
+    key_schema_id: Option<Whole<u32>>,
+    value_schema: Option<String>,
+    value_schema_id: Option<Whole<u32>>,
 }
 
 /// A misspelt field would write an empty record.
@@ -47,7 +45,7 @@ struct Given<'a> {
     headers: Vec<Header<'a>>,
 }
 
-/// A header, whose value is in base64 in both formats.
+/// A header, whose value is in base64 in all formats.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Header<'a> {
@@ -59,8 +57,8 @@ struct Header<'a> {
 #[derive(Serialize)]
 struct Written {
     offsets: Vec<Outcome>,
-    key_schema_id: (),
-    value_schema_id: (),
+    key_schema_id: Option<u32>,
+    value_schema_id: Option<u32>,
 }
 
 #[derive(Default, Serialize)]
@@ -76,14 +74,17 @@ struct Outcome {
 pub async fn produce(mut call: Call) -> Result<Response> {
     let topic = call.name("topic")?;
     let format = Format::of_media_type(&call.media_type()).ok_or_else(|| {
-        let types = [Format::Json, Format::Binary].map(Format::media_type).join(" or ");
+        let types = Format::ALL.map(Format::media_type).join(" or ");
         Error::new(415, format!("Send records as {types}."))
     })?;
     let partition = partition_in_path(&call)?;
     let body = call.body().await?;
     // Keys and values are copies.
     call.charge(body.len())?;
-    let records = read(&body, format, partition)?;
+    let request: Request<'_> = parse(&body)?;
+    let key_schema = choice(format, request.key_schema, request.key_schema_id)?;
+    let value_schema = choice(format, request.value_schema, request.value_schema_id)?;
+    let mut records = read(request.records, format, partition)?;
     let parts = records.iter().map(|record| 1 + record.headers.len()).sum::<usize>();
     call.charge(parts * RECORD_OVERHEAD_BYTES)?;
     let named = || records.iter().filter_map(|record| record.partition);
@@ -91,6 +92,10 @@ pub async fn produce(mut call: Call) -> Result<Response> {
         return Err(no_partition(&topic, index));
     }
     check_target(&call.session.client, &topic, named().max()).await?;
+    let key_schema_id =
+        encode(&mut call, format, RecordPart::Key, key_schema, &mut records).await?;
+    let value_schema_id =
+        encode(&mut call, format, RecordPart::Value, value_schema, &mut records).await?;
     let outcomes =
         write(&call.session, &topic, records.len(), &|place| records[place].clone()).await;
     let failure = outcomes.iter().find_map(|outcome| outcome.as_ref().err());
@@ -100,15 +105,67 @@ pub async fn produce(mut call: Call) -> Result<Response> {
         None => StatusCode::OK,
     };
     let offsets = outcomes.iter().map(describe).collect();
-    let mut response =
-        answer(PROXY_JSON, &Written { offsets, key_schema_id: (), value_schema_id: () });
+    let mut response = answer(PROXY_JSON, &Written { offsets, key_schema_id, value_schema_id });
     *response.status_mut() = status;
     Ok(response)
 }
 
+/// The schema that a request names for its keys or its values. An id wins over a text.
+fn choice(
+    format: Format,
+    text: Option<String>,
+    id: Option<Whole<u32>>,
+) -> Result<Option<SchemaChoice>> {
+    match (format, id, text) {
+        (_, None, None) => Ok(None),
+        (Format::Schema(_), Some(Whole(id)), _) => Ok(Some(SchemaChoice::Id(SchemaId::Number(id)))),
+        (Format::Schema(kind), None, Some(text)) => Ok(Some(SchemaChoice::Text(kind, text))),
+        _ => {
+            let advice = "name avro, protobuf or jsonschema in the Content-Type";
+            Err(Error::new(422, format!("The formats json and binary take no schemas; {advice}.")))
+        }
+    }
+}
+
+/// Replaces the JSON of all keys or all values by the bytes of their schema, and returns its id.
+async fn encode(
+    call: &mut Call,
+    format: Format,
+    part: RecordPart,
+    choice: Option<SchemaChoice>,
+    records: &mut [ProducerRecord],
+) -> Result<Option<u32>> {
+    let Format::Schema(kind) = format else { return Ok(None) };
+    let subject = part.subject(&call.name("topic")?);
+    let schema = match choice {
+        Some(choice) => Some(schemas::find(call, &subject, choice, Some(kind)).await?),
+        None => None,
+    };
+    let name = part.name();
+    let mut total = 0;
+    for (place, record) in records.iter_mut().enumerate() {
+        let (given, code) = match part {
+            RecordPart::Key => (&mut record.key, 42201),
+            RecordPart::Value => (&mut record.value, 42202),
+        };
+        let Some(bytes) = given else { continue };
+        let place = format!("records[{place}].{name}");
+        let lacks =
+            || Error::new(code, format!("{place} needs {name}_schema or {name}_schema_id."));
+        *bytes = schemas::encode(schema.as_ref().ok_or_else(lacks)?, bytes, &place).await?;
+        total += bytes.len();
+        call.check_size("body with its defaults", total)?;
+        call.charge(bytes.len())?;
+    }
+    Ok(schema.map(|schema| schema.id))
+}
+
 /// The records of a body, all checked.
-fn read(body: &Bytes, format: Format, partition: Option<i32>) -> Result<Vec<ProducerRecord>> {
-    let Request { records, .. } = parse(body)?;
+fn read(
+    records: Vec<Given<'_>>,
+    format: Format,
+    partition: Option<i32>,
+) -> Result<Vec<ProducerRecord>> {
     if !(1..=MAX_WRITTEN_RECORDS).contains(&records.len()) {
         let status = if records.is_empty() { 422 } else { 413 };
         return Err(Error::new(status, format!("Send 1 to {MAX_WRITTEN_RECORDS} records.")));

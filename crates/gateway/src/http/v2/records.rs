@@ -17,6 +17,7 @@ use crate::http::error::{Error, Result};
 use crate::http::limits::{
     FETCH_BYTES, INSTANCE_FETCH_WAIT, MAX_PAGE_BYTES, MAX_PAGE_RECORDS, MAX_WAIT, PAGE_TIME,
 };
+use crate::http::schemas::registry;
 
 #[derive(Serialize)]
 struct Record<'a> {
@@ -35,13 +36,14 @@ pub async fn of_instance(call: Call) -> Result<Response> {
     let (format, media_type) = form(&call, &[instance.options.format])?;
     let (wait, max_bytes) = bounds(&call, instance.options.wait)?;
     call.state.check_answer_memory(&call.caller)?;
-    let polled = Instances::unless_outdated(&call, Box::pin(instance.poll(wait, max_bytes)).await)?;
+    let polled = Box::pin(instance.poll(&registry(&call), wait, max_bytes)).await;
+    let polled = Instances::unless_outdated(&call, polled)?;
     Ok(answer(&call, format, media_type, &polled))
 }
 
 /// `GET /topics/T/partitions/P/records`, as Redpanda's proxy has it: one fetch of committed records.
 pub async fn of_partition(call: Call) -> Result<Response> {
-    let (format, media_type) = form(&call, &[Format::Binary, Format::Json])?;
+    let (format, media_type) = form(&call, &Format::ALL)?;
     let (wait, max_bytes) = bounds(&call, Duration::from_secs(1))?;
     let offset = call
         .number("offset")?
@@ -64,8 +66,9 @@ pub async fn of_partition(call: Call) -> Result<Response> {
         let before = consumer.position(&topic.name, index);
         match Box::pin(consumer.next()).await {
             Ok(Some(record)) => {
+                let record = format.trimmed(record);
                 bytes += size(&record);
-                records.push(ConsumerRecord { headers: Vec::new(), ..record });
+                records.push(record);
                 if bytes >= max_bytes || records.len() == MAX_PAGE_RECORDS || consumer.is_drained()
                 {
                     break;
@@ -83,7 +86,7 @@ pub async fn of_partition(call: Call) -> Result<Response> {
             }
         }
     }
-    records.truncate(format.count_readable(&records)?);
+    let records = format.readable(&registry(&call), &records).await?;
     Ok(answer(&call, format, media_type, &records))
 }
 

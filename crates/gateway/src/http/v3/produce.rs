@@ -109,9 +109,14 @@ impl RecordStream {
             }
             if let Some(text) = self.splitter.take()? {
                 self.call.check_size("record", text.len())?;
-                let record = Record::read(text, self.call.state.logins.host.clock.wall());
+                let record = match Record::read(&self.call, text).await {
+                    // Each further record would wait for the registry as long.
+                    Err(error) if error.is_temporary() => return Err(error),
+                    record => record,
+                };
                 let headers = record.as_ref().map_or(0, |record| record.content.headers.len());
-                let cost = text.len() + (1 + headers) * RECORD_OVERHEAD_BYTES;
+                let size = record.as_ref().map_or(0, Record::size).max(text.len());
+                let cost = size + (1 + headers) * RECORD_OVERHEAD_BYTES;
                 self.call.charge(cost)?;
                 bytes += cost;
                 batch.push(record);

@@ -1,7 +1,9 @@
 //! How a record is printed (Kafka class `DefaultMessageFormatter`).
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use millrace_client::ConsumerRecord;
+use millrace_client::schemas::{RecordPart, SchemaCache, Schemas};
+use millrace_client::{ClusterClient, ConsumerRecord};
+use millrace_decode::Notation;
 use serde_json::{Value, json};
 
 use super::formatter::{Formatter, coordinator_record};
@@ -32,7 +34,19 @@ pub(super) struct RecordFormat {
     headers_type: DataType,
     /// Whether a record that is not of its type is left out; otherwise it ends the command.
     skips_malformed: bool,
+    /// Present with `--decode`.
+    pub(super) schemas: Option<SchemaCache>,
 }
+
+/// The JSON of a key and a value that have a schema.
+#[derive(Default)]
+pub(super) struct Texts {
+    key: Option<String>,
+    value: Option<String>,
+}
+
+/// The texts of a record, or why the record is malformed.
+type Decoded = Result<Texts, String>;
 
 /// The type of a key or value, as its deserializer names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,18 +94,49 @@ impl RecordFormat {
             value_type: DataType::take(given, "value.deserializer")?,
             headers_type: DataType::take(given, "headers.deserializer")?,
             skips_malformed,
+            schemas: None,
         })
     }
 
+    /// Reads the printed parts of a record by their schemas, unless they have a deserializer.
+    ///
+    /// # Errors
+    /// If the registry refuses or does not answer. No record is skipped or rejected for that.
+    pub(super) async fn decode(
+        &self,
+        client: &ClusterClient,
+        record: &ConsumerRecord,
+    ) -> Result<Decoded, Failure> {
+        let mut texts = Texts::default();
+        let Some(cache) = &self.schemas else { return Ok(Ok(texts)) };
+        let schemas = Schemas { client, cache, caller: "" };
+        for (part, is_printed, data_type, text) in [
+            (RecordPart::Key, self.key, self.key_type, &mut texts.key),
+            (RecordPart::Value, self.value, self.value_type, &mut texts.value),
+        ] {
+            if (is_printed || self.output.is_json()) && data_type == DataType::Bytes {
+                *text = match schemas.to_json(record, part, Notation::Plain).await {
+                    Ok(json) => json,
+                    Err(why) if why.is_of_record() => {
+                        return Ok(Err(format!("its {}: {why}", part.name())));
+                    }
+                    Err(why) => return Err(Failure::new(format!("{}: {why}", place(record)))),
+                };
+            }
+        }
+        Ok(Ok(texts))
+    }
+
     /// A record as it is printed, its line end included.
-    pub(super) fn line(&self, record: &ConsumerRecord) -> Result<Vec<u8>, Failure> {
-        match self.formatted(record) {
+    pub(super) fn line(
+        &self,
+        record: &ConsumerRecord,
+        decoded: Decoded,
+    ) -> Result<Vec<u8>, Failure> {
+        match decoded.and_then(|texts| self.formatted(record, texts)) {
             Ok(line) => Ok(line),
             Err(why) => {
-                let topic = &record.topic;
-                let partition = record.partition;
-                let offset = record.offset;
-                let message = format!("{topic}-{partition} at offset {offset}: {why}");
+                let message = format!("{}: {why}", place(record));
                 if !self.skips_malformed {
                     return Err(Failure::new(message));
                 }
@@ -101,7 +146,7 @@ impl RecordFormat {
         }
     }
 
-    fn formatted(&self, record: &ConsumerRecord) -> Result<Vec<u8>, String> {
+    fn formatted(&self, record: &ConsumerRecord, texts: Texts) -> Result<Vec<u8>, String> {
         Ok(match self.formatter {
             Formatter::NoOp => Vec::new(),
             Formatter::Coordinator(types) => {
@@ -111,12 +156,13 @@ impl RecordFormat {
                 text.map(|text| text + end).unwrap_or_default().into_bytes()
             }
             Formatter::Default if self.output.is_json() => {
-                format!("{}\n", self.json(record)?).into_bytes()
+                json_line(&self.json(record)?, &texts).into_bytes()
             }
-            Formatter::Default => {
-                [&self.parts(record)?.join(&self.key_separator[..]), &self.line_separator[..]]
-                    .concat()
-            }
+            Formatter::Default => [
+                &self.parts(record, texts)?.join(&self.key_separator[..]),
+                &self.line_separator[..],
+            ]
+            .concat(),
         })
     }
 
@@ -139,7 +185,7 @@ impl RecordFormat {
         Ok(document)
     }
 
-    fn parts(&self, record: &ConsumerRecord) -> Result<Vec<Vec<u8>>, String> {
+    fn parts(&self, record: &ConsumerRecord, texts: Texts) -> Result<Vec<Vec<u8>>, String> {
         let mut parts: Vec<Vec<u8>> = Vec::new();
         if self.timestamp {
             let kind = if record.is_append_time { "LogAppendTime" } else { "CreateTime" };
@@ -163,11 +209,15 @@ impl RecordFormat {
         if self.headers {
             parts.push(self.headers(record)?);
         }
-        if self.key {
-            parts.push(self.text(record.key.as_deref(), self.key_type)?);
-        }
-        if self.value {
-            parts.push(self.text(record.value.as_deref(), self.value_type)?);
+        for (is_printed, json, bytes, data_type) in [
+            (self.key, texts.key, &record.key, self.key_type),
+            (self.value, texts.value, &record.value, self.value_type),
+        ] {
+            match json {
+                _ if !is_printed => {}
+                Some(json) => parts.push(json.into_bytes()),
+                None => parts.push(self.text(bytes.as_deref(), data_type)?),
+            }
         }
         Ok(parts)
     }
@@ -190,6 +240,21 @@ impl RecordFormat {
             None => Ok(self.null_literal.clone()),
         }
     }
+}
+
+fn place(record: &ConsumerRecord) -> String {
+    format!("{}-{} at offset {}", record.topic, record.partition, record.offset)
+}
+
+/// The texts are not parsed again, so their numbers keep all digits and their fields their order.
+fn json_line(document: &Value, texts: &Texts) -> String {
+    let members = document.as_object().into_iter().flatten().map(|(name, value)| {
+        match (name.as_str(), &texts.key, &texts.value) {
+            ("key", Some(json), _) | ("value", _, Some(json)) => format!("\"{name}\":{json}"),
+            _ => format!("\"{name}\":{value}"),
+        }
+    });
+    format!("{{{}}}\n", Vec::from_iter(members).join(","))
 }
 
 impl DataType {
@@ -260,7 +325,7 @@ mod tests {
             value: Some(Bytes::from_static(value)),
             headers: Vec::new(),
         };
-        let line = format.line(&record).map_err(|failure| failure.message)?;
+        let line = format.line(&record, Ok(Texts::default())).map_err(|failure| failure.message)?;
         Ok(String::from_utf8(line).unwrap())
     }
 

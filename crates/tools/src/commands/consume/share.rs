@@ -142,7 +142,7 @@ async fn read(
             records = reader.poll() => records?,
         };
         reader.warn_of_unconfirmed();
-        if !printer.print(&records, reader)? {
+        if !printer.print(&records, reader).await? {
             break;
         }
         if !records.is_empty() {
@@ -154,16 +154,17 @@ async fn read(
 
 impl Printer {
     /// Prints and acknowledges records as far as they are wanted; false when the output is closed.
-    fn print(
+    async fn print(
         &mut self,
         records: &[ConsumerRecord],
         reader: &mut ShareReader,
     ) -> Result<bool, Failure> {
-        let mut output = std::io::stdout().lock();
+        let mut output = std::io::stdout();
         for record in records.iter().take(self.left) {
+            let decoded = self.format.decode(&reader.cluster, record).await?;
             self.printed += 1;
             self.left -= 1;
-            let verdict = match self.format.line(record) {
+            let verdict = match self.format.line(record, decoded) {
                 Ok(line) if output.write_all(&line).and_then(|()| output.flush()).is_err() => {
                     return Ok(false);
                 }

@@ -60,6 +60,11 @@ impl LineReader {
         same.map_or(Ok(()), |message| Err(Failure::new(message)))
     }
 
+    /// Whether a line has only spaces, and does not stand for null.
+    pub(super) fn is_blank(&self, line: &[u8]) -> bool {
+        line.trim_ascii().is_empty() && self.or_null(line).is_some()
+    }
+
     pub(super) fn record(&self, line: &[u8], number: u64) -> Result<ProducerRecord, Failure> {
         let mut rest = line;
         let mut record = ProducerRecord::default();

@@ -1,0 +1,325 @@
+//! Writes and reads keys and values by the schemas of the brokers' registry.
+//!
+//! Each look-up is made with the caller's login. Callers may share a [`SchemaCache`], in which each
+//! finds only what the registry has shown to that caller.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_decode::{DecodeError, Definition, Misfit, Notation, SchemaId, SchemaType, Sources};
+use millrace_host::Mutex;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::cluster::ClusterClient;
+use crate::consumer::ConsumerRecord;
+use crate::error::ClientError;
+use crate::registry::path_segment;
+
+/// The memory of a cache. A cache that would exceed it begins anew.
+const CACHE_BYTES: usize = 16 << 20;
+/// How long a withdrawn right or a deletion goes unnoticed.
+const LIFETIME: Duration = Duration::from_secs(10);
+/// How long a subject's new version goes unnoticed.
+const LATEST_LIFETIME: Duration = Duration::from_secs(1);
+
+/// Why a schema cannot be had, or a record cannot be converted.
+#[derive(Debug, thiserror::Error)]
+pub enum SchemaFailure {
+    /// No broker answered.
+    #[error(transparent)]
+    Client(Box<ClientError>),
+    /// The registry answered with an error.
+    #[error("{message}")]
+    Refused {
+        /// The HTTP status.
+        status: u16,
+        /// The registry's sentence.
+        message: String,
+    },
+    /// The registry's schema cannot be parsed.
+    #[error(transparent)]
+    Unusable(#[from] DecodeError),
+    /// The record does not fit the schema.
+    #[error(transparent)]
+    Misfit(#[from] Misfit),
+}
+
+impl SchemaFailure {
+    /// Whether the record is at fault, and neither the cluster nor the caller's rights.
+    pub fn is_of_record(&self) -> bool {
+        !matches!(self, Self::Client(_) | Self::Refused { status: ..404 | 405.., .. })
+    }
+}
+
+/// The key or the value of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordPart {
+    /// The key.
+    Key,
+    /// The value.
+    Value,
+}
+
+impl RecordPart {
+    /// The key, and then the value.
+    pub const BOTH: [RecordPart; 2] = [RecordPart::Key, RecordPart::Value];
+
+    /// `key` or `value`.
+    pub fn name(self) -> &'static str {
+        if self == RecordPart::Key { "key" } else { "value" }
+    }
+
+    /// The header in which a record names the schema of this part.
+    pub fn schema_header(self, record: &ConsumerRecord) -> Option<&(String, Option<Bytes>)> {
+        let name = if self == RecordPart::Key { "__key_schema_id" } else { "__value_schema_id" };
+        record.headers.iter().rfind(|(known, _)| known == name)
+    }
+
+    /// The subject that serializers use by default.
+    pub fn subject(self, topic: &str) -> String {
+        format!("{topic}-{}", self.name())
+    }
+}
+
+/// How a caller names a schema of a subject.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SchemaChoice {
+    /// The schema may belong to another subject too.
+    Id(SchemaId),
+    /// A version of the subject.
+    Version(u32),
+    /// The subject's newest version.
+    Latest,
+    /// This text, which is registered if the subject lacks it.
+    Text(SchemaType, String),
+}
+
+/// A schema of the registry.
+#[derive(Debug)]
+pub struct RegisteredSchema {
+    /// What records name it by.
+    pub id: u32,
+    /// A subject that has it.
+    pub subject: String,
+    /// Its version in that subject.
+    pub version: u32,
+    /// The parsed schema.
+    pub definition: Definition,
+    /// What the registry said. While it says the same, nothing is parsed again.
+    answer: Vec<u8>,
+}
+
+/// The caller, the subject, and the schema that was asked for.
+type Question = (String, String, SchemaChoice);
+
+/// Schemas that were fetched lately.
+#[derive(Default)]
+pub struct SchemaCache {
+    kept: Mutex<Kept>,
+    /// Parsing takes many times the memory of a schema, so one is parsed at a time.
+    parser: Arc<tokio::sync::Mutex<()>>,
+}
+
+#[derive(Default)]
+struct Kept {
+    /// With the times at which they expire.
+    answers: BTreeMap<Question, (Instant, Arc<RegisteredSchema>)>,
+    /// Of all that was added since the cache was empty.
+    bytes: usize,
+}
+
+/// The registry as one caller sees it.
+pub struct Schemas<'a> {
+    /// Has the caller's login.
+    pub client: &'a ClusterClient,
+    /// Keeps what the registry answers.
+    pub cache: &'a SchemaCache,
+    /// Tells the users of `cache` apart.
+    pub caller: &'a str,
+}
+
+impl Schemas<'_> {
+    /// Fetches a schema with its references, unless it is cached.
+    ///
+    /// # Errors
+    /// If the registry lacks the schema, refuses the caller, or does not answer.
+    pub async fn find(
+        &self,
+        subject: &str,
+        choice: SchemaChoice,
+    ) -> Result<Arc<RegisteredSchema>, SchemaFailure> {
+        let clock = &self.client.host().clock;
+        let question = (self.caller.to_owned(), subject.to_owned(), choice);
+        let cached = self.cache.kept.lock().answers.get(&question).cloned();
+        let known = match cached {
+            Some((expiry, schema)) if clock.now() < expiry => return Ok(schema),
+            cached => cached.map(|(_, schema)| schema),
+        };
+        let fetched = Box::pin(self.fetch(subject, &question.2, known.clone())).await;
+        // While the registry has no leader, records flow with the schemas that are known.
+        let is_down = matches!(fetched, Err(SchemaFailure::Refused { status: 500.., .. }));
+        let schema = known.filter(|_| is_down).map_or(fetched, Ok)?;
+        let (lifetime, text_bytes) = match &question.2 {
+            SchemaChoice::Latest if !is_down => (LATEST_LIFETIME, 0),
+            SchemaChoice::Text(_, text) => (LIFETIME, text.len()),
+            _ => (LIFETIME, 0),
+        };
+        let mut kept = self.cache.kept.lock();
+        if !kept.answers.get(&question).is_some_and(|(_, old)| Arc::ptr_eq(old, &schema)) {
+            let bytes =
+                schema.definition.weight() + schema.answer.len() + text_bytes + subject.len();
+            if kept.bytes + bytes > CACHE_BYTES {
+                *kept = Kept::default();
+            }
+            kept.bytes += bytes;
+        }
+        kept.answers.insert(question, (clock.now() + lifetime, schema.clone()));
+        Ok(schema)
+    }
+
+    async fn fetch(
+        &self,
+        subject: &str,
+        choice: &SchemaChoice,
+        known: Option<Arc<RegisteredSchema>>,
+    ) -> Result<Arc<RegisteredSchema>, SchemaFailure> {
+        let answer = schema_answer(self.client, subject, choice).await?;
+        if let Some(unchanged) = known.filter(|known| known.answer == answer) {
+            return Ok(unchanged);
+        }
+        let sources = with_references(self.client, Sources::with_all_references(&answer)?).await?;
+        let turn = self.cache.parser.clone().lock_owned().await;
+        let parse = move || (Definition::of_sources(&sources), turn);
+        let definition = self.client.host().tasks.blocking(parse).await.0?;
+        let fields = parsed(&answer);
+        Ok(Arc::new(RegisteredSchema {
+            id: number(&fields, "id")?,
+            subject: fields["subject"].as_str().unwrap_or(subject).to_owned(),
+            version: number(&fields, "version")?,
+            definition,
+            answer: answer.to_vec(),
+        }))
+    }
+
+    /// A key or value as JSON. `None` if it is null, or names no schema.
+    ///
+    /// # Errors
+    /// As [`Schemas::find`], or if the bytes do not fit their schema.
+    pub async fn to_json(
+        &self,
+        record: &ConsumerRecord,
+        part: RecordPart,
+        notation: Notation,
+    ) -> Result<Option<String>, SchemaFailure> {
+        let bytes = if part == RecordPart::Key { &record.key } else { &record.value };
+        let header = part.schema_header(record).and_then(|(_, value)| value.as_deref());
+        let Some(bytes) = bytes else { return Ok(None) };
+        let Some(id) = SchemaId::of(header, bytes) else { return Ok(None) };
+        let schema = self.find(&part.subject(&record.topic), SchemaChoice::Id(id)).await;
+        // A long integer, such as a timestamp, begins like the id of a schema.
+        let may_be_integer = part == RecordPart::Key && bytes.len() == size_of::<i64>();
+        match schema.and_then(|schema| Ok(schema.definition.to_json(header, bytes, notation)?)) {
+            Err(why) if may_be_integer && why.is_of_record() => Ok(None),
+            json => json.map(Some),
+        }
+    }
+}
+
+impl ClusterClient {
+    /// The JSON that the registry answers to a GET of `path`.
+    ///
+    /// # Errors
+    /// If the registry refuses, or does not answer.
+    pub async fn read_registry(&self, path: &str) -> Result<Value, SchemaFailure> {
+        Ok(parsed(&ask(self, "GET", path, "").await?))
+    }
+
+    /// What is needed to show the records that name `id`. `subject` is where to look first.
+    ///
+    /// # Errors
+    /// As [`Schemas::find`].
+    pub async fn schema_sources(
+        &self,
+        subject: &str,
+        id: SchemaId,
+    ) -> Result<Sources, SchemaFailure> {
+        with_references(self, Sources::new(&by_id(self, subject, id).await?)?).await
+    }
+}
+
+async fn schema_answer(
+    client: &ClusterClient,
+    subject: &str,
+    choice: &SchemaChoice,
+) -> Result<Bytes, SchemaFailure> {
+    let versions = format!("/subjects/{}/versions", path_segment(subject));
+    match choice {
+        SchemaChoice::Id(id) => by_id(client, subject, *id).await,
+        SchemaChoice::Version(version) => {
+            ask(client, "GET", &format!("{versions}/{version}"), "").await
+        }
+        SchemaChoice::Latest => ask(client, "GET", &format!("{versions}/latest"), "").await,
+        SchemaChoice::Text(kind, text) => {
+            let body = json!({"schemaType": kind.name(), "schema": text}).to_string();
+            ask(client, "POST", &versions, &body).await?;
+            ask(client, "POST", &format!("/subjects/{}", path_segment(subject)), &body).await
+        }
+    }
+}
+
+async fn by_id(
+    client: &ClusterClient,
+    subject: &str,
+    id: SchemaId,
+) -> Result<Bytes, SchemaFailure> {
+    if let SchemaId::Guid(_) = id {
+        return ask(client, "GET", &format!("/schemas/guids/{id}"), "").await;
+    }
+    let path = format!("/schemas/ids/{id}");
+    match ask(client, "GET", &format!("{path}?subject={}", path_segment(subject)), "").await {
+        Err(SchemaFailure::Refused { status: 403 | 404, .. }) => {
+            ask(client, "GET", &path, "").await
+        }
+        answer => answer,
+    }
+}
+
+async fn with_references(
+    client: &ClusterClient,
+    mut sources: Sources,
+) -> Result<Sources, SchemaFailure> {
+    while let Some(reference) = sources.missing() {
+        let subject = path_segment(&reference.subject);
+        let path = format!("/subjects/{subject}/versions/{}?deleted=true", reference.version);
+        sources.add(reference, &ask(client, "GET", &path, "").await?)?;
+    }
+    Ok(sources)
+}
+
+async fn ask(
+    client: &ClusterClient,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> Result<Bytes, SchemaFailure> {
+    let answer = client.call_registry(method, path, body.as_bytes()).await;
+    let answer = answer.map_err(|error| SchemaFailure::Client(Box::new(error)))?;
+    if answer.status == 200 {
+        return Ok(answer.body);
+    }
+    let error = parsed(&answer.body);
+    let message = error["message"].as_str().unwrap_or("the registry refuses").trim_end_matches('.');
+    Err(SchemaFailure::Refused { status: answer.status, message: message.to_owned() })
+}
+
+fn parsed(answer: &[u8]) -> Value {
+    serde_json::from_slice(answer).unwrap_or_default()
+}
+
+fn number(answer: &Value, name: &str) -> Result<u32, DecodeError> {
+    let number = answer[name].as_u64().and_then(|number| number.try_into().ok());
+    number.ok_or_else(|| DecodeError::Schema(format!("the registry's answer has no {name}")))
+}

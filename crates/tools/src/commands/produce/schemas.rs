@@ -1,0 +1,92 @@
+//! Turns keys and values that are JSON into the bytes of a schema of the registry.
+
+use std::sync::Arc;
+
+use clap::Args;
+use millrace_client::schemas::{RecordPart, RegisteredSchema, SchemaCache, SchemaChoice, Schemas};
+use millrace_client::{ClusterClient, ProducerRecord};
+use millrace_decode::{Notation, SchemaId};
+
+use crate::failure::Failure;
+
+#[derive(Args, Debug)]
+pub(super) struct SchemaArgs {
+    /// Values are JSON, and are written with this schema of the registry: latest, a version, or id:N
+    #[arg(long, value_name = "SCHEMA", value_parser = choice)]
+    value_schema: Option<SchemaChoice>,
+    /// The subject of that schema; TOPIC-value by default
+    #[arg(long, value_name = "SUBJECT", requires = "value_schema")]
+    value_subject: Option<String>,
+    /// The message of that schema, if it is Protobuf; the first by default
+    #[arg(long, value_name = "NAME", requires = "value_schema")]
+    value_message: Option<String>,
+    /// Keys are JSON, and are written with this schema; implies parse.key=true
+    #[arg(long, value_name = "SCHEMA", value_parser = choice)]
+    pub(super) key_schema: Option<SchemaChoice>,
+    /// The subject of that schema; TOPIC-key by default
+    #[arg(long, value_name = "SUBJECT", requires = "key_schema")]
+    key_subject: Option<String>,
+    /// The message of that schema, if it is Protobuf; the first by default
+    #[arg(long, value_name = "NAME", requires = "key_schema")]
+    key_message: Option<String>,
+}
+
+/// Writes the keys or the values of records.
+pub(super) struct Encoder {
+    part: RecordPart,
+    schema: Arc<RegisteredSchema>,
+    prefix: Vec<u8>,
+}
+
+fn choice(word: &str) -> Result<SchemaChoice, &'static str> {
+    let word = word.trim().to_ascii_lowercase();
+    let choice = match word.strip_prefix("id:") {
+        Some(id) => id.parse().map(|id| SchemaChoice::Id(SchemaId::Number(id))),
+        None if word == "latest" => Ok(SchemaChoice::Latest),
+        None => word.parse().map(SchemaChoice::Version),
+    };
+    choice.map_err(|_| "write latest, a version, or id:N; `millrace schemas register` takes a file")
+}
+
+impl SchemaArgs {
+    /// Fetches the schemas that the options name.
+    pub(super) async fn encoders(
+        &self,
+        client: &ClusterClient,
+        topic: &str,
+    ) -> Result<Vec<Encoder>, Failure> {
+        let schemas = Schemas { client, cache: &SchemaCache::default(), caller: "" };
+        let mut encoders = Vec::new();
+        for (part, choice, subject, message) in [
+            (RecordPart::Key, &self.key_schema, &self.key_subject, &self.key_message),
+            (RecordPart::Value, &self.value_schema, &self.value_subject, &self.value_message),
+        ] {
+            let Some(choice) = choice.clone() else { continue };
+            let name = part.name();
+            let subject = subject.clone().unwrap_or_else(|| part.subject(topic));
+            let schema = schemas.find(&subject, choice).await;
+            let schema = schema.map_err(|why| Failure::new(format!("--{name}-schema: {why}")))?;
+            let prefix = schema.definition.prefix(schema.id, message.as_deref());
+            let prefix = prefix.map_err(|why| Failure::new(format!("--{name}-message: {why}")))?;
+            encoders.push(Encoder { part, schema, prefix });
+        }
+        Ok(encoders)
+    }
+}
+
+impl Encoder {
+    /// Replaces the JSON in the record of line `number`. Null stays null.
+    pub(super) fn encode(&self, record: &mut ProducerRecord, number: u64) -> Result<(), Failure> {
+        let part = if self.part == RecordPart::Key { &mut record.key } else { &mut record.value };
+        let Some(bytes) = part else { return Ok(()) };
+        let RegisteredSchema { subject, version, definition, .. } = &*self.schema;
+        let encoded = definition.encode(&self.prefix, bytes, Notation::Plain).map_err(|why| {
+            let name = self.part.name();
+            Failure::new(format!(
+                "the {name} on line {number} does not fit version {version} of {subject}: {why}"
+            ))
+        })?;
+        *bytes = encoded.into();
+        Ok(())
+    }
+}
