@@ -17,6 +17,7 @@ class Secured:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
+        self.schemas = free_port()
         self.open, self.login, controller, self.port, self.metrics, self.mqtt = (free_port() for _ in range(6))
         listeners = f"OPEN://127.0.0.1:{self.open},LOGIN://127.0.0.1:{self.login}"
         self.broker = Broker("millrace", f"{folder}/1", QUICK | {
@@ -29,7 +30,7 @@ class Secured:
             "millrace.audit.file": folder / "audit", "millrace.http.listener": f"127.0.0.1:{self.metrics}",
             "millrace.gateway.http.listener": f"http://127.0.0.1:{self.port}", "millrace.gateway.broker.listener.name": "LOGIN",
             "millrace.gateway.mqtt.listener": f"mqtt://127.0.0.1:{self.mqtt}", "millrace.gateway.mqtt.routes": "#:secret",
-            "millrace.gateway.http.max.tails": 16})
+            "millrace.gateway.http.max.tails": 16, "millrace.gateway.schemas.listener": f"http://127.0.0.1:{self.schemas}"})
         self.broker.port = self.open
         self.broker.start()
         self.broker.wait_serving()

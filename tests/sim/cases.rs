@@ -39,6 +39,7 @@ const CASES: &[Case] = &[
     ("group_scenarios", || play(&OF_GROUPS.concat())),
     ("parallel_seeds", parallel_seeds),
     ("erasure_seeds", erasure_seeds),
+    ("schema_seeds", schema_seeds),
     ("tier_seeds", tier_seeds),
     ("wrong_node_seeds", wrong_node_seeds),
     ("clone_seeds", clone_seeds),
@@ -101,6 +102,9 @@ const WRONG_NODE: [u64; 2] = [40, 20];
 
 /// The same for seeds with clones.
 const CLONES: [u64; 2] = [16, 8];
+
+/// The same for seeds with the schema registry.
+const SCHEMAS: [u64; 2] = [20, 20];
 
 /// Runs the cases whose names contain `filter`.
 pub fn run(filter: Option<&str>) -> ExitCode {
@@ -275,6 +279,18 @@ fn clone_seeds() -> Result<String, String> {
     let recipe = Recipe::any(Kind::Clones);
     expect_counts(&repeat(recipe.plan(1))?, &["writes to a clone", "manifests", "fetches"], 1)?;
     let [fixed, fresh] = CLONES;
+    sound(recipe.plans(1, fixed).chain(recipe.plans(first_drawn_seed(), fresh)))
+}
+
+/// Seeds with the schema registry. One gives the same run twice, in which records are taken and refused.
+fn schema_seeds() -> Result<String, String> {
+    let recipe = Recipe::any(Kind::Schemas);
+    expect_counts(
+        &repeat(recipe.plan(1))?,
+        &["registrations", "reads", "taken batches", "refused batches"],
+        1,
+    )?;
+    let [fixed, fresh] = SCHEMAS;
     sound(recipe.plans(1, fixed).chain(recipe.plans(first_drawn_seed(), fresh)))
 }
 

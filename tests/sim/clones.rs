@@ -20,6 +20,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
+pub use self::clients::{fetch, produce};
 use self::watch::Watch;
 use crate::cluster::{BROKERS, Cluster, Size};
 use crate::plan::Plan;

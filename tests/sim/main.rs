@@ -18,6 +18,7 @@ mod planted;
 mod regressions;
 mod rot;
 mod run;
+mod schemas;
 mod seal;
 mod shrink;
 mod small_files;

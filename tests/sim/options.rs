@@ -67,7 +67,7 @@ sim --scenario NAME [--seed N]  one scenario of transactions or of groups
 sim --planted [NAME]            all planted bugs, or one; with --seed N: that seed with that bug
 
 A seed draws the features of its run. With --seed or --soak, these flags choose instead:
---kind KIND                     ordinary, short, transactions, churn, tiers, erasure, wrong-node or clones
+--kind KIND                     ordinary, short, transactions, churn, tiers, erasure, wrong-node, schemas or clones
 --with A,B  --without A,B       features that every run has, or none
 --only A,B                      all its features; `none` for a run without any";
 

@@ -25,6 +25,8 @@ pub enum Kind {
     WrongNode,
     /// Copies of a cluster share its store.
     Clones,
+    /// The schema registry, and a topic with validation.
+    Schemas,
 }
 
 /// Something that a run may have.
@@ -61,7 +63,7 @@ pub enum Feature {
     Resets,
 }
 
-const KINDS: [(Kind, &str); 8] = [
+const KINDS: [(Kind, &str); 9] = [
     (Kind::Ordinary, "ordinary"),
     (Kind::Short, "short"),
     (Kind::Transactions, "transactions"),
@@ -70,6 +72,7 @@ const KINDS: [(Kind, &str); 8] = [
     (Kind::Erasure, "erasure"),
     (Kind::WrongNode, "wrong-node"),
     (Kind::Clones, "clones"),
+    (Kind::Schemas, "schemas"),
 ];
 
 /// A seed draws in this order. So a feature that is added at the end leaves the other draws as they are.
@@ -124,7 +127,8 @@ impl Kind {
             | (Feature::Tiers, Kind::Tiers)
             | (Feature::Streams | Feature::Queues, Kind::Short) => ALWAYS,
             (Feature::Dormancy | Feature::ManyCores | Feature::SmallFilesRot, Kind::Clones) => 33,
-            (_, Kind::Clones) => NEVER,
+            (Feature::Dormancy | Feature::ManyCores | Feature::RecordCost, Kind::Schemas) => 25,
+            (_, Kind::Clones | Kind::Schemas) => NEVER,
             (Feature::Pipelines, _) => 40,
             (Feature::Moves, Kind::Ordinary | Kind::Short) => 30,
             (Feature::BitsFlip, Kind::Tiers) => NEVER,

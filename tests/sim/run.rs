@@ -33,7 +33,7 @@ use crate::plan::{Feature, Kind, Plan};
 use crate::trace::event;
 use crate::workload::tiers::TierClient;
 use crate::workload::{self, Client, GROUPS, Stage, TOPICS};
-use crate::{cases, clones, planted, rot, seal, trace, wrong_node};
+use crate::{cases, clones, planted, rot, schemas, seal, trace, wrong_node};
 
 /// What the command line asks of one run.
 #[derive(Clone, Debug)]
@@ -177,6 +177,7 @@ pub fn run(request: &Request) -> Result<Figures, String> {
     let most_faults = request.most_faults.unwrap_or(usize::MAX);
     match plan.kind {
         Kind::WrongNode => wrong_node::run(plan, most_faults),
+        Kind::Schemas => schemas::run(plan, most_faults),
         Kind::Clones => clones::run(plan, most_faults),
         _ => run_with_weather(request),
     }

@@ -221,7 +221,7 @@ impl Upgrade {
     /// Shared states, dormant replicas and verified replicas begin under load, on logs that the older
     /// version wrote.
     fn allow_large_clusters(&mut self) {
-        self.expect_success("features upgrade --feature millrace.records.version=8");
+        self.expect_success("features upgrade --feature millrace.records.version=9");
         for broker in self.run.cluster.ids() {
             self.run.cluster.node_mut(broker).set_property("millrace.replica.idle.ms", "500");
             self.replace(broker, &self.new.clone());

@@ -107,7 +107,7 @@ impl Run {
         let batch = batches::encode(&[record], self.owner.clients.clock.wall().get(), None);
         let begun = self.begin(side, leader, async move |client| {
             tokio::time::sleep(delay).await;
-            produce(&client, topic, &batch).await
+            produce(&client, topic, &batch, ANSWER).await
         });
         Some((self.serials, begun))
     }
@@ -169,11 +169,17 @@ impl Run {
     }
 }
 
-async fn produce(client: &ClusterClient, id: TopicId, batch: &[u8]) -> Result<i64, ClientError> {
+/// Writes a batch to partition 0, and returns its offset. The broker may wait for `timeout`.
+pub async fn produce(
+    client: &ClusterClient,
+    id: TopicId,
+    batch: &[u8],
+    timeout: Duration,
+) -> Result<i64, ClientError> {
     let partition = PartitionProduceData { records: Some(batch), ..Default::default() };
     let topic =
         TopicProduceData { topic_id: id.0, partition_data: vec![partition], ..Default::default() };
-    let timeout_ms = ANSWER.as_millis() as i32;
+    let timeout_ms = timeout.as_millis() as i32;
     let request =
         ProduceRequest { acks: -1, timeout_ms, topic_data: vec![topic], ..Default::default() };
     let answer = connect(client).await?.call(&request, ANSWER).await?;
@@ -181,7 +187,8 @@ async fn produce(client: &ClusterClient, id: TopicId, batch: &[u8]) -> Result<i6
     ClientError::check(answer.error_code, None).map(|()| answer.base_offset)
 }
 
-async fn fetch(client: &ClusterClient, id: TopicId, from: i64) -> Result<Vec<u8>, ClientError> {
+/// The batches of partition 0 from an offset on.
+pub async fn fetch(client: &ClusterClient, id: TopicId, from: i64) -> Result<Vec<u8>, ClientError> {
     let partition =
         FetchPartition { fetch_offset: from, partition_max_bytes: 1 << 20, ..Default::default() };
     let topic = FetchTopic { topic_id: id.0, partitions: vec![partition], ..Default::default() };

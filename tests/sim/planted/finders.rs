@@ -39,6 +39,8 @@ pub enum Place {
     Transactions,
     /// Seeds with a wrong node.
     WrongNode,
+    /// Seeds with the schema registry.
+    Schemas,
     /// Seeds with clones.
     Clones,
     /// Ordinary seeds in which the metadata has snapshots.
@@ -60,6 +62,7 @@ impl Place {
             Place::Erasure => (Recipe::any(Kind::Erasure), 60),
             Place::Transactions => (Recipe::basic(Kind::Transactions), 1_500),
             Place::WrongNode => (Recipe::any(Kind::WrongNode), 400),
+            Place::Schemas => (Recipe::any(Kind::Schemas), 200),
             Place::Clones => (Recipe::any(Kind::Clones), 200),
             Place::Snapshots => (Recipe::basic(Kind::Ordinary).with(&[Feature::SmallFilesRot]), 40),
         };
@@ -78,8 +81,8 @@ const SKIPPED: &str = "a fetch skipped a live record";
 pub fn of(bug: Planted) -> Finder {
     use Finder::{Case, Soak, UnitTest};
     use Place::{
-        Churn, Clones, Dormant, Drill, Encrypted, Erasure, Ordinary, Scenario, Snapshots, Tiers,
-        Transactions, WrongNode,
+        Churn, Clones, Dormant, Drill, Encrypted, Erasure, Ordinary, Scenario, Schemas, Snapshots,
+        Tiers, Transactions, WrongNode,
     };
     #[allow(clippy::enum_glob_use, reason = "the table names every variant")]
     use Planted::*;
@@ -157,6 +160,17 @@ pub fn of(bug: Planted) -> Finder {
         | EndInAnyEpoch
         | EndOfAnyTransaction
         | AbortedNotNamed => Case(Scenario, "aborted is never seen"),
+
+        // The schema registry.
+        IdBeforeCommit | CheckedAgainstOldVersion | ForgetsHighestId => {
+            Case(Schemas, "an id has one schema")
+        }
+        StaleNotFound | CachesNotFound => Case(Schemas, "an acknowledged id is found"),
+        ChecksFirstVersion => Case(Schemas, "each version is compatible"),
+        OneTombstone => Case(Schemas, "a removed schema stays away"),
+        AdoptsInSameEpoch => Case(Schemas, "an epoch has one writer"),
+        RefusesRepeatedBatch => Case(Schemas, "no valid record is refused"),
+        PassesUnchecked => Case(Schemas, "no invalid record is taken"),
 
         // Share groups and streams groups.
         AddedPartitionStartsAtEnd

@@ -194,7 +194,7 @@ fn read_annotation(
             .because(format!("{name} has more than {MAX_ANNOTATION_BYTES} bytes; shorten it.")));
     }
     // In its record it lies one level deeper, and must still be readable there.
-    match serde_json::from_str(&format!("[{text}]")) {
+    match serde_json::from_str::<[Value; 1]>(&format!("[{text}]")) {
         Ok([value @ Value::Object(_)]) => Ok(annotation(value)),
         _ => Err(Code::InvalidSchema.because(format!(
             "Invalid schema: {name} is no JSON object, or is nested too deeply."

@@ -43,8 +43,9 @@ impl<'a> Draft<'a> {
         let (verb, version) = match (self.registry.mode_of(subject), candidate.id) {
             (Mode::Import, Some(id)) => ("imported", self.imported(candidate, id)?),
             (Mode::Import, None) => {
-                return Err(self
-                    .not_permitted("is in the mode IMPORT; send an id, or set the mode READWRITE"));
+                return Err(self.not_permitted(
+                    "is in the mode IMPORT; send an id, or set the mode READWRITE",
+                ));
             }
             (_, Some(_)) => {
                 return Err(

@@ -1,0 +1,181 @@
+"""The schema registry on real brokers: confluent-kafka's serializers, validation, rights, adoption and restore."""
+import json, re, signal
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+from confluent_kafka import KafkaError, Producer
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, SchemaRegistryError
+from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
+from confluent_kafka.serialization import MessageField, SerializationContext
+
+from http_cluster import QUICK, Caller, start_open_cluster
+from processes import output_of, until
+from single_broker import BINARY, Broker, exchange
+from test_http_rights import Secured
+
+PORT = {"millrace.gateway.schemas.listener": "http://127.0.0.1:0"}
+VALIDATED = "--partitions 1 --config confluent.value.schema.validation=true --config millrace.schema.content.validation=true"
+NOTE = {"name": "note", "type": "string"}
+CENTS = {"name": "cents", "type": "int", "default": 7}
+TEXT = {"schema": '"string"'}
+
+
+def record(*fields: object) -> str:
+    return json.dumps({"type": "record", "name": "Order", "fields": fields})
+
+
+@dataclass
+class Node:
+    broker: Broker
+
+    @property
+    def port(self) -> Caller:
+        log = Path(self.broker.folder, "output")
+        return Caller(int(until("the port is open", lambda: re.findall(r"schema registry is at \S+:(\d+)", log.read_text()))[-1]))
+
+    def client(self) -> SchemaRegistryClient:
+        return SchemaRegistryClient({"url": f"http://127.0.0.1:{self.port.port}"})
+
+    def tool(self, words: str, stdin: str = "", status: int = 0) -> str:
+        return output_of(BINARY, *words.split(), "--bootstrap-server", f"127.0.0.1:{self.broker.port}", stdin=stdin, status=status)
+
+    def produce(self, topic: str, values: list[Any], codec: str = "none") -> list[Any]:
+        """Sends one batch, and returns the error of each record."""
+        errors: list[Any] = []
+        producer = Producer({"bootstrap.servers": f"127.0.0.1:{self.broker.port}", "linger.ms": 1000, "compression.type": codec})
+        producer.list_topics(topic, 30)
+        for value in values:
+            producer.produce(topic, value, partition=0, on_delivery=lambda error, _: errors.append(error))
+        assert producer.flush(60) == 0
+        return errors
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
+    started = [Node(broker) for broker, _ in start_open_cluster(tmp_path_factory.mktemp("schemas"), PORT)]
+    assert started[0].port.call("GET", "/schemas/ids/1").json["error_code"] == 40403
+    assert "_schemas" not in started[0].tool("topics list")
+    assert started[0].port.ok("POST", "/subjects/first/versions", TEXT)["id"] == 1
+    yield started
+    for node in started:
+        node.broker.end(signal.SIGKILL)
+
+
+@pytest.fixture
+def alone(tmp_path: Path) -> Iterator[Node]:
+    broker = Broker("millrace", f"{tmp_path}/1", QUICK | PORT)
+    broker.start()
+    broker.wait_serving()
+    yield Node(broker)
+    broker.end(signal.SIGKILL)
+
+
+@pytest.mark.parametrize("codec, size", [("none", 1), ("zstd", 300_000)])
+def test_a_producer_learns_which_record_is_refused_and_why(nodes: list[Node], codec: str, size: int) -> None:
+    node = nodes[0]
+    node.tool(f"topics create {codec} {VALIDATED}")
+    good = AvroSerializer(node.client(), record(NOTE))({"note": "x" * size}, SerializationContext(codec, MessageField.VALUE))
+    assert good and node.produce(codec, [good, None, good], codec) == [None] * 3
+    for bad, why in [(b"text", "names no schema"), (good[:-1], "does not fit"), (b"\0\0\1\0\0", "does not have"), (b"\0\0\0\0\1\0", "not registered")]:
+        first, second = node.produce(codec, [good, bad], codec)
+        assert first and second.code() == KafkaError.INVALID_RECORD and why in second.str(), (first, second)
+    # The broker has cached this id without the new subject.
+    node.tool(f"schemas level {codec}-value --set NONE")
+    nodes[1].port.ok("POST", f"/subjects/{codec}-value/versions", TEXT)
+    assert node.produce(codec, [b"\0\0\0\0\1\0"]) == [None]
+    assert node.tool(f"get-offsets --topic {codec}").strip() == f"{codec}:0:4"
+
+
+def test_the_port_answers_bad_input_in_the_form_of_the_registry(nodes: list[Node]) -> None:
+    port = nodes[1].port
+    assert port.ok("POST", "/subjects/a%2Fb%20%C3%A4/versions?key=1&key=2", b'\xef\xbb\xbf{"schema":\r\n"\\"string\\""}')["subject"] == "a/b ä"
+    for path, body, code in [
+        ("/associations", TEXT, 404), ("/subjects/x/versions", b"{", 400), ("/subjects/x/versions", b'{"schema":"\xff"}', 400),
+        ("/subjects/x/versions", {"schema": record(NOTE | {"doc": "x" * 2**20})}, 42209), ("/subjects/x/versions", b" " * 5_000_000, 42209),
+    ]:
+        assert port.call("POST", path, body).json["error_code"] == code
+
+
+def test_the_topic_of_the_registry_is_protected(nodes: list[Node]) -> None:
+    for words, why in [
+        ("topics --delete --topic _schemas", "holds the schema registry"), ("topics --alter --topic _schemas --partitions 2", "more partitions"),
+        ("configs --alter --topic _schemas --add-config cleanup.policy=delete", "needs cleanup.policy=compact"),
+        ("erase --topic _schemas --key k --yes", "cannot be erased"), ("produce _schemas", "internal topic"),
+        ("topics create another --config millrace.registry=true", "be named _schemas"),
+    ]:
+        assert why in nodes[0].tool(words, "x\n", status=1)
+
+
+def test_a_restore_brings_the_registry_back(nodes: list[Node], alone: Node, tmp_path: Path) -> None:
+    nodes[0].tool(f"topics create saved {VALIDATED}")
+    nodes[0].port.ok("POST", "/subjects/saved-value/versions", TEXT)
+    assert nodes[0].produce("saved", [b"\0\0\0\0\1\0"]) == [None]
+    nodes[0].tool(f"backup {tmp_path}/backup")
+    alone.tool(f"restore {tmp_path}/backup --replication-factor 1")
+    assert until("the registry answers", lambda: alone.port.gets("/schemas")) == nodes[0].port.ok("GET", "/schemas")
+    assert alone.tool("get-offsets --topic saved").strip() == "saved:0:1"
+    assert "names no schema" in alone.tool("produce saved", "x\n", status=1)
+
+
+def test_the_topic_of_another_registry_is_adopted_once_that_has_stopped(alone: Node) -> None:
+    alone.tool("topics create _schemas --config cleanup.policy=compact")
+    version = {"subject": "old", "version": 3}
+    write = "produce _schemas --property parse.key=true"
+    alone.tool(write, f"{json.dumps(version | {'keytype': 'SCHEMA'})}\t{json.dumps(version | TEXT | {'id': 41})}\nnoise\tnoise\n")
+    answer = alone.port.call("GET", "/subjects")
+    assert answer.status == 503 and "schemas adopt" in answer.json["message"]
+    # FindCoordinator, JoinGroup and LeaveGroup in version 0, for the group `g` of the protocol `sr`.
+    exchange(alone.broker.port, 10, 0, False, b"\0\1g")
+    join = b"\0\1g\0\1\0\0\0\0\0\2sr\0\0\0\1\0\2v0\0\0\0\0"
+    joined = until("a member", lambda: (reply := exchange(alone.broker.port, 11, 0, False, join)).startswith(b"\0\0") and reply)
+    assert "still runs" in alone.tool("schemas adopt", status=1)
+    assert "offset 1 is skipped" in alone.tool("schemas adopt --dry-run")
+    exchange(alone.broker.port, 13, 0, False, b"\0\1g" + joined[10:12 + joined[11]])
+    assert "Adopted 1 subject(s)" in alone.tool("schemas adopt")
+    assert alone.client().get_latest_version("old").schema_id == 41
+    assert alone.client().register_schema("new", Schema(record(), "AVRO")) == 42
+    alone.tool("schemas adopt --undo")
+    alone.tool(write, "k\tv\n")
+
+
+def test_subjects_have_the_rights_of_their_topics(tmp_path: Path) -> None:
+    secured = Secured(tmp_path)
+    try:
+        admin, user = (Caller(secured.schemas, f"{name}:sesame") for name in ("admin", "changing"))
+        admin.ok("POST", "/subjects/secret-value/versions", TEXT)
+        admin.ok("GET", "/schemas/ids/1")
+        assert Caller(secured.schemas).call("GET", "/subjects").json["error_code"] == 40101
+        right = "--allow-principal User:changing --operation Write --topic own"
+        secured.tool(f"acls --add {right}")
+        assert user.ok("POST", "/subjects/own-key/versions", {"schema": record()})["id"] == 2
+        assert user.ok("GET", "/subjects") == ["own-key"] and user.ok("GET", "/schemas/ids/2")
+        admin.ok("PUT", "/mode/own-value", {"mode": "IMPORT"})
+        for call in ["GET /schemas/ids/1", "GET /subjects/secret-value/versions/1", "POST /subjects/secret-value/versions",
+                     "POST /subjects/own-value/versions", "DELETE /subjects/own-key", "PUT /config/own-key", "PUT /mode"]:
+            method, path = call.split()
+            assert user.call(method, path, TEXT | {"id": 9}).json["error_code"] == 40301, call
+        secured.tool(f"acls --remove --force {right}")
+        assert user.call("GET", "/schemas/ids/2").status == 403
+        until("the audit log has the change", lambda: re.search("User:changing.*registered version 1", (tmp_path / "audit").read_text()))
+        assert b"millrace_schema_versions 2\n" in Caller(secured.metrics).call("GET", "/metrics").body
+    finally:
+        secured.broker.end(signal.SIGKILL)
+
+
+def test_schemas_evolve_after_their_leader_is_killed_and_cached_ids_need_no_leader(nodes: list[Node]) -> None:
+    context = SerializationContext("orders", MessageField.VALUE)
+    leader = nodes[int(re.findall(r"Leader: (\d)", nodes[0].tool("topics describe _schemas"))[0]) - 1]
+    one, other = (node for node in nodes if node is not leader)
+    old = AvroSerializer(leader.client(), record(NOTE))({"note": "old"}, context)
+    leader.broker.end(signal.SIGKILL)
+    new = AvroSerializer(one.client(), record(NOTE, CENTS))({"note": "new", "cents": 1}, context)
+    with pytest.raises(SchemaRegistryError, match="incompatible with an earlier schema"):
+        one.client().register_schema("orders-value", Schema(record(NOTE | {"type": "int"}), "AVRO"))
+    for _ in ("with a leader", "from the cache"):
+        read = AvroDeserializer(other.client(), record(NOTE, CENTS))
+        assert [read(old, context), read(new, context)] == [{"note": "old", "cents": 7}, {"note": "new", "cents": 1}]
+        one.broker.end(signal.SIGKILL)
+    assert other.port.call("GET", "/schemas/ids/999").json["error_code"] == 50004
