@@ -29,7 +29,7 @@ jobs:
           - unit docs fuzz
           - sim
           - bench cluster chaos
-          - deploy stores console gateways
+          - deploy stores console gateways schemas
           - compat
           - matrix
     env:

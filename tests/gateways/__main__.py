@@ -1,5 +1,7 @@
-"""Runs the cases of the gateways; with a WORD, those whose names contain it. MILLRACE_BIN names the binary."""
-import signal, sys, time
+"""Runs the cases of the gateways; with a WORD, those whose names contain it. MILLRACE_BIN names the binary.
+
+MILLRACE_TEST_FOLDER names another folder of cases, which may import the modules of this one."""
+import os, signal, sys, time
 from collections import Counter
 from pathlib import Path
 
@@ -25,7 +27,7 @@ def main() -> None:
     tally = Tally()
     options = ["-q", "--tb=short", "--durations=5", "-p", "no:cacheprovider", "-k", " or ".join(sys.argv[1:])]
     try:
-        status = pytest.main([str(Path(__file__).parent), *options], plugins=[tally])
+        status = pytest.main([os.environ.get("MILLRACE_TEST_FOLDER", str(Path(__file__).parent)), *options], plugins=[tally])
     finally:
         end_all()
     print(f"test result: {'FAILED' if status else 'ok'}. {tally.outcomes['passed']} passed; {tally.outcomes['failed']} failed")

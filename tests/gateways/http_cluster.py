@@ -1,6 +1,6 @@
 """Brokers with HTTP gateways, and a caller of one."""
 import base64, http.client, json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -69,7 +69,7 @@ class Caller:
         return answer.json if answer.status == 200 else None
 
 
-def start_open_cluster(folder: Path, more: Mapping[str, object]) -> list[tuple[Broker, Caller]]:
+def start_open_cluster(folder: Path, more: Mapping[str, object], of_node: Callable[[int], Mapping[str, object]] = lambda _: {}) -> list[tuple[Broker, Caller]]:
     """Three brokers without logins, which create topics of three partitions by themselves."""
     ports = {node: (free_port(), free_port(), free_port()) for node in (1, 2, 3)}
     nodes = []
@@ -80,7 +80,7 @@ def start_open_cluster(folder: Path, more: Mapping[str, object]) -> list[tuple[B
             "controller.quorum.voters": ",".join(f"{voter}@127.0.0.1:{own[1]}" for voter, own in ports.items()),
             "default.replication.factor": 3, "offsets.topic.replication.factor": 3, "min.insync.replicas": 2, "num.partitions": 3,
             "auto.create.topics.enable": "true", "millrace.durability": "fsync", "broker.session.timeout.ms": 4000,
-            "millrace.gateway.http.listener": f"http://127.0.0.1:{gateway}", **QUICK, **more})
+            "millrace.gateway.http.listener": f"http://127.0.0.1:{gateway}", **QUICK, **more, **of_node(node)})
         broker.port = client
         broker.start()
         nodes.append((broker, Caller(gateway)))

@@ -133,7 +133,7 @@ def test_bad_input_is_explained_and_writes_nothing(one: Caller) -> None:
         ("/topics/bad", b'{"records":[{"value":1},{"valeu":1}]}', proxy, 422, "valeu"),
         ("/topics/bad", b'{"records":[{"value":1},{"partition":9}]}', proxy, 404, "40402"),
         ("/topics/bad", b'{"records":[{"value":"YQ=="},{"value":"!"}]}', {"Content-Type": "application/json"}, 422, "records[1].value"),
-        ("/topics/bad", b"{}", {"Content-Type": "application/vnd.kafka.avro.v2+json"}, 415, "binary"),
+        ("/topics/bad", b"{}", {"Content-Type": "application/vnd.kafka.thrift.v2+json"}, 415, "binary"),
     ]:
         answer = one.call("POST", path, body, headers)
         assert (answer.status, words in answer.body.decode()) == (status, True), (path, answer.body)
@@ -268,7 +268,7 @@ def test_the_proxy_describes_assigns_and_commits(one: Caller) -> None:
         ("GET", "/topics/none", None, 40401), ("GET", "/topics/proxy/partitions/3", None, 40402),
         ("GET", "/consumers/proxy/instances/b/records", None, 40403), ("GET", f"{own}/records", None, 40601),
         ("POST", "/consumers/proxy", options, 40902), ("POST", f"{own}/subscription", {"topics": ["proxy"]}, 40903),
-        ("POST", "/consumers/proxy", {"format": "avro"}, 42204),
+        ("POST", "/consumers/proxy", {"format": "thrift"}, 42204),
     ]:
         answer = one.call(method, path, given, {"Accept": PROXY_JSON})
         assert (answer.status, answer.json["error_code"]) == (code // 100, code)

@@ -108,7 +108,7 @@ def test_what_is_not_obeyed_is_refused_by_name(one: Caller) -> None:
         (f"{own}/offsets?offset=3", None, "'offset'"), ("/v1/topics/strict?key=a&key=b", b"x", "two values"),
         ("/topics/strict", {"records": [{}], "value_schema_id": 1}, "schemas"), ("/topics/strict", {"records": [{}], "key": 1}, "`key`"),
         ("/topics/strict/partitions/0", {"records": [{"partition": 1}]}, "differs"), ("/v1/queues/q/receive?topic=strict", {"limit": 5}, "no body"),
-        (version_3(one, "strict"), {"value": {"type": "AVRO", "data": 1}}, "schemas"), (version_3(one, "strict"), [{}], "without a list"),
+        (version_3(one, "strict"), {"value": {"type": "AVRO", "data": 1}}, "strict-value"), (version_3(one, "strict"), [{}], "without a list"),
         (version_3(one, "strict"), {"partition": 1}, "`partition`"), (version_3(one, "strict"), b'{"key":', "within a record. Nothing from record 1 on"),
         ("/topics/strict", {"records": [{"timestamp": -5}]}, "negative"),
     ]:

@@ -84,8 +84,8 @@ const ARROWS: &[(&str, &[&str])] = &[
             "replication",
         ],
     ),
-    ("client", &["model", "protocol", "security", "host"]),
-    ("tools", &["schemas", "client", "model", "protocol", "security", "host"]),
+    ("client", &["decode", "model", "protocol", "security", "host"]),
+    ("tools", &["decode", "schemas", "client", "model", "protocol", "security", "host"]),
     (
         "offline",
         &["tools", "decode", "model", "protocol", "metadata", "host", "tier", "storage", "quorum"],
@@ -94,7 +94,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("decode", &["model", "protocol"]),
     ("edge", &["client", "model", "security", "host"]),
     ("console", &["edge", "decode", "tools", "client", "model", "protocol", "security", "host"]),
-    ("gateway", &["edge", "client", "model", "protocol", "security", "host"]),
+    ("gateway", &["decode", "edge", "client", "model", "protocol", "security", "host"]),
     // The binary builds the real host that the broker runs on.
     (
         "cli",
