@@ -30,7 +30,8 @@ TAIL = """message Note { optional string text = 1; repeated State states = 2; }
 
 def any_body(dice: Random, is_proto3: bool, depth: int) -> tuple[str, dict[str, Any]]:
     """What stands between the braces of a message, and a value of that message."""
-    lines, whole = [dice.choice(["", 'reserved 900, 910 to 920; reserved "old";', "option deprecated = true;"])], {}
+    whole: dict[str, Any] = {}
+    lines = [dice.choice(["", 'reserved 900, 910 to 920; reserved "old";', "option deprecated = true;"])]
     for number in dice.sample(range(1, 400), dice.randint(1, 5)):
         name, kind = f"field_{number}", dice.choice([*SCALARS, *IMPORTED])
         value = dice.choice(SCALARS[kind][1] if kind in SCALARS else IMPORTED[kind])
