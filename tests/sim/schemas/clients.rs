@@ -101,7 +101,7 @@ impl Clients {
 
     pub async fn produce(&self, topic: &str, batch: &[u8]) -> Result<i64, ClientError> {
         let leader = self.ledger.lock().leaders.get(topic).copied();
-        let (id, leader) = leader.ok_or_else(|| ClientError::of(ErrorCode::LeaderNotAvailable))?;
+        let (id, leader) = leader.ok_or(ClientError::Broker { code: ErrorCode::LeaderNotAvailable, message: None })?;
         Box::pin(clones::produce(&self.of(leader), id, batch, PRODUCE_TIMEOUT)).await
     }
 

@@ -20,7 +20,7 @@ pub async fn gather(survey: &Survey, facts: &Facts) -> Value {
     }
     let error = match survey.cluster.call_registry("GET", "/v1/status", b"").await {
         Ok(answer) if answer.status == 403 => {
-            ClientError::of(ErrorCode::ClusterAuthorizationFailed)
+            ClientError::Broker { code: ErrorCode::ClusterAuthorizationFailed, message: None }
         }
         Ok(answer) => return serde_json::from_slice(&answer.body).unwrap_or_default(),
         Err(ClientError::NeedsMillrace { .. }) => return Value::Null,
