@@ -50,7 +50,7 @@ pub enum SchemaFailure {
 impl SchemaFailure {
     /// Whether the record is at fault, and neither the cluster nor the caller's rights.
     pub fn is_of_record(&self) -> bool {
-        !matches!(self, Self::Client(_) | Self::Refused { status: ..404 | 405.., .. })
+        matches!(self, Self::Unusable(_) | Self::Misfit(_) | Self::Refused { status: 404, .. })
     }
 }
 
