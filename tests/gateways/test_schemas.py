@@ -104,6 +104,7 @@ def test_the_topic_of_the_registry_is_protected(nodes: list[Node]) -> None:
         ("topics --delete --topic _schemas", "holds the schema registry"), ("topics --alter --topic _schemas --partitions 2", "more partitions"),
         ("configs --alter --topic _schemas --add-config cleanup.policy=delete", "needs cleanup.policy=compact"),
         ("erase --topic _schemas --key k --yes", "cannot be erased"), ("produce _schemas", "internal topic"),
+        ("configs --alter --topic _schemas --delete-config millrace.registry", "keep that setting"),
         ("topics create another --config millrace.registry=true", "be named _schemas"),
     ]:
         assert why in nodes[0].tool(words, "x\n", status=1)
@@ -117,6 +118,7 @@ def test_a_restore_brings_the_registry_back(nodes: list[Node], alone: Node, tmp_
     alone.tool(f"restore {tmp_path}/backup --replication-factor 1")
     assert until("the registry answers", lambda: alone.port.gets("/schemas")) == nodes[0].port.ok("GET", "/schemas")
     assert alone.tool("get-offsets --topic saved").strip() == "saved:0:1"
+    assert alone.client().register_schema("later", Schema(record(), "AVRO")) > 10_000
     assert "names no schema" in alone.tool("produce saved", "x\n", status=1)
 
 

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use millrace_config::Config;
+use millrace_config::{Config, configs_of, topic};
 use millrace_host::{Budget, Host, Mutex};
-use millrace_metadata::{Delta, Image, Partition, Recovery};
+use millrace_metadata::{Delta, Image, Partition, Resource};
 use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{BrokerId, PartitionId};
 use millrace_quorum::Quorum;
@@ -24,7 +24,7 @@ use millrace_schemas::limits::{
     PART_OF_BUDGET, REFRESH_WAIT,
 };
 use millrace_schemas::validation::{KnownSchema, Wanted};
-use millrace_schemas::{Answer, Cache, Code, Question, Reply, SchemaId, UncleanElection};
+use millrace_schemas::{Answer, Cache, Code, Loss, Question, Reply, SchemaId};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -49,12 +49,20 @@ pub struct Schemas {
     quorum: Quorum,
     channels: PeerChannels,
     started_at: Instant,
-    unclean_election: Mutex<Option<UncleanElection>>,
-    /// Permits for the threads that parse nothing, and for those that parse.
-    threads: [Arc<Semaphore>; 2],
+    loss: Mutex<Option<Loss>>,
+    /// Permits for the threads of each [`Work`].
+    threads: [Arc<Semaphore>; 3],
     /// Held while a change is committed, or decided again.
     changing: tokio::sync::Mutex<()>,
     proofs: lead::Proofs,
+}
+
+/// Kinds of work on blocking threads. None waits for another.
+#[derive(Clone, Copy)]
+enum Work {
+    PlainCall,
+    ParsingCall,
+    Validation,
 }
 
 impl Schemas {
@@ -79,7 +87,7 @@ impl Schemas {
             host,
             quorum,
             channels,
-            unclean_election: Mutex::default(),
+            loss: Mutex::default(),
             threads: std::array::from_fn(|_| Arc::new(Semaphore::new(MAX_THREADS))),
             changing: tokio::sync::Mutex::default(),
             proofs: lead::Proofs::default(),
@@ -87,18 +95,18 @@ impl Schemas {
     }
 
     pub(crate) fn update(&self, config: &Arc<Config>, image: &Arc<Image>, delta: &Delta) {
-        match partition_in(image) {
+        if partition_in(image).is_none() {
             // The next topic of this name may have other schemas under the same ids.
-            None => {
-                self.forget();
-                *self.unclean_election.lock() = None;
-            }
-            Some(partition) if partition.recovery == Recovery::Recovering => {
-                let epoch = partition.leader_epoch.get();
-                let time_ms = self.host.clock.wall().get();
-                *self.unclean_election.lock() = Some(UncleanElection { epoch, time_ms });
-            }
-            Some(_) => {}
+            self.forget();
+        }
+        let event = image.topic_named(SCHEMAS).map_or(0, |known| {
+            let own = configs_of(image, &Resource::topic(&known.name));
+            topic::get::<i64>(&config.settings, own, topic::MILLRACE_REGISTRY_LOSS)
+        });
+        let known = *self.loss.lock();
+        if known.map_or(0, |loss| loss.event) != event {
+            let time_ms = self.host.clock.wall().get();
+            *self.loss.lock() = (event != 0).then_some(Loss { event, time_ms });
         }
         self.coordinator.update(config, image, delta);
     }
@@ -140,7 +148,9 @@ impl Schemas {
         let question = Question::Sources { id: id.to_string(), is_final };
         match self.ask(question, deadline.min(self.host.clock.now() + wait)).await {
             Reply::Sources(sources) => {
-                let schema = Arc::new(self.on_thread(true, || KnownSchema::parse(sources)).await);
+                let schema = Arc::new(
+                    self.on_thread(Work::Validation, || KnownSchema::parse(sources)).await,
+                );
                 self.parsed.lock().insert(id, schema.clone(), schema.weight(), self.now());
                 Ok(Some(schema))
             }
@@ -156,10 +166,10 @@ impl Schemas {
 
     async fn on_thread<T: Send + 'static>(
         &self,
-        parses: bool,
+        kind: Work,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        let permit = self.threads[usize::from(parses)].clone().acquire_owned().await;
+        let permit = self.threads[kind as usize].clone().acquire_owned().await;
         let working = self.host.tasks.blocking(move || {
             let _permit = permit;
             work()

@@ -200,7 +200,8 @@ impl Draft {
         self.image.broker(id).expect("the caller checked that the broker is registered")
     }
 
-    fn finish<T>(self, reply: T) -> Decision<T> {
+    fn finish<T>(mut self, reply: T) -> Decision<T> {
+        self.note_registry_loss();
         Decision { records: lists::merge(&self.image, self.records), reply }
     }
 }

@@ -22,15 +22,15 @@ use crate::refusal::{Code, Refusal, Result};
 use crate::registry::Registry;
 use crate::route::{Route, Verb};
 use crate::schema::{Version, parse_guid};
-use crate::settings::{Mode, UncleanElection};
+use crate::settings::{Loss, Mode};
 
 /// What a decision knows beside the registry.
 #[derive(Clone, Copy, Debug)]
 pub struct Circumstances {
     /// The most bytes that the registry may hold.
     pub max_bytes: usize,
-    /// The last unclean election in the topic that this broker has seen.
-    pub unclean_election: Option<UncleanElection>,
+    /// The last event in which the topic may have lost records.
+    pub loss: Option<Loss>,
 }
 
 /// A reply, which holds once its records are committed.
@@ -66,8 +66,7 @@ pub fn decide(registry: &Registry, question: &Question, circumstances: Circumsta
 
 fn decide_call(registry: &Registry, call: &Call, circumstances: Circumstances) -> Result<Decision> {
     let route = Route::parse(&call.method, &call.path)?;
-    let skips =
-        circumstances.unclean_election.map(|seen| registry.after_loss(seen)).unwrap_or_default();
+    let skips = circumstances.loss.map(|seen| registry.after_loss(seen)).unwrap_or_default();
     let mut registry = registry.clone();
     skips.iter().for_each(|record| registry.apply(record.clone()));
     let mut draft = Draft {
@@ -166,7 +165,7 @@ impl<'a> Draft<'a> {
             "versions": size.versions,
             "bytes": size.bytes,
             "maxBytes": self.max_bytes,
-            "uncleanElection": self.registry.own_config("").unclean_election,
+            "uncleanElection": self.registry.own_config("").loss.filter(|loss| loss.event > 0),
         })
     }
 

@@ -35,6 +35,6 @@ pub use record::Record;
 pub use refusal::{Code, Refusal};
 pub use registry::{Registry, Size};
 pub use route::{Need, Route};
-pub use settings::UncleanElection;
+pub use settings::Loss;
 pub use shard::{RegistryShard, Request};
 pub use survey::Survey;

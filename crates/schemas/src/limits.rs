@@ -35,7 +35,7 @@ pub const MAX_ANNOTATION_BYTES: usize = 64 << 10;
 /// Parsing so many bytes of an earlier version counts as one step of a compatibility check.
 pub const PARSED_BYTES_IN_STEP: usize = 4;
 
-/// The ids that are left out after an unclean election, since the lost records may have had them.
+/// The ids that are left out after an unclean election or a restore, since the lost records may have had them.
 pub const IDS_SKIPPED_AFTER_LOSS: i32 = 10_000;
 
 /// Each of a broker's two caches: of answers by id, and of parsed schemas.
@@ -62,7 +62,7 @@ pub const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 /// The least time between two NOOP records, so that a flood of misses writes little.
 pub const NOOP_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Threads that parse schemas at once. As many again answer calls that parse nothing.
+/// The threads for each kind of work: calls that parse schemas, other calls, and parsing for validation.
 pub const MAX_THREADS: usize = 2;
 
 /// A thread that serves sockets checks so many bytes of records before other tasks run. A larger batch goes
@@ -74,3 +74,15 @@ pub const MAX_CHECKED_BATCH_BYTES: usize = 32 << 20;
 
 /// The problems that a survey lists one by one.
 pub const MAX_LISTED_PROBLEMS: usize = 100;
+
+/// A check that has taken this long on a thread that serves sockets goes on on another thread.
+pub const INLINE_CHECK_TIME: Duration = Duration::from_millis(2);
+
+/// There it ends after this long, and the batch gets a retriable error.
+pub const MAX_CHECK_TIME: Duration = Duration::from_secs(5);
+
+/// The records that are checked between two looks at the clock.
+pub const RECORDS_BETWEEN_LOOKS: usize = 64;
+
+/// A batch waits at least this long for the registry. A producer's timeout is meant for replicas, and may be 0.
+pub const LEAST_PRODUCE_WAIT: Duration = Duration::from_millis(500);

@@ -41,6 +41,11 @@ pub enum Entry {
     Mode(Mode),
     /// A soft deletion of the subject's versions up to this one.
     DeletedUpTo(i32),
+    /// A version of another registry, of which only the id can be read. That id stays taken.
+    Unreadable {
+        id: i32,
+        why: String,
+    },
 }
 
 #[derive(Deserialize)]
@@ -62,6 +67,11 @@ struct StoredVersion {
     metadata: Option<Value>,
     rule_set: Option<Value>,
     deleted: Option<bool>,
+}
+
+#[derive(Deserialize)]
+struct StoredId {
+    id: i32,
 }
 
 #[derive(Deserialize)]
@@ -89,7 +99,7 @@ impl Record {
         match &self.entry {
             Some(Entry::Version(version)) => !version.is_deleted,
             Some(Entry::Config(_) | Entry::Mode(_)) => true,
-            Some(Entry::DeletedUpTo(_)) | None => false,
+            Some(Entry::DeletedUpTo(_) | Entry::Unreadable { .. }) | None => false,
         }
     }
 
@@ -114,6 +124,7 @@ impl Record {
                 value["deleted"] = version.is_deleted.into();
                 value
             }
+            Entry::Unreadable { id, .. } => json!({"id": id}),
             Entry::Config(config) => json!(config),
             Entry::Mode(mode) => json!({"mode": mode}),
             Entry::DeletedUpTo(number) => json!({"version": number}),
@@ -144,8 +155,11 @@ impl Key {
     fn decode_entry(&self, value: &[u8]) -> Result<Option<Entry>, String> {
         Ok(Some(match self {
             Key::Schema(subject, number) => {
-                let stored: StoredVersion = read("value", value)?;
-                Entry::Version(Arc::new(stored.into_version(subject, *number)?))
+                let stored = read::<StoredVersion>("value", value);
+                match stored.and_then(|stored| stored.into_version(subject, *number)) {
+                    Ok(version) => Entry::Version(Arc::new(version)),
+                    Err(why) => Entry::Unreadable { id: read::<StoredId>("value", value)?.id, why },
+                }
             }
             Key::Config(_) => Entry::Config(read("value", value)?),
             Key::Mode(_) => Entry::Mode(read::<StoredMode>("value", value)?.mode),

@@ -10,7 +10,7 @@ use crate::limits::IDS_SKIPPED_AFTER_LOSS;
 use crate::record::{Entry, Key, Record};
 use crate::refusal::{Code, Refusal, Result};
 use crate::schema::{Place, Reference, Version, entry_bytes};
-use crate::settings::{Config, Level, Mode, UncleanElection};
+use crate::settings::{Config, Level, Loss, Mode};
 use crate::subject::Subject;
 
 /// The state of the registry. A clone shares all with its original, and does not change with it.
@@ -51,6 +51,9 @@ impl Registry {
     pub(crate) fn apply(&mut self, record: Record) {
         match (record.key, record.entry) {
             (_, Some(Entry::Version(version))) => self.insert(version),
+            (Key::Schema(subject, _), Some(Entry::Unreadable { id, .. })) => {
+                self.note_id(&subject, id)
+            }
             (Key::Schema(subject, number), _) => self.remove(&(subject, number)),
             (Key::Config(subject), Some(Entry::Config(config))) => {
                 if let Some(id) = config.max_id {
@@ -106,6 +109,13 @@ impl Registry {
 
     pub(crate) fn highest_id(&self, context: &str) -> i32 {
         self.highest_ids.get(context).copied().unwrap_or(0)
+    }
+
+    /// The id for a new schema. After a loss, a context that seems new may have had ids.
+    pub(crate) fn next_id(&self, context: &str) -> Option<i32> {
+        let own = self.own_config("");
+        let highest = self.highest_ids.get(context).copied().or_else(|| own.loss.and(own.max_id));
+        highest.unwrap_or(0).checked_add(1)
     }
 
     pub(crate) fn version(&self, place: &Place) -> Option<&Version> {
@@ -226,22 +236,17 @@ impl Registry {
         unrecorded.map(|(context, _)| self.highest_id_record(context))
     }
 
-    /// The records that skip the ids which an election may have lost, unless that is done (SCHEMA-21).
-    pub(crate) fn after_loss(&self, election: UncleanElection) -> Vec<Record> {
-        let known = self.own_config("").unclean_election;
-        if known
-            .is_some_and(|known| known.epoch == election.epoch || known.time_ms > election.time_ms)
-        {
+    /// The records that skip the ids which may be lost, unless that is done (SCHEMA-21).
+    pub(crate) fn after_loss(&self, loss: Loss) -> Vec<Record> {
+        let known = self.own_config("").loss;
+        if known.is_some_and(|known| known.event == loss.event) {
             return Vec::new();
         }
         let contexts =
             BTreeSet::from_iter(self.highest_ids.keys().map(|context| &**context).chain([""]));
         let records = contexts.into_iter().map(|context| {
             let max_id = Some(self.highest_id(context).saturating_add(IDS_SKIPPED_AFTER_LOSS));
-            own_record(
-                context,
-                Config { max_id, unclean_election: Some(election), ..self.own_config(context) },
-            )
+            own_record(context, Config { max_id, loss: Some(loss), ..self.own_config(context) })
         });
         records.collect()
     }

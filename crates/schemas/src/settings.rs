@@ -52,15 +52,15 @@ pub struct Config {
     pub max_id: Option<i32>,
     /// Only of the registry's own subject: the last one for which ids were skipped.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub unclean_election: Option<UncleanElection>,
+    pub loss: Option<Loss>,
 }
 
-/// An election after which the topic may lack acknowledged records.
+/// An unclean election or a restore, after which the topic may lack acknowledged records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct UncleanElection {
-    /// The leader epoch that it began.
-    pub epoch: i32,
+pub struct Loss {
+    /// The value of `millrace.registry.loss`, which is negative for a restore.
+    pub event: i64,
     /// When a broker saw it, in milliseconds since 1970.
     pub time_ms: i64,
 }

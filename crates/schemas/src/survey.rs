@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::decide::definition_of;
 use crate::limits::MAX_LISTED_PROBLEMS;
-use crate::record::{Key, Record};
+use crate::record::{Entry, Key, Record};
 use crate::registry::Registry;
 use crate::settings::unsupported;
 use crate::subject::Subject;
@@ -31,6 +31,9 @@ impl Survey {
                     .note(format!("The record at offset {offset} is skipped, because {why}."));
             }
         };
+        if let Some(Entry::Unreadable { id, why }) = &record.entry {
+            self.note(format!("The id {id} at offset {offset} is not served, because {why}."));
+        }
         if let Key::Config(subject) = &record.key {
             let settings = serde_json::from_slice(value.unwrap_or_default()).unwrap_or_default();
             self.unsupported.remove(subject);

@@ -19,7 +19,7 @@ struct Bench {
     /// The topics that the caller may describe; `None` if it has all rights.
     topics: Option<Vec<String>>,
     max_bytes: Option<usize>,
-    unclean_election: Option<UncleanElection>,
+    loss: Option<Loss>,
 }
 
 impl Bench {
@@ -59,10 +59,8 @@ impl Bench {
 
     fn ask(&mut self, question: &Question) -> Reply {
         let registry = self.request(Request::Read).unwrap();
-        let circumstances = Circumstances {
-            max_bytes: self.max_bytes.unwrap_or(usize::MAX),
-            unclean_election: self.unclean_election,
-        };
+        let circumstances =
+            Circumstances { max_bytes: self.max_bytes.unwrap_or(usize::MAX), loss: self.loss };
         let Decision { reply, records } =
             decide(&registry, &Question::decode(&question.encode()).unwrap(), circumstances);
         self.request(Request::Change { revision: registry.revision, records }).unwrap();
@@ -178,11 +176,12 @@ fn a_full_registry_refuses_schemas_and_settings_until_some_are_removed() {
 fn ids_are_skipped_once_after_an_unclean_election() {
     let mut bench = Bench::default();
     bench.register("a", "\"int\"");
-    bench.unclean_election = Some(UncleanElection { epoch: 4, time_ms: 9 });
+    bench.loss = Some(Loss { event: 4, time_ms: 9 });
     assert_eq!(bench.register("b", "\"long\"")["id"], 10_002);
     bench.compact();
     assert_eq!(bench.register("c", "\"float\"")["id"], 10_003);
-    bench.unclean_election = None;
+    assert_eq!(bench.register(":.lost:c", "\"float\"")["id"], 10_002);
+    bench.loss = None;
     assert_eq!(bench.call("GET /v1/status")["uncleanElection"]["timeMs"], 9);
 }
 

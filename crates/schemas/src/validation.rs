@@ -8,6 +8,7 @@ use millrace_decode::{Definition, Referenced, SchemaId, SchemaType};
 use millrace_model::{SchemaChecks, SubjectStrategy};
 use millrace_protocol::batch::{Record, RecordSet};
 
+use crate::limits::RECORDS_BETWEEN_LOOKS;
 use crate::question::Sources;
 
 /// A schema as the checks need it.
@@ -38,6 +39,8 @@ pub enum Halt {
     Refused(usize, String),
     /// The check needs a schema.
     Needs(Wanted),
+    /// The check has had its time.
+    Late,
 }
 
 /// A schema to ask the registry for.
@@ -110,11 +113,16 @@ impl BatchCheck {
         }
     }
 
-    /// Checks the records that have not passed yet.
+    /// Checks the records that have not passed yet, until it `is_late`.
     ///
     /// # Errors
     /// The first invalid record, or the schema to [`BatchCheck::supply`] before the next run.
-    pub fn run(&mut self, records: &RecordSet<'_>, cached: Cached<'_>) -> Result<(), Halt> {
+    pub fn run(
+        &mut self,
+        records: &RecordSet<'_>,
+        cached: Cached<'_>,
+        is_late: &dyn Fn() -> bool,
+    ) -> Result<(), Halt> {
         for record in records.iter().skip(self.next) {
             let record = record.map_err(|why| {
                 Halt::Refused(self.next, format!("The record is malformed: {why}."))
@@ -123,6 +131,9 @@ impl BatchCheck {
                 self.check(&record, part, cached)?;
             }
             self.next += 1;
+            if self.next.is_multiple_of(RECORDS_BETWEEN_LOOKS) && is_late() {
+                return Err(Halt::Late);
+            }
         }
         Ok(())
     }
@@ -147,6 +158,10 @@ impl BatchCheck {
             .filter(|header| header.key == part.header)
             .last()
             .and_then(|header| header.value);
+        // Deserializers read the header first.
+        if header.is_some() && SchemaId::of(header, &[]).is_none() {
+            return Err(refuse(format!("has a malformed header __{name}_schema_id")));
+        }
         let Some(id) = SchemaId::of(header, bytes) else {
             return Err(refuse(
                 "names no schema; write it with a serializer of the schema registry".to_owned(),
@@ -163,7 +178,7 @@ impl BatchCheck {
         };
         let Some(schema) = &resolved.schema else {
             return Err(refuse(format!(
-                "names the schema {id}, which this cluster's registry does not have"
+                "names the schema {id}, which the registry does not have in its default context"
             )));
         };
         let definition = || {

@@ -71,8 +71,8 @@ async fn create(clients: &Clients, name: &str, settings: &str) {
     .await;
 }
 
-async fn set_mark(clients: &Clients, value: Option<&str>) {
-    let changes = [(REGISTRY_MARK, value)];
+async fn set_mark(clients: &Clients, value: &str) {
+    let changes = [(REGISTRY_MARK, Some(value))];
     insist(|| async {
         clients.of(1).alter_configs(ConfigKind::Topic, SCHEMAS, &changes).await.ok()
     })
@@ -89,7 +89,7 @@ async fn adopt(clients: &Clients) {
             id += 1;
         }
     };
-    futures::join!(writing, set_mark(clients, Some("true")));
+    futures::join!(writing, set_mark(clients, "true"));
     clients.ledger.lock().count("adoptions");
 }
 
@@ -135,7 +135,7 @@ async fn request(clients: Clients, choice: u32, broker: i32, text: String) -> Op
         4..7 => return clients.read(broker, highest).await,
         7 => return clients.read(broker, highest + 1).await,
         8 | 9 => return clients.order(&clients.batch("valid", value(own?, 0), None), true).await,
-        10 => value(other.unwrap_or(i64::from(SPECIAL)), 0),
+        10 => value(other.unwrap_or_else(|| SPECIAL.into()), 0),
         // No enum has so many symbols.
         _ => value(own?, 63),
     };
@@ -196,8 +196,8 @@ async fn load_after_compaction(clients: &Clients) {
         sleep(3 * PAUSE).await;
         clients.read(1, SPECIAL.into()).await;
     }
-    set_mark(clients, None).await;
-    set_mark(clients, Some("true")).await;
+    set_mark(clients, "false").await;
+    set_mark(clients, "true").await;
     insist(|| clients.register(1, "new", schema(SPECIAL, 2))).await;
     let (status, answer) =
         insist(|| clients.call(1, "GET", "/subjects/foreign-1/versions?deleted=true", Value::Null))

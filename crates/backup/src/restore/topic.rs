@@ -35,6 +35,9 @@ const MAX_TIME_MS: i64 = 10_000_000_000_000;
 /// The local retention that follows `retention.ms` or `retention.bytes`.
 const SAME_AS_TOTAL_RETENTION: &str = "-2";
 
+/// A new value makes the schema registry skip the ids that it may have given since the snapshot (SCHEMA-21).
+const REGISTRY_LOSS: &str = "millrace.registry.loss";
+
 /// A topic to be restored.
 pub struct Target<'a> {
     pub cluster: &'a ClusterClient,
@@ -254,7 +257,7 @@ impl Target<'_> {
             }
         };
         let mut changes = Vec::new();
-        for entry in entries.iter() {
+        for entry in entries.iter().filter(|entry| entry.name != REGISTRY_LOSS) {
             let key = entry.name.as_str();
             if let Some((key, value)) = self.saved.settings.get_key_value(key) {
                 changes.push((key.as_str(), Some(value.as_str())));
@@ -276,6 +279,7 @@ impl Target<'_> {
         // The schema registry begins when its topic is complete (SCHEMA-13).
         if let Some(mark) = settings.get_mut(REGISTRY_MARK) {
             *mark = false.to_string();
+            settings.insert(REGISTRY_LOSS.to_owned(), (-self.began_ms).to_string());
         }
         // Brokers refuse these local retentions beside the retention of the hold.
         let is_read_only = self.saved.value("remote.log.copy.disable").eq_ignore_ascii_case("true");

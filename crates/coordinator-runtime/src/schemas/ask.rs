@@ -65,7 +65,9 @@ impl Schemas {
             };
         }
         let Some(partition) = partition_in(&image) else {
-            let why = "The topic _schemas belongs to another registry, or is being restored; to take it over, stop that registry and run `millrace schemas adopt`.";
+            let why = "The topic _schemas belongs to another registry, or is being restored. To take it \
+                       over, stop that registry and run `millrace schemas adopt`. If it was created by \
+                       mistake, delete it.";
             return Reply::Refused(Code::Foreign.because(why));
         };
         let Some(leader) = partition.leader else {

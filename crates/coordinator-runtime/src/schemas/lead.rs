@@ -8,7 +8,7 @@ use millrace_schemas::limits::{MAX_BATCH_BYTES, NOOP_INTERVAL};
 use millrace_schemas::{Circumstances, Code, Decision, Question, Registry, Reply, Request, decide};
 use tokio::time::Instant;
 
-use super::Schemas;
+use super::{Schemas, Work};
 
 /// The NOOP records by which this broker has proved that it leads. Callers that wait together share one.
 #[derive(Default)]
@@ -60,11 +60,11 @@ impl Schemas {
     }
 
     pub(super) async fn decide(&self, registry: Registry, question: &Arc<Question>) -> Decision {
-        let unclean_election = *self.unclean_election.lock();
-        let circumstances = Circumstances { max_bytes: self.max_bytes, unclean_election };
+        let loss = *self.loss.lock();
+        let circumstances = Circumstances { max_bytes: self.max_bytes, loss };
         let question = question.clone();
-        self.on_thread(question.may_parse(), move || decide(&registry, &question, circumstances))
-            .await
+        let kind = if question.may_parse() { Work::ParsingCall } else { Work::PlainCall };
+        self.on_thread(kind, move || decide(&registry, &question, circumstances)).await
     }
 
     async fn state(&self, request: Request) -> Result<Registry, ErrorCode> {

@@ -137,7 +137,7 @@ pub(crate) fn check_settings(
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
 ) -> Result<(), Refusal> {
-    if !is_guarded(topic, after) {
+    if !is_guarded(topic, before) && !is_guarded(topic, after) {
         return Ok(());
     }
     let is_changed = |name: &str| before.get(name) != after.get(name) || !is_guarded(topic, before);

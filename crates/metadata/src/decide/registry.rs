@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
-use millrace_model::{ErrorCode, Planted};
+use millrace_model::{ErrorCode, PartitionId, Planted};
 
 use super::create_topics::NewTopic;
 use super::releases::check_readers;
@@ -12,12 +12,17 @@ use super::{Draft, Refusal, refuse};
 use crate::config::{Resource, ResourceKind, names};
 use crate::feature::{RECORDS_FEATURE, SCHEMA_REGISTRY, STORE_OWNERS};
 use crate::image::Image;
+use crate::partition::Recovery;
+use crate::record::Record;
 
 /// The beginnings of the topic settings that need [`SCHEMA_REGISTRY`].
 const SCHEMA_SETTINGS: [&str; 3] = ["confluent.", "millrace.schema.", "millrace.registry"];
 
 /// The setting of a topic that a mirror still fills.
 const MIRROR_OF: &str = "millrace.mirror.of";
+
+/// The setting that names the last event in which the registry may have lost ids.
+const LOSS: &str = "millrace.registry.loss";
 
 impl Image {
     /// Whether this is the topic of the brokers' own schema registry.
@@ -47,6 +52,10 @@ impl Draft {
         topic: &str,
         settings: &BTreeMap<String, String>,
     ) -> Result<(), Refusal> {
+        // The older AlterConfigs deletes each setting that it does not name.
+        if self.image.is_registry(topic) && !settings.contains_key(REGISTRY_MARK) {
+            return refuse_mark("keep that setting; only the value false ends the schema registry");
+        }
         if is_true(settings, REGISTRY_MARK) {
             if topic != SCHEMAS {
                 return refuse_mark("be named _schemas");
@@ -82,6 +91,24 @@ impl Draft {
         let settings = self.image.configs_of(resource);
         if resource.kind == ResourceKind::Topic && settings.is_some_and(|own| uses_schemas(own)) {
             self.finalize_records(SCHEMA_REGISTRY);
+        }
+    }
+
+    /// Records an unclean election in the registry's topic, in the batch of that election (SCHEMA-21).
+    pub(super) fn note_registry_loss(&mut self) {
+        if self.records.is_empty() {
+            return;
+        }
+        let Some(topic) = self.image.topic_named(SCHEMAS) else { return };
+        let partition = self.image.partition(PartitionId { topic: topic.id, index: 0 });
+        let Some(partition) = partition.filter(|one| one.recovery == Recovery::Recovering) else {
+            return;
+        };
+        let resource = Resource::topic(&topic.name);
+        let epoch = partition.leader_epoch.get().to_string();
+        let noted = self.image.configs_of(&resource).and_then(|own| own.get(LOSS));
+        if self.image.is_registry(SCHEMAS) && noted != Some(&epoch) {
+            self.push(Record::Config { resource, name: LOSS.to_owned(), value: Some(epoch) });
         }
     }
 

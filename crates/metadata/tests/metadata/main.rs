@@ -14,6 +14,7 @@ mod limits;
 mod model;
 mod quotas;
 mod records;
+mod registry;
 mod releases;
 mod security_limits;
 mod settings;

@@ -26,14 +26,14 @@ fn older() -> Vec<FeatureRange> {
 }
 
 /// Brokers with these features, and the topic `t`, which broker 1 leads in epoch 0.
-fn cluster_of(features: [Vec<FeatureRange>; 2]) -> Image {
+pub fn cluster_of(features: [Vec<FeatureRange>; 2]) -> Image {
     let register =
         |(id, features)| Record::RegisterBroker(Broker { features, ..broker(id, id.into()) });
     let image = after(&cluster(&[]), (1..).zip(features).map(register).collect());
     with_topic(&image, 1, "t", vec![partition(&[1, 2], &[1, 2]); 2])
 }
 
-fn alter(image: &mut Image, topic: &str, values: &[(&str, &str)]) -> Result<(), Refusal> {
+pub fn alter(image: &mut Image, topic: &str, values: &[(&str, &str)]) -> Result<(), Refusal> {
     let set = |(name, value): &(&str, &str)| ((*name).to_owned(), ConfigOp::Set((*value).into()));
     let resource = Resource::topic(&TopicName::new(topic).unwrap());
     let changes = [(resource, values.iter().map(set).collect())];

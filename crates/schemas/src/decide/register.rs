@@ -97,7 +97,7 @@ impl<'a> Draft<'a> {
         if let Some(twin) = self.twin(&candidate) {
             return Ok(self.copy_of(twin, number));
         }
-        let id = self.registry.highest_id(&subject.context).checked_add(1);
+        let id = self.registry.next_id(&subject.context);
         let id = id.ok_or_else(|| {
             self.not_permitted("is in a context that has used its highest id; use another context")
         })?;

@@ -63,3 +63,11 @@ fn a_survey_names_all_that_would_not_work() {
     ]);
     assert!(has(&json!(survey.problems), &wanted), "{:?}", survey.problems);
 }
+
+#[test]
+fn the_id_of_an_unreadable_version_stays_taken() {
+    let mut bench = Bench::default();
+    let value = r#"{"id":5,"schemaType":"XML","schema":"<a/>"}"#;
+    bench.append((FOREIGN[1].0.into(), Some(value.into())));
+    assert_eq!(bench.register("a", "\"int\"")["id"], 6);
+}

@@ -27,8 +27,9 @@ fn refusal(topic: &str, checks: SchemaChecks, has_header: bool, bytes: &[u8]) ->
     let batch = batch.build().unwrap();
     let mut check = BatchCheck::new(topic, checks);
     loop {
-        match check.run(&RecordSet::of_batch(&batch, 0).unwrap(), &|_| None) {
+        match check.run(&RecordSet::of_batch(&batch, 0).unwrap(), &|_| None, &|| true) {
             Ok(()) => return "none".to_owned(),
+            Err(Halt::Late) => {}
             Err(Halt::Refused(index, why)) => return format!("{index}: {why}"),
             Err(Halt::Needs(wanted)) => match bench
                 .ask(&Question::Sources { id: wanted.id.to_string(), is_final: wanted.is_final })

@@ -173,6 +173,11 @@ async fn check(args: SchemaArgs, output: Output) -> Result<(), Failure> {
     let verdict = call(&args.bootstrap, "POST", &path, Some(args.body()?)).await?;
     if verdict["is_compatible"] == true {
         output.print(format!("The schema is compatible with {subject}."), &verdict);
+        let versions = format!("/subjects/{}/versions?limit=1", segment(subject)?);
+        let known = args.bootstrap.cluster("schemas")?.call_registry("GET", &versions, b"").await?;
+        if known.status == 404 {
+            eprintln!("Note: {subject} has no version yet, so any valid schema is compatible.");
+        }
         return Ok(());
     }
     output.print(format!("The schema is not compatible with {subject}:"), &verdict);

@@ -54,7 +54,16 @@ pub async fn authorize(
     operation: Operation,
     keys: Vec<(i8, &str)>,
 ) -> Vec<Result<(), Refusal>> {
-    let resources: Vec<_> = keys.into_iter().map(|(kind, name)| protected_by(kind, name)).collect();
+    let image = context.node.image();
+    let alters = operation == Operation::AlterConfigs;
+    let resources =
+        Vec::from_iter(keys.into_iter().map(|(kind, name)| match protected_by(kind, name) {
+            // Without its mark, a producer could write any id to the topic (SCHEMA-15).
+            (AclKind::Topic, name) if alters && image.is_registry(name) => {
+                (AclKind::Cluster, CLUSTER)
+            }
+            resource => resource,
+        }));
     let mut results = vec![Ok(()); resources.len()];
     for kind in [AclKind::Cluster, AclKind::Topic, AclKind::Group] {
         let names =

@@ -9,7 +9,10 @@ use millrace_model::{ErrorCode, Operation, PartitionId, Planted, ResourceKind};
 use millrace_protocol::batch::{BatchHeader, RecordSet, RecordValidationError, check_crc};
 use millrace_protocol::compression::output_limit;
 use millrace_replication::Replica;
-use millrace_schemas::limits::{INLINE_CHECK_BYTES, LEADER_WAIT, MAX_CHECKED_BATCH_BYTES};
+use millrace_schemas::limits::{
+    INLINE_CHECK_BYTES, INLINE_CHECK_TIME, LEADER_WAIT, LEAST_PRODUCE_WAIT, MAX_CHECK_TIME,
+    MAX_CHECKED_BATCH_BYTES,
+};
 use millrace_schemas::validation::{BatchCheck, Halt};
 use tokio::time::Instant;
 
@@ -22,7 +25,8 @@ use crate::api::common::errors::PartitionError;
 /// Gives a verdict to each batch that needs one, and that the client may write here.
 pub async fn check_all(context: &Context, produce: &mut ProduceBatches, deadline: Instant) {
     let image = context.image();
-    let deadline = deadline.min(context.node.host.clock.now() + LEADER_WAIT);
+    let now = context.node.host.clock.now();
+    let deadline = deadline.clamp(now + LEAST_PRODUCE_WAIT, now + LEADER_WAIT);
     let mut work: usize = 0;
     for sent in &mut produce.topics {
         let Some(topic) = find_topic(context, &image, sent) else { continue };
@@ -96,10 +100,12 @@ async fn check(
     let (index, message) = loop {
         let short = (batch.len() <= INLINE_CHECK_BYTES)
             .then(|| RecordSet::of_batch(batch, INLINE_CHECK_BYTES));
-        let outcome = match short
-            .and_then(Result::ok)
-            .map(|records| check.run(&records, &|id| schemas.cached(id)))
-        {
+        let clock = &context.node.host.clock;
+        let turn_ends = clock.now() + INLINE_CHECK_TIME;
+        let inline = short.and_then(Result::ok).map(|records| {
+            check.run(&records, &|id| schemas.cached(id), &|| clock.now() > turn_ends)
+        });
+        let outcome = match inline.filter(|outcome| *outcome != Err(Halt::Late)) {
             Some(outcome) => outcome,
             None => {
                 let outcome;
@@ -110,6 +116,10 @@ async fn check(
         match outcome {
             Ok(()) => return Ok(()),
             Err(Halt::Refused(index, message)) => break (index, message),
+            Err(Halt::Late) => {
+                let why = "Schema validation of this batch takes too long; send smaller batches.";
+                return Err(PartitionError::with(ErrorCode::RequestTimedOut, why.to_owned()));
+            }
             Err(Halt::Needs(wanted)) => match Box::pin(schemas.fetch(wanted, deadline)).await {
                 Ok(schema) => check.supply(wanted, schema),
                 Err(_) if Planted::PassesUnchecked.is_here() => return Ok(()),
@@ -148,10 +158,11 @@ async fn run_on_thread(
     let checking = context.node.host.tasks.blocking(move || {
         let _permit = permit;
         let began = clock.now();
+        let is_late = || clock.now() > began + MAX_CHECK_TIME;
         let outcome =
             match RecordSet::of_batch(&lent, output_limit(lent.len()).min(MAX_CHECKED_BATCH_BYTES))
             {
-                Ok(records) => check.run(&records, &|id| schemas.cached(id)),
+                Ok(records) => check.run(&records, &|id| schemas.cached(id), &is_late),
                 Err(why) => Err(Halt::Refused(
                     0,
                     format!("The batch cannot be unpacked for the check: {why}."),

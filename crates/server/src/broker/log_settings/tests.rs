@@ -87,6 +87,7 @@ const BY_REGISTRY: &[&str] = &[
     "confluent.value.schema.validation",
     "confluent.value.subject.name.strategy",
     "millrace.registry",
+    "millrace.registry.loss",
     "millrace.schema.content.validation",
 ];
 

@@ -19,6 +19,8 @@ pub mod keys {
 
     pub const CLEANUP_POLICY: &str = "cleanup.policy";
     pub const MIN_INSYNC: &str = "min.insync.replicas";
+    pub const VALIDATION: [&str; 2] =
+        ["confluent.key.schema.validation", "confluent.value.schema.validation"];
     pub const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
     pub const DURABILITY: &str = "millrace.durability";
     pub const FLUSH_MESSAGES: &str = "flush.messages";

@@ -41,7 +41,9 @@ pub async fn run(args: AdoptArgs, output: Output) -> Result<(), Failure> {
         _ => error.into(),
     })?;
     if args.undo {
-        cluster.alter_configs(ConfigKind::Topic, SCHEMAS, &[(REGISTRY_MARK, None)]).await?;
+        cluster
+            .alter_configs(ConfigKind::Topic, SCHEMAS, &[(REGISTRY_MARK, Some("false"))])
+            .await?;
         let line = "_schemas is an ordinary topic now. Topics with schema validation take no records until you turn that off, or adopt again.";
         output.print(line, &json!({"adopted": false}));
         return Ok(());

@@ -3,7 +3,7 @@
 use millrace_model::Timestamp;
 use millrace_schemas::Code;
 
-use crate::commands::doctor::facts::Facts;
+use crate::commands::doctor::facts::{Facts, keys};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::Commands;
 
@@ -28,6 +28,16 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
                     [commands.line("topics", "--describe --topic _schemas")],
                 ),
         );
+    }
+    let validated =
+        facts.topics.iter().find(|(_, own)| keys::VALIDATION.iter().any(|key| own.is(key, "true")));
+    if let Some((topic, _)) = validated.filter(|_| status["error_code"] == Code::Foreign as u16) {
+        let problem = format!("{topic} has schema validation, but _schemas is not adopted");
+        let finding = Check::SchemaRegistry.found(Severity::Critical, problem);
+        findings.push(finding.effect("topics with validation take no records").step(
+            "turn validation off, or stop the other registry and take its topic over",
+            [commands.line("schemas adopt", "")],
+        ));
     }
     if let Some(time) = status["uncleanElection"]["timeMs"].as_i64()
         && facts.now.get().saturating_sub(time) < LOSS_REPORTED_MS

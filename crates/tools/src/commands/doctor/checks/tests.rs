@@ -386,6 +386,10 @@ fn a_schema_registry_is_named_if_it_is_silent_full_or_has_lost_ids() {
     ] {
         check(found, words, |facts| facts.registry = status.parse().unwrap());
     }
+    check("Critical schema-registry", "not adopted", |facts| {
+        facts.registry = serde_json::json!({"error_code": 503});
+        inherit(facts, keys::VALIDATION[1], "true");
+    });
 }
 
 #[test]

@@ -86,7 +86,14 @@ async fn add_topics(survey: &Survey, source: BrokerId, facts: &mut Facts) {
     let names = Vec::from_iter(topics.into_keys());
     let plain = [keys::MIN_INSYNC, keys::UNCLEAN_ELECTION, keys::DURABILITY, keys::FLUSH_MESSAGES];
     let of_dead_letters = [keys::TAKES_DEAD_LETTERS, keys::CLEANUP_POLICY];
-    let keys = [&plain[..], &keys::THROTTLED_REPLICAS, &of_dead_letters, &[keys::TIERED]].concat();
+    let keys = [
+        &plain[..],
+        &keys::THROTTLED_REPLICAS,
+        &of_dead_letters,
+        &[keys::TIERED],
+        &keys::VALIDATION,
+    ]
+    .concat();
     facts.topics = survey.settings(source, ConfigKind::Topic, &names, &keys).await;
     // A move that began or ended meanwhile explains a replica outside the ISR too.
     if let Some(earlier) = earlier_moves {

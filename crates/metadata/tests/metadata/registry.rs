@@ -1,0 +1,60 @@
+//! The mark of the schema registry's topic.
+
+use millrace_metadata::feature_names::RECORDS;
+use millrace_metadata::*;
+use millrace_model::{ErrorCode, TopicName};
+
+use crate::common::*;
+use crate::tiers::{alter, cluster_of};
+
+const MARK: [(&str, &str); 2] = [("cleanup.policy", "compact"), ("millrace.registry", "true")];
+
+/// A cluster at this level with an unmarked `_schemas`. Its second broker supports the levels up to `max`.
+fn cluster_at(level: i16, max: i16) -> Image {
+    let second = vec![FeatureRange { name: RECORDS.into(), min: 0, max }];
+    let image = sharing_states(&cluster_of([FeatureRange::supported(), second]));
+    let image = after(&image, vec![Record::FeatureLevel { name: RECORDS.into(), level }]);
+    with_topic(&image, 2, "_schemas", vec![partition(&[1, 2], &[1])])
+}
+
+#[test]
+fn the_mark_and_validation_need_all_nodes_and_raise_the_level_only_from_the_one_below() {
+    for (topic, values) in
+        [("_schemas", &MARK[..]), ("t", &[("confluent.key.schema.validation", "true")])]
+    {
+        for mut image in [cluster_at(8, 8), cluster_at(7, 9)] {
+            assert_eq!(
+                alter(&mut image, topic, values).unwrap_err().code,
+                ErrorCode::UnsupportedVersion
+            );
+        }
+        let mut image = cluster_at(8, 9);
+        alter(&mut image, topic, values).unwrap();
+        assert_eq!(image.feature(RECORDS), 9);
+    }
+}
+
+#[test]
+fn only_a_compacted_topic_that_is_no_mirror_takes_the_mark() {
+    let mut image = cluster_at(9, 9);
+    assert!(alter(&mut image, "_schemas", &MARK[1..]).is_err());
+    alter(&mut image, "_schemas", &[("millrace.mirror.of", "source")]).unwrap();
+    assert!(alter(&mut image, "_schemas", &MARK).unwrap_err().message.unwrap().contains("cutover"));
+}
+
+#[test]
+fn an_unclean_election_is_recorded_in_its_own_batch() {
+    let mut image = cluster_at(9, 9);
+    alter(&mut image, "_schemas", &MARK).unwrap();
+    commit(&mut image, |image| decide::unregister_broker(image, b(1))).unwrap();
+    let resource = Resource::topic(&TopicName::new("_schemas").unwrap());
+    let loss =
+        |image: &Image| image.configs_of(&resource).unwrap().get("millrace.registry.loss").cloned();
+    assert_eq!(loss(&image), None);
+    alter(&mut image, "_schemas", &[("unclean.leader.election.enable", "true")]).unwrap();
+    let elected = image.partition(pid(2, 0)).unwrap();
+    assert_eq!(
+        (elected.leader, loss(&image)),
+        (Some(b(2)), Some(elected.leader_epoch.to_string()))
+    );
+}
