@@ -27,6 +27,8 @@ pub enum Kind {
     Clones,
     /// A mirror follows a second cluster.
     Mirrors,
+    /// The schema registry, and a topic with validation.
+    Schemas,
 }
 
 /// Something that a run may have.
@@ -63,7 +65,7 @@ pub enum Feature {
     Resets,
 }
 
-const KINDS: [(Kind, &str); 9] = [
+const KINDS: [(Kind, &str); 10] = [
     (Kind::Ordinary, "ordinary"),
     (Kind::Short, "short"),
     (Kind::Transactions, "transactions"),
@@ -73,6 +75,7 @@ const KINDS: [(Kind, &str); 9] = [
     (Kind::WrongNode, "wrong-node"),
     (Kind::Clones, "clones"),
     (Kind::Mirrors, "mirrors"),
+    (Kind::Schemas, "schemas"),
 ];
 
 /// A seed draws in this order. So a feature that is added at the end leaves the other draws as they are.
@@ -128,7 +131,8 @@ impl Kind {
             | (Feature::Streams | Feature::Queues, Kind::Short) => ALWAYS,
             (Feature::Dormancy | Feature::ManyCores | Feature::SmallFilesRot, Kind::Clones) => 33,
             (Feature::Dormancy | Feature::ManyCores, Kind::Mirrors) => 25,
-            (_, Kind::Clones | Kind::Mirrors) => NEVER,
+            (Feature::Dormancy | Feature::ManyCores | Feature::RecordCost, Kind::Schemas) => 25,
+            (_, Kind::Clones | Kind::Mirrors | Kind::Schemas) => NEVER,
             (Feature::Pipelines, _) => 40,
             (Feature::Moves, Kind::Ordinary | Kind::Short) => 30,
             (Feature::BitsFlip, Kind::Tiers) => NEVER,

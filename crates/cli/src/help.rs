@@ -13,7 +13,7 @@ use millrace_tools::{arguments, dialect};
 
 /// The headings of `--help`, each with its verbs.
 const GROUPS: &[(&str, &str)] = &[
-    ("Get started", "dev topics produce consume get groups queue doctor"),
+    ("Get started", "dev topics produce consume get groups queue schemas doctor"),
     ("Run a node", "start stop health config format storage random-uuid gateway"),
     (
         "Operate a cluster",

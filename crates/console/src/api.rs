@@ -18,6 +18,7 @@ mod quotas;
 mod reassign;
 mod resend;
 mod reset;
+mod schemas;
 mod topics;
 mod transactions;
 mod users;
@@ -96,6 +97,9 @@ routes! {
     GET "transactions/holds" => transactions::holds, "";
     GET "transaction" => transactions::describe, "id skip limit";
     POST "transactions/abort" => transactions::abort, "id started";
+    GET "subjects" => schemas::list, "q skip limit";
+    GET "subject" => schemas::subject, "subject";
+    GET "schema" => schemas::version, "subject version";
     GET "moves" => moves::list, "q skip limit";
     GET "moves/preview" => reassign::preview, "topic partition brokers replication_factor";
     POST "moves/start" => reassign::start, "topic items";

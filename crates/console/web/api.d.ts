@@ -350,6 +350,22 @@ declare namespace Api {
     operation: string;
     permission: string;
   }
+  interface Schema {
+    version: number;
+    id: number;
+    guid: string;
+    type: "AVRO" | "PROTOBUF" | "JSON";
+    text: string;
+    references: { name: string; subject: string; version: number }[];
+  }
+
+  interface SubjectRow {
+    subject: string;
+    type: Schema["type"] | null;
+    version: number | null;
+    id: number | null;
+  }
+
   interface User {
     user: string;
     credentials: { mechanism: string; iterations: number }[];
@@ -376,6 +392,9 @@ declare namespace Api {
     transaction: Transaction;
     "moves/preview": MovePlan;
     moves: Page<Move> & Progress & { moving: number };
+    subjects: Page<SubjectRow>;
+    subject: { versions: number[]; compatibility: string | null };
+    schema: Schema;
     quotas: Page<Quota>;
     configs: { items: Config[] };
     acls: Page<Acl>;

@@ -101,6 +101,10 @@ fn append(
     let name = topic.name.as_str();
     let index = replica.id().index;
     check_writer(context, topic, acks)?;
+    if context.node.image().is_registry(name) {
+        let message = format!("Cannot restore into {name}, which holds the schema registry");
+        return Err(PartitionError::with(ErrorCode::InvalidTopicException, message));
+    }
     let records = batches.record_count();
     let (appended, epoch) =
         replica.append_restored(batches).map_err(|failure| append_error(failure, name, index))?;

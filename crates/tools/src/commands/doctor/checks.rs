@@ -12,6 +12,7 @@ mod mirrors;
 mod nodes;
 mod placement;
 mod quorum;
+mod schemas;
 mod set_aside;
 mod settings;
 mod size;
@@ -45,6 +46,7 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     nodes::upgrade,
     placement::check,
     quorum::check,
+    schemas::check,
     set_aside::check,
     settings::of_brokers,
     settings::of_topics,

@@ -26,6 +26,8 @@ pub mod keys {
     pub const TRANSACTIONS_FACTOR: &str = "transaction.state.log.replication.factor";
     pub const CLEANUP_POLICY: &str = "cleanup.policy";
     pub const MIN_INSYNC: &str = "min.insync.replicas";
+    pub const VALIDATION: [&str; 2] =
+        ["confluent.key.schema.validation", "confluent.value.schema.validation"];
     pub const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
     pub const DURABILITY: &str = "millrace.durability";
     pub const FLUSH_MESSAGES: &str = "flush.messages";
@@ -62,6 +64,8 @@ pub struct Facts {
     pub topics: BTreeMap<String, Settings>,
     /// The partitions that are being reassigned, with their new replicas; `None` if not known.
     pub moves: Option<BTreeMap<TopicPartition, Vec<BrokerId>>>,
+    /// The schema registry's answer to `/v1/status`; null if there is none.
+    pub registry: serde_json::Value,
     pub groups: BTreeMap<String, Group>,
     /// The topics that are mirrors.
     pub mirrors: BTreeMap<String, crate::mirror_notes::TopicStatus>,

@@ -45,6 +45,7 @@ pub enum Check {
     MasterKey,
     OpenErasure,
     Mirror,
+    SchemaRegistry,
     Clock,
     LongTransaction,
     GroupRebalances,

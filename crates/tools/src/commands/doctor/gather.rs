@@ -6,6 +6,7 @@ mod listeners;
 mod metadata;
 mod mirrors;
 mod offsets;
+mod schemas;
 mod survey;
 mod transactions;
 
@@ -44,6 +45,7 @@ pub async fn facts(
         Err(error) => survey.failed(transactions::SUBJECT, &error),
     }
     facts.mirrors = Box::pin(mirrors::gather(&survey, &facts)).await;
+    facts.registry = Box::pin(schemas::gather(&survey, &facts)).await;
     facts.unchecked = survey.into_unchecked();
     Ok(facts)
 }
