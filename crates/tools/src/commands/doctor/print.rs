@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::facts::Facts;
-use super::finding::{Advice, Finding, Severity};
+use super::finding::{Advice, Check, Finding, Severity};
 use super::wording::{counted, named};
 use crate::admin::join;
 use crate::explanation::{paragraph, say};
@@ -34,6 +34,9 @@ pub fn text(facts: &Facts, findings: &[Finding], ignored: usize) {
     let verdict = match (count(Severity::Critical), count(Severity::Warning)) {
         (0, 0) if ignored > 0 => format!("{} ignored", counted(ignored, "critical finding")),
         (0, 0) if !facts.unchecked.is_empty() => "no verdict, since not all was checked".to_owned(),
+        (0, 0) if findings.iter().any(|note| note.check == Check::WrongAddress) => {
+            "no problem found by this listener".to_owned()
+        }
         (0, 0) => "no problem found".to_owned(),
         (critical, warnings) => format!("{critical} critical, {}", counted(warnings, "warning")),
     };

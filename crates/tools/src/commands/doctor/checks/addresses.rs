@@ -51,7 +51,29 @@ pub fn other_listeners(facts: &Facts, commands: &Commands) -> Vec<Finding> {
             by_name.entry(name).or_default().push((*id, listener));
         }
     }
-    by_name.iter().flat_map(|(name, all)| other_listener(name, all, commands)).collect()
+    let asked = facts.brokers.values().filter_map(|broker| broker.address.as_ref());
+    let others = by_name.values().flatten().map(|(_, listener)| &listener.address);
+    let is_spread = asked.chain(others).any(|address| !is_loopback(&address.host));
+    let findings = by_name.iter().flat_map(|(name, all)| {
+        // Containers advertise loopback for their published ports, which only their host can try.
+        let is_local =
+            all.iter().all(|(_, own)| !own.is_inter_broker && is_loopback(&own.address.host));
+        if is_spread && is_local {
+            vec![untried(
+                name,
+                "it is advertised on loopback, so clients on other machines fail there",
+            )]
+        } else {
+            other_listener(name, all, commands)
+        }
+    });
+    findings.collect()
+}
+
+fn untried(name: &str, why: &str) -> Finding {
+    let problem = format!("listener {name} could not be checked from this machine; {why}");
+    let advice = "run doctor also by this listener, on a machine that uses it";
+    Check::WrongAddress.found(Severity::Note, problem).step(advice, [])
 }
 
 /// A closed port counts only beside an open one: the whole listener may be out of this machine's reach.
@@ -73,9 +95,7 @@ fn other_listener(name: &str, all: &[(BrokerId, &Listener)], commands: &Commands
     if all.iter().any(|(_, listener)| listener.connection == Some(Ok(()))) {
         findings.extend(closed.map(|problem| found(format!("on listener {name}, {problem}"))));
     } else if let Some(example) = closed.next() {
-        let problem = format!("listener {name} could not be checked from this machine; {example}");
-        let advice = "run doctor also on a machine that uses this listener";
-        findings.push(Check::WrongAddress.found(Severity::Note, problem).step(advice, []));
+        findings.push(untried(name, &example));
     }
     findings
 }
