@@ -153,9 +153,10 @@ async fn execute(verb: &Verb, output: Output) -> Result<(), Failure> {
             mirror.here.look_up(&[]).await?;
             print::failed_over(output, &commands::failover(&mirror, &change.order()?).await?);
         }
-        Verb::Adopt(change) => {
-            print::adopted(output, &commands::adopt(&*change.file.open()?, &change.order()?).await?)
-        }
+        Verb::Adopt(change) => print::adopted(
+            output,
+            &commands::adopt(&*change.file.open_both().await?, &change.order()?).await?,
+        ),
         Verb::Return(change) => {
             let mirror = change.file.open_both().await?;
             let (partitions, groups) =

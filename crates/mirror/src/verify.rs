@@ -88,9 +88,12 @@ async fn compare(mirror: &Mirror, topic: &Topic, logs: &mut Logs) -> Result<Opti
     }
     let tail = read_tail(mirror, logs).await?;
     logs.last_time_ms = tail.last_time_ms();
-    let mut from = tail.offsets.start.max(source_start);
+    // A new leader may begin earlier than the last one, and so have records where a filler spans a gap.
+    let noted =
+        mirror.journal.known().await.partition(topic.id, logs.here.index).unwrap_or_default();
+    let mut from = tail.offsets.start.max(source_start).max(noted.source_start);
     let mut shared = None;
-    while from < end {
+    while from < end && tail.has_records() {
         let fetched = mirror.source.read(&logs.there, from, CONSUMER, COMPARED_BYTES).await?;
         let found = tail.compare(from, &fetched.batches, &fetched.aborted)?;
         if let Some(offset) = found.difference {

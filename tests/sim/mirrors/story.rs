@@ -360,7 +360,7 @@ impl Run {
         self.pass(ROUND * 3)?;
         let here = self.insist("the records", |run| run.read(At::Target))?;
         self.ledger.check_history(&here)?;
-        match self.attempt(PATIENCE, PROMOTE)? {
+        match self.attempt(PATIENCE / 8, PROMOTE)? {
             Some(Err(error)) if error.to_string().contains("cannot follow its source") => {}
             other => {
                 return Err(format!(

@@ -27,7 +27,7 @@ const UNFINISHED: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "Prep
 pub fn adopt<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Result<Vec<String>>> {
     Box::pin(async move {
         let mut patience = order.patience(mirror);
-        check_clusters(mirror).await?;
+        patience.insist(|| check_clusters(mirror)).await?;
         let (topics, absent) = patience.insist(|| choose(mirror, order)).await?;
         patience.insist(|| check_histories(mirror, &topics)).await?;
         patience.insist(|| check_groups(mirror, &topics)).await?;

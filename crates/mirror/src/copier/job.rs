@@ -100,6 +100,10 @@ impl Job {
             *note = noted;
             return;
         }
+        // A source that has fallen silent gives an error only after a timeout.
+        if Timestamp(note.caught_up_ms).after(times.round) < now {
+            note.state = note.state.max(State::Copying);
+        }
         note.is_stale |= noted.is_stale;
         note.skipped = note.skipped.max(noted.skipped);
         note.expires_ms = now.after(times.idle_note * 2).get();

@@ -26,7 +26,11 @@ fn fetched(words: &str) -> (Bytes, Vec<AbortedTransaction>) {
             continue;
         }
         if letters.contains(char::is_uppercase) {
-            aborted.push(AbortedTransaction::new(PRODUCER.get(), base_offset.get()));
+            aborted.push(AbortedTransaction {
+                producer_id: PRODUCER.get(),
+                first_offset: base_offset.get(),
+                ..Default::default()
+            });
         }
         let options = BatchOptions {
             base_offset,
