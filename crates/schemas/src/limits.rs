@@ -78,11 +78,14 @@ pub const MAX_LISTED_PROBLEMS: usize = 100;
 /// A check that has taken this long on a thread that serves sockets goes on on another thread.
 pub const INLINE_CHECK_TIME: Duration = Duration::from_millis(2);
 
-/// There it ends after this long, and the batch gets a retriable error.
+/// There it ends after this long, and the batch counts as too large.
 pub const MAX_CHECK_TIME: Duration = Duration::from_secs(5);
 
-/// The records that are checked between two looks at the clock.
-pub const RECORDS_BETWEEN_LOOKS: usize = 64;
+/// The bytes that are checked between two looks at the clock. A record counts at least [`LEAST_RECORD_BYTES`].
+pub const BYTES_BETWEEN_LOOKS: usize = 16 << 10;
+
+/// The check of even a tiny record may take as many steps as that of so many bytes.
+pub const LEAST_RECORD_BYTES: usize = 256;
 
 /// A batch waits at least this long for the registry. A producer's timeout is meant for replicas, and may be 0.
 pub const LEAST_PRODUCE_WAIT: Duration = Duration::from_millis(500);

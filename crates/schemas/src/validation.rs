@@ -8,7 +8,7 @@ use millrace_decode::{Definition, Referenced, SchemaId, SchemaType};
 use millrace_model::{SchemaChecks, SubjectStrategy};
 use millrace_protocol::batch::{Record, RecordSet};
 
-use crate::limits::RECORDS_BETWEEN_LOOKS;
+use crate::limits::{BYTES_BETWEEN_LOOKS, LEAST_RECORD_BYTES};
 use crate::question::Sources;
 
 /// A schema as the checks need it.
@@ -123,6 +123,7 @@ impl BatchCheck {
         cached: Cached<'_>,
         is_late: &dyn Fn() -> bool,
     ) -> Result<(), Halt> {
+        let mut bytes = 0;
         for record in records.iter().skip(self.next) {
             let record = record.map_err(|why| {
                 Halt::Refused(self.next, format!("The record is malformed: {why}."))
@@ -131,8 +132,12 @@ impl BatchCheck {
                 self.check(&record, part, cached)?;
             }
             self.next += 1;
-            if self.next.is_multiple_of(RECORDS_BETWEEN_LOOKS) && is_late() {
-                return Err(Halt::Late);
+            bytes += record.size.max(LEAST_RECORD_BYTES);
+            if bytes >= BYTES_BETWEEN_LOOKS {
+                bytes = 0;
+                if is_late() {
+                    return Err(Halt::Late);
+                }
             }
         }
         Ok(())

@@ -8,6 +8,7 @@ use futures::future::{BoxFuture, Either, Ready, ready};
 use futures::{StreamExt, stream};
 use millrace_metadata::{Acls, Rights};
 use millrace_model::limits::MAX_POLICY_QUESTIONS;
+use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{ErrorCode, Operation, ResourceKind};
 use tokio::time::Instant;
 
@@ -266,7 +267,9 @@ impl Subject {
 fn is_for_nodes(request: AccessRequest<&str>) -> bool {
     match (request.operation, request.kind, request.name) {
         (Operation::ClusterAction, ResourceKind::Cluster, _) => true,
-        (Operation::Create, ResourceKind::Topic, Some(name)) => name.starts_with("__"),
+        (Operation::Create, ResourceKind::Topic, Some(name)) => {
+            name.starts_with("__") || name == SCHEMAS
+        }
         _ => false,
     }
 }

@@ -118,7 +118,7 @@ async fn check(
             Err(Halt::Refused(index, message)) => break (index, message),
             Err(Halt::Late) => {
                 let why = "Schema validation of this batch takes too long; send smaller batches.";
-                return Err(PartitionError::with(ErrorCode::RequestTimedOut, why.to_owned()));
+                return Err(PartitionError::with(ErrorCode::MessageTooLarge, why.to_owned()));
             }
             Err(Halt::Needs(wanted)) => match Box::pin(schemas.fetch(wanted, deadline)).await {
                 Ok(schema) => check.supply(wanted, schema),
