@@ -1,5 +1,5 @@
 """The schema registry on real brokers: confluent-kafka's serializers, validation, rights, adoption and restore."""
-import json, re, signal
+import json, re, signal, struct
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -74,19 +74,33 @@ def alone(tmp_path: Path) -> Iterator[Node]:
 
 
 @pytest.mark.parametrize("codec, size", [("none", 1), ("zstd", 300_000)])
-def test_a_producer_learns_which_record_is_refused_and_why(nodes: list[Node], codec: str, size: int) -> None:
+def test_one_invalid_record_refuses_its_batch(nodes: list[Node], codec: str, size: int) -> None:
     node = nodes[0]
     node.tool(f"topics create {codec} {VALIDATED}")
     good = AvroSerializer(node.client(), record(NOTE))({"note": "x" * size}, SerializationContext(codec, MessageField.VALUE))
     assert good and node.produce(codec, [good, None, good], codec) == [None] * 3
-    for bad, why in [(b"text", "names no schema"), (good[:-1], "does not fit"), (b"\0\0\1\0\0", "does not have"), (b"\0\0\0\0\1\0", "not registered")]:
-        first, second = node.produce(codec, [good, bad], codec)
-        assert first and second.code() == KafkaError.INVALID_RECORD and why in second.str(), (first, second)
+    for bad in (b"text", good[:-1], b"\0\0\1\0\0", b"\0\0\0\0\1\0"):
+        assert [error.code() for error in node.produce(codec, [good, bad], codec)] == [KafkaError.INVALID_RECORD] * 2
+    logs = [Path(one.broker.folder, "output") for one in nodes]
+    until("the leader logs why", lambda: any(re.search(f"{codec}.*index 1 .*names no schema", log.read_text()) for log in logs))
     # The broker has cached this id without the new subject.
     node.tool(f"schemas level {codec}-value --set NONE")
     nodes[1].port.ok("POST", f"/subjects/{codec}-value/versions", TEXT)
     assert node.produce(codec, [b"\0\0\0\0\1\0"]) == [None]
     assert node.tool(f"get-offsets --topic {codec}").strip() == f"{codec}:0:4"
+
+
+def test_the_answer_to_a_producer_has_the_index_and_the_reason(alone: Node) -> None:
+    """confluent-kafka hides both. So it writes the batch to a plain topic, and Produce 8 sends those bytes again."""
+    alone.tool("topics create plain")
+    alone.tool(f"topics create t {VALIDATED}")
+    alone.port.ok("POST", "/subjects/t-value/versions", TEXT)
+    assert alone.produce("plain", [b"\0\0\0\0\1\0", b"\0\0\0\0\1\2"]) == [None] * 2
+    log = next(Path(alone.broker.data, "plain-0").glob("*.log")).read_bytes()
+    batch = log[:12 + int.from_bytes(log[8:12], "big")]
+    answer = exchange(alone.broker.port, 0, 8, False, struct.pack(">hhiihciii", -1, -1, 0, 1, 1, b"t", 1, 0, len(batch)) + batch)
+    assert struct.unpack_from(">h24xii", answer, 15) == (KafkaError.INVALID_RECORD, 1, 1), answer
+    assert answer[51:].startswith(b"The value does not fit the schema 1")
 
 
 def test_the_port_answers_bad_input_in_the_form_of_the_registry(nodes: list[Node]) -> None:

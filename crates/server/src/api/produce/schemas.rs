@@ -5,6 +5,8 @@
 use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
+use millrace_host::log_limited;
+use millrace_model::limits::MAX_LOGGED_CLIENT_ID_CHARS;
 use millrace_model::{ErrorCode, Operation, PartitionId, Planted, ResourceKind};
 use millrace_protocol::batch::{BatchHeader, RecordSet, RecordValidationError, check_crc};
 use millrace_protocol::compression::output_limit;
@@ -55,7 +57,14 @@ pub async fn check_all(context: &Context, produce: &mut ProduceBatches, deadline
                     .await;
             partition.schemas = match checked {
                 Ok(()) => SchemaVerdict::Passed,
-                Err(error) => SchemaVerdict::Refused(Box::new(error)),
+                Err(error) => {
+                    // Some clients show their application only the error's code.
+                    let client = context.caller.client_id.as_deref().unwrap_or_default();
+                    let why = error.message.as_deref().unwrap_or_default();
+                    let client = &client[..client.floor_char_boundary(MAX_LOGGED_CLIENT_ID_CHARS)];
+                    log_limited!(info, name, topic = name, ?client, ?why, "refused a batch");
+                    SchemaVerdict::Refused(Box::new(error))
+                }
             };
         }
     }
