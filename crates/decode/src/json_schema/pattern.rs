@@ -37,7 +37,7 @@ impl Patterns {
         }
         // The parsed expression is many times its text, and counts also if it is invalid.
         self.bytes += 64 * text.len();
-        let parsed = syntax::parse_with(&translated(text), &syntax::Config::new().nest_limit(40));
+        let parsed = syntax::parse_with(&translated(text)?, &syntax::Config::new().nest_limit(40));
         let limits = thompson::Config::new().nfa_size_limit(Some(room));
         let limits = limits.which_captures(thompson::WhichCaptures::None);
         let automaton =
@@ -126,8 +126,9 @@ pub fn is_balanced(text: &str) -> bool {
 }
 
 /// ECMAScript's expression in the library's dialect: digits and words are ASCII, a class has no
-/// operators, and a brace that begins no count is a character.
-fn translated(text: &str) -> String {
+/// operators, and a brace that begins no count is a character. `None` for flags such as `(?i)`,
+/// which ECMAScript lacks, and with which the library would walk all of Unicode for each class.
+fn translated(text: &str) -> Option<String> {
     let mut result = String::new();
     let mut is_in_class = false;
     let mut chars = text.chars();
@@ -149,6 +150,18 @@ fn translated(text: &str) -> String {
                 plain @ ('<' | '>') => result.push(plain),
                 other => result.extend(['\\', other]),
             },
+            '(' if is_in_class => result.push_str("\\("),
+            '(' if chars
+                .as_str()
+                .strip_prefix('?')
+                .is_some_and(|rest| !rest.starts_with([':', '<'])) =>
+            {
+                return None;
+            }
+            '[' if !is_in_class && chars.as_str().starts_with("^]") => {
+                result.push_str("(?s:.)");
+                chars.nth(1);
+            }
             '[' | '&' | '~' if is_in_class => result.extend(['\\', char]),
             '-' if is_in_class && result.ends_with(']') && !result.ends_with("\\]") => {
                 result.push_str("\\-")
@@ -162,5 +175,5 @@ fn translated(text: &str) -> String {
             }
         }
     }
-    result
+    Some(result)
 }

@@ -4,6 +4,7 @@
 //! is first printed, and then treated as any text.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use prost::Message;
 use prost::encoding::WireType;
@@ -63,7 +64,12 @@ impl File {
             None => given.to_owned(),
         };
         let linked = linker.finish(&text);
-        if linked.is_ok() || checks == Checks::Strict {
+        // Some clients register this built-in file too. Imports always get the built-in one.
+        let is_descriptor_file = || {
+            Schema::parse(&text, &[])
+                .is_ok_and(|schema| schema.message("google.protobuf.FileDescriptorProto").is_some())
+        };
+        if linked.is_ok() || checks == Checks::Strict && !is_descriptor_file() {
             return linked;
         }
         // Other registries accept options that no file declares, and more.
@@ -170,7 +176,10 @@ impl Linker<'_> {
             drop_custom_options(&mut file.message_type, &mut file.enum_type);
         }
         let locations = file.source_code_info.take();
-        if let Err(error) = self.pool.add_file_descriptor_proto(file.clone()) {
+        // The library asserts some rules instead of checking them. A failed linker is not used again.
+        let link = AssertUnwindSafe(|| self.pool.add_file_descriptor_proto(file.clone()));
+        let broken = |_| SchemaError::invalid("the file cannot be linked; check it with protoc");
+        if let Err(error) = catch_unwind(link).map_err(broken)? {
             file.source_code_info = locations.filter(|known| known.location.len() <= MAX_LOCATIONS);
             let again = self.pool.add_file_descriptor_proto(file).err();
             let line = again.and_then(|again| again.line());

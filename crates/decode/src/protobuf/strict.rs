@@ -35,6 +35,10 @@ fn check_types(
     }
     for declared in messages {
         let name = full_name(scope, declared.name())?;
+        // The linker finds the types of options by these names, and trusts their fields.
+        if scope == "google.protobuf" && name.ends_with("Options") {
+            return Err(invalid(&name, "this name is built in; import its file instead"));
+        }
         let reserved = declared.reserved_range.iter().map(|range| (range.start(), range.end()));
         let extended = declared.extension_range.iter().map(|range| (range.start(), range.end()));
         let ranges = reserved.chain(extended).map(|(start, end)| start..=end.saturating_sub(1));

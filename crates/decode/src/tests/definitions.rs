@@ -59,6 +59,7 @@ fn invalid_protobuf_is_refused_with_its_place() {
         message M {} /* open => comment
         message Mä {} => column 10
         option (unknown) = 1; => unknown
+        package google; message protobuf { message FileOptions {} } => is built in
         nonsense => neither",
     );
 }
@@ -180,6 +181,20 @@ fn references_are_found_by_name() {
     let parts = [("c.json", r#"{"maximum":3}"#), ("x/b.json", r#"{"a b":[{"$ref":"../c.json"}]}"#)];
     let own = r#"{"$id":"https://example.com/own","items":{"$ref":"x/b.json#/a%20b/0"}}"#;
     check(Json, own, &parts, "[3]", "[4]");
+}
+
+#[test]
+fn the_file_of_descriptors_is_accepted_and_never_linked() {
+    let text = "package google.protobuf; message FileDescriptorProto {} option java_package = 1;
+        message FileOptions { optional int32 java_package = 1; }";
+    assert_eq!(define(Protobuf, text).serialized(), None);
+    for (name, is_valid) in [("google/protobuf/descriptor.proto", true), ("other", false)] {
+        let own = format!("import '{name}'; option java_package = 'a';");
+        assert_eq!(
+            Definition::parse(Protobuf, &own, &[Referenced { name, text }]).is_ok(),
+            is_valid
+        );
+    }
 }
 
 #[test]

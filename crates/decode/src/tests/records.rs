@@ -88,6 +88,8 @@ fn json_is_validated_exactly_or_refused() {
         "required":["a","b"] | {"a":1,"a":2} | b is missing
         "pattern":"^\\d$" | "٣" | pattern
         "pattern":"^[\\w-.]+\\/{x}.{1,4000}$" | "a-b./{x}ä" | ok
+        "pattern":"^(?:[^])[(?]$" | "\n?" | ok
+        "pattern":"(?i)a" | "a" | cannot check
         "not":{"pattern":"(?=a)"} | "b" | cannot check
         "pattern":"(a{1000}){1000}" | "b" | cannot check
         "$schema":"2020-12","unevaluatedProperties":false | {} | cannot check
