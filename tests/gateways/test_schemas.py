@@ -98,7 +98,7 @@ def test_the_answer_to_a_producer_has_the_index_and_the_reason(alone: Node) -> N
     assert alone.produce("plain", [b"\0\0\0\0\1\0", b"\0\0\0\0\1\2"]) == [None] * 2
     log = next(Path(alone.broker.data, "plain-0").glob("*.log")).read_bytes()
     batch = log[:12 + int.from_bytes(log[8:12], "big")]
-    answer = exchange(alone.broker.port, 0, 8, False, struct.pack(">hhiihciii", -1, -1, 0, 1, 1, b"t", 1, 0, len(batch)) + batch)
+    answer = exchange(alone.broker.port, 0, 8, False, struct.pack(">hhiihciii", -1, -1, 30_000, 1, 1, b"t", 1, 0, len(batch)) + batch)
     assert struct.unpack_from(">h24xii", answer, 15) == (KafkaError.INVALID_RECORD, 1, 1), answer
     assert answer[51:].startswith(b"The value does not fit the schema 1")
 
