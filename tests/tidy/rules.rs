@@ -10,13 +10,13 @@ pub const LISTS: [(&str, &str); 10] = [
     ("REPL", "crates/replication/PROTOCOL.md"),
     ("TXN", "crates/coordinator/TRANSACTIONS.md"),
     ("QUEUE", "crates/queue/QUEUES.md"),
-    ("SCHEMA", "crates/schemas/REGISTRY.md"),
     ("TIER", "crates/tier/TIERS.md"),
     ("ERASE", "crates/ERASURE.md"),
     ("FILE", "crates/storage/OWNERSHIP.md"),
     ("KEY", "crates/storage/KEYS.md"),
     ("CRYPT", "crates/host/ENCRYPTION.md"),
     ("GATE", "crates/gateway/HTTP.md"),
+    ("SCHEMA", "crates/schemas/REGISTRY.md"),
 ];
 
 /// Rules that comments cite without their list, or that their list does not define.

@@ -28,7 +28,7 @@ impl Schemas {
         Box::pin(async move {
             let question = Arc::new(question);
             let mut backoff = Backoff::gentle(FIRST_PAUSE, LONGEST_PAUSE);
-            let mut why = "the leader of _schemas does not answer".to_owned();
+            let mut why = "its leader is silent, or checks for too long".to_owned();
             loop {
                 match timeout_at(deadline, self.ask_once(&question))
                     .await
