@@ -10,7 +10,6 @@ pub const LISTS: [(&str, &str); 11] = [
     ("REPL", "crates/replication/PROTOCOL.md"),
     ("TXN", "crates/coordinator/TRANSACTIONS.md"),
     ("QUEUE", "crates/queue/QUEUES.md"),
-    ("SCHEMA", "crates/schemas/REGISTRY.md"),
     ("TIER", "crates/tier/TIERS.md"),
     ("ERASE", "crates/ERASURE.md"),
     ("FILE", "crates/storage/OWNERSHIP.md"),
@@ -18,6 +17,7 @@ pub const LISTS: [(&str, &str); 11] = [
     ("CRYPT", "crates/host/ENCRYPTION.md"),
     ("MIRROR", "crates/mirror/MIRRORS.md"),
     ("GATE", "crates/gateway/HTTP.md"),
+    ("SCHEMA", "crates/schemas/REGISTRY.md"),
 ];
 
 /// Rules that comments cite without their list, or that their list does not define.
