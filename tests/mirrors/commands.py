@@ -202,6 +202,8 @@ def a_failover_needs_no_source(old: Site, new: Site) -> None:
     assert mirror.do("failover", "--topic", "site") == first and new.values("site") == {0: "a", 1: "b", 10**9 + 2: "own"}
     old.wait_serving()
     until("the record is stranded", lambda: mirror.topic("site")["stranded_records"] == 1)
+    old.position("late", "site", commit=2)
+    mirror.refuses("no longer follow after a failover", "wait", "--group", "late")
     mirror.refuses("other records at the source", "return", "--topic", "site")
     back = mirror_of(new, old, "site", user="admin")
     back.refuses("the source lacks the last records", "adopt", "--topic", "site")
@@ -218,7 +220,9 @@ def a_failover_needs_no_source(old: Site, new: Site) -> None:
 def two_clusters_swap(old: Site, new: Site) -> None:
     mirror = copied(old, new, "swap", "a b")
     old.position("swapper", "swap", commit=1)
-    back = mirror_of(new, old, "swap", user="admin")
+    for site in (old, new):
+        site.do("configs --alter --user swapper --add-config consumer_byte_rate=9000")
+    back = mirror_of(new, old, "swap", "quotas=true", user="admin")
     back.do("adopt", "--topic", "swap")
     mirror.do("promote", "--topic", "swap", *QUIET)
     back.start()
@@ -227,6 +231,8 @@ def two_clusters_swap(old: Site, new: Site) -> None:
     back.do("wait", "--group", "swapper")
     assert old.values("swap") == {0: "a", 1: "b", 2: "c"} and old.position("swapper", "swap")[0] == 3
     assert mirror.topic("swap")["stranded_records"] == 0
+    new.do("configs --alter --user swapper --delete-config consumer_byte_rate")
+    until("the removal follows", lambda: "swapper" not in old.do("configs --describe --entity-type users"))
     mirror.stop()
     back.stop()
 
@@ -262,11 +268,11 @@ def no_gate_passes_what_was_not_copied(old: Site, new: Site) -> None:
     assert exchange(new.port, 33, 0, False, struct.pack(">ibh4sib", 1, 2, 4, b"gate", 0, 0))[8:10] == bytes(2)
     assert "retention.ms" not in new.do("topics describe gate") and mirror.topic("gate")["state"] == "unattended"
     new.delete_before("gate", 2)
-    mirror.refuses("behind the position of group gated", "wait", "--group", "gated")
     mirror_of(old, new, "gat").refuses("belongs to the mirror gate", "wait")
     for site in (old, new):
         site.create("gate-2", 1)
     mirror.refuses("gate-2 is not copied", "promote", "--topic", ".*")
+    mirror.refuses("behind the position of group gated", "wait", "--group", "gated")
     new.do("topics --alter --topic gate --partitions 2")
     mirror.refuses("or some of its partitions", "wait", "--topic", "gate")
 
@@ -334,7 +340,7 @@ def a_stalled_target_bounds_the_buffers(old: Site, new: Site) -> None:
     producer = old.producer("bulk")
     for number in range(180):
         producer.produce("bulk", bytes(500_000), partition=number % 12)
-    held = []
+    held: list[int] = []
     while producer.flush(0.01) or not held:
         held.append(int(metrics(address).split()[-1]))
     new.process.send_signal(signal.SIGCONT)

@@ -13,6 +13,7 @@ use crate::core::positions::GroupNote;
 use crate::error::{Error, Result};
 use crate::groups::{Groups, has_members};
 use crate::journal::{Changes, TopicNote};
+use crate::manager::access;
 use crate::mirror::{Mirror, Topic, all, partitions_of};
 use crate::side::for_each;
 use crate::verify::verify;
@@ -32,6 +33,9 @@ pub fn adopt<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Result<V
         patience.insist(|| check_histories(mirror, &topics)).await?;
         patience.insist(|| check_groups(mirror, &topics)).await?;
         patience.insist(|| note_topics(mirror, &topics, &absent)).await?;
+        if !topics.is_empty() {
+            patience.insist(|| access::adopt(mirror)).await?;
+        }
         patience.insist(|| order::switch(mirror, &topics, true)).await?;
         patience.insist(|| check_transactions(mirror, &topics)).await?;
         patience.insist(|| note_positions(mirror, &topics)).await?;

@@ -103,40 +103,9 @@ impl Order {
         mirror: &Mirror,
         offer: &Offer,
     ) -> Result<Vec<Topic>> {
-        let survey = self.survey(mirror).await?;
-        crate::manager::check_source(&survey, offer)?;
-        if let Some((_, why)) =
-            mirror.left_out(&survey, offer).await.into_iter().find(|(name, _)| self.has(name))
-        {
-            return Err(Error::refusal(why));
-        }
-        let mut missing = mirror.missing(&survey, offer).await;
-        missing.retain(|name| self.has(&mirror.settings.name_here(name)));
-        for topic in survey.topics.iter().filter(|topic| topic.is_mirror) {
-            let name = &topic.name;
-            let is_chosen = mirror.settings.has_topic(&topic.source_name);
-            if is_chosen
-                && offer
-                    .topics
-                    .get(&topic.source_name)
-                    .is_none_or(|origin| origin.partitions.len() < topic.partitions as usize)
-            {
-                return Err(Error::refusal(format!(
-                    "the source lacks topic {name} or some of its partitions; add the partitions there, fail the topic over, or leave it out with --topic"
-                )));
-            }
-            let count = offer.origin_of(topic).map_or(0, |origin| origin.partitions.len() as i32);
-            missing.extend((count > topic.partitions).then(|| topic.source_name.clone()));
-        }
-        if let Some(name) = missing.first() {
-            return Err(behind(
-                mirror,
-                format!("topic {name} is not created here yet, or lacks partitions"),
-            )
-            .await);
-        }
-        self.check(mirror, &survey.topics)?;
-        Ok(survey.topics)
+        let topics = complete_among(mirror, offer, &|name| self.has(name)).await?;
+        self.check(mirror, &topics)?;
+        Ok(topics)
     }
 }
 
@@ -173,6 +142,47 @@ impl Patience<'_> {
             }
         }
     }
+}
+
+/// The wanted topics, once all exist here with all their partitions. Refuses one that never will.
+pub async fn complete_among(
+    mirror: &Mirror,
+    offer: &Offer,
+    is_wanted: &(dyn Fn(&str) -> bool + Sync),
+) -> Result<Vec<Topic>> {
+    let survey = mirror.survey_of(is_wanted).await?;
+    crate::manager::check_source(&survey, offer)?;
+    if let Some((_, why)) =
+        mirror.left_out(&survey, offer).await.into_iter().find(|(name, _)| is_wanted(name))
+    {
+        return Err(Error::refusal(why));
+    }
+    let mut missing = mirror.missing(&survey, offer).await;
+    missing.retain(|name| is_wanted(&mirror.settings.name_here(name)));
+    for topic in survey.topics.iter().filter(|topic| topic.is_mirror) {
+        let name = &topic.name;
+        let is_chosen = mirror.settings.has_topic(&topic.source_name);
+        if is_chosen
+            && offer
+                .topics
+                .get(&topic.source_name)
+                .is_none_or(|origin| origin.partitions.len() < topic.partitions as usize)
+        {
+            return Err(Error::refusal(format!(
+                "the source lacks topic {name} or some of its partitions; add the partitions there, delete the topic here, or keep it with `millrace mirror failover`"
+            )));
+        }
+        let count = offer.origin_of(topic).map_or(0, |origin| origin.partitions.len() as i32);
+        missing.extend((count > topic.partitions).then(|| topic.source_name.clone()));
+    }
+    if let Some(name) = missing.first() {
+        return Err(behind(
+            mirror,
+            format!("topic {name} is not created here yet, or lacks partitions"),
+        )
+        .await);
+    }
+    Ok(survey.topics)
 }
 
 /// A reason to wait that only a process of the mirror ends.

@@ -86,8 +86,7 @@ async fn check_group(mirror: &Mirror, order: &Order, id: &str) -> Result<BTreeSe
             "the mirror does not copy group {id}; see groups and prefix in its file"
         )));
     }
-    let mut topics = order.complete_topics(mirror, &mirror.offer().await?).await?;
-    let groups = Groups::list(mirror, &topics).await?;
+    let groups = Groups::list(mirror, &[]).await?;
     let Some(group) = groups.there.get(id) else {
         return Err(Error::refusal(format!(
             "the source shows no group {id}; check the name, and Describe on that group"
@@ -96,7 +95,10 @@ async fn check_group(mirror: &Mirror, order: &Order, id: &str) -> Result<BTreeSe
     if has_members(&mirror.source, group).await? {
         return Err(Error::not_yet(format!("group {id} has members at the source; stop them")));
     }
-    let found = groups.confirmed_standing(group, true).await?;
+    let read = groups.standing(group, false).await?.other_topics;
+    let is_read = |name: &str| order.has(name) && read.contains(name);
+    let mut topics = order::complete_among(mirror, &mirror.offer().await?, &is_read).await?;
+    let found = Groups::list(mirror, &topics).await?.confirmed_standing(group, true).await?;
     topics.retain(|topic| found.there.keys().any(|(name, _)| *name == topic.name));
     if topics.is_empty() {
         return Err(Error::refusal(format!(
@@ -122,6 +124,9 @@ async fn check_group(mirror: &Mirror, order: &Order, id: &str) -> Result<BTreeSe
         0 => check_no_skip(mirror, id, &found).await.map(|()| found.other_topics),
         _ if found.is_moved => Err(Error::refusal(format!(
             "group {id} has already run here, so its positions no longer follow; to take the source's, delete the group here"
+        ))),
+        _ if topics.iter().any(|topic| topic.note.has_gap()) => Err(Error::refusal(format!(
+            "positions no longer follow after a failover; start group {id} here with those that it has"
         ))),
         count => {
             Err(behind(mirror, format!("{count} positions of group {id} are not copied yet")).await)

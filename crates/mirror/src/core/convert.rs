@@ -10,6 +10,8 @@ use millrace_protocol::batch::{
 use millrace_protocol::compression::{Compression, output_limit};
 use millrace_protocol::messages::fetch_response::AbortedTransaction;
 
+use crate::limits::FAILOVER_GAP;
+
 /// Where a message of format 0 or 1 has its attributes, and their bits that name the codec.
 const LEGACY_ATTRIBUTES_AT: usize = 17;
 const LEGACY_CODEC: u8 = 0x07;
@@ -100,7 +102,10 @@ pub fn convert(
         if header.next_offset().get() <= out.end {
             continue;
         }
-        out.has_removed |= base > out.end || header.record_count <= header.last_offset_delta;
+        // The gap of a failover at the source never had records.
+        let absent =
+            header.next_offset().get() - base.min(out.end) - i64::from(header.record_count);
+        out.has_removed |= (1..FAILOVER_GAP - 1).contains(&absent);
         if header.next_offset().get() > limit {
             out.end = base.clamp(out.end, limit);
             break;

@@ -109,6 +109,29 @@ pub async fn follow_quotas(mirror: &Mirror) -> Result<()> {
     all(outcomes).map(drop)
 }
 
+/// Notes the ACLs and quotas that both clusters have as copies, so that their removal follows after a swap.
+pub async fn adopt(mirror: &Mirror) -> Result<()> {
+    let Mirror { source, here, settings, journal } = mirror;
+    let mut shared = Vec::new();
+    if settings.copies_acls {
+        let theirs = acls(source).await?;
+        shared.extend(acls(here).await?.into_keys().filter(|key| theirs.contains_key(key)));
+    }
+    if settings.copies_quotas {
+        let theirs = quotas(source).await?;
+        shared.extend(
+            quotas(here)
+                .await?
+                .into_iter()
+                .filter(|(key, quota)| theirs.get(key) == Some(quota))
+                .map(|(key, _)| key),
+        );
+    }
+    journal
+        .update(&mut |_, changes| shared.iter().for_each(|key| changes.put(key.clone(), &true)))
+        .await
+}
+
 /// Notes the items that are new. Returns those that are to be set here, and those that are to be removed.
 async fn note_changes<T: PartialEq + Sync>(
     mirror: &Mirror,

@@ -40,7 +40,9 @@ pub async fn follow(
     for (topic, index) in partitions_of(&survey.topics) {
         let key = (topic.name.clone(), index);
         let note = notes.partition(topic.id, index).unwrap_or_default();
+        // A source that comes back after a failover may have another history.
         if note.state == State::Stopped
+            || topic.note.has_gap()
             || topic.note.is_returned
             || offer.origin_of(topic).is_none()
         {
