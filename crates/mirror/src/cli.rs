@@ -228,7 +228,8 @@ impl File {
     async fn open_both(&self) -> Result<Arc<Mirror>, Failure> {
         let mirror = self.open()?;
         mirror.here.look_up(&[]).await?;
-        let advice = "check the lines with source. in the mirror's file; only failover works without a source";
+        let advice = "check the lines with source. in the mirror's file; only failover works \
+             without a source";
         mirror.source.look_up(&[]).await.map_err(|error| error.advise(advice))?;
         Ok(mirror)
     }

@@ -151,7 +151,8 @@ impl Copier {
         tracing::error!(
             topic,
             partition = job.index,
-            "the copy has stopped for good: {why}; fail over to keep this copy, or delete the topic here to have it copied anew"
+            "the copy has stopped for good: {why}; fail over to keep this copy, or \
+             delete the topic here to have it copied anew"
         );
         self.save(job).await
     }

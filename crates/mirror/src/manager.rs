@@ -114,7 +114,8 @@ impl Manager {
                     warn,
                     topic,
                     topic,
-                    "{count} records are stranded at the source behind the cut; move its producers here"
+                    "{count} records are stranded at the source behind the cut; move its \
+                     producers here"
                 );
             }
         }
@@ -155,7 +156,9 @@ pub fn check_source(survey: &Survey, offer: &Offer) -> Result<()> {
         return Ok(());
     };
     Err(Error::refusal(format!(
-        "the source is cluster {}, but topic {} was copied from cluster {}; correct source.bootstrap.servers, or give the mirror of another cluster another name",
+        "the source is cluster {}, but topic {} was copied from cluster {}; \
+         correct source.bootstrap.servers, or give the mirror of another \
+         cluster another name",
         offer.cluster, topic.name, topic.origin.cluster
     )))
 }

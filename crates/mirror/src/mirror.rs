@@ -194,15 +194,24 @@ impl Mirror {
             survey.topics.iter().map(|topic| &topic.source_name).chain(&missing),
         );
         let left = offer.topics.keys().filter(|name| !copied.contains(name)).map(|name| {
-let name = self.settings.name_here(name);
-let why = match survey.others.get(&name) {
-Some(Some(other)) => format!("it belongs to the mirror {other}; set name={other} if this is that mirror's file"),
-Some(None) => "this cluster has an ordinary topic of that name; delete that if it was made by mistake".to_owned(),
-None => "it was promoted and then deleted here; have it copied anew with `millrace mirror adopt`".to_owned(),
-};
-let sentence = format!("{name} is not copied, since {why}, or add it to exclude");
-(name, sentence)
-});
+            let name = self.settings.name_here(name);
+            let why = match survey.others.get(&name) {
+                Some(Some(other)) => format!(
+                    "it belongs to the mirror {other}; set name={other} if this is that \
+             mirror's file"
+                ),
+                Some(None) => {
+                    "this cluster has an ordinary topic of that name; delete that if it was \
+             made by mistake"
+                        .to_owned()
+                }
+                None => "it was promoted and then deleted here; have it copied anew with \
+             `millrace mirror adopt`"
+                    .to_owned(),
+            };
+            let sentence = format!("{name} is not copied, since {why}, or add it to exclude");
+            (name, sentence)
+        });
         left.collect()
     }
 

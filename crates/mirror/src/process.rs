@@ -188,7 +188,8 @@ impl Process {
             log_limited!(
                 warn,
                 "",
-                "another process of this mirror chooses other topics, and only the oldest one's get positions; give all the same file"
+                "another process of this mirror chooses other topics, and only the \
+                 oldest one's get positions; give all the same file"
             );
         }
         let mut jobs = self.jobs.lock();

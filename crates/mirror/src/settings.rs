@@ -76,12 +76,14 @@ impl Settings {
         let name = &settings.name;
         if TopicName::new(name).is_err() || name.len() > MAX_NAME_BYTES {
             return Err(Error::refusal(format!(
-                "'{name}' cannot name a mirror; set name to at most {MAX_NAME_BYTES} letters, digits, dots, dashes and underscores"
+                "'{name}' cannot name a mirror; set name to at most {MAX_NAME_BYTES} \
+                 letters, digits, dots, dashes and underscores"
             )));
         }
         if !settings.prefix.is_empty() && (settings.groups.is_some() || settings.copies_acls) {
             return Err(Error::refusal(
-                "prefix renames topics, so groups and ACLs cannot follow; remove prefix, or groups and acls",
+                "prefix renames topics, so groups and ACLs cannot follow; remove \
+                 prefix, or groups and acls",
             ));
         }
         if settings.prefix.is_empty() && !given.contains_key("groups") {

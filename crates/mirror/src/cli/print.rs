@@ -13,7 +13,8 @@ pub fn outlook(output: Output, found: &Outlook) {
     let Outlook { source, topics, partitions, groups, notes } = found;
     notes.iter().for_each(|note| output.line(note));
     let text = format!(
-        "The mirror can copy {topics} topic(s) with {partitions} partition(s), and {groups} group(s), from cluster {source}."
+        "The mirror can copy {topics} topic(s) with {partitions} partition(s), \
+         and {groups} group(s), from cluster {source}."
     );
     output.print(text, &json!(found));
 }
@@ -63,7 +64,8 @@ pub fn waited(output: Output, groups: &[String], other_topics: &BTreeSet<String>
     }
     for topic in other_topics {
         eprintln!(
-            "WARN: the positions in topic {topic} were not waited for, since it is no chosen topic of the mirror"
+            "WARN: the positions in topic {topic} were not waited for, since it is \
+             no chosen topic of the mirror"
         );
     }
     groups.iter().for_each(|id| output.line(format!("Group {id} can start here.")));
@@ -77,7 +79,8 @@ pub fn promoted(output: Output, cuts: &[Cut]) {
 }
 
 pub fn failed_over(output: Output, cuts: &[Cut]) {
-    let text = "These partitions take records here. The source may have more records than it was last known to have.";
+    let text = "These partitions take records here. The source may have more records \
+             than it was last known to have.";
     output.print(text, &json!({"partitions": cuts}));
     let rows = cuts.iter().map(|cut| {
         let until =

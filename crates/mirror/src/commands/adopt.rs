@@ -95,7 +95,8 @@ async fn choose(mirror: &Mirror, order: &Order) -> Result<(Vec<Topic>, Vec<Strin
     }
     if absent.is_empty() && order.check(mirror, &topics).is_err() {
         return Err(Error::refusal(
-            "a --topic matches no ordinary topic that both clusters have and the mirror's file chooses; check both",
+            "a --topic matches no ordinary topic that both clusters have and the \
+             mirror's file chooses; check both",
         ));
     }
     Ok((topics, absent))
@@ -112,7 +113,8 @@ async fn check_histories(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
     {
         if let Some(why) = logs.divergence {
             return Err(Error::refusal(format!(
-                "{} is no copy of the source ({why}); leave the topic out, or save what you need of it and delete it here",
+                "{} is no copy of the source ({why}); leave the topic out, or save what \
+                 you need of it and delete it here",
                 logs.here
             )));
         }

@@ -51,7 +51,8 @@ pub async fn check(mirror: &Mirror) -> Result<Outlook> {
     check_source(&survey, &offer)?;
     if offer.topics.is_empty() && settings.topics.is_some() {
         return Err(Error::refusal(
-            "topics matches no topic of the source; check the expression, and Describe on the topics there",
+            "topics matches no topic of the source; check the expression, and \
+             Describe on the topics there",
         ));
     }
     let mut notes = Vec::from_iter(mirror.left_out(&survey, &offer).await.into_values());
@@ -152,7 +153,8 @@ pub async fn check_clusters(mirror: &Mirror) -> Result<()> {
     let own = here.client.nodes();
     if id == here.cluster_id() && source.client.nodes().iter().any(|node| own.contains(node)) {
         return Err(Error::refusal(
-            "the source is this cluster; give the other one in source.bootstrap.servers, and this one with --bootstrap-server",
+            "the source is this cluster; give the other one in \
+             source.bootstrap.servers, and this one with --bootstrap-server",
         ));
     }
     Ok(())

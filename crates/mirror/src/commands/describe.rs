@@ -83,7 +83,11 @@ pub async fn describe(mirror: &Mirror, order: &Order) -> Result<Description> {
         .iter()
         .filter(|row| row.state == "runs-in-both" || (row.state == "moved" && row.lag_records > 0))
     {
-        found.problems.push(format!("group {:?} has run here and no longer follows, but goes on at the source; stop it there, or delete it here", row.group));
+        found.problems.push(format!(
+            "group {:?} has run here and no longer follows, but goes on at the \
+             source; stop it there, or delete it here",
+            row.group
+        ));
     }
     Ok(found)
 }

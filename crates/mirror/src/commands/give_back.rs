@@ -199,11 +199,13 @@ impl Journey {
         let note = mirror.journal.known().await.partition(topic.id, index).unwrap_or_default();
         if source_end < cut || note.state == State::Stopped {
             return Err(Error::refusal(format!(
-                "{there} at the source lacks records before the cut at offset {cut}; leave the topic out"
+                "{there} at the source lacks records before the cut at offset {cut}; \
+                 leave the topic out"
             )));
         }
         let stranded = Error::refusal(format!(
-            "{there} has other records at the source from offset {cut} on; return does not mix two histories, so leave the topic out"
+            "{there} has other records at the source from offset {cut} on; return \
+             does not mix two histories, so leave the topic out"
         ));
         let mut theirs = Reader::new(&mirror.source, &there, cut..source_end);
         let mut ours = Reader::new(&mirror.here, &here, start..end);

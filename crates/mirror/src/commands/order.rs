@@ -88,7 +88,8 @@ impl Order {
             .find(|(_, filter)| !topics.iter().any(|topic| filter.matches(&topic.name)))
         {
             Some((text, _)) => Err(Error::refusal(format!(
-                "--topic '{text}' matches no topic of mirror {name}; the file's name is the mirror's, and `millrace mirror describe` lists its topics"
+                "--topic '{text}' matches no topic of mirror {name}; the file's name is \
+                 the mirror's, and `millrace mirror describe` lists its topics"
             ))),
             None if topics.is_empty() => Err(Error::refusal(format!(
                 "mirror {name} has no topic; `millrace mirror check` says why"
@@ -169,7 +170,9 @@ pub async fn complete_among(
                 .is_none_or(|origin| origin.partitions.len() < topic.partitions as usize)
         {
             return Err(Error::refusal(format!(
-                "the source lacks topic {name} or some of its partitions; add the partitions there, delete the topic here, or keep it with `millrace mirror failover`"
+                "the source lacks topic {name} or some of its partitions; add the \
+                 partitions there, delete the topic here, or keep it with `millrace \
+                 mirror failover`"
             )));
         }
         let count = offer.origin_of(topic).map_or(0, |origin| origin.partitions.len() as i32);
@@ -219,7 +222,8 @@ pub async fn check_not_stopped(mirror: &Mirror, topics: &[Topic]) -> Result<()> 
 /// The refusal for a topic whose source has another history.
 pub fn diverged(topic: &str, why: &str) -> Error {
     Error::refusal(format!(
-        "{topic} cannot follow its source ({why}); fail over to keep this copy, or delete the topic here to have it copied anew"
+        "{topic} cannot follow its source ({why}); fail over to keep this copy, \
+         or delete the topic here to have it copied anew"
     ))
 }
 

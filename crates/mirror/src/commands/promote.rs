@@ -112,7 +112,8 @@ impl Promotion<'_> {
         }
         for id in left_behind.into_iter().flatten() {
             (self.order.tell)(&format!(
-                "WARN: group {id} still runs at the source, where it gets no new records of these topics"
+                "WARN: group {id} still runs at the source, where it gets no new \
+                 records of these topics"
             ));
         }
         Ok([promoted, topics].concat())
@@ -155,7 +156,8 @@ impl Promotion<'_> {
         if let Some(at) = (0..ends.len()).find(|at| ends[*at] != self.ends[*at]) {
             self.check_history(partitions[at].0, partitions[at].1).await?;
             let what = format!(
-                "{} ends at offset {} here and at {} at the source, whose producers and transactions must end",
+                "{} ends at offset {} here and at {} at the source, whose producers and \
+                 transactions must end",
                 places[at], ends[at], self.ends[at]
             );
             return Err(behind(mirror, what).await);
@@ -175,7 +177,8 @@ impl Promotion<'_> {
         let note = self.mirror.journal.known().await.partition(topic.id, index).unwrap_or_default();
         if note.is_stale && !self.takes_stale {
             return Err(Error::refusal(format!(
-                "{name}-{index} is stale, and may keep keys that the source has deleted; delete the topic here to have it copied anew, or give --force"
+                "{name}-{index} is stale, and may keep keys that the source has \
+                 deleted; delete the topic here to have it copied anew, or give --force"
             )));
         }
         match verify(self.mirror, topic, index, note.source_epoch).await?.divergence {

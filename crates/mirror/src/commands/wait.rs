@@ -123,10 +123,12 @@ async fn check_group(mirror: &Mirror, order: &Order, id: &str) -> Result<BTreeSe
     match differing(&found.there, &found.here, &limits).len() {
         0 => check_no_skip(mirror, id, &found).await.map(|()| found.other_topics),
         _ if found.is_moved => Err(Error::refusal(format!(
-            "group {id} has already run here, so its positions no longer follow; to take the source's, delete the group here"
+            "group {id} has already run here, so its positions no longer follow; to \
+             take the source's, delete the group here"
         ))),
         _ if topics.iter().any(|topic| topic.note.has_gap()) => Err(Error::refusal(format!(
-            "positions no longer follow after a failover; start group {id} here with those that it has"
+            "positions no longer follow after a failover; start group {id} here \
+             with those that it has"
         ))),
         count => {
             Err(behind(mirror, format!("{count} positions of group {id} are not copied yet")).await)
@@ -141,7 +143,8 @@ async fn check_no_skip(mirror: &Mirror, id: &str, found: &Standing) -> Result<()
     for key @ (topic, index) in found.here.keys() {
         if !found.there.contains_key(key) {
             return Err(Error::refusal(format!(
-                "group {id} has a position in {topic}-{index} here, and none at the source; delete the group here, and wait again"
+                "group {id} has a position in {topic}-{index} here, and none at the \
+                 source; delete the group here, and wait again"
             )));
         }
         here.push(mirror.here.place(topic, *index)?);
@@ -156,7 +159,8 @@ async fn check_no_skip(mirror: &Mirror, id: &str, found: &Standing) -> Result<()
         .find(|(at, position)| position.offset.max(source_starts[*at]) < starts[*at])
     {
         Some((at, _)) => Err(Error::refusal(format!(
-            "{} begins at offset {} here, behind the position of group {id}; let the group read that far at the source",
+            "{} begins at offset {} here, behind the position of group {id}; let \
+             the group read that far at the source",
             here[at], starts[at]
         ))),
         None => Ok(()),

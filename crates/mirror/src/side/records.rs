@@ -143,7 +143,8 @@ impl Side {
             if !answer.unknown_tagged_fields.iter().any(|(tag, _)| tag == restored::RESPONSE_TAG) {
                 let BrokerNode { id, host, port, .. } = leader;
                 return Err(Error::refusal(format!(
-                    "broker {id} at {host}:{port} cannot keep mirrors; all brokers of the target need this version of Millrace"
+                    "broker {id} at {host}:{port} cannot keep mirrors; all brokers of the \
+                     target need this version of Millrace"
                 )));
             }
             let mut outcomes = BTreeMap::new();
