@@ -13,6 +13,7 @@ use crate::core::positions::GroupNote;
 use crate::error::{Error, Result};
 use crate::groups::{Groups, has_members};
 use crate::journal::{Changes, TopicNote};
+use crate::manager::access;
 use crate::mirror::{Mirror, Topic, all, partitions_of};
 use crate::side::for_each;
 use crate::verify::verify;
@@ -32,6 +33,9 @@ pub fn adopt<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Result<V
         patience.insist(|| check_histories(mirror, &topics)).await?;
         patience.insist(|| check_groups(mirror, &topics)).await?;
         patience.insist(|| note_topics(mirror, &topics, &absent)).await?;
+        if !topics.is_empty() {
+            patience.insist(|| access::adopt(mirror)).await?;
+        }
         patience.insist(|| order::switch(mirror, &topics, true)).await?;
         patience.insist(|| check_transactions(mirror, &topics)).await?;
         patience.insist(|| note_positions(mirror, &topics)).await?;
@@ -91,7 +95,8 @@ async fn choose(mirror: &Mirror, order: &Order) -> Result<(Vec<Topic>, Vec<Strin
     }
     if absent.is_empty() && order.check(mirror, &topics).is_err() {
         return Err(Error::refusal(
-            "a --topic matches no ordinary topic that both clusters have and the mirror's file chooses; check both",
+            "a --topic matches no ordinary topic that both clusters have and the \
+             mirror's file chooses; check both",
         ));
     }
     Ok((topics, absent))
@@ -108,7 +113,8 @@ async fn check_histories(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
     {
         if let Some(why) = logs.divergence {
             return Err(Error::refusal(format!(
-                "{} is no copy of the source ({why}); leave the topic out, or save what you need of it and delete it here",
+                "{} is no copy of the source ({why}); leave the topic out, or save what \
+                 you need of it and delete it here",
                 logs.here
             )));
         }
