@@ -128,6 +128,8 @@ pub(crate) struct Directory {
     /// One sync of the file system may replace syncs of many files.
     pub(crate) can_sync_all: bool,
     pub(crate) closed_unsynced: Mutex<ClosedUnsynced>,
+    /// Held during a sync of the file system, which reports a failed write to one caller only.
+    pub(crate) sync_failure: Mutex<Option<StorageError>>,
     /// The directory may have failed in an earlier run. Then bytes may be in the page cache only.
     pub(crate) maybe_unsynced: bool,
     /// The lock of the directory.
@@ -237,8 +239,12 @@ impl Directory {
 
     /// Syncs the whole file system.
     pub(crate) fn sync_all(&self) -> Result<(), StorageError> {
+        let mut failure = self.sync_failure.lock();
+        failure.clone().map_or(Ok(()), Err)?;
         let closings = self.closed_unsynced.lock().closings();
-        self.root.sync_filesystem().doing("syncing", &self.path)?;
+        let synced = self.root.sync_filesystem().doing("syncing", &self.path);
+        *failure = synced.clone().err().filter(StorageError::is_disk_failure);
+        synced?;
         self.closed_unsynced.lock().note_synced(closings);
         Ok(())
     }

@@ -305,6 +305,7 @@ fn lock_directory(
         maybe_unsynced,
         can_sync_all: root.syncfs_reports_errors(),
         closed_unsynced: Default::default(),
+        sync_failure: Default::default(),
         root,
         guard: Mutex::new(Some(guard)),
         offline: OnceLock::new(),
