@@ -330,6 +330,16 @@ fn a_damaged_snapshot_at_the_local_start_is_read_from_its_copy() {
             let machine = machine.crash().await;
             assert_eq!(machine.wake(0).await.unwrap().producers().len(), 2);
 
+            let lose_snapshots = |machine: &Machine| {
+                let files = crate::seal::save(machine, "/data/t-0");
+                let snapshots = files.iter().filter(|(path, _)| path.ends_with(".snapshot"));
+                snapshots.for_each(|(path, _)| crate::seal::remove(machine, path));
+            };
+            let machine = machine.restart(lose_snapshots).await;
+            let log = machine.wake(0).await.unwrap();
+            assert_eq!(log.producers().len(), 2);
+            assert_eq!(log.producer_snapshot_at(Offset(5)).await.unwrap(), intact);
+
             // The start has mended the snapshot.
             machine.sim.flip_bit(Path::new("/data/t-0/.millrace-producers"), 20).unwrap();
             let machine = machine.crash().await;

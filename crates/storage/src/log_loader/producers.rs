@@ -166,7 +166,12 @@ fn newest_snapshot(
         }
         folder.remove(&name)?;
     }
-    Ok(None)
+    if first == Offset::ZERO || first > end {
+        return Ok(None);
+    }
+    // The snapshot at a tiered log's local start may be missing.
+    let copied = snapshot_files::restore(folder, first, SnapshotTag::of(log, first))?;
+    Ok(copied.map(|producers| (first, producers)))
 }
 
 /// Records the producers of a segment's batches from the one that holds `from` on. A log may begin

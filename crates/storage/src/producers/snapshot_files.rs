@@ -43,7 +43,7 @@ fn read_copy(
     Ok(snapshot.map(Bytes::copy_from_slice).zip(producers))
 }
 
-/// Replaces the damaged snapshot at `offset` by its copy, and returns the producers; `None` without a copy.
+/// Replaces the damaged or missing snapshot at `offset` by its copy, and returns the producers; `None` without a copy.
 pub(crate) fn restore(
     folder: &Folder,
     offset: Offset,
@@ -68,7 +68,7 @@ pub(crate) fn before(
     log: &LogIdentity,
     segment: &SegmentFiles,
 ) -> Result<Option<ProducerStates>, StorageError> {
-    let Some(content) = read_snapshot(segment)? else { return Ok(None) };
+    let content = read_snapshot(segment)?.unwrap_or_default();
     let tag = SnapshotTag::of(log, segment.base);
     match decode_for(&content, tag) {
         Ok(producers) => Ok(Some(producers)),
