@@ -2,11 +2,12 @@
 
 use futures::future::BoxFuture;
 use millrace_client::admin::MAX_PARTITIONS_PER_REQUEST;
-use millrace_model::{Offset, Planted, ProducerEpoch, ProducerId};
-use millrace_protocol::batch::restored::{MAX_SPAN, MIRROR_ACKS, abort_marker, filler};
+use millrace_model::{Offset, Planted};
+use millrace_protocol::batch::restored::{MAX_SPAN, MIRROR_ACKS, filler};
 use millrace_tools::mirror_notes::Notes;
 
 use super::order::{self, Cut, Order};
+use crate::core::convert::failover_marker;
 use crate::error::Result;
 use crate::journal::{Changes, TopicNote};
 use crate::limits::FAILOVER_GAP;
@@ -67,12 +68,7 @@ async fn leave_gaps(mirror: &Mirror, chosen: Vec<Topic>) -> Result<Vec<Topic>> {
             // Some clients stall at a last filler, and all pass a marker.
             let last = Offset(gap_end - 1);
             let mut batches = filler(Offset(end), last);
-            batches.extend_from_slice(&abort_marker(
-                last,
-                ProducerId(0),
-                ProducerEpoch(0),
-                mirror.host().clock.wall(),
-            ));
+            batches.extend_from_slice(&failover_marker(last, mirror.host().clock.wall()));
             gaps.push((place, batches));
         }
     }

@@ -95,7 +95,11 @@ async fn check_group(mirror: &Mirror, order: &Order, id: &str) -> Result<BTreeSe
     if has_members(&mirror.source, group).await? {
         return Err(Error::not_yet(format!("group {id} has members at the source; stop them")));
     }
-    let read = groups.standing(group, false).await?.other_topics;
+    let mut read = groups.standing(group, false).await?.other_topics;
+    // A position that is only here would make the group skip records.
+    let mirrored = mirror.survey_of(&|name| order.has(name)).await?.topics;
+    let here = Groups::list(mirror, &mirrored).await?.standing(group, false).await?.here;
+    read.extend(here.into_keys().map(|(topic, _)| topic));
     let is_read = |name: &str| order.has(name) && read.contains(name);
     let mut topics = order::complete_among(mirror, &mirror.offer().await?, &is_read).await?;
     let found = Groups::list(mirror, &topics).await?.confirmed_standing(group, true).await?;

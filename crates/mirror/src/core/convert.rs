@@ -2,8 +2,10 @@
 
 use bytes::{Bytes, BytesMut};
 use millrace_client::visible;
-use millrace_model::{Offset, Planted};
-use millrace_protocol::batch::restored::{MAX_SPAN, detached, filler, put_plain};
+use millrace_model::{Offset, Planted, ProducerEpoch, ProducerId, Timestamp};
+use millrace_protocol::batch::restored::{
+    MAX_SPAN, abort_marker, detached, filler, is_filler, put_plain,
+};
 use millrace_protocol::batch::{
     BatchError, BatchHeader, RawBatch, batches, check_crc, retained, rewritten,
 };
@@ -102,10 +104,9 @@ pub fn convert(
         if header.next_offset().get() <= out.end {
             continue;
         }
-        // The gap of a failover at the source never had records.
         let absent =
             header.next_offset().get() - base.min(out.end) - i64::from(header.record_count);
-        out.has_removed |= (1..FAILOVER_GAP - 1).contains(&absent);
+        out.has_removed |= absent > 0 && !ends_failover_gap(&header, absent);
         if header.next_offset().get() > limit {
             out.end = base.clamp(out.end, limit);
             break;
@@ -126,6 +127,22 @@ pub fn convert(
     }
     out.batches.extend_from_slice(&filler(filled, Offset(out.end)));
     Ok(out)
+}
+
+/// Whether `absent` offsets up to the end of this batch are the gap of a failover at the source, which never
+/// had records. Compaction may join that gap with later ones, but then a client's batch ends it.
+fn ends_failover_gap(header: &BatchHeader, absent: i64) -> bool {
+    let is_marker = || {
+        let marker = failover_marker(header.base_offset, header.max_timestamp);
+        header.is_control()
+            && BatchHeader::parse(&marker).is_ok_and(|own| own.producer_id == header.producer_id)
+    };
+    absent >= FAILOVER_GAP - 1 && (is_marker() || is_filler(header))
+}
+
+/// The marker with which a failover ends its gap.
+pub fn failover_marker(offset: Offset, time: Timestamp) -> BytesMut {
+    abort_marker(offset, ProducerId(0), ProducerEpoch(0), time)
 }
 
 /// Adds the part of a batch from an offset on. DeleteRecords can put a log start there.

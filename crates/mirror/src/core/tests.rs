@@ -65,6 +65,7 @@ fn converted_batches_continue_the_log_and_a_broker_takes_them() {
         (0, "0:a 1:XY", "0:a 1:", 3, false),
         (2, "7:a", "2: 7:a", 8, true),
         (1, "1000000000:!", "1: 1000000000:!", 1_000_000_001, false),
+        (1, "1000000009:a", "1: 1000000009:a", 1_000_000_010, true),
         (3, "0:a 1:bcde", "3:de", 5, false),
         (4, "", "", 4, false),
     ] {
