@@ -51,7 +51,7 @@ pub(crate) fn restore(
 ) -> Result<Option<ProducerStates>, StorageError> {
     let Some((copy, producers)) = read_copy(folder, offset, tag)? else { return Ok(None) };
     let name = names::file(offset, FileKind::Snapshot);
-    match folder.write(&name, copy).and_then(|file| file.sync()) {
+    match folder.write(&name, copy).and_then(|file| file.sync()).and_then(|()| folder.sync()) {
         // The copy serves until there is space.
         Ok(()) | Err(StorageError::NoSpace) => Ok(Some(producers)),
         Err(error) => Err(error),
