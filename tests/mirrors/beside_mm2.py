@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures one process of `millrace mirror` beside MirrorMaker 2, between the same brokers. MILLRACE_BIN should be of the profile `dist`.
+"""Measures one process of `millrace mirror` beside MirrorMaker 2, with the same records. MILLRACE_BIN should be of the profile `dist`.
 
     tests/run mirrors beside-mm2 [--mb 1500] [--seconds 15] [--partitions 1000] [--only millrace]
 
@@ -8,7 +8,7 @@ Then each follows 5,000 records a second. The lag is the time from a producer's 
 Last, the mirror alone idles with twice --partitions, promotes one half and fails the other over.
 Each cluster is one broker of Millrace that acknowledges from its page cache, so that most of the machine is left to the copy.
 """
-import argparse, os, re, shutil, subprocess, sys, time
+import argparse, os, re, shutil, signal, subprocess, sys, time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -106,7 +106,8 @@ def timed(work: Callable[[], object]) -> float:
     return time.monotonic() - began
 
 
-def measure_many(folder: Path, source: Broker, partitions: int) -> None:
+def measure_many(folder: Path, partitions: int) -> None:
+    source = start_broker(folder / "many-source")
     target = start_broker(folder / "many")
     for topic in ("many-a", "many-b"):
         source.create(topic, partitions)
@@ -130,11 +131,12 @@ def main(folder: Path) -> None:
     for option, default in {"mb": 1500, "seconds": 15, "partitions": 1000}.items():
         parser.add_argument(f"--{option}", type=int, default=default)
     sizes = parser.parse_args()
-    source = start_broker(folder / "source")
-    source.create(TOPIC, PARTITIONS)
-    assert produce(source, sizes.mb * 1000, -1).wait(left()) == 0
     columns = {}
     for name in [sizes.only] if sizes.only else copiers:
+        # With one source for both, the second would also copy the small batches that the first has followed.
+        source = start_broker(folder / f"{name}-source")
+        source.create(TOPIC, PARTITIONS)
+        assert produce(source, sizes.mb * 1000, -1).wait(left()) == 0
         target = start_broker(folder / name)
         os.sync()
         process = copiers[name](folder, source, target)
@@ -142,13 +144,14 @@ def main(folder: Path) -> None:
         os.sync()
         columns[name] |= measure_lag(process, source, target, sizes.seconds)
         process.kill()
-        target.end()
-        shutil.rmtree(target.data)
+        for broker in (source, target):
+            broker.end(signal.SIGKILL)
+            shutil.rmtree(broker.data)
     print("| |", " | ".join(columns), "|\n|---|" + "---|" * len(columns))
     for figure in next(iter(columns.values())):
         print(f"| {figure} |", " | ".join(f"{column[figure]:.2f}" for column in columns.values()), "|")
     if sizes.partitions:
-        measure_many(folder, source, sizes.partitions)
+        measure_many(folder, sizes.partitions)
 
 
 in_folder(main, 900)

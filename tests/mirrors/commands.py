@@ -5,6 +5,7 @@ The mirror logs in to both, with no more rights than docs/operate/mirrors.md nam
 """
 import json, signal, struct, subprocess, sys, time, urllib.request
 from pathlib import Path
+from typing import Any
 
 from confluent_kafka import Producer, TopicPartition  # type: ignore[import-not-found]
 
@@ -24,6 +25,7 @@ class Site(Broker):
         port, login, controller = (free_port() for _ in range(3))
         self.address = f"127.0.0.1:{port}"
         self.login = f"127.0.0.1:{login}"
+        self.console = f"http://127.0.0.1:{free_port()}"
         listeners = f"PLAINTEXT://{self.address},LOGIN://{self.login}"
         super().__init__("millrace", str(folder), {
             "listeners": f"{listeners},CONTROLLER://127.0.0.1:{controller}", "advertised.listeners": listeners,
@@ -31,6 +33,7 @@ class Site(Broker):
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT",
             "listener.name.login.plain.sasl.jaas.config": f'{JAAS} user_mirror="secret" user_new="secret" user_admin="secret";',
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS;User:admin",
+            "millrace.console.listener": self.console, "millrace.console.broker.listener.name": "PLAINTEXT",
             "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1, "transaction.state.log.min.isr": 1,
             "transaction.state.log.replication.factor": 1, "share.coordinator.state.topic.num.partitions": 1,
             "share.coordinator.state.topic.replication.factor": 1, "share.coordinator.state.topic.min.isr": 1, "log.cleaner.backoff.ms": 100})
@@ -73,6 +76,9 @@ class Site(Broker):
     def doctor(self) -> str:
         return subprocess.run([BINARY, "doctor", "--bootstrap-server", self.address], capture_output=True, text=True, check=False).stdout
 
+    def mirror_in_console(self, topic: str) -> Any:
+        return json.loads(get(f"{self.console}/api/topic?topic={topic}", {"X-Millrace-Console": "1"}))["mirror"]
+
 
 def send(producer: Producer, topic: str, words: str, partition: int = 0) -> None:
     errors: list[object] = []
@@ -81,8 +87,13 @@ def send(producer: Producer, topic: str, words: str, partition: int = 0) -> None
     assert producer.flush(left()) == 0 and not any(errors), errors
 
 
+def get(url: str, headers: dict[str, str]) -> str:
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    return str(opener.open(urllib.request.Request(url, headers=headers), timeout=left()).read().decode())
+
+
 def metrics(address: str) -> str:
-    return str(urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{address}/metrics").read().decode())
+    return get(f"http://{address}/metrics", {})
 
 
 def mirror_of(old: Site, new: Site, name: str, *lines: str, user: str = "mirror") -> Mirror:
@@ -215,6 +226,20 @@ def a_failover_needs_no_source(old: Site, new: Site) -> None:
     mirror.do("wait")
     assert new.values("site") == old.values("site")
     mirror.stop()
+
+
+def the_console_shows_a_mirror(old: Site, new: Site) -> None:
+    def shows(**wanted: object) -> bool:
+        return wanted.items() <= (new.mirror_in_console("shown")["status"] or {}).items()
+
+    mirror = copied(old, new, "shown", "a b")
+    shown = new.mirror_in_console("shown")
+    assert (shown["name"], shown["source"]) == ("shown", old.cluster_id) and old.mirror_in_console("shown") is None, shown
+    until("it follows", lambda: shows(state="following", problem="", is_stale=False, lag_records=0, lag_ms=0))
+    mirror.stop()
+    until("it is unattended", lambda: shows(state="unattended"))
+    mirror.do("failover", "--topic", "shown")
+    assert new.mirror_in_console("shown") is None
 
 
 def two_clusters_swap(old: Site, new: Site) -> None:
@@ -355,7 +380,7 @@ def a_stalled_target_bounds_the_buffers(old: Site, new: Site) -> None:
 
 CASES = [bad_input_creates_nothing, a_move_and_the_return, a_failover_needs_no_source, two_clusters_swap, a_source_overtakes_and_is_replaced,
          no_gate_passes_what_was_not_copied, a_compacted_mirror_becomes_stale, a_mirror_is_erased_saved_and_restored,
-         a_stalled_target_bounds_the_buffers, only_copied_rights_are_removed]
+         a_stalled_target_bounds_the_buffers, the_console_shows_a_mirror, only_copied_rights_are_removed]
 
 
 def main(folder: Path) -> None:

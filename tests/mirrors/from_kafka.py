@@ -209,6 +209,7 @@ def main(folder: Path) -> None:
     mirror.do("wait")
     until("all groups have committed", lambda: all(min(positions(old, name)) > 0 for name in CLIENTS), pause=1)
     until("Streams counts", lambda: not has_streams or read(old, "word-counts"), pause=1)
+    until("Kafka compacts the table", lambda: load.commits - 8 > len(read(old, TABLE)), pause=1)
     kill_and_restart(target, 1)
     mirror.kill_oldest()
     mirror.start()
