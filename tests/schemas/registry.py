@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from itertools import count
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 from http_cluster import QUICK, Caller
 from processes import free_port, output_of, until
@@ -45,7 +46,7 @@ class Registry:
 
     def register(self, kind: str, schema: object, subject: str = "checked-value", references: Sequence[object] = ()) -> int:
         body = {"schemaType": kind, "schema": text_of(schema, kind), "references": references}
-        return int(self.rest.ok("POST", f"/subjects/{subject}/versions", body, AS_JSON)["id"])
+        return int(self.rest.ok("POST", f"/subjects/{quote(subject, safe='')}/versions", body, AS_JSON)["id"])
 
     def stored(self, schema_id: int, query: str = "") -> str:
         return str(self.rest.ok("GET", f"/schemas/ids/{schema_id}{query}")["schema"])
@@ -65,6 +66,10 @@ class Registry:
     def read(self, topic: str, form: str, offset: int = 0) -> list[Any]:
         accept = {"Accept": f"application/vnd.kafka.{form}.v2+json"}
         return [record["value"] for record in self.proxy.ok("GET", f"/topics/{topic}/partitions/0/records?offset={offset}", None, accept)]
+
+    def shown(self, topic: str) -> list[Any]:
+        """The messages that the console shows, the newest first."""
+        return list(self.console.ok("GET", f"/api/messages?topic={topic}", None, {"X-Millrace-Console": "1"})["items"])
 
     def accepts(self, value: bytes) -> bool:
         """Whether the broker takes the value into the validated topic."""

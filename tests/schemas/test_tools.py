@@ -57,7 +57,7 @@ def test_commands_proxy_and_console_read_what_the_others_wrote(registry: Registr
     until("all records are read", has_all)
     assert [record["value"] for record in records] == [value] * 7 and records[5]["key"] == value
     proxy.ok("DELETE", own)
-    assert [item["value"]["text"] for item in registry.console.ok("GET", f"/api/messages?topic={form}")["items"]] == [LINE] * 7
+    assert [item["value"]["text"] for item in registry.shown(form)] == [LINE] * 7
 
 
 def test_the_proxy_writes_nothing_of_a_request_with_a_mistake(registry: Registry) -> None:
@@ -89,7 +89,7 @@ def test_readers_stop_at_a_record_that_cannot_be_decoded(registry: Registry) -> 
     registry.command("configs --alter --group queue --add-config share.auto.offset.reset=earliest")
     taken = registry.command("console-share-consumer --topic mixed --group queue --decode --max-messages 4 --reject-message-on-error")
     assert taken.split() == [LINE, "text", "last"]
-    last, broken, *_ = registry.console.ok("GET", "/api/messages?topic=mixed")["items"]
+    last, broken, *_ = registry.shown("mixed")
     assert (last["key"]["text"], last["key"]["problem"]) == (str(2**40 + 255), None) and broken["value"]["problem"]
 
 
