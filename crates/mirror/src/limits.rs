@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use millrace_host::Backoff;
 use millrace_host::http::HttpLimits;
+pub use millrace_tools::mirror_notes::FAILOVER_GAP;
 
 /// The fetched bytes that a process holds. Each is also in a converted batch and in a request, so the
 /// buffers take three times as much. That leaves a quarter of 256 MiB for comparisons.
@@ -39,8 +40,6 @@ pub const NOTE_BATCH_BYTES: usize = 512 << 10;
 pub const NOTE_ATTEMPTS: usize = 20;
 /// A name of a mirror leaves room for the prefix of its topic.
 pub const MAX_NAME_BYTES: usize = 200;
-/// The offsets that a failover leaves to records which it does not know of.
-pub const FAILOVER_GAP: i64 = 1_000_000_000;
 /// The records that `return` sends before it checks their offsets.
 pub const RETURNED_AT_ONCE: usize = 20_000;
 /// `describe` says that a transaction may hang if it has written nothing for this long.

@@ -19,6 +19,8 @@ pub const TOPIC_PREFIX: &str = "_mirror-";
 pub const PROCESSES: &str = "process/";
 /// The key of a [`PartitionNote`] has this before `TOPIC-ID/INDEX`.
 pub const PARTITIONS: &str = "partition/";
+/// The offsets that a failover leaves to records which it does not know of.
+pub const FAILOVER_GAP: i64 = 1_000_000_000;
 
 /// The bytes of one fetch.
 const FETCH_BYTES: usize = 1 << 20;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use futures::future::BoxFuture;
 use millrace_client::admin::producers::TransactionFilter;
 use millrace_model::MirrorOf;
+use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
 use millrace_tools::mirror_notes::{Notes, PartitionNote};
 
 use super::check::check_clusters;
@@ -15,7 +16,7 @@ use crate::groups::{Groups, has_members};
 use crate::journal::{Changes, TopicNote};
 use crate::manager::access;
 use crate::mirror::{Mirror, Topic, all, partitions_of};
-use crate::side::for_each;
+use crate::side::{for_each, value_of};
 use crate::verify::verify;
 
 /// The states of a transaction that will still write markers.
@@ -30,6 +31,7 @@ pub fn adopt<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Result<V
         let mut patience = order.patience(mirror);
         patience.insist(|| check_clusters(mirror)).await?;
         let (topics, absent) = patience.insist(|| choose(mirror, order)).await?;
+        patience.insist(|| check_registry(mirror, &topics)).await?;
         patience.insist(|| check_histories(mirror, &topics)).await?;
         patience.insist(|| check_groups(mirror, &topics)).await?;
         patience.insist(|| note_topics(mirror, &topics, &absent)).await?;
@@ -100,6 +102,23 @@ async fn choose(mirror: &Mirror, order: &Order) -> Result<(Vec<Topic>, Vec<Strin
         ));
     }
     Ok((topics, absent))
+}
+
+/// The controller would refuse the registry's topic only after the others are closed to producers.
+async fn check_registry(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
+    if !topics.iter().any(|topic| topic.name == SCHEMAS) {
+        return Ok(());
+    }
+    let names = [SCHEMAS.to_owned()];
+    let settings = mirror.here.settings(&names, &[REGISTRY_MARK], None).await?;
+    let mark = settings.get(SCHEMAS).and_then(|entries| value_of(entries, REGISTRY_MARK));
+    if mark.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+        return Err(Error::refusal(
+            "topic _schemas holds this cluster's schema registry; end that with `millrace \
+             schemas adopt --undo` first, or leave the topic out",
+        ));
+    }
+    Ok(())
 }
 
 /// Refuses a topic that would stop at once. A source that is a mirror itself may still lack records.

@@ -13,6 +13,7 @@ use serde_json::json;
 
 use crate::connect::Bootstrap;
 use crate::failure::Failure;
+use crate::mirror_notes::FAILOVER_GAP;
 use crate::output::Output;
 
 /// The protocol of the group in which the servers of another registry elect their leader.
@@ -53,7 +54,7 @@ pub async fn run(args: AdoptArgs, output: Output) -> Result<(), Failure> {
     if adopts {
         Box::pin(check_unused(&cluster)).await?;
     }
-    let mut survey = Box::pin(read_topic(&cluster)).await?;
+    let (mut survey, gap_end) = Box::pin(read_topic(&cluster)).await?;
     let (subjects, versions) = survey.finish();
     let Survey { problems, problem_count, .. } = survey;
     problems.iter().for_each(|problem| output.line(problem));
@@ -61,6 +62,9 @@ pub async fn run(args: AdoptArgs, output: Output) -> Result<(), Failure> {
         output.line(format!("There are {} further problems.", problem_count - problems.len()));
     }
     if adopts {
+        if let Some(end) = gap_end {
+            Box::pin(note_loss(&cluster, end)).await?;
+        }
         Box::pin(set_mark(&cluster)).await?;
     }
     let verb = match (was_adopted, adopts) {
@@ -113,7 +117,8 @@ async fn check_unused(cluster: &ClusterClient) -> Result<(), Failure> {
     )))
 }
 
-async fn read_topic(cluster: &ClusterClient) -> Result<Survey, Failure> {
+/// What the topic has, and its end if it ends with the gap of a mirror's failover.
+async fn read_topic(cluster: &ClusterClient) -> Result<(Survey, Option<i64>), Failure> {
     let end = cluster.list_offset(SCHEMAS, 0, LATEST).await?;
     let mut consumer = Consumer::new(
         cluster,
@@ -121,14 +126,24 @@ async fn read_topic(cluster: &ClusterClient) -> Result<Survey, Failure> {
     );
     consumer.assign(SCHEMAS, 0, StartPosition::Earliest).await?;
     let mut survey = Survey::default();
+    let mut records_end = 0;
     while !consumer.is_drained()
         || consumer.position(SCHEMAS, 0).is_some_and(|(next, _)| next < end)
     {
         for record in consumer.poll().await? {
             survey.read(record.offset.get(), record.key.as_deref(), record.value.as_deref());
+            records_end = record.offset.get() + 1;
         }
     }
-    Ok(survey)
+    Ok((survey, (end - records_end >= FAILOVER_GAP).then_some(end)))
+}
+
+/// Makes the registry skip the ids that the source of a failover may have given (SCHEMA-21).
+async fn note_loss(cluster: &ClusterClient, gap_end: i64) -> Result<(), Failure> {
+    let event = (-gap_end).to_string();
+    let changes = [("millrace.registry.loss", Some(event.as_str()))];
+    cluster.alter_configs(ConfigKind::Topic, SCHEMAS, &changes).await?;
+    Ok(())
 }
 
 /// Gives the topic the mark and the settings of a new registry, and waits until the registry answers.
