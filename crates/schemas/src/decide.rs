@@ -130,6 +130,7 @@ impl<'a> Draft<'a> {
     fn answer(&mut self) -> Result<String> {
         let json = match self.route.verb {
             Verb::Probe => json!({}),
+            Verb::Associations => json!([]),
             Verb::Status => self.status(),
             Verb::Types => json!(["JSON", "PROTOBUF", "AVRO"]),
             Verb::ById | Verb::ByGuid => self.by_id()?,

@@ -61,6 +61,7 @@ pub enum Verb {
     DeleteMode,
     Contexts,
     DeleteContext,
+    Associations,
 }
 
 /// Method, path and verb. In a path, `S` stands for the subject and `*` for the item.
@@ -102,6 +103,7 @@ const ROUTES: &[(&str, &str, Verb)] = &[
     ("DELETE", "mode/S", Verb::DeleteMode),
     ("GET", "contexts", Verb::Contexts),
     ("DELETE", "contexts/*", Verb::DeleteContext),
+    ("GET", "associations/resources/*/*", Verb::Associations),
 ];
 
 impl Route {
@@ -178,6 +180,12 @@ impl Route {
     /// Whether the call may be an import.
     pub fn registers(&self) -> bool {
         self.verb == Verb::Register
+    }
+
+    /// Whether the answer is an empty list in any state, so that it needs no leader. Serializers ask
+    /// for associations, and some take a 404 only from the last of their URLs, which may be down.
+    pub fn lists_nothing(&self) -> bool {
+        self.verb == Verb::Associations
     }
 
     /// Whether brokers cache the answer (SCHEMA-8).

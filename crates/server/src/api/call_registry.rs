@@ -64,6 +64,9 @@ fn schemas(context: &Context) -> &Schemas {
 
 async fn answer(context: &Context, request: CallRegistryRequest) -> Result<String, Failure> {
     let route = Route::parse(&request.method, &request.path)?;
+    if route.lists_nothing() {
+        return Ok("[]".to_owned());
+    }
     let need = route.need();
     authorize(context, need).await?;
     if request.body.len() > MAX_BODY_BYTES {
