@@ -111,7 +111,7 @@ fn main() -> ExitCode {
 
 /// Runs a command line, whose first word is `millrace` or the name of one of Kafka's tools.
 fn parse_and_run(arguments: Vec<OsString>) -> Result<(), Failure> {
-    let grammar = Millrace::command();
+    let grammar = shared_grammar();
     entrypoint::enter(&arguments, &grammar)?;
     let mut matches = match stock::Call::of(&arguments)? {
         Some(call) if call.needs_launch() => return call.launch(),
@@ -124,6 +124,12 @@ fn parse_and_run(arguments: Vec<OsString>) -> Result<(), Failure> {
         }
     };
     run(Command::from_arg_matches_mut(&mut matches).map_err(|error| arguments::failure(&error))?)
+}
+
+/// Builds the grammar on another thread. That takes much stack, which the main thread would never return.
+fn shared_grammar() -> clap::Command {
+    let building = std::thread::Builder::new().spawn(Millrace::command);
+    building.ok().and_then(|thread| thread.join().ok()).unwrap_or_else(Millrace::command)
 }
 
 /// Adds what only the name `millrace` has to the grammar that it shares with Kafka's tools.

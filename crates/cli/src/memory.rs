@@ -33,9 +33,14 @@ thread_local! {
 pub fn at_park() {
     let asked = ASKED.load(Ordering::Relaxed);
     if DONE.replace(asked) != asked {
-        // SAFETY: it only returns free memory of this thread and of threads that have ended.
-        unsafe { libmimalloc_sys::mi_collect(true) };
+        give_back();
     }
+}
+
+/// Returns this thread's free memory now.
+pub fn give_back() {
+    // SAFETY: it only returns free memory of this thread and of threads that have ended.
+    unsafe { libmimalloc_sys::mi_collect(true) };
 }
 
 /// Asks all threads to return their free memory whenever the node becomes idle. Runs as long as the

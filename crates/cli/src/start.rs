@@ -70,6 +70,8 @@ pub fn run(args: &StartArgs) -> Result<(), Failure> {
     };
     let sleepers = [metadata.tasks.clone(), reconciler.tasks.clone()];
     service.tasks.spawn(memory::give_back_at_rest(sleepers));
+    // The main thread is in no pool, and would keep what the command line has needed.
+    memory::give_back();
     let done = control.runtime.block_on(serve(config, host));
     log_group::finish();
     for pool in [data, service, reconciler, metadata, control] {
