@@ -5,7 +5,8 @@
 
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{BrokerNode, NewTopic};
-use millrace_model::{ErrorCode, MirrorOf, TopicId, Uuid};
+use millrace_model::{ErrorCode, MirrorOf, Timestamp, TopicId, Uuid};
+use millrace_protocol::batch::{BatchBuilder, BatchOptions};
 use millrace_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
@@ -245,7 +246,13 @@ async fn check_read(side: &Side, name: &str) -> Result<()> {
 
 /// Checks the right to write to a topic.
 pub async fn check_write(side: &Side, name: &str) -> Result<()> {
-    let partition_data = vec![PartitionProduceData { index: NO_PARTITION, ..Default::default() }];
+    // Kafka 2.1 closes the connection if a partition of the request has no batch.
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.push(Timestamp(0), None, None, &[]);
+    let batch = builder.build()?;
+    let records = Some(&batch[..]);
+    let partition_data =
+        vec![PartitionProduceData { index: NO_PARTITION, records, ..Default::default() }];
     let topic_data = vec![TopicProduceData { name, partition_data, ..Default::default() }];
     let request = ProduceRequest { acks: 1, topic_data, ..Default::default() };
     let answer = side.call(DOING, &any_node(side), &request, LAST_VERSION_WITH_NAMES).await?;
