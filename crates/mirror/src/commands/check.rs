@@ -6,7 +6,7 @@
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{BrokerNode, NewTopic};
 use millrace_model::{ErrorCode, MirrorOf, Timestamp, TopicId, Uuid};
-use millrace_protocol::batch::{BatchBuilder, BatchOptions};
+use millrace_protocol::batch::{BatchBuilder, BatchError, BatchOptions};
 use millrace_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
@@ -249,7 +249,7 @@ pub async fn check_write(side: &Side, name: &str) -> Result<()> {
     // Kafka 2.1 closes the connection if a partition of the request has no batch.
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.push(Timestamp(0), None, None, &[]);
-    let batch = builder.build()?;
+    let batch = builder.build().map_err(BatchError::from)?;
     let records = Some(&batch[..]);
     let partition_data =
         vec![PartitionProduceData { index: NO_PARTITION, records, ..Default::default() }];
