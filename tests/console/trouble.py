@@ -54,7 +54,10 @@ def text_of_users_stays_text(tab: Tab, cluster: Cluster) -> None:
 
 
 def ten_thousand_partitions_are_paged(admin: Tab, cluster: Cluster) -> None:
-    broker = Broker("millrace", f"{cluster.folder}/wide", {"millrace.console.listener": "http://127.0.0.1:0"})
+    broker = Broker("millrace", f"{cluster.folder}/wide", {
+        "millrace.console.listener": "http://127.0.0.1:0",
+        "transaction.state.log.replication.factor": 1, "transaction.state.log.min.isr": 1,
+        "share.coordinator.state.topic.replication.factor": 1, "share.coordinator.state.topic.min.isr": 1})
     broker.start()
     broker.wait_serving()
 
