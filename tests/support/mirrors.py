@@ -77,7 +77,8 @@ def read(bootstrap: str, topic: str, isolation: str = "read_committed") -> Recor
     consumer.assign([TopicPartition(topic, index, OFFSET_BEGINNING) for index in unfinished])
     records: Records = {}
     while unfinished and processes.left():
-        for message in consumer.consume(1000, 0.02):
+        messages: list[Any] = consumer.consume(1000, 0.02)
+        for message in messages:
             if error := message.error():
                 assert error.code() == KafkaError._PARTITION_EOF, error
                 unfinished.discard(message.partition())
