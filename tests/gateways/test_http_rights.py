@@ -261,7 +261,8 @@ def test_the_lines_that_dev_prints_work(tmp_path: Path) -> None:
         assert len(printed) == 3 and json.loads(printed[0])["records"][0]["offset"] == 0
         assert [(record["key"], record["value"]) for record in json.loads(printed[2])["records"]] == [("meters/1", "42")]
         urls = re.findall(r"(\w+://127\.0\.0\.2:\d+)\s", log.read_text())
-        assert [url[:4] for url in urls] == ["http", "http", "mqtt", "mqtt"]
+        assert [url[:4] for url in urls] == ["http", "http", "mqtt", "mqtt", "http", "http"]
+        assert [json.loads(output_of("curl", "-sSf", "--noproxy", "*", f"{url}/subjects")) for url in urls[4:]] == [[], []]
         assert "hello" in output_of("curl", "-sSf", "--noproxy", "*", "-H", "Origin: https://app.example", f"{urls[1]}/v1/topics/greetings/records")
     finally:
         dev.terminate()
