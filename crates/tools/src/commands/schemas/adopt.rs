@@ -135,7 +135,7 @@ async fn read_topic(cluster: &ClusterClient) -> Result<(Survey, Option<i64>), Fa
             records_end = record.offset.get() + 1;
         }
     }
-    Ok((survey, (end - records_end >= FAILOVER_GAP).then_some(end)))
+    Ok((survey, Some(end.get()).filter(|end| end - records_end >= FAILOVER_GAP)))
 }
 
 /// Makes the registry skip the ids that the source of a failover may have given (SCHEMA-21).
