@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
+use millrace_model::TopicId;
 use millrace_testkit::admin::{NewTopic, NodeId};
 use millrace_testkit::process::output_within;
 use millrace_testkit::{Cluster, Options, replicas, wait};
@@ -248,19 +249,22 @@ fn a_replica_that_lacks_its_first_records_is_no_source() {
     }
     let whole = segments(&cluster, 3, "one");
     remove(&mut cluster, 1, &[("one", 3)]);
-    // The folder becomes one of format 6 whose first segment was deleted on purpose. The broker would copy
-    // it anew, unless it seems to have begun to adopt it.
+    // The first segment seems to be deleted on purpose. Otherwise the broker would copy the log anew.
     cluster.kill(2);
     let folder = cluster.node(2).partition("one-0");
     fs::remove_file(folder.join(format!("{:020}.log", 0))).expect("the segment exists");
     for file in fs::read_dir(&folder).expect("the folder exists").flatten() {
         let name = file.file_name().to_string_lossy().into_owned();
-        if name.starts_with(".millrace-") || name.ends_with(".snapshot") {
+        if name.starts_with(".millrace-segment.0.") {
             fs::remove_file(file.path()).expect("the mark exists");
         }
     }
-    fs::write(folder.join(format!("{:020}.start", 1)), "").expect("the folder exists");
-    fs::write(folder.join(".millrace-adopting.deleted"), "").expect("the folder exists");
+    let identity = fs::read_to_string(folder.join("partition.metadata")).expect("it exists");
+    let topic = identity.lines().find_map(|line| line.strip_prefix("topic_id: "));
+    let topic: TopicId = topic.expect("it has an id").trim().parse().expect("it is valid");
+    let checksum = crc32c::crc32c(&[&topic.0.0[..], &[0; 4], b"start.1"].concat());
+    let mark = format!(".millrace-start.1.{checksum:08x}.deleted");
+    fs::write(folder.join(mark), "").expect("the folder exists");
     cluster.restart(2);
     cluster.wait_in_sync("one", MINUTE);
     lead(&cluster, "one", [1, 2, 3]);
