@@ -196,6 +196,7 @@ impl Draft {
         let mut records = Vec::new();
         for (name, value) in values {
             check_value(resource, &name, value.as_deref())?;
+            let value = value.filter(|value| !self.omits_schema_setting(resource, &name, value));
             match &value {
                 Some(value) => settings.insert(name.clone(), value.clone()),
                 None => settings.remove(&name),

@@ -18,6 +18,18 @@ use crate::record::Record;
 /// The beginnings of the topic settings that need [`SCHEMA_REGISTRY`].
 const SCHEMA_SETTINGS: [&str; 3] = ["confluent.", "millrace.schema.", "millrace.registry"];
 
+/// The settings of validation, with the values that change nothing.
+const DEFAULTS: [(&str, &str); 5] = [
+    ("confluent.key.schema.validation", "false"),
+    ("confluent.key.subject.name.strategy", "TopicNameStrategy"),
+    ("confluent.value.schema.validation", "false"),
+    ("confluent.value.subject.name.strategy", "TopicNameStrategy"),
+    ("millrace.schema.content.validation", "false"),
+];
+
+/// What may stand before the name of a strategy.
+const STRATEGY_PACKAGE: &str = "io.confluent.kafka.serializers.subject.";
+
 /// The setting of a topic that a mirror still fills.
 const MIRROR_OF: &str = "millrace.mirror.of";
 
@@ -46,6 +58,23 @@ impl Image {
 }
 
 impl Draft {
+    /// Whether this is a default of validation that is not stored, because older nodes may read it. An older
+    /// controller would refuse each later change of the topic.
+    pub(super) fn omits_schema_setting(
+        &self,
+        resource: &Resource,
+        name: &str,
+        value: &str,
+    ) -> bool {
+        let value = value.trim();
+        let value = value.strip_prefix(STRATEGY_PACKAGE).unwrap_or(value);
+        resource.kind == ResourceKind::Topic
+            && self.image.feature(RECORDS_FEATURE) < SCHEMA_REGISTRY
+            && DEFAULTS
+                .iter()
+                .any(|(known, default)| *known == name && default.eq_ignore_ascii_case(value))
+    }
+
     /// Refuses settings of the registry and of validation that the topic or the cluster cannot have.
     pub(super) fn check_schema_settings(
         &self,

@@ -58,3 +58,19 @@ fn an_unclean_election_is_recorded_in_its_own_batch() {
         (Some(b(2)), Some(elected.leader_epoch.to_string()))
     );
 }
+
+#[test]
+fn the_defaults_of_validation_need_no_level_and_are_stored_only_with_it() {
+    let strategy = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
+    let values = [
+        ("confluent.value.schema.validation", " False"),
+        ("confluent.key.subject.name.strategy", strategy),
+    ];
+    let resource = Resource::topic(&TopicName::new("_schemas").unwrap());
+    for (level, max, stored) in [(7, 9, 0), (8, 8, 0), (8, 9, 0), (9, 9, 2)] {
+        let mut image = cluster_at(level, max);
+        alter(&mut image, "_schemas", &values).unwrap();
+        assert_eq!(image.feature(RECORDS), level);
+        assert_eq!(image.configs_of(&resource).map_or(0, |own| own.len()), stored);
+    }
+}
