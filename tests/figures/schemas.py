@@ -1,14 +1,15 @@
 """The schema registry: what validation costs, the time for a cached id, and how soon the registry is back after its leader is killed.
 
-    tests/run figures schemas [MIB [VERSIONS]]
+    tests/run figures schemas [MIB [VERSIONS [OLDER]]]
 
-Three brokers with fsync. A flood has MIB (200) mebibytes of Avro records with 1 KiB and 51 values, in uncompressed batches of 64,
+Three brokers with fsync. Each kind of check gets MIB (400) mebibytes of Avro records with 1 KiB and 51 values, in uncompressed batches of 64,
 with acks=all to six partitions of three replicas. The large registry has VERSIONS (100,000) versions. Times include this program's.
-`tests/run figures compare-versions` shows what topics without validation cost beside another binary."""
+OLDER is a binary without the registry, built alike. Topics without validation are then compared with its topics."""
 import http.client, json, signal, socket, struct, sys, tempfile, time
 from concurrent.futures import ThreadPoolExecutor
+from itertools import cycle, islice, permutations
 from pathlib import Path
-from statistics import median
+from statistics import median, quantiles
 from typing import Any
 
 from harness.cluster import SYSTEMS, Cluster, wait
@@ -18,9 +19,12 @@ from processes import DEADLINE, end_all, free_port, output_of
 
 BATCH_RECORDS, PARTITIONS, LOOK_UPS = 64, 6, 2_000
 IDS = "--config confluent.value.schema.validation=true"
-# They take turns, so that a change of the machine's speed hits all.
 CHECKS = {"none": "", "ids": IDS, "contents": f"{IDS} --config millrace.schema.content.validation=true"}
-TURNS = 6
+# The title of a flood's row, the flood that it is compared with, and the goal.
+ROWS = {"older": ("older binary", "", ""), "none": ("no checks", "older", "+0 %"),
+        "ids": ("ids checked", "none", "+5 %"), "contents": ("contents checked", "none", "+30 %")}
+TURNS = 24
+WARM_UP_BATCHES = 20
 KILLS = 3
 
 
@@ -99,18 +103,27 @@ def flood(cluster: Cluster, topic: str, batch: bytes, count: int) -> float:
     return 1e6 * meter.read().brokers / (count * PARTITIONS * BATCH_RECORDS)
 
 
-def measure_validation(cluster: Registries, mib: int) -> None:
-    batch, names = sample_batch(cluster), list(CHECKS)
-    costs: dict[str, list[float]] = {name: [] for name in names}
-    for turn in range(TURNS):
-        for name in names[turn % 3:] + names[:turn % 3]:
-            with cluster.topic(f"--partitions {PARTITIONS} {CHECKS[name]}") as topic:
-                Port(1).register(f"{topic}-value", ORDER)
-                flood(cluster, topic, batch, 1)
-                costs[name].append(flood(cluster, topic, batch, max((mib << 20) // (PARTITIONS * len(batch)), 1)))
-    for (name, all_turns), goal in zip(costs.items(), ("", "+5 %", "+30 %")):
-        more = f": {median(all_turns) / median(costs['none']) - 1:+.0%}" if goal else ""
-        print(f"| broker CPU a record, checks: {name} | {median(all_turns):.2f} µs ({min(all_turns):.2f} to {max(all_turns):.2f}){more} | {goal} |", flush=True)
+def measure_validation(cluster: Registries, mib: int, older: Cluster | None) -> None:
+    """The floods take turns, and each is compared within its turn, so that a change of the machine's speed hits all."""
+    batch = sample_batch(cluster)
+    clusters: dict[str, Cluster] = {"older": older} if older else {}
+    clusters |= dict.fromkeys(CHECKS, cluster)
+    for name, brokers in clusters.items():
+        brokers.create(name, f"--partitions {PARTITIONS} {CHECKS.get(name, '')}")
+        Port(1).register(f"{name}-value", ORDER)
+        flood(brokers, name, batch, WARM_UP_BATCHES)
+    costs: dict[str, list[float]] = {name: [] for name in clusters}
+    for order in islice(cycle(permutations(clusters)), TURNS):
+        for name in order:
+            costs[name].append(flood(clusters[name], name, batch, max((mib << 20) // (TURNS * PARTITIONS * len(batch)), 1)))
+    for name, own in costs.items():
+        title, base, goal = ROWS[name]
+        more = ""
+        if base in costs:
+            low, middle, high = quantiles(cost / other - 1 for cost, other in zip(own, costs[base]))
+            more = f": {middle:+.1%} (quartiles {low:+.0%}, {high:+.0%})"
+        print(f"| broker CPU a record, {title} | {median(own):.2f} µs{more} | {goal if more else ''} |", flush=True)
+        clusters[name].delete(name)
 
 
 def measure_cached_id(cluster: Registries) -> None:
@@ -152,14 +165,17 @@ def fill(cluster: Registries, versions: int) -> None:
 
 
 def main() -> None:
-    mib = int(sys.argv[1]) if sys.argv[1:] else 200
+    mib = int(sys.argv[1]) if sys.argv[1:] else 400
     versions = int(sys.argv[2]) if sys.argv[2:] else 100_000
     DEADLINE[0] = time.time() + 600
     with tempfile.TemporaryDirectory() as folder:
         try:
             cluster = Registries(SYSTEMS["millrace"], folder)
             print("| figure | measured | goal |\n|---|--:|--:|", flush=True)
-            measure_validation(cluster, mib)
+            older = Cluster(SYSTEMS["millrace"], f"{folder}/older", sys.argv[3]) if sys.argv[3:] else None
+            measure_validation(cluster, mib, older)
+            for broker in older.brokers if older else []:
+                broker.end(signal.SIGKILL)
             measure_cached_id(cluster)
             measure_kills(cluster, "few", "0.5 s")
             fill(cluster, versions)

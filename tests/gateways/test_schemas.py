@@ -1,6 +1,7 @@
 """The schema registry on real brokers: confluent-kafka's serializers, validation, rights, adoption and restore."""
-import json, re, signal, struct
+import json, re, signal, struct, subprocess, time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -42,6 +43,11 @@ class Node:
     def tool(self, words: str, stdin: str = "", status: int = 0) -> str:
         return output_of(BINARY, *words.split(), "--bootstrap-server", f"127.0.0.1:{self.broker.port}", stdin=stdin, status=status)
 
+    def notes(self, words: str, stdin: str = "") -> str:
+        """The standard error of a command that succeeds."""
+        command = [BINARY, *words.split(), "--bootstrap-server", f"127.0.0.1:{self.broker.port}"]
+        return subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=60, check=True).stderr
+
     def produce(self, topic: str, values: list[Any], codec: str = "none") -> list[Any]:
         """Sends one batch, and returns the error of each record."""
         errors: list[Any] = []
@@ -66,7 +72,7 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
 
 @pytest.fixture
 def alone(tmp_path: Path) -> Iterator[Node]:
-    broker = Broker("millrace", f"{tmp_path}/1", QUICK | PORT)
+    broker = Broker("millrace", f"{tmp_path}/1", QUICK | PORT | {"auto.create.topics.enable": "true"})
     broker.start()
     broker.wait_serving()
     yield Node(broker)
@@ -132,8 +138,47 @@ def test_a_restore_brings_the_registry_back(nodes: list[Node], alone: Node, tmp_
     alone.tool(f"restore {tmp_path}/backup --replication-factor 1")
     assert until("the registry answers", lambda: alone.port.gets("/schemas")) == nodes[0].port.ok("GET", "/schemas")
     assert alone.tool("get-offsets --topic saved").strip() == "saved:0:1"
-    assert alone.client().register_schema("later", Schema(record(), "AVRO")) > 10_000
+    assert any(b"maxId" in log.read_bytes() for log in Path(alone.broker.data, "_schemas-0").glob("*.log")), "a mirror must find the skip"
+    assert "no lost id" in alone.tool("configs --alter --topic _schemas --delete-config millrace.registry.loss", status=1)
+    later = alone.client().register_schema("later", Schema(record(), "AVRO"))
+    assert later > 10_000
     assert "names no schema" in alone.tool("produce saved", "x\n", status=1)
+    again = f"restore {tmp_path}/backup --replication-factor 1"
+    assert "schemas adopt --undo" in alone.tool(again, status=1)
+    notes = alone.notes(f"{again} --topic saved --rename saved=other --dry-run")
+    assert "other has schema validation" in notes and "_schemas is not restored" in notes
+    alone.tool("schemas adopt --undo")
+    alone.tool("topics --delete --topic _schemas")
+    alone.tool(again)
+    until("the registry answers again", lambda: alone.port.gets("/schemas"))
+    assert alone.client().register_schema("later", Schema(record(NOTE), "AVRO")) != later
+
+
+def test_a_look_at_the_topic_of_the_registry_does_not_create_it(alone: Node) -> None:
+    producer = Producer({"bootstrap.servers": f"127.0.0.1:{alone.broker.port}"})
+    for topic in ("_schemas", "other"):
+        producer.list_topics(topic, 30)
+    assert alone.tool("topics list").split() == ["other"]
+
+
+def test_commands_name_what_they_cannot_do_for_a_schema(nodes: list[Node]) -> None:
+    node = nodes[0]
+    for words in ("check ahead - --type json", "register ahead - --type json", "get ahead"):
+        assert re.search("Warning: .*at #/items: .*cannot check", node.notes(f"schemas {words}", '{"items": {"pattern": "(?=a)"}}'))
+    assert "warning" not in node.port.ok("GET", "/subjects/ahead/versions/1")
+    node.tool("topics create secret")
+    node.port.ok("POST", "/subjects/secret-value/versions", TEXT | {"ruleSet": {"domainRules": [{"name": "pii", "type": "ENCRYPT"}]}})
+    assert "a rule that encrypts" in node.tool("produce secret --value-schema latest", '"x"\n', status=1)
+
+
+def test_adoption_skips_the_ids_that_retention_may_have_taken(alone: Node) -> None:
+    alone.tool("topics create _schemas")
+    alone.tool("produce _schemas", "lost\n")
+    alone.tool("delete-records --offset-json-file /dev/stdin", '{"partitions": [{"topic": "_schemas", "partition": 0, "offset": 1}]}')
+    assert re.search("(?s)before offset 1 are gone.*lacks cleanup.policy=compact", alone.tool("schemas adopt --dry-run"))
+    alone.tool("configs --alter --topic _schemas --add-config cleanup.policy=compact")
+    assert "much higher ids" in alone.tool("schemas adopt")
+    assert alone.port.ok("POST", "/subjects/new/versions", TEXT)["id"] > 10_000
 
 
 def test_the_topic_of_another_registry_is_adopted_once_that_has_stopped(alone: Node) -> None:
@@ -168,6 +213,7 @@ def test_subjects_have_the_rights_of_their_topics(tmp_path: Path) -> None:
         secured.tool(f"acls --add {right}")
         assert user.ok("POST", "/subjects/own-key/versions", {"schema": record()})["id"] == 2
         assert user.ok("GET", "/subjects") == ["own-key"] and user.ok("GET", "/schemas/ids/2")
+        assert next(Path(secured.broker.data, "_schemas-0").glob("*.log")).read_bytes().count(b"millraceOwner") == 1
         admin.ok("PUT", "/mode/own-value", {"mode": "IMPORT"})
         for call in ["GET /schemas/ids/1", "GET /subjects/secret-value/versions/1", "POST /subjects/secret-value/versions",
                      "POST /subjects/own-value/versions", "DELETE /subjects/own-key", "PUT /config/own-key", "PUT /mode"]:
@@ -190,8 +236,16 @@ def test_schemas_evolve_after_their_leader_is_killed_and_cached_ids_need_no_lead
     new = AvroSerializer(one.client(), record(NOTE, CENTS))({"note": "new", "cents": 1}, context)
     with pytest.raises(SchemaRegistryError, match="incompatible with an earlier schema"):
         one.client().register_schema("orders-value", Schema(record(NOTE | {"type": "int"}), "AVRO"))
+    port = other.port
+    cached = port.ok("GET", "/schemas/ids/1")
     for _ in ("with a leader", "from the cache"):
         read = AvroDeserializer(other.client(), record(NOTE, CENTS))
         assert [read(old, context), read(new, context)] == [{"note": "old", "cents": 7}, {"note": "new", "cents": 1}]
         one.broker.end(signal.SIGKILL)
-    assert other.port.call("GET", "/schemas/ids/999").json["error_code"] == 50004
+    # Four calls take all connections that a login has for ids.
+    with ThreadPoolExecutor(4) as pool:
+        misses = [pool.submit(other.port.call, "GET", "/schemas/ids/999") for _ in range(4)]
+        while wait(misses, timeout=0.2).not_done:
+            began = time.monotonic()
+            assert port.ok("GET", "/schemas/ids/1") == cached and time.monotonic() - began < 3
+    assert [miss.result().json["error_code"] for miss in misses] == [50004] * 4

@@ -13,6 +13,8 @@ DRAFTS = {4: jsonschema.Draft4Validator, 6: jsonschema.Draft6Validator, 7: jsons
 NAMES = ["a", "b", "ab", "ä/"]
 NUMBERS = [-1, 0, 1, 1.0, 1.5, 2, 6, 2**40 + 1]
 PATTERNS = ["^a", "b$", "^.$", r"^[a-c]{2}|\d"]
+# jsonschema joins the patterns of properties into one, in which a flag may not stand alone.
+PATTERNS += ["(?i:^[AÄ])"]
 TYPES = ["null", "boolean", "integer", "number", "string", "array", "object"]
 # The check of compatibility does not compare these, or not by their meaning.
 UNCOMPARED = ("if", "contains", "propertyNames", "oneOf")
@@ -53,6 +55,9 @@ def any_schema(dice: Random, draft: int, depth: int, without: tuple[str, ...] = 
             lambda: {"if": inner(), "then": inner(), "else": inner()},
             lambda: {dice.choice(["dependencies", "dependentSchemas"]): {"b": inner()}},
             lambda: {"$ref": "#/definitions/shared"}]
+    # For draft 2019-09, jsonschema departs from the specification in what counts as evaluated.
+    if depth and draft == 2020:
+        makers += 4 * [lambda: {dice.choice(["unevaluatedItems", "unevaluatedProperties"]): dice.choice([False, inner()])}]
     return {key: value for make in dice.sample(makers, dice.randint(1, 3)) for key, value in make().items() if key not in without}
 
 
@@ -61,11 +66,11 @@ def any_document(dice: Random, draft: int, without: tuple[str, ...] = ()) -> dic
     return head | any_schema(dice, draft, 2, without)
 
 
-@pytest.mark.parametrize("draft", DRAFTS)
-def test_validation_agrees_with_jsonschema(registry: Registry, dice: Random, draft: int) -> None:
+@pytest.mark.parametrize("draft, closed", [*((draft, False) for draft in DRAFTS), (2020, True)])
+def test_validation_agrees_with_jsonschema(registry: Registry, dice: Random, draft: int, closed: bool) -> None:
     verdicts = []
     for _ in cases(15):
-        schema = any_document(dice, draft)
+        schema = any_document(dice, draft) | ({"unevaluatedItems": False, "unevaluatedProperties": False} if closed else {})
         schema_id = registry.register("JSON", schema)
         # To the proxy, null is a record without a value.
         values = [value for _ in range(40) if (value := any_value(dice)) is not None]

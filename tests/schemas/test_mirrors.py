@@ -55,4 +55,4 @@ def test_no_id_of_the_lost_site_is_given_again_after_a_failover(sites: Sites) ->
     not_copied = sites.east.register("AVRO", "string")
     sites.west.command("schemas adopt")
     assert sites.west.stored(sites.schema_id) == '"int"'
-    assert sites.west.register("AVRO", "long") == not_copied + 10_000
+    assert sites.west.register("AVRO", "long") >= not_copied + 10_000

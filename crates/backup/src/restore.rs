@@ -15,6 +15,7 @@ use std::sync::Arc;
 use clap::Args;
 use millrace_client::ClusterClient;
 use millrace_model::Timestamp;
+use millrace_model::topic_names::SCHEMAS;
 use millrace_tools::connect::Bootstrap;
 use millrace_tools::failure::Failure;
 use millrace_tools::output::Output;
@@ -91,8 +92,16 @@ async fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     }
     args.rename.iter().for_each(|rename| rename.warn(&manifest));
     groups::complete_queues(&mut manifest);
+    let omits_schemas = manifest.topics.contains_key(SCHEMAS) && !args.selection.has_topic(SCHEMAS);
     narrow(&mut manifest, args)?;
     let cluster = &args.bootstrap.cluster("restore")?;
+    if omits_schemas && !args.groups_only && !Box::pin(is_saved_cluster(cluster, &manifest)).await?
+    {
+        eprintln!(
+            "Note: _schemas is not restored. Records that name a schema are read correctly only with \
+             the registry of the saved cluster, or a copy of it."
+        );
+    }
     let mut erased = Vec::new();
     if !args.groups_only {
         erased = Box::pin(later_erasures(cluster, archive, snapshot, &manifest)).await?;
@@ -154,10 +163,14 @@ async fn later_erasures(
             newest.topics.into_iter().filter_map(|(name, topic)| Some((name, topic.erasure?))),
         );
     }
-    if cluster.refresh(Some(&[]), false).await?.cluster_id.as_ref() == Some(&manifest.cluster_id) {
+    if is_saved_cluster(cluster, manifest).await? {
         later.extend(erasures::of_cluster(cluster).await?);
     }
     Ok(erasures::warnings(manifest, &later))
+}
+
+async fn is_saved_cluster(cluster: &ClusterClient, manifest: &Manifest) -> Result<bool, Failure> {
+    Ok(cluster.refresh(Some(&[]), false).await?.cluster_id.as_ref() == Some(&manifest.cluster_id))
 }
 
 /// Fails if the newest snapshot lacks something that the options ask for and an older one has.

@@ -1,6 +1,6 @@
 //! The cluster as a client sees it: its brokers, its topics, and who leads what.
 
-mod lanes;
+pub(crate) mod lanes;
 mod metadata;
 mod retry;
 
@@ -47,7 +47,7 @@ struct ClusterState {
     waits: Waits,
     waits_for_brokers: AtomicBool,
     read_memory: OnceLock<ReadMemory>,
-    lanes: [lanes::Lanes; 2],
+    lanes: [lanes::Lanes; 3],
 }
 
 #[derive(Default)]

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use millrace_protocol::messages::call_registry_request::CallRegistryRequest;
 
 use crate::cluster::ClusterClient;
+use crate::cluster::lanes::CallKind;
 use crate::error::ClientError;
 
 /// What the registry answers, as its REST interface has it.
@@ -27,15 +28,33 @@ impl ClusterClient {
         path: &str,
         body: &[u8],
     ) -> Result<RegistryAnswer, ClientError> {
+        let is_by_id =
+            method == "GET" && (path.contains("/schemas/ids/") || path.contains("/schemas/guids/"));
+        // A cached id must not wait behind the ids that wait for a leader.
+        if is_by_id && self.is_busy_with(CallKind::ById) {
+            let cached = self.send_call(CallKind::Peek, "PEEK", path, body).await?;
+            if cached.status == 200 {
+                return Ok(cached);
+            }
+        }
+        let kind = if is_by_id { CallKind::ById } else { CallKind::Other };
+        self.send_call(kind, method, path, body).await
+    }
+
+    async fn send_call(
+        &self,
+        kind: CallKind,
+        method: &str,
+        path: &str,
+        body: &[u8],
+    ) -> Result<RegistryAnswer, ClientError> {
         let request = CallRegistryRequest {
             method: method.to_owned(),
             path: path.to_owned(),
             body: Bytes::copy_from_slice(body),
             ..Default::default()
         };
-        // Brokers answer these from their cache, also while other calls wait for a leader.
-        let is_by_id = path.contains("/schemas/ids/") || path.contains("/schemas/guids/");
-        let response = Box::pin(self.call_alone(&request, is_by_id, method != "DELETE")).await?;
+        let response = Box::pin(self.call_alone(&request, kind, method != "DELETE")).await?;
         Ok(RegistryAnswer { status: response.status.cast_unsigned(), body: response.body })
     }
 }

@@ -110,6 +110,21 @@ pub struct RegisteredSchema {
     pub definition: Definition,
     /// What the registry said. While it says the same, nothing is parsed again.
     answer: Vec<u8>,
+    encrypts: bool,
+}
+
+impl RegisteredSchema {
+    /// The first bytes of each key or value that is written with this schema, as [`Definition::prefix`] has them.
+    ///
+    /// # Errors
+    /// If the schema lacks the Protobuf `message`, or its rules forbid to write in the clear.
+    pub fn prefix(&self, message: Option<&str>) -> Result<Vec<u8>, Misfit> {
+        if self.encrypts {
+            let why = "the schema has a rule that encrypts, and Millrace runs no rules; write with a serializer that does";
+            return Err(Misfit(why.to_owned()));
+        }
+        self.definition.prefix(self.id, message)
+    }
 }
 
 /// The caller, the subject, and the schema that was asked for.
@@ -201,6 +216,7 @@ impl Schemas<'_> {
             version: number(&fields, "version")?,
             definition,
             answer: answer.to_vec(),
+            encrypts: millrace_decode::encrypts(&fields["ruleSet"]),
         }))
     }
 

@@ -99,15 +99,13 @@ impl Schemas {
             // The next topic of this name may have other schemas under the same ids.
             self.forget();
         }
-        let event = image.topic_named(SCHEMAS).map_or(0, |known| {
+        let seen = image.topic_named(SCHEMAS).and_then(|known| {
             let own = configs_of(image, &Resource::topic(&known.name));
-            topic::get::<i64>(&config.settings, own, topic::MILLRACE_REGISTRY_LOSS)
+            let event = topic::get::<i64>(&config.settings, own, topic::MILLRACE_REGISTRY_LOSS);
+            (event != 0).then(|| Loss::new(event, self.host.clock.wall().get(), known.id))
         });
         let known = *self.loss.lock();
-        if known.map_or(0, |loss| loss.event) != event {
-            let time_ms = self.host.clock.wall().get();
-            *self.loss.lock() = (event != 0).then_some(Loss { event, time_ms });
-        }
+        *self.loss.lock() = seen.map(|seen| known.filter(|known| known.is(seen)).unwrap_or(seen));
         self.coordinator.update(config, image, delta);
     }
 

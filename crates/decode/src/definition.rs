@@ -226,6 +226,12 @@ impl Definition {
         }
     }
 
+    /// The first part of the schema that [`Definition::validate`] cannot check, with its path.
+    pub fn unchecked(&self) -> Option<String> {
+        let Types::Json(schema) = &self.types else { return None };
+        schema.unchecked()
+    }
+
     /// The first bytes of each key or value of this schema, if its id is `id`. In Protobuf they name
     /// `message`, or else the first message of the file.
     ///

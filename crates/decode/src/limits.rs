@@ -82,6 +82,12 @@ pub(crate) const MAX_AUTOMATON_BYTES: usize = 4 << 20;
 /// The automata of one JSON Schema together.
 pub(crate) const MAX_AUTOMATA_BYTES: usize = 12 << 20;
 
+/// What a class such as `\p{L}` counts in that limit, before it is compiled.
+pub(crate) const UNICODE_CLASS_BYTES: usize = 16 << 10;
+
+/// The notes that the check of one record keeps for `unevaluatedItems` and `unevaluatedProperties`.
+pub(crate) const MAX_EVALUATED: usize = 1 << 20;
+
 /// The different regular expressions of one JSON Schema.
 pub(crate) const MAX_PATTERNS: usize = 1_000;
 

@@ -85,6 +85,15 @@ struct Response {
     references: Option<Vec<Reference>>,
 }
 
+/// Whether the `ruleSet` of a schema tells serializers to encrypt fields, or the whole value.
+pub fn encrypts(rule_set: &serde_json::Value) -> bool {
+    let lists = ["domainRules", "encodingRules"].map(|name| rule_set[name].as_array());
+    lists.into_iter().flatten().flatten().any(|rule| {
+        let kind = rule["type"].as_str().unwrap_or_default().to_ascii_uppercase();
+        kind.starts_with("ENCRYPT") && rule["disabled"] != true
+    })
+}
+
 /// The id of the schema, if the bytes begin like a record of the registry.
 pub fn schema_id(bytes: &[u8]) -> Option<u32> {
     split_header(bytes).map(|(id, _)| id)

@@ -193,13 +193,23 @@ impl<'a> Draft<'a> {
         )))
     }
 
-    /// Refuses to store further bytes in a full registry.
-    fn check_room(&self, bytes: usize) -> Result<()> {
+    /// Refuses to store further bytes in a full registry, or beyond the caller's share (SCHEMA-22).
+    /// Settings have no owner, so all of them count for a caller that `adds_setting`.
+    fn check_room(&self, bytes: usize, adds_setting: bool) -> Result<()> {
         let limit = self.max_bytes;
-        if self.registry.size().bytes + bytes <= limit {
+        let Some(free) = limit.checked_sub(self.registry.size().bytes + bytes) else {
+            return Err(Code::TooLarge.because(format!("The registry is full: it holds at most {limit} bytes; delete unused subjects permanently.")));
+        };
+        let Some(owner) = self.access.owner() else { return Ok(()) };
+        let settings = if adds_setting { self.registry.setting_bytes } else { 0 };
+        let held = self.registry.bytes_of(owner) + settings + bytes;
+        if held <= free {
             return Ok(());
         }
-        Err(Code::TooLarge.because(format!("The registry is full: it holds at most {limit} bytes; delete unused subjects permanently.")))
+        Err(Code::TooLarge.because(format!(
+            "Your share of the registry is used up: you would hold {held} bytes, and leave only {free} \
+             free; delete unused subjects permanently."
+        )))
     }
 
     /// What the call is about, for messages.
@@ -210,6 +220,13 @@ impl<'a> Draft<'a> {
             (context, "") => format!("the context '.{context}'"),
             _ => format!("the subject '{subject}'"),
         }
+    }
+}
+
+/// Adds to an answer what content validation could not check.
+fn warn(answer: &mut Value, definition: &Definition) {
+    if let Some(why) = definition.unchecked() {
+        answer["warning"] = format!("Topics with content validation refuse the records that meet this part of the schema: {why}.").into();
     }
 }
 

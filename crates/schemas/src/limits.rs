@@ -35,11 +35,17 @@ pub const MAX_ANNOTATION_BYTES: usize = 64 << 10;
 /// Parsing so many bytes of an earlier version counts as one step of a compatibility check.
 pub const PARSED_BYTES_IN_STEP: usize = 4;
 
-/// The ids that are left out after an unclean election or a restore, since the lost records may have had them.
+/// The fewest ids that are left out after an unclean election or a restore, since the lost records may have had them.
 pub const IDS_SKIPPED_AFTER_LOSS: i32 = 10_000;
+
+/// The clock chooses how many more are left out, up to this part of the ids that remain.
+pub const PART_OF_IDS_SKIPPED: i64 = 16;
 
 /// Each of a broker's two caches: of answers by id, and of parsed schemas.
 pub const MAX_CACHE_BYTES: usize = 16 << 20;
+
+/// The fetched schemas that the check of one batch keeps, since the cache may drop them between two records.
+pub const MAX_KEPT_BYTES: usize = 16 << 20;
 
 /// A cache is at most this part of the budget `coordinators`.
 pub const CACHE_PART_OF_BUDGET: usize = 16;
@@ -86,6 +92,12 @@ pub const BYTES_BETWEEN_LOOKS: usize = 16 << 10;
 
 /// The check of even a tiny record may take as many steps as that of so many bytes.
 pub const LEAST_RECORD_BYTES: usize = 256;
+
+/// A byte whose content is checked as JSON counts so many times, since its steps take longer.
+pub const JSON_BYTE_WEIGHT: usize = 8;
+
+/// The check of one key or value cannot pause. If it counts more bytes, no thread that serves sockets begins it.
+pub const INLINE_CONTENT_BYTES: usize = 64 << 10;
 
 /// A batch waits at least this long for the registry. A producer's timeout is meant for replicas, and may be 0.
 pub const LEAST_PRODUCE_WAIT: Duration = Duration::from_millis(500);

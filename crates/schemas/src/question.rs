@@ -43,8 +43,10 @@ pub struct Rights {
     pub topics: BTreeSet<String>,
     /// Whether other topics are denied. If not, the leader asks for those that matter.
     pub is_complete: bool,
-    /// Whether the caller may choose ids.
+    /// Whether the caller may choose ids, and use all the room of the registry.
     pub may_import: bool,
+    /// The caller. An older broker does not name it.
+    pub principal: Option<String>,
 }
 
 /// What the leader replies.
@@ -106,7 +108,8 @@ impl Question {
 
     /// Whether the answer may need a parsed schema, which can take long.
     pub fn may_parse(&self) -> bool {
-        matches!(self, Question::Call(call) if call.method == "POST" || call.path.contains("format="))
+        let Question::Call(call) = self else { return false };
+        call.method == "POST" || ["format=", "warn="].iter().any(|name| call.path.contains(name))
     }
 
     /// Whether this reply may leave only with the proof that its state is the newest (SCHEMA-7).

@@ -67,6 +67,7 @@ struct StoredVersion {
     metadata: Option<Value>,
     rule_set: Option<Value>,
     deleted: Option<bool>,
+    millrace_owner: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -122,6 +123,9 @@ impl Record {
             Entry::Version(version) => {
                 let mut value = version.json();
                 value["deleted"] = version.is_deleted.into();
+                if let Some(owner) = version.owner {
+                    value["millraceOwner"] = format!("{owner:032x}").into();
+                }
                 value
             }
             Entry::Unreadable { id, .. } => json!({"id": id}),
@@ -223,6 +227,7 @@ impl StoredVersion {
             guid: guid.unwrap_or_else(|| schema.guid()),
             schema: Arc::new(schema),
             is_deleted: self.deleted == Some(true),
+            owner: self.millrace_owner.as_deref().and_then(parse_guid),
             normal_digest: OnceLock::new(),
         })
     }

@@ -92,7 +92,18 @@ impl Code {
 impl Refusal {
     /// The body of the answer.
     pub fn body(&self) -> String {
-        serde_json::json!({"error_code": self.code as u16, "message": self.message}).to_string()
+        self.json().to_string()
+    }
+
+    /// The body with the most bytes that the registry would hold, which an adoption must know beforehand.
+    pub fn body_with_limit(&self, max_bytes: usize) -> String {
+        let mut json = self.json();
+        json["maxBytes"] = max_bytes.into();
+        json.to_string()
+    }
+
+    fn json(&self) -> serde_json::Value {
+        serde_json::json!({"error_code": self.code as u16, "message": self.message})
     }
 }
 

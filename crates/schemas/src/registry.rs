@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use millrace_decode::limits::MAX_REFERENCES;
 
-use crate::limits::IDS_SKIPPED_AFTER_LOSS;
+use crate::limits::{IDS_SKIPPED_AFTER_LOSS, PART_OF_IDS_SKIPPED};
 use crate::record::{Entry, Key, Record};
 use crate::refusal::{Code, Refusal, Result};
 use crate::schema::{Place, Reference, Version, entry_bytes};
@@ -27,7 +27,11 @@ pub struct Registry {
     pub(crate) modes: OrdMap<Subject, Mode>,
     /// For each context, the highest id that any record has had.
     highest_ids: OrdMap<Arc<str>, i32>,
-    bytes: usize,
+    version_bytes: usize,
+    /// The part of `version_bytes` that each [`Version::owner`] has registered.
+    bytes_by_owner: OrdMap<u128, usize>,
+    /// The bytes of `configs` and `modes`.
+    pub(crate) setting_bytes: usize,
 }
 
 /// Versions by something that several may share.
@@ -45,7 +49,11 @@ pub struct Size {
 impl Registry {
     /// How much it holds.
     pub fn size(&self) -> Size {
-        Size { versions: self.versions.len(), bytes: self.bytes }
+        Size { versions: self.versions.len(), bytes: self.version_bytes + self.setting_bytes }
+    }
+
+    pub(crate) fn bytes_of(&self, owner: u128) -> usize {
+        self.bytes_by_owner.get(&owner).copied().unwrap_or(0)
     }
 
     pub(crate) fn apply(&mut self, record: Record) {
@@ -59,13 +67,15 @@ impl Registry {
                 if let Some(id) = config.max_id {
                     self.note_id(&subject, id);
                 }
-                set(&mut self.configs, &mut self.bytes, subject, Some(config));
+                set(&mut self.configs, &mut self.setting_bytes, subject, Some(config));
             }
-            (Key::Config(subject), _) => set(&mut self.configs, &mut self.bytes, subject, None),
+            (Key::Config(subject), _) => {
+                set(&mut self.configs, &mut self.setting_bytes, subject, None)
+            }
             (Key::Mode(subject), Some(Entry::Mode(mode))) => {
-                set(&mut self.modes, &mut self.bytes, subject, Some(mode))
+                set(&mut self.modes, &mut self.setting_bytes, subject, Some(mode))
             }
-            (Key::Mode(subject), _) => set(&mut self.modes, &mut self.bytes, subject, None),
+            (Key::Mode(subject), _) => set(&mut self.modes, &mut self.setting_bytes, subject, None),
             (Key::DeleteSubject(subject), Some(Entry::DeletedUpTo(last))) => {
                 let hit =
                     self.versions_of(&subject, false).filter(|version| version.number <= last);
@@ -82,7 +92,10 @@ impl Registry {
         let place = version.place();
         self.remove(&place);
         self.note_id(&version.subject, version.id);
-        self.bytes += version.bytes();
+        self.version_bytes += version.bytes();
+        if let Some(owner) = version.owner {
+            self.bytes_by_owner.insert(owner, self.bytes_of(owner) + version.bytes());
+        }
         self.by_id.insert((version.id, place.clone()));
         self.by_guid.insert((version.guid, place.clone()));
         for referenced in version.referenced() {
@@ -93,7 +106,13 @@ impl Registry {
 
     fn remove(&mut self, place: &Place) {
         let Some(version) = self.versions.remove(place) else { return };
-        self.bytes -= version.bytes();
+        self.version_bytes -= version.bytes();
+        if let Some(owner) = version.owner {
+            match self.bytes_of(owner) - version.bytes() {
+                0 => self.bytes_by_owner.remove(&owner),
+                rest => self.bytes_by_owner.insert(owner, rest),
+            };
+        }
         self.by_id.remove(&(version.id, place.clone()));
         self.by_guid.remove(&(version.guid, place.clone()));
         for referenced in version.referenced() {
@@ -237,15 +256,15 @@ impl Registry {
     }
 
     /// The records that skip the ids which may be lost, unless that is done (SCHEMA-21).
-    pub(crate) fn after_loss(&self, loss: Loss) -> Vec<Record> {
+    pub fn after_loss(&self, loss: Loss) -> Vec<Record> {
         let known = self.own_config("").loss;
-        if known.is_some_and(|known| known.event == loss.event) {
+        if known.is_some_and(|known| known.is(loss)) {
             return Vec::new();
         }
         let contexts =
             BTreeSet::from_iter(self.highest_ids.keys().map(|context| &**context).chain([""]));
         let records = contexts.into_iter().map(|context| {
-            let max_id = Some(self.highest_id(context).saturating_add(IDS_SKIPPED_AFTER_LOSS));
+            let max_id = Some(last_skipped_id(self.highest_id(context), loss));
             own_record(context, Config { max_id, loss: Some(loss), ..self.own_config(context) })
         });
         records.collect()
@@ -263,6 +282,14 @@ pub(crate) fn missing_reference(name: &str, place: &Place) -> Refusal {
 
 pub(crate) fn too_many_references() -> Refusal {
     Code::TooLarge.because(format!("The schema has more than {MAX_REFERENCES} references, with the indirect ones; merge some of them."))
+}
+
+/// Two restores of one snapshot have the same records, and must not go on with the same ids. Only the time
+/// tells them apart, so each millisecond skips one more id, in a cycle.
+fn last_skipped_id(highest: i32, loss: Loss) -> i32 {
+    let least = highest.saturating_add(IDS_SKIPPED_AFTER_LOSS);
+    let cycle = i64::from(i32::MAX - least) / PART_OF_IDS_SKIPPED + 1;
+    least + loss.time_ms.rem_euclid(cycle) as i32
 }
 
 fn own_record(context: &str, config: Config) -> Record {

@@ -177,9 +177,9 @@ impl Route {
         }
     }
 
-    /// Whether the call may be an import.
-    pub fn registers(&self) -> bool {
-        self.verb == Verb::Register
+    /// Whether the call may take room in the registry.
+    pub fn stores(&self) -> bool {
+        matches!(self.verb, Verb::Register | Verb::SetConfig | Verb::SetMode)
     }
 
     /// Whether the answer is an empty list in any state, so that it needs no leader. Serializers ask

@@ -43,6 +43,8 @@ pub struct Version {
     pub schema: Arc<Schema>,
     /// After a soft deletion the id still works.
     pub is_deleted: bool,
+    /// The digest of the principal in whose share the version counts (SCHEMA-22).
+    pub owner: Option<u128>,
     /// The digest of the normal form, once a decision has parsed the schema.
     pub normal_digest: OnceLock<u128>,
 }

@@ -1,7 +1,10 @@
 //! Compatibility levels and modes.
 
+use millrace_model::TopicId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+use crate::schema::digest;
 
 /// With which earlier versions a new one must be compatible, and in which direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +66,9 @@ pub struct Loss {
     pub event: i64,
     /// When a broker saw it, in milliseconds since 1970.
     pub time_ms: i64,
+    /// A digest of the topic's id, since a copy of the topic may have an event of the same number. Older
+    /// records lack it.
+    pub topic: Option<u32>,
 }
 
 /// Settings of Confluent's registry that this one lacks.
@@ -75,6 +81,18 @@ const UNSUPPORTED: [&str; 7] = [
     "overrideRuleSet",
     "validateFields",
 ];
+
+impl Loss {
+    /// A loss in the topic with this id.
+    pub fn new(event: i64, time_ms: i64, topic: TopicId) -> Loss {
+        Loss { event, time_ms, topic: Some(digest(&topic.to_string()) as u32) }
+    }
+
+    /// Whether `seen` is this loss, at whatever time.
+    pub fn is(self, seen: Loss) -> bool {
+        self.event == seen.event && self.topic.is_none_or(|topic| Some(topic) == seen.topic)
+    }
+}
 
 impl Level {
     /// Whether a new schema must read the records of earlier ones.

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use millrace_decode::encrypts;
+
 use crate::decide::definition_of;
 use crate::limits::MAX_LISTED_PROBLEMS;
 use crate::record::{Entry, Key, Record};
@@ -50,6 +52,14 @@ impl Survey {
             ));
         }
         let registry = self.registry.clone();
+        // Karapace forgets the level of a removed subject, but writes no tombstone for it.
+        for subject in
+            registry.configs.keys().filter(|one| !one.name.is_empty() && one.check().is_ok())
+        {
+            if registry.versions_of(subject, true).next().is_none() {
+                self.note(format!("'{subject}' has no version, but a level that holds for new ones; DELETE /config/{subject} removes it."));
+            }
+        }
         let mut first_uses = BTreeMap::new();
         for version in registry.all() {
             let what = format!("Version {} of '{}'", version.number, version.subject);
@@ -60,6 +70,10 @@ impl Survey {
                     "{what} has the id {}, which version {} of '{}' has for another schema.",
                     version.id, first.number, first.subject
                 ));
+            }
+            let rules = version.schema.rule_set.as_deref().and_then(|text| text.parse().ok());
+            if rules.as_ref().is_some_and(encrypts) {
+                self.note(format!("{what} has a rule that encrypts, and this registry serves no keys to its clients."));
             }
             if let Err(why) = definition_of(&registry, version) {
                 self.note(format!(
@@ -74,7 +88,13 @@ impl Survey {
         )
     }
 
-    fn note(&mut self, problem: String) {
+    /// What the records count in the registry's limit.
+    pub fn bytes(&self) -> usize {
+        self.registry.size().bytes
+    }
+
+    /// Adds a problem.
+    pub fn note(&mut self, problem: String) {
         self.problem_count += 1;
         if self.problems.len() < MAX_LISTED_PROBLEMS {
             self.problems.push(problem.replace(char::is_control, " "));

@@ -18,6 +18,7 @@ struct Bench {
     log: Vec<Stored>,
     /// The topics that the caller may describe; `None` if it has all rights.
     topics: Option<Vec<String>>,
+    principal: Option<String>,
     max_bytes: Option<usize>,
     loss: Option<Loss>,
 }
@@ -72,12 +73,13 @@ impl Bench {
         let mut words = line.splitn(3, ' ');
         let [method, path, body] =
             std::array::from_fn(|_| words.next().unwrap_or_default().to_owned());
+        let rights = Rights { principal: self.principal.clone(), ..Rights::default() };
         let mut call =
-            Call { method, path, body, rights: self.topics.as_ref().map(|_| Rights::default()) };
+            Call { method, path, body, rights: self.topics.as_ref().map(|_| rights.clone()) };
         let mut reply = self.ask(&Question::Call(call.clone()));
         if let Reply::NeedsRights(mut topics) = reply {
             topics.retain(|topic| self.topics.as_ref().unwrap().contains(topic));
-            call.rights = Some(Rights { topics, is_complete: true, may_import: false });
+            call.rights = Some(Rights { topics, is_complete: true, ..rights });
             reply = self.ask(&Question::Call(call));
         }
         match reply {
@@ -176,13 +178,69 @@ fn a_full_registry_refuses_schemas_and_settings_until_some_are_removed() {
 fn ids_are_skipped_once_after_an_unclean_election() {
     let mut bench = Bench::default();
     bench.register("a", "\"int\"");
-    bench.loss = Some(Loss { event: 4, time_ms: 9 });
-    assert_eq!(bench.register("b", "\"long\"")["id"], 10_002);
+    bench.loss = Some(Loss { event: 4, time_ms: 9, topic: Some(1) });
+    assert_eq!(bench.register("b", "\"long\"")["id"], 10_011);
     bench.compact();
-    assert_eq!(bench.register("c", "\"float\"")["id"], 10_003);
-    assert_eq!(bench.register(":.lost:c", "\"float\"")["id"], 10_002);
+    assert_eq!(bench.register("c", "\"float\"")["id"], 10_012);
+    assert_eq!(bench.register(":.lost:c", "\"float\"")["id"], 10_011);
+    bench.loss = Some(Loss { event: 4, time_ms: 9, topic: Some(2) });
+    assert_eq!(bench.register("d", "\"double\"")["id"], 20_022);
     bench.loss = None;
     assert_eq!(bench.call("GET /v1/status")["uncleanElection"]["timeMs"], 9);
+}
+
+#[test]
+fn restores_of_one_snapshot_go_on_with_other_ids() {
+    for highest in [1, 2_000_000_000] {
+        let mut ids = std::collections::BTreeSet::new();
+        for later_ms in [0, 100, 3_600_000, 86_400_000, 365 * 86_400_000] {
+            let mut bench = Bench::default();
+            let key = r#"{"keytype":"SCHEMA","subject":"a","version":1}"#;
+            bench.append((key.into(), Some(json!({"id": highest}).to_string().into())));
+            bench.loss =
+                Some(Loss { event: -7, time_ms: 1_800_000_000_000 + later_ms, topic: None });
+            for size in 1..50 {
+                let schema = json!({"type": "fixed", "name": "f", "size": size}).to_string();
+                let id = bench.register(&size.to_string(), &schema)["id"].as_i64().unwrap();
+                assert!(id > highest + 10_000 && ids.insert(id), "{id}");
+            }
+        }
+    }
+}
+
+#[test]
+fn one_principal_leaves_room_in_the_registry_for_others() {
+    let register = r#"POST /subjects/:.c@:a/versions {"schema":"\"int\""}"#;
+    for calls in [
+        &[r#"POST /subjects/a@/versions {"schema":"\"int\""}"#, "DELETE /subjects/a@/versions/1"][..],
+        &[r#"PUT /mode/:.c@:a {"mode":"READONLY"}"#],
+        &[register, "DELETE /subjects/:.c@:a", "DELETE /subjects/:.c@:a?permanent=true"],
+    ] {
+        let mut bench =
+            Bench { max_bytes: Some(10_000), topics: Some(Vec::new()), ..Bench::default() };
+        bench.principal = Some("User:greedy".to_owned());
+        bench.register("first", "\"int\"");
+        for round in 0..30 {
+            for call in calls {
+                bench.call(&call.replace('@', &round.to_string()));
+            }
+            bench.compact();
+        }
+        assert!((4_500..5_100).contains(&bench.shard.size().bytes), "{calls:?}");
+        let further = calls[0].replace('@', "x");
+        assert!(has(
+            &bench.call(&further),
+            &json!({"error_code": 42209, "message": "~Your share"})
+        ));
+        bench.call("DELETE /subjects/first");
+        bench.call("DELETE /subjects/first?permanent=true");
+        assert_eq!(
+            bench.request(Request::Read).unwrap().bytes_of(schema::digest("User:greedy")) > 0,
+            calls.len() == 2
+        );
+        bench.principal = Some("User:other".to_owned());
+        assert_eq!(bench.register("b", "\"long\"")["id"], 2);
+    }
 }
 
 #[test]

@@ -1,14 +1,14 @@
 //! Checks the records of a produced batch against their schemas (SCHEMA-17, SCHEMA-18).
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_decode::{Definition, Referenced, SchemaId, SchemaType};
 use millrace_model::{SchemaChecks, SubjectStrategy};
 use millrace_protocol::batch::{Record, RecordSet};
 
-use crate::limits::{BYTES_BETWEEN_LOOKS, LEAST_RECORD_BYTES};
+use crate::limits::{BYTES_BETWEEN_LOOKS, JSON_BYTE_WEIGHT, LEAST_RECORD_BYTES, MAX_KEPT_BYTES};
 use crate::question::Sources;
 
 /// A schema as the checks need it.
@@ -30,6 +30,18 @@ pub struct BatchCheck {
     parts: Vec<Part>,
     /// The records of the batch before this one have passed.
     next: usize,
+    /// The first schemas that were supplied, and their weight.
+    kept: BTreeMap<SchemaId, Arc<KnownSchema>>,
+    kept_bytes: usize,
+}
+
+/// How long a check may keep its thread.
+#[derive(Clone, Copy)]
+pub struct Turn<'a> {
+    /// Whether the time is over. It is asked between records.
+    pub is_late: &'a dyn Fn() -> bool,
+    /// The most bytes that the content of one key or value may count.
+    pub max_content_bytes: usize,
 }
 
 /// Why a check has not passed.
@@ -39,7 +51,7 @@ pub enum Halt {
     Refused(usize, String),
     /// The check needs a schema.
     Needs(Wanted),
-    /// The check has had its time.
+    /// The check has had its time, or the next record is too large for its turn.
     Late,
 }
 
@@ -91,6 +103,15 @@ impl KnownSchema {
     }
 }
 
+impl Turn<'_> {
+    /// The bytes that a content counts, if its check may begin.
+    fn admit(self, kind: SchemaType, content: &[u8]) -> Result<usize, Halt> {
+        let weight = if kind == SchemaType::Json { JSON_BYTE_WEIGHT } else { 1 };
+        let counted = weight * content.len().max(LEAST_RECORD_BYTES);
+        if counted <= self.max_content_bytes { Ok(counted) } else { Err(Halt::Late) }
+    }
+}
+
 impl BatchCheck {
     /// A check before its first record.
     pub fn new(topic: &str, checks: SchemaChecks) -> BatchCheck {
@@ -110,10 +131,12 @@ impl BatchCheck {
             checks_content: checks.content,
             parts: parts.collect(),
             next: 0,
+            kept: BTreeMap::new(),
+            kept_bytes: 0,
         }
     }
 
-    /// Checks the records that have not passed yet, until it `is_late`.
+    /// Checks the records that have not passed yet, until its `turn` ends.
     ///
     /// # Errors
     /// The first invalid record, or the schema to [`BatchCheck::supply`] before the next run.
@@ -121,48 +144,59 @@ impl BatchCheck {
         &mut self,
         records: &RecordSet<'_>,
         cached: Cached<'_>,
-        is_late: &dyn Fn() -> bool,
+        turn: Turn<'_>,
     ) -> Result<(), Halt> {
         let mut bytes = 0;
         for record in records.iter().skip(self.next) {
+            if bytes >= BYTES_BETWEEN_LOOKS {
+                bytes = 0;
+                if (turn.is_late)() {
+                    return Err(Halt::Late);
+                }
+            }
             let record = record.map_err(|why| {
                 Halt::Refused(self.next, format!("The record is malformed: {why}."))
             })?;
             for part in 0..self.parts.len() {
-                self.check(&record, part, cached)?;
+                bytes += self.check(&record, part, cached, turn)?;
             }
             self.next += 1;
             bytes += record.size.max(LEAST_RECORD_BYTES);
-            if bytes >= BYTES_BETWEEN_LOOKS {
-                bytes = 0;
-                if is_late() {
-                    return Err(Halt::Late);
-                }
-            }
         }
         Ok(())
     }
 
     /// Gives the check the registry's answer; `None` if it has no such schema.
     pub fn supply(&mut self, wanted: Wanted, schema: Option<Arc<KnownSchema>>) {
+        self.kept_bytes -= self.kept.remove(&wanted.id).map_or(0, |old| old.weight());
+        if let Some(schema) = &schema
+            && self.kept_bytes + schema.weight() <= MAX_KEPT_BYTES
+        {
+            self.kept_bytes += schema.weight();
+            self.kept.insert(wanted.id, schema.clone());
+        }
         self.parts[wanted.part].last =
             Some(Resolved { id: wanted.id, schema, is_final: wanted.is_final });
     }
 
-    fn check(&mut self, record: &Record<'_>, place: usize, cached: Cached<'_>) -> Result<(), Halt> {
+    /// Checks a key or a value, and returns the bytes that its content counts.
+    fn check(
+        &mut self,
+        record: &Record<'_>,
+        place: usize,
+        cached: Cached<'_>,
+        turn: Turn<'_>,
+    ) -> Result<usize, Halt> {
         let part = &mut self.parts[place];
         let name = part.name;
         let Some(bytes) = (if name == "key" { record.key } else { record.value }) else {
-            return Ok(());
+            return Ok(0);
         };
         let refuse = |why: String| {
             Halt::Refused(self.next, format!("The {name} {}.", why.trim_end_matches('.')))
         };
-        let header = record
-            .headers()
-            .filter(|header| header.key == part.header)
-            .last()
-            .and_then(|header| header.value);
+        let named = record.headers().filter(|header| header.key == part.header);
+        let header = named.last().and_then(|header| header.value);
         // Deserializers read the header first.
         if header.is_some() && SchemaId::of(header, &[]).is_none() {
             return Err(refuse(format!("has a malformed header __{name}_schema_id")));
@@ -173,11 +207,12 @@ impl BatchCheck {
             ));
         };
         let needs = |is_final| Halt::Needs(Wanted { id, is_final, part: place });
+        let known = || self.kept.get(&id).cloned().or_else(|| cached(id));
         let resolved = match &mut part.last {
             Some(last) if last.id == id => last,
             other => other.insert(Resolved {
                 id,
-                schema: Some(cached(id).ok_or_else(|| needs(false))?),
+                schema: Some(known().ok_or_else(|| needs(false))?),
                 is_final: false,
             }),
         };
@@ -200,10 +235,12 @@ impl BatchCheck {
             SubjectStrategy::TopicRecord => [&self.topic, record_name()?].join("-").into(),
         };
         match schema.subjects.contains(&*subject) {
-            true if self.checks_content => definition()?
-                .validate(header, bytes)
-                .map_err(|why| refuse(format!("does not fit the schema {id}: {why}"))),
-            true => Ok(()),
+            true if self.checks_content => {
+                let counted = turn.admit(definition()?.kind(), bytes)?;
+                let verdict = definition()?.validate(header, bytes).map(|()| counted);
+                verdict.map_err(|why| refuse(format!("does not fit the schema {id}: {why}")))
+            }
+            true => Ok(0),
             false if resolved.is_final => Err(refuse(format!(
                 "names the schema {id}, which is not registered under the subject '{subject:.300}'"
             ))),

@@ -60,6 +60,16 @@ pub fn apply(manifest: &mut Manifest, renames: &[Rename]) -> Result<(), Failure>
         })?;
         // Under another name, the topic of the schema registry is an ordinary one.
         topic.settings.remove(REGISTRY_MARK);
+        for part in ["key", "value"] {
+            if topic
+                .value(&format!("confluent.{part}.schema.validation"))
+                .eq_ignore_ascii_case("true")
+            {
+                eprintln!(
+                    "Note: {new} has schema validation of {part}s; if its subjects are named after {old}, register their schemas for the new name too."
+                );
+            }
+        }
         taken.push((new, topic));
     }
     for (new, topic) in taken {

@@ -10,7 +10,7 @@ use millrace_client::admin::configs::{ConfigKind, TopicChanges};
 use millrace_client::admin::shared_configs::SharedConfigs;
 use millrace_client::{ClientError, ClusterClient, TopicMetadata, TopicPartition};
 use millrace_model::special_timestamps::LATEST;
-use millrace_model::topic_names::REGISTRY_MARK;
+use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
 use millrace_model::{ErrorCode, Timestamp, TopicId, Uuid};
 use millrace_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
@@ -364,6 +364,14 @@ impl Target<'_> {
     }
 
     fn exists(&self) -> Failure {
+        if self.name == SCHEMAS {
+            return Failure::new(
+                "topic _schemas exists and differs from the backup. If it is the registry that was \
+                 saved, leave it out with --exclude. If it is a new one, restored records would be \
+                 read with its schemas: stop its clients, run `millrace schemas adopt --undo`, delete \
+                 _schemas, and restore again",
+            );
+        }
         Failure::new(format!(
             "topic {} exists and differs from the backup; stop its clients and delete it, leave \
              it out with --exclude, or choose another name with --rename",

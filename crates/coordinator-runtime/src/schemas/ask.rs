@@ -66,8 +66,8 @@ impl Schemas {
         }
         let Some(partition) = partition_in(&image) else {
             let why = "The topic _schemas belongs to another registry, or is being restored. To take it \
-                       over, stop that registry and run `millrace schemas adopt`. If it was created by \
-                       mistake, delete it.";
+                       over, stop that registry and run `millrace schemas adopt`. Delete it only if \
+                       no record names one of its schemas.";
             return Reply::Refused(Code::Foreign.because(why));
         };
         let Some(leader) = partition.leader else {

@@ -36,9 +36,17 @@ impl Schemas {
         let mut is_proved = Planted::StaleNotFound.is_here();
         // A change that has come too late keeps its turn, so it is decided at most twice.
         let mut turn = None;
+        let mut loss = *self.loss.lock();
         loop {
             let registry = self.state(Request::Read).await?;
             let revision = registry.revision;
+            // A mirror copies the skip only as a record (SCHEMA-21). If this fails, reads go on, and the
+            // next change has these records.
+            let records = loss.take().map(|loss| registry.after_loss(loss)).unwrap_or_default();
+            if !records.is_empty() {
+                let _ = self.coordinator.call(0, Request::Change { revision, records }).await;
+                continue;
+            }
             let Decision { reply, records } = self.decide(registry, question).await;
             if records.is_empty() {
                 drop(turn.take());

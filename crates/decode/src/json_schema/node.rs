@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use super::pattern::{PatternId, Patterns};
 use crate::document::{Document, Json, Number, Shape};
+use crate::error::Misfit;
 
 /// An index of [`Schema::nodes`].
 pub type NodeId = usize;
@@ -70,8 +71,14 @@ pub struct Node {
     pub other_items: NodeId,
     pub has_unique_items: bool,
     pub contains: Option<(NodeId, Count)>,
+    /// From draft 2020-12 on, the items that fit `contains` count as evaluated.
+    pub contains_evaluates: bool,
+    pub unevaluated_items: NodeId,
+    pub unevaluated_properties: NodeId,
     pub property_count: Count,
     pub properties: BTreeMap<String, NodeId>,
+    /// Whether a property is constant. That is checked first, since it tells alternatives apart in few steps.
+    pub has_tags: bool,
     pub pattern_properties: Vec<(PatternId, NodeId)>,
     pub other_properties: NodeId,
     pub property_names: NodeId,
@@ -100,6 +107,12 @@ impl Default for Count {
     }
 }
 
+impl Node {
+    pub fn is_constant(&self) -> bool {
+        self.values.as_ref().is_some_and(|values| values.len() == 1)
+    }
+}
+
 impl Schema {
     /// The schema as it is written.
     pub fn json(&self) -> Json<'_> {
@@ -109,6 +122,14 @@ impl Schema {
     /// About the bytes of memory that do not follow from the size of the text.
     pub fn weight(&self) -> usize {
         self.nodes.len() * size_of::<Node>() + self.patterns.bytes
+    }
+
+    /// The first keyword that cannot be checked, with its path.
+    pub fn unchecked(&self) -> Option<String> {
+        let mut nodes = self.nodes.iter().enumerate();
+        nodes.find_map(|(id, node)| {
+            node.unchecked.first().map(|(_, why)| Misfit::at(&self.path(id), why).0)
+        })
     }
 
     /// Where a subschema is written, as `$ref` would name it.

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::address;
 use super::node::{
-    ALL_TYPES, ARRAY, Count, Node, NodeId, OBJECT, STRING, Schema, TYPE_NAMES, Types, type_of,
+    ALL_TYPES, Count, Node, NodeId, OBJECT, STRING, Schema, TYPE_NAMES, Types, type_of,
 };
 use super::pattern::{PatternId, Patterns, is_balanced};
 use crate::document::{Document, Json, Number, Shape, Style};
@@ -192,10 +192,14 @@ impl<'a> Parser<'a> {
                 let least = bound("minContains")?.unwrap_or(1);
                 let end = bound("maxContains")?.map_or(usize::MAX, |most| most + 1);
                 self.nodes[id].contains = Some((self.add(value, scope)?, Count(least..end)));
+                self.nodes[id].contains_evaluates = scope.draft == 2020;
             }
             ("properties", _) => {
                 for (name, inner) in object(value)?.by_name() {
                     let inner = self.add(inner, scope)?;
+                    if self.nodes[inner].is_constant() {
+                        self.nodes[id].has_tags = true;
+                    }
                     self.nodes[id].properties.insert(name.into_owned(), inner);
                 }
             }
@@ -209,9 +213,11 @@ impl<'a> Parser<'a> {
                 self.nodes[id].other_properties = self.add(value, scope)?
             }
             ("propertyNames", 6..) => self.nodes[id].property_names = self.add(value, scope)?,
-            ("unevaluatedItems" | "unevaluatedProperties", 2019..) if value.raw() != "true" => {
-                self.add(value, scope)?;
-                self.cannot_check(id, if key == "unevaluatedItems" { ARRAY } else { OBJECT }, key);
+            ("unevaluatedItems", 2019..) => {
+                self.nodes[id].unevaluated_items = self.add(value, scope)?
+            }
+            ("unevaluatedProperties", 2019..) => {
+                self.nodes[id].unevaluated_properties = self.add(value, scope)?
             }
             _ => {}
         }

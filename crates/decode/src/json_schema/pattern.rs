@@ -1,13 +1,19 @@
 //! The regular expressions of a schema. The library compiles them, and the search is ours, because
 //! it must count its steps: an automaton may be in thousands of states at each byte.
 
+mod cost;
+
 use regex_automata::nfa::thompson::{self, NFA, State};
-use regex_automata::util::syntax;
+use regex_syntax::ast::parse::ParserBuilder;
+use regex_syntax::hir::translate::Translator;
 
 use crate::limits::{
     MAX_AUTOMATA_BYTES, MAX_AUTOMATON_BYTES, MAX_PATTERN_BYTES, MAX_PATTERNS, STATES_PER_STEP,
 };
 use crate::steps::{Exhausted, Steps};
+
+/// The letters whose escapes stand for sets of characters.
+const SETS: [char; 8] = ['d', 'D', 'p', 'P', 's', 'S', 'w', 'W'];
 
 /// Names an expression of [`Patterns`].
 pub type PatternId = usize;
@@ -37,7 +43,12 @@ impl Patterns {
         }
         // The parsed expression is many times its text, and counts also if it is invalid.
         self.bytes += 64 * text.len();
-        let parsed = syntax::parse_with(&translated(text)?, &syntax::Config::new().nest_limit(40));
+        let text = translated(text)?;
+        let tree = ParserBuilder::new().nest_limit(40).build().parse(&text).ok()?;
+        let charged = self.bytes.saturating_add(cost::of_classes(&tree));
+        self.bytes = (charged <= MAX_AUTOMATA_BYTES).then_some(charged)?;
+        let room = room.min(MAX_AUTOMATA_BYTES - charged);
+        let parsed = Translator::new().translate(&text, &tree);
         let limits = thompson::Config::new().nfa_size_limit(Some(room));
         let limits = limits.which_captures(thompson::WhichCaptures::None);
         let automaton =
@@ -126,13 +137,22 @@ pub fn is_balanced(text: &str) -> bool {
 }
 
 /// ECMAScript's expression in the library's dialect: digits and words are ASCII, a class has no
-/// operators, and a brace that begins no count is a character. `None` for flags such as `(?i)`,
-/// which ECMAScript lacks, and with which the library would walk all of Unicode for each class.
+/// operators, and a brace that begins no count is a character. `None` for other flags than `i`, `m`
+/// and `s`, on which dialects differ.
 fn translated(text: &str) -> Option<String> {
     let mut result = String::new();
+    // No range begins at the start of a class, behind a set such as `\d`, or behind the hyphen of a range.
+    let mut forbids_range = false;
     let mut is_in_class = false;
     let mut chars = text.chars();
     while let Some(char) = chars.next() {
+        let forbids_next_range = match char {
+            '\\' => chars.as_str().starts_with(SETS),
+            '[' => !is_in_class,
+            '^' => forbids_range && result.ends_with('['),
+            '-' => !forbids_range,
+            _ => false,
+        };
         match char {
             '\\' => match chars.next().unwrap_or('\\') {
                 'd' => result.push_str("[0-9]"),
@@ -145,16 +165,19 @@ fn translated(text: &str) -> Option<String> {
                 'B' => result.push_str("(?-u:\\B)"),
                 letter @ ('p' | 'P' | 'u') if chars.as_str().starts_with('{') => {
                     result.extend(['\\', letter]);
-                    result.extend(chars.next());
+                    result.extend(chars.by_ref().take_while(|next| *next != '}'));
+                    result.push('}');
                 }
-                plain @ ('<' | '>') => result.push(plain),
+                '0' if !chars.as_str().starts_with(|next: char| next.is_ascii_digit()) => {
+                    result.push_str("\\x00")
+                }
+                plain @ ('<' | '>' | '\u{80}'..) => result.push(plain),
                 other => result.extend(['\\', other]),
             },
             '(' if is_in_class => result.push_str("\\("),
-            '(' if chars
-                .as_str()
-                .strip_prefix('?')
-                .is_some_and(|rest| !rest.starts_with([':', '<'])) =>
+            '(' if chars.as_str().strip_prefix('?').is_some_and(|rest| {
+                !rest.trim_start_matches(['i', 'm', 's', '-']).starts_with([':', '<', ')'])
+            }) =>
             {
                 return None;
             }
@@ -163,7 +186,7 @@ fn translated(text: &str) -> Option<String> {
                 chars.nth(1);
             }
             '[' | '&' | '~' if is_in_class => result.extend(['\\', char]),
-            '-' if is_in_class && result.ends_with(']') && !result.ends_with("\\]") => {
+            '-' if is_in_class && (forbids_range || begins_set(chars.as_str())) => {
                 result.push_str("\\-")
             }
             '{' if !chars.as_str().starts_with(|next: char| next.is_ascii_digit()) => {
@@ -174,6 +197,11 @@ fn translated(text: &str) -> Option<String> {
                 result.push(char);
             }
         }
+        forbids_range = forbids_next_range;
     }
     Some(result)
+}
+
+fn begins_set(text: &str) -> bool {
+    text.strip_prefix('\\').is_some_and(|rest| rest.starts_with(SETS))
 }

@@ -4,19 +4,24 @@ use std::collections::BTreeSet;
 
 use super::node::{ALL_TYPES, ANYTHING, Count, Node, NodeId, Schema, type_name, type_of};
 use crate::document::{Json, Shape, Style, Wrong};
-use crate::limits::{BYTES_PER_STEP, MAX_SUBSCHEMA_DEPTH};
+use crate::limits::{BYTES_PER_STEP, MAX_EVALUATED, MAX_SUBSCHEMA_DEPTH};
 use crate::steps::Steps;
 
 type Outcome<'a, T = ()> = Result<T, Wrong<'a>>;
 
 pub fn validate<'a>(schema: &'a Schema, json: Json<'a>) -> Outcome<'a> {
-    Walk { schema, steps: Steps::to_validate(json.raw().len()), depth: 0 }.check(schema.root, json)
+    let steps = Steps::to_validate(json.raw().len());
+    Walk { schema, steps, depth: 0, watched: None, evaluated: Vec::new() }.check(schema.root, json)
 }
 
 struct Walk<'a> {
     schema: &'a Schema,
     steps: Steps,
     depth: usize,
+    /// The index of the innermost array or object for which an `unevaluated` keyword waits.
+    watched: Option<usize>,
+    /// The indexes of the values in watched ones that a fitting subschema has checked.
+    evaluated: Vec<usize>,
 }
 
 impl<'a> Walk<'a> {
@@ -30,9 +35,56 @@ impl<'a> Walk<'a> {
         }
         let node = &self.schema.nodes[id];
         self.depth += 1;
-        let outcome = self.own(node, json).and_then(|()| self.combined(node, json));
+        let rest = match json.shape() {
+            Shape::Array => node.unevaluated_items,
+            Shape::Object => node.unevaluated_properties,
+            _ => ANYTHING,
+        };
+        let outer = self.watched;
+        let first = self.evaluated.len();
+        if rest != ANYTHING {
+            self.watched = Some(json.index);
+        }
+        let mut outcome = self.own(node, json).and_then(|()| self.combined(node, json));
+        self.watched = outer;
+        if rest != ANYTHING && outcome.is_ok() {
+            outcome = self.unevaluated(rest, json, first);
+        }
+        if outcome.is_err() {
+            self.evaluated.truncate(first);
+        }
         self.depth -= 1;
         outcome
+    }
+
+    /// Checks the values in `json` that the notes from `first` on lack. After that, all are evaluated.
+    fn unevaluated(&mut self, rest: NodeId, json: Json<'a>, first: usize) -> Outcome<'a> {
+        let end = self.evaluated.len();
+        self.steps.take(end - first)?;
+        self.evaluated[first..].sort_unstable();
+        let keys = usize::from(json.is(Shape::Object));
+        for value in json.children().skip(keys).step_by(keys + 1) {
+            if self.evaluated[first..end].binary_search(&value.index).is_err() {
+                self.check(rest, value)?;
+                self.note_evaluated(json, value)?;
+            }
+        }
+        if self.watched != Some(json.index) {
+            self.evaluated.truncate(first);
+        }
+        Ok(())
+    }
+
+    fn note_evaluated(&mut self, parent: Json, value: Json) -> Outcome<'a> {
+        if self.watched == Some(parent.index) {
+            if self.evaluated.len() == MAX_EVALUATED {
+                return Err(Wrong::Final(
+                    "it has too many values for the schema's unevaluated keywords",
+                ));
+            }
+            self.evaluated.push(value.index);
+        }
+        Ok(())
     }
 
     fn fits(&mut self, id: NodeId, json: Json<'a>) -> Outcome<'a, bool> {
@@ -94,13 +146,21 @@ impl<'a> Walk<'a> {
         let mut contained = 0;
         let mut seen = BTreeSet::new();
         for item in json.children() {
-            self.check(node.first_items.get(count).copied().unwrap_or(node.other_items), item)?;
+            let inner = node.first_items.get(count).copied().unwrap_or(node.other_items);
+            self.check(inner, item)?;
+            let mut is_evaluated = inner != ANYTHING;
             count += 1;
             if node.has_unique_items {
                 holds(seen.insert(self.comparable(item)?), item, "uniqueItems")?;
             }
-            if let Some((wanted, _)) = node.contains {
-                contained += usize::from(self.fits(wanted, item)?);
+            if let Some((wanted, _)) = node.contains
+                && self.fits(wanted, item)?
+            {
+                contained += 1;
+                is_evaluated |= node.contains_evaluates;
+            }
+            if is_evaluated {
+                self.note_evaluated(json, item)?;
             }
         }
         if let Some((_, allowed)) = &node.contains {
@@ -111,6 +171,9 @@ impl<'a> Walk<'a> {
 
     /// Readers differ in which value of a repeated name they take, so each must fit.
     fn object(&mut self, node: &'a Node, json: Json<'a>) -> Outcome<'a> {
+        if node.has_tags {
+            self.tags(node, json)?;
+        }
         let needs_names = !node.required.is_empty()
             || !node.dependencies.is_empty()
             || node.property_count != Count::default();
@@ -120,13 +183,18 @@ impl<'a> Walk<'a> {
             let name = key.text();
             let declared = node.properties.get(&*name);
             let mut other = node.other_properties;
+            let mut is_evaluated = declared.is_some() || other != ANYTHING;
             for (pattern, inner) in &node.pattern_properties {
                 if self.schema.patterns.is_match(*pattern, &name, &mut self.steps)? {
                     self.check(*inner, value)?;
                     other = ANYTHING;
+                    is_evaluated = true;
                 }
             }
             self.check(declared.copied().unwrap_or(other), value)?;
+            if is_evaluated {
+                self.note_evaluated(json, value)?;
+            }
             if node.property_names != ANYTHING {
                 holds(self.fits(node.property_names, key)?, key, "propertyNames")?;
             }
@@ -141,11 +209,26 @@ impl<'a> Walk<'a> {
         within(&node.property_count, names.len(), json, ["minProperties", "maxProperties"])
     }
 
+    fn tags(&mut self, node: &Node, json: Json<'a>) -> Outcome<'a> {
+        for (key, value) in json.members() {
+            self.steps.scan(key.raw())?;
+            if let Some(inner) = node.properties.get(&*key.text())
+                && self.schema.nodes[*inner].is_constant()
+            {
+                self.check(*inner, value)?;
+            }
+        }
+        Ok(())
+    }
+
     fn combined(&mut self, node: &Node, json: Json<'a>) -> Outcome<'a> {
         for part in &node.all_of {
             self.check(*part, json)?;
         }
-        for (keyword, choices, enough) in [("anyOf", &node.any_of, 1), ("oneOf", &node.one_of, 2)] {
+        // Each alternative that fits may evaluate further values.
+        let any = if self.watched == Some(json.index) { usize::MAX } else { 1 };
+        for (keyword, choices, enough) in [("anyOf", &node.any_of, any), ("oneOf", &node.one_of, 2)]
+        {
             let mut fitting = 0;
             let candidates = match &node.choices_by_value {
                 Some(index) if !choices.is_empty() => index.get(&self.comparable(json)?),
@@ -161,7 +244,9 @@ impl<'a> Walk<'a> {
                 0 if !choices.is_empty() => {
                     return Err(Wrong::Value(json, "no alternative of {} fits", keyword));
                 }
-                2 => return Err(Wrong::Value(json, "several alternatives of {} fit", keyword)),
+                2 if enough == 2 => {
+                    return Err(Wrong::Value(json, "several alternatives of {} fit", keyword));
+                }
                 _ => {}
             }
         }

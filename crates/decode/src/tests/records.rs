@@ -89,10 +89,21 @@ fn json_is_validated_exactly_or_refused() {
         "pattern":"^\\d$" | "٣" | pattern
         "pattern":"^[\\w-.]+\\/{x}.{1,4000}$" | "a-b./{x}ä" | ok
         "pattern":"^(?:[^])[(?]$" | "\n?" | ok
-        "pattern":"(?i)a" | "a" | cannot check
+        "pattern":"(?i)^ä[a-c\\d]+$" | "ÄB1" | ok
+        "pattern":"(?i:a)b" | "AB" | expected the pattern
+        "pattern":"^[.-\\w][+-\\d]{2}[+--][--/][\\p{Lu}-z]\\0\\€$" | "a-1,.-\u0000€" | ok
+        "pattern":"[^--/]" | "." | expected the pattern
+        "pattern":"(?x)a" | "a" | cannot check
+        "pattern":"^[\\p{L} ]{1,100}\\p{Script=Greek}$" | "Zoë 李λ" | ok
+        "pattern":"^\\p{Lu}" | "é" | expected the pattern
         "not":{"pattern":"(?=a)"} | "b" | cannot check
         "pattern":"(a{1000}){1000}" | "b" | cannot check
-        "$schema":"2020-12","unevaluatedProperties":false | {} | cannot check
+        "$schema":"2020-12","unevaluatedProperties":false,"anyOf":[{},{"properties":{"a":{}}}] | {"a":1} | ok
+        "$schema":"2020-12","unevaluatedProperties":false,"if":{"properties":{"a":{}},"required":["b"]} | {"a":1} | at /a:
+        "$schema":"2020-12","properties":{"a":{}},"allOf":[{"unevaluatedProperties":false}] | {"a":1} | at /a:
+        "$schema":"2019-09","unevaluatedProperties":false,"allOf":[{"unevaluatedProperties":true}] | {"a":1} | ok
+        "$schema":"2020-12","unevaluatedItems":false,"prefixItems":[{}],"contains":{"const":2} | [1,2,3] | at /2:
+        "$schema":"2019-09","unevaluatedItems":false,"items":[{}],"contains":{"const":2} | [1,2,3] | at /1:
         "$ref":"#" | 1 | deeply
         | {"a":01} | column 7
         | "\x" | escape
@@ -116,6 +127,29 @@ fn json_is_validated_exactly_or_refused() {
         (1..60).map(|next| json!({"allOf": vec![json!({"$ref": format!("#/x/{next}")}); 2]}));
     let doubling = json!({"$ref": "#/x/0", "x": Value::from_iter(levels.chain([json!({})]))});
     assert!(reason(&define(Json, &doubling.to_string()), b"1").contains("steps"));
+}
+
+#[test]
+fn a_constant_chooses_among_many_alternatives_within_the_steps() {
+    let event =
+        |kind| json!({"properties": {"id": {"pattern": "^[a-f]{72}$"}, "type": {"const": kind}}});
+    let events = define(Json, &json!({"oneOf": Value::from_iter((0..200).map(event))}).to_string());
+    assert_eq!(
+        reason(&events, json!({"id": "a".repeat(72), "type": 7}).to_string().as_bytes()),
+        "ok"
+    );
+}
+
+#[test]
+fn patterns_that_would_take_long_to_compile_are_named_as_unchecked() {
+    let unchecked = |pattern: String| {
+        define(Json, &json!({"not": {"pattern": pattern}}).to_string()).unchecked()
+    };
+    for class in [r"[\s\S]", r"[a\W]", r"\p{Any}", r"[a-\u{10ffff}]"] {
+        assert_eq!(unchecked(format!("(?i){class}")), None);
+        assert_eq!(unchecked(class.repeat(20)), None);
+        assert!(unchecked(format!("(?i:{})", class.repeat(20))).unwrap().starts_with("at #/not:"));
+    }
 }
 
 /// Each line has a type, the JSON that is given, and a part of the JSON that is read or of the error.

@@ -48,7 +48,7 @@ pub async fn encode(schema: &RegisteredSchema, json: &[u8], place: &str) -> Resu
     // Defaults can make a short record much work, and other callers share this thread.
     tokio::task::consume_budget().await;
     let RegisteredSchema { id, definition, .. } = schema;
-    let prefix = definition.prefix(*id, None);
+    let prefix = schema.prefix(None);
     let bytes = prefix.and_then(|prefix| definition.encode(&prefix, json, Notation::Standard));
     bytes
         .map(Bytes::from)

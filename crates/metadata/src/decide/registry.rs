@@ -86,6 +86,13 @@ impl Draft {
             return refuse_mark("keep that setting; only the value false ends the schema registry");
         }
         if is_true(settings, REGISTRY_MARK) {
+            let resource = Resource { kind: ResourceKind::Topic, name: topic.to_owned() };
+            let loss = self.image.configs_of(&resource).and_then(|own| own.get(LOSS));
+            if let Some(loss) = loss.filter(|_| !settings.contains_key(LOSS)) {
+                return refuse_mark(&format!(
+                    "keep {LOSS}={loss}, so that no lost id is given again"
+                ));
+            }
             if topic != SCHEMAS {
                 return refuse_mark("be named _schemas");
             }

@@ -5,7 +5,7 @@ use millrace_model::Planted;
 use serde_json::{Value, json};
 
 use super::candidate::Candidate;
-use super::{Draft, definition_of};
+use super::{Draft, definition_of, warn};
 use crate::limits::PARSED_BYTES_IN_STEP;
 use crate::refusal::{Code, Result};
 use crate::schema::Version;
@@ -28,6 +28,9 @@ impl<'a> Draft<'a> {
         let mut answer = json!({"is_compatible": conflicts.is_empty()});
         if self.route.flag("verbose")? {
             answer["messages"] = conflicts.into();
+        }
+        if self.route.flag("warn")? {
+            warn(&mut answer, &candidate.definition);
         }
         Ok(answer)
     }

@@ -124,7 +124,7 @@ impl Draft<'_> {
     }
 
     fn check_room_for_setting(&self, replaces: bool) -> Result<()> {
-        if replaces { Ok(()) } else { self.check_room(entry_bytes(&self.route.subject)) }
+        if replaces { Ok(()) } else { self.check_room(entry_bytes(&self.route.subject), true) }
     }
 
     /// Refuses to show what a subject only inherits, unless the query asks for that.

@@ -3,7 +3,7 @@
 use millrace_decode::SchemaType;
 use serde_json::Value;
 
-use super::{Draft, definition_of, no_schema};
+use super::{Draft, definition_of, no_schema, warn};
 use crate::refusal::{Code, Refusal, Result};
 use crate::route::Verb;
 use crate::schema::{Version, parse_guid};
@@ -90,6 +90,12 @@ impl<'a> Draft<'a> {
     /// A version in the format that the query asks for. The format of another type of schema has no effect.
     pub(super) fn show(&self, version: &Version) -> Result<Value> {
         let mut json = version.json();
+        if self.route.flag("warn")?
+            && version.schema.kind == SchemaType::Json
+            && let Ok(definition) = definition_of(self.registry, version)
+        {
+            warn(&mut json, &definition);
+        }
         let format = self.route.parameter("format").unwrap_or_default().to_ascii_lowercase();
         match (version.schema.kind, format.as_str()) {
             (SchemaType::Protobuf, "serialized") => {

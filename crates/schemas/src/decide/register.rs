@@ -64,7 +64,8 @@ impl<'a> Draft<'a> {
                 "cannot have this schema, since another one has its GUID; add a description to it",
             ));
         }
-        self.check_room(version.bytes())?;
+        // A context keeps a setting with its highest id, also when its subjects are gone.
+        self.check_room(version.bytes(), self.registry.highest_id(&subject.context) == 0)?;
         let answer = self.show(&version)?;
         self.change = Some(format!(
             "{verb} version {} of {} with the id {}",
@@ -124,7 +125,7 @@ impl<'a> Draft<'a> {
             self.registry.version(&(subject.clone(), number)).filter(|known| known.id != id)
         {
             return Err(self.not_permitted(&format!(
-                "has a version {number} with the id {}; delete that permanently first",
+                "has a version {number} with the id {}; import this id under another subject",
                 known.id
             )));
         }
@@ -147,7 +148,13 @@ impl<'a> Draft<'a> {
     }
 
     fn copy_of(&self, twin: &Version, number: i32) -> Version {
-        Version { subject: self.route.subject.clone(), number, is_deleted: false, ..twin.clone() }
+        Version {
+            subject: self.route.subject.clone(),
+            number,
+            is_deleted: false,
+            owner: self.access.owner(),
+            ..twin.clone()
+        }
     }
 
     fn version_of(&self, candidate: Candidate, id: i32, number: i32) -> Version {
@@ -158,6 +165,7 @@ impl<'a> Draft<'a> {
             guid: candidate.schema.guid(),
             schema: Arc::new(candidate.schema),
             is_deleted: false,
+            owner: self.access.owner(),
             normal_digest: candidate.normal_digest.into(),
         }
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::question::{Reply, Rights};
 use crate::refusal::{Code, Refusal, Result};
 use crate::registry::Registry;
-use crate::schema::Place;
+use crate::schema::{Place, digest};
 use crate::subject::Subject;
 
 /// The caller's rights, and what a call has asked about them.
@@ -59,6 +59,11 @@ impl<'a> Access<'a> {
         } else {
             Err(self.deny(None))
         }
+    }
+
+    /// The digest of the caller, if it has only a share of the registry's room.
+    pub fn owner(&self) -> Option<u128> {
+        self.rights.filter(|rights| !rights.may_import)?.principal.as_deref().map(digest)
     }
 
     /// The reply that replaces the call's own result, if there is one.

@@ -71,3 +71,26 @@ fn the_id_of_an_unreadable_version_stays_taken() {
     bench.append((FOREIGN[1].0.into(), Some(value.into())));
     assert_eq!(bench.register("a", "\"int\"")["id"], 6);
 }
+
+#[test]
+fn a_survey_names_a_level_without_a_version_and_a_rule_that_needs_keys() {
+    let mut survey = Survey::default();
+    let mut read =
+        |key: &str, value: &str| survey.read(0, Some(key.as_bytes()), Some(value.as_bytes()));
+    for subject in ["a", "gone", "__millrace"] {
+        read(
+            &json!({"keytype": "CONFIG", "subject": subject}).to_string(),
+            r#"{"compatibilityLevel":"NONE"}"#,
+        );
+    }
+    read(
+        FOREIGN[1].0,
+        r#"{"id":1,"schema":"\"int\"","ruleSet":{"domainRules":[{"type":"ENCRYPT"}]}}"#,
+    );
+    survey.finish();
+    assert!(
+        has(&json!(survey.problems), &json!(["~'gone' has no version", "~encrypts"])),
+        "{:?}",
+        survey.problems
+    );
+}

@@ -7,11 +7,14 @@ use millrace_protocol::batch::{BatchBuilder, RecordHeader, RecordSet};
 use millrace_protocol::compression::Compression;
 
 use super::*;
-use crate::validation::{BatchCheck, Halt, KnownSchema};
+use crate::validation::{BatchCheck, Halt, KnownSchema, Turn};
 
 /// The schema with the id 1, under `t-value`, `n.R` and `u-n.R`.
 const SCHEMA: &str = r#"{"type":"record","name":"n.R","fields":[{"name":"a","type":"boolean"}]}"#;
 const FITS: &[u8] = &[0, 0, 0, 0, 1, 1];
+const CONTENTS: SchemaChecks =
+    SchemaChecks { key: None, value: Some(SubjectStrategy::Topic), content: true };
+const TURN: Turn<'_> = Turn { is_late: &|| true, max_content_bytes: limits::INLINE_CONTENT_BYTES };
 
 /// Checks a batch with a null record, and one whose key and value are `bytes`. Returns the refusal of the second.
 fn refusal(topic: &str, checks: SchemaChecks, has_header: bool, bytes: &[u8]) -> String {
@@ -27,7 +30,7 @@ fn refusal(topic: &str, checks: SchemaChecks, has_header: bool, bytes: &[u8]) ->
     let batch = batch.build().unwrap();
     let mut check = BatchCheck::new(topic, checks);
     loop {
-        match check.run(&RecordSet::of_batch(&batch, 0).unwrap(), &|_| None, &|| true) {
+        match check.run(&RecordSet::of_batch(&batch, 0).unwrap(), &|_| None, TURN) {
             Ok(()) => return "none".to_owned(),
             Err(Halt::Late) => {}
             Err(Halt::Refused(index, why)) => return format!("{index}: {why}"),
@@ -64,4 +67,47 @@ fn a_record_passes_only_with_a_schema_of_its_subject() {
         let found = refusal(topic, checks, has_header, bytes);
         assert!(found.contains(wanted), "{found}, not {wanted}");
     }
+}
+
+#[test]
+fn a_short_turn_does_not_begin_a_large_json_record() {
+    let mut bench = Bench::default();
+    bench.call(r#"POST /subjects/t-value/versions {"schemaType":"JSON","schema":"{}"}"#);
+    let schema = known(&mut bench, 1);
+    let mut batch = BatchBuilder::compressed(Compression::None);
+    batch.push(Timestamp(0), None, Some(&[&FITS[..5], &[b'x'; 10_000]].concat()), &[]);
+    let batch = batch.build().unwrap();
+    let records = RecordSet::of_batch(&batch, 0).unwrap();
+    let mut check = BatchCheck::new("t", CONTENTS);
+    let mut run = |turn| check.run(&records, &|_| Some(schema.clone()), turn);
+    assert_eq!(run(TURN), Err(Halt::Late));
+    assert!(matches!(
+        run(Turn { max_content_bytes: usize::MAX, ..TURN }),
+        Err(Halt::Refused(0, _))
+    ));
+}
+
+#[test]
+fn a_batch_asks_for_each_schema_once_also_if_none_is_cached() {
+    let mut bench = Bench::default();
+    bench.register("t-value", "\"int\"");
+    bench.register("t-value", "\"long\"");
+    let mut batch = BatchBuilder::compressed(Compression::None);
+    for id in [1, 2, 1, 2] {
+        batch.push(Timestamp(0), None, Some(&[0, 0, 0, 0, id, 0]), &[]);
+    }
+    let batch = batch.build().unwrap();
+    let records = RecordSet::of_batch(&batch, 0).unwrap();
+    let mut check = BatchCheck::new("t", CONTENTS);
+    for id in [1, 2] {
+        let Err(Halt::Needs(wanted)) = check.run(&records, &|_| None, TURN) else { panic!("{id}") };
+        check.supply(wanted, Some(known(&mut bench, id)));
+    }
+    assert_eq!(check.run(&records, &|_| None, TURN), Ok(()));
+}
+
+fn known(bench: &mut Bench, id: u32) -> Arc<KnownSchema> {
+    let reply = bench.ask(&Question::Sources { id: id.to_string(), is_final: false });
+    let Reply::Sources(sources) = reply else { panic!("{reply:?}") };
+    Arc::new(KnownSchema::parse(sources))
 }

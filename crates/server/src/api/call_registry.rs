@@ -4,6 +4,7 @@
 //! answer has the HTTP `Status` and `Body`. `ErrorCode` only repeats a denial, as for other APIs.
 //!
 //! Any broker takes the call. It checks the rights (SCHEMA-15, SCHEMA-16), and asks the leader of `_schemas`.
+//! The method `PEEK` is a `GET` by id that fails at once if the broker has not cached the answer (SCHEMA-8).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -38,9 +39,17 @@ impl From<Refusal> for Failure {
 }
 
 /// Answers the call.
-pub async fn handle(context: &Context, request: CallRegistryRequest) -> CallRegistryResponse {
-    let (status, body, error) = match Box::pin(answer(context, request)).await {
+pub async fn handle(context: &Context, mut request: CallRegistryRequest) -> CallRegistryResponse {
+    let peeks = request.method == "PEEK";
+    if peeks {
+        request.method = "GET".to_owned();
+    }
+    let asks_status = request.path.starts_with("/v1/status");
+    let (status, body, error) = match Box::pin(answer(context, request, peeks)).await {
         Ok(body) => (if body.is_empty() { 204 } else { 200 }, body, ErrorCode::None),
+        Err(Failure { refusal, error }) if asks_status && refusal.code == Code::Foreign => {
+            (refusal.code.status(), refusal.body_with_limit(schemas(context).max_bytes), error)
+        }
         Err(Failure { refusal, error }) => (refusal.code.status(), refusal.body(), error),
     };
     let [succeeded, refused, failed] = &schemas(context).calls;
@@ -49,7 +58,8 @@ pub async fn handle(context: &Context, request: CallRegistryRequest) -> CallRegi
         400..500 => refused,
         _ => failed,
     };
-    counter.fetch_add(1, Ordering::Relaxed);
+    // The same call follows a look at the cache that has failed.
+    counter.fetch_add(u64::from(!peeks || status == 200), Ordering::Relaxed);
     CallRegistryResponse {
         error_code: error.code(),
         status: status.cast_signed(),
@@ -62,7 +72,11 @@ fn schemas(context: &Context) -> &Schemas {
     &context.node.broker().coordinators.schemas
 }
 
-async fn answer(context: &Context, request: CallRegistryRequest) -> Result<String, Failure> {
+async fn answer(
+    context: &Context,
+    request: CallRegistryRequest,
+    peeks: bool,
+) -> Result<String, Failure> {
     let route = Route::parse(&request.method, &request.path)?;
     if route.lists_nothing() {
         return Ok("[]".to_owned());
@@ -81,11 +95,15 @@ async fn answer(context: &Context, request: CallRegistryRequest) -> Result<Strin
     let mut call =
         Call { method: request.method, path: request.path, body: body.to_owned(), rights: None };
     if context.node.authorizer.is_enabled() {
-        let may_import = route.registers() && context.may_on_cluster(Operation::AlterConfigs).await;
-        call.rights = Some(Rights { may_import, ..Rights::default() });
+        let may_import = route.stores() && context.may_on_cluster(Operation::AlterConfigs).await;
+        let principal = Some(context.caller.principal.as_str().to_owned());
+        call.rights = Some(Rights { may_import, principal, ..Rights::default() });
     }
     if route.is_cached() {
-        return Ok(Box::pin(read_by_id(context, call)).await?.body.clone());
+        return Ok(Box::pin(read_by_id(context, call, peeks)).await?.body.clone());
+    }
+    if peeks {
+        return Err(not_cached());
     }
     let answer = ask(context, call, LEADER_WAIT).await?;
     match (&answer.change, need) {
@@ -138,7 +156,7 @@ fn denied(context: &Context, need: Need<'_>) -> Failure {
 }
 
 /// Answers from the cache if it can (SCHEMA-8). An answer names a subject, so each principal has its own.
-async fn read_by_id(context: &Context, call: Call) -> Result<Arc<Answer>, Failure> {
+async fn read_by_id(context: &Context, call: Call, peeks: bool) -> Result<Arc<Answer>, Failure> {
     let schemas = schemas(context);
     let cache = &schemas.answers;
     let principal = if call.rights.is_some() { context.caller.principal.as_str() } else { "" };
@@ -160,6 +178,9 @@ async fn read_by_id(context: &Context, call: Call) -> Result<Arc<Answer>, Failur
     if let Some(known) = known.take_if(|_| is_fresh) {
         return Ok(known);
     }
+    if peeks && known.is_none() {
+        return Err(not_cached());
+    }
     match ask(context, call, if known.is_some() { REFRESH_WAIT } else { LEADER_WAIT }).await {
         Ok(answer) => {
             let bytes = key.0.len() + key.1.len() + answer.body.capacity();
@@ -176,6 +197,10 @@ async fn read_by_id(context: &Context, call: Call) -> Result<Arc<Answer>, Failur
             Err(failure)
         }
     }
+}
+
+fn not_cached() -> Failure {
+    Code::NoMethod.because("This broker has not cached the answer; ask with GET.").into()
 }
 
 /// Asks the leader, and gives it what it needs for its answer: verdicts on topics, or its topic.

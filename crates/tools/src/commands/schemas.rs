@@ -145,11 +145,13 @@ async fn get(args: GetArgs, output: Output) -> Result<(), Failure> {
     let subject = args.subject.as_deref().map(segment).transpose()?.unwrap_or_default();
     let path = match (args.id, args.schema_version) {
         (Some(id), _) if id.parse::<i64>().is_ok() => {
-            format!("/schemas/ids/{id}?subject={subject}")
+            format!("/schemas/ids/{id}?subject={subject}&warn=true")
         }
-        (Some(guid), _) => format!("/schemas/guids/{}", path_segment(&guid)),
-        (None, Some(number)) => format!("/subjects/{subject}/versions/{number}?deleted=true"),
-        (None, None) => format!("/subjects/{subject}/versions/latest"),
+        (Some(guid), _) => format!("/schemas/guids/{}?warn=true", path_segment(&guid)),
+        (None, Some(number)) => {
+            format!("/subjects/{subject}/versions/{number}?deleted=true&warn=true")
+        }
+        (None, None) => format!("/subjects/{subject}/versions/latest?warn=true"),
     };
     let version = call(&args.bootstrap, "GET", &path, None).await?;
     output.print(text(&version["schema"]).trim_end(), &version);
@@ -157,7 +159,7 @@ async fn get(args: GetArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn register(args: SchemaArgs, output: Output) -> Result<(), Failure> {
-    let path = format!("/subjects/{}/versions", segment(&args.subject)?);
+    let path = format!("/subjects/{}/versions?warn=true", segment(&args.subject)?);
     let version = call(&args.bootstrap, "POST", &path, Some(args.body()?)).await?;
     let line = format!(
         "The schema is version {} of {}, and has the id {}.",
@@ -169,7 +171,8 @@ async fn register(args: SchemaArgs, output: Output) -> Result<(), Failure> {
 
 async fn check(args: SchemaArgs, output: Output) -> Result<(), Failure> {
     let subject = &args.subject;
-    let path = format!("/compatibility/subjects/{}/versions?verbose=true", segment(subject)?);
+    let path =
+        format!("/compatibility/subjects/{}/versions?verbose=true&warn=true", segment(subject)?);
     let verdict = call(&args.bootstrap, "POST", &path, Some(args.body()?)).await?;
     if verdict["is_compatible"] == true {
         output.print(format!("The schema is compatible with {subject}."), &verdict);
@@ -247,6 +250,9 @@ async fn call(
     let answer = bootstrap.cluster("schemas")?.call_registry(method, path, body.as_bytes()).await?;
     let json: Value = serde_json::from_slice(&answer.body)
         .map_err(|why| Failure::new(format!("the registry's answer is not JSON: {why}")))?;
+    if let Some(warning) = json["warning"].as_str() {
+        eprintln!("Warning: {warning}");
+    }
     if answer.status < 400 { Ok(json) } else { Err(Failure::new(text(&json["message"]))) }
 }
 

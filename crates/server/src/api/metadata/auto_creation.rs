@@ -9,6 +9,7 @@ use std::time::Duration;
 use millrace_host::log_limited;
 use millrace_metadata::Refusal;
 use millrace_model::limits::{LEADERSHIP_WAIT, MAX_ENDS_ASKED};
+use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{BrokerId, ErrorCode, Operation, PartitionId, Principal, TopicName};
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -46,6 +47,8 @@ pub async fn create_missing<'a>(
     let topics: Vec<CreatableTopic> = missing
         .iter()
         .filter(|name| grants.allows(name) && !is_internal(name) && TopicName::new(name).is_ok())
+        // Without its mark, the topic would count as another registry's (SCHEMA-13).
+        .filter(|name| **name != SCHEMAS)
         .map(|name| CreatableTopic {
             name: (*name).to_owned(),
             num_partitions: config.num_partitions,

@@ -12,10 +12,10 @@ use millrace_protocol::batch::{BatchHeader, RecordSet, RecordValidationError, ch
 use millrace_protocol::compression::output_limit;
 use millrace_replication::Replica;
 use millrace_schemas::limits::{
-    INLINE_CHECK_BYTES, INLINE_CHECK_TIME, LEADER_WAIT, LEAST_PRODUCE_WAIT, MAX_CHECK_TIME,
-    MAX_CHECKED_BATCH_BYTES,
+    INLINE_CHECK_BYTES, INLINE_CHECK_TIME, INLINE_CONTENT_BYTES, LEADER_WAIT, LEAST_PRODUCE_WAIT,
+    MAX_CHECK_TIME, MAX_CHECKED_BATCH_BYTES,
 };
-use millrace_schemas::validation::{BatchCheck, Halt};
+use millrace_schemas::validation::{BatchCheck, Halt, Turn};
 use tokio::time::Instant;
 
 use super::append::find_topic;
@@ -27,9 +27,11 @@ use crate::api::common::errors::PartitionError;
 /// Gives a verdict to each batch that needs one, and that the client may write here.
 pub async fn check_all(context: &Context, produce: &mut ProduceBatches, deadline: Instant) {
     let image = context.image();
-    let now = context.node.host.clock.now();
+    let clock = &context.node.host.clock;
+    let now = clock.now();
     let deadline = deadline.clamp(now + LEAST_PRODUCE_WAIT, now + LEADER_WAIT);
     let mut work: usize = 0;
+    let mut turn_began = now;
     for sent in &mut produce.topics {
         let Some(topic) = find_topic(context, &image, sent) else { continue };
         let name = topic.name.as_str();
@@ -47,9 +49,10 @@ pub async fn check_all(context: &Context, produce: &mut ProduceBatches, deadline
             {
                 continue;
             }
-            if work > INLINE_CHECK_BYTES {
+            if work > INLINE_CHECK_BYTES || clock.now() > turn_began + INLINE_CHECK_TIME {
                 work = 0;
                 tokio::task::yield_now().await;
+                turn_began = clock.now();
             }
             work = work.saturating_add(work_for(&partition.batches, None));
             let checked =
@@ -112,7 +115,9 @@ async fn check(
         let clock = &context.node.host.clock;
         let turn_ends = clock.now() + INLINE_CHECK_TIME;
         let inline = short.and_then(Result::ok).map(|records| {
-            check.run(&records, &|id| schemas.cached(id), &|| clock.now() > turn_ends)
+            let is_late = || clock.now() > turn_ends;
+            let turn = Turn { is_late: &is_late, max_content_bytes: INLINE_CONTENT_BYTES };
+            check.run(&records, &|id| schemas.cached(id), turn)
         });
         let outcome = match inline.filter(|outcome| *outcome != Err(Halt::Late)) {
             Some(outcome) => outcome,
@@ -168,10 +173,11 @@ async fn run_on_thread(
         let _permit = permit;
         let began = clock.now();
         let is_late = || clock.now() > began + MAX_CHECK_TIME;
+        let turn = Turn { is_late: &is_late, max_content_bytes: usize::MAX };
         let outcome =
             match RecordSet::of_batch(&lent, output_limit(lent.len()).min(MAX_CHECKED_BATCH_BYTES))
             {
-                Ok(records) => check.run(&records, &|id| schemas.cached(id), &is_late),
+                Ok(records) => check.run(&records, &|id| schemas.cached(id), turn),
                 Err(why) => Err(Halt::Refused(
                     0,
                     format!("The batch cannot be unpacked for the check: {why}."),

@@ -66,8 +66,9 @@ impl SchemaArgs {
             let subject = subject.clone().unwrap_or_else(|| part.subject(topic));
             let schema = schemas.find(&subject, choice).await;
             let schema = schema.map_err(|why| Failure::new(format!("--{name}-schema: {why}")))?;
-            let prefix = schema.definition.prefix(schema.id, message.as_deref());
-            let prefix = prefix.map_err(|why| Failure::new(format!("--{name}-message: {why}")))?;
+            let prefix = schema.prefix(message.as_deref());
+            let option = if message.is_some() { "message" } else { "schema" };
+            let prefix = prefix.map_err(|why| Failure::new(format!("--{name}-{option}: {why}")))?;
             encoders.push(Encoder { part, schema, prefix });
         }
         Ok(encoders)

@@ -5,11 +5,11 @@ use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{ClientError, ClusterClient, Consumer, ConsumerOptions, StartPosition};
 use millrace_host::Backoff;
 use millrace_model::ErrorCode;
-use millrace_model::special_timestamps::LATEST;
+use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
 use millrace_schemas::Survey;
 use millrace_schemas::limits::{FIRST_PAUSE, LONGEST_PAUSE, MAX_BATCH_BYTES, SEGMENT_BYTES};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::connect::Bootstrap;
 use crate::failure::Failure;
@@ -28,6 +28,9 @@ pub struct AdoptArgs {
     /// End the brokers' registry, and leave its topic to another one
     #[arg(long, conflicts_with = "dry_run")]
     undo: bool,
+    /// Adopt more schemas than the registry may hold. It then takes no new ones, and its leader may refuse new groups
+    #[arg(long, conflicts_with = "undo")]
+    force: bool,
     #[command(flatten)]
     bootstrap: Bootstrap,
 }
@@ -45,7 +48,7 @@ pub async fn run(args: AdoptArgs, output: Output) -> Result<(), Failure> {
         cluster
             .alter_configs(ConfigKind::Topic, SCHEMAS, &[(REGISTRY_MARK, Some("false"))])
             .await?;
-        let line = "_schemas is an ordinary topic now. Topics with schema validation take no records until you turn that off, or adopt again.";
+        let line = "_schemas is an ordinary topic now. Topics with schema validation take no records until you turn that off, or adopt again. If you delete it, a new registry gives its ids to other schemas.";
         output.print(line, &json!({"adopted": false}));
         return Ok(());
     }
@@ -54,7 +57,15 @@ pub async fn run(args: AdoptArgs, output: Output) -> Result<(), Failure> {
     if adopts {
         Box::pin(check_unused(&cluster)).await?;
     }
-    let (mut survey, gap_end) = Box::pin(read_topic(&cluster)).await?;
+    let (mut survey, loss) = Box::pin(read_topic(&cluster)).await?;
+    if !was_adopted
+        && let Some(why) = Box::pin(obstacle(&cluster, survey.bytes(), args.force)).await?
+    {
+        if adopts {
+            return Err(Failure::new(why));
+        }
+        survey.note(format!("Adoption would be refused: {why}."));
+    }
     let (subjects, versions) = survey.finish();
     let Survey { problems, problem_count, .. } = survey;
     problems.iter().for_each(|problem| output.line(problem));
@@ -62,8 +73,9 @@ pub async fn run(args: AdoptArgs, output: Output) -> Result<(), Failure> {
         output.line(format!("There are {} further problems.", problem_count - problems.len()));
     }
     if adopts {
-        if let Some(end) = gap_end {
-            Box::pin(note_loss(&cluster, end)).await?;
+        if let Some(offset) = loss {
+            Box::pin(note_loss(&cluster, offset)).await?;
+            output.line("_schemas may lack schemas, so new ones get much higher ids.");
         }
         Box::pin(set_mark(&cluster)).await?;
     }
@@ -98,13 +110,33 @@ async fn setting(cluster: &ClusterClient, name: &str) -> Result<String, ClientEr
         .unwrap_or_default())
 }
 
-async fn check_unused(cluster: &ClusterClient) -> Result<(), Failure> {
+/// Why the topic cannot be adopted, whose records count so many `bytes`.
+async fn obstacle(
+    cluster: &ClusterClient,
+    bytes: usize,
+    forces: bool,
+) -> Result<Option<String>, ClientError> {
     // A restore holds its topics with another policy, until they are complete.
     if setting(cluster, "cleanup.policy").await? != "compact" {
-        return Err(Failure::new(
-            "_schemas lacks cleanup.policy=compact, so it may lack schemas; if a restore fills it, finish that, and else set the policy first",
+        let why = "_schemas lacks cleanup.policy=compact, so it may lack schemas; if a restore fills it, finish that, and else set the policy first";
+        return Ok(Some(why.to_owned()));
+    }
+    if cluster.fetch_topic(SCHEMAS, false).await?.partitions.len() != 1 {
+        return Ok(Some(
+            "_schemas must have one partition; import its subjects instead".to_owned(),
         ));
     }
+    let status = cluster.call_registry("GET", "/v1/status", b"").await?;
+    let status: Value = serde_json::from_slice(&status.body).unwrap_or_default();
+    Ok(status["maxBytes"].as_u64().filter(|limit| !forces && bytes as u64 > *limit).map(|limit| {
+        format!(
+            "the schemas take {bytes} bytes, and the brokers' registry holds at most {limit}; give the \
+             brokers more memory, or add --force, after which new schemas and perhaps new groups are refused"
+        )
+    }))
+}
+
+async fn check_unused(cluster: &ClusterClient) -> Result<(), Failure> {
     let groups = cluster.list_groups(&[], &[]).await?;
     let running = groups.iter().find(|group| {
         group.protocol_type == REGISTRY_PROTOCOL
@@ -117,7 +149,7 @@ async fn check_unused(cluster: &ClusterClient) -> Result<(), Failure> {
     )))
 }
 
-/// What the topic has, and its end if it ends with the gap of a mirror's failover.
+/// What the topic has, and an offset before which records are missing: the end of a failover's gap, or the log start.
 async fn read_topic(cluster: &ClusterClient) -> Result<(Survey, Option<i64>), Failure> {
     let end = cluster.list_offset(SCHEMAS, 0, LATEST).await?;
     let mut consumer = Consumer::new(
@@ -126,6 +158,10 @@ async fn read_topic(cluster: &ClusterClient) -> Result<(Survey, Option<i64>), Fa
     );
     consumer.assign(SCHEMAS, 0, StartPosition::Earliest).await?;
     let mut survey = Survey::default();
+    let start = cluster.list_offset(SCHEMAS, 0, EARLIEST).await?.get();
+    if start > 0 {
+        survey.note(format!("The records before offset {start} are gone, so schemas may be lost."));
+    }
     let mut records_end = 0;
     while !consumer.is_drained()
         || consumer.position(SCHEMAS, 0).is_some_and(|(next, _)| next < end)
@@ -135,12 +171,13 @@ async fn read_topic(cluster: &ClusterClient) -> Result<(Survey, Option<i64>), Fa
             records_end = record.offset.get() + 1;
         }
     }
-    Ok((survey, Some(end.get()).filter(|end| end - records_end >= FAILOVER_GAP)))
+    let gap_end = Some(end.get()).filter(|end| end - records_end >= FAILOVER_GAP);
+    Ok((survey, gap_end.or_else(|| (start > 0).then_some(start))))
 }
 
-/// Makes the registry skip the ids that the source of a failover may have given (SCHEMA-21).
-async fn note_loss(cluster: &ClusterClient, gap_end: i64) -> Result<(), Failure> {
-    let event = (-gap_end).to_string();
+/// Makes the registry skip the ids that the missing records before `offset` may have had (SCHEMA-21).
+async fn note_loss(cluster: &ClusterClient, offset: i64) -> Result<(), Failure> {
+    let event = (-offset).to_string();
     let changes = [("millrace.registry.loss", Some(event.as_str()))];
     cluster.alter_configs(ConfigKind::Topic, SCHEMAS, &changes).await?;
     Ok(())
