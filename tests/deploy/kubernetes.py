@@ -2,7 +2,7 @@
 
     tests/run kubernetes [SITUATION...]
 
-    upgrade    a release of the chart of 0.3.0 becomes one of this chart
+    upgrade    a release of the chart of 0.3.0 becomes one of this chart, and stays without logins
     secure     an open release gets logins, and no port stays open
     install    the secured values of the manual: `helm test`, commands in a pod, the token of the metrics
     outside    Kafka's protocol, MQTT and HTTP at node ports; the console
@@ -12,11 +12,10 @@
     lose-two   two volumes of three are lost, and the quorum is recovered
     fill       all volumes are full
     scale      a broker is added, and removed only once it is drained
-
-These run only if they are named:
-
     schemas    the schema registry takes a schema from a user, and none without a login
     mirror     a mirror copies a topic of another release
+    own-tls    a release of the chart of 0.3.0 whose TLS comes from `config` is upgraded
+    default    a new release demands a login at each port, and its notes lead to the password
     grow       one node becomes three
 
 Needs root, Debian 12 with cgroup v1, micromamba, and the repository's history; it installs the rest. MILLRACE_BIN names the binary
@@ -29,47 +28,68 @@ from pathlib import Path
 
 import packages
 from kubernetes_release import HOME, IMAGE, SERVICE, Release, get, helm, host, kubectl, kubernetes, load_image, millrace, secret, wait_ready
-from packages import BINARY, CHART, TOP, parse_yaml, tls_secret
+from packages import BINARY, CHART, TOP, Json, parse_yaml, tls_secret
 from processes import end_all, output_of as run
 
 # The last commit whose chart had neither jobs nor logins.
 OLD_CHART = "63256359"
 OLD_BINARY = Path(os.environ.get("MILLRACE_OLD_BIN", BINARY)).resolve()
 NEW_IMAGE = {"image": {"repository": IMAGE, "tag": "new"}}
+ONE_NODE = {"replicas": 1, "controllers": 1}
 OUTSIDE = "kafka.example.com"
+DOORS = [f"--bootstrap-server {host(0)}:9091", f"--bootstrap-server {host(0)}:9092", f"--bootstrap-controller {host(0)}:9093"]
 QUICK = {"replica.lag.time.max.ms": 4000, "log.retention.check.interval.ms": 1000, "log.initial.task.delay.ms": 0,
          "log.segment.delete.delay.ms": 0, "offsets.topic.num.partitions": 3, "millrace.disk.reserve.bytes": 32 << 20}
 wait_for = partial(packages.wait_for, seconds=120, pause=1)
 
 
-def upgrade(release: Release) -> None:
+def install_old(release: Release, values: Json) -> None:
     run("git", "-C", TOP, "archive", "--output", Path("old.tar").resolve(), OLD_CHART, "deploy/helm")
     run("tar", "-xf", "old.tar")
     load_image(OLD_BINARY, "old")
-    release.install({"image": {"repository": IMAGE, "tag": "old"}}, Path("deploy/helm/millrace"))
+    release.install(values | {"image": {"repository": IMAGE, "tag": "old"}}, Path("deploy/helm/millrace"))
+    release.values |= NEW_IMAGE
+
+
+def upgrade(release: Release) -> None:
+    install_old(release, {})
+    assert "WARNING: clients need no login" in release.upgrade("--dry-run=server")
     millrace("topics create orders --partitions 6")
     release.client = {"bootstrap.servers": f"{SERVICE}:9092"}
     with release.load():
         helm("upgrade kafka --reuse-values --set image.tag=new --wait", CHART)
         kubectl("rollout status statefulset kafka")
-    release.values |= NEW_IMAGE
+    assert "WARNING: clients need no login" in release.upgrade("--dry-run=server")
     helm("test kafka")
+
+
+def ask_without_login(door: str, status: int = 0) -> str:
+    return kubectl(f"exec kafka-0 -- env -u MILLRACE_COMMAND_CONFIG millrace features {door} describe", status=status)
+
+
+def assert_closed() -> None:
+    for door in DOORS:
+        assert "SASL" in (error := ask_without_login(door, status=1)), error
+    assert "millrace_fenced_brokers" in guarded_metrics(f"{host(0)}:9644")
+
+
+def guarded_metrics(address: str) -> str:
+    assert "401" in curl(f"http://{address}/metrics", status=22)
+    return curl(f"http://{address}/metrics", "--oauth2-bearer", secret("kafka-metrics", "token"))
 
 
 def secure(release: Release) -> None:
     if not release.values:
-        release.install(NEW_IMAGE | {"topics": [{"name": "orders", "partitions": 6}]})
+        release.install(NEW_IMAGE | {"auth": {"enabled": False}, "topics": [{"name": "orders", "partitions": 6}]})
     millrace("produce orders", stdin="from before\n")
     ends = millrace("get-offsets --topic orders")
-    doors = [f"--bootstrap-server {host(1)}:9091", f"--bootstrap-server {host(1)}:9092", f"--bootstrap-controller {host(1)}:9093"]
-    for door in doors:
-        millrace(f"features {door} describe")
+    for door in DOORS:
+        ask_without_login(door)
     release.refuses("--set tls.secretName=kafka-tls", "all nodes must change TLS")
     kubectl("create secret generic kafka-users", "--from-literal", 'admin=a "b",c\\d=[e] $f')
     release.upgrade("--set auth.enabled=true,auth.secretName=kafka-users")
     kubectl("rollout status statefulset kafka")
-    for door in doors:
-        assert "SASL" in (error := millrace(f"features {door} describe", status=1)), error
+    assert_closed()
     assert millrace("get-offsets --topic orders") == ends
     release.log_in("admin", "SASL_PLAINTEXT", f"{SERVICE}:9092")
     with release.load():
@@ -79,8 +99,6 @@ def secure(release: Release) -> None:
 
 def install_secured(release: Release) -> None:
     """The first values of the manual, and encryption."""
-    tls_secret()
-    kubectl("create secret generic kafka-tls --from-file tls.key --from-file tls.crt --from-file ca.crt")
     kubectl(f"create secret generic kafka-keys --from-literal keys=one={base64.b64encode(os.urandom(32)).decode()}")
     [written] = parse_yaml(re.findall(r"```yaml\n(.*?)```", (TOP / "docs/start/kubernetes.md").read_text(), re.S)[0])
     release.install(written | NEW_IMAGE | {"config": written["config"] | QUICK, "encryption": {"secretName": "kafka-keys"}})
@@ -95,9 +113,7 @@ def install(release: Release) -> None:
     assert "written and read" in helm("test kafka --logs")
     millrace("config check --strict /tmp/server.properties")
     wait_for("doctor finds nothing", lambda: millrace("doctor --probe"), seconds=30)
-    metrics = f"http://{host(0)}:9644/metrics"
-    assert "401" in curl(metrics, status=22)
-    assert "millrace_fenced_brokers" in curl(metrics, "--oauth2-bearer", secret("kafka-metrics", "token"))
+    assert "millrace_fenced_brokers" in guarded_metrics(f"{host(0)}:9644")
 
 
 def outside(release: Release) -> None:
@@ -243,18 +259,58 @@ def schemas(release: Release) -> None:
 def mirror(release: Release) -> None:
     helm(f"install old --set image.repository={IMAGE},image.tag=new,replicas=1,controllers=1,minReadySeconds=0 --wait", CHART)
     kubectl("exec -i old-0 -- millrace produce billing", stdin="mirrored\n")
-    kubectl("create secret generic old-kafka --from-literal servers=old:9092")
-    config = {"source.bootstrap.servers": "${dir:/etc/millrace/source:servers}", "topics": "billing"}
+    login = f'org.apache.kafka.common.security.scram.ScramLoginModule required username="admin" password="{secret("old-users", "admin")}";'
+    kubectl("create secret generic old-kafka --from-literal", f"jaas={login}")
+    config = {"topics": "billing", "source.bootstrap.servers": "old:9092", "source.security.protocol": "SASL_PLAINTEXT",
+              "source.sasl.mechanism": "SCRAM-SHA-512", "source.sasl.jaas.config": "${dir:/etc/millrace/source:jaas}"}
     release.values["mirrors"] = {"old": {"secretName": "old-kafka", "config": config}}
     release.upgrade("--wait")
     wait_for("the topic is there", lambda: "billing" in millrace("topics list"))
     assert millrace("consume billing --from-beginning --max-messages 1") == "mirrored\n"
     assert "billing" in kubectl("exec deployment/kafka-mirror-old -- millrace mirror describe /etc/millrace/mirror/old.properties",
                                 "--command-config", "/etc/millrace/config/client.properties")
+    [pod] = get("pods --selector millrace/mirror=old")["items"]
+    assert "millrace_mirror_" in guarded_metrics(f"{pod['status']['podIP']}:9405")
+    helm("uninstall old")
+
+
+def own_tls(release: Release) -> None:
+    config = {"listener.security.protocol.map": "CLIENT:SSL,INTERNAL:SSL,CONTROLLER:SSL", "ssl.client.auth": "required",
+              "ssl.keystore.type": "PEM", "ssl.keystore.location": "/keys/tls-combined.pem",
+              "ssl.truststore.type": "PEM", "ssl.truststore.location": "${env:AUTHORITY}", "min.insync.replicas": 1}
+    install_old(release, ONE_NODE | {"config": config, "extraEnv": [{"name": "AUTHORITY", "value": "/keys/ca.crt"}],
+                                     "extraVolumes": [{"name": "keys", "secret": {"secretName": "kafka-tls"}}],
+                                     "extraVolumeMounts": [{"name": "keys", "mountPath": "/keys"}]})
+    assert "WARNING: the metrics need no token" in release.upgrade("--wait --set topics[0].name=orders")
+    assert "orders" in millrace("topics list")
+    helm("test kafka")
+    assert "millrace_fenced_brokers" in curl(f"http://{host(0)}:9644/metrics")
+    assert "WARNING: the metrics need no token" in release.upgrade("--dry-run=server")
+
+
+def default(release: Release) -> None:
+    def plan(options: str, config: Json, status: int = 0) -> str:
+        return helm(f"install other --dry-run=server --set image.repository={IMAGE} {options} --set-json", f"config={json.dumps(config)}", CHART, status=status)
+
+    release.install(NEW_IMAGE | ONE_NODE)
+    assert_closed()
+    [command] = re.findall(r"kubectl .* get secret .*", helm("get notes kafka"))
+    password = run("sh", "-c", command)
+    release.upgrade("--set topics[0].name=orders,topics[0].partitions=6")
+    release.log_in("admin", "SASL_PLAINTEXT", f"{SERVICE}:9092")
+    assert release.client["sasl.password"] == password
+    with release.load():
+        helm("test kafka")
+    assert "password of the user admin" in plan("--namespace new --create-namespace", {})
+    own = {"listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT,OTHER:PLAINTEXT"}
+    assert "token in the Secret other-metrics" in (planned := plan("", own)) and "authorizer.class" not in planned
+    assert "OTHER would serve without a login" in plan("", own | {"listeners": "${env:POD_LISTENERS},OTHER://:9095"}, status=1)
+    helm("uninstall kafka")
+    release.refuses("--install", "data-kafka-0 is left from an earlier release")
 
 
 def grow(release: Release) -> None:
-    release.install(NEW_IMAGE | {"replicas": 1, "controllers": 1})
+    release.install(NEW_IMAGE | ONE_NODE)
     release.values |= {"replicas": 3, "config": {"millrace.durability": "page-cache"}}
     release.upgrade("--wait")
     settings = millrace("configs --describe --broker-defaults")
@@ -264,7 +320,7 @@ def grow(release: Release) -> None:
 
 
 SECURED = [install, outside, values, evict, lose_one, lose_two, fill, scale, schemas, mirror]
-SITUATIONS: dict[str, Callable[[Release], None]] = {each.__name__.replace("_", "-"): each for each in (upgrade, secure, *SECURED, grow)}
+SITUATIONS: dict[str, Callable[[Release], None]] = {each.__name__.replace("_", "-"): each for each in (upgrade, secure, *SECURED, own_tls, default, grow)}
 
 
 def show_state() -> None:
@@ -274,6 +330,7 @@ def show_state() -> None:
 
 def run_situations(names: list[str]) -> None:
     load_image(BINARY, "new")
+    kubectl("create secret generic kafka-tls", *(f"--from-file={name}" for name in tls_secret()))
     release = Release()
     for name in filter(names.__contains__, SITUATIONS):
         began = time.monotonic()
@@ -290,7 +347,7 @@ def run_situations(names: list[str]) -> None:
 
 
 def main() -> None:
-    names = sys.argv[1:] or [name for name in SITUATIONS if name not in ("schemas", "mirror", "grow")]
+    names = sys.argv[1:] or list(SITUATIONS)
     if not set(names) <= set(SITUATIONS):
         sys.exit(__doc__)
     if not BINARY.is_file():

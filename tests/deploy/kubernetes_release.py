@@ -77,7 +77,7 @@ def host(pod: int) -> str:
 
 def wait_ready(pods: int = 3) -> None:
     def are_ready() -> bool:
-        found = get("pods --selector app.kubernetes.io/name=millrace")["items"]
+        found = get("pods --selector app.kubernetes.io/name=millrace,app.kubernetes.io/instance=kafka")["items"]
         states = [state["ready"] and "deletionTimestamp" not in pod["metadata"] for pod in found for state in pod["status"].get("containerStatuses", [])]
         return states == [True] * pods
 
@@ -94,7 +94,7 @@ class Release:
     def install(self, values: Json, chart: Path = CHART) -> None:
         """Replaces an earlier release, with its volumes."""
         if self.values:
-            helm("uninstall kafka")
+            helm("uninstall kafka --ignore-not-found")
             kubectl("delete pod,pvc,configmap,job --timeout 90s --selector app.kubernetes.io/instance=kafka")
         self.values = {"minReadySeconds": 0, "resources": {"requests": {"cpu": "100m", "memory": "128Mi"}}} | values
         self.upgrade("--install", chart=chart)

@@ -271,7 +271,8 @@ def deb() -> None:
 
 
 def render(values: Json, status: int = 0) -> str:
-    Path("values.json").write_text(json.dumps({"image": {"repository": PREFIX, "tag": "latest"}, **values}))
+    """Without logins, unless the values have `auth`."""
+    Path("values.json").write_text(json.dumps({"image": {"repository": PREFIX, "tag": "latest"}, "auth": {"enabled": False}, **values}))
     return run("helm", "template", "kafka", CHART, "--no-hooks", "--namespace", "shop", "--values", "values.json", status=status)
 
 
@@ -349,15 +350,47 @@ def run_pods(title: str, values: Json, client: str) -> None:
     main_job(pods, f"in the chart's pods ({title})")
 
 
+def default_logins() -> None:
+    """`helm template` does not guess whether a cluster is new, and takes no port from the users of an old one."""
+    def protocols(text: str) -> Json:
+        return {"auth": {}, "config": {"listener.security.protocol.map": text}}
+
+    unclear: list[Json] = [{"auth": {}}, {"auth": None}, {"auth": {}, "tls": {"secretName": "tls"}}, protocols("UNUSED:SASL_SSL")]
+    for values in unclear:
+        assert "set auth.enabled=false if" in render(values, status=1)
+    for values in (protocols("CLIENT:SASL_PLAINTEXT"), {"auth": {}, "tls": {"secretName": "tls", "clientAuth": "required"}}):
+        assert not re.search(r"authorizer\.class|http\.token", render(values))
+
+
+def mirror_pod() -> None:
+    """It has the token of the metrics, and of the extra volumes and variables only those that its TLS needs."""
+    config = {"listener.security.protocol.map": "INTERNAL:SSL", "ssl.keystore.location": "/cache/other.p12",
+              "listener.name.internal.ssl.keystore.location": "/keys/${env:POD_NAME}.p12"}
+    values = {"auth": {"enabled": True}, "monitoring": {"podMonitor": True}, "config": config,
+              "mirrors": {"old": {"config": {"source.bootstrap.servers": "old:9092"}}},
+              "extraEnv": [{"name": name, "value": "a"} for name in ("KAFKA_SSL_KEYSTORE_PASSWORD", "ZONE")],
+              "extraVolumes": [{"name": name, "secret": {"secretName": name}} for name in ("cache", "keys")],
+              "extraVolumeMounts": [{"name": name, "mountPath": f"/{name}"} for name in ("cache", "keys")]}
+    objects = {(found["kind"], found["metadata"]["name"]): found for found in parse_yaml(render(values))}
+    assert "\nssl.keystore.location=/keys/kafka-0.p12\n" in objects["ConfigMap", "kafka"]["data"]["client.properties"]
+    pod = objects["Deployment", "kafka-mirror-old"]["spec"]["template"]["spec"]
+    assert [volume["secret"]["secretName"] for volume in pod["volumes"] if "secret" in volume] == ["keys"]
+    assert [variable["name"] for variable in pod["containers"][0]["env"][2:]] == ["KAFKA_SSL_KEYSTORE_PASSWORD", "MILLRACE_HTTP_TOKEN"]
+    [endpoint] = objects["PodMonitor", "kafka-mirror-old"]["spec"]["podMetricsEndpoints"]
+    assert endpoint["authorization"]["credentials"]["name"] == "kafka-metrics"
+
+
 def chart() -> None:
     """What the chart makes of values that `tests/run kubernetes` does not install."""
+    default_logins()
+    mirror_pod()
     logins = render({"config": {"listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT, internal:plaintext"}})
     assert "map=CLIENT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT,INTERNAL:SASL_PLAINTEXT\n" in logins
     auth = {"auth": {"enabled": True}}
     assert "OTHER would serve without a login" in render(auth | {"config": {"listener.security.protocol.map": "OTHER:SSL"}}, status=1)
     assert "without a login" in render({"external": {"enabled": True}}, status=1)
     assert "only by TLS" in render(auth | {"gateways": {"mqtt": {"enabled": True}}}, status=1)
-    assert "need auth.enabled" in render({"auth": {"acls": [{"user": "a", "topic": "b", "operations": ["Read"]}]}}, status=1)
+    assert "need auth.enabled" in render({"auth": {"enabled": False, "acls": [{"user": "a", "topic": "b", "operations": ["Read"]}]}}, status=1)
     assert "console.listener=http://127.0.0.1:8092" in render(auth | {"console": {"enabled": True}})
     schemas = render({"gateways": {"schemas": {"enabled": True}}})
     assert "schemas.listener=http://:8081" in schemas and "allowed.hosts=kafka," in schemas and "{name: schemas, port: 8081}" in schemas

@@ -46,7 +46,9 @@ tls:
 
 auth:
   # Every port demands a login, clients by SCRAM-SHA-512, and only what an ACL allows is allowed. The user admin may do all.
-  enabled: false
+  # `auto` is true for a new cluster that has no logins from `config` or tls.clientAuth, and leaves an installed release as it is.
+  # `helm template` cannot tell these apart, and needs true or false.
+  enabled: auto
   # The names of further users. A user that leaves this list is deleted.
   users: []
   # A Secret with the password of each user, also of admin, under the user's name. A changed password holds after the
@@ -74,7 +76,7 @@ external:
   # NodePort or LoadBalancer gives the gateways one Service for the outside.
   gatewaysType: ""
   gatewaysAnnotations: {}
-  # Allows all this without logins.
+  # Allows all this without logins, and an open listener of `config` beside one with logins. `auto` then gives a new cluster none.
   allowAnonymous: false
 
 # The web console, at port 8092 of the Service NAME-console. With logins and without TLS, only `kubectl port-forward` to a pod reaches it.
@@ -138,7 +140,7 @@ monitoring:
   alerts: false
   # The labels by which your Prometheus selects both.
   labels: {}
-  # A Secret whose entry `token` guards the metrics. With auth.enabled, the chart by default makes NAME-metrics.
+  # A Secret whose entry `token` guards the metrics of nodes and mirrors. With logins, the chart by default makes NAME-metrics.
   tokenSecretName: ""
 
 # Lets only this release's pods reach the ports of the nodes. The ports of `external` stay open to all.

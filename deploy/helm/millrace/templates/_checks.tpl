@@ -3,6 +3,7 @@
 {{- $config := .Values.config | default dict }}
 {{- $tls := .Values.tls }}
 {{- $auth := .Values.auth | default dict }}
+{{- $hasAuth := include "millrace.auth" . }}
 {{- $security := include "millrace.security" . | fromYaml }}
 {{- $gateways := include "millrace.gatewayPorts" . | fromYaml }}
 {{- if gt (int .Values.controllers) (int .Values.replicas) }}
@@ -18,21 +19,21 @@
 {{- if and (not $tiers.url) (or $tiers.secretName $tiers.options (ne $tiers.credentials "keys")) }}
   {{- fail "tiers.secretName, tiers.options and tiers.credentials need tiers.url" }}
 {{- end }}
-{{- if $auth.enabled }}
+{{- if $hasAuth }}
   {{- if and $gateways (not $tls.secretName) }}
-    {{- fail "a gateway takes passwords only by TLS; with auth.enabled, set tls.secretName or turn the gateways off" }}
+    {{- fail "a gateway takes passwords only by TLS; set tls.secretName, or auth.enabled=false for a cluster without logins" }}
   {{- end }}
   {{- range $listener, $protocol := $security.protocols }}
     {{- if not (hasPrefix "SASL_" $protocol) }}
-      {{- fail (printf "the listener %s would serve without a login; with auth.enabled, give it a protocol with SASL in config" $listener) }}
+      {{- fail (printf "the listener %s would serve without a login; give it a protocol with SASL in config, or set auth.enabled=false" $listener) }}
     {{- end }}
   {{- end }}
-  {{- if hasKey $config "super.users" }}{{ fail "with auth.enabled, move super.users from config to auth.superUsers" }}{{ end }}
+  {{- if hasKey $config "super.users" }}{{ fail "move super.users from config to auth.superUsers, or set auth.enabled=false" }}{{ end }}
 {{- else if or $auth.superUsers (and $auth.acls (not $security.hasAuthorizer)) }}
-  {{- fail "auth.acls and auth.superUsers need auth.enabled" }}
+  {{- fail "auth.acls and auth.superUsers need auth.enabled=true" }}
 {{- end }}
-{{- if and (eq (toString (.Values.jobs).enabled) "false") (or $auth.enabled $auth.users $auth.acls .Values.topics) }}
-  {{- fail "auth and topics need jobs.enabled" }}
+{{- if and (eq (toString (.Values.jobs).enabled) "false") (or $hasAuth $auth.users $auth.acls .Values.topics) }}
+  {{- fail "auth and topics need jobs.enabled; without jobs, set auth.enabled=false and list no users, ACLs or topics" }}
 {{- end }}
 {{- $topics := list }}
 {{- range .Values.topics }}
@@ -44,10 +45,13 @@
 {{- end }}
 {{- $external := .Values.external | default dict }}
 {{- range $listener, $isOutside := dict "EXTERNAL" $external.enabled "CLIENT" $external.gatewaysType }}
-  {{- $protocol := get $security.protocols $listener }}
-  {{- $hasLogins := or (hasPrefix "SASL_" $protocol) (and (eq $protocol "SSL") (eq $tls.clientAuth "required")) }}
-  {{- if and $isOutside (not $hasLogins) (not $external.allowAnonymous) }}
-    {{- fail "external would open the cluster to the outside without a login; set auth.enabled, or external.allowAnonymous" }}
+  {{- if and $isOutside (has $listener $security.open) (not $external.allowAnonymous) }}
+    {{- fail "external would open the cluster to the outside without a login; set auth.enabled=true, or external.allowAnonymous" }}
+  {{- end }}
+{{- end }}
+{{- if and (include "millrace.ownLogins" .) (not (include "millrace.keepsOpenPorts" .)) (not $external.allowAnonymous) }}
+  {{- range $security.open }}
+    {{- fail (printf "the listener %s would serve without a login beside one that demands it; give it a protocol with SASL in config, or set external.allowAnonymous" .) }}
   {{- end }}
 {{- end }}
 {{- if and $external.gatewaysType (not $gateways) }}{{ fail "external.gatewaysType needs a gateway; turn one on in gateways" }}{{ end }}

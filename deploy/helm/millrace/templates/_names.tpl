@@ -55,15 +55,17 @@ mqtt: {{ empty .Values.tls.secretName | ternary 1883 8883 }}
 
 {{/* Empty if the metrics need no token. */}}
 {{- define "millrace.tokenSecret" -}}
+{{- $hasOwnToken := hasKey (.Values.config | default dict) "millrace.http.token" }}
+{{- $followsOwnLogins := and (include "millrace.ownLogins" .) (not $hasOwnToken) (not (include "millrace.keepsOpenPorts" .)) }}
 {{- if (.Values.monitoring).tokenSecretName }}{{ .Values.monitoring.tokenSecretName }}
-{{- else if (.Values.auth).enabled }}{{ include "millrace.name" . }}-metrics
+{{- else if or (include "millrace.auth" .) $followsOwnLogins }}{{ include "millrace.name" . }}-metrics
 {{- end }}
 {{- end }}
 
 {{/* The users of SCRAM, as a list in JSON. */}}
 {{- define "millrace.users" -}}
 {{- $users := (.Values.auth).users | default list }}
-{{- if (.Values.auth).enabled }}{{ $users = prepend $users "admin" }}{{ end }}
+{{- if include "millrace.auth" . }}{{ $users = prepend $users "admin" }}{{ end }}
 {{- uniq $users | toJson }}
 {{- end }}
 

@@ -34,13 +34,33 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{/*
-The spec of such a pod. Takes `root`, `command`, `resources`, `env` as a map, and `volumes` by their folder below /etc/millrace.
+The spec of such a pod. Takes `root`, `command`, `resources`, `env` as a map, `volumes` by their folder below /etc/millrace,
+and perhaps the Secret of a `token` for its metrics.
 The release's objects are optional, since some tools run the hooks of an upgrade before the installation too.
+Of extraEnv and extraVolumes it gets only what its connections name: another volume may allow only one pod.
 */}}
 {{- define "millrace.commandPod" -}}
 {{- $root := .root }}
 {{- $volumes := dict "config" (dict "configMap" (dict "name" (include "millrace.name" $root) "optional" true)) | merge (.volumes | default dict) }}
 {{- with $root.Values.tls.secretName }}{{ $_ := set $volumes "tls" (dict "secret" (dict "secretName" . "optional" true)) }}{{ end }}
+{{- $connections := print (include "millrace.clientProperties" $root) "\n" (include "millrace.testProperties" $root) }}
+{{- $extraEnv := list }}
+{{- range $root.Values.extraEnv }}
+  {{- if contains (printf ":%s}" .name) $connections }}{{ $extraEnv = append $extraEnv . }}{{ end }}
+{{- end }}
+{{- $extraMounts := list }}
+{{- $extraVolumes := dict }}
+{{- range $mount := $root.Values.extraVolumeMounts }}
+  {{- $path := clean .mountPath }}
+  {{- $isTaken := or (eq $path "/tmp") (trimPrefix "/etc/millrace/" $path | hasKey $volumes) }}
+  {{- range $index, $volume := $root.Values.extraVolumes }}
+    {{- if and (eq .name $mount.name) (print $connections (toJson $extraEnv) | contains $path) (not $isTaken) }}
+      {{- $name := print "extra-" $index }}
+      {{- $extraMounts = append $extraMounts (merge (dict "name" $name) $mount) }}
+      {{- $_ := set $extraVolumes $name $volume }}
+    {{- end }}
+  {{- end }}
+{{- end }}
 {{- include "millrace.pod" $root }}
 containers:
   - name: millrace
@@ -56,14 +76,25 @@ containers:
       {{- range $name, $value := .env }}
       - {name: {{ $name }}, value: {{ quote $value }}}
       {{- end }}
+      {{- range $extraEnv }}
+      - {{ toJson . }}
+      {{- end }}
+      {{- with .token }}
+      - name: MILLRACE_HTTP_TOKEN
+        valueFrom:
+          secretKeyRef: {name: {{ . }}, key: token}
+      {{- end }}
     volumeMounts:
       - {name: tmp, mountPath: /tmp}
       {{- range $name, $_ := $volumes }}
       - {name: {{ $name }}, mountPath: /etc/millrace/{{ $name }}, readOnly: true}
       {{- end }}
+      {{- range $extraMounts }}
+      - {{ toJson . }}
+      {{- end }}
 volumes:
   - {name: tmp, emptyDir: {}}
-  {{- range $name, $source := $volumes }}
+  {{- range $name, $source := merge $extraVolumes $volumes }}
   - {{ merge (dict "name" $name) $source | toJson }}
   {{- end }}
 {{- end }}

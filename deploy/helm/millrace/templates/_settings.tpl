@@ -38,34 +38,6 @@ ssl.truststore.location=/etc/millrace/tls/ca.crt
 {{- end }}
 {{- end }}
 
-{{/*
-How the listeners are secured, as YAML: `protocols` by listener, `hasAuthorizer`, and the listeners that the chart has `closed`.
-Logins may also come from `config`. Either way the nodes' listeners then demand one. Nodes log in with their secret whatever the
-protocol is, so that change needs no pause.
-*/}}
-{{- define "millrace.security" -}}
-{{- $config := .Values.config | default dict }}
-{{- $base := empty .Values.tls.secretName | ternary "PLAINTEXT" "SSL" }}
-{{- $protocols := dict "CLIENT" $base "INTERNAL" $base "CONTROLLER" $base }}
-{{- if (.Values.auth).enabled }}{{ $_ := set $protocols "CLIENT" (print "SASL_" $base) }}{{ end }}
-{{- range get $config "listener.security.protocol.map" | nospace | upper | splitList "," | compact }}
-  {{- $_ := set $protocols (splitList ":" . | first) (splitList ":" . | last) }}
-{{- end }}
-{{- if (.Values.external).enabled }}{{ $_ := merge $protocols (dict "EXTERNAL" $protocols.CLIENT) }}{{ end }}
-{{- $hasAuthorizer := or (.Values.auth).enabled (get $config "authorizer.class.name") | empty | not }}
-{{- $bypassesCertificates := and (eq .Values.tls.clientAuth "required") (list $protocols.INTERNAL $protocols.CONTROLLER | has "PLAINTEXT") }}
-{{- $closed := list }}
-{{- if or $hasAuthorizer $bypassesCertificates (values $protocols | join "," | contains "SASL_") }}
-  {{- range list "INTERNAL" "CONTROLLER" }}
-    {{- if not (get $protocols . | hasPrefix "SASL_") }}
-      {{- $_ := set $protocols . (print "SASL_" (get $protocols .)) }}
-      {{- $closed = append $closed . }}
-    {{- end }}
-  {{- end }}
-{{- end }}
-{{- dict "protocols" $protocols "hasAuthorizer" $hasAuthorizer "closed" $closed | toYaml }}
-{{- end }}
-
 {{- define "millrace.listeners" -}}
 {{- $pod := print "${env:POD_NAME}." (include "millrace.domain" .) }}
 {{- $security := include "millrace.security" . | fromYaml }}
@@ -87,12 +59,13 @@ inter.broker.listener.name=INTERNAL
 controller.listener.names=CONTROLLER
 {{- range $security.closed }}
 listener.name.{{ lower . }}.sasl.enabled.mechanisms=SCRAM-SHA-512
-{{- if and $.Values.tls.secretName (get $security.protocols . | eq "SASL_SSL") }}
-listener.name.{{ lower . }}.ssl.client.auth={{ get ($.Values.config | default dict) "ssl.client.auth" | default "required" }}
+{{- $certificate := get ($.Values.config | default dict) "ssl.client.auth" }}
+{{- if and (or $certificate $.Values.tls.secretName) (get $security.protocols . | eq "SASL_SSL") }}
+listener.name.{{ lower . }}.ssl.client.auth={{ $certificate | default "required" }}
 {{- end }}
 {{- end }}
 {{- if .Values.tls.secretName }}
-{{- if not (.Values.auth).enabled }}
+{{- if not (include "millrace.auth" .) }}
 ssl.client.auth=required
 {{- end }}
 listener.name.client.ssl.client.auth={{ .Values.tls.clientAuth }}
@@ -100,10 +73,10 @@ listener.name.client.ssl.client.auth={{ .Values.tls.clientAuth }}
 listener.name.external.ssl.client.auth={{ .Values.tls.clientAuth }}
 {{- end }}
 {{- end }}
-{{- if (.Values.auth).enabled }}
+{{- if include "millrace.auth" . }}
 sasl.enabled.mechanisms=SCRAM-SHA-512
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
-super.users={{ prepend (.Values.auth.superUsers | default list) "User:admin" | join ";" | replace "\\" "\\\\" }}
+super.users={{ prepend ((.Values.auth).superUsers | default list) "User:admin" | join ";" | replace "\\" "\\\\" }}
 {{- end }}
 {{- end }}
 
@@ -219,6 +192,36 @@ millrace.encryption.key.file=/etc/millrace/encryption/keys
 {{- include "millrace.properties" $config }}
 {{- end }}
 
+{{/*
+How a command connects to a listener. It takes the nodes' own settings of TLS, also those of `config` and of variables
+KAFKA_... in extraEnv. Takes the root and the listener.
+*/}}
+{{- define "millrace.connection" -}}
+{{- $root := first . }}
+{{- $protocol := get (include "millrace.security" $root | fromYaml).protocols (last .) }}
+{{- $given := $root.Values.config | default dict | deepCopy }}
+{{- range $root.Values.extraEnv }}
+  {{- if hasPrefix "KAFKA_" .name }}
+    {{- $_ := set $given (trimPrefix "KAFKA_" .name | lower | replace "_" ".") (printf "${env:%s}" .name) }}
+  {{- end }}
+{{- end }}
+{{- $taken := dict }}
+{{- range $prefix := list "" (printf "listener.name.%s." (last . | lower)) }}
+  {{- range $key, $value := $given }}
+    {{- if regexMatch (print "^" $prefix `ssl\.(key\.|keystore\.|truststore\.|endpoint\.)`) $key }}
+      {{- $_ := set $taken (trimPrefix $prefix $key) $value }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- include "millrace.stores" $root }}
+{{- if and $taken (hasSuffix "SSL" $protocol) }}
+  {{- range $key, $value := $root.Values.config }}{{ if hasPrefix "config.providers" $key }}{{ $_ := set $taken $key $value }}{{ end }}{{ end }}
+  {{- /* Where each pod has a key of its own, commands use that of the first. */}}
+  {{- include "millrace.properties" $taken | replace "${env:POD_INDEX}" "0" | replace "${env:POD_NAME}" (print (include "millrace.name" $root) "-0") }}
+{{- end }}
+security.protocol={{ $protocol }}
+{{- end }}
+
 {{/* For commands in pods and jobs. They act as a node, so they need no user, and work while no pod is ready. */}}
 {{- define "millrace.clientProperties" -}}
 {{- $protocol := (include "millrace.security" . | fromYaml).protocols.INTERNAL }}
@@ -226,23 +229,22 @@ millrace.encryption.key.file=/etc/millrace/encryption/keys
 {{- range until (min 3 .Values.replicas | int) }}
   {{- $servers = append $servers (printf "%s-%d.%s:9091" (include "millrace.name" $) . (include "millrace.domain" $)) }}
 {{- end }}
-{{- include "millrace.stores" . }}
+{{- include "millrace.connection" (list . "INTERNAL") }}
 bootstrap.servers={{ join "," $servers }}
-security.protocol={{ $protocol }}
 {{- if hasPrefix "SASL_" $protocol }}
 millrace.node.secret=${env:NODE_SECRET}
 {{- end }}
 {{- end }}
 
-{{/* For `helm test`. It goes the way of an application, unless `config` has logins or rights that the chart does not know. */}}
+{{/* For `helm test`. It goes the way of an application, unless `config` has logins, rights or certificates that the chart does not know. */}}
 {{- define "millrace.testProperties" -}}
 {{- $protocols := (include "millrace.security" . | fromYaml).protocols }}
-{{- if and (hasPrefix "SASL_" $protocols.INTERNAL) (not (.Values.auth).enabled) }}
+{{- $hasOwnTls := and (hasSuffix "SSL" $protocols.CLIENT) (not .Values.tls.secretName) }}
+{{- if and (or $hasOwnTls (hasPrefix "SASL_" $protocols.INTERNAL)) (not (include "millrace.auth" .)) }}
 {{- include "millrace.clientProperties" . }}
 {{- else }}
-{{- include "millrace.stores" . }}
+{{- include "millrace.connection" (list . "CLIENT") }}
 bootstrap.servers={{ include "millrace.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:9092
-security.protocol={{ $protocols.CLIENT }}
 {{- end }}
 {{- end }}
 

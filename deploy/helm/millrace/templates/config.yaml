@@ -8,6 +8,8 @@ metadata:
 data:
   controllers: {{ int .Values.controllers | quote }}
   replicas: {{ int .Values.replicas | quote }}
+  auth: {{ include "millrace.auth" . | default "false" | quote }}
+  keepsOpenPorts: {{ include "millrace.keepsOpenPorts" . | default "false" | quote }}
   maintenance: {{ join " " .Values.maintenance | quote }}
   wanted: {{ include "millrace.wanted" . | quote }}
   server.properties: |

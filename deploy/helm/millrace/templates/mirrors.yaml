@@ -1,3 +1,4 @@
+{{- $token := include "millrace.tokenSecret" . }}
 {{- range $mirror, $values := .Values.mirrors }}
 {{- $name := printf "%s-mirror-%s" (include "millrace.name" $) $mirror }}
 {{- $properties := print (include "millrace.providers" $) (include "millrace.properties" .config) "\n" }}
@@ -7,7 +8,7 @@
 {{- $command := list "millrace" "mirror" "run" (printf "/etc/millrace/mirror/%s.properties" $mirror) }}
 {{- $command = concat $command (list "--command-config" "/etc/millrace/config/client.properties" "--metrics" "0.0.0.0:9405") }}
 {{- $resources := .resources | default (dict "requests" (dict "cpu" "100m" "memory" "512Mi")) }}
-{{- $pod := include "millrace.commandPod" (dict "root" $ "command" $command "volumes" $volumes "resources" $resources) | fromYaml }}
+{{- $pod := include "millrace.commandPod" (dict "root" $ "command" $command "volumes" $volumes "resources" $resources "token" $token) | fromYaml }}
 {{- $probe := dict "httpGet" (dict "path" "/health" "port" "metrics") "timeoutSeconds" 5 "failureThreshold" 12 }}
 {{- $ports := list (dict "name" "metrics" "containerPort" 9405) }}
 {{- $_ := merge (first $pod.containers) (dict "ports" $ports "livenessProbe" $probe "readinessProbe" $probe) }}
@@ -37,7 +38,7 @@ spec:
     spec: {{- toYaml $pod | nindent 6 }}
 {{- if ($.Values.monitoring).podMonitor }}
 ---
-{{ include "millrace.podMonitor" (dict "root" $ "name" $name "selector" $selector "port" "metrics" "job" "millrace-mirror") }}
+{{ include "millrace.podMonitor" (dict "root" $ "name" $name "selector" $selector "port" "metrics" "job" "millrace-mirror" "token" $token) }}
 {{- end }}
 {{- if ($.Values.networkPolicy).enabled }}
 ---

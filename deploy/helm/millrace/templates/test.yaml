@@ -1,6 +1,6 @@
 {{- $jobs := .Values.jobs | default dict }}
 {{- $pod := dict "root" . "command" (list "bash" "-c" (.Files.Get "files/test")) "resources" $jobs.resources }}
-{{- $_ := set $pod "env" (dict "AS_ADMIN" (not (empty (.Values.auth).enabled))) }}
+{{- $_ := set $pod "env" (dict "AS_ADMIN" (not (empty (include "millrace.auth" .)))) }}
 {{- $_ = set $pod "volumes" (dict "users" (include "millrace.usersVolume" . | fromYaml)) }}
 # A pod and no job, so that `helm test --logs` finds it.
 apiVersion: v1
