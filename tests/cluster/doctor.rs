@@ -5,5 +5,7 @@ mod addresses;
 mod advice;
 mod flapping;
 mod machines;
+mod master_keys;
 mod mistakes;
+mod notes;
 pub mod patient;

@@ -17,10 +17,10 @@ use millrace_tests::{Run, Workload};
 use crate::moved_to_tls::roll;
 
 const MINUTE: Duration = Duration::from_secs(60);
-const KEY_FILE: &str = "millrace.encryption.key.file";
-const OLD: &str = "old=AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
-const NEW: &str = "new=ICEiIyQlJicoKSorLC0uLzAxMjM0NTY3ODk6Ozw9Pj8=";
-const WRONG: &str = "new=QEFCQ0RFRkdISUpLTE1OT1BRUlNUVVZXWFlaW1xdXl8=";
+pub const KEY_FILE: &str = "millrace.encryption.key.file";
+pub const OLD: &str = "old=AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
+pub const NEW: &str = "new=ICEiIyQlJicoKSorLC0uLzAxMjM0NTY3ODk6Ozw9Pj8=";
+pub const WRONG: &str = "new=QEFCQ0RFRkdISUpLTE1OT1BRUlNUVVZXWFlaW1xdXl8=";
 
 #[test]
 fn encrypted_at_rest() {
@@ -74,7 +74,7 @@ fn come_back(run: &mut Run, id: NodeId) {
 }
 
 /// Replaces the file in one step, as an editor on Windows would write it.
-fn set_keys(file: &Path, lines: &[&str]) {
+pub fn set_keys(file: &Path, lines: &[&str]) {
     let new = file.with_extension("new");
     fs::write(&new, format!("\u{feff}{}\r\n", lines.join("\r\n"))).expect("the folder is writable");
     fs::rename(new, file).expect("the folder is writable");

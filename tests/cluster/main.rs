@@ -27,6 +27,7 @@ mod encrypted_at_rest;
 mod events_are_logged_once;
 mod every_node_replaced;
 mod fetch_from_a_follower_that_lags;
+mod first_election_is_slow;
 mod follower_disk_wiped;
 mod follower_killed_while_acks_all;
 mod follower_misses_several_epochs;

@@ -77,6 +77,7 @@ impl Control for ControlService {
             members: members.map(|(id, _)| encode_id(id)).collect(),
             voters: voters.collect(),
             is_behind,
+            is_unformed: inner.log.is_unformed() && !is_behind,
             voter_count: peers.voter_count.get().encode(),
         }))
     }

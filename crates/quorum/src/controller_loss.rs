@@ -50,8 +50,7 @@ impl Outage {
             }
         }
         // The voters of a cluster that is not formed yet have lost nothing.
-        let has_had_no_leader = log.last().is_none_or(|last| last.index == 0);
-        let is_unformed = has_had_no_leader && hellos.iter().all(|hello| hello.empty);
+        let is_unformed = log.is_unformed() && hellos.iter().all(|hello| hello.is_unformed);
         if is_unformed && !member.standing.has_lost_metadata() {
             outage.sound.append(&mut outage.without_metadata);
         }

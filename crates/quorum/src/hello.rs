@@ -30,6 +30,8 @@ pub(crate) struct Hello {
     pub(crate) empty: bool,
     /// The node's metadata log has no entries, and the node has not voted.
     pub(crate) pristine: bool,
+    /// The node's metadata log has at most the entries of the first election.
+    pub(crate) is_unformed: bool,
     pub(crate) leader: Option<(RaftId, NodeAddress)>,
     pub(crate) term: u64,
     pub(crate) can_become_voter: bool,
@@ -67,6 +69,7 @@ fn decode(reply: &HelloReply) -> Result<Hello, Malformed> {
         incarnation: Incarnation(control_wire::decode_uuid(&reply.incarnation)?),
         empty: reply.empty,
         pristine: reply.pristine,
+        is_unformed: reply.is_unformed || reply.empty,
         leader: reply.leader.as_ref().map(decode_member).transpose()?,
         term: reply.term,
         can_become_voter: reply.can_become_voter,

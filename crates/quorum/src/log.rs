@@ -95,6 +95,12 @@ impl LogStore {
         self.index.lock().last().is_none()
     }
 
+    /// Whether the log has at most the entries of the first election: the voters, and the leader's blank
+    /// entry. They hold no metadata.
+    pub(crate) fn is_unformed(&self) -> bool {
+        self.last().is_none_or(|last| last.index <= 1)
+    }
+
     pub(crate) fn last(&self) -> Option<LogId> {
         self.index.lock().last()
     }

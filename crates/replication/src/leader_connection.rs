@@ -29,6 +29,10 @@ const REOPENING: Backoff = Backoff::doubling(Duration::from_millis(5), Duration:
 /// How long opening a call may take.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The follower warns after it could open no stream for this long. A leader that has crashed is
+/// replaced sooner.
+const WARN_AFTER: Duration = Duration::from_secs(5);
+
 /// On a lane, acknowledgements carry the number of handled bytes. A message of its own
 /// does so only after one part in so many of the leader's window.
 const WINDOW_PARTS: u64 = 8;
@@ -218,15 +222,21 @@ struct OpenCall {
 impl ConnectionTask {
     async fn run(self) {
         let mut backoff = REOPENING;
+        let mut failing_since = None;
         loop {
             let Some(need) = self.need() else {
+                failing_since = None;
                 self.connection.needs_check.notified().await;
                 continue;
             };
             match self.serve(need).await {
-                Ok(()) => backoff.reset(),
+                Ok(()) => {
+                    backoff.reset();
+                    failing_since = None;
+                }
                 Err(status) => {
-                    tracing::debug!(leader = %self.connection.leader, %status, "cannot open a stream");
+                    let now = self.shared.host.clock.now();
+                    self.log_failure(&status, now - *failing_since.get_or_insert(now));
                 }
             }
             tokio::select! {
@@ -236,6 +246,24 @@ impl ConnectionTask {
                     backoff.advance();
                 }
             }
+        }
+    }
+
+    /// Logs why no stream could be opened. A lasting failure is a warning, once a minute for each leader.
+    fn log_failure(&self, status: &Status, lasted: Duration) {
+        let leader = self.connection.leader;
+        tracing::debug!(%leader, %status, "cannot open a stream");
+        if lasted >= WARN_AFTER {
+            let channel = self.shared.channels.channel(leader, ChannelPurpose::Replication(0));
+            let address = channel.address().unwrap_or_else(|| "an unknown address".to_owned());
+            log_limited!(
+                warn,
+                leader,
+                why = status.message(),
+                seconds = lasted.as_secs(),
+                "cannot reach broker {leader} at {address} to copy the partitions that it leads; \
+                 check that it runs, its advertised.listeners, and the network"
+            );
         }
     }
 

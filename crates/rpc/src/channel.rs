@@ -140,6 +140,12 @@ impl PeerChannel {
         self.sender().await.map(drop)
     }
 
+    /// The peer's host and port, if they are known.
+    pub fn address(&self) -> Option<String> {
+        let state = self.0.state.lock();
+        state.address.as_ref().map(|PeerAddress { host, port }| format!("{host}:{port}"))
+    }
+
     /// Why the peer may have given no answer, with its address.
     pub fn explain_silence(&self) -> String {
         let state = self.0.state.lock();

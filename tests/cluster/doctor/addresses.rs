@@ -2,7 +2,7 @@
 
 use millrace_testkit::{Options, ports};
 
-use super::patient::Patient;
+use super::patient::{Patient, logged};
 
 #[test]
 fn wrong_addresses_are_found_and_the_advice_cures_them() {
@@ -36,6 +36,24 @@ fn wrong_addresses_are_found_and_the_advice_cures_them() {
     assert!(text.contains("wrote and read a record at brokers 1, 2, 3"), "{text}");
     assert!(text.contains("no problem found"), "{text}");
     patient.run("topics=$(millrace topics $AT --list) && test -z \"$topics\"");
+}
+
+#[test]
+fn a_follower_logs_why_it_cannot_reach_its_leader() {
+    let mut patient = Patient::start(Options::three().default_times());
+    let client = patient.cluster.node(3).client_port();
+    let dead = ports::free();
+    advertise(&mut patient, client, dead);
+    patient
+        .run("millrace topics $AT --create --if-not-exists --topic t --replica-assignment 3:1:2");
+    let words = format!("cannot reach broker 3 at 127.0.0.1:{dead}");
+    logged(&patient.cluster, 1, &words);
+    logged(&patient.cluster, 2, &words);
+    let internal = patient.cluster.node(3).port("INTERNAL");
+    advertise(&mut patient, client, internal);
+    patient.expect_health();
+    let lines = logged(&patient.cluster, 1, &words);
+    assert!(lines.len() == 1 && lines[0].contains("connection refused"), "{lines:?}");
 }
 
 fn advertise(patient: &mut Patient, client: u16, internal: u16) {

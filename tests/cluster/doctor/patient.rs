@@ -149,6 +149,16 @@ pub fn with_faults(options: Options, folder: &Path) -> Options {
         .variable("FAULTS", &folder.to_string_lossy())
 }
 
+/// Waits until a node has logged `words`, and returns the lines that have them.
+pub fn logged(cluster: &Cluster, id: NodeId, words: &str) -> Vec<String> {
+    wait::until(&format!("node {id} to log '{words}'"), MINUTE, || {
+        let log = cluster.node(id).output();
+        let lines =
+            Vec::from_iter(log.lines().filter(|line| line.contains(words)).map(str::to_owned));
+        if lines.is_empty() { Err(log) } else { Ok(lines) }
+    })
+}
+
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }

@@ -23,14 +23,23 @@ pub fn check(facts: &Facts, _: &Commands) -> Vec<Finding> {
     if !plain.is_empty() {
         let problem =
             format!("Encryption at rest is off on {} only", named("broker", plain.iter()));
-        let advice = "set millrace.encryption.key.file there as on the other brokers, and restart";
-        findings.push(Check::MasterKey.warning(problem).step(advice, []));
+        let advice = "stop one such broker at a time, set millrace.encryption.key.file as on the \
+                      others, encrypt the files that it has, and start it";
+        let encrypt = "millrace storage encrypt -c server.properties".to_owned();
+        findings.push(Check::MasterKey.warning(problem).step(advice, [encrypt]));
     }
     for id in all {
         let users = with_keys(facts, |keys| keys.needed.contains(id));
         let lacking = with_keys(facts, |keys| !keys.loaded.contains(id));
         if let Some(finding) = differing(facts, id) {
-            findings.push(finding);
+            let is_unused = users.is_empty() && !current.contains(id) && unsure(facts).is_empty();
+            let advice = if is_unused {
+                "no broker and no tier uses it, so remove it on all brokers"
+            } else {
+                "keep these keys, and rotate to a new id with one key for all nodes; doctor then \
+                 says when they can go"
+            };
+            findings.push(finding.step(advice, []));
         } else if !users.is_empty() && !lacking.is_empty() {
             let lacking = named("broker", lacking.iter());
             let problem = format!("The master key '{id}' is in use, and missing on {lacking}");
@@ -76,17 +85,20 @@ fn differing(facts: &Facts, id: &str) -> Option<Finding> {
     let others = named("broker", others.iter());
     let problem = format!("The master key '{id}' of broker {first} is another key on {others}");
     let finding = Check::MasterKey.warning(problem);
-    let finding =
-        finding.effect("the tiers that one broker seals with it cannot be read by another");
-    Some(finding.step("keep these keys, and rotate to a new id with one key for all nodes", []))
+    Some(finding.effect("the tiers that one broker seals with it cannot be read by another"))
+}
+
+/// The brokers that may need more keys than they report. A broker does not know the key of a directory
+/// that it could not read at its start.
+fn unsure(facts: &Facts) -> Vec<BrokerId> {
+    let has_failure =
+        |report: &NodeReport| report.directories.iter().any(|one| one.failure.is_some());
+    brokers(facts, |broker| broker.report.as_ref().is_none_or(has_failure))
 }
 
 fn not_current(facts: &Facts, id: &str, users: &[BrokerId]) -> Finding {
     let note = |problem: String| Check::MasterKey.found(Severity::Note, problem);
-    // A broker does not know the key of a directory that it could not read at its start.
-    let is_unsure =
-        |report: &NodeReport| report.directories.iter().any(|one| one.failure.is_some());
-    let silent = brokers(facts, |broker| broker.report.as_ref().is_none_or(is_unsure));
+    let silent = unsure(facts);
     if !users.is_empty() {
         let users = named("broker", users.iter());
         note(format!("The old master key '{id}' is still needed by {users}, for a disk or a tier"))

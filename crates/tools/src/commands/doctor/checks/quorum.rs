@@ -40,7 +40,11 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         let nodes = named("controller", separate);
         let problem =
             format!("disks, clocks and certificates are checked on brokers, not on {nodes}");
-        findings.push(Check::SeparateControllers.found(Severity::Note, problem));
+        let advice = "let your monitoring watch the free space, the clock and the certificates of \
+                      those machines; then leave this note out";
+        let finding = Check::SeparateControllers.found(Severity::Note, problem);
+        findings
+            .push(finding.step(advice, [commands.line("doctor", "--ignore separate-controllers")]));
     }
     findings
 }

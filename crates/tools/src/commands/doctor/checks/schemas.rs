@@ -47,7 +47,7 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
             Timestamp(time).to_utc()
         );
         findings.push(Check::SchemaRegistry.warning(problem).effect("consumers cannot read records with a lost id").step(
-            "compare the subjects with your sources, and import each lost schema under its old id",
+            "compare the subjects with your sources, and import each lost schema under its old id; this warning ends seven days after the election",
             [commands.line("schemas list", "")],
         ));
     }
