@@ -21,7 +21,7 @@ use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub(crate) use self::dial::Dialer;
-use self::frames::{api_of, decode, encode, read_frame_within, write_frame};
+use self::frames::{api_of, decode, encode, encode_with_room, read_frame_within, write_frame};
 use self::login::{Exchange, LOGIN_CORRELATION_ID, Session};
 pub use self::requests::KafkaRequest;
 use crate::ClientError;
@@ -226,7 +226,8 @@ impl Connection {
         let (sender, receiver) = oneshot::channel();
         let mut in_flight = self.state().in_flight();
         let correlation_id = in_flight.next_correlation_id;
-        let frame = encode(request, version, correlation_id, &self.state().dialer.client_id)?;
+        let client_id = &self.state().dialer.client_id;
+        let frame = encode_with_room(request, version, correlation_id, client_id, request.room())?;
         in_flight.next_correlation_id = correlation_id.wrapping_add(1) & i32::MAX;
         let open = in_flight.open.as_mut().ok_or_else(|| self.connection_lost())?;
         open.callers.push_back((correlation_id, sender));

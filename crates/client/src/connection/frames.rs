@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use millrace_host::Budget;
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::header::{decode_response_header, start_request};
-use millrace_protocol::{Decode, EncodeError, Message, Reader};
+use millrace_protocol::{Decode, EncodeError, Message, Reader, Writer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::ClientError;
@@ -22,9 +22,25 @@ pub(super) fn encode<R: Message>(
     correlation_id: i32,
     client_id: &str,
 ) -> Result<Bytes, ClientError> {
+    encode_with_room(request, version, correlation_id, client_id, 0)
+}
+
+/// Like [`encode`], with room for a body of `room` bytes, since a buffer that grows is copied.
+pub(super) fn encode_with_room<R: Message>(
+    request: &R,
+    version: i16,
+    correlation_id: i32,
+    client_id: &str,
+    room: usize,
+) -> Result<Bytes, ClientError> {
     let codec = |error| ClientError::Codec(format!("{} version {version}: {error}", R::NAME));
     let mut writer =
         start_request(api_of::<R>(), version, correlation_id, Some(client_id)).map_err(codec)?;
+    if room > 0 {
+        let header = writer.into_bytes();
+        writer = Writer::framed(header.len() + room);
+        writer.put(&header[size_of::<i32>()..]);
+    }
     request.encode(&mut writer, version).map_err(|error| match error {
         EncodeError::FieldNotInVersion { field, .. } => {
             ClientError::too_old(format!("{field} in a {}", R::NAME))
@@ -79,8 +95,13 @@ pub(super) async fn read_frame_within(
                 None => tokio::time::sleep(MEMORY_PAUSE).await,
             }
         };
-        let mut frame = vec![0; len];
-        stream.read_exact(&mut frame).await?;
+        let mut frame = Vec::with_capacity(len);
+        let mut rest = stream.take(len as u64);
+        while frame.len() < len {
+            if rest.read_buf(&mut frame).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
         return Ok(charged_bytes(frame, room));
     }
     let mut frame = BytesMut::new();

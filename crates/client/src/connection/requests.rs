@@ -15,6 +15,11 @@ pub trait KafkaRequest: Message {
         false
     }
 
+    /// At least its encoded size, if it may be large.
+    fn room(&self) -> usize {
+        0
+    }
+
     /// The same request in the fields of an older version, if that has other fields for it.
     fn in_older_form(&self, _version: i16) -> Option<Self> {
         None
@@ -139,6 +144,16 @@ kafka_requests! {
 
 impl KafkaRequest for millrace_protocol::messages::produce_request::ProduceRequest<'_> {
     type Response = millrace_protocol::messages::produce_response::ProduceResponse;
+
+    fn room(&self) -> usize {
+        /// More than the fixed fields of the request, a topic or a partition.
+        const FIELDS: usize = 32;
+        let names = self.topic_data.iter().map(|topic| topic.name.len());
+        let partitions = self.topic_data.iter().flat_map(|topic| &topic.partition_data);
+        let records = partitions.map(|data| data.records.map_or(0, <[u8]>::len));
+        let id = self.transactional_id.map_or(0, str::len);
+        names.chain(records).chain([id]).map(|bytes| bytes + FIELDS).sum()
+    }
 }
 
 impl KafkaRequest for millrace_protocol::messages::fetch_request::FetchRequest<'_> {
