@@ -54,7 +54,29 @@ fn nodes_and_clients(bench: &mut Bench) {
         let start = cluster.system().broker(&node.properties_file());
         let list = ["topics", "--list", "--bootstrap-server", &broker, "--command-config", &file];
         assert_eq!(realm.run(start.get_program(), &list).trim(), TOPIC);
+        mirror_copies(&realm, &broker, start.get_program());
     }
+}
+
+/// A mirror logs in at its source by a keytab, and says that its copy has one replica.
+fn mirror_copies(realm: &Realm, broker: &str, binary: &OsStr) {
+    let target = Cluster::start(&Options::three().nodes(1));
+    let file = realm.path("old.properties");
+    Properties::new()
+        .with("source.bootstrap.servers", broker)
+        .with("source.security.protocol", "SASL_PLAINTEXT")
+        .with("source.sasl.kerberos.service.name", "kafka")
+        .with("source.sasl.jaas.config", realm.jaas("alice"))
+        .with("target.bootstrap.servers", target.bootstrap())
+        .with("replication.factor", "1")
+        .write(file.as_ref());
+    let checked = realm.run(binary, &["mirror", "check", &file]);
+    assert!(checked.contains("tickets with 1 in place of 2"), "{checked}");
+    let run = realm.command(binary, &["mirror", "run", &file]);
+    let _mirror = Process::start(run, realm.path("mirror-log").as_ref());
+    realm.run(binary, &["mirror", "wait", &file, "--timeout-ms", "60000"]);
+    let read = format!("-C -q -b {} -t {TOPIC} -o 1 -c 2", target.bootstrap());
+    assert_eq!(realm.run("kcat", &read.split(' ').collect::<Vec<_>>()), "go\npython\n");
 }
 
 /// Brokers advertise the host of their principal. Controllers are dialled by address.

@@ -6,6 +6,7 @@ from paho.mqtt.client import Client, MQTTMessage, MQTTv5
 from paho.mqtt.enums import CallbackAPIVersion, MQTTProtocolVersion
 from paho.mqtt.properties import Properties
 
+from certificates import make_certificate
 from processes import free_port, output_of, until
 from single_broker import BINARY, Broker
 
@@ -21,15 +22,6 @@ BAD_LOGIN, NOT_AUTHORIZED, TAKEN_OVER, NO_ROUTE, REJECTED = 0x86, 0x87, 0x8E, 0x
 ORIGIN = "https://panel.test"
 # The broker whose gateway has TLS.
 TLS_NODE = 3
-
-
-def make_certificate(folder: Path, name: str, subject: str) -> tuple[Path, Path]:
-    """The files of a self-signed certificate, and of its key with the certificate."""
-    certificate, key = folder / f"{name}.pem", folder / f"{name}-key.pem"
-    output_of("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", subject,
-              "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", certificate)
-    key.write_text(key.read_text() + certificate.read_text())
-    return certificate, key
 
 
 def connect_packet(client_id: str, user: str) -> bytes:

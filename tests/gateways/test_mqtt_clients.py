@@ -4,7 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from mqtt_cluster import ORIGIN, PASSWORD, TLS_NODE, Device, MqttCluster, connect_packet, make_certificate
+from certificates import make_certificate
+from mqtt_cluster import ORIGIN, PASSWORD, TLS_NODE, Device, MqttCluster, connect_packet
 from processes import begin, free_port, output_of, until
 from single_broker import Broker
 

@@ -3,114 +3,13 @@
 
 The mirror logs in to both, with no more rights than docs/operate/mirrors.md names. librdkafka writes and reads.
 """
-import json, signal, struct, subprocess, sys, time, urllib.request
+import os, re, signal, struct, subprocess, time, urllib.error
 from pathlib import Path
-from typing import Any
 
-from confluent_kafka import Producer, TopicPartition  # type: ignore[import-not-found]
-
-from mirrors import Mirror, consumer_of, in_folder, millrace, read, say
+from mirror_sites import JAAS, QUIET, SCRAM, Site, copied, get, metrics, mirror_of, run_cases, send
+from mirrors import Mirror, read
 from processes import TOP, begin, free_port, left, output_of, until
-from single_broker import BINARY, Broker, exchange
-
-JAAS = "org.apache.kafka.common.security.plain.PlainLoginModule required"
-QUIET = ("--quiet-ms", "200")
-
-
-class Site(Broker):
-    """A broker with a listener for the test, and one at which mirrors log in."""
-
-    def __init__(self, folder: Path, cluster_id: str) -> None:
-        self.cluster_id = cluster_id
-        port, login, controller = (free_port() for _ in range(3))
-        self.address = f"127.0.0.1:{port}"
-        self.login = f"127.0.0.1:{login}"
-        self.console = f"http://127.0.0.1:{free_port()}"
-        listeners = f"PLAINTEXT://{self.address},LOGIN://{self.login}"
-        super().__init__("millrace", str(folder), {
-            "listeners": f"{listeners},CONTROLLER://127.0.0.1:{controller}", "advertised.listeners": listeners,
-            "controller.quorum.voters": f"1@127.0.0.1:{controller}", "sasl.enabled.mechanisms": "PLAIN",
-            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT",
-            "listener.name.login.plain.sasl.jaas.config": f'{JAAS} user_mirror="secret" user_new="secret" user_admin="secret";',
-            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS;User:admin",
-            "millrace.console.listener": self.console, "millrace.console.broker.listener.name": "PLAINTEXT",
-            "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1, "transaction.state.log.min.isr": 1,
-            "transaction.state.log.replication.factor": 1, "share.coordinator.state.topic.num.partitions": 1,
-            "share.coordinator.state.topic.replication.factor": 1, "share.coordinator.state.topic.min.isr": 1, "log.cleaner.backoff.ms": 100})
-        self.port = port
-        self.start()
-
-    def do(self, words: str) -> str:
-        return millrace(self.address, words)
-
-    def grant(self, user: str, operations: str, resource: str) -> None:
-        self.do(f"acls --add --allow-principal User:{user} {resource}" + "".join(f" --operation {one}" for one in operations.split()))
-
-    def producer(self, topic: str, **settings: object) -> Producer:
-        named = {name.replace("_", "."): value for name, value in settings.items()}
-        producer = Producer({"bootstrap.servers": self.address, "enable.idempotence": True, "retry.backoff.max.ms": 100, **named})
-        if "transactional_id" in settings:
-            producer.init_transactions(left())
-        producer.list_topics(topic, left())
-        return producer
-
-    def write(self, topic: str, words: str, partition: int = 0) -> None:
-        """Writes one batch, with each word as key and value."""
-        send(self.producer(topic, enable_idempotence=False, linger_ms=1000, compression_type="zstd"), topic, words, partition)
-
-    def values(self, topic: str) -> dict[int, str]:
-        return {offset: record[1].decode() for (index, offset), record in read(self.address, topic).items() if index == 0}
-
-    def position(self, group: str, topic: str, commit: int | None = None) -> tuple[int, str]:
-        consumer = consumer_of(self.address, group)
-        found = consumer.committed([TopicPartition(topic, 0)], left())[0]
-        if commit is not None:
-            consumer.commit(offsets=[TopicPartition(topic, 0, commit, "text")], asynchronous=False)
-        consumer.close()
-        return found.offset, found.metadata
-
-    def delete_before(self, topic: str, offset: int) -> None:
-        plan = json.dumps({"version": 1, "partitions": [{"topic": topic, "partition": 0, "offset": offset}]})
-        output_of(BINARY, "records", "--offset-json-file", "/dev/stdin", "--bootstrap-server", self.address, stdin=plan)
-
-    def doctor(self) -> str:
-        return subprocess.run([BINARY, "doctor", "--bootstrap-server", self.address], capture_output=True, text=True, check=False).stdout
-
-    def mirror_in_console(self, topic: str) -> Any:
-        return json.loads(get(f"{self.console}/api/topic?topic={topic}", {"X-Millrace-Console": "1"}))["mirror"]
-
-
-def send(producer: Producer, topic: str, words: str, partition: int = 0) -> None:
-    errors: list[object] = []
-    for word in words.split():
-        producer.produce(topic, word, word, partition, headers=[("a", word)], on_delivery=lambda error, _: errors.append(error))
-    assert producer.flush(left()) == 0 and not any(errors), errors
-
-
-def get(url: str, headers: dict[str, str]) -> str:
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    return str(opener.open(urllib.request.Request(url, headers=headers), timeout=left()).read().decode())
-
-
-def metrics(address: str) -> str:
-    return get(f"http://{address}/metrics", {})
-
-
-def mirror_of(old: Site, new: Site, name: str, *lines: str, user: str = "mirror") -> Mirror:
-    """A mirror of the topics whose names begin with its own."""
-    login = ["security.protocol=SASL_PLAINTEXT", "sasl.mechanism=PLAIN", f'sasl.jaas.config={JAAS} username="{user}" password="secret";']
-    logins = [f"{side}.{line}" for side in ("source", "target") for line in login]
-    return Mirror(Path(new.folder) / f"{name}.properties", old.login, new.login, f"topics={name}.*", "interval.ms=500", *logins, *lines)
-
-
-def copied(old: Site, new: Site, name: str, words: str, *lines: str, **settings: object) -> Mirror:
-    """A running mirror of one new topic."""
-    old.create(name, 1, **settings)
-    old.write(name, words)
-    mirror = mirror_of(old, new, name, *lines)
-    mirror.start()
-    mirror.do("wait")
-    return mirror
+from single_broker import BINARY, exchange
 
 
 def bad_input_creates_nothing(old: Site, new: Site) -> None:
@@ -378,26 +277,70 @@ def a_stalled_target_bounds_the_buffers(old: Site, new: Site) -> None:
     mirror.stop()
 
 
-CASES = [bad_input_creates_nothing, a_move_and_the_return, a_failover_needs_no_source, two_clusters_swap, a_source_overtakes_and_is_replaced,
-         no_gate_passes_what_was_not_copied, a_compacted_mirror_becomes_stale, a_mirror_is_erased_saved_and_restored,
-         a_stalled_target_bounds_the_buffers, the_console_shows_a_mirror, only_copied_rights_are_removed]
+def the_unit_runs_a_mirror_with_tls_and_a_token(old: Site, new: Site) -> None:
+    old.create("unit", 1)
+    old.write("unit", "a b")
+    lines = ["topics=unit", "interval.ms=500", f"target.bootstrap.servers={new.secure}"]
+    for side, site in (("source", old), ("target", new)):
+        site.do(f"configs --alter --user mirror --add-config SCRAM-SHA-256=[password={side}]")
+        lines += [f"{side}.{line}" for line in (
+            "security.protocol=SASL_SSL", "sasl.mechanism=SCRAM-SHA-256", f'sasl.jaas.config={SCRAM} username="mirror" password="{side}";',
+            "ssl.truststore.type=PEM", f"ssl.truststore.location={site.certificate}")]
+    file = Path(new.folder, "unit.properties")
+    Mirror(file, old.secure, new.secure, *lines, f"source.ssl.truststore.location={new.certificate}").refuses("certificate", "run")
+    mirror = Mirror(file, old.secure, new.secure, *lines)
+    address = f"127.0.0.1:{free_port()}"
+    line = re.findall(r"^ExecStart=(.*)", Path(TOP, "deploy/debian/millrace-mirror@.service").read_text(), re.M)[0]
+    words = {"/usr/bin/millrace": [BINARY], "/etc/millrace/mirrors/%i.properties": [str(file)], "$OPTIONS": ["--metrics", address]}
+    command = [part for word in line.split() for part in words.get(word, [word])]
+    with open(file.with_suffix(".output"), "w") as log:
+        mirror.running.append(begin(command, stdout=log, stderr=log, cwd="/", env={"MILLRACE_HTTP_TOKEN": "sesame"}))
+    mirror.do("wait")
+    assert read(new.address, "unit") == read(old.address, "unit")
+    assert get(f"http://{address}/health", {}) == "ok\n" and 'topic="unit"' in get(f"http://{address}/metrics", {"Authorization": "Bearer sesame"})
+    for headers in ({}, {"Authorization": "Bearer sesam"}):
+        try:
+            raise AssertionError(get(f"http://{address}/metrics", headers))
+        except urllib.error.HTTPError as error:
+            assert error.code == 401
+    mirror.stop()
 
 
-def main(folder: Path) -> None:
-    old = Site(folder / "old", "b2xkb2xkb2xkb2xkb2xkbw")
-    new = Site(folder / "new", "bmV3bmV3bmV3bmV3bmV3bg")
-    old.wait_serving()
-    new.wait_serving()
-    old.grant("mirror", "Read DescribeConfigs", "--topic *")
-    old.grant("mirror", "Describe", "--group *")
-    new.grant("mirror", "Alter", "--cluster")
-    new.grant("mirror", "Create Read Write Delete Alter AlterConfigs", "--topic *")
-    new.grant("mirror", "Read", "--group *")
-    cases = [case for case in CASES if any(word in case.__name__ for word in sys.argv[1:] or [""])]
-    for case in cases:
-        case(old, new)
-        say(case.__name__)
-    print(f"test result: ok. {len(cases)} passed; 0 failed")
+def a_tier_is_copied_into_a_tier(old: Site, new: Site) -> None:
+    def is_only_in_tier(site: Site) -> bool:
+        return site.do("get-offsets --topic tier --time earliest-local") == "tier:0:12\n"
+
+    old.create("tier", 1, remote_storage_enable="true", local_retention_ms=1, segment_bytes=1 << 20)
+    writer = old.producer("tier", transactional_id="tier")
+    for end in (writer.commit_transaction, writer.abort_transaction, writer.commit_transaction):
+        writer.begin_transaction()
+        send(writer, "tier", " ".join(os.urandom(50_000).hex() for _ in range(3)))
+        end(left())
+    until("the source has no local record", lambda: is_only_in_tier(old))
+    mirror = mirror_of(old, new, "tier", "topic.remote.storage.enable=true", "topic.local.retention.ms=1")
+    mirror.start()
+    mirror.do("wait")
+    mirror.stop()
+    until("the copy has no local record", lambda: is_only_in_tier(new))
+    mirror.do("promote", "--topic", "tier", *QUIET)
+    assert read(new.address, "tier", "read_uncommitted") == read(old.address, "tier") and list(new.values("tier")) == [0, 1, 2, 8, 9, 10]
 
 
-in_folder(main, 300)
+def no_marker_or_dead_letter_takes_an_offset(old: Site, new: Site) -> None:
+    mirror = copied(old, new, "dlq.work", "a", "topic.errors.deadletterqueue.group.enable=true")
+    mirror.stop()
+    abort = f"transactions --bootstrap-server {new.address} abort --topic dlq.work --partition 0 --producer-id 7 --producer-epoch 0 --coordinator-epoch 0"
+    assert "an invalid topic" in (said := output_of(BINARY, *abort.split(), status=1)), said
+    new.do("queue create work --partitions 1")
+    new.write("work", "job")
+    new.do("console-share-consumer --group work --topic work --reject --max-messages 1")
+    until("the letter waits", lambda: "the topic is a mirror" in Path(new.folder, "output").read_text())
+    assert mirror.do("promote", "--topic", "dlq.work", *QUIET)["partitions"][0]["cut"] == 1
+    until("the letter is written", lambda: new.values("dlq.work") == {0: "a", 1: "job"})
+    output_of(BINARY, *abort.split())
+
+
+run_cases([bad_input_creates_nothing, a_move_and_the_return, a_failover_needs_no_source, two_clusters_swap, a_source_overtakes_and_is_replaced,
+           no_gate_passes_what_was_not_copied, a_compacted_mirror_becomes_stale, a_mirror_is_erased_saved_and_restored,
+           a_stalled_target_bounds_the_buffers, the_console_shows_a_mirror, the_unit_runs_a_mirror_with_tls_and_a_token,
+           a_tier_is_copied_into_a_tier, no_marker_or_dead_letter_takes_an_offset, only_copied_rights_are_removed])

@@ -1,18 +1,15 @@
 //! The command line of `millrace mirror`, and its file.
 
+mod http;
 mod print;
 
 use std::collections::BTreeMap;
-use std::future::{pending, ready};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
-use axum::routing::get;
 use clap::{Args, Subcommand};
 use millrace_client::ClusterClient;
-use millrace_host::http::HttpListener;
 use millrace_tools::connect::Bootstrap;
 use millrace_tools::failure::Failure;
 use millrace_tools::output::Output;
@@ -20,7 +17,7 @@ use millrace_tools::properties::GivenProperties;
 use millrace_tools::stop::Stop;
 
 use crate::commands::{self, Order};
-use crate::limits::{HTTP, REQUEST_TIMEOUT_MS};
+use crate::limits::REQUEST_TIMEOUT_MS;
 use crate::mirror::Mirror;
 use crate::process::Process;
 use crate::settings::Settings;
@@ -47,7 +44,7 @@ enum Verb {
     Run {
         #[command(flatten)]
         file: File,
-        /// Serve /metrics and /health at this address
+        /// Serve /metrics and /health at this address; with `MILLRACE_HTTP_TOKEN` set, /metrics needs that bearer token
         #[arg(long, value_name = "HOST:PORT")]
         metrics: Option<String>,
     },
@@ -71,16 +68,31 @@ enum Verb {
         /// How long the source must have taken no record
         #[arg(long, value_name = "MS", default_value_t = 5_000)]
         quiet_ms: u32,
-        /// Also promote compacted topics that may lack a tombstone
+        /// Also promote topics that may lack a tombstone, or lack old records of the source
         #[arg(long)]
         force: bool,
     },
     /// Let topics take records here at once, without the source and what was not copied
     Failover(Change),
     /// Make topics that exist here mirrors; they refuse producers from then on
-    Adopt(Change),
+    Adopt {
+        #[command(flatten)]
+        change: Change,
+        /// Call a swap off: the topics take records here again, unless the source has promoted its own
+        #[arg(long)]
+        undo: bool,
+        /// Go on although the source keeps fewer records, or its mirror is not ready for a swap
+        #[arg(long, conflicts_with = "undo")]
+        force: bool,
+    },
     /// Write the new records of promoted topics to the source, with the positions of groups
-    Return(Change),
+    Return {
+        #[command(flatten)]
+        change: Change,
+        /// Also return compacted topics that may have dropped a tombstone
+        #[arg(long)]
+        force: bool,
+    },
 }
 
 #[derive(Args, Debug)]
@@ -153,14 +165,18 @@ async fn execute(verb: &Verb, output: Output) -> Result<(), Failure> {
             mirror.here.look_up(&[]).await?;
             print::failed_over(output, &commands::failover(&mirror, &change.order()?).await?);
         }
-        Verb::Adopt(change) => print::adopted(
-            output,
-            &commands::adopt(&*change.file.open_both().await?, &change.order()?).await?,
-        ),
-        Verb::Return(change) => {
+        Verb::Adopt { change, undo: true, .. } => {
+            let mirror = change.file.open_both().await?;
+            print::reopened(output, &Box::pin(commands::undo(&mirror, &change.order()?)).await?);
+        }
+        Verb::Adopt { change, force, .. } => {
+            let mirror = change.file.open_both().await?;
+            print::adopted(output, &commands::adopt(&mirror, &change.order()?, *force).await?);
+        }
+        Verb::Return { change, force } => {
             let mirror = change.file.open_both().await?;
             let (partitions, groups) =
-                Box::pin(commands::give_back(&mirror, &change.order()?)).await?;
+                Box::pin(commands::give_back(&mirror, &change.order()?, *force)).await?;
             print::returned(output, &partitions, &groups);
         }
     }
@@ -176,7 +192,7 @@ async fn serve(mirror: &Arc<Mirror>, metrics: Option<&str>) -> Result<(), Failur
     let stop = Stop::on_signal();
     let process = Arc::new(Process::new(mirror));
     if let Some(address) = metrics {
-        serve_metrics(mirror, process.clone(), address).await?;
+        http::serve(mirror, process.clone(), address).await?;
     }
     let running = async {
         for note in commands::check_start(mirror).await? {
@@ -188,28 +204,6 @@ async fn serve(mirror: &Arc<Mirror>, metrics: Option<&str>) -> Result<(), Failur
     };
     stop.or(Box::pin(running)).await?;
     process.leave().await;
-    Ok(())
-}
-
-async fn serve_metrics(
-    mirror: &Mirror,
-    process: Arc<Process>,
-    address: &str,
-) -> Result<(), Failure> {
-    let host = mirror.host();
-    let parts =
-        address.trim().rsplit_once(':').and_then(|(name, port)| Some((name, port.parse().ok()?)));
-    let (name, port) = parts.ok_or_else(|| {
-        Failure::new(format!("--metrics is '{address}'; write HOST:PORT, such as 127.0.0.1:9405"))
-    })?;
-    let socket = host.network.listen(name.trim_matches(['[', ']']), port).await;
-    let socket = socket.map_err(|error| {
-        Failure::new(format!("cannot listen at {address}: {error}; give --metrics another address"))
-    })?;
-    let routes = Router::new()
-        .route("/metrics", get(move || ready(process.metrics())))
-        .route("/health", get(|| ready("ok\n")));
-    host.tasks.spawn(HttpListener::new(socket, HTTP).serve(routes, host.tasks.clone(), pending()));
     Ok(())
 }
 

@@ -7,6 +7,8 @@ mod failover;
 mod give_back;
 mod order;
 mod promote;
+mod retention;
+mod swap;
 mod wait;
 
 pub use adopt::adopt;
@@ -16,4 +18,5 @@ pub use failover::failover;
 pub(crate) use give_back::{Returned, give_back};
 pub use order::{Cut, Order};
 pub use promote::promote;
+pub(crate) use swap::undo;
 pub use wait::wait;

@@ -17,8 +17,14 @@ use crate::side::Side;
 
 /// The key of a [`TopicNote`] has this before the topic's name here.
 pub const TOPICS: &str = "topic/";
-/// The key of the note with the errors of the manager's last round.
-pub const PROBLEMS: &str = "problems";
+/// The keys of the notes of copied ACLs begin with this.
+pub const ACLS: &str = "acl/";
+/// The keys of the notes of copied quotas begin with this.
+pub const QUOTAS: &str = "quota/";
+/// The key of the note which says that ACLs and quotas no longer follow.
+pub const RIGHTS_ENDED: &str = "rights-ended";
+/// The key of the note with sentences on chosen topics that are not copied.
+pub const LEFT_OUT: &str = "left-out";
 
 /// Small segments keep the notes quick to read, whatever the cluster's defaults are.
 const TOPIC_SETTINGS: [(&str, &str); 5] = [
@@ -39,14 +45,20 @@ pub struct TopicNote {
     pub origin: String,
     /// Whether it had records before it became a mirror.
     pub is_adopted: bool,
+    /// The source's log starts at the adoption. Only retention deletes the records before them.
+    pub kept_before: Vec<i64>,
     /// Where the source's records end in each partition. Empty before a promotion or failover.
     pub cuts: Vec<i64>,
+    /// When the cuts were noted.
+    pub cut_ms: i64,
     /// Where the topic's own records begin in each partition. Empty without a failover.
     pub gap_ends: Vec<i64>,
     /// Whether `return` has begun to write to the source.
     pub is_returned: bool,
     /// Whether `return` has finished.
     pub is_back: bool,
+    /// Where the records that `return` has brought to the source end in each partition here.
+    pub returned_ends: Vec<i64>,
 }
 
 /// New values of notes. A note without a value is removed.

@@ -21,6 +21,7 @@ mod limits;
 mod manager;
 mod metrics;
 mod mirror;
+mod opposite;
 mod process;
 mod settings;
 mod side;

@@ -10,8 +10,9 @@ pub use millrace_tools::mirror_notes::FAILOVER_GAP;
 /// The fetched bytes that a process holds. Each is also in a converted batch and in a request, so the
 /// buffers take three times as much. That leaves a quarter of 256 MiB for comparisons.
 pub const FETCHED_BYTES: usize = 64 << 20;
-/// The bytes of one fetch. One lane then copies 80 MB/s at most if a round trip takes 100 ms.
-pub const FETCH_BYTES: i32 = 8 << 20;
+/// The bytes of one fetch. One lane then copies 40 MB/s at most if a round trip takes 100 ms. Larger
+/// buffers cost both clusters and the process more page faults.
+pub const FETCH_BYTES: i32 = 4 << 20;
 /// The part of one partition that follows, so that a burst leaves room for other partitions.
 pub const FOLLOWING_BYTES: i32 = 1 << 20;
 /// The connections to each source broker for partitions that are behind.
@@ -24,6 +25,10 @@ pub const COMPARED_BYTES: i32 = 64 << 10;
 pub const MAX_EMPTY_BATCHES: usize = 1_000;
 /// How long a broker may hold the fetch of a comparison, while it loads records from its tier.
 pub const READ_WAIT_MS: i32 = 250;
+/// How often such a fetch is repeated while a quota leaves its answer empty.
+pub const THROTTLED_READS: usize = 100;
+/// The longest pause between two of them.
+pub const MAX_THROTTLE: Duration = Duration::from_secs(1);
 /// Comparisons, creations or groups that are under way at one time.
 pub const CONCURRENCY: usize = 16;
 /// The groups whose positions are noted by one write.
@@ -34,6 +39,8 @@ pub const POSITIONS_PER_COMMIT: usize = 200;
 pub const NOTED_POSITIONS: usize = 4;
 /// The topics whose settings one round compares.
 pub const SETTINGS_PER_ROUND: usize = 200;
+/// The topics that are left out and that the notes name.
+pub const NOTED_LEFT_OUT: usize = 100;
 /// The size at which the notes of one write begin another batch.
 pub const NOTE_BATCH_BYTES: usize = 512 << 10;
 /// How often a write of notes is decided anew because another process was quicker.

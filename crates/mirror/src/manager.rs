@@ -12,12 +12,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
 use millrace_host::{Mutex, log_limited};
-use millrace_tools::mirror_notes::{Notes, PARTITIONS, PartitionNote};
+use millrace_tools::mirror_notes::{Notes, PARTITIONS, PROBLEMS, PartitionNote};
 use tokio::sync::Notify;
 
 use self::agreement::Agreement;
 use crate::error::{Error, Result};
-use crate::journal::{Changes, PROBLEMS};
+use crate::journal::{Changes, LEFT_OUT};
+use crate::limits::NOTED_LEFT_OUT;
 use crate::mirror::{Mirror, Offer, Survey, Topic, available, partitions_of};
 use crate::side::Bound;
 
@@ -88,6 +89,7 @@ impl Manager {
                 return Ok(vec![Err(error), Box::pin(positions::renew(mirror, &survey)).await]);
             }
         };
+        let has_rights = Box::pin(access::are_following(mirror, &survey, &offer)).await?;
         let agreed = Box::pin(known.renew(mirror, &survey, &offer)).await;
         let mut outcomes = vec![
             Box::pin(positions::follow(mirror, &survey, &offer, &agreed)).await,
@@ -97,26 +99,43 @@ impl Manager {
             Box::pin(self.forget_deleted(&survey)).await,
         ];
         *self.agreement.lock() = agreed;
-        // After the last promotion the rights are this cluster's own.
-        if survey.topics.is_empty() || survey.topics.iter().any(Topic::is_copied) {
+        if has_rights {
             outcomes.push(Box::pin(access::follow_acls(mirror)).await);
             outcomes.push(Box::pin(access::follow_quotas(mirror)).await);
         }
+        outcomes.push(Box::pin(self.note_left_out(&survey, &offer)).await);
         Ok(outcomes)
     }
 
+    /// Notes the chosen topics that are not copied, for a failover. The first is an error of the round.
+    async fn note_left_out(&self, survey: &Survey, offer: &Offer) -> Result<()> {
+        let left_out = self.mirror.left_out(survey, offer).await;
+        let left_out = BTreeMap::from_iter(left_out.into_iter().take(NOTED_LEFT_OUT));
+        let mut decide = |notes: &Notes, changes: &mut Changes| {
+            if notes.get::<BTreeMap<String, String>>(LEFT_OUT).unwrap_or_default() != left_out {
+                changes.put(LEFT_OUT.to_owned(), &left_out);
+            }
+        };
+        self.mirror.journal.update(&mut decide).await?;
+        left_out.into_values().next().map_or(Ok(()), |why| Err(Error::refusal(why)))
+    }
+
     async fn report_stranded(&self, survey: &Survey, offer: &Offer) -> Result<()> {
-        let found = stranded(&self.mirror, &survey.topics, offer).await?;
+        let mirror = &*self.mirror;
+        let mut found = stranded(mirror, &survey.topics, offer).await?;
+        let back = Vec::from_iter(survey.topics.iter().filter(|topic| topic.note.is_back).cloned());
+        let places = available(mirror.places_here(&back));
+        let (ends, _) = mirror.here.offsets(&places, Bound::HighWatermark).await;
+        for topic in &back {
+            found.extend(topic.taken_since_return(&ends).map(|count| (topic.name.clone(), count)));
+        }
         let mut report = self.report.lock();
-        for (topic, count) in &found {
+        for one in &survey.topics {
+            let topic = &one.name;
+            let count = found.get(topic).unwrap_or(&0);
             if count > report.stranded.get(topic).unwrap_or(&0) {
-                log_limited!(
-                    warn,
-                    topic,
-                    topic,
-                    "{count} records are stranded at the source behind the cut; move its \
-                     producers here"
-                );
+                let sentence = one.stranding(*count);
+                log_limited!(warn, topic, topic, "{sentence}");
             }
         }
         report.stranded = found;
@@ -170,7 +189,15 @@ pub async fn stranded(
     offer: &Offer,
 ) -> Result<BTreeMap<String, i64>> {
     let mut promoted = Vec::from_iter(topics.iter().filter(|topic| !topic.is_mirror).cloned());
-    promoted.retain(|topic| !topic.note.is_returned && offer.origin_of(topic).is_some());
+    promoted
+        .retain(|topic| !topic.note.is_returned && offer.topics.contains_key(&topic.source_name));
+    for topic in &mut promoted {
+        topic.partitions = offer.topics[&topic.source_name].partitions.len() as i32;
+        // A forgotten producer may have made the topic anew.
+        if offer.origin_of(topic).is_none() {
+            topic.note.cuts.clear();
+        }
+    }
     let names = Vec::from_iter(promoted.iter().map(|topic| topic.source_name.clone()));
     // After a swap, the source's later records are copies of ours.
     let swapped = mirror.source.mirrors_among(&names, None).await?;

@@ -18,7 +18,10 @@ const METRICS: [(&str, &str); 9] = [
     ("skipped_offsets_total", "Offsets that the source deleted before they were copied."),
     ("partitions", "Partitions by state."),
     ("stale_partitions", "Compacted partitions that may lack a tombstone."),
-    ("stranded_records", "Offsets that the source has behind the cut of a promoted topic."),
+    (
+        "stranded_records",
+        "Offsets that the source took after a promotion, or this cluster after a return.",
+    ),
     (
         "failed_rounds_total",
         "Rounds in which topics, positions, ACLs or quotas were not all copied.",

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use millrace_client::{ClusterClient, NewTopic, TopicMetadata};
 use millrace_host::Host;
+use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{ErrorCode, MirrorOf, TopicId};
 use millrace_protocol::batch::restored::MIRROR_ACKS;
 use millrace_tools::topic_filter::TopicFilter;
@@ -13,7 +14,7 @@ use millrace_tools::topic_filter::TopicFilter;
 use crate::error::{Error, Result};
 use crate::journal::{Journal, TopicNote};
 use crate::settings::{Settings, is_internal};
-use crate::side::{Place, Side, value_of};
+use crate::side::{Offsets, Place, Side, value_of};
 
 const POLICY: &str = "cleanup.policy";
 pub const TOMBSTONES: &str = "delete.retention.ms";
@@ -55,6 +56,8 @@ pub struct Survey {
 pub struct Offer {
     pub cluster: String,
     pub topics: BTreeMap<String, Arc<TopicMetadata>>,
+    /// The chosen topics that are left out, since they would be copied in a circle.
+    pub echoes: Vec<String>,
 }
 
 impl Topic {
@@ -73,6 +76,26 @@ impl Topic {
         self.is_mirror && !self.note.has_gap()
     }
 
+    /// How many offsets it has taken since its `return`, if its logs have these ends.
+    pub fn taken_since_return(&self, ends: &Offsets) -> Option<i64> {
+        let returned = &self.note.returned_ends;
+        let counts = (0..self.partitions).filter_map(|index| {
+            let end = ends.get(&(self.name.clone(), index))?;
+            Some((end - returned.get(index as usize).unwrap_or(&0)).max(0))
+        });
+        (self.note.is_back && !returned.is_empty()).then(|| counts.sum())
+    }
+
+    /// The sentence on so many records that the cluster of its applications lacks.
+    pub fn stranding(&self, count: i64) -> String {
+        let place = if self.note.is_back {
+            "here, written after the return; move its producers to the source"
+        } else {
+            "at the source behind the cut; move its producers here"
+        };
+        format!("{count} records are stranded {place}")
+    }
+
     /// Where the source's records end in a partition that is no longer copied.
     pub fn cut(&self, index: i32) -> Option<i64> {
         self.note.cuts.get(index as usize).copied().filter(|_| !self.is_copied())
@@ -80,6 +103,11 @@ impl Topic {
 }
 
 impl Offer {
+    /// Why the source's topic of that name is not the one that `topic` follows.
+    pub fn replacement_of(&self, topic: &Topic) -> Option<String> {
+        topic.replacement(&self.cluster, self.topics.get(&topic.source_name)?.id)
+    }
+
     /// The topic that `topic` follows, unless it is gone or was replaced.
     pub fn origin_of(&self, topic: &Topic) -> Option<&TopicMetadata> {
         let found = self.topics.get(&topic.source_name)?;
@@ -163,10 +191,30 @@ impl Mirror {
             .source
             .ask("list the topics", self.source.client.find_topics(prefix, &choice))
             .await?;
-        Ok(Offer {
-            cluster,
-            topics: listed.into_iter().map(|topic| (topic.name.clone(), topic)).collect(),
-        })
+        let topics = listed.into_iter().map(|topic| (topic.name.clone(), topic)).collect();
+        let mut offer = Offer { cluster, topics, echoes: Vec::new() };
+        if !self.settings.prefix.is_empty() {
+            Box::pin(self.drop_echoes(&mut offer)).await?;
+        }
+        Ok(offer)
+    }
+
+    /// Leaves out the source's mirrors that come from this cluster, or have passed this mirror before. Mirrors
+    /// with prefixes in a circle would otherwise make topics without end.
+    async fn drop_echoes(&self, offer: &mut Offer) -> Result<()> {
+        let own = self.here.look_up(&[]).await?;
+        let names = Vec::from_iter(offer.topics.keys().cloned());
+        for (name, settings) in self.source.settings(&names, &[MirrorOf::SETTING], None).await? {
+            let origin = value_of(&settings, MirrorOf::SETTING).and_then(MirrorOf::parse);
+            let Some(origin) = origin else { continue };
+            // Clusters from one image may share their id.
+            let is_own = origin.cluster == own && own != offer.cluster;
+            if is_own || name.contains(&self.settings.prefix) {
+                offer.topics.remove(&name);
+                offer.echoes.push(name);
+            }
+        }
+        Ok(())
     }
 
     /// The names at the source of the topics that are still to be created here (MIRROR-11).
@@ -193,6 +241,10 @@ impl Mirror {
         let copied = BTreeSet::from_iter(
             survey.topics.iter().map(|topic| &topic.source_name).chain(&missing),
         );
+        let notes = self.journal.known().await;
+        let was_adopted = |name: &str| {
+            notes.get::<TopicNote>(&TopicNote::key(name)).is_some_and(|note| note.is_adopted)
+        };
         let left = offer.topics.keys().filter(|name| !copied.contains(name)).map(|name| {
             let name = self.settings.name_here(name);
             let why = match survey.others.get(&name) {
@@ -200,6 +252,15 @@ impl Mirror {
                     "it belongs to the mirror {other}; set name={other} if this is that \
              mirror's file"
                 ),
+                Some(None) if was_adopted(&name) => {
+                    "its adoption was undone or interrupted; adopt it again, stop this mirror"
+                        .to_owned()
+                }
+                Some(None) if name == SCHEMAS => {
+                    "this cluster has its own, whose ids name other schemas; readers of copied \
+                     records need the source's registry, so remove an unused registry here"
+                        .to_owned()
+                }
                 Some(None) => {
                     "this cluster has an ordinary topic of that name; delete that if it was \
              made by mistake"

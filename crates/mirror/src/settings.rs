@@ -9,6 +9,7 @@ use millrace_protocol::hash::murmur2;
 use millrace_tools::mirror_notes::TOPIC_PREFIX;
 use millrace_tools::topic_filter::TopicFilter;
 
+use crate::core::topic_settings::LIMITS;
 use crate::error::{Error, Result};
 use crate::limits::{INTERVAL_MS, INTERVALS_MS, MAX_NAME_BYTES, Times};
 
@@ -89,6 +90,12 @@ impl Settings {
         if settings.prefix.is_empty() && !given.contains_key("groups") {
             settings.set("groups", "(?s).*")?;
         }
+        // The source's other limit would delete what this retention is to keep.
+        if settings.has_own_retention() {
+            for key in LIMITS {
+                settings.overrides.entry(key.to_owned()).or_insert_with(|| "-1".to_owned());
+            }
+        }
         Ok(settings)
     }
 
@@ -143,6 +150,11 @@ impl Settings {
     /// Whether the positions of this group are to be copied.
     pub(crate) fn has_group(&self, id: &str) -> bool {
         self.groups.as_ref().is_some_and(|groups| groups.matches(id))
+    }
+
+    /// Whether ACLs or quotas are to be copied.
+    pub(crate) fn copies_rights(&self) -> bool {
+        self.copies_acls || self.copies_quotas
     }
 
     /// The name here of a topic of the source.

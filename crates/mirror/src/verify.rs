@@ -10,6 +10,7 @@ use crate::core::compare::Tail;
 use crate::error::{Error, Result};
 use crate::limits::{COMPARED_BYTES, MAX_EMPTY_BATCHES};
 use crate::mirror::{Mirror, Topic};
+use crate::opposite;
 use crate::side::{Bound, CONSUMER, INSPECTOR, Place};
 
 /// The two logs of a partition.
@@ -116,7 +117,10 @@ async fn compare(mirror: &Mirror, topic: &Topic, logs: &mut Logs) -> Result<Opti
             }
         }
         (None, None) if topic.note.is_adopted && tail.has_records() => {
-            return Ok(Some(format!("the source lacks the last records before offset {end}")));
+            // A source that had copied this whole log may have compacted its last records since.
+            let cut = Box::pin(opposite::cut(mirror, &logs.there, &logs.here)).await?;
+            let lacks = format!("the source lacks the last records before offset {end}");
+            return Ok((cut != Some(end)).then_some(lacks));
         }
         (None, _) => {}
     }

@@ -19,6 +19,8 @@ pub const TOPIC_PREFIX: &str = "_mirror-";
 pub const PROCESSES: &str = "process/";
 /// The key of a [`PartitionNote`] has this before `TOPIC-ID/INDEX`.
 pub const PARTITIONS: &str = "partition/";
+/// The key of the note with the errors of the manager's last round.
+pub const PROBLEMS: &str = "problems";
 /// The offsets that a failover leaves to records which it does not know of.
 pub const FAILOVER_GAP: i64 = 1_000_000_000;
 
@@ -66,6 +68,8 @@ pub struct PartitionNote {
     pub skipped: i64,
     /// The mirror has all that the source had at this time. At first, when the copy began.
     pub caught_up_ms: i64,
+    /// When a process first wrote the note. The lag counts from then until the source has answered.
+    pub first_noted_ms: i64,
     /// Whether the first copy is complete.
     pub was_caught_up: bool,
     /// A process writes the note anew before this time.
@@ -128,8 +132,9 @@ impl PartitionNote {
 
     /// The time since the partition was caught up; 0 while it follows, and before its first note.
     pub fn lag_ms(&self, now: Timestamp) -> i64 {
-        let is_behind = self.state != State::Following && self.caught_up_ms > 0;
-        if is_behind { now.get().saturating_sub(self.caught_up_ms).max(0) } else { 0 }
+        let since = if self.caught_up_ms > 0 { self.caught_up_ms } else { self.first_noted_ms };
+        let is_behind = self.state != State::Following && since > 0;
+        if is_behind { now.get().saturating_sub(since).max(0) } else { 0 }
     }
 }
 
@@ -231,6 +236,11 @@ impl Notes {
     pub fn processes(&self, now: Timestamp) -> usize {
         let notes = self.keys(PROCESSES).filter_map(|key| self.get::<ProcessNote>(key));
         notes.filter(|note| note.expires_ms >= now.get()).count()
+    }
+
+    /// The errors of the manager's last round; none if no process runs.
+    pub fn problems(&self, now: Timestamp) -> Vec<String> {
+        self.get(PROBLEMS).filter(|_| self.processes(now) > 0).unwrap_or_default()
     }
 
     /// How the topic with this id here is doing.

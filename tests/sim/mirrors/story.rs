@@ -38,8 +38,9 @@ const PROMOTE: Command<Vec<Cut>> =
     |mirror, order| Box::pin(async move { commands::promote(&mirror, &order, QUIET, false).await });
 const FAIL_OVER: Command<Vec<Cut>> =
     |mirror, order| Box::pin(async move { commands::failover(&mirror, &order).await });
-const ADOPT: Command<()> =
-    |mirror, order| Box::pin(async move { commands::adopt(&mirror, &order).await.map(drop) });
+const ADOPT: Command<()> = |mirror, order| {
+    Box::pin(async move { commands::adopt(&mirror, &order, false).await.map(drop) })
+};
 const WAIT: Command<()> =
     |mirror, order| Box::pin(async move { commands::wait(&mirror, &order, &[]).await.map(drop) });
 const WAIT_FOR_GROUP: Command<()> = |mirror, order| {

@@ -84,7 +84,7 @@ pub fn failed_over(output: Output, cuts: &[Cut]) {
     output.print(text, &json!({"partitions": cuts}));
     let rows = cuts.iter().map(|cut| {
         let until =
-            cut.complete_until_ms.map_or_else(|| "never".to_owned(), |ms| Timestamp(ms).to_utc());
+            cut.complete_until_ms.map_or_else(|| "-".to_owned(), |ms| Timestamp(ms).to_utc());
         vec![
             cut.topic.clone(),
             cut.partition.to_string(),
@@ -99,6 +99,12 @@ pub fn failed_over(output: Output, cuts: &[Cut]) {
         &["TOPIC", "PARTITION", "CUT", "NEXT-OFFSET", "NOT-COPIED", "COMPLETE-UNTIL"],
         rows.collect(),
     );
+    if cuts.iter().any(|cut| cut.complete_until_ms.is_none()) {
+        output.line(
+            "\nA partition without a time is not known to have finished its first copy, and \
+             may lack records of any age.",
+        );
+    }
 }
 
 pub fn adopted(output: Output, topics: &[String]) {
@@ -106,6 +112,11 @@ pub fn adopted(output: Output, topics: &[String]) {
     topics
         .iter()
         .for_each(|name| output.line(format!("Topic {name} is a mirror, and refuses producers.")));
+}
+
+pub fn reopened(output: Output, topics: &[String]) {
+    output.json(&json!({"topics": topics}));
+    topics.iter().for_each(|name| output.line(format!("Topic {name} takes records here again.")));
 }
 
 pub fn returned(output: Output, partitions: &[Returned], groups: &[String]) {

@@ -4,39 +4,54 @@ use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
 use millrace_client::admin::producers::TransactionFilter;
+use millrace_host::Mutex;
 use millrace_model::MirrorOf;
 use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
 use millrace_tools::mirror_notes::{Notes, PartitionNote};
 
 use super::check::check_clusters;
 use super::order::{self, Order};
+use super::{retention, swap};
 use crate::core::positions::GroupNote;
 use crate::error::{Error, Result};
 use crate::groups::{Groups, has_members};
-use crate::journal::{Changes, TopicNote};
+use crate::journal::{Changes, RIGHTS_ENDED, TopicNote};
 use crate::manager::access;
 use crate::mirror::{Mirror, Topic, all, partitions_of};
+use crate::opposite;
 use crate::side::{for_each, value_of};
-use crate::verify::verify;
+use crate::verify::{Logs, verify};
 
 /// The states of a transaction that will still write markers.
 const UNFINISHED: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
 
-/// Makes the chosen topics that both clusters have mirrors, and returns their names.
+/// Makes the chosen topics that both clusters have mirrors, and returns their names. If the source copies
+/// them from here, its mirror must be ready for a promotion. Nor may the source keep less than this
+/// cluster. `is_forced` skips both checks.
 ///
 /// # Errors
 /// If a topic belongs to another mirror or has too many partitions, or if the order's time is over.
-pub fn adopt<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Result<Vec<String>>> {
+pub fn adopt<'a>(
+    mirror: &'a Mirror,
+    order: &'a Order,
+    is_forced: bool,
+) -> BoxFuture<'a, Result<Vec<String>>> {
     Box::pin(async move {
         let mut patience = order.patience(mirror);
         patience.insist(|| check_clusters(mirror)).await?;
         let (topics, absent) = patience.insist(|| choose(mirror, order)).await?;
         patience.insist(|| check_registry(mirror, &topics)).await?;
-        patience.insist(|| check_histories(mirror, &topics)).await?;
+        let logs = patience.insist(|| check_histories(mirror, &topics)).await?;
         patience.insist(|| check_groups(mirror, &topics)).await?;
-        patience.insist(|| note_topics(mirror, &topics, &absent)).await?;
-        if !topics.is_empty() {
-            patience.insist(|| access::adopt(mirror)).await?;
+        if !is_forced {
+            let goals = Mutex::default();
+            patience.insist(|| swap::check_ready(mirror, order, &topics, &goals)).await?;
+            patience.insist(|| retention::check_adoption(mirror, &topics)).await?;
+        }
+        let topics = patience.insist(|| retention::protect(mirror, &topics)).await?;
+        patience.insist(|| note_topics(mirror, &topics, &absent, &logs)).await?;
+        if mirror.settings.copies_rights() {
+            patience.insist(|| note_rights(mirror, order, &topics)).await?;
         }
         patience.insist(|| order::switch(mirror, &topics, true)).await?;
         patience.insist(|| check_transactions(mirror, &topics)).await?;
@@ -45,13 +60,14 @@ pub fn adopt<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Result<V
     })
 }
 
-/// The topics to adopt, and the names of those that were promoted and then deleted here.
+/// The topics to adopt, and the names of those that are copied from their beginning.
 async fn choose(mirror: &Mirror, order: &Order) -> Result<(Vec<Topic>, Vec<String>)> {
     let offer = mirror.offer().await?;
     mirror.here.client.forget_topics();
     let survey = order.survey(mirror).await?;
     let mut absent = Vec::from_iter(mirror.left_out(&survey, &offer).await.into_keys());
     absent.retain(|name| order.has(name) && !survey.others.contains_key(name));
+    let missing = mirror.missing(&survey, &offer).await;
     let mut topics = survey.topics;
     topics.retain(|topic| topic.is_mirror);
     let mirrors = BTreeSet::from_iter(topics.iter().map(|topic| topic.name.clone()));
@@ -95,6 +111,11 @@ async fn choose(mirror: &Mirror, order: &Order) -> Result<(Vec<Topic>, Vec<Strin
             origin,
         });
     }
+    // The rights are adopted also if all topics are mirrors already, or were deleted after a failover.
+    if topics.is_empty() && mirror.settings.copies_rights() {
+        let names = missing.iter().map(|name| mirror.settings.name_here(name));
+        absent.extend(names.filter(|name| order.has(name)).chain(mirrors));
+    }
     if absent.is_empty() && order.check(mirror, &topics).is_err() {
         return Err(Error::refusal(
             "a --topic matches no ordinary topic that both clusters have and the \
@@ -122,15 +143,15 @@ async fn check_registry(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
 }
 
 /// Refuses a topic that would stop at once. A source that is a mirror itself may still lack records.
-async fn check_histories(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
+async fn check_histories(mirror: &Mirror, topics: &[Topic]) -> Result<Vec<Logs>> {
     let names = Vec::from_iter(topics.iter().map(|topic| topic.source_name.clone()));
     let following = mirror.source.mirrors_among(&names, None).await?;
     let mut partitions = partitions_of(topics);
     partitions.retain(|(topic, _)| !topic.is_mirror && !following.contains(&topic.source_name));
-    for logs in
-        all(for_each(&partitions, |(topic, index)| verify(mirror, topic, *index, None)).await)?
-    {
-        if let Some(why) = logs.divergence {
+    let compared =
+        all(for_each(&partitions, |(topic, index)| verify(mirror, topic, *index, None)).await)?;
+    for logs in &compared {
+        if let Some(why) = &logs.divergence {
             return Err(Error::refusal(format!(
                 "{} is no copy of the source ({why}); leave the topic out, or save what \
                  you need of it and delete it here",
@@ -138,7 +159,7 @@ async fn check_histories(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
             )));
         }
     }
-    Ok(())
+    Ok(compared)
 }
 
 /// A group that ran on in both clusters would count as moved, and never follow.
@@ -158,17 +179,44 @@ async fn check_groups(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
 }
 
 /// Replaces what is noted from an earlier time as a mirror.
-async fn note_topics(mirror: &Mirror, topics: &[Topic], absent: &[String]) -> Result<()> {
+async fn note_topics(
+    mirror: &Mirror,
+    topics: &[Topic],
+    absent: &[String],
+    logs: &[Logs],
+) -> Result<()> {
     mirror.open_journal().await?;
     let mut decide = |_: &Notes, changes: &mut Changes| {
-        absent.iter().for_each(|name| changes.remove(&TopicNote::key(name)));
+        for name in absent.iter().filter(|name| mirror.here.client.cached_topic(name).is_none()) {
+            changes.remove(&TopicNote::key(name));
+        }
         for topic in topics.iter().filter(|topic| !topic.is_mirror) {
             (0..topic.partitions)
                 .for_each(|index| changes.remove(&PartitionNote::key(topic.id, index)));
             changes.put(TopicNote::key(&topic.name), &topic.note);
         }
+        // A failover before the first fetch must leave its gap behind the source's offsets too.
+        for Logs { here, end, source_end, .. } in logs {
+            let note = PartitionNote { end: *end, source_end: *source_end, ..Default::default() };
+            changes.put(PartitionNote::key(here.id, here.index), &note);
+        }
+        changes.remove(RIGHTS_ENDED);
     };
     mirror.journal.update(&mut decide).await
+}
+
+/// Lets the rights follow that the source has or has had, and names the others.
+async fn note_rights(mirror: &Mirror, order: &Order, topics: &[Topic]) -> Result<()> {
+    let copied = opposite::copied_rights(mirror).await?;
+    if topics.is_empty() && copied.is_empty() {
+        return Ok(());
+    }
+    for own in access::adopt(mirror, &copied).await? {
+        (order.tell)(&format!(
+            "WARN: {own} is only in this cluster, and stays; remove it if the source has revoked it"
+        ));
+    }
+    Ok(())
 }
 
 /// Checks that no transaction will write a marker to the topics.
@@ -214,6 +262,8 @@ async fn note_positions(mirror: &Mirror, topics: &[Topic]) -> Result<()> {
             note.add(&found.here);
             changes.put(key, &note);
         }
+        // A manager may have noted this again before the topics were mirrors.
+        changes.remove(RIGHTS_ENDED);
     };
     mirror.journal.update(&mut decide).await
 }

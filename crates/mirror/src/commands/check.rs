@@ -4,9 +4,10 @@
 //! shows the right and changes nothing, also before its topic exists.
 
 use millrace_client::admin::configs::ConfigKind;
-use millrace_client::{BrokerNode, NewTopic};
+use millrace_client::{BrokerNode, NewTopic, TopicMetadata};
 use millrace_model::{ErrorCode, MirrorOf, Timestamp, TopicId, Uuid};
 use millrace_protocol::batch::{BatchBuilder, BatchError, BatchOptions};
+use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use millrace_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
@@ -24,7 +25,7 @@ use crate::groups::Groups;
 use crate::limits::SETTINGS_PER_ROUND;
 use crate::manager::topics::{Planned, plan};
 use crate::manager::{access, check_source};
-use crate::mirror::{Mirror, all, lacks_right};
+use crate::mirror::{Mirror, Offer, Survey, all, lacks_right};
 use crate::side::{CONSUMER, LAST_VERSION_WITH_NAMES, Place, Side, fetch_topics, for_each};
 
 const NO_PARTITION: i32 = i32::MAX;
@@ -56,7 +57,7 @@ pub async fn check(mirror: &Mirror) -> Result<Outlook> {
              Describe on the topics there",
         ));
     }
-    let mut notes = Vec::from_iter(mirror.left_out(&survey, &offer).await.into_values());
+    let mut notes = not_copied(mirror, &survey, &offer).await;
     let mut names = mirror.missing(&survey, &offer).await;
     for some in names.chunks(SETTINGS_PER_ROUND) {
         let planned = all(plan(mirror, &offer, some).await?)?;
@@ -71,8 +72,13 @@ pub async fn check(mirror: &Mirror) -> Result<Outlook> {
         survey.topics.iter().filter(|topic| topic.is_mirror).map(|topic| topic.source_name.clone()),
     );
     all(for_each(&names, |name| check_topic(mirror, name)).await)?;
+    notes.extend(fewer_replicas(mirror, &offer, &names).await?);
     let groups = Vec::from_iter(Groups::list(mirror, &[]).await?.there.into_keys());
     all(for_each(&groups, |id| check_group(mirror, id)).await)?;
+    if groups.is_empty() && settings.groups.is_some() {
+        let hint = "the source shows no group; if it has some, check groups, and Describe on them";
+        notes.push(hint.to_owned());
+    }
     for side in [source, here] {
         if settings.copies_acls {
             access::acls(side).await.map_err(|error| error.advise("acls=false leaves them out"))?;
@@ -108,7 +114,7 @@ pub async fn check_start(mirror: &Mirror) -> Result<Vec<String>> {
         let survey = mirror.survey().await?;
         let offer = mirror.offer().await?;
         check_source(&survey, &offer)?;
-        Ok::<_, Error>(Vec::from_iter(mirror.left_out(&survey, &offer).await.into_values()))
+        Ok::<_, Error>(not_copied(mirror, &survey, &offer).await)
     };
     match Box::pin(checked).await {
         Err(error) if error.is_temporary => Ok(vec![error.to_string()]),
@@ -159,6 +165,61 @@ pub async fn check_clusters(mirror: &Mirror) -> Result<()> {
         ));
     }
     Ok(())
+}
+
+/// Sentences on what the file chooses and the mirror does not copy.
+async fn not_copied(mirror: &Mirror, survey: &Survey, offer: &Offer) -> Vec<String> {
+    let mut notes = Vec::from_iter(mirror.left_out(survey, offer).await.into_values());
+    notes.extend(access::ended(mirror).await);
+    notes.extend(offer.echoes.iter().map(|name| {
+        format!(
+            "{name} is left out, since it is a mirror of this cluster or has the prefix already"
+        )
+    }));
+    notes
+}
+
+/// A sentence on those of the source's topics that have fewer replicas here, or will have.
+async fn fewer_replicas(
+    mirror: &Mirror,
+    offer: &Offer,
+    names: &[String],
+) -> Result<Option<String>> {
+    // A partition that is being moved has further replicas.
+    let factor =
+        |topic: &TopicMetadata| topic.partitions.iter().map(|one| one.replicas.len()).min();
+    let mut planned = None;
+    let mut fewer = Vec::new();
+    for origin in names.iter().filter_map(|name| offer.topics.get(name)) {
+        let name = mirror.settings.name_here(&origin.name);
+        let present = mirror.here.client.cached_topic(&name).and_then(|topic| factor(&topic));
+        if present.is_none() && planned.is_none() {
+            planned = planned_factor(mirror, &name).await?;
+        }
+        let both = present.or(planned).zip(factor(origin));
+        fewer.extend(both.filter(|(ours, theirs)| ours < theirs).map(|both| (name, both)));
+    }
+    Ok(fewer.first().map(|(name, (ours, theirs))| {
+        format!(
+            "{} topic(s) get fewer replicas than at the source, such as {name} with {ours} in \
+             place of {theirs}; set replication.factor in the mirror's file before they are created",
+            fewer.len()
+        )
+    }))
+}
+
+/// How many replicas a new mirror gets. It creates nothing.
+async fn planned_factor(mirror: &Mirror, name: &str) -> Result<Option<usize>> {
+    let Mirror { here, settings, .. } = mirror;
+    let topics = vec![CreatableTopic {
+        name: name.to_owned(),
+        num_partitions: 1,
+        replication_factor: settings.replication_factor.unwrap_or(-1),
+        ..Default::default()
+    }];
+    let request = CreateTopicsRequest { topics, validate_only: true, ..Default::default() };
+    let answer = here.ask("find the replication factor", here.client.call(&request)).await?;
+    Ok(answer.topics.first().and_then(|topic| usize::try_from(topic.replication_factor).ok()))
 }
 
 async fn validate(here: &Side, topic: &NewTopic) -> Result<()> {

@@ -7,9 +7,9 @@ use millrace_tools::mirror_notes::State;
 use serde::Serialize;
 
 use super::order::Order;
+use super::retention;
 use crate::error::Result;
 use crate::groups::{Groups, has_members};
-use crate::journal::PROBLEMS;
 use crate::limits::{CONCURRENCY, LONG_TRANSACTION_MS};
 use crate::manager;
 use crate::mirror::{Mirror, Survey, Topic, all, available};
@@ -73,10 +73,11 @@ pub async fn describe(mirror: &Mirror, order: &Order) -> Result<Description> {
         found.topics.push(row);
     }
     found.processes = mirror.journal.known().await.processes(mirror.journal.read_at());
-    if found.processes > 0 {
-        found
-            .problems
-            .extend(mirror.journal.known().await.get::<Vec<String>>(PROBLEMS).unwrap_or_default());
+    let mut noted = mirror.journal.known().await.problems(mirror.journal.read_at());
+    noted.retain(|problem| !found.problems.contains(problem));
+    found.problems.extend(noted);
+    if survey.topics.iter().any(Topic::is_copied) {
+        found.problems.extend(manager::access::ended(mirror).await);
     }
     for row in found
         .groups
@@ -106,6 +107,8 @@ async fn topic_row(
     let notes = mirror.journal.known().await;
     let status = notes.status(topic.id, mirror.journal.read_at());
     let name = &topic.name;
+    let stranded =
+        topic.taken_since_return(&live.ends).or_else(|| live.stranded.get(name).copied());
     let mut row = TopicRow {
         topic: name.clone(),
         state: match (topic.is_mirror, topic.note.has_gap()) {
@@ -119,7 +122,7 @@ async fn topic_row(
         partitions: topic.partitions,
         copied_percent: 100,
         skipped_offsets: status.skipped,
-        stranded_records: live.stranded.get(name).copied().unwrap_or(0),
+        stranded_records: stranded.unwrap_or(0),
         is_stale: status.is_stale,
         ..TopicRow::default()
     };
@@ -130,10 +133,7 @@ async fn topic_row(
         status.skipped > 0,
         &format!("the source deleted {} offsets before they were copied", status.skipped),
     );
-    tell(
-        row.stranded_records > 0,
-        &format!("{} records are stranded at the source behind the cut", row.stranded_records),
-    );
+    tell(row.stranded_records > 0, &topic.stranding(row.stranded_records));
     if !topic.is_mirror {
         return row;
     }
@@ -174,7 +174,12 @@ async fn ask_source(
     let mut left_out = mirror.left_out(survey, &offer).await;
     left_out.retain(|name, _| order.has(name));
     found.problems.extend(left_out.into_values());
-    let mirrors = Vec::from_iter(survey.topics.iter().filter(|topic| topic.is_mirror).cloned());
+    let mut mirrors = Vec::from_iter(survey.topics.iter().filter(|topic| topic.is_mirror).cloned());
+    mirrors.retain(|topic| {
+        let why = offer.replacement_of(topic);
+        found.problems.extend(why.iter().map(|why| format!("{}: {why}", topic.name)));
+        why.is_none()
+    });
     let mut places = available(mirror.places_there(&mirrors));
     (live.source_starts, _) = source.offsets(&places, Bound::Start).await;
     (live.source_ends, _) = source.offsets(&places, Bound::HighWatermark).await;
@@ -205,6 +210,9 @@ async fn ask_source(
             },
         );
     }
+    // Partitions without a leader have their own lines.
+    let lacking = retention::only_at_source(mirror, &mirrors).await.unwrap_or_default();
+    found.problems.extend(lacking.into_iter().filter(|one| one.is_lasting).map(|one| one.sentence));
     live.stranded = manager::stranded(mirror, &survey.topics, &offer).await?;
     let groups = Groups::list(mirror, &survey.topics).await?;
     let listed = Vec::from_iter(groups.there.values());

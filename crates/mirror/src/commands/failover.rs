@@ -1,5 +1,7 @@
 //! `failover`: mirrors become ordinary topics without their source, behind a gap (MIRROR-16).
 
+use std::collections::BTreeMap;
+
 use futures::future::BoxFuture;
 use millrace_client::admin::MAX_PARTITIONS_PER_REQUEST;
 use millrace_model::{Offset, Planted};
@@ -9,7 +11,7 @@ use millrace_tools::mirror_notes::Notes;
 use super::order::{self, Cut, Order};
 use crate::core::convert::failover_marker;
 use crate::error::Result;
-use crate::journal::{Changes, TopicNote};
+use crate::journal::{Changes, LEFT_OUT, TopicNote};
 use crate::limits::FAILOVER_GAP;
 use crate::mirror::{Mirror, Topic, all};
 use crate::side::{Bound, by_leader};
@@ -19,7 +21,16 @@ use crate::side::{Bound, by_leader};
 /// # Errors
 /// If the order matches no topic, or its time is over.
 pub fn failover<'a>(mirror: &'a Mirror, order: &'a Order) -> BoxFuture<'a, Result<Vec<Cut>>> {
-    Box::pin(async move { order.patience(mirror).insist(|| attempt(mirror, order)).await })
+    Box::pin(async move {
+        let cuts = order.patience(mirror).insist(|| attempt(mirror, order)).await?;
+        let left_out = mirror.journal.known().await.get::<BTreeMap<String, String>>(LEFT_OUT);
+        for name in left_out.unwrap_or_default().keys().filter(|name| order.has(name)) {
+            (order.tell)(&format!(
+                "WARN: topic {name} was no part of the mirror, and lacks the source's records"
+            ));
+        }
+        Ok(cuts)
+    })
 }
 
 /// A topic with a partition that has no leader holds up no other.
@@ -55,6 +66,7 @@ async fn leave_gaps(mirror: &Mirror, chosen: Vec<Topic>) -> Result<Vec<Topic>> {
                 rest.split_off(..topic.partitions as usize).unwrap_or_default(),
                 notes,
             );
+            topic.note.cut_ms = mirror.host().clock.wall().get();
             changes.put(TopicNote::key(&topic.name), &topic.note);
         }
     };

@@ -21,10 +21,10 @@ use crate::core::convert::{checked, in_current_format};
 use crate::core::positions::Positions;
 use crate::error::{Error, Result};
 use crate::groups::{self, Groups, Standing, has_members};
-use crate::journal::{Changes, TopicNote};
+use crate::journal::{Changes, RIGHTS_ENDED, TOPICS, TopicNote};
 use crate::limits::{FOLLOWING_BYTES, RETURNED_AT_ONCE};
 use crate::mirror::{Mirror, Topic, all, partitions_of};
-use crate::side::{Bound, CONSUMER, Place, Side};
+use crate::side::{Bound, CONSUMER, Place, Side, value_of};
 
 /// What became of one partition.
 #[derive(Serialize)]
@@ -66,11 +66,20 @@ struct Reader<'a> {
 }
 
 /// Returns the chosen topics. Its result also has the groups whose positions were translated.
-pub async fn give_back(mirror: &Mirror, order: &Order) -> Result<(Vec<Returned>, Vec<String>)> {
-    order.patience(mirror).insist(|| attempt(mirror, order)).await
+/// Compacted topics that may have dropped a tombstone need `is_forced`.
+pub async fn give_back(
+    mirror: &Mirror,
+    order: &Order,
+    is_forced: bool,
+) -> Result<(Vec<Returned>, Vec<String>)> {
+    order.patience(mirror).insist(|| attempt(mirror, order, is_forced)).await
 }
 
-async fn attempt(mirror: &Mirror, order: &Order) -> Result<(Vec<Returned>, Vec<String>)> {
+async fn attempt(
+    mirror: &Mirror,
+    order: &Order,
+    is_forced: bool,
+) -> Result<(Vec<Returned>, Vec<String>)> {
     let mut topics = choose(mirror, order).await?;
     let moved = moved_groups(mirror, &topics).await?;
     // A topic that is still a mirror has no own records, and its positions go back as they are.
@@ -82,14 +91,17 @@ async fn attempt(mirror: &Mirror, order: &Order) -> Result<(Vec<Returned>, Vec<S
         let positions = BTreeSet::from_iter(
             moved.iter().filter_map(|(_, found)| Some(found.here.get(&key)?.offset)),
         );
-        journeys.insert(key, Box::pin(Journey::resume(mirror, topic, index, positions)).await?);
+        let journey = Box::pin(Journey::resume(mirror, topic, index, positions)).await?;
+        if !is_forced && !journey.rest.is_empty() {
+            check_tombstones(mirror, topic)?;
+        }
+        journeys.insert(key, journey);
     }
     for topic in &topics {
         check_write(&mirror.source, &topic.source_name).await?;
     }
     note_progress(mirror, &topics, false).await?;
-    let options = ProducerOptions { compression: Compression::Lz4, ..ProducerOptions::default() };
-    let producer = Producer::new(&mirror.source.client, options);
+    let producer = producer_for(&mirror.source, &topics).await?;
     for journey in journeys.values_mut() {
         Box::pin(journey.send(mirror, &producer)).await?;
     }
@@ -114,12 +126,50 @@ async fn attempt(mirror: &Mirror, order: &Order) -> Result<(Vec<Returned>, Vec<S
         }
         ids.push(group.id);
     }
+    for topic in &mut topics {
+        let ends =
+            (0..topic.partitions).map(|index| journeys[&(topic.name.clone(), index)].rest.end);
+        topic.note.returned_ends = ends.collect();
+    }
     note_progress(mirror, &topics, true).await?;
     Ok((journeys.into_values().map(|journey| journey.outcome).collect(), ids))
 }
 
+/// Refuses a topic whose cleaner may have dropped the tombstone of a key that the source still has.
+fn check_tombstones(mirror: &Mirror, topic: &Topic) -> Result<()> {
+    let age_ms = mirror.host().clock.wall().get() - topic.note.cut_ms;
+    if topic.tombstones_ms.is_some_and(|kept_ms| age_ms > kept_ms) {
+        return Err(Error::refusal(format!(
+            "topic {} was promoted more than delete.retention.ms ago, so keys that were deleted \
+             here may stay at the source; give --force, and delete them there",
+            topic.name
+        )));
+    }
+    Ok(())
+}
+
+/// A producer whose batches all these topics take at the source.
+async fn producer_for(source: &Side, topics: &[Topic]) -> Result<Producer> {
+    const LIMIT: &str = "max.message.bytes";
+    let names = Vec::from_iter(topics.iter().map(|topic| topic.source_name.clone()));
+    let mut options =
+        ProducerOptions { compression: Compression::Lz4, ..ProducerOptions::default() };
+    for settings in source.settings(&names, &[LIMIT], None).await?.values() {
+        let limit = value_of(settings, LIMIT).and_then(|bytes| bytes.parse().ok());
+        // Half leaves room for records that grow by compression.
+        options.batch_bytes = options.batch_bytes.min(limit.unwrap_or(usize::MAX) / 2);
+    }
+    Ok(Producer::new(&source.client, options))
+}
+
 async fn note_progress(mirror: &Mirror, topics: &[Topic], is_back: bool) -> Result<()> {
-    let mut decide = |_: &Notes, changes: &mut Changes| {
+    let mut decide = |notes: &Notes, changes: &mut Changes| {
+        let own = BTreeSet::from_iter(topics.iter().map(|topic| TopicNote::key(&topic.name)));
+        let others = notes.keys(TOPICS).filter(|key| !own.contains(*key));
+        let mut others = others.filter_map(|key| notes.get::<TopicNote>(key));
+        if is_back && !own.is_empty() && others.all(|note| note.is_back || note.cuts.is_empty()) {
+            changes.remove(RIGHTS_ENDED);
+        }
         for topic in topics {
             changes.put(
                 TopicNote::key(&topic.name),

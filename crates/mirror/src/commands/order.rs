@@ -12,9 +12,9 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::error::{Error, Result};
-use crate::journal::PROBLEMS;
 use crate::limits::{POLLING, TELL_EVERY};
 use crate::mirror::{Mirror, Offer, Survey, Topic, partitions_of};
+use crate::verify::verify;
 
 /// Which topics a command works on, and how long it tries.
 pub struct Order {
@@ -162,6 +162,9 @@ pub async fn complete_among(
     missing.retain(|name| is_wanted(&mirror.settings.name_here(name)));
     for topic in survey.topics.iter().filter(|topic| topic.is_mirror) {
         let name = &topic.name;
+        if let Some(why) = offer.replacement_of(topic) {
+            return Err(diverged(name, &why));
+        }
         let is_chosen = mirror.settings.has_topic(&topic.source_name);
         if is_chosen
             && offer
@@ -195,7 +198,7 @@ pub async fn behind(mirror: &Mirror, what: String) -> Error {
     if notes.processes(mirror.journal.read_at()) == 0 {
         return error.advise("no process of the mirror runs, so start `millrace mirror run`");
     }
-    match notes.get::<Vec<String>>(PROBLEMS).unwrap_or_default().first() {
+    match notes.problems(mirror.journal.read_at()).first() {
         Some(problem) => error.advise(&format!("the mirror says: {problem}")),
         None => error,
     }
@@ -217,6 +220,15 @@ pub async fn check_not_stopped(mirror: &Mirror, topics: &[Topic]) -> Result<()> 
         }
     }
     Ok(())
+}
+
+/// Refuses a partition whose source has another history, also before a process has noticed.
+pub async fn check_history(mirror: &Mirror, topic: &Topic, index: i32) -> Result<()> {
+    let note = mirror.journal.known().await.partition(topic.id, index).unwrap_or_default();
+    match verify(mirror, topic, index, note.source_epoch).await?.divergence {
+        Some(why) => Err(diverged(&topic.name, &format!("partition {index}: {why}"))),
+        None => Ok(()),
+    }
 }
 
 /// The refusal for a topic whose source has another history.
@@ -264,13 +276,15 @@ pub async fn cuts(mirror: &Mirror, topics: &[Topic]) -> Vec<Cut> {
     let cuts = partitions_of(topics).into_iter().filter_map(|(topic, partition)| {
         let note = notes.partition(topic.id, partition).unwrap_or_default();
         let cut = *topic.note.cuts.get(partition as usize)?;
+        // The log may have reached the source's end since the last note.
+        let is_complete = note.was_caught_up || (note.caught_up_ms > 0 && cut >= note.source_end);
         Some(Cut {
             topic: topic.name.clone(),
             partition,
             cut,
             next_offset: topic.note.gap_ends.get(partition as usize).copied().unwrap_or(cut),
             not_copied: (note.source_end - cut).max(0),
-            complete_until_ms: Some(note.caught_up_ms).filter(|_| note.was_caught_up),
+            complete_until_ms: is_complete.then_some(note.caught_up_ms),
         })
     });
     cuts.collect()

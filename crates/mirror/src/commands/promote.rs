@@ -9,20 +9,22 @@ use millrace_tools::mirror_notes::Notes;
 use tokio::time::Instant;
 
 use super::order::{self, Cut, Order, behind};
+use super::retention;
 use crate::core::positions::differing;
 use crate::error::{Error, Result};
 use crate::groups::{Groups, has_members};
 use crate::journal::{Changes, TopicNote};
+use crate::limits::SETTINGS_PER_ROUND;
+use crate::manager::topics::copy_settings;
 use crate::mirror::{Mirror, Topic, all, partitions_of};
 use crate::side::{Bound, Offsets, Place, for_each};
-use crate::verify::verify;
 
 /// A promotion that waits.
 struct Promotion<'a> {
     mirror: &'a Mirror,
     order: &'a Order,
     quiet: Duration,
-    takes_stale: bool,
+    is_forced: bool,
     /// The source's leaders and log ends, and since when they are so.
     leaders: Vec<Place>,
     ends: Vec<i64>,
@@ -31,7 +33,8 @@ struct Promotion<'a> {
     is_verified: bool,
 }
 
-/// Promotes topics once the source has been quiet for `quiet`. Stale ones need `takes_stale`.
+/// Promotes topics once the source has been quiet for `quiet`. Stale ones need `is_forced`, as do those
+/// that lack old records which the source keeps for ever.
 ///
 /// # Errors
 /// If a topic has stopped or is stale, or if the order's time is over.
@@ -39,7 +42,7 @@ pub fn promote<'a>(
     mirror: &'a Mirror,
     order: &'a Order,
     quiet: Duration,
-    takes_stale: bool,
+    is_forced: bool,
 ) -> BoxFuture<'a, Result<Vec<Cut>>> {
     Box::pin(async move {
         let mut patience = order.patience(mirror);
@@ -48,7 +51,7 @@ pub fn promote<'a>(
             mirror,
             order,
             quiet,
-            takes_stale,
+            is_forced,
             leaders: Vec::new(),
             ends: Vec::new(),
             since,
@@ -85,10 +88,12 @@ impl Promotion<'_> {
         let listed = Vec::from_iter(groups.there.values());
         let left_behind =
             all(for_each(&listed, |group| check_group(mirror, &groups, group, &ends)).await)?;
+        let warnings = Box::pin(self.prepare_topics(&topics)).await?;
         mirror.source.confirm(&self.leaders).await?;
         self.watch_source(&topics).await?;
         self.check_quiet()?;
         for topic in &mut topics {
+            topic.note.cut_ms = mirror.host().clock.wall().get();
             topic.note.cuts =
                 (0..topic.partitions).map(|index| ends[&(topic.name.clone(), index)]).collect();
         }
@@ -110,6 +115,7 @@ impl Promotion<'_> {
         if is_overtaken {
             return Err(Error::not_yet("a failover has begun"));
         }
+        warnings.iter().for_each(|sentence| (self.order.tell)(&format!("WARN: {sentence}")));
         for id in left_behind.into_iter().flatten() {
             (self.order.tell)(&format!(
                 "WARN: group {id} still runs at the source, where it gets no new \
@@ -117,6 +123,20 @@ impl Promotion<'_> {
             ));
         }
         Ok([promoted, topics].concat())
+    }
+
+    /// Copies the settings a last time. Returns sentences on old records that only the source has.
+    async fn prepare_topics(&self, topics: &[Topic]) -> Result<Vec<String>> {
+        let lacking = retention::only_at_source(self.mirror, topics).await?;
+        let is_meant = self.is_forced || self.mirror.settings.has_own_retention();
+        if let Some(found) = lacking.iter().find(|found| found.is_lasting && !is_meant) {
+            return Err(Error::refusal(&found.sentence)
+                .advise("delete the topic here to have it copied anew, or give --force"));
+        }
+        for some in topics.chunks(SETTINGS_PER_ROUND) {
+            copy_settings(self.mirror, Vec::from_iter(some)).await?;
+        }
+        Ok(lacking.into_iter().map(|found| found.sentence).collect())
     }
 
     async fn watch_source(&mut self, topics: &[Topic]) -> Result<()> {
@@ -175,16 +195,13 @@ impl Promotion<'_> {
     async fn check_history(&self, topic: &Topic, index: i32) -> Result<()> {
         let name = &topic.name;
         let note = self.mirror.journal.known().await.partition(topic.id, index).unwrap_or_default();
-        if note.is_stale && !self.takes_stale {
+        if note.is_stale && !self.is_forced {
             return Err(Error::refusal(format!(
                 "{name}-{index} is stale, and may keep keys that the source has \
                  deleted; delete the topic here to have it copied anew, or give --force"
             )));
         }
-        match verify(self.mirror, topic, index, note.source_epoch).await?.divergence {
-            Some(why) => Err(order::diverged(name, &format!("partition {index}: {why}"))),
-            None => Ok(()),
-        }
+        order::check_history(self.mirror, topic, index).await
     }
 }
 

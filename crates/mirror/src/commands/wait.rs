@@ -11,7 +11,7 @@ use crate::core::positions::differing;
 use crate::error::{Error, Result};
 use crate::groups::{Groups, Standing, has_members};
 use crate::mirror::{Mirror, all, partitions_of};
-use crate::side::{Bound, Offsets, Place};
+use crate::side::{Bound, Offsets, Place, for_each};
 
 /// Waits until each of `groups` has stopped at the source and has its positions here. Without groups it waits
 /// until the topics have all that the source had at the call. Returns the other topics that the groups
@@ -58,7 +58,10 @@ async fn check_topics(mirror: &Mirror, order: &Order, goals: &Mutex<Offsets>) ->
         total += (goal - starts[at]).max(0);
     }
     if is_reached {
-        return Ok(());
+        let partitions = partitions_of(&topics);
+        let compared =
+            for_each(&partitions, |(topic, index)| order::check_history(mirror, topic, *index));
+        return all(compared.await).map(drop);
     }
     let notes = mirror.journal.known().await;
     let statuses =

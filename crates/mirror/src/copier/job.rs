@@ -104,6 +104,9 @@ impl Job {
         if Timestamp(note.caught_up_ms).after(times.round) < now {
             note.state = note.state.max(State::Copying);
         }
+        if note.first_noted_ms == 0 {
+            note.first_noted_ms = now.get();
+        }
         note.is_stale |= noted.is_stale;
         note.skipped = note.skipped.max(noted.skipped);
         note.expires_ms = now.after(times.idle_note * 2).get();

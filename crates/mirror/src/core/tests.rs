@@ -8,6 +8,7 @@ use millrace_protocol::batch::restored::{MAX_SPAN, RestoredBatches, abort_marker
 use millrace_protocol::batch::{BatchBuilder, BatchOptions, batches};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::messages::fetch_response::AbortedTransaction;
+use millrace_tools::mirror_notes::{PartitionNote, State};
 
 use super::compare::Tail;
 use super::convert::convert;
@@ -133,4 +134,10 @@ fn a_process_lives_while_its_note_changes_whatever_its_clock_shows() {
     assert_eq!(members.living(now, session), ["ahead"]);
     members.observe(signs(2), now + session, 11_000);
     assert_eq!(members.living(now + session, session), ["late"]);
+}
+
+#[test]
+fn a_partition_that_never_reached_its_source_has_a_lag() {
+    let note = PartitionNote { state: State::Waiting, first_noted_ms: 1_000, ..Default::default() };
+    assert_eq!(note.lag_ms(Timestamp(8_000)), 7_000);
 }

@@ -7,7 +7,7 @@ use millrace_client::admin::configs::ConfigEntry;
 /// The settings that decide which records a topic takes and keeps. Their values are copied, also
 /// inherited ones, since the defaults of this cluster may differ.
 const COPIED: [&str; 14] = [
-    "cleanup.policy",
+    POLICY,
     "compression.type",
     "delete.retention.ms",
     "max.compaction.lag.ms",
@@ -22,6 +22,11 @@ const COPIED: [&str; 14] = [
     SEGMENT_BYTES,
     "segment.ms",
 ];
+/// The settings that decide which old records a topic keeps.
+pub const RETENTION: [&str; 3] = [POLICY, LIMITS[0], LIMITS[1]];
+/// The limits of a topic's age and size.
+pub const LIMITS: [&str; 2] = ["retention.ms", "retention.bytes"];
+const POLICY: &str = "cleanup.policy";
 const AFTER: &str = "message.timestamp.after.max.ms";
 const BEFORE: &str = "message.timestamp.before.max.ms";
 /// Kafka before 3.6 has this for both directions.
@@ -37,7 +42,7 @@ pub fn wanted(
     source: &[ConfigEntry],
     overrides: &BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
-    let value = |key: &str| source.iter().find(|entry| entry.name == key)?.value.clone();
+    let value = |key: &str| text(source, key).map(str::to_owned);
     let copied = COPIED.into_iter().filter_map(|key| {
         let value = match key {
             AFTER | BEFORE => value(key).or_else(|| value(DIFFERENCE))?,
@@ -57,4 +62,39 @@ pub fn left_out(source: &[ConfigEntry], wanted: &BTreeMap<String, String>) -> St
     let pairs =
         left.map(|entry| format!("{}={}", entry.name, entry.value.as_deref().unwrap_or_default()));
     Vec::from_iter(pairs).join(", ")
+}
+
+/// The setting by which a topic with the settings `ours` would lose records as a mirror of `source`.
+pub fn keeps_less(
+    source: &[ConfigEntry],
+    overrides: &BTreeMap<String, String>,
+    ours: &[ConfigEntry],
+) -> Option<&'static str> {
+    let new = |key: &str| overrides.get(key).map(String::as_str).or_else(|| text(source, key));
+    let is_added = |word: &&str| has(new(POLICY), word) && !has(text(ours, POLICY), word);
+    if ["delete", "compact"].iter().any(is_added) {
+        return Some(POLICY);
+    }
+    LIMITS
+        .into_iter()
+        .find(|key| has(new(POLICY), "delete") && limit(new(key)) < limit(text(ours, key)))
+}
+
+/// Whether a topic's retention has no limit. `None` if it is only compacted.
+pub fn is_unlimited(settings: &[ConfigEntry]) -> Option<bool> {
+    has(text(settings, POLICY), "delete")
+        .then(|| LIMITS.iter().all(|key| limit(text(settings, key)) == i64::MAX))
+}
+
+fn has(policy: Option<&str>, word: &str) -> bool {
+    policy.is_some_and(|policy| policy.contains(word))
+}
+
+fn limit(value: Option<&str>) -> i64 {
+    let given = value.and_then(|value| value.parse::<i64>().ok());
+    given.filter(|limit| *limit >= 0).unwrap_or(i64::MAX)
+}
+
+fn text<'a>(settings: &'a [ConfigEntry], key: &str) -> Option<&'a str> {
+    settings.iter().find(|entry| entry.name == key)?.value.as_deref()
 }

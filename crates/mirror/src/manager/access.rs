@@ -10,12 +10,9 @@ use millrace_tools::mirror_notes::Notes;
 use serde_json::json;
 
 use crate::error::Result;
-use crate::journal::Changes;
-use crate::mirror::{Mirror, all};
+use crate::journal::{ACLS, Changes, QUOTAS, RIGHTS_ENDED, TopicNote};
+use crate::mirror::{Mirror, Offer, Survey, Topic, all};
 use crate::side::Side;
-
-const ACLS: &str = "acl/";
-const QUOTAS: &str = "quota/";
 
 /// ACLs or quotas by the keys of their notes.
 type Items<T> = BTreeMap<String, T>;
@@ -109,27 +106,73 @@ pub async fn follow_quotas(mirror: &Mirror) -> Result<()> {
     all(outcomes).map(drop)
 }
 
-/// Notes the ACLs and quotas that both clusters have as copies, so that their removal follows after a swap.
-pub async fn adopt(mirror: &Mirror) -> Result<()> {
+/// Whether ACLs and quotas follow in this round. After the last promotion they are this cluster's own, also if
+/// the source gets a new topic, until `adopt` or `return`.
+pub async fn are_following(mirror: &Mirror, survey: &Survey, offer: &Offer) -> Result<bool> {
+    if !mirror.settings.copies_rights() {
+        return Ok(false);
+    }
+    let has_mirror = survey.topics.iter().any(Topic::is_copied);
+    let mut has_ended = false;
+    let mut decide = |notes: &Notes, changes: &mut Changes| {
+        has_ended = notes.get(RIGHTS_ENDED).unwrap_or(false);
+        // An adoption may have replaced a note since the survey.
+        let is_promoted = |topic: &Topic| {
+            let note = notes.get::<TopicNote>(&TopicNote::key(&topic.name));
+            note.is_some_and(|note| !note.cuts.is_empty() && !note.is_back)
+        };
+        if !has_ended && !has_mirror && survey.topics.iter().any(is_promoted) {
+            changes.put(RIGHTS_ENDED.to_owned(), &true);
+        }
+    };
+    mirror.journal.update(&mut decide).await?;
+    let is_beginning = survey.topics.is_empty()
+        && (offer.topics.is_empty() || !mirror.missing(survey, offer).await.is_empty());
+    Ok(!has_ended && (has_mirror || is_beginning))
+}
+
+/// A sentence, if the file asks for rights that no longer follow.
+pub async fn ended(mirror: &Mirror) -> Option<String> {
+    let has_ended = mirror.journal.known().await.get(RIGHTS_ENDED).unwrap_or(false);
+    let sentence = "ACLs and quotas no longer follow, since all topics had been promoted; to take \
+                    the source's again, run `millrace mirror adopt` for a topic that is a mirror";
+    (has_ended && mirror.settings.copies_rights()).then(|| sentence.to_owned())
+}
+
+/// Notes ACLs and quotas here as copies, so that their removal follows: those that both clusters have, and
+/// those that were `copied` to the source, which may have revoked them since. Returns the others in words.
+pub async fn adopt(mirror: &Mirror, copied: &BTreeSet<String>) -> Result<Vec<String>> {
     let Mirror { source, here, settings, journal } = mirror;
-    let mut shared = Vec::new();
+    let mut ours = Items::new();
+    let mut following = copied.clone();
     if settings.copies_acls {
-        let theirs = acls(source).await?;
-        shared.extend(acls(here).await?.into_keys().filter(|key| theirs.contains_key(key)));
+        following.extend(acls(source).await?.into_keys());
+        for (key, (resource, entry)) in acls(here).await? {
+            let AclEntry { principal, operation, permission, .. } = entry;
+            let ResourcePattern { kind, name, .. } = resource;
+            let words = format!(
+                "the ACL {permission:?} {operation:?} of {principal:?} on {kind:?} {name:?}"
+            );
+            ours.insert(key, words);
+        }
     }
     if settings.copies_quotas {
         let theirs = quotas(source).await?;
-        shared.extend(
-            quotas(here)
-                .await?
-                .into_iter()
-                .filter(|(key, quota)| theirs.get(key) == Some(quota))
-                .map(|(key, _)| key),
-        );
+        for (key, quota) in quotas(here).await? {
+            following.extend((theirs.get(&key) == Some(&quota)).then(|| key.clone()));
+            let (entity, name, value) = quota;
+            ours.insert(key, format!("the quota {name}={value} of {}", json!(entity)));
+        }
     }
-    journal
-        .update(&mut |_, changes| shared.iter().for_each(|key| changes.put(key.clone(), &true)))
-        .await
+    let mut decide = |_: &Notes, changes: &mut Changes| {
+        for key in ours.keys().filter(|key| following.contains(*key)) {
+            changes.put(key.clone(), &true);
+        }
+    };
+    journal.update(&mut decide).await?;
+    let notes = journal.known().await;
+    ours.retain(|key, _| notes.get::<bool>(key).is_none());
+    Ok(ours.into_values().collect())
 }
 
 /// Notes the items that are new. Returns those that are to be set here, and those that are to be removed.

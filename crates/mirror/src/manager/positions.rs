@@ -36,6 +36,7 @@ pub async fn follow(
     let mut limits = Offsets::new();
     // These are from before the positions, and from fetches of a log that agrees with ours.
     let mut starts = Offsets::new();
+    let mut kept = Offsets::new();
     let notes = mirror.journal.known().await;
     for (topic, index) in partitions_of(&survey.topics) {
         let key = (topic.name.clone(), index);
@@ -57,17 +58,18 @@ pub async fn follow(
             && note.source_start > 0
         {
             starts.insert(key.clone(), note.source_start.min(limit));
+            kept.insert(key.clone(), *topic.note.kept_before.get(index as usize).unwrap_or(&0));
         }
         limits.insert(key, limit);
     }
     drop(notes);
     if Planted::StartBeforePositions.is_here() {
-        move_starts(mirror, places.clone(), &starts).await?;
+        move_starts(mirror, places.clone(), &starts, &kept).await?;
     }
     let groups = Groups::list(mirror, &survey.topics).await?;
     let outcomes =
         copy(mirror, &groups, Vec::from_iter(groups.there.values()), &limits, &mut starts).await?;
-    move_starts(mirror, places, &starts).await?;
+    move_starts(mirror, places, &starts, &kept).await?;
     all(outcomes)?;
     forget(mirror, &groups).await
 }
@@ -158,13 +160,19 @@ fn decide<'a>(
     (note != before || !commit.is_empty()).then_some(Step { group, before, note, commit })
 }
 
-/// Deletes the records before the source's log starts.
-async fn move_starts(mirror: &Mirror, mut places: Vec<Place>, wanted: &Offsets) -> Result<()> {
+/// Deletes the records before the source's log starts, in logs that have none before `kept` (MIRROR-19).
+async fn move_starts(
+    mirror: &Mirror,
+    mut places: Vec<Place>,
+    wanted: &Offsets,
+    kept: &Offsets,
+) -> Result<()> {
     let here = &mirror.here;
     places.retain(|place| wanted.contains_key(&place.key()));
     let (starts, _) = here.offsets(&places, Bound::Start).await;
     places.retain(|place| {
-        starts.get(&place.key()).is_some_and(|start| *start < wanted[&place.key()])
+        let key = place.key();
+        starts.get(&key).is_some_and(|start| (kept[&key]..wanted[&key]).contains(start))
     });
     let deletions = for_each(&places, |place| {
         let deleting =

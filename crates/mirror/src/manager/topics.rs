@@ -9,7 +9,7 @@ use super::agreement::Agreement;
 use crate::core::topic_settings;
 use crate::error::Result;
 use crate::limits::SETTINGS_PER_ROUND;
-use crate::mirror::{Mirror, Offer, Survey, all, lacks_right};
+use crate::mirror::{Mirror, Offer, Survey, Topic, all, lacks_right};
 use crate::side::{for_each, value_of};
 
 /// A mirror that is to be created.
@@ -93,12 +93,17 @@ pub async fn follow_settings(
     agreed: &Agreement,
     round: usize,
 ) -> Result<()> {
-    let Mirror { source, here, settings, .. } = mirror;
     let parts = survey.topics.len().div_ceil(SETTINGS_PER_ROUND).max(1);
     let mut topics = Vec::from_iter(
         survey.topics.chunks(SETTINGS_PER_ROUND).nth(round % parts).unwrap_or_default(),
     );
     topics.retain(|topic| (0..topic.partitions).all(|index| agreed.has(topic, index)));
+    copy_settings(mirror, topics).await
+}
+
+/// Gives the source's settings to topics whose logs agree with the source's.
+pub async fn copy_settings(mirror: &Mirror, topics: Vec<&Topic>) -> Result<()> {
+    let Mirror { source, here, settings, .. } = mirror;
     let names = Vec::from_iter(topics.iter().map(|topic| topic.source_name.clone()));
     let theirs = source.settings(&names, &[], None).await?;
     let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));

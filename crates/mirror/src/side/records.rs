@@ -1,6 +1,7 @@
 //! Fetches, and appends at stated offsets.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -14,7 +15,7 @@ use millrace_protocol::messages::produce_request::{
 
 use super::{Place, Side};
 use crate::error::{Error, Result};
-use crate::limits::READ_WAIT_MS;
+use crate::limits::{MAX_THROTTLE, READ_WAIT_MS, THROTTLED_READS};
 
 /// The replica id of a consumer.
 pub const CONSUMER: i32 = -1;
@@ -91,6 +92,15 @@ impl Side {
             let doing = format!("read {place}");
             let mut answer =
                 self.call(&doing, &place.leader, &request, fetch_version(place)).await?;
+            // A command that compares many partitions would begin anew after each empty answer.
+            for _ in 0..THROTTLED_READS {
+                if answer.throttle_time_ms <= 0 || !answer.responses.is_empty() {
+                    break;
+                }
+                let pause = Duration::from_millis(answer.throttle_time_ms.unsigned_abs().into());
+                tokio::time::sleep(pause.min(MAX_THROTTLE)).await;
+                answer = self.call(&doing, &place.leader, &request, fetch_version(place)).await?;
+            }
             self.check(&doing, answer.error_code)?;
             let data = answer
                 .responses

@@ -69,6 +69,8 @@ pub struct Facts {
     pub groups: BTreeMap<String, Group>,
     /// The topics that are mirrors.
     pub mirrors: BTreeMap<String, crate::mirror_notes::TopicStatus>,
+    /// The errors of each mirror's last round, by the mirror's name.
+    pub mirror_problems: BTreeMap<String, Vec<String>>,
     /// The producers whose open records are older than `--max-delay`.
     pub transactions: BTreeMap<ProducerId, Transaction>,
     /// What could not be gathered, by reason.

@@ -44,7 +44,7 @@ pub async fn facts(
         Ok(transactions) => facts.transactions = transactions,
         Err(error) => survey.failed(transactions::SUBJECT, &error),
     }
-    facts.mirrors = Box::pin(mirrors::gather(&survey, &facts)).await;
+    Box::pin(mirrors::gather(&survey, &mut facts)).await;
     facts.registry = Box::pin(schemas::gather(&survey, &facts)).await;
     facts.unchecked = survey.into_unchecked();
     Ok(facts)

@@ -1,4 +1,4 @@
-//! Mirrors that have stopped, are stale, stay behind, or have no process.
+//! Mirrors that have stopped, are stale, stay behind, have no process, or whose rounds fail.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,18 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
             problem => finding.effect(&format!("{}, {problem}", topics[0])),
         }
     });
-    findings.collect()
+    let failing = facts.mirror_problems.iter().filter(|(_, problems)| !problems.is_empty());
+    findings
+        .chain(failing.map(|(mirror, problems)| failed_round(mirror, problems, commands)))
+        .collect()
+}
+
+fn failed_round(mirror: &str, problems: &[String], commands: &Commands) -> Finding {
+    let finding = Check::Mirror
+        .warning(format!("mirror {mirror} cannot copy all topics, settings, positions or rights"));
+    let line = commands.line("mirror describe", &format!("./{mirror}.properties"));
+    let finding = problems.iter().fold(finding, |finding, problem| finding.effect(problem));
+    finding.step("mend that; the mirror tries again by itself", [line])
 }
 
 fn finding(mirror: &str, trouble: Trouble, topics: &str, commands: &Commands) -> Finding {

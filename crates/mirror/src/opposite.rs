@@ -1,0 +1,69 @@
+//! Reads the notes of an *opposite* mirror: one at the source that copies, or has copied, from this cluster
+//! (MIRROR-17). Notes that this client may not read count as absent.
+
+use std::collections::BTreeSet;
+
+use millrace_model::{ErrorCode, MirrorOf};
+use millrace_tools::mirror_notes::{Notes, TOPIC_PREFIX};
+
+use crate::error::Result;
+use crate::journal::{ACLS, QUOTAS, TOPICS, TopicNote};
+use crate::mirror::Mirror;
+use crate::side::Place;
+
+/// The keys of the ACLs and quotas that opposite mirrors had copied before their promotion or failover.
+pub async fn copied_rights(mirror: &Mirror) -> Result<BTreeSet<String>> {
+    let own = mirror.here.look_up(&[]).await?;
+    let mut keys = BTreeSet::new();
+    for name in names(mirror).await? {
+        let Some(notes) = notes_at_source(mirror, &name).await? else { continue };
+        let mut noted = notes.keys(TOPICS).filter_map(|key| notes.get::<TopicNote>(key));
+        if noted.any(|note| {
+            !note.cuts.is_empty()
+                && MirrorOf::parse(&note.origin).is_some_and(|origin| origin.cluster == own)
+        }) {
+            keys.extend(notes.keys(ACLS).chain(notes.keys(QUOTAS)).map(str::to_owned));
+        }
+    }
+    Ok(keys)
+}
+
+/// Where the records end that the partition `there` has copied from the one `here`, if it is promoted.
+pub async fn cut(mirror: &Mirror, there: &Place, here: &Place) -> Result<Option<i64>> {
+    for name in names(mirror).await? {
+        let notes = notes_at_source(mirror, &name).await?;
+        if let Some(note) =
+            notes.and_then(|all| all.get::<TopicNote>(&TopicNote::key(&there.topic)))
+            && note.id == there.id.0.to_string()
+            && MirrorOf::parse(&note.origin).is_some_and(|origin| origin.topic == here.id)
+        {
+            return Ok(note.cuts.get(there.index as usize).copied());
+        }
+    }
+    Ok(None)
+}
+
+/// The notes of a mirror at the source, if this client may read them.
+pub async fn notes_at_source(mirror: &Mirror, name: &str) -> Result<Option<Notes>> {
+    let source = &mirror.source;
+    let mut notes = Notes::new(name);
+    let doing = format!("read {TOPIC_PREFIX}{name}");
+    let read = source.ask(&doing, notes.catch_up(&source.client)).await;
+    match read {
+        Ok(()) => Ok(Some(notes)),
+        Err(error) if error.code == Some(ErrorCode::TopicAuthorizationFailed) => Ok(None),
+        Err(error) => {
+            source.client.forget_topics();
+            Err(error)
+        }
+    }
+}
+
+/// The names of the source's mirrors.
+async fn names(mirror: &Mirror) -> Result<Vec<String>> {
+    let source = &mirror.source;
+    let has_notes = |name: &str, _: bool| name.starts_with(TOPIC_PREFIX);
+    let listed =
+        source.ask("list the topics", source.client.find_topics(TOPIC_PREFIX, &has_notes)).await?;
+    Ok(listed.iter().map(|topic| topic.name[TOPIC_PREFIX.len()..].to_owned()).collect())
+}
