@@ -28,6 +28,10 @@ def record(*fields: object) -> str:
     return json.dumps({"type": "record", "name": "Order", "fields": fields})
 
 
+class OfAnotherCluster(Broker):
+    cluster_id = "AAAAAAAAAAAAAAAAAAAAAg"
+
+
 @dataclass
 class Node:
     broker: Broker
@@ -72,7 +76,7 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
 
 @pytest.fixture
 def alone(tmp_path: Path) -> Iterator[Node]:
-    broker = Broker("millrace", f"{tmp_path}/1", QUICK | PORT | {"auto.create.topics.enable": "true"})
+    broker = OfAnotherCluster("millrace", f"{tmp_path}/1", QUICK | PORT | {"auto.create.topics.enable": "true"})
     broker.start()
     broker.wait_serving()
     yield Node(broker)
