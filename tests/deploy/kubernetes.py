@@ -305,8 +305,12 @@ def default(release: Release) -> None:
     own = {"listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT,OTHER:PLAINTEXT"}
     assert "token in the Secret other-metrics" in (planned := plan("", own)) and "authorizer.class" not in planned
     assert "OTHER would serve without a login" in plan("", own | {"listeners": "${env:POD_LISTENERS},OTHER://:9095"}, status=1)
+    # A secured release of chart 0.3.0 lacks this entry.
+    kubectl("patch configmap kafka --patch", json.dumps({"data": {"auth": None}}))
+    assert "password of the user admin" in release.upgrade("--dry-run=server")
     helm("uninstall kafka")
-    release.refuses("--install", "data-kafka-0 is left from an earlier release")
+    for options in ("--install", "--install --set external.allowAnonymous=true"):
+        release.refuses(options, "data-kafka-0 is left from an earlier release")
 
 
 def grow(release: Release) -> None:

@@ -38,6 +38,9 @@ CLEANUP = ExitStack()
 Word = str | Path
 Json = dict[str, Any]
 
+TOKEN = {"tokenSecretName": "kafka-metrics"}
+AUTH: Json = {"auth": {"enabled": True, "secretName": "users"}, "nodeSecretName": "nodes", "monitoring": TOKEN}
+
 
 def wait_for(what: str, is_so: Callable[[], object], seconds: float = 90, pause: float = 0.2) -> None:
     """Waits for a state. The commands that look for it may fail meanwhile."""
@@ -358,6 +361,7 @@ def default_logins() -> None:
     unclear: list[Json] = [{"auth": {}}, {"auth": None}, {"auth": {}, "tls": {"secretName": "tls"}}, protocols("UNUSED:SASL_SSL")]
     for values in unclear:
         assert "set auth.enabled=false if" in render(values, status=1)
+    assert "new passwords each time" in render({"auth": {"enabled": True}}, status=1)
     for values in (protocols("CLIENT:SASL_PLAINTEXT"), {"auth": {}, "tls": {"secretName": "tls", "clientAuth": "required"}}):
         assert not re.search(r"authorizer\.class|http\.token", render(values))
 
@@ -366,7 +370,7 @@ def mirror_pod() -> None:
     """It has the token of the metrics, and of the extra volumes and variables only those that its TLS needs."""
     config = {"listener.security.protocol.map": "INTERNAL:SSL", "ssl.keystore.location": "/cache/other.p12",
               "listener.name.internal.ssl.keystore.location": "/keys/${env:POD_NAME}.p12"}
-    values = {"auth": {"enabled": True}, "monitoring": {"podMonitor": True}, "config": config,
+    values = {**AUTH, "monitoring": TOKEN | {"podMonitor": True}, "config": config,
               "mirrors": {"old": {"config": {"source.bootstrap.servers": "old:9092"}}},
               "extraEnv": [{"name": name, "value": "a"} for name in ("KAFKA_SSL_KEYSTORE_PASSWORD", "ZONE")],
               "extraVolumes": [{"name": name, "secret": {"secretName": name}} for name in ("cache", "keys")],
@@ -386,12 +390,11 @@ def chart() -> None:
     mirror_pod()
     logins = render({"config": {"listener.security.protocol.map": "CLIENT:SASL_PLAINTEXT, internal:plaintext"}})
     assert "map=CLIENT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT,INTERNAL:SASL_PLAINTEXT\n" in logins
-    auth = {"auth": {"enabled": True}}
-    assert "OTHER would serve without a login" in render(auth | {"config": {"listener.security.protocol.map": "OTHER:SSL"}}, status=1)
+    assert "OTHER would serve without a login" in render(AUTH | {"config": {"listener.security.protocol.map": "OTHER:SSL"}}, status=1)
     assert "without a login" in render({"external": {"enabled": True}}, status=1)
-    assert "only by TLS" in render(auth | {"gateways": {"mqtt": {"enabled": True}}}, status=1)
+    assert "only by TLS" in render(AUTH | {"gateways": {"mqtt": {"enabled": True}}}, status=1)
     assert "need auth.enabled" in render({"auth": {"enabled": False, "acls": [{"user": "a", "topic": "b", "operations": ["Read"]}]}}, status=1)
-    assert "console.listener=http://127.0.0.1:8092" in render(auth | {"console": {"enabled": True}})
+    assert "console.listener=http://127.0.0.1:8092" in render(AUTH | {"console": {"enabled": True}})
     schemas = render({"gateways": {"schemas": {"enabled": True}}})
     assert "schemas.listener=http://:8081" in schemas and "allowed.hosts=kafka," in schemas and "{name: schemas, port: 8081}" in schemas
     assert "source.bootstrap.servers" in render({"mirrors": {"old": {"config": {"topics": "a"}}}}, status=1)
@@ -400,10 +403,10 @@ def chart() -> None:
     certificates = {"secretName": "tls", "clientAuth": "required"}
     assert "INTERNAL:SASL_PLAINTEXT" in render({"tls": certificates, "config": {"listener.security.protocol.map": "INTERNAL:PLAINTEXT"}})
     balanced = {"enabled": True, "type": "LoadBalancer", "host": "k{index}.example.com"}
-    assert "EXTERNAL://k${env:POD_INDEX}.example.com:9094" in render(auth | {"external": balanced})
-    options = {"monitoring": {"podMonitor": True, "alerts": True, "labels": {"release": "p"}}, "priorityClassName": "high",
+    assert "EXTERNAL://k${env:POD_INDEX}.example.com:9094" in render(AUTH | {"external": balanced})
+    options = {"monitoring": TOKEN | {"podMonitor": True, "alerts": True, "labels": {"release": "p"}}, "priorityClassName": "high",
                "sidecars": [{"name": "beside"}], "containerSecurityContext": {"readOnlyRootFilesystem": False}}
-    objects = {found["kind"]: found for found in parse_yaml(render(auth | options))}
+    objects = {found["kind"]: found for found in parse_yaml(render(AUTH | options))}
     assert [objects["PrometheusRule"]["spec"]] == parse_yaml((TOP / "deploy/monitoring/alerts.yml").read_text())
     assert objects["PodMonitor"]["metadata"]["labels"]["release"] == "p"
     assert objects["PodMonitor"]["spec"]["podMetricsEndpoints"][0]["authorization"]["credentials"]["name"] == "kafka-metrics"

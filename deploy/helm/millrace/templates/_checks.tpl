@@ -29,6 +29,10 @@
     {{- end }}
   {{- end }}
   {{- if hasKey $config "super.users" }}{{ fail "move super.users from config to auth.superUsers, or set auth.enabled=false" }}{{ end }}
+  {{- $makesSecrets := not (and $auth.secretName .Values.nodeSecretName (.Values.monitoring).tokenSecretName) }}
+  {{- if and $makesSecrets .Release.IsInstall (include "millrace.installed" . | fromJson).isBlind }}
+    {{- fail "helm template would make new passwords each time, and so lock clients out; name Secrets of your own in auth.secretName, nodeSecretName and monitoring.tokenSecretName, or preview with --dry-run=server" }}
+  {{- end }}
 {{- else if or $auth.superUsers (and $auth.acls (not $security.hasAuthorizer)) }}
   {{- fail "auth.acls and auth.superUsers need auth.enabled=true" }}
 {{- end }}

@@ -64,17 +64,23 @@ apart it fails, since a guess would either open a new cluster or lock the client
   {{- $isOn := (.Values.auth).enabled }}
   {{- if not (kindIs "bool" $isOn) }}
     {{- $installed := include "millrace.installed" . | fromJson }}
-    {{- $claim := printf "data-%s-0" (include "millrace.name" .) }}
-    {{- if $installed.data }}
-      {{- $isOn = eq (get $installed.data "auth") "true" }}
-    {{- else if or (include "millrace.ownLogins" .) (.Values.external).allowAnonymous }}
-      {{- $isOn = false }}
-    {{- else if $installed.isBlind }}
-      {{- fail "helm template and --dry-run cannot see whether this cluster is new; set auth.enabled=false if its clients have no login, or else auth.enabled=true with Secrets of your own in auth.secretName, nodeSecretName and monitoring.tokenSecretName" }}
-    {{- else if lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim }}
-      {{- fail (printf "the claim %s is left from an earlier release; set auth.enabled=true, or auth.enabled=false if its clients have no login" $claim) }}
+    {{- if hasKey $installed.data "auth" }}
+      {{- $isOn = eq $installed.data.auth "true" }}
+    {{- else if $installed.data }}
+      {{- /* Chart 0.3.0 kept no such note. Its test logged in as a user exactly if auth was on. */}}
+      {{- $test := get $installed.data "test.properties" }}
+      {{- $isOn = and (contains "security.protocol=SASL_" $test) (not (contains "millrace.node.secret" $test)) }}
     {{- else }}
-      {{- $isOn = true }}
+      {{- range until (int .Values.replicas) }}
+        {{- $claim := printf "data-%s-%d" (include "millrace.name" $) . }}
+        {{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim }}
+          {{- fail (printf "the claim %s is left from an earlier release; set auth.enabled to true or false, as that release had it" $claim) }}
+        {{- end }}
+      {{- end }}
+      {{- $isOn = not (or (include "millrace.ownLogins" .) (.Values.external).allowAnonymous) }}
+      {{- if and $isOn $installed.isBlind }}
+        {{- fail "helm template and --dry-run cannot see whether this cluster is new; set auth.enabled=false if its clients have no login, or else auth.enabled=true" }}
+      {{- end }}
     {{- end }}
   {{- end }}
   {{- $_ := set . "hasAuth" $isOn }}

@@ -55,7 +55,7 @@ mqtt: {{ empty .Values.tls.secretName | ternary 1883 8883 }}
 
 {{/* Empty if the metrics need no token. */}}
 {{- define "millrace.tokenSecret" -}}
-{{- $hasOwnToken := hasKey (.Values.config | default dict) "millrace.http.token" }}
+{{- $hasOwnToken := and (hasKey (.Values.config | default dict) "millrace.http.token") (not .Values.mirrors) }}
 {{- $followsOwnLogins := and (include "millrace.ownLogins" .) (not $hasOwnToken) (not (include "millrace.keepsOpenPorts" .)) }}
 {{- if (.Values.monitoring).tokenSecretName }}{{ .Values.monitoring.tokenSecretName }}
 {{- else if or (include "millrace.auth" .) $followsOwnLogins }}{{ include "millrace.name" . }}-metrics
