@@ -6,14 +6,16 @@ All steps use one cluster. Each row is printed when its step ends: the result, t
 needed, and whether a broker was fenced or a controller elected. A command that reaches `--limit` is interrupted, and the row
 has its last progress. At the end all acknowledged records are read back, and all topics deleted. `--pause` waits for a line
 before that. It ends with 1 if the cluster was harmed or a record lost; the folder with all outputs then stays.
+`3000 --only "partition limit"` only fills the cluster, and follows the advice of doctor.
 """
-import argparse, os, re, shlex, shutil, signal, subprocess, sys, tempfile, time, urllib.request
+import argparse, json, math, os, re, shlex, shutil, signal, subprocess, sys, tempfile, time, urllib.request
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from harness.cluster import SYSTEMS, Node
-from processes import DEADLINE, begin, end_all, free_port, until
+from processes import DEADLINE, begin, end_all, free_port, output_of, until, until_none
 from scale import Bench, ProbedCluster, lists_itself
 from single_broker import BINARY, KIT
 
@@ -161,8 +163,26 @@ class Tour:
                     return Outcome(f"topic {number + 1}: {outcome.result}")
             return Outcome("not refused")
 
-        self.step("topics of 10,000 partitions, until one is refused", fill)
+        self.step("partition limit: topics of 10,000 partitions, until one is refused", fill)
+        self.step("partition limit: doctor's advice is followed", self.cure_limit)
         self.millrace("topics --delete --topic wide-.*")
+
+    def cure_limit(self) -> Outcome:
+        """Deletes as many partitions as doctor asks for. Its finding must go."""
+        def findings() -> list[Any]:
+            done = subprocess.run(shlex.split(f"{BINARY} doctor {self.server} -o json --timeout 60000"), capture_output=True, timeout=600)
+            report = json.loads(done.stdout)
+            assert not report["unchecked"], report["unchecked"]
+            return [finding for finding in report["findings"] if finding["check"] == "partition-limit"]
+
+        [finding] = findings()
+        [step] = finding["steps"]
+        listed = "".join(output_of(BINARY, *shlex.split(line)[1:]) for line in step["commands"])
+        excess = int(re.findall(r"at least (\d+) partition", step["advice"])[0])
+        unused = re.findall(r"^wide-\d+$", listed, re.M)[:math.ceil(excess / 10_000)]
+        self.cluster.command(f"topics --delete --topic {'|'.join(unused)}")
+        until_none("the finding goes", findings, 300)
+        return Outcome(f"cured by deleting {len(unused)} topics")
 
     def millrace(self, words: str, remark: str = "") -> None:
         self.command(f"millrace {words} {remark}".strip(), f"{BINARY} {words} {self.server}")
