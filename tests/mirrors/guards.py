@@ -143,6 +143,8 @@ def the_last_copy_of_old_records_stays(old: Site, new: Site) -> None:
     assert "retention.bytes=-1" in new.do("topics describe last")
     back = mirror_of(new, old, "last", user="admin")
     back.refuses("the source's retention.ms would delete records of last", "adopt", *topic)
+    assert "would delete records" in warnings(back, "adopt", *topic, "--force")
+    back.do("adopt", *topic, "--undo")
     mirror.stop()
     old.set("last", "retention.bytes", "-1")
     new.delete_before("last", 2)
@@ -217,8 +219,8 @@ def what_is_not_copied_is_named(old: Site, new: Site) -> None:
 
 def prefixes_in_both_directions_make_no_circle(old: Site, new: Site) -> None:
     copied(old, new, "ring", "a", "prefix=old.").stop()
-    new.create("ring", 1)
-    assert mirror_of(new, old, "ring", "topics=.*ring", "prefix=new.", user="admin").do("check")["topics"] == 1
+    found = mirror_of(new, old, "ring", "topics=.*ring", "prefix=new.", user="admin").do("check")
+    assert found["topics"] == 0 and "old.ring is left out" in found["notes"][0], found
 
 
 def no_revoked_right_comes_back(old: Site, new: Site) -> None:

@@ -43,10 +43,13 @@ pub fn adopt<'a>(
         patience.insist(|| check_registry(mirror, &topics)).await?;
         let logs = patience.insist(|| check_histories(mirror, &topics)).await?;
         patience.insist(|| check_groups(mirror, &topics)).await?;
-        if !is_forced {
+        let is_checked = !is_forced;
+        if is_checked {
             let goals = Mutex::default();
             patience.insist(|| swap::check_ready(mirror, order, &topics, &goals)).await?;
             patience.insist(|| retention::check_adoption(mirror, &topics)).await?;
+        } else if let Err(error) = Box::pin(retention::check_adoption(mirror, &topics)).await {
+            (order.tell)(&format!("WARN: --force overrides this: {error}"));
         }
         let topics = patience.insist(|| retention::protect(mirror, &topics)).await?;
         patience.insist(|| note_topics(mirror, &topics, &absent, &logs)).await?;

@@ -51,7 +51,7 @@ pub async fn check(mirror: &Mirror) -> Result<Outlook> {
     let offer = mirror.offer().await?;
     let survey = mirror.survey().await?;
     check_source(&survey, &offer)?;
-    if offer.topics.is_empty() && settings.topics.is_some() {
+    if offer.topics.is_empty() && offer.echoes.is_empty() && settings.topics.is_some() {
         return Err(Error::refusal(
             "topics matches no topic of the source; check the expression, and \
              Describe on the topics there",

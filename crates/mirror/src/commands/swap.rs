@@ -49,12 +49,22 @@ pub async fn check_ready(
             )));
         }
     }
+    let mut unread = Vec::new();
     for name in &names {
         if let Some(notes) = notes_at_source(mirror, name).await? {
             check_notes(mirror, name, &notes, &followers)?;
+        } else {
+            unread.push(name);
         }
     }
-    check_caught_up(mirror, &open, goals).await
+    check_caught_up(mirror, &open, goals).await?;
+    for name in unread {
+        (order.tell)(&format!(
+            "WARN: the state of the source's mirror {name} was not checked, which needs Read on \
+             its topic _mirror-{name}"
+        ));
+    }
+    Ok(())
 }
 
 /// Lets adopted topics take records again, as long as the opposite mirror is not promoted. Returns their names.
