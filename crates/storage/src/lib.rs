@@ -40,6 +40,7 @@
 
 mod agenda;
 mod batch;
+mod batches_mark;
 mod checkpoint_contents;
 mod checkpoints;
 mod cleaner;

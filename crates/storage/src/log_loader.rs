@@ -10,7 +10,9 @@
 
 mod epochs;
 mod gaps;
+mod known_batches;
 mod marks;
+mod params;
 mod producers;
 pub(crate) mod progress;
 mod set_aside;
@@ -28,9 +30,8 @@ use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp};
 
 use crate::batch::Header;
 use crate::damaged_ranges::DamagedRanges;
-use crate::directory::Directory;
 use crate::end_mark::EndMark;
-use crate::epochs::{Epochs, RecoveredEpochs, Witness};
+use crate::epochs::{Epochs, RecoveredEpochs};
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::index::{ALL_IN_FILE, MAX_UNWRITTEN_ENTRIES, TimeProof};
@@ -38,62 +39,18 @@ use crate::log::LogState;
 use crate::names::{self, ACCEPT_LOSS, FileKind, LOG_STARTS, LogName, RECOVERY_POINTS};
 use crate::segment::{self, RebuiltSegment, Segment};
 use crate::segment_files::SegmentFiles;
-use crate::settings::LogSettings;
-use crate::table::TableRow;
+use crate::segment_mark::BatchDigest;
 use crate::text_files::LogCheckpoint;
 use crate::time_checksum::{self, SMALL_SEGMENT_BYTES};
 use crate::txn_index::TxnIndex;
 use epochs::EpochFile;
 use gaps::LastBatches;
 use marks::FoundMarks;
+pub(crate) use params::LoadParams;
 pub(crate) use producers::load_producers;
-use progress::RecoveryProgress;
 
 /// Progress is counted each time this number of bytes was scanned.
 const PROGRESS_BYTES: u64 = 4 << 20;
-
-/// What all logs of one directory are opened with.
-pub(crate) struct LoadParams {
-    pub(crate) directory: Arc<Directory>,
-    /// The directory was closed cleanly.
-    pub(crate) clean: bool,
-    /// Bytes of the logs may be in the page cache only.
-    maybe_unsynced: bool,
-    /// Whether [`ACCEPT_LOSS`] counts. A dormant log must end where its row says.
-    pub(crate) may_accept_loss: bool,
-    /// The epoch of the last record, by the row of a dormant log.
-    row_witness: Option<Witness>,
-    pub(crate) settings: Arc<LogSettings>,
-    pub(crate) progress: RecoveryProgress,
-}
-
-impl LoadParams {
-    /// The parameters for one directory and its number of logs.
-    pub(crate) fn new(directory: Arc<Directory>, clean: bool, logs: usize) -> LoadParams {
-        let settings = Arc::new(directory.context.options.default_settings.clone());
-        let progress = RecoveryProgress::new(&directory.context.host, &directory.path, logs);
-        let maybe_unsynced = directory.maybe_unsynced;
-        // Only a start asks the metadata whether the order may hold.
-        let may_accept_loss = !directory.context.accepts_adopted.load(Ordering::Relaxed);
-        LoadParams {
-            directory,
-            clean,
-            maybe_unsynced,
-            may_accept_loss,
-            row_witness: None,
-            settings,
-            progress,
-        }
-    }
-
-    /// The parameters for one dormant log. Its files were synced before it got its row.
-    pub(crate) fn of_dormant(directory: Arc<Directory>, row: &TableRow, clean: bool) -> LoadParams {
-        let params = LoadParams::new(directory, clean, 1);
-        let offsets = row.log_end.plus(-1)..row.log_end;
-        let row_witness = Some(Witness { epoch: row.last_epoch, offsets });
-        LoadParams { maybe_unsynced: false, may_accept_loss: false, row_witness, ..params }
-    }
-}
 
 pub(crate) struct LoadedLog {
     pub(crate) state: LogState,
@@ -104,6 +61,8 @@ pub(crate) struct LoadedLog {
     /// The bases of segments that must be verified: they do not end where the next one begins, have
     /// a batch with a wrong epoch, or contradict their mark.
     pub(crate) suspects: Vec<Offset>,
+    /// A suspect may have damaged batches, and is not just another version of its segment.
+    pub(crate) may_have_damaged_batches: bool,
     /// An operator has accepted that the log may end before its checkpoints.
     pub(crate) accepts_loss: bool,
 }
@@ -142,6 +101,8 @@ struct LoadedSegments {
     /// Where the batches of the last segment end; `None` if a header is damaged.
     segment_end: Option<Offset>,
     suspects: Vec<Offset>,
+    /// The base of the segment that contradicts the batches mark.
+    other_version: Option<Offset>,
     epochs: RecoveredEpochs,
     /// Whether there are batches whose epochs were not compared with the file.
     has_unclaimed: bool,
@@ -388,8 +349,14 @@ impl LogLoader<'_> {
         };
         let file = self.folder.reader(base, FileKind::Log)?;
         let mut uncounted = 0;
+        let known = self.known_batches(base);
+        let mut digest = BatchDigest::default();
         let rebuilt =
             segment::rebuild(&self.files(base), file.handle.as_ref(), &params, |header| {
+                digest.add(header);
+                if known.is_some_and(|known| known.is_contradicted_by(header, digest)) {
+                    self.found.other_version = Some(base);
+                }
                 self.found.epochs.claim(header);
                 self.found.last_batch = Some(*header);
                 self.found.transactional.extend(header.is_transactional().then_some(base));
@@ -512,6 +479,30 @@ impl LogLoader<'_> {
         Ok(())
     }
 
+    /// Notes which files may be in the page cache only, in a log with these `scanned` segments.
+    fn note_unsynced(&self, state: &mut LogState, scanned: &[Offset]) {
+        if !self.ends_cleanly() && scanned.is_empty() {
+            // Recovery syncs only the logs that it has scanned. This one had no segment, and its
+            // directory may be as new as that of a log that was just made.
+            state.directory_unsynced.store(true, Ordering::Relaxed);
+            state.unsynced_dir_entries = true;
+        }
+        let closed = scanned
+            .iter()
+            .filter(|base| (state.segments[0].base..state.active().base).contains(base));
+        state.unsynced_closed_segments = closed.copied().collect();
+    }
+
+    fn warn_if_unproven(&self, state: &LogState) {
+        if state.has_unproven_segment {
+            log_grouped!(
+                warn,
+                self.folder.path.display(),
+                "a segment may be an older one, or has lost its mark; the log is fetched again if another replica exists"
+            );
+        }
+    }
+
     fn finish(mut self, checkpoint: LogCheckpoint) -> Result<LoadedLog, StorageError> {
         let id = self.marks.id;
         let jitter_ms = self.jitter_ms();
@@ -523,6 +514,7 @@ impl LogLoader<'_> {
             self.begin_empty(log_start, jitter_ms)?;
             epochs.clear();
         }
+        self.apply_batches_mark()?;
         let LoadedSegments {
             mut segments,
             end,
@@ -530,6 +522,7 @@ impl LogLoader<'_> {
             cut_bytes,
             mut damages,
             mut suspects,
+            other_version,
             transactional,
             has_ordered_gap,
             ..
@@ -550,36 +543,31 @@ impl LogLoader<'_> {
         state.is_doubtful = is_doubtful;
         state.high_watermark = committed;
         suspects.extend(self.read_producers(&mut state, &scanned, &transactional)?);
-        suspects.sort_unstable();
-        suspects.dedup();
         let lacks_records = self.high_watermark > end && !self.accepts_loss;
         state.missing_records_end = lacks_records.then_some(self.high_watermark);
         state.end_mark = self.end_mark;
         state.gaps_end = self.end_mark.map_or(end, |mark| mark.gaps_end.min(end));
         self.marks.copy_numbers_to(&mut state, self.cleaned);
-        if state.has_unproven_segment {
-            log_grouped!(
-                warn,
-                self.folder.path.display(),
-                "a segment may be an older one, or has lost its mark; the log is fetched again if another replica exists"
-            );
-        }
+        self.warn_if_unproven(&state);
         state.damages = damages;
         state.has_ordered_gap = has_ordered_gap;
         self.make_end_mark(&mut state, had_end_mark)?;
-        if !self.ends_cleanly() && scanned.is_empty() {
-            // Recovery syncs only the logs that it has scanned. This one had no segment, and its
-            // directory may be as new as that of a log that was just made.
-            state.directory_unsynced.store(true, Ordering::Relaxed);
-            state.unsynced_dir_entries = true;
-        }
-        let closed = scanned
-            .iter()
-            .filter(|base| (state.segments[0].base..state.active().base).contains(base));
-        state.unsynced_closed_segments = closed.copied().collect();
+        self.note_unsynced(&mut state, &scanned);
         suspects.retain(|base| *base >= state.live_segments()[0].base);
+        let may_have_damaged_batches = !suspects.is_empty();
+        suspects.extend(other_version.filter(|base| *base >= state.live_segments()[0].base));
+        suspects.sort_unstable();
+        suspects.dedup();
         let accepts_loss = self.accepts_loss;
-        Ok(LoadedLog { state, scanned: scanned.len(), cut_bytes, suspects, accepts_loss })
+        let scanned = scanned.len();
+        Ok(LoadedLog {
+            state,
+            scanned,
+            cut_bytes,
+            suspects,
+            may_have_damaged_batches,
+            accepts_loss,
+        })
     }
 }
 

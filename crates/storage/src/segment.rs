@@ -9,6 +9,7 @@ use millrace_host::{DiskFile, Host};
 use millrace_model::{Offset, Timestamp};
 
 use crate::batch::Header;
+use crate::batches_mark::KnownBatches;
 use crate::error::{IfExists, StorageError};
 use crate::index::{self, IndexEntry, OffsetEntry, SegmentIndex, TimeEntry};
 use crate::names::FileKind;
@@ -42,8 +43,12 @@ pub(crate) struct Segment {
     pub(crate) txn_index: TxnIndex,
     /// What the file must be like; `None` if the segment is empty.
     pub(crate) mark: Option<SegmentMark>,
-    /// The digest of all its batches; `None` unless this run has seen them.
+    /// The digest of all its batches; `None` unless this run has seen them, or a mark has told it.
     pub(crate) batches: Option<BatchDigest>,
+    /// What the file must begin with, by the mark that the log was opened with.
+    pub(crate) known_batches: Option<KnownBatches>,
+    /// The checksum of the last batch, unless that is the first. Only known for the active segment.
+    pub(crate) last_checksum: Option<u32>,
     /// Timestamp of the first batch; `None` if the segment is empty. Only known for the active
     /// segment.
     pub(crate) first_timestamp: Option<Timestamp>,
@@ -89,6 +94,8 @@ impl Segment {
             txn_index: TxnIndex::default(),
             mark: None,
             batches: None,
+            known_batches: None,
+            last_checksum: None,
             first_timestamp: None,
             hides_timestamps: false,
             has_unverified_time: false,
@@ -180,6 +187,7 @@ impl Segment {
             self.batches = Some(BatchDigest::default());
         }
         self.batches.iter_mut().for_each(|batches| batches.add(batch));
+        self.last_checksum = (position > 0).then_some(batch.crc);
         if let Some(first) = index::relative(self.base, batch.base_offset)
             && let Some(entry) = self.entry_of(batch, position)
         {
@@ -258,6 +266,7 @@ impl Segment {
                 visit(header);
                 // Right for the last batch, which comes last.
                 let position = size - header.size as u64;
+                self.last_checksum = (position > 0).then_some(header.crc);
                 let has_entry = entries > 0 && position == indexed;
                 self.index.last_batch =
                     self.entry_of(header, position).map(|last| (last, has_entry));

@@ -101,8 +101,8 @@ pub(crate) struct Rewrite {
 }
 
 /// A checksum of the checksums of a segment's batches.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct BatchDigest(u32);
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct BatchDigest(pub(crate) u32);
 
 impl BatchDigest {
     /// That of no batch. A real digest has this value so rarely that it can stand for none.

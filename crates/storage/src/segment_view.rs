@@ -7,6 +7,7 @@ use std::sync::Arc;
 use millrace_host::DiskFile;
 use millrace_model::{Offset, Planted};
 
+use crate::batches_mark::KnownBatches;
 use crate::error::{IfExists, StorageError};
 use crate::index::{self, TimeEntry};
 use crate::names::FileKind;
@@ -26,6 +27,7 @@ pub(crate) struct SegmentView {
     /// The last batch must reach `end`. Otherwise records are missing.
     pub(crate) must_reach_end: bool,
     pub(crate) mark: Option<SegmentMark>,
+    pub(crate) known_batches: Option<KnownBatches>,
     /// What the mark of the next segment says of this one.
     closed: Option<ClosedSegment>,
     /// Entries in the `.index` file.
@@ -46,6 +48,7 @@ impl SegmentView {
             end,
             must_reach_end: segment.is_complete && !segment.ends_early,
             mark: segment.mark.filter(|_| segment.written > 0),
+            known_batches: segment.known_batches,
             closed: None,
             index_entries: segment.index.written_offsets,
         }

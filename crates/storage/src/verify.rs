@@ -54,6 +54,7 @@ pub(crate) struct SegmentVerifier {
     /// The position behind it.
     passed: u64,
     batches: BatchDigest,
+    contradicts_known_batches: bool,
     found: Vec<DamagedRange>,
     /// The end of the last damaged range is not known yet. It is the next batch that fits.
     open: bool,
@@ -82,6 +83,7 @@ impl SegmentVerifier {
             last: BatchPosition { offset: expected, position: 0 },
             passed: 0,
             batches: BatchDigest::default(),
+            contradicts_known_batches: false,
             found: Vec::new(),
             open: false,
             has_surplus: false,
@@ -119,7 +121,9 @@ impl SegmentVerifier {
         if self.segment.must_reach_end && covered < self.segment.end {
             self.add_missing_rest();
         }
-        if self.found.is_empty() && self.segment.is_other_version(self.passed, self.batches) {
+        let is_other_version = self.contradicts_known_batches
+            || self.segment.is_other_version(self.passed, self.batches);
+        if self.found.is_empty() && is_other_version {
             self.add_foreign();
         }
         self.record_damage();
@@ -251,6 +255,9 @@ impl SegmentVerifier {
         }
         self.last = BatchPosition { offset: begins, position };
         self.batches.add(header);
+        if let Some(known) = self.segment.known_batches {
+            self.contradicts_known_batches |= known.is_contradicted_by(header, self.batches);
+        }
         self.passed = position + header.size as u64;
         self.expected = header.next_offset();
     }

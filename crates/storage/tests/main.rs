@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // Helpers outside of test functions unwrap as tests do.
 
+mod adopted;
 mod compaction;
 mod contradictions;
 mod crash;
@@ -23,6 +24,7 @@ mod lost_marks;
 mod mixed_versions;
 mod moving;
 mod namesakes;
+mod other_batches;
 mod overlap;
 mod pausing;
 mod races;

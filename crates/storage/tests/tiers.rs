@@ -12,6 +12,7 @@ use millrace_protocol::batch::{BatchBuilder, BatchOptions};
 use millrace_storage::{History, Joined, Log, LogSettings, Marker, MarkerSource};
 use tokio::time::sleep;
 
+use crate::contradictions::remove_all;
 use crate::dormant::{A_WHILE, Machine, id, put_to_sleep, settings};
 use crate::support::*;
 
@@ -344,6 +345,48 @@ fn a_damaged_snapshot_at_the_local_start_is_read_from_its_copy() {
             machine.sim.flip_bit(Path::new("/data/t-0/.millrace-producers"), 20).unwrap();
             let machine = machine.crash().await;
             assert_eq!(machine.wake(0).await.unwrap().producers().len(), 2);
+        });
+    }
+}
+
+#[test]
+fn a_replica_that_has_lost_the_producers_of_its_tier_is_copied_anew() {
+    for end in [2, 5] {
+        let open = async |machine: &Machine, tier_start| {
+            let log = machine.wake(0).await.unwrap();
+            log.reconfigure(LogSettings { is_replicated: true, ..tiered(-1, tier_start, end) });
+            log
+        };
+        simulate(async {
+            let machine = Machine::new().await;
+            let log = with_transactions(&machine).await;
+            let history = history_at(&log, end).await;
+            log.reconfigure(tiered(1, 0, end));
+            sleep(3 * A_WHILE).await;
+            assert_eq!(log.bounds().log_start, Offset(end));
+            let mut machine = machine.restart(|_| {}).await;
+            assert_eq!(open(&machine, 0).await.damaged_from(), None);
+
+            for lost in [&[".snapshot", ".millrace-producers"][..], &[]] {
+                let lose = |machine: &Machine| {
+                    lost.iter().for_each(|part| remove_all(machine, "/data/t-0", part))
+                };
+                machine = machine.restart(lose).await;
+                assert_eq!(
+                    open(&machine, end).await.damaged_from(),
+                    None,
+                    "those records are deleted"
+                );
+                let log = open(&machine, 0).await;
+                assert!(log.lacks_tiered_producers(&log.settings()));
+                assert_eq!(log.damaged_from(), Some(Offset(end)));
+            }
+            let log = open(&machine, 0).await;
+            log.truncate_to(Offset(end)).await.unwrap();
+            assert_eq!(log.bounds().log_end, Offset::ZERO, "the leader must send it to the tier");
+            log.restart_after(Offset(end), history).await.unwrap();
+            assert_eq!(log.damaged_from(), None);
+            assert_eq!(open(&machine.crash().await, 0).await.damaged_from(), None);
         });
     }
 }

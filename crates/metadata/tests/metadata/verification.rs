@@ -130,6 +130,12 @@ fn an_unproven_replica_waits_for_the_other_member_or_for_an_order() {
 }
 
 #[test]
+fn the_last_of_three_unproven_replicas_leads() {
+    let events = "unproven 1; unproven 2; unproven 3";
+    check(FULL, events, "1,2,3 isr 3 leader 3 epoch 2 damaged 1,2");
+}
+
+#[test]
 fn a_damaged_replica_does_not_win_an_unclean_election() {
     let offline = "1,2,3 isr 3 min 1 fenced 3 verifying";
     check(offline, "damage 1; order", "1,2,3 isr 2 leader 2 epoch 1 damaged 1 recovering");

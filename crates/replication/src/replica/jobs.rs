@@ -27,7 +27,7 @@ impl Replica {
         if !self.shared.is_deleting(self.id)
             && let Some(log) = self.shared.store.log(self.id)
             && log.missing_records_end().is_none()
-            && !log.has_unproven_segment()
+            && !self.is_unproven(&log)
             && !log.awaits_erasure()
         {
             return self.opened(log);

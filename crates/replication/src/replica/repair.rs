@@ -150,10 +150,14 @@ impl Replica {
         Ok(())
     }
 
-    /// A segment may have other records than were committed, and no read would notice. So the replica serves
-    /// neither clients nor followers until it has left ISR and ELR, or is their last member.
+    /// Whether the log may have other records or producers than were committed, and no read would notice.
+    pub(super) fn is_unproven(&self, log: &Log) -> bool {
+        log.has_unproven_segment() || log.lacks_tiered_producers(&self.lock().settings)
+    }
+
+    /// An unproven replica serves neither clients nor followers until it has left ISR and ELR, or is their last member.
     pub(super) async fn wait_for_sound_replica(self: &Arc<Self>, log: &Log) {
-        if !log.has_unproven_segment() || !self.lock().settings.is_replicated {
+        if !self.is_unproven(log) || !self.lock().settings.is_replicated {
             return;
         }
         let mut backoff = IDLE_REPORTS;
@@ -162,7 +166,7 @@ impl Replica {
             if let Some(assignment) = assigned {
                 if !assignment.may_have_eligible_peer(self.shared.node) {
                     if matches!(assignment, Assignment::Lead(_)) {
-                        tracing::error!(partition = %self.id, topic = %self.topic, "this replica leads although a segment is missing, or may be an older one or that of another partition, since no other replica is eligible; check its records");
+                        tracing::error!(partition = %self.id, topic = %self.topic, "this replica leads although a segment or a snapshot of producers is missing, or may be an older one or that of another partition, since no other replica is eligible; check its records");
                     }
                     return;
                 }

@@ -8,6 +8,7 @@ use millrace_model::{LeaderEpoch, Matched, Offset};
 use tokio::sync::oneshot;
 
 use super::{Log, LogState};
+use crate::batches_mark::KnownBatches;
 use crate::end_mark::EndMark;
 use crate::error::{IfExists, StorageError};
 use crate::files::Folder;
@@ -17,7 +18,7 @@ use crate::number_mark::{
 };
 use crate::producers::SnapshotTag;
 use crate::segment::Segment;
-use crate::segment_mark::SegmentMark;
+use crate::segment_mark::{BatchDigest, SegmentMark};
 use crate::segment_view::SegmentView;
 
 impl EndMark {
@@ -252,6 +253,37 @@ impl Log {
         Ok(())
     }
 
+    /// Gives the folder the batches mark of the active segment, if the disk has room. A damaged log keeps its mark,
+    /// which may be the only sign of the damage.
+    pub(crate) fn write_batches_mark(&self) -> Result<(), StorageError> {
+        let state = self.state();
+        let active = state.active();
+        let Some(last_checksum) = active.last_checksum else { return Ok(()) };
+        let digest = active.batches.unwrap_or(BatchDigest::UNKNOWN);
+        let mark = KnownBatches { base: active.base, end: state.log_end, last_checksum, digest };
+        let before = state.batches_mark;
+        let is_own = active.mark.is_some_and(SegmentMark::is_as_appended);
+        if !is_own || before == Some(mark) || state.damages.first().is_some() {
+            return Ok(());
+        }
+        drop(state);
+        match self.write_number_mark(before, mark) {
+            Err(StorageError::NoSpace) => return Ok(()),
+            written => written?,
+        }
+        self.state().batches_mark = Some(mark);
+        Ok(())
+    }
+
+    /// Durably removes a batches mark that reaches beyond `end`, before other batches follow there.
+    pub(crate) fn cut_batches_mark(&self, end: Offset) -> Result<(), StorageError> {
+        let Some(mark) = self.state().batches_mark.take_if(|mark| mark.end > end) else {
+            return Ok(());
+        };
+        self.folder().remove(&mark.name(self.id))?;
+        self.folder().sync()
+    }
+
     fn write_number_mark<M: NumberMark>(
         &self,
         before: Option<M>,
@@ -332,6 +364,7 @@ impl Log {
         names.extend(state.compacted_mark.map(|end| CompactedEnd(end).name(self.id)));
         names.extend(state.mixed_end.map(|end| MixedEnd(end).name(self.id)));
         names.extend(state.unchecked_end.map(|end| UncheckedEnd(end).name(self.id)));
+        names.extend(state.batches_mark.map(|known| known.name(self.id)));
         names.extend(state.matched_mark.map(|matched| matched.name(self.id)));
         drop(state);
         names.iter().try_for_each(|name| to.open(name, OpenMode::Create).map(drop))

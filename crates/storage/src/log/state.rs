@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::Bounds;
 use crate::batch::{self, Header};
+use crate::batches_mark::KnownBatches;
 use crate::damaged_ranges::DamagedRanges;
 use crate::end_mark::EndMark;
 use crate::epochs::Epochs;
@@ -156,6 +157,10 @@ pub(crate) struct LogState {
     pub(crate) gaps_end: Offset,
     /// The mark that the folder has.
     pub(crate) end_mark: Option<EndMark>,
+    /// The batches mark that the folder has.
+    pub(crate) batches_mark: Option<KnownBatches>,
+    /// No file tells the producers of the records before this offset.
+    pub(crate) unknown_producers_end: Offset,
     /// See [`super::Log::dropped_end`]; `None` if no mark has said it.
     pub(crate) dropped_end: Option<Offset>,
     /// See [`super::Log::is_doubtful`].
@@ -254,8 +259,10 @@ impl LogState {
 
     /// Whether the whole log must be fetched again, although it has no damaged offsets.
     pub(crate) fn needs_copy(&self) -> bool {
-        (self.has_doubtful_producers || self.has_unproven_segment || self.has_ordered_gap)
-            && self.settings.is_replicated
+        let is_unproven = self.has_unproven_segment
+            || self.has_ordered_gap
+            || self.lacks_tiered_producers(&self.settings);
+        (self.has_doubtful_producers || is_unproven) && self.settings.is_replicated
     }
 
     /// Whether the log start is still one that a start has found, and that may be wrong. No checkpoint takes it

@@ -18,6 +18,7 @@ use crate::names::{self, FileKind};
 use crate::producers::{self, Checks, ProducerStates, SnapshotTag, snapshot_files};
 use crate::segment::{Extent, Segment};
 use crate::segment_files::SegmentFiles;
+use crate::settings::LogSettings;
 use crate::txn_index::AbortedTransaction;
 use crate::writer::{Job, Restart};
 
@@ -60,6 +61,12 @@ impl Log {
     /// The log start that clients see. Records before the local start are in the tier.
     pub fn start_for_clients(&self) -> Offset {
         self.state().start_for_clients()
+    }
+
+    /// Whether the tier of these `settings` has records whose producers the log does not know. As a leader it would
+    /// take their batches again, and miss their open transactions.
+    pub fn lacks_tiered_producers(&self, settings: &LogSettings) -> bool {
+        self.state().lacks_tiered_producers(settings)
     }
 
     /// The segments that end behind `from` and behind the local start, and the active one. One that ends
@@ -225,6 +232,12 @@ impl Log {
 }
 
 impl LogState {
+    /// See [`Log::lacks_tiered_producers`].
+    pub(super) fn lacks_tiered_producers(&self, settings: &LogSettings) -> bool {
+        let tier = settings.tier.as_ref();
+        tier.is_some_and(|tier| tier.log_start(self.log_start) < self.unknown_producers_end)
+    }
+
     /// The log start that clients see.
     pub(crate) fn start_for_clients(&self) -> Offset {
         self.settings.tier.as_ref().map_or(self.log_start, |tier| tier.log_start(self.log_start))

@@ -9,6 +9,7 @@ use millrace_host::log_grouped;
 use millrace_model::{Matched, Offset, PartitionId, Timestamp};
 
 use super::LogLoader;
+use crate::batches_mark::KnownBatches;
 use crate::end_mark::EndMark;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
@@ -31,6 +32,7 @@ pub(super) struct FoundMarks {
     of_segments: BTreeMap<Offset, Vec<SegmentMark>>,
     pub(super) dropped_end: Option<DroppedEnd>,
     pub(super) compacted_end: Option<CompactedEnd>,
+    pub(super) batches: Option<KnownBatches>,
     pub(super) matched: Option<Matched>,
     /// The offset of the start mark.
     pub(super) start: Option<Offset>,
@@ -71,6 +73,7 @@ impl FoundMarks {
             of_segments,
             dropped_end,
             compacted_end,
+            batches: KnownBatches::take(names, id),
             matched: Matched::take(names, id),
             start: FirstBase::take(names, id).map(|first| first.0),
             unchecked_end: UncheckedEnd::take(names, id),
@@ -90,6 +93,7 @@ impl FoundMarks {
         let end = state.log_end;
         state.is_unjudged = self.is_unjudged;
         state.lacks_marks = self.lacks_room;
+        state.batches_mark = self.batches;
         state.matched_mark = self.matched;
         state.matched = self.matched;
         state.compacted_mark = self.compacted_end.map(|compacted| compacted.0);

@@ -79,8 +79,21 @@ impl LogLoader<'_> {
         state.snapshot_end = loaded.snapshot;
         suspects.extend(loaded.suspects);
         state.has_doubtful_producers = !suspects.is_empty();
+        state.unknown_producers_end = unknown_producers_end(&log, state)?;
         Ok(suspects)
     }
+}
+
+/// The base of the first live segment if no file tells the producers before it, and else 0.
+fn unknown_producers_end(log: &LogIdentity, state: &LogState) -> Result<Offset, StorageError> {
+    let first = state.floor(state.log_start);
+    for segment in state.segments[..=first].iter().rev() {
+        let is_known = [Offset::ZERO, state.snapshot_end].contains(&segment.base);
+        if is_known || snapshot_files::before(log, &segment.files)?.is_some() {
+            return Ok(Offset::ZERO);
+        }
+    }
+    Ok(state.segments[first].base)
 }
 
 /// Writes the indexes of aborted transactions of the segments with these `bases`, in a log that ends at `end`.

@@ -124,14 +124,15 @@ fn contradiction(loaded: &LoadedLog, row: &TableRow) -> Option<String> {
     let explains_size = end > row.log_end
         || had_deleted_segments
         || state.log_start > row.log_start
-        || !loaded.suspects.is_empty()
+        || loaded.may_have_damaged_batches
         || state.segments.iter().any(|segment| segment.ends_early);
     let (now, before) = if size == row.size_bytes && end != row.log_end {
         // No batch follows the last one, so only the row can show that its offset is wrong.
         (format!("it ends at offset {end}"), format!("the same bytes ended at {}", row.log_end))
     } else if size < row.size_bytes && !explains_size {
         (format!("it has {size} bytes"), format!("it had {}", row.size_bytes))
-    } else if !has_last_epoch(state, row) && loaded.suspects.is_empty() && end == row.log_end {
+    } else if !has_last_epoch(state, row) && !loaded.may_have_damaged_batches && end == row.log_end
+    {
         let epoch = state.epochs.last();
         (format!("it ends in epoch {epoch}"), format!("it ended in {}", row.last_epoch))
     } else if state.epochs.last() < row.last_epoch && state.log_start < end {

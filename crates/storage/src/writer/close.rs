@@ -50,8 +50,9 @@ impl Writer {
         let end = state.log_end;
         let needs_snapshot = state.snapshot_end < end && end > Offset::ZERO;
         // The next start must meet the damage again.
-        let snapshot = (needs_snapshot && !state.has_doubtful_producers)
-            .then(|| producers::encode(&state.producers));
+        let knows_producers = !state.has_doubtful_producers && end > state.unknown_producers_end;
+        let snapshot =
+            (needs_snapshot && knows_producers).then(|| producers::encode(&state.producers));
         let last_epoch = state.epoch_before(end);
         let needs_index = needs_snapshot || !index.offsets.is_empty() || !index.times.is_empty();
         let unsynced = state.unsynced_closed_segments.clone();
@@ -61,6 +62,7 @@ impl Writer {
         }
         log.write_time_checksum(base)?;
         log.write_txn_index(base, true)?;
+        log.write_batches_mark()?;
         let folder = log.folder();
         if let Some(content) = snapshot {
             let content = log.tag_snapshot(content, end, last_epoch);

@@ -89,7 +89,9 @@ impl Writer {
         let log_start = log.state().log_start;
         if to < log_start || log.state().is_copied_anew_by(to) {
             // The start of an unproven log is unproven too. The leader tells the right one.
-            let at = if log.has_unproven_segment() && to == log_start { Offset::ZERO } else { to };
+            // A tiered log gets its producers only if the leader sends it to the tier.
+            let asks_leader = log.has_unproven_segment() || log.start_for_clients() < log_start;
+            let at = if asks_leader && to == log_start { Offset::ZERO } else { to };
             return self.restart(log, Restart::empty(at));
         }
         let cut = find_truncation_point(log, to)?;
@@ -136,6 +138,7 @@ impl Writer {
         let files = retired[0].sibling(cut.segment);
         let mut active = self.truncate_segment(log, &files, cut, times)?;
         active.mark = mark.map(SegmentMark::without_size);
+        log.cut_batches_mark(cut.segment)?;
         log.cut_segment_marks(cut.segment, active.mark)?;
         active.check_appends()?;
         extents[place] = active.extent();
@@ -284,6 +287,7 @@ impl Writer {
         let retired = self.drop_segments(log);
         let snapshot = wanted.history.as_ref().map(|_| (wanted.at, FileKind::Snapshot));
         remove_files(log, |at, kind| Some((at, kind)) != snapshot)?;
+        log.cut_batches_mark(Offset::ZERO)?;
         log.cut_segment_marks(Offset::ZERO, None)?;
         log.reset_end_mark()?;
         let files = retired[0].sibling(base);
@@ -299,6 +303,7 @@ impl Writer {
         state.has_doubtful_producers = false;
         state.has_unproven_segment = false;
         state.has_ordered_gap = false;
+        state.unknown_producers_end = Offset::ZERO;
         state.snapshot_end = Offset(-1);
         state.epochs.clear();
         if let Some(history) = &wanted.history {
