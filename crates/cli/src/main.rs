@@ -17,6 +17,8 @@ mod health;
 mod help;
 mod links;
 mod memory;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod name_services;
 mod node_config;
 mod property;
 mod random_uuid;
@@ -95,6 +97,8 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    name_services::use_built_in();
     end_when_output_is_closed();
     connect::choose_kerberos_configuration();
     match failure::conclude(parse_and_run(std::env::args_os().collect())) {
