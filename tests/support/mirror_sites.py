@@ -79,7 +79,7 @@ class Site(Broker):
     def keys(self, topic: str) -> list[str]:
         return [record[0].decode() for record in read(self.address, topic).values()]
 
-    def position(self, group: str, topic: str, commit: int | None = None) -> tuple[int, str]:
+    def position(self, group: str, topic: str, commit: int | None = None) -> tuple[int, str | None]:
         consumer = consumer_of(self.address, group)
         found = consumer.committed([TopicPartition(topic, 0)], left())[0]
         if commit is not None:
