@@ -137,6 +137,27 @@ def a_swap_leaves_one_site_open(old: Site, new: Site) -> None:
     back.stop()
 
 
+def a_swap_puts_no_group_back(old: Site, new: Site) -> None:
+    topic = ("--topic", "turn")
+    mirror = copied(old, new, "turn", "a b c")
+    old.position("turning", "turn", 1)
+    mirror.do("wait", "--group", "turning")
+    mirror.stop()
+    old.position("turning", "turn", 2)
+    back = mirror_of(new, old, "turn", user="admin")
+    back.do("adopt", *topic, "--force")
+    back.start()
+    new.create("turn-late", 1)
+    until("the manager has done a round", lambda: "turn-late" in old.do("topics --list"))
+    assert old.position("turning", "turn")[0] == 2
+    mirror.start()
+    mirror.do("promote", *topic, *QUIET)
+    mirror.stop()
+    assert new.position("turning", "turn", 3)[0] == 2
+    until("the position follows the new source", lambda: old.position("turning", "turn")[0] == 3)
+    back.stop()
+
+
 def the_last_copy_of_old_records_stays(old: Site, new: Site) -> None:
     topic = ("--topic", "last")
     mirror = copied(old, new, "last", "a b c", "topic.retention.ms=7700000", retention_ms=-1, retention_bytes=5500000)
@@ -256,4 +277,4 @@ def no_revoked_right_comes_back(old: Site, new: Site) -> None:
 
 run_cases([nothing_follows_from_another_history, a_reset_here_stays_and_a_deleted_position_is_refused, no_deleted_key_comes_back,
            a_swap_leaves_one_site_open, the_last_copy_of_old_records_stays, two_failovers_share_no_offset, every_stranded_record_is_counted,
-           what_is_not_copied_is_named, prefixes_in_both_directions_make_no_circle, no_revoked_right_comes_back])
+           what_is_not_copied_is_named, prefixes_in_both_directions_make_no_circle, no_revoked_right_comes_back, a_swap_puts_no_group_back])

@@ -45,6 +45,8 @@ pub struct TopicNote {
     pub origin: String,
     /// Whether it had records before it became a mirror.
     pub is_adopted: bool,
+    /// Whether the source may have been a mirror of this topic ever since the adoption. Positions do not follow then.
+    pub is_handing_over: bool,
     /// The source's log starts at the adoption. Only retention deletes the records before them.
     pub kept_before: Vec<i64>,
     /// Where the source's records end in each partition. Empty before a promotion or failover.

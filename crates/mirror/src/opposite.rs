@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use millrace_model::{ErrorCode, MirrorOf};
+use millrace_model::{ErrorCode, MirrorOf, TopicId};
 use millrace_tools::mirror_notes::{Notes, TOPIC_PREFIX};
 
 use crate::error::Result;
-use crate::journal::{ACLS, QUOTAS, TOPICS, TopicNote};
-use crate::mirror::Mirror;
-use crate::side::Place;
+use crate::journal::{ACLS, Changes, QUOTAS, TOPICS, TopicNote};
+use crate::mirror::{Mirror, Offer, Topic};
+use crate::side::{Place, value_of};
 
 /// The keys of the ACLs and quotas that opposite mirrors had copied before their promotion or failover.
 pub async fn copied_rights(mirror: &Mirror) -> Result<BTreeSet<String>> {
@@ -26,6 +26,46 @@ pub async fn copied_rights(mirror: &Mirror) -> Result<BTreeSet<String>> {
         }
     }
     Ok(keys)
+}
+
+/// The adopted topics that the source still follows. It has older positions than they have.
+pub async fn handing_over(
+    mirror: &Mirror,
+    topics: &[Topic],
+    offer: &Offer,
+) -> Result<BTreeSet<TopicId>> {
+    let mut open = Vec::from_iter(topics.iter().filter(|topic| topic.note.is_handing_over));
+    open.retain(|topic| offer.origin_of(topic).is_some());
+    if open.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let names = Vec::from_iter(open.iter().map(|topic| topic.source_name.clone()));
+    let settings = mirror.source.settings(&names, &[MirrorOf::SETTING], None).await?;
+    let is_followed = |topic: &&Topic| {
+        settings.get(&topic.source_name).is_none_or(|entries| {
+            let origin = value_of(entries, MirrorOf::SETTING).and_then(MirrorOf::parse);
+            origin.is_some_and(|origin| origin.topic == topic.id)
+        })
+    };
+    let (followed, done): (Vec<&Topic>, Vec<&Topic>) = open.into_iter().partition(is_followed);
+    end_handing_over(mirror, &done).await?;
+    Ok(followed.iter().map(|topic| topic.id).collect())
+}
+
+/// Lets the positions of these topics follow, also if the source becomes their mirror again.
+pub async fn end_handing_over(mirror: &Mirror, topics: &[&Topic]) -> Result<()> {
+    if !topics.iter().any(|topic| topic.note.is_handing_over) {
+        return Ok(());
+    }
+    let mut decide = |notes: &Notes, changes: &mut Changes| {
+        for topic in topics {
+            let key = TopicNote::key(&topic.name);
+            if let Some(note) = notes.get::<TopicNote>(&key).filter(|note| *note == topic.note) {
+                changes.put(key, &TopicNote { is_handing_over: false, ..note });
+            }
+        }
+    };
+    mirror.journal.update(&mut decide).await
 }
 
 /// Where the records end that the partition `there` has copied from the one `here`, if it is promoted.

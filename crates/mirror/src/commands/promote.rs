@@ -17,6 +17,7 @@ use crate::journal::{Changes, TopicNote};
 use crate::limits::SETTINGS_PER_ROUND;
 use crate::manager::topics::copy_settings;
 use crate::mirror::{Mirror, Topic, all, partitions_of};
+use crate::opposite;
 use crate::side::{Bound, Offsets, Place, for_each};
 
 /// A promotion that waits.
@@ -84,6 +85,8 @@ impl Promotion<'_> {
         self.watch_source(&topics).await?;
         let ends = self.check_copy(&topics).await?;
         self.check_quiet()?;
+        // No manager may have run between an earlier swap and this one.
+        Box::pin(opposite::end_handing_over(mirror, &Vec::from_iter(&topics))).await?;
         let groups = Groups::list(mirror, &topics).await?;
         let listed = Vec::from_iter(groups.there.values());
         let left_behind =
@@ -93,6 +96,7 @@ impl Promotion<'_> {
         self.watch_source(&topics).await?;
         self.check_quiet()?;
         for topic in &mut topics {
+            topic.note.is_handing_over = false;
             topic.note.cut_ms = mirror.host().clock.wall().get();
             topic.note.cuts =
                 (0..topic.partitions).map(|index| ends[&(topic.name.clone(), index)]).collect();

@@ -13,6 +13,7 @@ use crate::groups::{self, Groups, Standing};
 use crate::journal::Changes;
 use crate::limits::GROUPS_AT_ONCE;
 use crate::mirror::{Mirror, Offer, Survey, all, available, partitions_of};
+use crate::opposite;
 use crate::side::{Bound, Offsets, Place, for_each};
 
 /// What is to happen to one group.
@@ -31,6 +32,7 @@ pub async fn follow(
     offer: &Offer,
     agreed: &Agreement,
 ) -> Result<()> {
+    let handing_over = Box::pin(opposite::handing_over(mirror, &survey.topics, offer)).await?;
     let places = available(mirror.places_here(&survey.topics));
     let (ends, _) = mirror.here.offsets(&places, Bound::HighWatermark).await;
     let mut limits = Offsets::new();
@@ -45,6 +47,7 @@ pub async fn follow(
         if note.state == State::Stopped
             || topic.note.has_gap()
             || topic.note.is_returned
+            || handing_over.contains(&topic.id)
             || offer.origin_of(topic).is_none()
         {
             continue;
