@@ -158,6 +158,21 @@ def a_swap_puts_no_group_back(old: Site, new: Site) -> None:
     back.stop()
 
 
+def no_name_excuses_deleting_the_last_copy(old: Site, new: Site) -> None:
+    name = "own-repartition"
+    mirror = copied(old, new, name, "a b c")
+    mirror.do("promote", "--topic", name, *QUIET)
+    mirror.stop()
+    new.delete_before(name, 2)
+    back = mirror_of(new, old, name, user="admin")
+    back.do("adopt", "--topic", name)
+    back.start()
+    until("it follows", lambda: back.topic(name)["state"] == "following")
+    pass_round(new, old, name)
+    back.stop()
+    assert old.keys(name) == list("abc")
+
+
 def the_last_copy_of_old_records_stays(old: Site, new: Site) -> None:
     topic = ("--topic", "last")
     mirror = copied(old, new, "last", "a b c", "topic.retention.ms=7700000", retention_ms=-1, retention_bytes=5500000)
@@ -277,4 +292,5 @@ def no_revoked_right_comes_back(old: Site, new: Site) -> None:
 
 run_cases([nothing_follows_from_another_history, a_reset_here_stays_and_a_deleted_position_is_refused, no_deleted_key_comes_back,
            a_swap_leaves_one_site_open, the_last_copy_of_old_records_stays, two_failovers_share_no_offset, every_stranded_record_is_counted,
-           what_is_not_copied_is_named, prefixes_in_both_directions_make_no_circle, no_revoked_right_comes_back, a_swap_puts_no_group_back])
+           what_is_not_copied_is_named, prefixes_in_both_directions_make_no_circle, no_revoked_right_comes_back, a_swap_puts_no_group_back,
+           no_name_excuses_deleting_the_last_copy])

@@ -65,7 +65,7 @@ pub async fn protect(mirror: &Mirror, topics: &[Topic]) -> Result<Vec<Topic>> {
     let mut topics = topics.to_vec();
     for topic in &mut topics {
         let own = Vec::from_iter(starts.by_ref().take(topic.partitions as usize));
-        if !topic.is_mirror && !topic.name.ends_with(REPARTITION) {
+        if !topic.is_mirror {
             topic.note.kept_before = own;
         }
     }
