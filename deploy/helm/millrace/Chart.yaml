@@ -3,5 +3,5 @@ name: millrace
 description: A Kafka-compatible event-streaming cluster
 type: application
 version: 0.4.0
-appVersion: 0.3.0
+appVersion: 0.4.0
 kubeVersion: ">=1.25.0-0"
