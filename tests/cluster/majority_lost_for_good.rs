@@ -66,6 +66,27 @@ fn majority_lost_for_good() {
 }
 
 #[test]
+fn empty_nodes_do_not_replace_a_survivor_that_was_out_of_sync() {
+    let mut cluster = Cluster::start(&Options::three());
+    cluster.tool_output("topics create orders --replica-assignment 2:3:1,3:2:1").unwrap();
+    cluster.wait_in_sync("orders", MINUTE);
+    produce(&cluster, 0..50);
+    cluster.stop(1);
+    for id in [2, 3] {
+        cluster.kill(id);
+        cluster.node_mut(id).wipe();
+        cluster.node(id).format(cluster.cluster_id());
+    }
+    recover(&cluster, "--yes").unwrap();
+    (1..=3).for_each(|id| cluster.restart(id));
+    wait_three_voters(&cluster);
+    cluster.tool_output("leader-election --election-type unclean --all-topic-partitions").unwrap();
+    cluster.wait_in_sync("orders", MINUTE);
+    let consume = "consume orders --from-beginning --max-messages 50 --timeout-ms 30000";
+    assert_eq!(cluster.tool_output(consume).unwrap().lines().count(), 50);
+}
+
+#[test]
 fn a_recovery_beside_a_living_majority_is_refused() {
     let mut cluster = Cluster::start(&Options::three());
     cluster.tool_output("topics create orders --replica-assignment 1:2:3").unwrap();

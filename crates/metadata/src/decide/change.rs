@@ -104,8 +104,19 @@ impl<'a> Change<'a> {
         }
     }
 
+    /// Drops the damage of a restarted broker's replica, since the broker reports what is still damaged. No broker
+    /// reports that a replica is empty. So one that only an unclean election could make the leader stays damaged.
+    pub fn forget_reported_damage(&mut self, broker: BrokerId) {
+        let next = &mut self.next;
+        let may_lead = next.isr_and_elr().any(|member| member == broker)
+            || next.last_known_elr.contains(&broker);
+        if may_lead || next.leader.is_some() || next.doubts.unusable.contains(&broker) {
+            next.doubts.forget_damage(broker);
+        }
+    }
+
     /// The broker's replica lies in `directory`.
-    pub fn set_directory(&mut self, broker: BrokerId, directory: DirectoryId) {
+    fn set_directory(&mut self, broker: BrokerId, directory: DirectoryId) {
         if let Some(place) = self.next.replicas.iter().position(|r| *r == broker) {
             self.next.directories[place] = directory;
         }
@@ -123,12 +134,40 @@ impl<'a> Change<'a> {
         if self.fsync_confirmed && self.next.elr.is_empty() {
             self.next.durability = Durability::Fsync;
         }
+        self.settle_last_known();
         let can_be_filled = !self.next.isr.is_empty() || !self.next.elr.is_empty();
         if can_be_filled && let Some((broker, directory)) = self.moved {
             self.set_directory(broker, directory);
+            self.note_empty(broker);
         }
-        self.settle_last_known();
         self.difference()
+    }
+
+    /// The broker has made its replica in `directory`. If its former directory is lost, the replica is empty. It then
+    /// leads by itself only if it led last and no other replica may have records (REPL-14).
+    pub fn assign_directory(&mut self, broker: BrokerId, directory: DirectoryId) {
+        let before = self.before;
+        let is_empty = !self.image.serves(broker, before)
+            && !before.isr_and_elr().any(|member| member == broker);
+        let may_have_records =
+            |other: &BrokerId| *other != broker && !before.doubts.damaged.contains(other);
+        if is_empty && before.leader.is_none() && before.replicas.iter().any(may_have_records) {
+            self.distrust(broker);
+            self.note_empty(broker);
+        }
+        self.set_directory(broker, directory);
+    }
+
+    /// REPL-14: the replicas that could fill an empty one may be lost too. It then neither returns as the last
+    /// leader, nor wins an ordered election against a replica that has records.
+    fn note_empty(&mut self, broker: BrokerId) {
+        let next = &mut self.next;
+        next.last_known_elr.retain(|last| *last != broker);
+        let waits = next.leader.is_none() && !self.settings.allows_unclean_election();
+        if waits && self.image.verifies_replicas() {
+            next.doubts.damaged.push(broker);
+            next.doubts.order_by(&next.replicas);
+        }
     }
 
     /// REPL-15: once all replicas that stay are in sync, those to be removed are removed.
@@ -327,6 +366,10 @@ impl<'a> Change<'a> {
             self.next.last_known_elr.clear();
         } else if self.next.isr.is_empty() && !self.before.isr.is_empty() {
             let last = self.before.leader.or_else(|| self.before.isr.first().copied());
+            self.next.last_known_elr = last.into_iter().collect();
+        } else if self.next.isr_and_elr().next().is_none() && self.next.last_known_elr.is_empty() {
+            // The last leader is empty, so the last eligible replica takes its place.
+            let last = self.distrusted.filter(|broker| self.before.elr.contains(broker));
             self.next.last_known_elr = last.into_iter().collect();
         }
     }

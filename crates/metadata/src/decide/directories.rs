@@ -42,7 +42,7 @@ impl Draft {
     fn assign_directory(&mut self, id: BrokerId, partition: PartitionId, directory: DirectoryId) {
         let online = self.broker(id).has_online(directory);
         self.change_each(vec![partition], |change| {
-            change.set_directory(id, directory);
+            change.assign_directory(id, directory);
             if !online {
                 change.without(id);
             }

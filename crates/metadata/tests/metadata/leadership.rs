@@ -95,7 +95,7 @@ pub fn told(image: &Image) -> String {
 /// `lose-disk 1`, `damage 1`, `unregister 1`, `prefer`, `order`, `join 2` or `leave 2` (asked for by
 /// the leader), `move 2,3`,
 /// `cancel`, `tamper 1` (a clean stop, and a start without its seal), `unusable 1`, `claim 2`, `order-named`,
-/// `unproven 1`, `fence 1,2`, or a setting, `name=value`.
+/// `unproven 1`, `assign 1` (its directory), `fence 1,2`, or a setting, `name=value`.
 pub fn happen(image: &Image, event: &str) -> Image {
     let (verb, object) = event.split_once(' ').unwrap_or((event, ""));
     let number = || BrokerId(object.parse().unwrap());
@@ -107,6 +107,11 @@ pub fn happen(image: &Image, event: &str) -> Image {
         "beat" | "stop" | "low" | "freed" | "slow" | "fast" => beat(image, number(), verb),
         "restart" | "crash" | "wipe" | "tamper" => restart(image, number(), verb),
         "lose-disk" => beat(image, number(), verb),
+        "assign" => {
+            let known = image.broker(number()).unwrap();
+            let assignment = (pid(1, 0), known.directories[0]);
+            assign_directories(image, known.id, known.epoch, &[assignment]).records
+        }
         "claim" => {
             let known = image.broker(number()).unwrap();
             let claim = (pid(1, 0), image.partition(pid(1, 0)).unwrap().partition_epoch);
