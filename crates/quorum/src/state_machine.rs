@@ -79,6 +79,8 @@ struct Files {
     tasks: Tasks,
     /// Whether a checkpoint was loaded or saved.
     any: Arc<AtomicBool>,
+    /// The index of the last entry in the newest such checkpoint.
+    newest_index: Arc<AtomicU64>,
     counts: Arc<CheckpointCounts>,
 }
 
@@ -94,7 +96,14 @@ impl Machine {
         let disk = host.disk.clone();
         let tasks = host.metadata.clone();
         let counts = published.checkpoints.clone();
-        let files = Files { disk, directory, tasks, any: Arc::default(), counts };
+        let files = Files {
+            disk,
+            directory,
+            tasks,
+            any: Arc::default(),
+            newest_index: Arc::default(),
+            counts,
+        };
         let mut machine =
             Machine { host: host.clone(), files, state: AppliedState::default(), published };
         let found = machine.files.read().await?;
@@ -108,7 +117,7 @@ impl Machine {
         }
         if let Some(Snapshot { meta, snapshot }) = found {
             let image = machine.files.decode(snapshot).await?;
-            machine.files.any.store(true, Ordering::Release);
+            machine.files.note_stored(&meta);
             machine.install(image, &meta).await;
         }
         Ok(machine)
@@ -221,9 +230,14 @@ impl Files {
                     );
                     tokio::time::sleep(SPACE_PAUSE).await;
                 }
-                outcome => return outcome.map(|()| self.any.store(true, Ordering::Release)),
+                outcome => return outcome.map(|()| self.note_stored(&checkpoint.meta)),
             }
         }
+    }
+
+    fn note_stored(&self, meta: &SnapshotMeta) {
+        self.newest_index.fetch_max(last_index(meta), Ordering::AcqRel);
+        self.any.store(true, Ordering::Release);
     }
 
     async fn decode(&self, encoded: Bytes) -> io::Result<Image> {
@@ -233,6 +247,10 @@ impl Files {
         // The checksum has matched, so this is no damage: a newer release wrote the image.
         decoding.await.map_err(io::Error::other)
     }
+}
+
+fn last_index(meta: &SnapshotMeta) -> u64 {
+    meta.last_log_id.map_or(0, |last| last.index)
 }
 
 impl RaftStateMachine<TypeConfig> for Machine {
@@ -311,7 +329,20 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        if self.files.any.load(Ordering::Acquire) { self.files.read().await } else { Ok(None) }
+        if !self.files.any.load(Ordering::Acquire) {
+            return Ok(None);
+        }
+        let expected = self.files.newest_index.load(Ordering::Acquire);
+        let found = self.files.read().await?;
+        if found.as_ref().is_none_or(|found| last_index(&found.meta) >= expected) {
+            return Ok(found);
+        }
+        // The log may begin behind an older checkpoint, so a node that got that one could never catch up.
+        let path = self.files.directory.display();
+        tracing::warn!(
+            "the newest checkpoint in {path} is gone or damaged, so it is written anew; check the disk, and restore no files under a running node"
+        );
+        self.get_snapshot_builder().await.build_snapshot().await.map(Some)
     }
 }
 

@@ -362,3 +362,30 @@ fn a_voter_ends_if_its_folder_is_removed_before_it_can_record_a_repair() {
     let failure = cluster.on(voter, async move { quorum.failed().await });
     assert!(matches!(failure, QuorumError::Stopped(_)), "{failure}");
 }
+
+#[test]
+fn a_controller_whose_checkpoints_go_back_while_it_runs_still_brings_a_voter_up_to_date() {
+    trace();
+    let mut cluster = Cluster::new(3, 3);
+    cluster.timing.entries_per_checkpoint = 10;
+    cluster.start_all();
+    let controller = cluster.wait_for_controller();
+    let late = cluster.another(controller);
+    let folder = folder(&cluster, controller);
+    let checkpoints = || {
+        let mut found = files(&folder);
+        found.retain(|(path, _)| path.extension().is_some_and(|end| end == "checkpoint"));
+        found
+    };
+    (0..20).for_each(|count| cluster.confirm("early", &count.to_string()));
+    let old = until("a checkpoint", || Some(checkpoints()).filter(|found| !found.is_empty()));
+    cluster.kill(late);
+    (0..60).for_each(|count| cluster.confirm("late", &count.to_string()));
+    old.iter().for_each(|(path, content)| fs::write(path, content).unwrap());
+    for (path, _) in checkpoints().iter().filter(|found| !old.contains(found)) {
+        // The controller may have removed it meanwhile.
+        let _ = fs::remove_file(path);
+    }
+    cluster.start(late).unwrap();
+    cluster.wait_for_setting("late", "59");
+}
