@@ -76,3 +76,23 @@ fn fetch_from_a_follower_that_lags() {
         error => Err(format!("error {error}")),
     });
 }
+
+#[test]
+fn a_follower_that_has_met_no_leader_serves_nothing() {
+    let mut cluster = Cluster::start(&Options::three());
+    if !cluster.system().is_millrace() {
+        return;
+    }
+    cluster.tool_output("topics create lag --replica-assignment 1:3").expect("a live cluster");
+    cluster.wait_in_sync("lag", MINUTE);
+    send_one(&cluster.bootstrap(), "lag", 0, b"one", "all").expect("all replicas are there");
+    wait::until("the follower to serve the record", MINUTE, || {
+        let records = fetch(cluster.node(3).client_port(), 0).records.unwrap_or_default();
+        if records.is_empty() { Err("no record".to_owned()) } else { Ok(()) }
+    });
+    cluster.stop(3);
+    cluster.stop(1);
+    cluster.restart(3);
+    // It cannot know what was deleted meanwhile, so the answer is NOT_LEADER_OR_FOLLOWER.
+    assert_eq!(fetch(cluster.node(3).client_port(), 0).error_code, 6);
+}

@@ -208,6 +208,8 @@ pub struct Following {
     pub partition_epoch: PartitionEpoch,
     /// Whether this replica is in the ISR or the ELR, and so must keep what it has acknowledged.
     pub in_isr_or_elr: bool,
+    /// Whether this replica is in the ISR.
+    pub in_isr: bool,
 }
 
 /// The role of a replica.
@@ -268,6 +270,8 @@ pub struct Core {
     /// The leader epoch in which the replica woke; `NONE` if it was not dormant. The leader of that
     /// epoch may know its log (REPL-18).
     woke_in: LeaderEpoch,
+    /// Whether a leader has answered a join since the replica started or woke.
+    has_matched: bool,
     /// The additions that were requested while the replica was dormant, until it leads.
     additions: Option<PendingAdditions>,
     /// The pointer to the partition's tier in the newest image.
@@ -291,6 +295,7 @@ impl Core {
             waiting: None,
             rounds: 0,
             woke_in: LeaderEpoch::NONE,
+            has_matched: false,
             additions: None,
             tier: None,
             evidence: Evidence::default(),

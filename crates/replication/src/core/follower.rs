@@ -242,6 +242,7 @@ impl Core {
     fn finish_joining(&mut self) {
         if let Stage::Joining { stream, acked } = self.stage() {
             self.set_stage(Stage::Following { stream, acked });
+            self.has_matched = true;
         }
     }
 
@@ -426,6 +427,7 @@ mod tests {
             epoch: LeaderEpoch(3),
             partition_epoch: PartitionEpoch(5),
             in_isr_or_elr: true,
+            in_isr: true,
         };
         core.assign(Assignment::Follow(follow), &Empty, now, &mut fx);
         core.attach(BrokerId(2), StreamId(7), &Empty, &mut fx);

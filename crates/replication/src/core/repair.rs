@@ -163,6 +163,7 @@ mod tests {
                 epoch: LeaderEpoch(epoch),
                 partition_epoch: PartitionEpoch(epoch),
                 in_isr_or_elr,
+                in_isr: in_isr_or_elr,
             };
             self.0.assign(Assignment::Follow(follow), log, Duration::ZERO, &mut fx);
             fx.job
@@ -191,6 +192,7 @@ mod tests {
             epoch: LeaderEpoch(4),
             partition_epoch: PartitionEpoch(4),
             in_isr_or_elr: false,
+            in_isr: false,
         };
         let assignment = Assignment::Follow(follow);
         let mut core = Core::woken(id, me, rules, view, assignment, CarriedOver::default());
@@ -222,6 +224,7 @@ mod tests {
                 epoch: LeaderEpoch(1),
                 partition_epoch: PartitionEpoch(1),
                 in_isr_or_elr,
+                in_isr: in_isr_or_elr,
             };
             Assignment::Follow(follow).others_may_have_more(BrokerId(1), Durability::Fsync)
         };

@@ -113,6 +113,14 @@ impl Core {
         self.follows_from_outside() && self.bounds.log_start == self.bounds.log_end
     }
 
+    /// Whether this is a follower whose log no other replica has confirmed. It may be from an old snapshot of the
+    /// disk, and have records that were deleted since (REPL-26).
+    pub fn may_follow_with_old_log(&self) -> bool {
+        let RoleState::Follower(follower) = &self.state else { return false };
+        let is_confirmed = follower.image.in_isr && follower.image.leader.is_some();
+        !is_confirmed && !self.has_matched
+    }
+
     /// Whether this is a follower outside ISR and ELR.
     pub fn follows_from_outside(&self) -> bool {
         matches!(&self.state, RoleState::Follower(follower) if !follower.image.in_isr_or_elr)

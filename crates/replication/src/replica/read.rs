@@ -115,8 +115,8 @@ impl Replica {
             return Err(ReadFailure::NotLeader);
         }
         let follows = matches!(inner.core.role(), Role::Follower(_));
-        // The log may have records that were deleted or erased, until it is copied anew.
-        if follows && self.log().has_unproven_segment() {
+        // The log may have records that were deleted or erased, until it has met a leader or is copied anew.
+        if inner.core.may_follow_with_old_log() || (follows && self.log().has_unproven_segment()) {
             return Err(ReadFailure::NotLeader);
         }
         let mut result = ReadResult {

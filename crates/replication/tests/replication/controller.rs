@@ -87,7 +87,13 @@ impl Partition {
         } else {
             let leader = Some(self.leader);
             let in_isr_or_elr = self.isr.contains(&to);
-            Assignment::Follow(Following { leader, epoch, partition_epoch, in_isr_or_elr })
+            Assignment::Follow(Following {
+                leader,
+                epoch,
+                partition_epoch,
+                in_isr_or_elr,
+                in_isr: in_isr_or_elr,
+            })
         };
         Some(AssignedReplica {
             id,

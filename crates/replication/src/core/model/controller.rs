@@ -81,7 +81,13 @@ impl Image {
         let Image { leader, epoch, partition_epoch, min_isr, .. } = *self;
         if leader != Some(me) {
             let in_isr_or_elr = self.isr.contains(&me) || self.elr.contains(&me);
-            return Assignment::Follow(Following { leader, epoch, partition_epoch, in_isr_or_elr });
+            return Assignment::Follow(Following {
+                leader,
+                epoch,
+                partition_epoch,
+                in_isr_or_elr,
+                in_isr: self.isr.contains(&me),
+            });
         }
         Assignment::Lead(Leadership {
             epoch,

@@ -73,8 +73,13 @@ fn leader(log: &Records, tier: Tier) -> (Core, Effects) {
 
 fn follower(log: &Records, tier: Option<Tier>) -> (Core, Effects) {
     let partition_epoch = PartitionEpoch(0);
-    let follow =
-        Following { leader: Some(PEER), epoch: EPOCH, partition_epoch, in_isr_or_elr: false };
+    let follow = Following {
+        leader: Some(PEER),
+        epoch: EPOCH,
+        partition_epoch,
+        in_isr_or_elr: false,
+        in_isr: false,
+    };
     let (mut core, mut fx) = assigned(log, tier, Assignment::Follow(follow));
     core.attach(PEER, StreamId(1), log, &mut fx);
     (core, fx)
@@ -155,7 +160,13 @@ fn a_replica_in_sync_that_lacks_the_last_epoch_of_the_tier_keeps_its_later_recor
 
     let partition_epoch = PartitionEpoch(0);
     for (in_isr_or_elr, job) in [(true, None), (false, Some(Job::RestartAtTier))] {
-        let follow = Following { leader: Some(PEER), epoch: EPOCH, partition_epoch, in_isr_or_elr };
+        let follow = Following {
+            leader: Some(PEER),
+            epoch: EPOCH,
+            partition_epoch,
+            in_isr_or_elr,
+            in_isr: in_isr_or_elr,
+        };
         assert_eq!(assigned(&log, Some(tier(0, 3)), Assignment::Follow(follow)).1.job, job);
     }
 }

@@ -102,8 +102,13 @@ fn leader(log: &Records, isr: &[BrokerId], is_unverified: bool) -> (Core, Effect
 /// A member of ISR or ELR, and its join.
 fn follower(log: &Records) -> (Core, Join) {
     let partition_epoch = PartitionEpoch::default();
-    let follow =
-        Following { leader: Some(LEADER), epoch: EPOCH, partition_epoch, in_isr_or_elr: true };
+    let follow = Following {
+        leader: Some(LEADER),
+        epoch: EPOCH,
+        partition_epoch,
+        in_isr_or_elr: true,
+        in_isr: true,
+    };
     let mut fx = Effects::default();
     let mut core = assigned(FOLLOWER, log, Assignment::Follow(follow), &mut fx);
     core.attach(LEADER, StreamId(1), log, &mut fx);
@@ -282,6 +287,7 @@ fn a_copy_begins_anew_under_a_leader_that_has_dropped_what_it_lacks() {
         epoch: EPOCH.next(),
         partition_epoch: PartitionEpoch::default().next(),
         in_isr_or_elr: false,
+        in_isr: false,
     };
     core.assign(Assignment::Follow(next), &begun, NOW, &mut fx);
     assert_eq!(job_before_append(&mut core, 7), COPY_ANEW);

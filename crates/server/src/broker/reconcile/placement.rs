@@ -88,8 +88,10 @@ impl ImagePlacement {
         let partition_epoch = partition.partition_epoch;
         if partition.leader != Some(self.me) {
             let in_isr_or_elr = partition.is_in_isr_or_elr(self.me);
+            let in_isr = partition.isr.contains(&self.me);
             let leader = partition.leader;
-            return Assignment::Follow(Following { leader, epoch, partition_epoch, in_isr_or_elr });
+            let following = Following { leader, epoch, partition_epoch, in_isr_or_elr, in_isr };
+            return Assignment::Follow(following);
         }
         Assignment::Lead(Leadership {
             epoch,
