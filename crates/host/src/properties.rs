@@ -194,7 +194,9 @@ impl LogicalLines<'_> {
         let mut after_backslash = false;
         while let Some(character) = self.next_character() {
             let is_end = character == '\n';
-            if skips_blanks && (is_blank(character) || is_end && !is_continuation) {
+            // Files that were joined have a byte-order mark at the start of a later line.
+            let is_between_lines = (is_end || character == '\u{feff}') && !is_continuation;
+            if skips_blanks && (is_blank(character) || is_between_lines) {
                 continue;
             }
             skips_blanks = false;
@@ -364,6 +366,7 @@ mod tests {
         check(&[b"\xef\xbb\xbf", text.as_bytes()].concat(), &expected);
         check(&[b"\xff\xfe", little.as_slice()].concat(), &expected);
         check(&[b"\xfe\xff", big.as_slice()].concat(), &expected);
+        check("\u{feff}a=é 😀\r\n\u{feff}# joined\n\u{feff}b=2".as_bytes(), &expected);
         check(&little, &expected);
         check(&big, &expected);
         check(b"a=\xe9\n", &[("a", "é")]);
