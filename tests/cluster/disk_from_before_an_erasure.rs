@@ -141,6 +141,56 @@ fn one_folder_is_put_back() {
     expect_erased_at_node_1(&cluster);
 }
 
+#[test]
+fn old_files_are_put_back_together_with_their_witnesses() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let restores: [fn(&Path, &Path); 3] = [
+        |snapshot, data| {
+            put_back(snapshot, data, &[""]);
+            fs::remove_file(data.join(".millrace-erasures")).expect("the file exists");
+        },
+        |snapshot, data| put_back(snapshot, data, &["orders-0", ".millrace-history"]),
+        |snapshot, data| {
+            let segment = ["00000000000000000000.", ".millrace-segment.0."];
+            put_back(&snapshot.join("orders-0"), &data.join("orders-0"), &segment);
+        },
+    ];
+    for restore in restores {
+        let mut cluster = Cluster::start(&Options::three());
+        fill(&cluster);
+        cluster.stop(1);
+        let data = cluster.node(1).data().to_owned();
+        let snapshot = cluster.folder().join("snapshot");
+        copy(&data, &snapshot);
+        cluster.restart(1);
+        cluster.wait_in_sync("orders", MINUTE);
+        cluster.tool_output(ERASE).expect("a live cluster");
+
+        cluster.stop(1);
+        restore(&snapshot, &data);
+        cluster.restart(1);
+        expect_erased_at_node_1(&cluster);
+    }
+}
+
+/// Replaces the entries of a folder whose names begin with one of `prefixes` by those of its snapshot.
+fn put_back(snapshot: &Path, folder: &Path, prefixes: &[&str]) {
+    let matching = |path: &Path| {
+        let entries = fs::read_dir(path).expect("the folder exists").flatten();
+        let is_chosen = |name: &str| prefixes.iter().any(|prefix| name.starts_with(prefix));
+        Vec::from_iter(entries.filter(|entry| is_chosen(&entry.file_name().to_string_lossy())))
+    };
+    for entry in matching(folder) {
+        let removed = fs::remove_file(entry.path()).or_else(|_| fs::remove_dir_all(entry.path()));
+        removed.expect("the entry exists");
+    }
+    for entry in matching(snapshot) {
+        copy(&entry.path(), &folder.join(entry.file_name()));
+    }
+}
+
 /// Only node 1 has the newest records. It gives its log up for that of node 2, whose folder has gone back.
 #[test]
 fn with_two_wrong_nodes_the_replaced_copy_stays_and_is_named() {

@@ -47,6 +47,15 @@ pub struct DirectoryEntry {
     pub is_directory: bool,
 }
 
+/// When a file has changed, as times since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileTimes {
+    /// The last write (mtime). A copy may have the time of its original.
+    pub written: Duration,
+    /// The last change of content, name, owner or rights (ctime). No program can set it.
+    pub changed: Duration,
+}
+
 /// The files of one machine.
 pub trait Disk: Send + Sync + 'static {
     /// Opens a file.
@@ -72,6 +81,10 @@ pub trait Disk: Send + Sync + 'static {
     /// A file's length, and where the disk tells it, the time of its last change since 1970.
     fn stat(&self, path: &Path) -> io::Result<(u64, Option<Duration>)> {
         Ok((self.open(path, OpenMode::Read)?.len()?, None))
+    }
+    /// When a file has changed; `None` if it is missing, or the disk does not tell.
+    fn times(&self, _path: &Path) -> Option<FileTimes> {
+        None
     }
     /// Removes a directory if it is empty, in one step. A disk that cannot do so leaves it.
     fn remove_empty_directory(&self, _path: &Path) -> io::Result<()> {
@@ -273,6 +286,14 @@ impl Disk for RealDisk {
     fn stat(&self, path: &Path) -> io::Result<(u64, Option<Duration>)> {
         let found = fs::metadata(path)?;
         Ok((found.len(), found.modified()?.duration_since(UNIX_EPOCH).ok()))
+    }
+
+    fn times(&self, path: &Path) -> Option<FileTimes> {
+        let found = fs::metadata(path).ok()?;
+        let written = found.modified().ok()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let seconds = found.ctime().try_into().ok()?;
+        let changed = Duration::new(seconds, found.ctime_nsec().try_into().ok()?);
+        Some(FileTimes { written, changed })
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {

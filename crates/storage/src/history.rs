@@ -48,6 +48,8 @@ struct KnownHistory {
     marks_adopted_starts: bool,
     /// The latest erasure of each topic.
     topics: BTreeMap<TopicId, StoredErasure>,
+    /// The orders that the store has been through; `None` while an older release may erase without noting them.
+    passed: Option<BTreeSet<Uuid>>,
     /// When each order began that logs have yet to go through.
     orders: BTreeMap<Uuid, i64>,
     /// Logs that are outdated, unless they were begun anew in this run. Their disks had no room for a mark.
@@ -63,6 +65,15 @@ struct StoredHistory {
     /// Each log start that lacks a tag beside marks has a mark of its own. Format 11 made none, and drops this field.
     #[prost(bool, tag = "3")]
     marks_adopted_starts: bool,
+    /// Formats before 17 drop this field.
+    #[prost(message, optional, tag = "4")]
+    passed: Option<StoredOrders>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct StoredOrders {
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    ids: Vec<Vec<u8>>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -84,7 +95,12 @@ impl History {
         known.was_missing = found.is_empty();
         known.marks_adopted_starts = found.iter().all(|stored| stored.marks_adopted_starts);
         known.runs.extend(found.is_empty().then_some(BEGINNING));
+        known.passed = found.is_empty().then(BTreeSet::new);
         for stored in found {
+            if let Some(StoredOrders { ids }) = stored.passed {
+                let ids = ids.into_iter().filter_map(|id| id.try_into().ok().map(Uuid));
+                known.passed.get_or_insert_default().extend(ids);
+            }
             known.runs.extend(stored.runs);
             stored.erasures.into_iter().for_each(|erasure| known.add(erasure));
         }
@@ -140,6 +156,19 @@ impl History {
         self.known.lock().topics.contains_key(&topic)
     }
 
+    /// See [`KnownHistory::passed`].
+    pub(crate) fn passed_orders(&self) -> Option<BTreeSet<Uuid>> {
+        self.known.lock().passed.clone()
+    }
+
+    /// Replaces [`KnownHistory::passed`] in memory, and returns the former value.
+    pub(crate) fn replace_passed_orders(
+        &self,
+        orders: Option<BTreeSet<Uuid>>,
+    ) -> Option<BTreeSet<Uuid>> {
+        std::mem::replace(&mut self.known.lock().passed, orders)
+    }
+
     /// From now on, stamps show that their logs have met this order.
     pub(crate) fn begin_order(&self, order: Uuid, now: Timestamp) {
         let mut known = self.known.lock();
@@ -176,6 +205,9 @@ impl History {
             runs: known.runs.iter().copied().collect(),
             erasures: known.topics.values().cloned().collect(),
             marks_adopted_starts: known.marks_adopted_starts,
+            passed: known.passed.as_ref().map(|orders| StoredOrders {
+                ids: orders.iter().map(|id| id.0.to_vec()).collect(),
+            }),
         };
         drop(known);
         let content = FORMAT.encode(&stored.encode_to_vec());

@@ -5,6 +5,7 @@
 mod aborted;
 mod append;
 mod by_key;
+mod changed_files;
 mod disk_read;
 mod erased;
 mod foreign;

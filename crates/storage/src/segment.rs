@@ -43,6 +43,8 @@ pub(crate) struct Segment {
     pub(crate) txn_index: TxnIndex,
     /// What the file must be like; `None` if the segment is empty.
     pub(crate) mark: Option<SegmentMark>,
+    /// An erasure has written the segment, so the folder has its mark twice.
+    pub(crate) has_second_mark: bool,
     /// The digest of all its batches; `None` unless this run has seen them, or a mark has told it.
     pub(crate) batches: Option<BatchDigest>,
     /// What the file must begin with, by the mark that the log was opened with.
@@ -64,6 +66,8 @@ pub(crate) struct Segment {
     /// The last entry of the index names another batch than the file has there. Some versions of Kafka write
     /// such entries, but the file may also hold batches twice.
     pub(crate) has_unverified_size: bool,
+    /// Another program may have written the file (`log/changed_files`), and it was not verified since.
+    pub(crate) was_changed: bool,
     /// The file goes on behind its last batch.
     pub(crate) has_surplus: bool,
     /// When the segment became active in this run.
@@ -93,6 +97,7 @@ impl Segment {
             index: SegmentIndex::default(),
             txn_index: TxnIndex::default(),
             mark: None,
+            has_second_mark: false,
             batches: None,
             known_batches: None,
             last_checksum: None,
@@ -101,6 +106,7 @@ impl Segment {
             has_unverified_time: false,
             has_time_by_index: false,
             has_unverified_size: false,
+            was_changed: false,
             has_surplus: false,
             created: now,
             jitter_ms,

@@ -9,6 +9,9 @@
 //!
 //! An older mark would vouch for an older segment. So the marks of a log also vouch for each other, by a [`Lineage`].
 //!
+//! No other mark knows that an erasure has rewritten a segment. So such a segment has its mark twice, and the
+//! second one contradicts an older version that is put back together with its own mark.
+//!
 //! A mark is synced with the first batch, and outlasts a truncation of the batches. Its name ends in `.deleted`,
 //! so Kafka and older releases remove it when they open the log. Then each segment gets one again. If they have
 //! not opened it, a log that lacks a mark is copied anew.
@@ -23,6 +26,9 @@ use crate::names::{MARK_PREFIX, MARK_SUFFIX};
 use crate::scan::{Scanned, Scanner};
 
 const KIND: &str = "segment.";
+
+/// Stands in the place of [`KIND`] in the second mark of an erased segment.
+const SECOND_KIND: &str = "erased.";
 
 /// Stands before the numbers of a [`Lineage`].
 const LINEAGE: &str = ".after.";
@@ -161,7 +167,7 @@ impl SegmentMark {
     }
 
     /// Whether compaction or an erasure has written the segment.
-    fn is_rewritten(self) -> bool {
+    pub(crate) fn is_rewritten(self) -> bool {
         self != self.without_size()
     }
 
@@ -206,6 +212,19 @@ impl SegmentMark {
         let lineage = self.lineage.map(Lineage::name).unwrap_or_default();
         let size = self.size;
         format!("{MARK_PREFIX}{KIND}{base}.{checksum:08x}.{size}{rewrite}{lineage}{MARK_SUFFIX}")
+    }
+
+    /// Like [`SegmentMark::parse`], for the second mark of an erased segment.
+    pub(crate) fn parse_second(name: &str, id: PartitionId) -> Option<(Offset, SegmentMark)> {
+        let numbers = name.strip_prefix(MARK_PREFIX)?.strip_prefix(SECOND_KIND)?;
+        SegmentMark::parse(&format!("{MARK_PREFIX}{KIND}{numbers}"), id)
+    }
+
+    /// The names of the mark's files.
+    pub(crate) fn names(self, base: Offset, id: PartitionId, has_second: bool) -> Vec<String> {
+        let first = self.name(base, id);
+        let second = has_second.then(|| first.replacen(KIND, SECOND_KIND, 1));
+        [first].into_iter().chain(second).collect()
     }
 
     /// Whether a file of `size` bytes with the first batch of `found` can be this segment.

@@ -27,7 +27,10 @@ pub(crate) struct SegmentView {
     /// The last batch must reach `end`. Otherwise records are missing.
     pub(crate) must_reach_end: bool,
     pub(crate) mark: Option<SegmentMark>,
+    pub(crate) has_second_mark: bool,
     pub(crate) known_batches: Option<KnownBatches>,
+    /// See [`Segment::was_changed`].
+    pub(crate) was_changed: bool,
     /// What the mark of the next segment says of this one.
     closed: Option<ClosedSegment>,
     /// Entries in the `.index` file.
@@ -48,7 +51,9 @@ impl SegmentView {
             end,
             must_reach_end: segment.is_complete && !segment.ends_early,
             mark: segment.mark.filter(|_| segment.written > 0),
+            has_second_mark: segment.has_second_mark,
             known_batches: segment.known_batches,
+            was_changed: segment.was_changed,
             closed: None,
             index_entries: segment.index.written_offsets,
         }

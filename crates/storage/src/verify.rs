@@ -126,7 +126,11 @@ impl SegmentVerifier {
         if self.found.is_empty() && is_other_version {
             self.add_foreign();
         }
+        let is_sound = self.found.is_empty();
         self.record_damage();
+        if self.segment.was_changed {
+            self.log.note_changed_file_verified(&self.segment.files, is_sound);
+        }
         Ok(VerifyProgress::Done(read))
     }
 

@@ -724,3 +724,18 @@ fn a_repair_keeps_no_batch_of_a_damaged_segment() {
         assert_eq!(log.first_damaged_segment(), Some(Offset(12)));
     });
 }
+
+#[test]
+fn a_truncation_that_meets_unknown_damage_cuts_there() {
+    const MAGIC: u64 = 16;
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &[1; 7]).await;
+        let log = machine.wake(0).await.unwrap();
+        overwrite(&machine, 1, MAGIC, &[6]);
+        log.truncate_to(Offset(9)).await.unwrap();
+        assert_eq!(log.bounds().log_end, Offset(3));
+        write(&machine, &[1; 2]).await;
+        expect(&machine.crash().await, &[1; 3], None, "written anew").await;
+    });
+}

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // Helpers outside of test functions unwrap as tests do.
 
 mod adopted;
+mod changed_files;
 mod compaction;
 mod contradictions;
 mod crash;

@@ -390,3 +390,20 @@ fn a_replica_that_has_lost_the_producers_of_its_tier_is_copied_anew() {
         });
     }
 }
+
+#[test]
+fn a_running_replica_uploads_no_snapshot_that_lacks_the_producers_of_its_tier() {
+    simulate(async {
+        let machine = Machine::new().await;
+        let log = with_transactions(&machine).await;
+        log.reconfigure(LogSettings { is_replicated: true, ..tiered(1, 0, 2) });
+        sleep(3 * A_WHILE).await;
+        assert_eq!(log.bounds().log_start, Offset(2));
+        log.producer_snapshot_at(Offset(5)).await.unwrap();
+
+        remove_all(&machine, "/data/t-0", ".snapshot");
+        remove_all(&machine, "/data/t-0", ".millrace-producers");
+        assert!(log.producer_snapshot_at(Offset(5)).await.is_err());
+        assert_eq!(log.damaged_from(), Some(Offset(2)));
+    });
+}

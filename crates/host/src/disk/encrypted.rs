@@ -20,7 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{DirectoryEntry, Disk, DiskDirectory, DiskFile, OpenMode, Space};
+use super::{DirectoryEntry, Disk, DiskDirectory, DiskFile, FileTimes, OpenMode, Space};
 use crate::Random;
 use crate::keys::{DirectoryKeys, Key};
 use file::EncryptedFile;
@@ -101,6 +101,10 @@ impl Disk for EncryptedDisk {
             return Ok((len, modified));
         }
         Ok((self.open(path, OpenMode::Read)?.len()?, modified))
+    }
+
+    fn times(&self, path: &Path) -> Option<FileTimes> {
+        self.inner.times(path)
     }
 
     fn open_directory(&self, path: &Path) -> io::Result<Arc<dyn DiskDirectory>> {

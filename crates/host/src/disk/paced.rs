@@ -16,7 +16,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
 
-use super::{DirectoryEntry, Disk, DiskDirectory, DiskFile, OpenMode, Space};
+use super::{DirectoryEntry, Disk, DiskDirectory, DiskFile, FileTimes, OpenMode, Space};
 
 /// A kind of call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +92,10 @@ impl Disk for PacedDisk {
 
     fn exists(&self, path: &Path) -> bool {
         self.call(DiskCall::Look, |disk| disk.exists(path))
+    }
+
+    fn times(&self, path: &Path) -> Option<FileTimes> {
+        self.inner.times(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

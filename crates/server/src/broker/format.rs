@@ -194,7 +194,14 @@ fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<MetaProperties>,
 }
 
 fn cannot_read(path: &Path, error: &StorageError) -> String {
-    format!("I/O error trying to read log directory {}: {error}", path.display())
+    let advice = match error {
+        StorageError::Corrupt { .. } => {
+            ". Put the file back from a copy; or, if other nodes have its replicas, empty the \
+             directory and run: millrace format --ignore-formatted"
+        }
+        _ => "",
+    };
+    format!("I/O error trying to read log directory {}: {error}{advice}", path.display())
 }
 
 /// Refuses a formatted directory that belongs to another node or cluster.

@@ -190,6 +190,7 @@ impl SegmentPass {
             )
             .and_then(|mut finished| {
                 let (segment, _) = &mut finished;
+                segment.has_second_mark = true;
                 segment.txn_index = transactions(&log, &source, segment.size)?;
                 Ok(finished)
             });

@@ -53,6 +53,9 @@ impl DiskRead {
     /// Like [`DiskRead::load_from_page_cache`], if the batches are intact. Batches beside a gap need the
     /// index too, which may wait for the disk.
     pub(crate) fn load_verified_from_page_cache(&self) -> Option<Bytes> {
+        if self.search.segment.was_changed {
+            return None;
+        }
         let read = self.read_page_cache()?;
         if read.batches.is_empty() {
             return Some(read.batches);
@@ -100,7 +103,8 @@ impl DiskRead {
     }
 
     fn read_verified(&mut self) -> Result<Option<Bytes>, ReadError> {
-        if let Some(read) = self.read()?.filter(|read| self.is_intact(read))
+        if !self.search.segment.was_changed
+            && let Some(read) = self.read()?.filter(|read| self.is_intact(read))
             && self.is_own()
             && !(self.touches_gap(&read) && self.has_shifted_batch(&read))
         {

@@ -304,15 +304,21 @@ impl Log {
 
     /// Gives the segment at `base` its mark. The caller syncs the folder.
     pub(crate) fn write_segment_mark(&self, base: Offset) -> Result<(), StorageError> {
-        let mark = self.state().segment_mut(base).and_then(|segment| segment.mark);
-        let Some(mark) = mark else { return Ok(()) };
-        self.folder().open(&mark.name(base, self.id), OpenMode::Create).map(drop)
+        let names = self.state().segment_mut(base).map(|segment| self.mark_names(segment));
+        let create = |name: &String| self.folder().open(name, OpenMode::Create).map(drop);
+        names.iter().flatten().try_for_each(create)
+    }
+
+    fn mark_names(&self, segment: &Segment) -> Vec<String> {
+        let names = |mark: SegmentMark| mark.names(segment.base, self.id, segment.has_second_mark);
+        segment.mark.map(names).unwrap_or_default()
     }
 
     /// Removes the mark of a closed segment. The caller syncs the folder.
     pub(crate) fn remove_segment_mark(&self, segment: &SegmentView) -> Result<(), StorageError> {
-        let name = segment.mark.map(|mark| mark.name(segment.base(), self.id));
-        name.map_or(Ok(()), |name| self.folder().remove(&name))
+        let Some(mark) = segment.mark else { return Ok(()) };
+        let names = mark.names(segment.base(), self.id, segment.has_second_mark);
+        names.iter().try_for_each(|name| self.folder().remove(name))
     }
 
     /// Durably removes the marks of the segments from `from` on, whose files are removed or cut. The
@@ -326,7 +332,8 @@ impl Log {
         let kept = kept.map(|mark| mark.name(from, self.id));
         let mut names = folder.list()?;
         names.retain(|name| {
-            let base = SegmentMark::parse(name, self.id).map(|(base, _)| base);
+            let second = || SegmentMark::parse_second(name, self.id);
+            let base = SegmentMark::parse(name, self.id).or_else(second).map(|(base, _)| base);
             base >= Some(from) && Some(name) != kept.as_ref()
         });
         let Some(first) = names.pop() else { return Ok(()) };
@@ -357,8 +364,7 @@ impl Log {
     /// Gives a copy of the log all marks. The caller syncs it.
     pub(crate) fn copy_marks(&self, to: &Folder) -> Result<(), StorageError> {
         let state = self.state();
-        let name = |segment: &Segment| Some(segment.mark?.name(segment.base, self.id));
-        let mut names = Vec::from_iter(state.segments.iter().filter_map(name));
+        let mut names = Vec::from_iter(state.segments.iter().flat_map(|one| self.mark_names(one)));
         names.extend(state.end_mark.map(|mark| mark.name()));
         names.extend(state.dropped_mark.map(|end| DroppedEnd(end).name(self.id)));
         names.extend(state.compacted_mark.map(|end| CompactedEnd(end).name(self.id)));

@@ -160,7 +160,7 @@ impl Log {
     /// # Errors
     /// [`ReadError::Changed`] if the log is truncated meanwhile, or does not have `end`.
     pub async fn producer_snapshot_at(&self, end: Offset) -> Result<Bytes, ReadError> {
-        let (extents, generation, log) = {
+        let (extents, generation, identity) = {
             let state = self.state();
             if end < state.segments[0].base || end > state.written_end {
                 return Err(ReadError::Changed);
@@ -169,7 +169,8 @@ impl Log {
             let extents = Vec::from_iter(state.segments[..=state.floor(end)].iter().map(written));
             (extents, state.generation, state.identity(self.id))
         };
-        let replay = move || snapshot_at(&log, &extents, end);
+        let log = self.arc();
+        let replay = move || snapshot_at(&log, &identity, &extents, end);
         let replayed = self.context.host.tasks.blocking(replay).await;
         if self.state().generation != generation {
             return Err(ReadError::Changed);
@@ -224,6 +225,26 @@ impl Log {
         }
     }
 
+    /// No file tells the producers before the `first` segment. If the tier has such records and another replica
+    /// exists, this fails, and the log is damaged: a snapshot without them would let a batch be written twice.
+    fn check_nothing_tiered_before(&self, first: &SegmentFiles) -> Result<(), StorageError> {
+        let mut state = self.state();
+        // A segment that was deleted meanwhile has lost its snapshot by right.
+        first.check()?;
+        if !state.settings.is_replicated || state.start_for_clients() >= first.base {
+            return Ok(());
+        }
+        let is_new = state.unknown_producers_end < first.base;
+        state.unknown_producers_end = state.unknown_producers_end.max(first.base);
+        drop(state);
+        if is_new {
+            tracing::error!(partition = %self.id, topic = %self.topic, "the snapshots of this log's producers are gone, so it is copied anew from another replica; check what removes its files");
+            self.note_change();
+            self.context.options.events.damaged(self.id);
+        }
+        Err(StorageError::corrupt(&self.path(), "the snapshots of its producers are gone"))
+    }
+
     /// Begins a new segment at the log end. The active one must not be empty.
     pub(super) fn roll(&self, state: &mut LogState) {
         state.roll_at(state.log_end, self.context.host.clock.wall(), &self.context.host);
@@ -270,22 +291,30 @@ fn intact_snapshot(
         return Ok(content.into());
     }
     let snapshot =
-        log.tag_snapshot(snapshot_at(&identity, segments, last.base)?, last.base, last_epoch);
+        log.tag_snapshot(snapshot_at(log, &identity, segments, last.base)?, last.base, last_epoch);
     last.check()?;
     last.folder.write(&names::file(last.base, FileKind::Snapshot), snapshot.clone())?;
     Ok(snapshot)
 }
 
 /// Encodes the producers at `end`, which lies in the last of `segments` or at its end.
-fn snapshot_at(log: &LogIdentity, segments: &[Extent], end: Offset) -> Result<Bytes, StorageError> {
-    let mut first = 0;
-    let mut producers = ProducerStates::default();
+fn snapshot_at(
+    log: &Log,
+    identity: &LogIdentity,
+    segments: &[Extent],
+    end: Offset,
+) -> Result<Bytes, StorageError> {
+    let mut newest = None;
     for (place, (segment, _)) in segments.iter().enumerate().rev() {
-        if let Some(known) = snapshot_files::before(log, segment)? {
-            (first, producers) = (place, known);
+        if let Some(known) = snapshot_files::before(identity, segment)? {
+            newest = Some((place, known));
             break;
         }
     }
+    if let Some((first, _)) = segments.first().filter(|_| newest.is_none()) {
+        log.check_nothing_tiered_before(first)?;
+    }
+    let (first, mut producers) = newest.unwrap_or_default();
     producers.unstable.note_high_watermark(end);
     for (segment, size) in &segments[first..] {
         let note =

@@ -30,6 +30,8 @@ pub(super) struct FoundMarks {
     pub(super) id: PartitionId,
     /// A segment has several if an older copy of the folder was laid over it.
     of_segments: BTreeMap<Offset, Vec<SegmentMark>>,
+    /// The bases of the segments with the second mark of an erasure.
+    erased: BTreeSet<Offset>,
     pub(super) dropped_end: Option<DroppedEnd>,
     pub(super) compacted_end: Option<CompactedEnd>,
     pub(super) batches: Option<KnownBatches>,
@@ -58,8 +60,13 @@ impl FoundMarks {
     /// Takes the marks out of the names of a folder, which lack the end mark if there is only one. They are no leftovers.
     pub(super) fn take(names: &mut BTreeSet<String>, id: PartitionId) -> FoundMarks {
         let mut of_segments = BTreeMap::<Offset, Vec<SegmentMark>>::new();
+        let mut erased = BTreeSet::new();
         names.retain(|name| {
-            let Some((base, mark)) = SegmentMark::parse(name, id) else { return true };
+            let second = SegmentMark::parse_second(name, id);
+            erased.extend(second.map(|(base, _)| base));
+            let Some((base, mark)) = second.or_else(|| SegmentMark::parse(name, id)) else {
+                return true;
+            };
             of_segments.entry(base).or_default().push(mark);
             false
         });
@@ -71,6 +78,7 @@ impl FoundMarks {
         FoundMarks {
             id,
             of_segments,
+            erased,
             dropped_end,
             compacted_end,
             batches: KnownBatches::take(names, id),
@@ -193,7 +201,8 @@ impl FoundMarks {
         bases: Range<Offset>,
     ) -> Result<(), StorageError> {
         for (base, marks) in self.of_segments.extract_if(bases, |_, _| true) {
-            marks.iter().try_for_each(|mark| folder.remove(&mark.name(base, self.id)))?;
+            let names = |mark: &SegmentMark| mark.names(base, self.id, self.erased.contains(&base));
+            marks.iter().flat_map(names).try_for_each(|name| folder.remove(&name))?;
         }
         Ok(())
     }
@@ -221,6 +230,7 @@ impl FoundMarks {
                 fitting.map(|mark| if Some(base) == active { mark.without_size() } else { mark });
             segment.mark = contradicted.or(fitting);
             let Some(mark) = segment.mark else { continue };
+            segment.has_second_mark = self.erased.contains(&base) && mark.is_rewritten();
             suspects.extend(mark.has_other_size(segment.size).then_some(base));
             if stored.is_empty() && marked.contains(&base) {
                 self.has_unproven = true;

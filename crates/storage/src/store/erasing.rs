@@ -87,6 +87,31 @@ impl Store {
         noting.await;
     }
 
+    /// The orders that the store's history has; `None` if it does not tell. The history judges the stamps of
+    /// the logs, so one that lacks an order may take an outdated log for sound.
+    pub fn passed_orders(&self) -> Option<BTreeSet<Uuid>> {
+        self.0.context.history.passed_orders()
+    }
+
+    /// Durably sets [`Store::passed_orders`]. Returns false if a directory could not be written; the caller
+    /// then tries again. One call at a time.
+    pub async fn store_passed_orders(&self, orders: Option<BTreeSet<Uuid>>) -> bool {
+        if self.passed_orders() == orders {
+            return true;
+        }
+        let storing = self.0.blocking(move |store| {
+            let StoreContext { history, host, .. } = &*store.context;
+            let before = history.replace_passed_orders(orders);
+            let paths = Vec::from_iter(store.working_directories().map(|found| &*found.path));
+            let is_stored = history.write(&*host.disk, &paths);
+            if !is_stored {
+                history.replace_passed_orders(before);
+            }
+            is_stored
+        });
+        storing.await
+    }
+
     /// Whether the log of a partition may still hold records that an order erases.
     pub fn must_erase(&self, id: PartitionId, order: Uuid) -> bool {
         let pending = self.0.context.erasures.up_to(id, ErasureStage::Pending);

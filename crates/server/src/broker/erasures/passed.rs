@@ -1,7 +1,7 @@
 //! The file `.millrace-erasures`: the orders that a log directory has been through (ERASE-16).
 //!
-//! A directory that was away, or has gone back to a snapshot, lacks the later ones. A damaged file
-//! tells nothing, and formats before 11 have none.
+//! A directory that was away, or has gone back to a snapshot, lacks the later ones. The store's history has
+//! the orders too, so an old history or a snapshot without this file is found as well. Formats before 11 have neither.
 //!
 //! Older releases erase without the file, so it counts only once they cannot return.
 
@@ -82,6 +82,11 @@ impl PassedOrders {
         let paths = directories(node);
         let orders = progress.orders.clone();
         let withheld = progress.withheld.clone();
+        let is_missed_by_all = |order: &Uuid| {
+            paths.keys().all(|id| withheld.get(id).is_some_and(|missed| missed.contains(order)))
+        };
+        let of_store = orders.iter().copied().filter(|order| !is_missed_by_all(order)).collect();
+        let is_in_history = node.broker().store.store_passed_orders(Some(of_store)).await;
         let write_all = move || {
             let mut is_stored = true;
             for (id, path) in &paths {
@@ -92,7 +97,7 @@ impl PassedOrders {
             }
             is_stored
         };
-        progress.is_stored = node.host.tasks.blocking(write_all).await;
+        progress.is_stored = node.host.tasks.blocking(write_all).await && is_in_history;
     }
 }
 
@@ -112,6 +117,7 @@ pub(in crate::broker) fn begin_without_orders(disk: &dyn Disk, directory: &Path)
 
 /// Removes the files while an older release can return. They would not learn of its erasures.
 pub(super) async fn remove_files(node: &Node) {
+    node.broker().store.store_passed_orders(None).await;
     let disk = node.host.disk.clone();
     let paths = directories(node);
     let remove_all = move || {
@@ -124,7 +130,7 @@ pub(super) async fn remove_files(node: &Node) {
     node.host.tasks.blocking(remove_all).await;
 }
 
-/// Compares the files with the orders of the first image.
+/// Compares the files and the history with the orders of the first image.
 pub(super) async fn missed_orders(node: &Node, image: &Image) -> MissedOrders {
     let expected = BTreeSet::from_iter(expected(node, image));
     if !image.has_snapshot_tags() || expected.is_empty() {
@@ -132,11 +138,13 @@ pub(super) async fn missed_orders(node: &Node, image: &Image) -> MissedOrders {
     }
     let disk = node.host.disk.clone();
     let paths = directories(node);
+    let of_store = node.broker().store.passed_orders();
     let compare = move || {
-        paths
-            .iter()
-            .filter_map(|(id, path)| Some((*id, &expected - &read(&*disk, path)?)))
-            .collect()
+        let missed_in = |path: &Path| {
+            let passed = [read(&*disk, path), of_store.clone()].into_iter().flatten();
+            passed.map(|passed| &expected - &passed).reduce(|one, other| &one | &other)
+        };
+        paths.iter().filter_map(|(id, path)| Some((*id, missed_in(path)?))).collect()
     };
     node.host.tasks.blocking(compare).await
 }

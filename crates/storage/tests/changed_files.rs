@@ -1,0 +1,122 @@
+//! Another program writes a segment while its log is closed. The disk is real, since the times of its files count.
+
+use std::fs::{self, File, OpenOptions};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use millrace_host::Host;
+use millrace_model::{BrokerEpoch, Offset};
+use millrace_storage::{Log, LogSettings, ReadError, Store, StoreOptions};
+
+use crate::support::*;
+
+/// Three segments of four batches, with three records each.
+const END: Offset = Offset(36);
+
+fn batch(base: i64, seed: u8) -> Bytes {
+    Batch { seed, ..Batch::default() }.stored(base, 0)
+}
+
+struct Disk {
+    folder: tempfile::TempDir,
+    host: Host,
+    options: StoreOptions,
+}
+
+impl Disk {
+    async fn with_a_closed_log() -> Disk {
+        let folder = tempfile::tempdir().unwrap();
+        let host = real_host();
+        let options = options(folder.path(), host.clone(), Arc::default());
+        let disk = Disk { folder, host, options };
+        let (store, log) = disk.open().await;
+        for base in (0..END.get()).step_by(3) {
+            log.append_as_follower(Offset(base), batch(base, 0)).unwrap();
+        }
+        log.make_durable().await.unwrap();
+        log.note_high_watermark(END);
+        store.close(BrokerEpoch(1)).await.unwrap();
+        disk
+    }
+
+    async fn open(&self) -> (Store, Arc<Log>) {
+        let (store, _) = reopen(&self.options).await;
+        let segment_bytes = 4 * batch(0, 0).len() as u64;
+        let settings = LogSettings { segment_bytes, ..LogSettings::default() };
+        let log = store.create(partition(1, 0), &topic("t"), settings).await.unwrap();
+        (store, log)
+    }
+
+    fn segment(&self, base: i64) -> PathBuf {
+        self.folder.path().join(format!("t-0/{base:020}.log"))
+    }
+
+    /// When a mark has last changed.
+    fn newest_mark(&self) -> Duration {
+        let entries = fs::read_dir(self.folder.path().join("t-0")).unwrap().map(Result::unwrap);
+        let marks = entries.filter(|entry| entry.file_name().to_str().unwrap().starts_with('.'));
+        marks.map(|mark| changed(&mark.path())).max().unwrap()
+    }
+
+    /// Writes the second batch of a segment, until the file's time is more than `later` behind all marks.
+    async fn overwrite(&self, base: i64, seed: u8, later: Duration) -> File {
+        let file = OpenOptions::new().write(true).open(self.segment(base)).unwrap();
+        let other = batch(base + 3, seed);
+        loop {
+            file.write_all_at(&other, other.len() as u64).unwrap();
+            if changed(&self.segment(base)) > self.newest_mark() + later {
+                return file;
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    async fn read(&self, log: &Log, from: i64) -> Result<Vec<u8>, ReadError> {
+        let plan = log.read(Offset(from), 1, END, true)?;
+        Ok(plan.load_verified(&self.host.tasks).await?.concat())
+    }
+}
+
+fn changed(path: &Path) -> Duration {
+    let found = fs::metadata(path).unwrap();
+    Duration::new(found.ctime() as u64, found.ctime_nsec() as u32)
+}
+
+#[tokio::test]
+async fn a_batch_of_another_log_in_the_middle_of_a_segment_is_never_served() {
+    for base in [0, 12, 24] {
+        let disk = Disk::with_a_closed_log().await;
+        disk.overwrite(base, 1, Duration::ZERO).await;
+        for start in 0..2 {
+            let (store, log) = disk.open().await;
+            let read = disk.read(&log, base + 3).await;
+            assert!(matches!(read, Err(ReadError::Damaged { .. })), "{base}, {start}: {read:?}");
+            assert_eq!(log.damaged_from(), Some(Offset(base)));
+            store.close(BrokerEpoch(1)).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_copy_that_keeps_its_old_time_is_found_too() {
+    let disk = Disk::with_a_closed_log().await;
+    let file = disk.overwrite(0, 1, Duration::from_secs(2)).await;
+    file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    let (_store, log) = disk.open().await;
+    assert!(matches!(disk.read(&log, 3).await, Err(ReadError::Damaged { .. })));
+}
+
+#[tokio::test]
+async fn a_segment_that_is_written_with_its_own_batches_is_served_and_verified_once() {
+    for base in [0, 24] {
+        let disk = Disk::with_a_closed_log().await;
+        disk.overwrite(base, 0, Duration::ZERO).await;
+        let (_store, log) = disk.open().await;
+        assert_eq!(disk.read(&log, base + 3).await.unwrap(), batch(base + 3, 0));
+        assert_eq!(log.damaged_from(), None);
+        assert!(disk.newest_mark() >= changed(&disk.segment(base)));
+    }
+}
