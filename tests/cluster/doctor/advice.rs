@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use millrace_testkit::Options;
+use millrace_testkit::{Options, ports};
 
 use super::patient::Patient;
 
@@ -27,6 +27,33 @@ fn the_advice_on_replicas_and_leaders_cures() {
     patient.run("millrace queue create jobs $AT --partitions 1");
     patient.run("millrace topics $AT --delete --topic dlq.jobs");
     patient.cure("dead-letters", "does not exist");
+}
+
+#[test]
+fn the_advice_on_refused_writes_cures() {
+    let patient = Patient::start_after(Options::three(), |cluster| {
+        let node = cluster.node_mut(1);
+        let address = format!("mqtt://127.0.0.1:{}", ports::free());
+        node.set_property("millrace.gateway.mqtt.listener", &address);
+        node.set_property("millrace.gateway.mqtt.routes", "a/#:!drop, meters/# : readings");
+        node.set_property("millrace.gateway.broker.listener.name", "PLAINTEXT");
+    });
+    patient.cure("mqtt-route", "the topic readings");
+    let text = patient.run("millrace doctor $AT");
+    assert!(
+        text.contains("not tried: a write (--probe)") && text.contains("the gateways"),
+        "{text}"
+    );
+
+    patient.run("millrace configs $AT --alter --topic readings --add-config max.message.bytes=10");
+    patient.cure("message-size", "max.message.bytes of topic readings is only 10");
+    patient.run("millrace configs $AT --alter --broker-defaults --add-config message.max.bytes=10");
+    patient.follow(&patient.find("message-size", "message.max.bytes of broker 3 is only 10"));
+    patient.expect_health();
+
+    patient.run("millrace configs $AT --alter --broker 3 --add-config 'cordoned.log.dirs=*'");
+    patient.follow(&patient.find("too-few-brokers", "keeps new replicas from broker 3"));
+    patient.expect_health();
 }
 
 fn open_erasure(patient: &mut Patient) {

@@ -54,7 +54,9 @@ const CHECKS: &[fn(&Facts, &Commands) -> Vec<Finding>] = &[
     size::check,
     tiers::check,
     transactions::check,
+    writes::batch_limits,
     writes::factors,
+    writes::mqtt_routes,
     writes::probe,
 ];
 

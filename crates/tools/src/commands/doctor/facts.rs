@@ -24,6 +24,11 @@ pub mod keys {
     pub const DEFAULT_FACTOR: &str = "default.replication.factor";
     pub const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
     pub const TRANSACTIONS_FACTOR: &str = "transaction.state.log.replication.factor";
+    pub const BROKER_BATCH_BYTES: &str = "message.max.bytes";
+    pub const TOPIC_BATCH_BYTES: &str = "max.message.bytes";
+    pub const MQTT_LISTENER: &str = "millrace.gateway.mqtt.listener";
+    pub const MQTT_ROUTES: &str = "millrace.gateway.mqtt.routes";
+    pub const GATEWAY_LISTENERS: [&str; 2] = [MQTT_LISTENER, "millrace.gateway.http.listener"];
     pub const CLEANUP_POLICY: &str = "cleanup.policy";
     pub const MIN_INSYNC: &str = "min.insync.replicas";
     pub const VALIDATION: [&str; 2] =
@@ -252,7 +257,8 @@ impl Broker {
         self.report.as_ref().is_some_and(|report| report.lacks_controller)
     }
 
-    fn is_cordoned(&self) -> bool {
+    /// Whether the broker takes no new replica.
+    pub fn is_cordoned(&self) -> bool {
         !self.directories.is_empty()
             && self.directories.values().all(|directory| directory.is_cordoned)
     }

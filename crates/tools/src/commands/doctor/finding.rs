@@ -39,6 +39,8 @@ pub enum Check {
     ReplicasBehind,
     Probe,
     TooFewBrokers,
+    MessageSize,
+    MqttRoute,
     HangingTransaction,
     WeakQuorum,
     Certificate,

@@ -1,8 +1,10 @@
 //! The findings as text and as JSON.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
-use super::facts::Facts;
+use super::facts::{Broker, Facts, keys};
 use super::finding::{Advice, Check, Finding, Severity};
 use super::wording::{counted, named};
 use crate::admin::join;
@@ -10,6 +12,8 @@ use crate::explanation::{paragraph, say};
 
 /// The most findings of one check, and commands of one step, that the text shows. JSON has all.
 pub const MAX_SHOWN: usize = 5;
+
+const NO_PROBLEM: &str = "no problem found";
 
 /// Prints the findings, what was not checked, and a summary. `ignored` counts the critical findings
 /// that the user has left out.
@@ -35,9 +39,9 @@ pub fn text(facts: &Facts, findings: &[Finding], ignored: usize) {
         (0, 0) if ignored > 0 => format!("{} ignored", counted(ignored, "critical finding")),
         (0, 0) if !facts.unchecked.is_empty() => "no verdict, since not all was checked".to_owned(),
         (0, 0) if findings.iter().any(|note| note.check == Check::WrongAddress) => {
-            "no problem found by this listener".to_owned()
+            format!("{NO_PROBLEM} by this listener")
         }
-        (0, 0) => "no problem found".to_owned(),
+        (0, 0) => NO_PROBLEM.to_owned(),
         (critical, warnings) => format!("{critical} critical, {}", counted(warnings, "warning")),
     };
     let seen = [
@@ -45,7 +49,33 @@ pub fn text(facts: &Facts, findings: &[Finding], ignored: usize) {
         counted(facts.partitions.len(), "partition"),
         counted(facts.groups.len(), "group"),
     ];
-    say("Result", format!("{verdict} in cluster {} ({})", facts.cluster_id, seen.join(", ")));
+    let mut result = format!("{verdict} in cluster {} ({})", facts.cluster_id, seen.join(", "));
+    let untried = untried(facts);
+    if verdict.starts_with(NO_PROBLEM) && !untried.is_empty() {
+        result += &format!("; not tried: {}", untried.join(", "));
+    }
+    say("Result", result);
+}
+
+/// The ways in which clients could fail although doctor has found nothing.
+fn untried(facts: &Facts) -> Vec<String> {
+    let mut untried = Vec::new();
+    if facts.probe.passed.is_empty() {
+        untried.push("a write (--probe)".to_owned());
+    }
+    let listeners = facts.brokers.values().flat_map(|broker| &broker.listeners);
+    let of_clients = listeners.filter(|(_, listener)| !listener.is_inter_broker);
+    let names = BTreeSet::from_iter(of_clients.map(|(name, _)| name));
+    if !names.is_empty() {
+        untried.push(format!("requests by {}", named("listener", names)));
+    }
+    let has_gateway = |broker: &Broker| {
+        keys::GATEWAY_LISTENERS.iter().any(|key| broker.settings.get(key).is_some())
+    };
+    if facts.brokers.values().any(has_gateway) {
+        untried.push("the gateways".to_owned());
+    }
+    untried
 }
 
 /// The findings and what was not checked, as one JSON document.

@@ -1,10 +1,13 @@
 //! Writes that fail although each broker and partition may look sound.
 
+use std::collections::BTreeSet;
+
 use millrace_model::topic_names::{GROUP_OFFSETS, TRANSACTION_STATE};
 
-use crate::commands::doctor::facts::{Facts, keys};
+use crate::commands::doctor::facts::{Facts, Settings, keys};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
-use crate::commands::doctor::wording::{Commands, counted};
+use crate::commands::doctor::wording::{Commands, counted, named};
+use crate::explanation::quoted;
 
 /// Each replication factor, the one topic that needs it, and what fails if it is too high.
 const FACTORS: [(&str, Option<&str>, &str); 3] = [
@@ -13,16 +16,31 @@ const FACTORS: [(&str, Option<&str>, &str); 3] = [
     (keys::TRANSACTIONS_FACTOR, Some(TRANSACTION_STATE), "no transactional producer can write"),
 ];
 
+/// A limit on batches below this is taken for a mistaken unit. A batch's header alone has 61 bytes.
+const LEAST_BATCH_BYTES: i64 = 1024;
+
+/// Kafka's default of that limit.
+const DEFAULT_BATCH_BYTES: i64 = 1_048_588;
+
 /// Finds topics that cannot be created for lack of brokers. A broker that is down has its own finding.
-pub fn factors(facts: &Facts, _: &Commands) -> Vec<Finding> {
+pub fn factors(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let count = facts.brokers.len();
-    let is_missing = |topic: &str| {
-        facts.has_all_topics && !facts.partitions.contains_key(&(topic.to_owned(), 0))
-    };
-    let needed = FACTORS.iter().filter(|(_, topic, _)| topic.is_none_or(is_missing));
+    let cordoned = facts.brokers.iter().filter(|(_, broker)| broker.is_cordoned());
+    let cordoned = Vec::from_iter(cordoned.map(|(id, _)| *id));
+    let needed = FACTORS.iter().filter(|(_, topic, _)| topic.is_none_or(|name| lacks(facts, name)));
     let findings = needed.filter_map(|(key, _, effect)| {
         let values = facts.brokers.values().filter_map(|broker| broker.settings.get(key));
         let factor = values.filter_map(|value| value.parse::<usize>().ok()).max()?;
+        if factor <= count && factor > count - cordoned.len() {
+            let problem = format!(
+                "{key} is {factor}, but a cordon keeps new replicas from {}",
+                named("broker", &cordoned)
+            );
+            let advice = "add brokers; or if no drain is under way, lift the cordon";
+            let lift = |id| format!("--alter --broker {id} --delete-config cordoned.log.dirs");
+            let lines = cordoned.iter().map(|id| commands.line("configs", &lift(id)));
+            return Some(Check::TooFewBrokers.warning(problem).effect(effect).step(advice, lines));
+        }
         let problem =
             format!("{key} is {factor}, but the cluster has {}", counted(count, "broker"));
         let advice =
@@ -31,6 +49,62 @@ pub fn factors(facts: &Facts, _: &Commands) -> Vec<Finding> {
             .then(|| Check::TooFewBrokers.warning(problem).effect(effect).step(&advice, []))
     });
     findings.collect()
+}
+
+fn lacks(facts: &Facts, topic: &str) -> bool {
+    facts.has_all_topics && !facts.partitions.contains_key(&(topic.to_owned(), 0))
+}
+
+/// Finds limits that hardly any batch fits into. A topic that inherits its limit is left to its brokers.
+pub fn batch_limits(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let tiny = |settings: &Settings, key: &str| {
+        settings.get(key)?.parse::<i64>().ok().filter(|bytes| *bytes < LEAST_BATCH_BYTES)
+    };
+    let finding = |problem: String, line: String| {
+        let found = Check::MessageSize.warning(problem).effect("producers get MESSAGE_TOO_LARGE");
+        found.step("the unit is bytes; this sets the default of about 1 MiB", [line])
+    };
+    let of_brokers = facts.brokers.iter().filter_map(|(id, broker)| {
+        let key = keys::BROKER_BATCH_BYTES;
+        let bytes = tiny(&broker.settings, key)?;
+        let whose = if broker.settings.is_own(key) {
+            format!("--broker {id}")
+        } else {
+            "--broker-defaults".to_owned()
+        };
+        let line = commands
+            .line("configs", &format!("--alter {whose} --add-config {key}={DEFAULT_BATCH_BYTES}"));
+        Some(finding(format!("{key} of broker {id} is only {bytes}"), line))
+    });
+    let of_topics = facts.topics.iter().filter_map(|(topic, settings)| {
+        let key = keys::TOPIC_BATCH_BYTES;
+        let bytes = tiny(settings, key).filter(|_| settings.is_own(key))?;
+        let line =
+            commands.alter_topic(topic, &format!("--add-config {key}={DEFAULT_BATCH_BYTES}"));
+        Some(finding(format!("{key} of topic {topic} is only {bytes}"), line))
+    });
+    of_brokers.chain(of_topics).collect()
+}
+
+/// Finds the routes of MQTT gateways whose topic does not exist.
+pub fn mqtt_routes(facts: &Facts, commands: &Commands) -> Vec<Finding> {
+    let settings = facts.brokers.values().map(|broker| &broker.settings);
+    let gateways = settings.filter(|settings| settings.get(keys::MQTT_LISTENER).is_some());
+    let routes = gateways.filter_map(|settings| settings.get(keys::MQTT_ROUTES));
+    let targets =
+        routes.flat_map(|routes| routes.split(',')).filter_map(|route| route.rsplit_once(':'));
+    // A target that begins with `!` is no topic.
+    let topics = targets.map(|(_, topic)| topic.trim()).filter(|topic| !topic.starts_with('!'));
+    let missing = BTreeSet::from_iter(topics.filter(|topic| lacks(facts, topic)));
+    let finding = |topic: &str| {
+        let line =
+            commands.line("topics", &format!("--create --if-not-exists --topic {}", quoted(topic)));
+        Check::MqttRoute
+            .warning(format!("{} names the topic {topic}, which does not exist", keys::MQTT_ROUTES))
+            .effect("the messages of that route wait and fail, or go to a later route")
+            .step("correct the route, or create the topic", [line])
+    };
+    missing.into_iter().map(finding).collect()
 }
 
 /// Reports what `--probe` could not do.

@@ -227,6 +227,8 @@ async fn add_details(survey: &Survey, id: BrokerId, broker: &mut Broker) {
             &keys::THROTTLED_RATES[..],
             &keys::INTER_BROKER,
             &factors,
+            &keys::GATEWAY_LISTENERS,
+            &[keys::MQTT_ROUTES, keys::BROKER_BATCH_BYTES],
             &[keys::ADVERTISED, keys::VERIFICATION, keys::DEAD_LETTER_PREFIX],
         ]
         .concat();

@@ -90,7 +90,7 @@ async fn add_topics(survey: &Survey, source: BrokerId, facts: &mut Facts) {
         &plain[..],
         &keys::THROTTLED_REPLICAS,
         &of_dead_letters,
-        &[keys::TIERED, keys::MIRROR_OF],
+        &[keys::TIERED, keys::MIRROR_OF, keys::TOPIC_BATCH_BYTES],
         &keys::VALIDATION,
     ]
     .concat();
