@@ -17,7 +17,9 @@ impl Config {
 
     /// The warnings about listeners. A start logs them too.
     pub fn listener_warnings(&self) -> Vec<String> {
-        self.open_listeners().into_iter().chain(self.loopback_listeners()).collect()
+        let addresses =
+            [self.loopback_listeners(), self.loopback_voters(), self.bound_to_loopback()];
+        self.open_listeners().into_iter().chain(addresses.into_iter().flatten()).collect()
     }
 
     fn open_listeners(&self) -> Vec<String> {
@@ -28,7 +30,7 @@ impl Config {
         };
         // A listener on loopback beside a public one is a door for the machine's own users.
         if closed.iter().any(|endpoint| !is_loopback(&endpoint.host)) {
-            open.retain(|endpoint| !is_loopback(&endpoint.host));
+            open.retain(|endpoint| !is_loopback(&endpoint.host) || self.is_published(endpoint));
         }
         let warning = |Endpoint { name, port, .. }: &Endpoint| {
             format!(
@@ -39,6 +41,25 @@ impl Config {
             )
         };
         open.into_iter().map(warning).collect()
+    }
+
+    /// Whether a gateway or the console passes callers of other machines on to this listener.
+    fn is_published(&self, endpoint: &Endpoint) -> bool {
+        let services = [
+            (broker::MILLRACE_CONSOLE_LISTENER, broker::MILLRACE_CONSOLE_BROKER_LISTENER_NAME),
+            (broker::MILLRACE_GATEWAY_HTTP_LISTENER, broker::MILLRACE_GATEWAY_BROKER_LISTENER_NAME),
+            (broker::MILLRACE_GATEWAY_MQTT_LISTENER, broker::MILLRACE_GATEWAY_BROKER_LISTENER_NAME),
+            (
+                broker::MILLRACE_GATEWAY_SCHEMAS_LISTENER,
+                broker::MILLRACE_GATEWAY_BROKER_LISTENER_NAME,
+            ),
+        ];
+        services.into_iter().any(|(address, listener)| {
+            let place = self.settings.text(address).split_once("://");
+            let host = place.and_then(|(_, place)| Some(place.rsplit_once(':')?.0));
+            host.is_some_and(|host| !is_loopback(host.trim_matches(['[', ']'])))
+                && self.settings.text(listener).eq_ignore_ascii_case(&endpoint.name)
+        })
     }
 
     fn demands_login(&self, listener: &str) -> bool {
@@ -76,6 +97,29 @@ impl Config {
         })
     }
 
+    fn loopback_voters(&self) -> Option<String> {
+        let remote = self.remote_controller()?;
+        let local = &self.quorum_voters.iter().find(|voter| is_loopback(&voter.place.host))?.place;
+        Some(format!(
+            "controller.quorum.voters names {local} beside {remote}, and nodes on other machines \
+             do not reach a voter on loopback; name each voter's machine."
+        ))
+    }
+
+    fn bound_to_loopback(&self) -> Option<String> {
+        let mut local = self.listeners.iter().filter(|endpoint| is_loopback(&endpoint.host));
+        local.find_map(|Endpoint { name, host, .. }| {
+            let advertised = self.advertised_listeners.iter().find(|other| other.name == *name)?;
+            let advertised = self.advertised_host(advertised);
+            (self.remote_controller().is_some() && !is_loopback(&advertised)).then(|| {
+                format!(
+                    "listeners binds {name} to {host}, but it is advertised at {advertised}; unless \
+                     a proxy leads there, leave the host out of listeners."
+                )
+            })
+        })
+    }
+
     fn temporary_data(&self) -> Vec<String> {
         let is_given = |name: &&str| self.settings.given_by_name(name).is_some();
         let of_logs = ["log.dirs", "log.dir"].into_iter().find(is_given).unwrap_or("log.dirs");
@@ -83,6 +127,8 @@ impl Config {
         let logs = self.log_dirs.iter().filter(|_| self.is_broker || of_metadata.is_none());
         let logs = logs.map(|path| (of_logs, path.as_path()));
         let all = logs.chain(of_metadata.map(|path| ("metadata.log.dir", path)));
+        let store = self.settings.text(broker::MILLRACE_REMOTE_URL).strip_prefix("file://");
+        let all = all.chain(store.map(|path| ("millrace.remote.url", Path::new(path))));
         let warnings = all.filter_map(|(name, path)| {
             let folder = TEMPORARY_FOLDERS.iter().find(|folder| path.starts_with(folder))?;
             Some(format!(
@@ -165,6 +211,12 @@ mod tests {
             (&format!("{acls}super.users=User:a; User:ANONYMOUS"), Some("lets C")),
             (&format!("{acls}allow.everyone.if.no.acl.found=TRUE"), Some("lets C")),
             ("advertised.listeners=PLAINTEXT://localhost:1", Some("gives PLAINTEXT a loopback")),
+            ("controller.quorum.voters=1@localhost:2,2@b:2", Some("names localhost:2 beside b:2")),
+            (
+                "listeners=PLAINTEXT://localhost:1,C://:2\nadvertised.listeners=PLAINTEXT://a:1",
+                Some("binds PLAINTEXT to localhost"),
+            ),
+            ("millrace.remote.url=file:///tmp/store", Some("millrace.remote.url puts")),
             ("log.dirs=/data, //tmp/a", Some("log.dirs puts data in //tmp/a")),
             ("metadata.log.dir=/dev/shm/a", Some("metadata.log.dir puts")),
             ("offsets.topic.replication.factor= 1 ", Some("loses the offsets")),
@@ -172,6 +224,19 @@ mod tests {
             let warnings = node(lines).production_warnings();
             assert_eq!(warnings.len(), usize::from(expected.is_some()), "{lines}: {warnings:?}");
             assert!(expected.is_none_or(|words| warnings[0].contains(words)), "{warnings:?}");
+        }
+    }
+
+    #[test]
+    fn a_gateway_opens_a_listener_on_loopback_to_other_machines() {
+        let lines = "listeners=PLAINTEXT://:1,C://:2,L://127.0.0.1:3\nssl.client.auth=required\n\
+                     listener.security.protocol.map=PLAINTEXT:SSL,C:SSL,L:PLAINTEXT\n\
+                     inter.broker.listener.name=PLAINTEXT\nmillrace.gateway.broker.listener.name=l\n";
+        for (host, is_open) in
+            [("127.0.0.1", false), ("[::1]", false), ("0.0.0.0", true), ("", true)]
+        {
+            let config = node(&format!("{lines}millrace.gateway.mqtt.listener=mqtt://{host}:4"));
+            assert_eq!(config.open_listeners().len(), usize::from(is_open), "{host}");
         }
     }
 }
