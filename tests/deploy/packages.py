@@ -415,6 +415,12 @@ def chart() -> None:
     assert pod["priorityClassName"] == "high" and sidecar["name"] == "beside" and not node["securityContext"]["readOnlyRootFilesystem"]
     assert "log.retention.ms=604800000\n" in render({"config": {"log.retention.ms": 604800000}})
     assert "controllers is above replicas" in render({"replicas": 1}, status=1)
+    for folders in ("/tmp/kraft-combined-logs", "/data/a,/database", "/data/../tmp"):
+        assert "is on no volume" in render({"config": {"log.dirs": folders}}, status=1)
+    assert "is on no volume" in render({"config": {"metadata.log.dir": "/tmp/metadata"}}, status=1)
+    render({"config": {"log.dirs": "/data/logs, /second/logs"}, "extraVolumeMounts": [{"name": "second", "mountPath": "/second"}]})
+    assert "log in by SCRAM-SHA-512" in render(AUTH | {"config": {"sasl.enabled.mechanisms": "PLAIN"}}, status=1)
+    assert "all rights" in render(AUTH | {"config": {"authorizer.class.name": ""}}, status=1)
     assert "0@queue-0.queue-nodes.shop." in render({"fullnameOverride": "queue"})
     assert "no valid name of a Service" in render({"fullnameOverride": "1kafka.a"}, status=1)
     assert "need tls.secretName" in render({"tls": {"clientAuth": "required"}}, status=1)

@@ -178,6 +178,8 @@ startupSeconds: 1800
 terminationGracePeriodSeconds: 300
 maxUnavailable: 1
 
+# A node divides `limits.memory` among its budgets, and without a limit the memory of its whole machine. So in production set
+# the limit and the request to one value, such as 4Gi. Kubernetes evicts a pod above its request first, whatever the disruption budget.
 resources:
   requests:
     cpu: 250m

@@ -9,6 +9,17 @@
 {{- if gt (int .Values.controllers) (int .Values.replicas) }}
   {{- fail "controllers is above replicas; for a single node set both to 1" }}
 {{- end }}
+{{- $volumes := list "/data" }}
+{{- range .Values.extraVolumeMounts }}{{ $volumes = append $volumes (clean .mountPath) }}{{ end }}
+{{- range $setting, $folders := pick $config "log.dirs" "log.dir" "metadata.log.dir" }}
+  {{- range $folder := splitList "," (toString $folders) }}
+    {{- $isOnVolume := false }}
+    {{- range $volumes }}{{ if hasPrefix (print . "/") (print (clean (trim $folder)) "/") }}{{ $isOnVolume = true }}{{ end }}{{ end }}
+    {{- if not $isOnVolume }}
+      {{- fail (printf "%s in config names %q, which is on no volume and would be lost with its pod; remove the line, or name a folder below /data" $setting $folder) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
 {{- if and (not $tls.secretName) (or $tls.combinedFile (ne $tls.clientAuth "none")) }}
   {{- fail "tls.clientAuth and tls.combinedFile need tls.secretName" }}
 {{- end }}
@@ -29,6 +40,12 @@
     {{- end }}
   {{- end }}
   {{- if hasKey $config "super.users" }}{{ fail "move super.users from config to auth.superUsers, or set auth.enabled=false" }}{{ end }}
+  {{- if not (dig "sasl.enabled.mechanisms" "SCRAM-SHA-512" $config | toString | contains "SCRAM-SHA-512") }}
+    {{- fail "the chart's users log in by SCRAM-SHA-512; add it to sasl.enabled.mechanisms in config, or set auth.enabled=false" }}
+  {{- end }}
+  {{- if and (hasKey $config "authorizer.class.name") (not (get $config "authorizer.class.name")) }}
+    {{- fail "an empty authorizer.class.name would give each user all rights; remove it from config, or set auth.enabled=false" }}
+  {{- end }}
   {{- $makesSecrets := not (and $auth.secretName .Values.nodeSecretName (.Values.monitoring).tokenSecretName) }}
   {{- if and $makesSecrets .Release.IsInstall (include "millrace.installed" . | fromJson).isBlind }}
     {{- fail "helm template would make new passwords each time, and so lock clients out; name Secrets of your own in auth.secretName, nodeSecretName and monitoring.tokenSecretName, or preview with --dry-run=server" }}
