@@ -17,9 +17,8 @@ jobs:
   build:
     strategy:
       matrix:
-        # The binary of the package and the image needs the libc of this system. It must not be newer than Debian 12's.
-        runner: [ubuntu-22.04, ubuntu-22.04-arm]
-        parts: [archive, deb image]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        part: [archive, deb]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
@@ -28,10 +27,15 @@ jobs:
         if: github.event_name == 'push'
         run: |
           grep -qxF "appVersion: ${GITHUB_REF_NAME#v}" deploy/helm/millrace/Chart.yaml
-      - run: rustup toolchain install
-      - run: deploy/release dist ${{ matrix.parts }}
+      # The binary of the package and the image needs the libc with which it is built. That must not be newer than Debian 12's.
+      - run: >-
+          docker run --rm --volume "$PWD:/src" --workdir /src --env MILLRACE_COMMIT="$GITHUB_SHA"
+          rust:1.95-bookworm deploy/release dist ${{ matrix.part }}
+      - run: sudo chown -R "$USER" dist target
+      - if: matrix.part == 'deb'
+        run: deploy/release --binary target/*/dist/millrace dist image
       - name: The archive runs three brokers
-        if: matrix.parts == 'archive'
+        if: matrix.part == 'archive'
         run: MILLRACE_RELEASE=$PWD/dist tests/run packages archive
       - uses: actions/upload-artifact@v4
         with:
