@@ -204,8 +204,12 @@ def lose_two(release: Release) -> None:
         kubectl("delete pod kafka-0 kafka-1 kafka-2")
         wait_for("the node is held", lambda: "maintenance lists 0" in kubectl("logs kafka-0"))
         millrace("quorum recover --config /tmp/server.properties --yes")
+        release.upgrade("--set maintenance={1,2}")
+        kubectl("delete pod kafka-0")
+        kubectl("wait pod kafka-0 --for condition=Ready --timeout 240s")
+        millrace("leader-election --election-type unclean --all-topic-partitions")
         release.upgrade("--no-hooks")
-        kubectl("delete pod kafka-0 kafka-1 kafka-2")
+        kubectl("delete pod kafka-1 kafka-2")
         wait_ready()
     wait_for("three voters", lambda: millrace("quorum describe --replication").count("Follower") == 2)
 

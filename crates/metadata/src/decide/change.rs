@@ -116,7 +116,7 @@ impl<'a> Change<'a> {
     }
 
     /// The broker's replica lies in `directory`.
-    fn set_directory(&mut self, broker: BrokerId, directory: DirectoryId) {
+    pub fn set_directory(&mut self, broker: BrokerId, directory: DirectoryId) {
         if let Some(place) = self.next.replicas.iter().position(|r| *r == broker) {
             self.next.directories[place] = directory;
         }
@@ -143,19 +143,14 @@ impl<'a> Change<'a> {
         self.difference()
     }
 
-    /// The broker has made its replica in `directory`. If its former directory is lost, the replica is empty. It then
-    /// leads by itself only if it led last and no other replica may have records (REPL-14).
-    pub fn assign_directory(&mut self, broker: BrokerId, directory: DirectoryId) {
+    /// Whether the broker's lost directory must stay on record, although it has made its replica anew (REPL-14).
+    /// The empty replica would lead otherwise. Another one may have records, and the lost directory may return.
+    pub fn awaits_lost_directory(&self, broker: BrokerId) -> bool {
         let before = self.before;
-        let is_empty = !self.image.serves(broker, before)
-            && !before.isr_and_elr().any(|member| member == broker);
-        let may_have_records =
-            |other: &BrokerId| *other != broker && !before.doubts.damaged.contains(other);
-        if is_empty && before.leader.is_none() && before.replicas.iter().any(may_have_records) {
-            self.distrust(broker);
-            self.note_empty(broker);
-        }
-        self.set_directory(broker, directory);
+        !self.image.serves(broker, before)
+            && before.isr_and_elr().next().is_none()
+            && before.replicas.len() > 1
+            && !self.settings.allows_unclean_election()
     }
 
     /// REPL-14: the replicas that could fill an empty one may be lost too. It then neither returns as the last

@@ -42,7 +42,8 @@ impl Draft {
     fn assign_directory(&mut self, id: BrokerId, partition: PartitionId, directory: DirectoryId) {
         let online = self.broker(id).has_online(directory);
         self.change_each(vec![partition], |change| {
-            change.assign_directory(id, directory);
+            change.is_skipped = change.awaits_lost_directory(id);
+            change.set_directory(id, directory);
             if !online {
                 change.without(id);
             }

@@ -64,7 +64,7 @@ impl TruncationPoint {
     /// Whether a repair cuts a compacted log within a transaction. The leader's compaction may have
     /// removed the marker that would be cut off, so the log must become empty.
     fn drops_whole_log(&self, log: &Log, to: Offset) -> Result<bool, StorageError> {
-        let repairs = [to, self.end].iter().any(|at| log.state().damages.holding(*at).is_some());
+        let repairs = log.state().damages.holding(to).is_some();
         Ok(repairs && log.settings().compact && self.is_within_transaction(log)?)
     }
 
@@ -371,23 +371,9 @@ pub(crate) fn first_dropped(log: &Log, to: Offset) -> Result<(Offset, u64, Offse
 }
 
 fn find_truncation_point(log: &Log, to: Offset) -> Result<TruncationPoint, StorageError> {
-    match search_truncation_point(log, to) {
-        // The search has met damage that was not known. That is no failure of the directory.
-        Err(error @ StorageError::Io { .. }) if !error.is_disk_failure() => {
-            log.verify_segment_at(to)?;
-            search_truncation_point(log, to)
-        }
-        searched => searched,
-    }
-}
-
-fn search_truncation_point(log: &Log, to: Offset) -> Result<TruncationPoint, StorageError> {
     let state = log.state();
-    let base = state.segments[state.floor(to)].base;
-    let is_on_the_way = |damaged: &&DamagedRange| damaged.segment == base && damaged.from <= to;
-    let earlier = state.damages.from(base).filter(is_on_the_way);
-    if let Some(damaged) = earlier.or_else(|| state.damages.holding(to)) {
-        // The file cannot be searched or continued through damage, so the cut is where the damage begins.
+    if let Some(damaged) = state.damages.holding(to) {
+        // The file cannot be searched within damage, so the cut is where the damage begins.
         let DamagedRange { segment, position, from: end, .. } = *damaged;
         return Ok(TruncationPoint { segment, position, end });
     }
