@@ -726,16 +726,16 @@ fn a_repair_keeps_no_batch_of_a_damaged_segment() {
 }
 
 #[test]
-fn a_truncation_that_meets_unknown_damage_cuts_there() {
+fn a_truncation_that_meets_damage_cuts_nothing_and_leaves_the_log_unproven() {
     const MAGIC: u64 = 16;
     simulate(async {
         let machine = Machine::new().await;
-        write(&machine, &[1; 7]).await;
-        let log = machine.wake(0).await.unwrap();
+        let log = write(&machine, &[1; 7]).await;
+        tokio::time::sleep(A_WHILE).await;
         overwrite(&machine, 1, MAGIC, &[6]);
-        log.truncate_to(Offset(9)).await.unwrap();
-        assert_eq!(log.bounds().log_end, Offset(3));
-        write(&machine, &[1; 2]).await;
-        expect(&machine.crash().await, &[1; 3], None, "written anew").await;
+        assert!(log.truncate_to(Offset(9)).await.is_err());
+        let log = machine.crash().await.wake(0).await.unwrap();
+        assert_eq!(log.bounds().log_end, Offset(21));
+        assert!(log.has_unproven_segment());
     });
 }

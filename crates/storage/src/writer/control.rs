@@ -81,7 +81,20 @@ impl TruncationPoint {
 }
 
 impl Writer {
+    /// A truncation that meets damage fails, and takes the directory offline. It must not cut more in its place,
+    /// since the replica may be in the ISR. The log becomes unproven, so the next start copies it anew.
     pub(super) fn truncate(&mut self, log: &Arc<Log>, to: Offset) -> Result<(), StorageError> {
+        let truncated = self.try_to_truncate(log, to);
+        if let Err(error @ StorageError::Io { .. }) = &truncated
+            && !error.is_disk_failure()
+            && let Err(unmarked) = log.note_outdated()
+        {
+            tracing::debug!(partition = %log.id(), %unmarked, "cannot mark a damaged log");
+        }
+        truncated
+    }
+
+    fn try_to_truncate(&mut self, log: &Arc<Log>, to: Offset) -> Result<(), StorageError> {
         if !log.state().pending.chunks.is_empty() {
             return Err(StorageError::NoSpace);
         }

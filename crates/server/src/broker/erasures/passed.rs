@@ -20,6 +20,8 @@ use prost::Message;
 use crate::node::Node;
 
 const FILE: &str = ".millrace-erasures";
+/// Takes the place of [`FILE`] while the history lacks orders because it cannot be written. A rename needs no space.
+const UNWRITTEN: &str = ".millrace-erasures.unwritten";
 const FORMAT: Format = Format(*b"ERAS");
 
 /// The content of the file.
@@ -92,7 +94,11 @@ impl PassedOrders {
             for (id, path) in &paths {
                 is_stored &= match withheld.get(id).filter(|missed| !missed.is_empty()) {
                     Some(missed) => write(&*disk, path, &(&orders - missed)).is_ok(),
-                    None => write_or_remove(&*disk, path, &orders),
+                    None if is_in_history => {
+                        write_or_remove(&*disk, path, &orders)
+                            && (orders.is_empty() || end_unwritten(&*disk, path).is_ok())
+                    }
+                    None => note_unwritten(&*disk, path).is_ok(),
                 };
             }
             is_stored
@@ -140,6 +146,8 @@ pub(super) async fn missed_orders(node: &Node, image: &Image) -> MissedOrders {
     let paths = directories(node);
     let of_store = node.broker().store.passed_orders();
     let compare = move || {
+        let is_unwritten = paths.values().any(|path| disk.exists(&path.join(UNWRITTEN)));
+        let of_store = of_store.filter(|_| !is_unwritten);
         let missed_in = |path: &Path| {
             let passed = [read(&*disk, path), of_store.clone()].into_iter().flatten();
             passed.map(|passed| &expected - &passed).reduce(|one, other| &one | &other)
@@ -208,6 +216,28 @@ fn write_or_remove(disk: &dyn Disk, directory: &Path, orders: &BTreeSet<Uuid>) -
     log_limited!(warn, path, %error, is_removed,
         "cannot write {FILE} in {path}; until that works, a snapshot of this disk does not show which erasures it lacks");
     false
+}
+
+/// An older history, or an older file, would make sound logs look outdated.
+fn note_unwritten(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+    let path = directory.display();
+    log_limited!(
+        warn,
+        path,
+        "cannot write .millrace-history in {path}; until that works, a snapshot of this disk does not show which erasures it lacks"
+    );
+    let unwritten = directory.join(UNWRITTEN);
+    if disk.exists(&directory.join(FILE)) {
+        disk.rename(&directory.join(FILE), &unwritten)?;
+    } else {
+        disk.open(&unwritten, disk::OpenMode::Create)?;
+    }
+    disk.open_directory(directory)?.sync()
+}
+
+fn end_unwritten(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+    let unwritten = directory.join(UNWRITTEN);
+    if disk.exists(&unwritten) { disk.remove_file(&unwritten) } else { Ok(()) }
 }
 
 fn remove(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
