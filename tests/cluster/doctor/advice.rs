@@ -36,6 +36,7 @@ fn the_advice_on_refused_writes_cures() {
         let address = format!("mqtt://127.0.0.1:{}", ports::free());
         node.set_property("millrace.gateway.mqtt.listener", &address);
         node.set_property("millrace.gateway.mqtt.routes", "a/#:!drop, meters/# : readings");
+        node.set_property("auto.create.topics.enable", "false");
         node.set_property("millrace.gateway.broker.listener.name", "PLAINTEXT");
     });
     patient.cure("mqtt-route", "the topic readings");

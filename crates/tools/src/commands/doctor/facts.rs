@@ -26,6 +26,8 @@ pub mod keys {
     pub const TRANSACTIONS_FACTOR: &str = "transaction.state.log.replication.factor";
     pub const BROKER_BATCH_BYTES: &str = "message.max.bytes";
     pub const TOPIC_BATCH_BYTES: &str = "max.message.bytes";
+    pub const AUTO_CREATE: &str = "auto.create.topics.enable";
+    pub const AUTHORIZER: &str = "authorizer.class.name";
     pub const MQTT_LISTENER: &str = "millrace.gateway.mqtt.listener";
     pub const MQTT_ROUTES: &str = "millrace.gateway.mqtt.routes";
     pub const GATEWAY_LISTENERS: [&str; 2] = [MQTT_LISTENER, "millrace.gateway.http.listener"];

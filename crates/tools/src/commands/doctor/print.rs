@@ -96,6 +96,7 @@ pub fn document(facts: &Facts, findings: &[Finding], status: &str) -> Value {
         "status": status,
         "findings": Value::from_iter(findings),
         "unchecked": Value::from_iter(unchecked),
+        "notTried": untried(facts),
     });
     if !facts.probe.passed.is_empty() {
         document["probed"] = facts.probe.passed.iter().map(|id| id.get()).collect();

@@ -176,7 +176,13 @@ impl Case<'_> {
         let check = if has_leaders { Check::ReplicasBehind } else { Check::NoLeader };
         let advice = "read its log: it may be stopping, miss a log directory, or have lost records";
         let problem = format!("broker {} runs, but does not serve some of its replicas", self.id);
-        check.warning(problem).step(advice, []).step(WATCH, self.watch())
+        let mut finding = check.warning(problem);
+        if self.impact.leaderless.iter().any(|name| self.facts.partitions[*name].isr.is_empty()) {
+            let lost = "the replicas that were in sync have lost their disks or records; if no such disk \
+                        returns, start all brokers that have kept theirs, and order the election below";
+            finding = finding.step(lost, []);
+        }
+        finding.step(advice, []).step(WATCH, self.watch())
     }
 
     fn behind(&self) -> Finding {

@@ -86,11 +86,22 @@ pub fn batch_limits(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     of_brokers.chain(of_topics).collect()
 }
 
-/// Finds the routes of MQTT gateways whose topic does not exist.
+/// Finds the routes of MQTT gateways whose topic does not exist, unless any first message creates it.
 pub fn mqtt_routes(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let settings = facts.brokers.values().map(|broker| &broker.settings);
     let gateways = settings.filter(|settings| settings.get(keys::MQTT_LISTENER).is_some());
-    let routes = gateways.filter_map(|settings| settings.get(keys::MQTT_ROUTES));
+    let gateways = Vec::from_iter(gateways);
+    let (severity, effect) = if gateways
+        .iter()
+        .any(|settings| settings.is(keys::AUTO_CREATE, "false"))
+    {
+        (Severity::Warning, "the messages of that route wait and fail, or go to a later route")
+    } else if gateways.iter().any(|settings| settings.get(keys::AUTHORIZER).is_some()) {
+        (Severity::Note, "the messages of that route fail unless the device's user may create it")
+    } else {
+        return Vec::new();
+    };
+    let routes = gateways.iter().filter_map(|settings| settings.get(keys::MQTT_ROUTES));
     let targets =
         routes.flat_map(|routes| routes.split(',')).filter_map(|route| route.rsplit_once(':'));
     // A target that begins with `!` is no topic.
@@ -100,8 +111,11 @@ pub fn mqtt_routes(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         let line =
             commands.line("topics", &format!("--create --if-not-exists --topic {}", quoted(topic)));
         Check::MqttRoute
-            .warning(format!("{} names the topic {topic}, which does not exist", keys::MQTT_ROUTES))
-            .effect("the messages of that route wait and fail, or go to a later route")
+            .found(
+                severity,
+                format!("{} names the topic {topic}, which does not exist", keys::MQTT_ROUTES),
+            )
+            .effect(effect)
             .step("correct the route, or create the topic", [line])
     };
     missing.into_iter().map(finding).collect()

@@ -228,7 +228,7 @@ async fn add_details(survey: &Survey, id: BrokerId, broker: &mut Broker) {
             &keys::INTER_BROKER,
             &factors,
             &keys::GATEWAY_LISTENERS,
-            &[keys::MQTT_ROUTES, keys::BROKER_BATCH_BYTES],
+            &[keys::MQTT_ROUTES, keys::AUTO_CREATE, keys::AUTHORIZER, keys::BROKER_BATCH_BYTES],
             &[keys::ADVERTISED, keys::VERIFICATION, keys::DEAD_LETTER_PREFIX],
         ]
         .concat();
