@@ -419,6 +419,8 @@ def chart() -> None:
         assert "is on no volume" in render({"config": {"log.dirs": folders}}, status=1)
     assert "is on no volume" in render({"config": {"metadata.log.dir": "/tmp/metadata"}}, status=1)
     render({"config": {"log.dirs": "/data/logs, /second/logs"}, "extraVolumeMounts": [{"name": "second", "mountPath": "/second"}]})
+    render({"config": {"log.dirs": "logs,${env:MORE},", "metadata.log.dir": "", "log.dir": "/tmp/unused"}})
+    render(AUTH | {"config": {"sasl.enabled.mechanisms": "PLAIN", "listener.name.client.sasl.enabled.mechanisms": "SCRAM-SHA-512"}})
     assert "log in by SCRAM-SHA-512" in render(AUTH | {"config": {"sasl.enabled.mechanisms": "PLAIN"}}, status=1)
     assert "all rights" in render(AUTH | {"config": {"authorizer.class.name": ""}}, status=1)
     assert "0@queue-0.queue-nodes.shop." in render({"fullnameOverride": "queue"})

@@ -11,10 +11,12 @@
 {{- end }}
 {{- $volumes := list "/data" }}
 {{- range .Values.extraVolumeMounts }}{{ $volumes = append $volumes (clean .mountPath) }}{{ end }}
-{{- range $setting, $folders := pick $config "log.dirs" "log.dir" "metadata.log.dir" }}
+{{- range $setting, $folders := pick $config "log.dirs" "metadata.log.dir" }}
   {{- range $folder := splitList "," (toString $folders) }}
+    {{- /* A relative folder lies below /data, and a variable is not known here. */}}
+    {{- $path := trim $folder | hasPrefix "/" | ternary (trim $folder) (print "/data/" (trim $folder)) | clean }}
     {{- $isOnVolume := false }}
-    {{- range $volumes }}{{ if hasPrefix (print . "/") (print (clean (trim $folder)) "/") }}{{ $isOnVolume = true }}{{ end }}{{ end }}
+    {{- range $volumes }}{{ if hasPrefix (print . "/") (print $path "/") }}{{ $isOnVolume = true }}{{ end }}{{ end }}
     {{- if not $isOnVolume }}
       {{- fail (printf "%s in config names %q, which is on no volume and would be lost with its pod; remove the line, or name a folder below /data" $setting $folder) }}
     {{- end }}
@@ -40,10 +42,11 @@
     {{- end }}
   {{- end }}
   {{- if hasKey $config "super.users" }}{{ fail "move super.users from config to auth.superUsers, or set auth.enabled=false" }}{{ end }}
-  {{- if not (dig "sasl.enabled.mechanisms" "SCRAM-SHA-512" $config | toString | contains "SCRAM-SHA-512") }}
-    {{- fail "the chart's users log in by SCRAM-SHA-512; add it to sasl.enabled.mechanisms in config, or set auth.enabled=false" }}
+  {{- $mechanisms := dig "sasl.enabled.mechanisms" "SCRAM-SHA-512" $config }}
+  {{- if not (dig "listener.name.client.sasl.enabled.mechanisms" $mechanisms $config | toString | contains "SCRAM-SHA-512") }}
+    {{- fail "the chart's users log in by SCRAM-SHA-512; add it to the sasl.enabled.mechanisms of the listener CLIENT in config, or set auth.enabled=false" }}
   {{- end }}
-  {{- if and (hasKey $config "authorizer.class.name") (not (get $config "authorizer.class.name")) }}
+  {{- if and (hasKey $config "authorizer.class.name") (not (get $config "authorizer.class.name" | toString | trim)) }}
     {{- fail "an empty authorizer.class.name would give each user all rights; remove it from config, or set auth.enabled=false" }}
   {{- end }}
   {{- $makesSecrets := not (and $auth.secretName .Values.nodeSecretName (.Values.monitoring).tokenSecretName) }}
