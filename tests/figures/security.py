@@ -13,7 +13,7 @@ import os, socket, ssl, time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from harness.cluster import Cluster, Node, System, wait
+from harness.cluster import Cluster, Listener, Node, System, wait
 from harness.loads import Bench, latency_figures, timed_bench
 from harness.runner import WITH_PAGE_CACHE, Run, Workload, by_name, main
 from harness.wire import API_VERSIONS, CREATE_ACLS, DELETE_ACLS, DESCRIBE_ACLS, array, frame, text
@@ -54,7 +54,6 @@ class Secured(Cluster):
         client = {"security.protocol": "SSL", **stores(folder, "client")}
         Path(folder, "client.properties").write_text("".join(f"{key}={value}\n" for key, value in client.items()))
         self.tls_port = free_port()
-        self.more_listeners = f",SSL://127.0.0.1:{self.tls_port}"
         self.settings = {
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT",
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -62,6 +61,9 @@ class Secured(Cluster):
             "socket.send.buffer.bytes": -1, "socket.receive.buffer.bytes": -1,
             "ssl.client.auth": "required", **stores(folder, "node")}
         super().__init__(system, folder)
+
+    def more_listeners(self) -> list[Listener]:
+        return [Listener("SSL", self.tls_port, self.tls_port)]
 
 
 def tls_port(cluster: Cluster) -> int:

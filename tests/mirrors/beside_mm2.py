@@ -10,18 +10,17 @@ The mirror alone also copies through a proxy that delays each request by 100 ms.
 after it has idled with --idle partitions.
 Each cluster is one broker of Millrace that acknowledges from its page cache, so that most of the machine is left to the copy.
 """
-import argparse, os, re, shutil, signal, socket, statistics, subprocess, sys, threading, time
+import argparse, os, re, shutil, signal, statistics, subprocess, sys, time
 from collections.abc import Callable
-from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
-from queue import SimpleQueue
 
 from confluent_kafka import OFFSET_END, Consumer, TopicPartition  # type: ignore[import-not-found]
 
 from mirrors import Mirror, in_folder, say
 from processes import TOP, begin, free_port, left, until
 from single_broker import BINARY, KIT, Broker
+from slow_link import open_slow_link
 
 sys.path.append(TOP + "/tests/figures")
 from harness.cluster import Node
@@ -117,50 +116,11 @@ def cell(values: list[float]) -> str:
     return f"{statistics.median(values):.{digits}f}{spread}"
 
 
-def in_background(work: Callable[[], None]) -> None:
-    def until_closed() -> None:
-        with suppress(OSError):
-            work()
-
-    threading.Thread(target=until_closed, daemon=True).start()
-
-
-def relay(client: socket.socket, broker: socket.socket) -> None:
-    """Passes each request on after a round trip, and answers at once."""
-    requests: SimpleQueue[tuple[float, bytes]] = SimpleQueue()
-
-    def take() -> None:
-        while data := client.recv(1 << 16):
-            requests.put((time.monotonic() + ROUND_TRIP, data))
-
-    def pass_on() -> None:
-        while True:
-            due, data = requests.get()
-            time.sleep(max(0, due - time.monotonic()))
-            broker.sendall(data)
-
-    def answer() -> None:
-        buffer = memoryview(bytearray(1 << 19))
-        while size := broker.recv_into(buffer):
-            client.sendall(buffer[:size])
-
-    for end in (client, broker):
-        end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    for work in (take, pass_on, answer):
-        in_background(work)
-
-
 def measure_far(folder: Path, mb: int) -> None:
     source = filled_source(folder / "far-source", mb)
     target = start_broker(folder / "far")
     port = free_port()
-    listener = socket.create_server(("127.0.0.1", port))
-
-    def accept() -> None:
-        while True:
-            relay(listener.accept()[0], socket.create_connection(("127.0.0.1", source.port)))
-
-    in_background(accept)
+    open_slow_link(port, source.port, ROUND_TRIP)
     source.end()
     with open(source.properties, "a") as file:
         file.write(f"advertised.listeners=PLAINTEXT://127.0.0.1:{port}\n")

@@ -1,5 +1,5 @@
 """Results: added to FOLDER/figures.jsonl as they come, and shown as Markdown tables in FOLDER/tables.md."""
-import hashlib, json, os, platform, re, subprocess, sys, tempfile
+import hashlib, json, math, os, platform, re, subprocess, sys, tempfile
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -13,6 +13,10 @@ LEGEND = """\
 A cell is the median of its values, with the least and the most where there are several. A ratio is Millrace / Kafka, and is
 **bold** where Kafka is ahead. "Kafka" and "Millrace" have their default durability: Kafka acknowledges from the page cache,
 Millrace after fsync. CPU is that of all brokers together, without the JVM's compilers."""
+
+# A figure is behind if it is worse by more than this share.
+MARGIN = 0.1
+WORST_ROWS = 10
 
 
 class Book:
@@ -64,12 +68,38 @@ def heading() -> str:
             f"{len(os.sched_getaffinity(0))} cores of {models[0]}, {memory:.0f} GiB, Linux {platform.release()}, {disk}.")
 
 
-def table(entries: list[dict[str, Any]]) -> str:
-    """A row for each figure and a column for each system, and below them the remarks."""
+def values_of(entries: list[dict[str, Any]]) -> dict[str, dict[str, dict[str, list[float]]]]:
+    """The values of all rounds by workload, figure and system."""
     rows: dict[str, dict[str, dict[str, list[float]]]] = {}
     for entry in entries:
         for figure, value in entry.get("figures", {}).items():
             rows.setdefault(entry["workload"], {}).setdefault(figure, {}).setdefault(entry["system"], []).append(value)
+    return rows
+
+
+def worst_rows(entries: list[dict[str, Any]], system: str) -> tuple[str, int]:
+    """A table of the figures in which `system` does worst beside Kafka, and how many are behind in all their rounds."""
+    rated = []
+    for workload, figures in values_of(entries).items():
+        for figure, values in figures.items():
+            ours, kafka = values.get(system), values.get("kafka")
+            if ours and kafka:
+                # The first should be the smaller one.
+                less, more = (kafka, ours) if is_more_better(figure) else (ours, kafka)
+                is_behind = min(less) > max(more) * (1 + MARGIN)
+                cells = [workload, figure, spread(kafka), spread(ours), ratio(figure, ours, kafka), "behind" * is_behind]
+                rated.append((is_behind, median(less) / median(more) if median(more) else math.inf, cells))
+    rated.sort(reverse=True)
+    behind = sum(is_behind for is_behind, _, _ in rated)
+    head = ["workload", "figure", "Kafka", SYSTEMS[system].title, "ratio", "verdict"]
+    lines = [row(cells) for _, _, cells in rated[:max(behind, WORST_ROWS)]]
+    count = f"Of {len(rated)} figures that both systems have, {behind} are behind."
+    return "\n".join([row(head), "|---" * len(head) + "|", *lines, "", count]), behind
+
+
+def table(entries: list[dict[str, Any]]) -> str:
+    """A row for each figure and a column for each system, and below them the remarks."""
+    rows = values_of(entries)
     measured = {entry["system"] for entry in entries if "figures" in entry}
     systems = [name for name in SYSTEMS if name in measured]
     with_ratio = [name for name in systems if "kafka" in systems and SYSTEMS[name].product == "millrace"]
@@ -101,12 +131,15 @@ def spread(values: list[float]) -> str:
     return f"{middle} ({number(min(values))}–{number(max(values))})" if min(values) < max(values) else middle
 
 
+def is_more_better(figure: str) -> bool:
+    return figure.endswith("/s")
+
+
 def ratio(figure: str, ours: list[float], kafka: list[float]) -> str:
-    """More is better for a figure whose name ends with "/s", and less for all others."""
     if not ours or not kafka or median(kafka) <= 0:
         return ""
     value = median(ours) / median(kafka)
-    is_kafka_ahead = value < 1 if figure.endswith("/s") else value > 1
+    is_kafka_ahead = value < 1 if is_more_better(figure) else value > 1
     return f"**{number(value)}**" if is_kafka_ahead else number(value)
 
 

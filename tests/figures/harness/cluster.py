@@ -46,6 +46,13 @@ class Partition:
     in_sync: list[int]
 
 
+@dataclass(frozen=True)
+class Listener:
+    name: str
+    port: int
+    advertised_port: int
+
+
 class Node(Broker):
     """A broker whose JVM, if it has one, has the options of kafka-server-start.sh."""
 
@@ -81,8 +88,6 @@ class Cluster:
 
     size = 3
     settings: Mapping[str, object] = {}
-    # Listeners beside PLAINTEXT, each behind a comma.
-    more_listeners = ""
 
     def __init__(self, system: System, folder: str, binary: str = BINARY) -> None:
         self.folder, self.binary = folder, binary
@@ -93,9 +98,10 @@ class Cluster:
             "min.insync.replicas": min(self.size, 2), **SETTINGS, **system.settings, **self.settings}
         self.nodes: dict[int, Node] = {}
         for node, (port, controller) in ports.items():
-            listeners = f"PLAINTEXT://127.0.0.1:{port}{self.more_listeners}"
-            own = {"node.id": node, "advertised.listeners": listeners,
-                   "listeners": f"{listeners},CONTROLLER://127.0.0.1:{controller}"}
+            listeners = [Listener("PLAINTEXT", port, port), *self.more_listeners()]
+            bound = ",".join(f"{listener.name}://127.0.0.1:{listener.port}" for listener in listeners)
+            advertised = ",".join(f"{listener.name}://127.0.0.1:{listener.advertised_port}" for listener in listeners)
+            own = {"node.id": node, "advertised.listeners": advertised, "listeners": f"{bound},CONTROLLER://127.0.0.1:{controller}"}
             self.nodes[node] = Node(system.product, f"{folder}/{node}", common | own | self.settings_of(node), binary)
             self.nodes[node].port = port
         self.brokers = list(self.nodes.values())
@@ -105,6 +111,10 @@ class Cluster:
             broker.start()
         self.wait_in_sync()
         self.start_seconds = time.monotonic() - began
+
+    def more_listeners(self) -> list[Listener]:
+        """The listeners of the next node, beside PLAINTEXT."""
+        return []
 
     def settings_of(self, node: int) -> dict[str, object]:
         """Settings that differ between the nodes."""

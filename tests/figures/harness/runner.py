@@ -193,8 +193,8 @@ def fetch_kafka() -> None:
     output_of(KIT + "/fetch", seconds=1800)
 
 
-def main(usage: str | None, choices: Mapping[str, Sequence[Workload]]) -> None:
-    """Measures what the command line chooses, by default everything, and prints the tables."""
+def main(usage: str | None, choices: Mapping[str, Sequence[Workload]], conclude: Callable[[Book], bool] = lambda _: True) -> None:
+    """Measures what the command line chooses, by default everything, and prints the tables. `conclude` judges the figures."""
     sizes = parse(usage, list(choices))
     workloads = [workload for name in choices if name in (sizes.names or choices) for workload in choices[name]]
     book = Book(sizes.out or Path(tempfile.mkdtemp(prefix="millrace-results-")))
@@ -208,6 +208,7 @@ def main(usage: str | None, choices: Mapping[str, Sequence[Workload]]) -> None:
     except KeyboardInterrupt:
         outcomes = [False]
     print(book.tables(), end="", flush=True)
+    outcomes.append(conclude(book))
     print(f"== the results are in {book.folder}", file=sys.stderr)
     sys.exit(not all(outcomes))
 
