@@ -183,8 +183,9 @@ fn an_old_checkpoint_and_an_emptied_epoch_file_prove_no_log_start_after_format_1
             let format = Format(*b"HIST");
             let mut files = save(machine, "/data");
             files.retain(|(path, _)| path.ends_with(".millrace-history"));
-            // Format 11 lacks the last field.
-            let history = format.content_of(&files[0].1).unwrap().strip_suffix(&[0x18, 1]).unwrap();
+            // Format 11 lacks the last two fields.
+            let history =
+                format.content_of(&files[0].1).unwrap().strip_suffix(&[0x18, 1, 0x22, 0]).unwrap();
             files[0].1 = format.encode(history).to_vec();
             files.push((LOG_STARTS.to_owned(), b"0\n1\nt 0 30\n".to_vec()));
             files.push((format!("{FOLDER}/leader-epoch-checkpoint"), b"0\n0\n".to_vec()));
