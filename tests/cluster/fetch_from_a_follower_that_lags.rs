@@ -83,7 +83,9 @@ fn a_follower_that_has_met_no_leader_serves_nothing() {
     if !cluster.system().is_millrace() {
         return;
     }
-    cluster.tool_output("topics create lag --replica-assignment 1:3").expect("a live cluster");
+    cluster
+        .tool_output("topics create lag --replica-assignment 1:3 --config min.insync.replicas=1")
+        .expect("a live cluster");
     cluster.wait_in_sync("lag", MINUTE);
     send_one(&cluster.bootstrap(), "lag", 0, b"one", "all").expect("all replicas are there");
     wait::until("the follower to serve the record", MINUTE, || {
@@ -93,6 +95,6 @@ fn a_follower_that_has_met_no_leader_serves_nothing() {
     cluster.stop(3);
     cluster.stop(1);
     cluster.restart(3);
-    // It cannot know what was deleted meanwhile, so the answer is NOT_LEADER_OR_FOLLOWER.
+    // It is not eligible, and cannot know what was deleted meanwhile. So the answer is NOT_LEADER_OR_FOLLOWER.
     assert_eq!(fetch(cluster.node(3).client_port(), 0).error_code, 6);
 }
