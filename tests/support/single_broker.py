@@ -115,7 +115,12 @@ class Broker:
             named = re.fullmatch(re.escape(topic) + r"-(\d+)", folder)
             if not named:
                 continue
-            for name in os.listdir(f"{self.data}/{folder}"):
+            try:
+                names = os.listdir(f"{self.data}/{folder}")
+            except FileNotFoundError:
+                # The broker has deleted the partition meanwhile.
+                continue
+            for name in names:
                 if name.endswith(".log"):
                     try:
                         size = os.stat(f"{self.data}/{folder}/{name}").st_size
