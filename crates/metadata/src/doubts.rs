@@ -9,8 +9,8 @@ pub struct Doubts {
     /// Members of ISR or ELR whose broker has started without proof of a clean stop. Their files may
     /// be old, so they serve no client until another member has been compared with them.
     pub unverified: Vec<BrokerId>,
-    /// Replicas that have reported damage or have begun empty without a leader, and have not been in sync with
-    /// another replica since.
+    /// Replicas that have reported damage and have not been in sync with another replica since. Also those
+    /// whose directory is lost, until the partition has a leader (REPL-14).
     pub damaged: Vec<BrokerId>,
     /// Damaged replicas that were elected and could not serve. They are not elected again until their
     /// broker restarts.

@@ -85,8 +85,8 @@ impl<'a> Change<'a> {
         self.distrusted = Some(broker);
     }
 
-    /// The broker's replica is empty and lies in `directory` from now on. If no other replica can
-    /// fill it, the old directory stays on record, in case it comes back.
+    /// The broker's replica is empty and lies in `directory` from now on. While no leader can
+    /// fill it, the old directory stays on record, in case it comes back (REPL-14).
     pub fn begin_empty(&mut self, broker: BrokerId, directory: DirectoryId) {
         self.distrust(broker);
         self.moved = Some((broker, directory));
@@ -101,17 +101,6 @@ impl<'a> Change<'a> {
         }
         if !is_proved && self.image.verifies_replicas() {
             self.next.doubts.unverified.push(broker);
-        }
-    }
-
-    /// Drops the damage of a restarted broker's replica, since the broker reports what is still damaged. No broker
-    /// reports that a replica is empty. So one that only an unclean election could make the leader stays damaged.
-    pub fn forget_reported_damage(&mut self, broker: BrokerId) {
-        let next = &mut self.next;
-        let may_lead = next.isr_and_elr().any(|member| member == broker)
-            || next.last_known_elr.contains(&broker);
-        if may_lead || next.leader.is_some() || next.doubts.unusable.contains(&broker) {
-            next.doubts.forget_damage(broker);
         }
     }
 
@@ -135,11 +124,7 @@ impl<'a> Change<'a> {
             self.next.durability = Durability::Fsync;
         }
         self.settle_last_known();
-        let can_be_filled = !self.next.isr.is_empty() || !self.next.elr.is_empty();
-        if can_be_filled && let Some((broker, directory)) = self.moved {
-            self.set_directory(broker, directory);
-            self.note_empty(broker);
-        }
+        self.settle_lost_directories();
         self.difference()
     }
 
@@ -147,21 +132,45 @@ impl<'a> Change<'a> {
     /// The empty replica would lead otherwise. Another one may have records, and the lost directory may return.
     pub fn awaits_lost_directory(&self, broker: BrokerId) -> bool {
         let before = self.before;
-        !self.image.serves(broker, before)
-            && before.isr_and_elr().next().is_none()
-            && before.replicas.len() > 1
-            && !self.settings.allows_unclean_election()
+        if before.leader.is_some() || before.replicas.len() == 1 {
+            return false;
+        }
+        let needs_order =
+            before.isr_and_elr().next().is_none() && !self.settings.allows_unclean_election();
+        self.is_known_as_empty(broker) || (needs_order && !self.image.serves(broker, before))
     }
 
-    /// REPL-14: the replicas that could fill an empty one may be lost too. It then neither returns as the last
-    /// leader, nor wins an ordered election against a replica that has records.
-    fn note_empty(&mut self, broker: BrokerId) {
-        let next = &mut self.next;
-        next.last_known_elr.retain(|last| *last != broker);
-        let waits = next.leader.is_none() && !self.settings.allows_unclean_election();
-        if waits && self.image.verifies_replicas() {
-            next.doubts.damaged.push(broker);
-            next.doubts.order_by(&next.replicas);
+    /// Whether the broker has come back without the directory of its replica, and no leader has filled that yet.
+    fn is_known_as_empty(&self, broker: BrokerId) -> bool {
+        let next = &self.next;
+        next.doubts.damaged.contains(&broker)
+            && !self.image.serves(broker, next)
+            && !next.isr_and_elr().any(|member| member == broker)
+    }
+
+    /// REPL-14: an empty replica gets its new directory when the partition has a leader. Until then it counts as
+    /// damaged. A cluster that records no damage cannot remember that, so there a possible leader is enough.
+    fn settle_lost_directories(&mut self) {
+        let is_led = self.next.leader.is_some();
+        if let Some((broker, directory)) = self.moved {
+            let can_wait = self.image.verifies_replicas() && self.next.replicas.len() > 1;
+            if can_wait && !is_led {
+                self.next.doubts.damaged.push(broker);
+                self.next.doubts.order_by(&self.next.replicas);
+            } else if self.next.isr_and_elr().next().is_some() {
+                self.set_directory(broker, directory);
+                self.next.last_known_elr.retain(|last| *last != broker);
+            }
+        }
+        if !is_led || self.before.leader.is_some() {
+            return;
+        }
+        for empty in self.next.doubts.damaged.clone() {
+            let broker = self.image.broker(empty).filter(|_| self.is_known_as_empty(empty));
+            if let Some(broker) = broker {
+                self.set_directory(empty, broker.default_directory());
+                self.next.doubts.forget_damage(empty);
+            }
         }
     }
 
@@ -322,7 +331,7 @@ impl<'a> Change<'a> {
 
     /// If no replica is in sync or eligible, the last leader may lead again (KIP-966, balanced
     /// recovery); any other replica only where that is allowed or ordered. An unverified member of ISR or
-    /// ELR comes before the others. A damaged replica comes last, and only by an order (REPL-30).
+    /// ELR comes before the others. A damaged replica leads only by an order (REPL-30), and an empty one comes last.
     fn choose_unclean(&self) -> Option<BrokerId> {
         let next = &self.next;
         let can = |broker: &BrokerId| self.can_lead(*broker);
@@ -336,11 +345,12 @@ impl<'a> Change<'a> {
         let in_order = || next.isr_and_elr().chain(last).chain(next.replicas.iter().copied());
         let is_sound = |broker: &BrokerId| can(broker) && !next.doubts.damaged.contains(broker);
         let found = in_order().find(is_sound).or(returning);
-        if !ordered {
-            return found;
-        }
         let is_empty =
             |broker: &BrokerId| self.image.is_active(*broker) && !self.image.serves(*broker, next);
+        if !ordered {
+            let is_new = |broker: &BrokerId| is_empty(broker) && self.is_known_as_empty(*broker);
+            return found.or_else(|| in_order().find(is_new));
+        }
         found.or_else(|| in_order().find(can)).or_else(|| in_order().find(is_empty))
     }
 
@@ -362,10 +372,12 @@ impl<'a> Change<'a> {
         } else if self.next.isr.is_empty() && !self.before.isr.is_empty() {
             let last = self.before.leader.or_else(|| self.before.isr.first().copied());
             self.next.last_known_elr = last.into_iter().collect();
-        } else if self.next.isr_and_elr().next().is_none() && self.next.last_known_elr.is_empty() {
-            // The last leader is empty, so the last eligible replica takes its place.
+        } else if self.next.isr_and_elr().next().is_none()
+            && self.next.last_known_elr.iter().all(|last| self.is_known_as_empty(*last))
+        {
+            // The last leader is empty, so the last eligible replica may take its place.
             let last = self.distrusted.filter(|broker| self.before.elr.contains(broker));
-            self.next.last_known_elr = last.into_iter().collect();
+            self.next.last_known_elr.extend(last);
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, ErrorCode, PartitionId};
 
 use super::{
-    Decision, Draft, Heartbeat, Refusal, all_or_nothing, check_broker_epoch, find_partition,
+    Change, Decision, Draft, Heartbeat, Refusal, all_or_nothing, check_broker_epoch, find_partition,
 };
 use crate::broker::{Broker, Degradation, DegradedDirectories};
 use crate::image::Image;
@@ -17,6 +17,7 @@ use crate::sessions::Sessions;
 /// Records in which directories a broker put its replicas; each partition has its own answer.
 /// A replica in an offline directory leaves the ISR.
 ///
+/// LEADER_NOT_AVAILABLE says that the replica's lost directory stays on record for now (REPL-14).
 /// STALE_BROKER_EPOCH refuses the whole request.
 pub fn assign_directories(
     image: &Image,
@@ -29,6 +30,9 @@ pub fn assign_directories(
         let assign = |&(partition, directory)| match find_partition(&draft.image, partition) {
             Err(code) => code,
             Ok(known) if !known.replicas.contains(&id) => ErrorCode::NotLeaderOrFollower,
+            Ok(_) if Change::of(&draft.image, partition).awaits_lost_directory(id) => {
+                ErrorCode::LeaderNotAvailable
+            }
             Ok(_) => {
                 draft.assign_directory(id, partition, directory);
                 ErrorCode::None
@@ -42,7 +46,6 @@ impl Draft {
     fn assign_directory(&mut self, id: BrokerId, partition: PartitionId, directory: DirectoryId) {
         let online = self.broker(id).has_online(directory);
         self.change_each(vec![partition], |change| {
-            change.is_skipped = change.awaits_lost_directory(id);
             change.set_directory(id, directory);
             if !online {
                 change.without(id);

@@ -127,7 +127,7 @@ impl Draft {
         self.change_states(
             |_, state| state.replicas.contains(&id),
             |change| {
-                change.forget_reported_damage(id);
+                change.next.doubts.forget_damage(id);
                 match change.before {
                     before if is_wiped(before) => change.begin_empty(id, default_directory),
                     before if is_lost(before) => change.distrust(id),

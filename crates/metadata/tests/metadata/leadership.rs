@@ -95,7 +95,8 @@ pub fn told(image: &Image) -> String {
 /// `lose-disk 1`, `damage 1`, `unregister 1`, `prefer`, `order`, `join 2` or `leave 2` (asked for by
 /// the leader), `move 2,3`,
 /// `cancel`, `tamper 1` (a clean stop, and a start without its seal), `unusable 1`, `claim 2`, `order-named`,
-/// `unproven 1`, `assign 1` (its directory), `fence 1,2`, or a setting, `name=value`.
+/// `unproven 1`, `assign 1` (its directory), `remount 1` (its first directory is back),
+/// `fence 1,2`, or a setting, `name=value`.
 pub fn happen(image: &Image, event: &str) -> Image {
     let (verb, object) = event.split_once(' ').unwrap_or((event, ""));
     let number = || BrokerId(object.parse().unwrap());
@@ -105,7 +106,7 @@ pub fn happen(image: &Image, event: &str) -> Image {
             fence(image, &brokers).records
         }
         "beat" | "stop" | "low" | "freed" | "slow" | "fast" => beat(image, number(), verb),
-        "restart" | "crash" | "wipe" | "tamper" => restart(image, number(), verb),
+        "restart" | "crash" | "wipe" | "remount" | "tamper" => restart(image, number(), verb),
         "lose-disk" => beat(image, number(), verb),
         "assign" => {
             let known = image.broker(number()).unwrap();
@@ -190,7 +191,11 @@ fn beat(image: &Image, id: BrokerId, verb: &str) -> Vec<Record> {
 fn restart(image: &Image, id: BrokerId, how: &str) -> Vec<Record> {
     let known = image.broker(id).unwrap();
     let fresh = u128::from(image.version().get()) << 64;
-    let directory = if how == "wipe" { DirectoryId(uuid(fresh)) } else { known.directories[0] };
+    let directory = match how {
+        "wipe" => DirectoryId(uuid(fresh)),
+        "remount" => dir(id.0),
+        _ => known.directories[0],
+    };
     let registration = Registration {
         id,
         cluster_id: "test".into(),

@@ -211,17 +211,33 @@ fn epochs_and_producer_ids_jump_from_level_7_on() {
 #[test]
 fn an_empty_replica_does_not_take_the_place_of_one_with_records() {
     let stale = "2,3,1 isr 2 elr 3 min 2 fenced 2,3 verifying";
-    for (events, last, first) in [
-        ("wipe 2; beat 2; wipe 3; beat 3; assign 3", 3, 2),
-        ("wipe 3; beat 3; wipe 2; beat 2; assign 2", 2, 3),
-        ("wipe 2; wipe 3; assign 3; restart 2; restart 3; beat 2; beat 3", 3, 2),
+    for (events, last) in [
+        ("wipe 2; beat 2; wipe 3; beat 3; assign 3", "2,3"),
+        ("wipe 3; beat 3; wipe 2; beat 2; assign 2", "2"),
+        ("wipe 2; wipe 3; assign 3; restart 2; restart 3; beat 2; beat 3", "2,3"),
     ] {
-        check(stale, events, &format!("2,3,1 epoch 0 last {last} damaged {first}"));
-        let elected = format!("2,3,1 isr 1 leader 1 epoch 1 damaged {first} recovering");
-        check(stale, &format!("{events}; order"), &elected);
+        check(stale, events, &format!("2,3,1 epoch 0 last {last} damaged 2,3"));
+        check(stale, &format!("{events}; order"), "2,3,1 isr 1 leader 1 epoch 1 recovering");
+        let elected = "2,3,1 isr 1 leader 1 epoch 1 damaged 1 recovering";
+        check(stale, &format!("{events}; damage 1; order"), elected);
     }
     check(stale, "wipe 2; beat 2; restart 3; beat 3; join 2", "2,3,1 isr 3,2 leader 3 epoch 1");
     check("1,2 isr 1 leader 1", "wipe 1; beat 1; assign 1", "1,2 epoch 1 last 1");
     let alone = "1 isr 1 leader 1 verifying";
     check(alone, "wipe 1; beat 1; assign 1", "1 isr 1 leader 1 epoch 2 recovering");
+}
+
+#[test]
+fn a_disk_that_was_not_mounted_once_keeps_its_place() {
+    let stale = "2,3,1 isr 2 elr 3 min 2 fenced 2,3 verifying";
+    let missed = "wipe 2; beat 2; assign 2; remount 2; beat 2";
+    check(stale, &format!("{missed}; wipe 3; beat 3"), "2,3,1 isr 2 leader 2 epoch 1 recovering");
+    check(stale, &format!("{missed}; restart 3; beat 3; join 2"), "2,3,1 isr 3,2 leader 3 epoch 1");
+}
+
+#[test]
+fn unclean_elections_that_are_enabled_later_take_an_empty_replica_last() {
+    let events = "wipe 1; beat 1; assign 1; unclean.leader.election.enable=true";
+    check("1,2 isr 1 leader 1 fenced 2 verifying", events, "1,2 isr 1 leader 1 epoch 2 recovering");
+    check("1,2 isr 1 leader 1 verifying", events, "1,2 isr 2 leader 2 epoch 2 recovering");
 }

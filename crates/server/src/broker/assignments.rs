@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millrace_model::{BrokerId, DirectoryId, PartitionId};
+use millrace_model::{BrokerId, DirectoryId, ErrorCode, PartitionId};
 use millrace_quorum::Quorum;
 use tokio::sync::mpsc;
 
@@ -15,6 +15,9 @@ const MAX_ASSIGNMENTS: usize = 2250;
 
 /// How long to wait after an attempt that failed.
 const RETRY: Duration = Duration::from_millis(500);
+
+/// How long to wait before the directories of partitions without a leader are reported again.
+const LEADERLESS_RETRY: Duration = Duration::from_secs(5);
 
 /// The queue of assignments to report; cheap to clone.
 #[derive(Clone)]
@@ -43,15 +46,24 @@ async fn report_assignments(
     mut receiver: mpsc::UnboundedReceiver<(PartitionId, DirectoryId)>,
 ) {
     let mut waiting = BTreeMap::new();
+    let mut leaderless = BTreeMap::new();
     loop {
         if waiting.is_empty() {
-            let Some((id, directory)) = receiver.recv().await else {
-                return;
-            };
-            waiting.insert(id, directory);
+            tokio::select! {
+                biased;
+                reported = receiver.recv() => {
+                    let Some((id, directory)) = reported else { return };
+                    leaderless.remove(&id);
+                    waiting.insert(id, directory);
+                }
+                () = tokio::time::sleep(LEADERLESS_RETRY), if !leaderless.is_empty() => {
+                    waiting = std::mem::take(&mut leaderless);
+                }
+            }
         }
         // Only the newest directory of a replica counts.
         while let Ok((id, directory)) = receiver.try_recv() {
+            leaderless.remove(&id);
             waiting.insert(id, directory);
         }
         let image = quorum.image();
@@ -65,7 +77,12 @@ async fn report_assignments(
             continue;
         }
         match quorum.assign_directories(batch.clone()).await {
-            Ok(_) => batch.iter().for_each(|(id, _)| _ = waiting.remove(id)),
+            Ok(codes) => {
+                batch.iter().for_each(|(id, _)| _ = waiting.remove(id));
+                let answered = batch.into_iter().zip(codes);
+                let refused = answered.filter(|(_, code)| *code == ErrorCode::LeaderNotAvailable);
+                leaderless.extend(refused.map(|(assignment, _)| assignment));
+            }
             Err(error) => {
                 tracing::debug!(%error, "cannot report the directories of replicas; retrying");
                 tokio::time::sleep(RETRY).await;
