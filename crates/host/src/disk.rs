@@ -56,6 +56,13 @@ pub struct FileTimes {
     pub changed: Duration,
 }
 
+impl FileTimes {
+    /// What [`DiskFile::modified`] says of the file.
+    pub fn modified(self) -> Timestamp {
+        Timestamp(self.written.max(self.changed).as_millis().try_into().unwrap_or(i64::MAX))
+    }
+}
+
 /// The files of one machine.
 pub trait Disk: Send + Sync + 'static {
     /// Opens a file.
@@ -85,6 +92,10 @@ pub trait Disk: Send + Sync + 'static {
     /// When a file has changed; `None` if it is missing, or the disk does not tell.
     fn times(&self, _path: &Path) -> Option<FileTimes> {
         None
+    }
+    /// Sets [`FileTimes::written`]. A disk that tells no times cannot.
+    fn set_written(&self, _path: &Path, _time: Duration) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
     }
     /// Removes a directory if it is empty, in one step. A disk that cannot do so leaves it.
     fn remove_empty_directory(&self, _path: &Path) -> io::Result<()> {
@@ -294,6 +305,10 @@ impl Disk for RealDisk {
         let seconds = found.ctime().try_into().ok()?;
         let changed = Duration::new(seconds, found.ctime_nsec().try_into().ok()?);
         Some(FileTimes { written, changed })
+    }
+
+    fn set_written(&self, path: &Path, time: Duration) -> io::Result<()> {
+        fs::File::open(path)?.set_modified(UNIX_EPOCH + time)
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {

@@ -38,6 +38,9 @@ pub enum StorageError {
     /// Another truncation or restart of the log is under way.
     #[error("the log is being truncated")]
     Busy,
+    /// A truncation has met damage before its offset, and has changed nothing. The log must be repaired first.
+    #[error("the log is damaged before the offset of its truncation")]
+    DamagedBeforeCut,
     /// The writer has replaced, cut, moved or removed the files meanwhile. The caller begins again.
     #[error("the files of the log were replaced meanwhile")]
     Replaced,
@@ -203,6 +206,14 @@ impl StorageError {
     pub fn is_disk_failure(&self) -> bool {
         let of_content = [io::ErrorKind::InvalidData, io::ErrorKind::UnexpectedEof];
         matches!(self, StorageError::Io { source, .. } if !of_content.contains(&source.kind()))
+    }
+
+    /// Whether a file is missing, or has other content than was written.
+    pub(crate) fn is_wrong_file(&self) -> bool {
+        match self {
+            StorageError::Io { .. } => self.is_missing_file() || !self.is_disk_failure(),
+            other => matches!(other, StorageError::Corrupt { .. }),
+        }
     }
 
     pub(crate) fn is_denied(&self) -> bool {

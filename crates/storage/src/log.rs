@@ -463,11 +463,20 @@ impl Log {
     /// durable when this returns. Appends are refused meanwhile. Does nothing if `to` is at or behind
     /// the log end. A compacted log becomes empty if it is cut at damage within a transaction. So does a
     /// log that must be copied anew, if it is cut at its start.
+    ///
+    /// # Errors
+    /// [`StorageError::DamagedBeforeCut`] leaves the log whole, and [`Log::damaged_from`] then tells its damage.
     pub async fn truncate_to(&self, to: Offset) -> Result<(), StorageError> {
         if to >= self.bounds().log_end && !self.state().is_copied_anew_by(to) {
             return self.check_changeable(&self.state());
         }
-        self.change(LogMode::Changing, |reply| Job::Truncate(self.arc(), to, reply)).await
+        let done =
+            self.change(LogMode::Changing, |reply| Job::Truncate(self.arc(), to, reply)).await;
+        if matches!(done, Err(StorageError::DamagedBeforeCut)) {
+            let log = self.arc();
+            self.context.host.tasks.blocking(move || log.find_damage_before(to)).await?;
+        }
+        done
     }
 
     /// Deletes all records. The empty log then begins at `at`. Durable when this returns.

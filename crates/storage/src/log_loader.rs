@@ -557,8 +557,10 @@ impl LogLoader<'_> {
         let may_have_damaged_batches = !suspects.is_empty();
         suspects.extend(other_version.filter(|base| *base >= state.live_segments()[0].base));
         state.find_changed_files(self.folder, id);
-        // The next batches mark would hide the change.
-        suspects.extend(state.active().was_changed.then_some(state.active().base));
+        // Recovery has compared the batches of the active segment with its batches mark.
+        if scanned.contains(&state.active().base) {
+            state.active_mut().was_changed = false;
+        }
         suspects.sort_unstable();
         suspects.dedup();
         let accepts_loss = self.accepts_loss;

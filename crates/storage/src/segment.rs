@@ -68,6 +68,8 @@ pub(crate) struct Segment {
     pub(crate) has_unverified_size: bool,
     /// Another program may have written the file (`log/changed_files`), and it was not verified since.
     pub(crate) was_changed: bool,
+    /// When the file of a closed segment had last changed, as this run knows it. Each read compares that.
+    pub(crate) modified: Option<Timestamp>,
     /// The file goes on behind its last batch.
     pub(crate) has_surplus: bool,
     /// When the segment became active in this run.
@@ -107,6 +109,7 @@ impl Segment {
             has_time_by_index: false,
             has_unverified_size: false,
             was_changed: false,
+            modified: None,
             has_surplus: false,
             created: now,
             jitter_ms,

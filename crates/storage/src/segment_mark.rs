@@ -126,6 +126,11 @@ impl SegmentMark {
         SegmentMark { first_checksum: first.crc, size: 0, rewrite: None, lineage: None }
     }
 
+    /// The digest of a segment that compaction or an erasure has written.
+    pub(crate) fn rewritten_batches(self) -> Option<BatchDigest> {
+        self.rewrite.map(|rewrite| rewrite.batches)
+    }
+
     /// The same mark with this lineage.
     pub(crate) fn following(self, lineage: Lineage) -> SegmentMark {
         SegmentMark { lineage: Some(lineage), ..self }

@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use millrace_host::DiskFile;
-use millrace_model::{Offset, Planted};
+use millrace_model::{Offset, Planted, Timestamp};
 
 use crate::batches_mark::KnownBatches;
 use crate::error::{IfExists, StorageError};
@@ -31,6 +31,8 @@ pub(crate) struct SegmentView {
     pub(crate) known_batches: Option<KnownBatches>,
     /// See [`Segment::was_changed`].
     pub(crate) was_changed: bool,
+    /// See [`Segment::modified`].
+    pub(crate) modified: Option<Timestamp>,
     /// What the mark of the next segment says of this one.
     closed: Option<ClosedSegment>,
     /// Entries in the `.index` file.
@@ -54,6 +56,7 @@ impl SegmentView {
             has_second_mark: segment.has_second_mark,
             known_batches: segment.known_batches,
             was_changed: segment.was_changed,
+            modified: segment.modified,
             closed: None,
             index_entries: segment.index.written_offsets,
         }

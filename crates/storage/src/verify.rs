@@ -128,9 +128,7 @@ impl SegmentVerifier {
         }
         let is_sound = self.found.is_empty();
         self.record_damage();
-        if self.segment.was_changed {
-            self.log.note_changed_file_verified(&self.segment.files, is_sound);
-        }
+        self.log.note_file_verified(&self.segment.files, is_sound);
         Ok(VerifyProgress::Done(read))
     }
 
@@ -441,6 +439,20 @@ impl Log {
         let files = state.segments[state.floor(offset)].files.clone();
         drop(state);
         self.verify_segment(&files)
+    }
+
+    /// Records the damage that a truncation to `to` has met; may wait for the disk for long. If the batches show
+    /// none, the whole log is unproven.
+    pub(crate) fn find_damage_before(&self, to: Offset) -> Result<(), StorageError> {
+        match self.verify_segment_at(to) {
+            Err(StorageError::Replaced) => return Ok(()),
+            Err(error) if !error.is_wrong_file() => return Err(error),
+            _ => {}
+        }
+        if self.first_damaged_segment().is_some_and(|damaged| damaged <= to) {
+            return Ok(());
+        }
+        self.note_outdated()
     }
 
     /// Soon records the segments whose file is gone as damaged. A read has missed a file, which may be a mere index.

@@ -247,9 +247,9 @@ impl Writer {
     /// Ends a change of a log. If the change failed half-way, files and memory differ, so the
     /// directory goes offline.
     fn finish_change(&self, log: &Log, done: Result<(), StorageError>, reply: Reply<()>) {
-        use StorageError::{Deleted, NoSpace, Offline};
+        use StorageError::{DamagedBeforeCut, Deleted, NoSpace, Offline};
         match &done {
-            Ok(()) | Err(Offline(_) | Deleted | NoSpace) => {}
+            Ok(()) | Err(Offline(_) | Deleted | NoSpace | DamagedBeforeCut) => {}
             Err(error) => self.directory.fail(error),
         }
         self.reopen(log);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use millrace_host::disk::OpenMode;
 use millrace_host::disk::sim::SimDisk;
 use millrace_model::{LeaderEpoch, Matched, Offset};
-use millrace_storage::{Log, OpenFailure, ReadError};
+use millrace_storage::{Log, OpenFailure, ReadError, StorageError};
 
 use crate::dormant::{A_WHILE, Machine, TABLE, id, put_to_sleep, settings};
 use crate::seal::{Saved, put_back, remove, save};
@@ -726,16 +726,23 @@ fn a_repair_keeps_no_batch_of_a_damaged_segment() {
 }
 
 #[test]
-fn a_truncation_that_meets_damage_cuts_nothing_and_leaves_the_log_unproven() {
+fn a_truncation_that_meets_damage_records_it_and_cuts_nothing() {
     const MAGIC: u64 = 16;
-    simulate(async {
-        let machine = Machine::new().await;
-        let log = write(&machine, &[1; 7]).await;
-        tokio::time::sleep(A_WHILE).await;
-        overwrite(&machine, 1, MAGIC, &[6]);
-        assert!(log.truncate_to(Offset(9)).await.is_err());
-        let log = machine.crash().await.wake(0).await.unwrap();
-        assert_eq!(log.bounds().log_end, Offset(21));
-        assert!(log.has_unproven_segment());
-    });
+    // The damage is before the offset, or holds it.
+    for to in [9, 4] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            let log = write(&machine, &[1; 7]).await;
+            tokio::time::sleep(A_WHILE).await;
+            overwrite(&machine, 1, MAGIC, &[6]);
+            for _ in 0..2 {
+                let refused = log.truncate_to(Offset(to)).await;
+                assert!(matches!(refused, Err(StorageError::DamagedBeforeCut)), "{refused:?}");
+                assert_eq!(log.bounds().log_end, Offset(21));
+                assert_eq!(log.damaged_from(), Some(Offset(3)));
+            }
+            log.truncate_to(log.first_damaged_segment().unwrap()).await.unwrap();
+            assert_eq!((log.bounds().log_end, log.damaged_from()), (Offset::ZERO, None));
+        });
+    }
 }

@@ -107,6 +107,10 @@ impl Disk for EncryptedDisk {
         self.inner.times(path)
     }
 
+    fn set_written(&self, path: &Path, time: Duration) -> io::Result<()> {
+        self.inner.set_written(path, time)
+    }
+
     fn open_directory(&self, path: &Path) -> io::Result<Arc<dyn DiskDirectory>> {
         self.inner.open_directory(path)
     }

@@ -98,6 +98,10 @@ impl Disk for PacedDisk {
         self.inner.times(path)
     }
 
+    fn set_written(&self, path: &Path, time: Duration) -> io::Result<()> {
+        self.inner.set_written(path, time)
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.call(DiskCall::Rename, |disk| disk.rename(from, to))
     }

@@ -335,6 +335,8 @@ impl Core {
             self.claim_leadership(fx);
         } else if joining && self.has_better_log(&truncate, common, log) {
             self.claim_leadership(fx);
+        } else if joining && common.is_some_and(|to| self.must_repair_before_cut(to, log)) {
+            self.join_later(fx);
         } else if joining {
             let job = common.map(Job::Cut).or_else(|| self.restart_job(&truncate, keeps));
             let Some(job) = job else { return self.join_later(fx) };

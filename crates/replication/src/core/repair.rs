@@ -6,9 +6,9 @@
 //! back into the ISR. So the replica truncates its log where the damaged segment begins, before it joins,
 //! and fetches the rest again. The last member of an ISR keeps its log and serves what is intact.
 
-use millrace_model::{BrokerId, Durability, LeaderEpoch, Planted};
+use millrace_model::{BrokerId, Durability, LeaderEpoch, Offset, Planted};
 
-use super::{Assignment, Core, Effects, Following, Job, LogView, Role, RoleState};
+use super::{ActiveTime, Assignment, Core, Effects, Following, Job, LogView, Role, RoleState};
 
 impl Core {
     /// Truncates a damaged log, if the replica need not keep it.
@@ -25,6 +25,21 @@ impl Core {
         if let Some(damaged) = log.repair_from() {
             self.start_job(Job::Cut(damaged.max(log.bounds().log_start)), fx);
         }
+    }
+
+    /// Whether a leader's order to cut at `to` must wait for the repair. The cut may remove the only sign of the
+    /// damage, or more than was ordered, while the leader counts on this log.
+    pub(super) fn must_repair_before_cut(&self, to: Offset, log: &dyn LogView) -> bool {
+        to > self.bounds.log_start && log.repair_from().is_some_and(|from| from <= to)
+    }
+
+    /// A [`Job::Cut`] has met damage, and has left the log as it was.
+    pub fn cut_refused(&mut self, log: &dyn LogView, now: ActiveTime, fx: &mut Effects) {
+        assert!(matches!(self.job, Some(Job::Cut(_))), "only a cut is refused");
+        self.job = None;
+        self.take_waiting(log, now, fx);
+        self.rejoin_after_cut(log, fx);
+        self.validate();
     }
 
     /// The leader epoch in which to report this log as damaged, if it is.
@@ -98,10 +113,10 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use millrace_model::{BrokerEpoch, Offset, PartitionEpoch, PartitionId, TopicId, Uuid};
+    use millrace_model::{BrokerEpoch, PartitionEpoch, PartitionId, TopicId, Uuid};
 
     use super::*;
-    use crate::core::message::{MessageToLeader, StreamId};
+    use crate::core::message::{MessageToLeader, StreamId, Truncate};
     use crate::core::{CarriedOver, Leadership, LogBounds, PeerView, Rules, View};
 
     /// A log of ten records, damaged from this offset on, if any.
@@ -181,6 +196,26 @@ mod tests {
         let mut fx = Effects::default();
         follower.0.attach(BrokerId(2), StreamId(8), &DAMAGED, &mut fx);
         assert!(fx.to_leader.is_none(), "it joins when the log is truncated");
+    }
+
+    #[test]
+    fn a_member_that_is_told_to_cut_behind_its_damage_waits_for_its_repair() {
+        let truncate = Truncate {
+            epoch: LeaderEpoch(3),
+            end: Offset(7),
+            ..Truncate::restart_at(Offset::ZERO)
+        };
+        let mut follower = Follower::in_sync();
+        let mut fx = Effects::default();
+        follower.0.truncate(truncate, &SOUND, &mut fx);
+        assert_eq!(fx.job, Some(Job::Cut(Offset(7))));
+
+        let mut fx = Effects::default();
+        follower.0.cut_refused(&DAMAGED, Duration::ZERO, &mut fx);
+        follower.0.truncate(truncate, &DAMAGED, &mut fx);
+        assert!(fx.job.is_none() && fx.retry_join);
+        assert_eq!(follower.0.needs_replacement(&DAMAGED), Some(LeaderEpoch(3)));
+        assert_eq!(follower.sees(4, false, &DAMAGED), Some(Job::Cut(Offset(4))));
     }
 
     /// The leader may have compared its row, and be about to bring it back into the ISR (REPL-18).

@@ -162,6 +162,7 @@ impl Replica {
                         tokio::time::sleep(RETRY).await;
                     }
                     Err(StorageError::Deleted) => return,
+                    Err(StorageError::DamagedBeforeCut) => return replica.give_up_cut().await,
                     Err(error) => return replica.job_failed(&error),
                 }
             }
@@ -184,6 +185,14 @@ impl Replica {
             replica.act(|inner, log, now, fx| inner.core.job_done(job, log, now, fx));
             replica.follow_tier_start();
         });
+    }
+
+    /// The cut has met damage, and has changed nothing. The replica asks for its repair.
+    async fn give_up_cut(self: &Arc<Self>) {
+        // The repair is a cut too, and may begin at once.
+        tokio::time::sleep(RETRY).await;
+        self.act(|inner, log, now, fx| inner.core.cut_refused(log, now, fx));
+        self.start_repair();
     }
 
     /// Keeps the committed records that a job is about to drop, unless the leader has deleted them.

@@ -1,75 +1,165 @@
 //! Finds the segments that another program has written.
 //!
 //! A file may have valid batches of another log, with this log's offsets, epochs and sizes. Only the digest in a mark
-//! tells them apart, and to compare it takes a read of the whole segment. The mark with the digest is made after the
-//! segment's last write. So a start or a wake compares the times of the two files, and a segment that is newer than
-//! its mark is verified before its first batch is served.
+//! tells them apart, and to compare it takes a read of the whole segment. So after its last write to a segment, the
+//! writer sets the time of the segment's mark: it lies before the segment's own time by a distance that follows from
+//! the digest. A segment whose mark has another time is verified before its first batch is served.
 //!
-//! The times prove no damage. A wrong clock or a copy of the whole folder costs one read of a segment.
+//! A `chown`, and a copy that keeps times, leave both times as they are. Any other copy costs one read of each
+//! segment. While a log is open, each read of a closed segment also compares the time of its file with the last known one.
 
 use std::time::Duration;
 
-use millrace_host::disk::{FileTimes, OpenMode};
-use millrace_model::PartitionId;
+use millrace_host::DiskFile;
+use millrace_host::disk::FileTimes;
+use millrace_model::{Offset, PartitionId};
 
 use super::{Log, LogState};
+use crate::error::StorageError;
 use crate::files::Folder;
 use crate::names::FileKind;
-use crate::number_mark::NumberMark;
 use crate::segment_files::SegmentFiles;
 use crate::segment_mark::BatchDigest;
+use crate::segment_view::SegmentView;
 
-/// The name or the owner of a segment may change so long after its mark. Compaction renames a segment behind its
-/// mark, and `chown -R` visits the files of a folder in any order.
-const RENAME_TIME: Duration = Duration::from_secs(2);
+/// How many distances there are between the times of a segment and of its mark. They are whole seconds, since
+/// some archives keep no fractions.
+const DISTANCES: u32 = 1 << 16;
+
+/// The time that the mark of a segment must have.
+fn time_of_mark(segment: FileTimes, digest: BatchDigest) -> Duration {
+    segment.written.saturating_sub(Duration::from_secs(u64::from(1 + digest.0 % DISTANCES)))
+}
 
 impl LogState {
-    /// Sets `was_changed` in the segments of a log that is being opened; may wait for the disk.
+    /// Sets `was_changed` and `modified` in the segments of a log that is being opened; may wait for the disk.
     pub(crate) fn find_changed_files(&mut self, folder: &Folder, id: PartitionId) {
         for place in 0..self.segments.len() {
-            let Some(name) = mark_with_digest(self, place, id) else { continue };
+            let is_closed = place + 1 < self.segments.len();
+            let Some(digest) = self.marked_digest(place) else { continue };
             let segment = &mut self.segments[place];
-            let file = folder.disk.times(&segment.files.path(FileKind::Log));
+            let Some(name) = segment.mark.map(|mark| mark.name(segment.base, id)) else { continue };
+            let Some(file) = folder.disk.times(&segment.files.path(FileKind::Log)) else {
+                continue;
+            };
             let mark = folder.disk.times(&folder.path.join(name));
-            segment.was_changed = file.zip(mark).is_some_and(|(file, mark)| is_newer(file, mark));
+            segment.was_changed =
+                mark.is_some_and(|mark| mark.written != time_of_mark(file, digest));
+            segment.modified = is_closed.then(|| file.modified());
         }
     }
-}
 
-fn is_newer(segment: FileTimes, mark: FileTimes) -> bool {
-    segment.written > mark.changed || segment.changed > mark.changed + RENAME_TIME
-}
-
-/// The name of the mark that has the digest of the segment at `place`.
-fn mark_with_digest(state: &LogState, place: usize, id: PartitionId) -> Option<String> {
-    let segment = &state.segments[place];
-    let own = segment.mark?;
-    if own.is_rewritten() {
-        return Some(own.name(segment.base, id));
+    /// The digest that a mark has of the segment at `place`.
+    fn marked_digest(&self, place: usize) -> Option<BatchDigest> {
+        let segment = &self.segments[place];
+        let by_other_mark = || match self.segments.get(place + 1).filter(|next| next.mark.is_some())
+        {
+            Some(next) => segment.closed_by(next).map(|closed| closed.batches),
+            None => self
+                .batches_mark
+                .filter(|known| known.base == segment.base)
+                .map(|known| known.digest),
+        };
+        let digest = segment.mark?.rewritten_batches().or_else(by_other_mark);
+        digest.filter(|digest| *digest != BatchDigest::UNKNOWN)
     }
-    let Some(next) = state.segments.get(place + 1).filter(|next| next.mark.is_some()) else {
-        return segment.known_batches.and(state.batches_mark).map(|known| known.name(id));
-    };
-    segment.closed_by(next).filter(|closed| closed.batches != BatchDigest::UNKNOWN)?;
-    Some(next.mark?.name(next.base, id))
+}
+
+impl SegmentView {
+    /// Whether another program may have written the segment, whose open file this is.
+    pub(crate) fn is_changed(&self, file: Option<&dyn DiskFile>) -> bool {
+        let known = self.modified.zip(file);
+        self.was_changed
+            || known.is_some_and(|(known, file)| file.modified().is_ok_and(|time| time != known))
+    }
+
+    /// Like [`SegmentView::is_changed`], but opens the file; may wait for the disk.
+    fn finds_change(&self) -> bool {
+        self.is_changed(self.modified.and_then(|_| self.files.open(FileKind::Log).ok()).as_deref())
+    }
 }
 
 impl Log {
-    /// Notes that a changed segment was verified. If it `is_sound`, its mark gets a new time, so that the next start
-    /// does not verify it again. May wait for the disk.
-    pub(crate) fn note_changed_file_verified(&self, files: &SegmentFiles, is_sound: bool) {
-        let mut state = self.state();
-        let Some(place) = state.place_of(files) else { return };
-        state.segments[place].was_changed = false;
-        let name = mark_with_digest(&state, place, self.id());
-        // The mark of a rewritten segment also has the digest of the segment before it.
-        let is_needed = (place.saturating_sub(1)..state.segments.len().min(place + 2))
-            .filter(|other| state.segments[*other].was_changed)
-            .any(|other| mark_with_digest(&state, other, self.id()) == name);
-        drop(state);
-        if let Some(name) = name.filter(|_| is_sound && !is_needed) {
-            // If this fails, the next start only verifies the segment again.
-            let _ = self.folder().open(&name, OpenMode::ReadWrite).and_then(|mark| mark.set_len(0));
+    /// Verifies a segment if another program may have written it, and returns whether that was so. May wait for the
+    /// disk for long.
+    pub(crate) fn verify_if_changed(&self, segment: &SegmentView) -> Result<bool, StorageError> {
+        if !segment.finds_change() {
+            return Ok(false);
         }
+        let _verifying = segment.files.verifying.lock();
+        let state = self.state();
+        let current = state.view(state.place_of(&segment.files).ok_or(StorageError::Replaced)?);
+        drop(state);
+        if current.finds_change() {
+            self.verify_segment(&segment.files)?;
+        }
+        Ok(true)
+    }
+
+    /// Notes that a whole segment was verified; may wait for the disk.
+    pub(crate) fn note_file_verified(&self, files: &SegmentFiles, is_sound: bool) {
+        let modified = files.folder.disk.times(&files.path(FileKind::Log)).map(FileTimes::modified);
+        let mut state = self.state();
+        let Ok(segment) = state.segment_of(files) else { return };
+        let is_newer = segment.modified.is_some() && segment.modified != modified;
+        let was_changed = std::mem::take(&mut segment.was_changed);
+        if is_newer {
+            segment.modified = modified;
+        }
+        drop(state);
+        if is_newer {
+            // The open file may no longer be the one with this name.
+            files.open_anew();
+        }
+        if is_sound && (was_changed || is_newer) {
+            self.note_last_write(files.base);
+        }
+    }
+
+    /// Notes the time of a segment that has the batches of its digest, unless it is in doubt; may wait for the disk.
+    pub(crate) fn note_last_write(&self, base: Offset) {
+        let state = self.state();
+        let place = state.floor(base);
+        let segment = &state.segments[place];
+        let is_in_doubt = segment.was_changed || state.damages.is_in(base);
+        let Some(mark) = segment.mark.filter(|_| segment.base == base && !is_in_doubt) else {
+            return;
+        };
+        // A segment may be closed before the next one has a batch, and so a mark.
+        let awaits_next_mark =
+            state.segments.get(place + 1).is_some_and(|next| next.mark.is_none());
+        let appended = segment.batches.filter(|_| awaits_next_mark && !mark.is_rewritten());
+        let digest = appended.or_else(|| state.marked_digest(place));
+        let is_closed = place + 1 < state.segments.len();
+        let files = segment.files.clone();
+        drop(state);
+        let Folder { disk, path, .. } = &*files.folder;
+        let Some((digest, file)) = digest.zip(disk.times(&files.path(FileKind::Log))) else {
+            return;
+        };
+        // If this fails, the next start only verifies the segment again.
+        let _ =
+            disk.set_written(&path.join(mark.name(base, self.id())), time_of_mark(file, digest));
+        if is_closed && let Ok(segment) = self.state().segment_of(&files) {
+            segment.modified = Some(file.modified());
+        }
+    }
+
+    /// Notes which files have changed while the log was open, before a move gives all of them new times.
+    pub(crate) fn find_changes_since_open(&self) {
+        let state = self.state();
+        let views = Vec::from_iter((0..state.segments.len()).map(|place| state.view(place)));
+        drop(state);
+        for changed in views.iter().filter(|view| view.finds_change()) {
+            if let Ok(segment) = self.state().segment_of(&changed.files) {
+                segment.was_changed = true;
+            }
+        }
+    }
+
+    /// Notes the times of the closed segments in the log's new directory.
+    pub(crate) fn note_files_moved(&self) {
+        let bases = Vec::from_iter(self.state().segments.iter().map(|segment| segment.base));
+        bases.into_iter().rev().skip(1).for_each(|base| self.note_last_write(base));
     }
 }

@@ -53,7 +53,8 @@ impl DiskRead {
     /// Like [`DiskRead::load_from_page_cache`], if the batches are intact. Batches beside a gap need the
     /// index too, which may wait for the disk.
     pub(crate) fn load_verified_from_page_cache(&self) -> Option<Bytes> {
-        if self.search.segment.was_changed {
+        let segment = &self.search.segment;
+        if segment.is_changed(segment.files.cached(FileKind::Log).as_deref()) {
             return None;
         }
         let read = self.read_page_cache()?;
@@ -103,8 +104,13 @@ impl DiskRead {
     }
 
     fn read_verified(&mut self) -> Result<Option<Bytes>, ReadError> {
-        if !self.search.segment.was_changed
-            && let Some(read) = self.read()?.filter(|read| self.is_intact(read))
+        if self.log.verify_if_changed(&self.search.segment)? {
+            if let Some((from, to)) = self.known_damage(self.from().next()) {
+                return Err(ReadError::Damaged { from, to });
+            }
+            self.search.skip_new_damage(&self.log.state());
+        }
+        if let Some(read) = self.read()?.filter(|read| self.is_intact(read))
             && self.is_own()
             && !(self.touches_gap(&read) && self.has_shifted_batch(&read))
         {

@@ -272,6 +272,7 @@ impl Log {
             written => written?,
         }
         self.state().batches_mark = Some(mark);
+        self.note_last_write(mark.base);
         Ok(())
     }
 

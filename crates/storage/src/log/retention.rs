@@ -121,9 +121,7 @@ impl Log {
     /// Gets a second witness for a segment's age. That is the time of its file, if no record that was written
     /// by then can still be needed. Otherwise all its batches are read.
     fn confirm_age(&self, view: &SegmentView, now: Timestamp) -> Result<(), StorageError> {
-        if view.was_changed {
-            self.verify_segment(&view.files)?;
-        }
+        self.verify_if_changed(view)?;
         let modified = view.files.read(FileKind::Log, |file| Ok(file.modified().ok()))?;
         let settings = self.settings();
         // Producers may date records ahead.

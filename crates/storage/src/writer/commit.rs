@@ -220,6 +220,7 @@ impl Writer {
             self.release(log, *base)?;
             log.write_index(*base)?;
             log.write_time_checksum(*base)?;
+            log.note_last_write(*base);
         }
         work.matched.map_or(Ok(()), |matched| log.write_matched_mark(matched))?;
         work.erased.map_or(Ok(()), |erased| log.renew_stamp(erased))?;

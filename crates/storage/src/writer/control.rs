@@ -81,20 +81,9 @@ impl TruncationPoint {
 }
 
 impl Writer {
-    /// A truncation that meets damage fails, and takes the directory offline. It must not cut more in its place,
-    /// since the replica may be in the ISR. The log becomes unproven, so the next start copies it anew.
+    /// A truncation that meets damage changes nothing. It must not cut more in its place, since the replica may be
+    /// in the ISR.
     pub(super) fn truncate(&mut self, log: &Arc<Log>, to: Offset) -> Result<(), StorageError> {
-        let truncated = self.try_to_truncate(log, to);
-        if let Err(error @ StorageError::Io { .. }) = &truncated
-            && !error.is_disk_failure()
-            && let Err(unmarked) = log.note_outdated()
-        {
-            tracing::debug!(partition = %log.id(), %unmarked, "cannot mark a damaged log");
-        }
-        truncated
-    }
-
-    fn try_to_truncate(&mut self, log: &Arc<Log>, to: Offset) -> Result<(), StorageError> {
         if !log.state().pending.chunks.is_empty() {
             return Err(StorageError::NoSpace);
         }
@@ -107,19 +96,15 @@ impl Writer {
             let at = if asks_leader && to == log_start { Offset::ZERO } else { to };
             return self.restart(log, Restart::empty(at));
         }
-        let cut = find_truncation_point(log, to)?;
-        if cut.end < log_start {
-            // The log start lies in a batch that is removed, so the log becomes empty.
+        let planned = match plan_truncation(log, to) {
+            // No record stays, so there is nothing to search for.
+            Err(error) if error.is_wrong_file() && to == log_start => None,
+            Err(error) if error.is_wrong_file() => return Err(StorageError::DamagedBeforeCut),
+            planned => planned?,
+        };
+        let Some((cut, times)) = planned else {
             return self.restart(log, Restart::empty(log_start));
-        }
-        if cut.drops_whole_log(log, to)? {
-            return self.restart(log, Restart::empty(log_start));
-        }
-        log.write_index(cut.segment)?;
-        let state = log.state();
-        let segment = state.view(state.floor(cut.segment));
-        drop(state);
-        let times = log.time_summary_before(&segment, cut.relative_end())?;
+        };
         checkpoints::lower_recovery_point(log, cut.end)?;
         self.truncate_at(log, &cut, times).map_err(|error| Writer::fatal(error, log))
     }
@@ -369,6 +354,30 @@ impl Writer {
         // partition and is renamed again.
         self.directory.rename(&folder.path, self.directory.path.join(name))
     }
+}
+
+/// Where a truncation cuts, and the entries that the time index keeps; `None` if the log becomes empty. Reads the files.
+fn plan_truncation(
+    log: &Log,
+    to: Offset,
+) -> Result<Option<(TruncationPoint, Option<TimeSummary>)>, StorageError> {
+    let state = log.state();
+    let log_start = state.log_start;
+    if to > log_start && state.damages.holding(to).is_some_and(|damaged| damaged.from < to) {
+        return Err(StorageError::DamagedBeforeCut);
+    }
+    drop(state);
+    let cut = find_truncation_point(log, to)?;
+    // The log start may lie in a batch that is removed.
+    if cut.end < log_start || cut.drops_whole_log(log, to)? {
+        return Ok(None);
+    }
+    log.write_index(cut.segment)?;
+    let state = log.state();
+    let segment = state.view(state.floor(cut.segment));
+    drop(state);
+    let times = log.time_summary_before(&segment, cut.relative_end())?;
+    Ok(Some((cut, times)))
 }
 
 /// Where the bytes begin that a truncation to `to` drops: the segment, the position in it, and the

@@ -76,6 +76,7 @@ impl Writer {
             return Err(StorageError::Busy);
         }
         log.write_index(active)?;
+        log.find_changes_since_open();
         copy.complete(&log.folder(), &segments)?;
         log.copy_marks(&copy.target)?;
         let state = log.state();
@@ -111,6 +112,7 @@ impl Writer {
         for segment in &mut state.segments {
             let cache = self.context.handles.clone();
             segment.files = SegmentFiles::new(segment.base, place.folder.clone(), cache);
+            segment.modified = None;
         }
         state.synced_end = state.written_end;
         state.durable_end = state.durable_end.max(state.written_end);
@@ -134,6 +136,7 @@ impl Writer {
         self.directory.closed_unsynced.lock().remove(log.number);
         old_segments.iter().for_each(|segment| self.close_files(log, segment));
         old_folder.retire();
+        log.note_files_moved();
         let aside = self.directory.retired_path(&log.name(), DELETED_DIRECTORY);
         let aside = self.directory.rename(&old_folder.path, aside);
         match aside.and_then(|aside| self.directory.sync_names().map(|()| aside)) {

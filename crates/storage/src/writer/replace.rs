@@ -128,6 +128,7 @@ impl Writer {
         let generation = wanted.install();
         self.finish_swap(&log, &old, &new).map_err(|error| Writer::fatal(error, &log))?;
         new.folder.remove(&swap_mark).map_err(|error| Writer::fatal(error, &log))?;
+        log.note_last_write(new.base);
         log.write_time_checksum(new.base)?;
         match log.write_txn_index(new.base, true) {
             // The index stays in memory, and is made anew after a start.
