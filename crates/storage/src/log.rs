@@ -470,8 +470,12 @@ impl Log {
         if to >= self.bounds().log_end && !self.state().is_copied_anew_by(to) {
             return self.check_changeable(&self.state());
         }
-        let done =
-            self.change(LogMode::Changing, |reply| Job::Truncate(self.arc(), to, reply)).await;
+        let done = match self.check_unchanged_before(to).await {
+            Ok(()) => {
+                self.change(LogMode::Changing, |reply| Job::Truncate(self.arc(), to, reply)).await
+            }
+            refused => refused,
+        };
         if matches!(done, Err(StorageError::DamagedBeforeCut)) {
             let log = self.arc();
             self.context.host.tasks.blocking(move || log.find_damage_before(to)).await?;

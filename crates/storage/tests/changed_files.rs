@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use millrace_host::Host;
 use millrace_model::{BrokerEpoch, Offset};
-use millrace_storage::{Log, LogSettings, ReadError, Store, StoreOptions};
+use millrace_storage::{Log, LogSettings, ReadError, StorageError, Store, StoreOptions};
 
 use crate::support::*;
 
@@ -137,6 +137,18 @@ async fn a_closed_segment_is_watched_while_its_log_is_open() {
     assert_eq!(disk.read(&log, 0).await.unwrap(), batch(0, 0));
     disk.overwrite(0, 1).await;
     assert!(matches!(disk.read(&log, 3).await, Err(ReadError::Damaged { .. })));
+}
+
+#[tokio::test]
+async fn a_truncation_does_not_hide_it() {
+    for base in [12, 24] {
+        let disk = Disk::with_a_closed_log().await;
+        disk.overwrite(base, 1).await;
+        let (_store, log) = disk.open().await;
+        let refused = log.truncate_to(Offset(base + 9)).await;
+        assert!(matches!(refused, Err(StorageError::DamagedBeforeCut)), "{refused:?}");
+        assert_eq!((log.damaged_from(), log.bounds().log_end), (Some(Offset(base)), END));
+    }
 }
 
 /// A verification would give the marks new times.

@@ -177,6 +177,7 @@ impl Cleaning {
         if source.size == 0 {
             return self.check_end(source).map(|()| None);
         }
+        log.check_unchanged(source)?;
         let file = files.open(FileKind::Log)?;
         if files.checked(FileKind::Log, source.is_foreign(&*file))? {
             return Err(self.found_damage(files, FOREIGN));
@@ -301,6 +302,7 @@ impl Cleaning {
         drop(state);
         let mut outcomes = TransactionOutcomes::default();
         'segments: for source in sources.iter().filter(|source| source.size > 0) {
+            self.log.check_unchanged(source)?;
             let files = &source.files;
             let file = files.open(FileKind::Log)?;
             let mut scanner = Scanner::headers(file.as_ref(), 0, source.size);

@@ -101,6 +101,7 @@ impl SegmentPass {
         if self.source.size == 0 || (self.at == 0 && !self.copies && !self.may_find()) {
             return Ok(false);
         }
+        self.log.check_unchanged(&self.source)?;
         if self.at == 0 && self.copies {
             let now = self.log.context.host.clock.wall();
             self.output = Some(CleanedSegment::create(&self.log, &files, now)?);

@@ -3,7 +3,7 @@
 //! A file may have valid batches of another log, with this log's offsets, epochs and sizes. Only the digest in a mark
 //! tells them apart, and to compare it takes a read of the whole segment. So after its last write to a segment, the
 //! writer sets the time of the segment's mark: it lies before the segment's own time by a distance that follows from
-//! the digest. A segment whose mark has another time is verified before its first batch is served.
+//! the digest. A segment whose mark has another time is verified before its first batch is served, compacted or cut off.
 //!
 //! A `chown`, and a copy that keeps times, leave both times as they are. Any other copy costs one read of each
 //! segment. While a log is open, each read of a closed segment also compares the time of its file with the last known one.
@@ -19,7 +19,7 @@ use crate::error::StorageError;
 use crate::files::Folder;
 use crate::names::FileKind;
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::BatchDigest;
+use crate::segment_mark::{BatchDigest, FOREIGN};
 use crate::segment_view::SegmentView;
 
 /// How many distances there are between the times of a segment and of its mark. They are whole seconds, since
@@ -94,6 +94,33 @@ impl Log {
             self.verify_segment(&segment.files)?;
         }
         Ok(true)
+    }
+
+    /// Fails if another program has written the segment, and it is damaged. May wait for the disk for long.
+    pub(crate) fn check_unchanged(&self, segment: &SegmentView) -> Result<(), StorageError> {
+        if self.verify_if_changed(segment)? && self.state().damages.is_in(segment.base()) {
+            return Err(StorageError::corrupt(&segment.files.path(FileKind::Log), FOREIGN));
+        }
+        Ok(())
+    }
+
+    /// Like [`Log::check_unchanged`], for what a truncation to `to` keeps of a segment. That loses its digest.
+    pub(super) async fn check_unchanged_before(&self, to: Offset) -> Result<(), StorageError> {
+        let segment = {
+            let state = self.state();
+            let segment = state.view(state.floor(to));
+            let may_be_changed = segment.was_changed || segment.modified.is_some();
+            if !may_be_changed || to <= segment.base().max(state.log_start) {
+                return Ok(());
+            }
+            segment
+        };
+        let log = self.arc();
+        match self.context.host.tasks.blocking(move || log.check_unchanged(&segment)).await {
+            Err(StorageError::Replaced) => Err(StorageError::Busy),
+            Err(error) if error.is_wrong_file() => Err(StorageError::DamagedBeforeCut),
+            checked => checked,
+        }
     }
 
     /// Notes that a whole segment was verified; may wait for the disk.
