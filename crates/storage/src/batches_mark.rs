@@ -1,4 +1,4 @@
-//! The batches mark: what the active segment held when its log last fell asleep or was closed.
+//! The batches mark: what the active segment held when its log last fell asleep or was closed. Writes renew it now and then.
 //!
 //! The mark of a segment names only its first batch, and the digest of all comes with the next segment. Without this
 //! mark, another version of the active segment would pass, and a segment that outlasts a start would never get a digest.
@@ -21,7 +21,7 @@ pub(crate) struct KnownBatches {
     pub(crate) end: Offset,
     /// The checksum of the last one. A start compares it without reading the others.
     pub(crate) last_checksum: u32,
-    /// [`BatchDigest::UNKNOWN`] in a segment that was truncated.
+    /// [`BatchDigest::UNKNOWN`] if the log could not follow it through a truncation.
     pub(crate) digest: BatchDigest,
 }
 

@@ -276,6 +276,8 @@ impl Segment {
                 // Right for the last batch, which comes last.
                 let position = size - header.size as u64;
                 self.last_checksum = (position > 0).then_some(header.crc);
+                // The segment's own mark vouches for a single batch.
+                self.batches = (position == 0).then(|| BatchDigest::of(header));
                 let has_entry = entries > 0 && position == indexed;
                 self.index.last_batch =
                     self.entry_of(header, position).map(|last| (last, has_entry));

@@ -114,6 +114,23 @@ impl BatchDigest {
     /// That of no batch. A real digest has this value so rarely that it can stand for none.
     pub(crate) const UNKNOWN: BatchDigest = BatchDigest(0);
 
+    /// That of one batch.
+    pub(crate) fn of(header: &Header) -> BatchDigest {
+        let mut digest = BatchDigest::default();
+        digest.add(header);
+        digest
+    }
+
+    /// Undoes the [`BatchDigest::add`] of a batch with this checksum, by running the CRC backwards.
+    pub(crate) fn before(self, checksum: u32) -> BatchDigest {
+        const POLYNOMIAL: u32 = 0x82f6_3b78;
+        let step_back = |state: u32, _| match state >> 31 {
+            0 => state << 1,
+            _ => (state ^ POLYNOMIAL) << 1 | 1,
+        };
+        BatchDigest(!((0..u32::BITS).fold(!self.0, step_back) ^ checksum.swap_bytes()))
+    }
+
     /// Adds the next batch.
     pub(crate) fn add(&mut self, header: &Header) {
         self.0 = crc32c::crc32c_append(self.0, &header.crc.to_be_bytes());

@@ -97,3 +97,35 @@ fn batches_that_follow_a_truncation_are_no_damage_after_any_power_cut() {
         });
     }
 }
+
+#[test]
+fn a_segment_keeps_its_digest_through_a_start_with_one_batch_and_through_a_truncation() {
+    // The batches before the start, and the offset of the truncation.
+    for (batches, to) in [(1, 3), (4, 6), (6, 6)] {
+        for (replaced, damage) in [(1..1, None), (1..2, Some(Offset::ZERO))] {
+            simulate(async {
+                let machine = Machine::new().await;
+                write(&machine, &vec![1; batches]).await;
+                let machine = machine.restart(|_| {}).await;
+                machine.wake(0).await.unwrap().truncate_to(Offset(to)).await.unwrap();
+                write(&machine, &[1; 6]).await;
+                let machine = machine.restart(|machine| replace(machine, replaced)).await;
+                tokio::time::sleep(ONE_SCRUB).await;
+                assert_eq!(damaged_from(&machine).await, damage, "{batches}");
+            });
+        }
+    }
+}
+
+#[test]
+fn recovery_finds_other_batches_from_the_first_write_after_a_start_on() {
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &[1; 2]).await;
+        let machine = machine.restart(|_| {}).await;
+        write(&machine, &[1]).await;
+        write(&machine, &[1]).await;
+        let machine = restart(machine, Stop::LateKill, |machine| replace(machine, 2..4)).await;
+        assert_eq!(damaged_from(&machine).await, Some(Offset::ZERO));
+    });
+}

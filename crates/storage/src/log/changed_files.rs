@@ -6,7 +6,8 @@
 //! the digest. A segment whose mark has another time is verified before its first batch is served, compacted or cut off.
 //!
 //! A `chown`, and a copy that keeps times, leave both times as they are. Any other copy costs one read of each
-//! segment. While a log is open, each read of a closed segment also compares the time of its file with the last known one.
+//! segment. While a log is open, each read of a closed segment also compares the times of its file with the last known ones.
+//! There a `chown` or a new hard link costs one read too.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use crate::error::StorageError;
 use crate::files::Folder;
 use crate::names::FileKind;
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::{BatchDigest, FOREIGN};
+use crate::segment_mark::{BatchDigest, FOREIGN, SegmentMark};
 use crate::segment_view::SegmentView;
 
 /// How many distances there are between the times of a segment and of its mark. They are whole seconds, since
@@ -47,6 +48,17 @@ impl LogState {
                 mark.is_some_and(|mark| mark.written != time_of_mark(file, digest));
             segment.modified = is_closed.then(|| file.modified());
         }
+    }
+
+    /// The digest of the segment at `place`, unless that was rewritten.
+    pub(crate) fn appended_digest(&self, place: usize) -> Option<BatchDigest> {
+        let segment = &self.segments[place];
+        let by_next_mark = || Some(segment.closed_by(self.segments.get(place + 1)?)?.batches);
+        let digest = segment
+            .batches
+            .or_else(by_next_mark)
+            .filter(|_| segment.mark.is_some_and(SegmentMark::is_as_appended));
+        digest.filter(|digest| *digest != BatchDigest::UNKNOWN)
     }
 
     /// The digest that a mark has of the segment at `place`.

@@ -1,6 +1,7 @@
 //! Keeps the marks of a log current: its [`EndMark`], its [`NumberMark`]s, those of its segments, and the tags of its snapshots.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::disk::OpenMode;
@@ -20,6 +21,9 @@ use crate::producers::SnapshotTag;
 use crate::segment::Segment;
 use crate::segment_mark::{BatchDigest, SegmentMark};
 use crate::segment_view::SegmentView;
+
+/// How long a log is written before its batches mark is renewed. After a crash, no digest covers the later batches.
+const BATCHES_MARK_INTERVAL: Duration = Duration::from_secs(60);
 
 impl EndMark {
     /// The mark for all batches of a log, written or not.
@@ -272,8 +276,21 @@ impl Log {
             written => written?,
         }
         self.state().batches_mark = Some(mark);
-        self.note_last_write(mark.base);
         Ok(())
+    }
+
+    /// Renews the batches mark after a write, if that is due. The first write makes it due: a clone of the cluster
+    /// has other batches from a start on.
+    pub(crate) fn renew_batches_mark(&self) -> Result<(), StorageError> {
+        let now = self.context.host.clock.now();
+        let mut state = self.state();
+        let is_fresh = state.batches_marked_at.is_some_and(|at| now < at + BATCHES_MARK_INTERVAL);
+        if is_fresh || state.active().last_checksum.is_none() {
+            return Ok(());
+        }
+        state.batches_marked_at = Some(now);
+        drop(state);
+        self.write_batches_mark()
     }
 
     /// Durably removes a batches mark that reaches beyond `end`, before other batches follow there.

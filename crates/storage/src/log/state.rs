@@ -159,6 +159,8 @@ pub(crate) struct LogState {
     pub(crate) end_mark: Option<EndMark>,
     /// The batches mark that the folder has.
     pub(crate) batches_mark: Option<KnownBatches>,
+    /// When a write has last renewed that mark; `None` before the first one since the log was opened or cut.
+    pub(crate) batches_marked_at: Option<tokio::time::Instant>,
     /// No file tells the producers of the records before this offset.
     pub(crate) unknown_producers_end: Offset,
     /// See [`super::Log::dropped_end`]; `None` if no mark has said it.
@@ -235,6 +237,7 @@ impl LogState {
             log_start,
             log_end,
             written_end: log_end,
+            batches_marked_at: None,
             compacted_end: None,
             compacted_mark: None,
             durable_end: log_end,

@@ -8,7 +8,7 @@ use millrace_host::{DiskFile, disk};
 use millrace_model::{Offset, Timestamp};
 
 use super::LogLoader;
-use crate::error::{IoContext, StorageError};
+use crate::error::{IfExists, IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::LogState;
 use crate::log_identity::LogIdentity;
@@ -145,7 +145,7 @@ fn replay_producers(
             let note = |file: &dyn DiskFile| {
                 note_producers(file, start, *size, from, checks, &mut producers)
             };
-            let is_intact = files.read_uncached(FileKind::Log, note)?;
+            let is_intact = files.read_uncached(FileKind::Log, note).if_exists()?.unwrap_or(false);
             suspects.extend((!is_intact).then_some(files.base));
         }
     }

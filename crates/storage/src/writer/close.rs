@@ -62,7 +62,14 @@ impl Writer {
         }
         log.write_time_checksum(base)?;
         log.write_txn_index(base, true)?;
+        let known = log.state().batches_mark;
         log.write_batches_mark()?;
+        let state = log.state();
+        let was_written = state.batches_marked_at.is_some() || state.batches_mark != known;
+        drop(state);
+        if was_written {
+            log.note_last_write(base);
+        }
         let folder = log.folder();
         if let Some(content) = snapshot {
             let content = log.tag_snapshot(content, end, last_epoch);

@@ -216,6 +216,9 @@ impl Writer {
                 self.follower_cache.written((log.number, base), &file, position, end);
             }
         }
+        if !work.chunks.is_empty() {
+            log.renew_batches_mark()?;
+        }
         for base in &work.closing {
             self.release(log, *base)?;
             log.write_index(*base)?;

@@ -19,10 +19,15 @@ use crate::log::{History, Log, LogState, SegmentSearch};
 use crate::log_loader;
 use crate::names::{self, FileKind};
 use crate::producers::{self, ProducerStates, snapshot_files};
+use crate::scan::{Scanned, Scanner};
 use crate::segment::{self, Extent, RebuildParams, Segment};
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::SegmentMark;
+use crate::segment_mark::{BatchDigest, SegmentMark};
+use crate::segment_view::SegmentView;
 use crate::{start_mark, time_checksum};
+
+/// The most bytes that a truncation reads of what it drops, so that its segment keeps a digest. The writer waits for them.
+const MAX_CUT_DIGEST_BYTES: u64 = 16 << 20;
 
 /// How a log begins anew.
 pub(crate) struct Restart {
@@ -48,7 +53,34 @@ struct TruncationPoint {
     end: Offset,
 }
 
+/// What a truncation has read before it changes a file.
+struct TruncationPlan {
+    cut: TruncationPoint,
+    /// The entries that the time index keeps, if they are known.
+    times: Option<TimeSummary>,
+    /// The digest of what stays of the segment, if it is known.
+    batches: Option<BatchDigest>,
+}
+
 impl TruncationPoint {
+    /// The digest of the batches that stay in the `segment`, from its `whole` digest; reads the other batches.
+    fn digest_before(&self, segment: &SegmentView, whole: BatchDigest) -> Option<BatchDigest> {
+        if self.position == 0 || segment.size.checked_sub(self.position)? > MAX_CUT_DIGEST_BYTES {
+            return None;
+        }
+        let read = segment.files.read_uncached(FileKind::Log, |file| {
+            let mut scanner = Scanner::whole(file, self.position, segment.size);
+            let mut dropped = Vec::new();
+            loop {
+                match scanner.next_verified()? {
+                    Scanned::Batch(_, header) => dropped.push(header.crc),
+                    step => return Ok(matches!(step, Scanned::End).then_some(dropped)),
+                }
+            }
+        });
+        Some(read.ok()??.into_iter().rev().fold(whole, BatchDigest::before))
+    }
+
     /// The new log end, as the indexes of its segment count.
     fn relative_end(&self) -> u32 {
         index::relative(self.segment, self.end).unwrap_or(u32::MAX)
@@ -102,19 +134,19 @@ impl Writer {
             Err(error) if error.is_wrong_file() => return Err(StorageError::DamagedBeforeCut),
             planned => planned?,
         };
-        let Some((cut, times)) = planned else {
+        let Some(TruncationPlan { cut, times, batches }) = planned else {
             return self.restart(log, Restart::empty(log_start));
         };
         checkpoints::lower_recovery_point(log, cut.end)?;
-        self.truncate_at(log, &cut, times).map_err(|error| Writer::fatal(error, log))
+        self.truncate_at(log, &cut, times, batches).map_err(|error| Writer::fatal(error, log))
     }
 
-    /// `times` are the entries that the time index keeps, if they are known.
     fn truncate_at(
         &mut self,
         log: &Arc<Log>,
         cut: &TruncationPoint,
         times: Option<TimeSummary>,
+        batches: Option<BatchDigest>,
     ) -> Result<(), StorageError> {
         let mut state = log.state();
         let place = state.floor(cut.segment);
@@ -136,6 +168,7 @@ impl Writer {
         let files = retired[0].sibling(cut.segment);
         let mut active = self.truncate_segment(log, &files, cut, times)?;
         active.mark = mark.map(SegmentMark::without_size);
+        active.batches = batches.or(active.batches);
         log.cut_batches_mark(cut.segment)?;
         log.cut_segment_marks(cut.segment, active.mark)?;
         active.check_appends()?;
@@ -156,6 +189,7 @@ impl Writer {
         state.segments.push(active);
         state.producers = loaded.producers;
         state.snapshot_end = loaded.snapshot;
+        state.batches_marked_at = None;
         state.has_doubtful_producers = !loaded.suspects.is_empty();
         state.epochs.truncate_from_end(cut.end);
         state.unsynced_closed_segments.retain(|base| *base < cut.segment);
@@ -356,11 +390,8 @@ impl Writer {
     }
 }
 
-/// Where a truncation cuts, and the entries that the time index keeps; `None` if the log becomes empty. Reads the files.
-fn plan_truncation(
-    log: &Log,
-    to: Offset,
-) -> Result<Option<(TruncationPoint, Option<TimeSummary>)>, StorageError> {
+/// Reads what a truncation needs; `None` if the log becomes empty.
+fn plan_truncation(log: &Log, to: Offset) -> Result<Option<TruncationPlan>, StorageError> {
     let state = log.state();
     let log_start = state.log_start;
     if to > log_start && state.damages.holding(to).is_some_and(|damaged| damaged.from < to) {
@@ -372,12 +403,23 @@ fn plan_truncation(
     if cut.end < log_start || cut.drops_whole_log(log, to)? {
         return Ok(None);
     }
+    let state = log.state();
+    let place = state.floor(cut.segment);
+    let files = state.segments[place].files.clone();
+    let whole = state.appended_digest(place);
+    drop(state);
+    // The search may have read an open file that has lost its name.
+    let path = files.path(FileKind::Log);
+    if cut.position > 0 && files.folder.disk.stat(&path).doing("reading", &path)?.0 < cut.position {
+        return Err(StorageError::DamagedBeforeCut);
+    }
     log.write_index(cut.segment)?;
     let state = log.state();
     let segment = state.view(state.floor(cut.segment));
     drop(state);
     let times = log.time_summary_before(&segment, cut.relative_end())?;
-    Ok(Some((cut, times)))
+    let batches = whole.and_then(|whole| cut.digest_before(&segment, whole));
+    Ok(Some(TruncationPlan { cut, times, batches }))
 }
 
 /// Where the bytes begin that a truncation to `to` drops: the segment, the position in it, and the
