@@ -3,11 +3,14 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use millrace_testkit::admin::{NewTopic, NodeId};
 use millrace_testkit::{Cluster, Options, wait};
 use millrace_tests::load::send_one;
+
+use crate::majority_lost_for_good::produce;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const PARTITIONS: i32 = 4;
@@ -139,4 +142,69 @@ fn the_only_disk_is_taken_back() {
     mount(&away, &data);
     cluster.restart(victim);
     expect_ends(&cluster, 1);
+}
+
+#[test]
+fn the_last_leader_misses_its_disk_once_and_the_other_eligible_replica_loses_its_own() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = Cluster::format(&Options::three().with("min.insync.replicas", "2"));
+    let logs = |cluster: &Cluster, id: NodeId| cluster.folder().join(format!("logs-{id}"));
+    for id in cluster.ids() {
+        let [metadata, logs] = [cluster.node(id).data().to_owned(), logs(&cluster, id)];
+        cluster.node_mut(id).set_property("metadata.log.dir", &metadata.display().to_string());
+        cluster.node_mut(id).set_property("log.dirs", &logs.display().to_string());
+    }
+    cluster.start_all();
+    cluster.tool_output("topics create orders --replica-assignment 1:2:3").unwrap();
+    cluster.wait_in_sync("orders", MINUTE);
+    produce(&cluster, 0..10);
+    cluster.stop(3);
+    produce(&cluster, 10..20);
+    cluster.stop(2);
+    cluster.stop(1);
+
+    let away = unmount(&logs(&cluster, 1));
+    cluster.node(1).format(cluster.cluster_id());
+    [1, 3].into_iter().for_each(|id| cluster.node_mut(id).start());
+    [1, 3].into_iter().for_each(|id| cluster.wait_started(id));
+    cluster.stop(1);
+    mount(&away, &logs(&cluster, 1));
+    cluster.restart(1);
+    unmount(&logs(&cluster, 2));
+    cluster.node(2).format(cluster.cluster_id());
+    cluster.restart(2);
+    cluster.wait_in_sync("orders", MINUTE);
+    let consume = "consume orders --from-beginning --max-messages 20 --timeout-ms 30000";
+    assert_eq!(cluster.tool_output(consume).unwrap().lines().count(), 20);
+}
+
+#[test]
+fn a_damaged_or_missing_identity_is_restored_unless_the_directory_was_emptied() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = Cluster::start(&Options::three().nodes(1));
+    fill(&cluster, 1);
+    let file = cluster.node(1).data().join("meta.properties");
+    let identity = fs::read_to_string(&file).unwrap();
+    let flipped = identity.replace("node.id", "nodd.id");
+    for (end, damaged) in (1..).zip([Some(""), Some(&flipped), None]) {
+        cluster.stop(1);
+        damaged.map_or_else(|| fs::remove_file(&file), |text| fs::write(&file, text)).unwrap();
+        // Start scripts format first.
+        if end == 2 {
+            cluster.node(1).format(cluster.cluster_id());
+        }
+        cluster.restart(1);
+        expect_ends(&cluster, end);
+        assert_eq!(fs::read_to_string(&file).unwrap(), identity);
+    }
+    cluster.stop(1);
+    let emptied =
+        Command::new("sh").args(["-c", "rm -r ./*"]).current_dir(cluster.node(1).data()).status();
+    assert!(emptied.unwrap().success());
+    cluster.node(1).format(cluster.cluster_id());
+    assert_ne!(fs::read_to_string(&file).unwrap(), identity);
 }

@@ -1,5 +1,6 @@
 //! `meta.properties`: the cluster and node of a directory (Kafka class `MetaProperties`, version 1).
 //! An encrypted directory has version 2, which Kafka and releases without encryption refuse.
+//! A hidden copy lets a node start although the file is damaged.
 
 use std::path::Path;
 
@@ -9,6 +10,8 @@ use millrace_model::{BrokerId, DirectoryId};
 use crate::error::StorageError;
 use crate::names::META_PROPERTIES;
 use crate::text_files;
+
+const COPY: &str = ".millrace-identity";
 
 /// The identity of a formatted directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,15 +29,37 @@ pub struct MetaProperties {
 impl MetaProperties {
     /// Reads the file in `directory`; `None` if the directory was never formatted.
     pub fn read(disk: &dyn Disk, directory: &Path) -> Result<Option<MetaProperties>, StorageError> {
-        let path = directory.join(META_PROPERTIES);
-        let text = text_files::read_identity(disk, &path)?;
+        MetaProperties::read_file(disk, &directory.join(META_PROPERTIES))
+    }
+
+    /// Reads the hidden copy in `directory`; `None` if it is missing or damaged.
+    pub fn read_copy(disk: &dyn Disk, directory: &Path) -> Option<MetaProperties> {
+        MetaProperties::read_file(disk, &directory.join(COPY)).ok().flatten()
+    }
+
+    fn read_file(disk: &dyn Disk, path: &Path) -> Result<Option<MetaProperties>, StorageError> {
+        let text = text_files::read_identity(disk, path)?;
         let decoded = text.as_deref().map(MetaProperties::decode).transpose();
-        decoded.map_err(|why| StorageError::corrupt(&path, why))
+        decoded.map_err(|why| StorageError::corrupt(path, why))
     }
 
     /// Writes the file into `directory`, durably.
     pub fn write(&self, disk: &dyn Disk, directory: &Path) -> Result<(), StorageError> {
-        text_files::replace(disk, &directory.join(META_PROPERTIES), self.encode())
+        text_files::replace(disk, &directory.join(META_PROPERTIES), self.encode())?;
+        if disk.exists(&directory.join(COPY)) {
+            self.keep_copy(disk, directory);
+        }
+        Ok(())
+    }
+
+    /// Makes this the hidden copy in `directory`. A full disk is left without one.
+    pub fn keep_copy(&self, disk: &dyn Disk, directory: &Path) {
+        let path = directory.join(COPY);
+        let is_there = MetaProperties::read_copy(disk, directory).as_ref() == Some(self);
+        if !is_there && text_files::replace(disk, &path, self.encode()).is_err() {
+            // An older copy may name another directory id.
+            let _ = disk.remove_file(&path);
+        }
     }
 
     /// The `version` in the file.

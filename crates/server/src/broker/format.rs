@@ -9,6 +9,7 @@ mod bootstrap;
 mod features;
 mod neighbours;
 mod open;
+mod restore;
 #[cfg(test)]
 mod tests;
 mod users;
@@ -58,6 +59,10 @@ pub fn format(
     let features = features::finalized(options, config)?;
     let users = users::parse(&options.add_scram, host)?;
     let bootstrap = Bootstrap { features, users, controllers: controllers(config, options, host)? };
+    if options.ignore_formatted {
+        // Start scripts run this before each start.
+        restore::restore_identities(config, Some(&options.cluster_id), &*host.disk);
+    }
     let mut empty = Vec::new();
     for path in directories(config) {
         match read_identity(&*host.disk, &path)? {

@@ -10,6 +10,7 @@ use millrace_quorum::METADATA_FOLDER;
 use millrace_storage::{LogDirectory, MetaProperties, encryption};
 
 use super::neighbours::Neighbours;
+use super::restore::{keep_copies, restore_identities};
 use super::{
     Bootstrap, ConfigError, FormatOptions, cannot_read, check_identity, directories, format,
     is_its_own_bootstrap, new_directory, read_identity, refuse, write_identity,
@@ -48,6 +49,8 @@ struct FoundDirectories {
 pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
     let disk = &*host.disk;
     refuse_data_of_kafka(disk, &config.metadata_log_dir)?;
+    let cluster_id = config.cluster_id.as_deref().or(config.first_start.cluster_id.as_deref());
+    restore_identities(config, cluster_id, disk);
     let mut found = FoundDirectories::read(config, host)?;
     let is_new_node = found.empty.contains(&config.metadata_log_dir);
     if !config.first_start.scram_users.is_empty() && !is_new_node {
@@ -88,6 +91,7 @@ pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
         log_directories.push(LogDirectory { path, id });
     }
     let bootstrap = Bootstrap::read(disk, &config.metadata_log_dir)?;
+    keep_copies(disk, directories(&found.usable(config)).iter());
     let unusable = found.unusable;
     neighbours.record(disk, &in_use, &unusable);
     Ok(Formatted { cluster_id, metadata_directory, log_directories, unusable, bootstrap })

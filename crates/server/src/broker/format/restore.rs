@@ -1,0 +1,52 @@
+//! Puts a damaged, missing or foreign `meta.properties` back from its hidden copy.
+
+use std::path::{Path, PathBuf};
+
+use millrace_config::Config;
+use millrace_host::Disk;
+use millrace_storage::MetaProperties;
+
+use super::directories;
+
+/// Restores the identity of each directory whose copy is of this node, and of `cluster_id` if that is known.
+/// Whatever remains wrong, the caller reports when it reads the files. Waits for the disk.
+pub(super) fn restore_identities(config: &Config, cluster_id: Option<&str>, disk: &dyn Disk) {
+    for path in directories(config) {
+        let why = match MetaProperties::read(disk, &path) {
+            Err(error) if !error.is_disk_failure() => error.to_string(),
+            Ok(Some(found)) if found.node_id != config.node_id => {
+                format!("the file is that of node {}", found.node_id)
+            }
+            Ok(None) if has_data(disk, &path) => "the file is missing".to_owned(),
+            _ => continue,
+        };
+        let fits = |copy: &MetaProperties| {
+            copy.node_id == config.node_id && cluster_id.is_none_or(|id| id == copy.cluster_id)
+        };
+        let copy = MetaProperties::read_copy(disk, &path).filter(fits);
+        if copy.is_some_and(|copy| copy.write(disk, &path).is_ok()) {
+            tracing::warn!(directory = %path.display(), why, "restored meta.properties from its copy; check the disk");
+        }
+    }
+}
+
+/// An operator who empties a directory with `rm -r *` leaves its hidden files. That directory counts as new.
+fn has_data(disk: &dyn Disk, directory: &Path) -> bool {
+    let entries = disk.list(directory).unwrap_or_default();
+    entries.iter().any(|entry| !entry.name.starts_with('.') && entry.name != "lost+found")
+}
+
+/// Gives each directory the copy of its identity. Waits for the disk.
+pub(super) fn keep_copies<'a>(disk: &dyn Disk, directories: impl Iterator<Item = &'a PathBuf>) {
+    let read = |path: &'a PathBuf| Some((path, MetaProperties::read(disk, path).ok()??));
+    let found = Vec::from_iter(directories.filter_map(read));
+    for (path, identity) in &found {
+        // If two directories have the same id, one file is wrong, and its copy may be right.
+        if found
+            .iter()
+            .all(|(other, its)| other == path || its.directory_id != identity.directory_id)
+        {
+            identity.keep_copy(disk, path);
+        }
+    }
+}
