@@ -172,6 +172,24 @@ fn one_folder_of_it_is_copied_anew() {
 }
 
 #[test]
+fn its_history_does_not_vouch_for_its_folder() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = cluster_and_clone(Options::three());
+    // After a power cut, the longest log wins.
+    (1..=3).for_each(|id| cluster.pause(id));
+    (1..=3).for_each(|id| cluster.kill(id));
+    for name in ["orders-0", ".millrace-history"] {
+        swap(&cluster.node(3).data().join(name), &shelf(&cluster, "clone", 3).join(name));
+    }
+    cluster.start_all();
+    let_node_3_lead(&cluster);
+    cluster.stop(1);
+    expect_all_records(&mut cluster, 1);
+}
+
+#[test]
 fn its_log_starts_delete_nothing() {
     if !Options::three().system.is_millrace() {
         return;

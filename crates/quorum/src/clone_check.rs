@@ -2,7 +2,9 @@
 //!
 //! A start reads the files once, and only those count. They are replaced when the node has passed the check.
 //! A voter tells its list in its answer to `survey`. The rules are in `runs`.
+//! The files also list the starts of this node's logs, so that a log of a clone cannot bring its own list along.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,7 +14,7 @@ use millrace_model::limits::{MAX_RUNS_FILE_BYTES, REMEMBERED_RUNS};
 use tokio::sync::watch;
 
 use crate::options::{METADATA_FOLDER, QuorumOptions};
-use crate::runs::{self, KnownRuns, Origin};
+use crate::runs::{self, KnownRuns, Origin, RunsFile};
 use crate::types::RaftId;
 
 const FILE: &str = ".millrace-runs";
@@ -24,6 +26,8 @@ pub(crate) struct CloneCheck {
     me: RaftId,
     /// What each directory held at the start. The metadata directory comes first.
     found: Vec<(PathBuf, KnownRuns)>,
+    /// The starts of this node's logs that any of the files has. Held while the files are written.
+    store_starts: Mutex<Vec<i64>>,
     /// This controller's runs with the present one; empty if that could not be stored.
     own: Mutex<Vec<u64>>,
     /// The latest list of each controller that was heard in this run.
@@ -45,17 +49,21 @@ impl CloneCheck {
         let run = options.is_controller.then_some(incarnation as u64);
         let disk = options.host.disk.clone();
         let opening = options.host.control.blocking(move || {
-            let found = Vec::from_iter(paths.iter().map(|path| (path.clone(), read(&*disk, path))));
-            let (path, known) = &found[0];
-            let own = run.and_then(|run| add_run(&*disk, path, known.clone(), me, run));
-            (found, own.unwrap_or_default())
+            let files = Vec::from_iter(paths.iter().map(|path| read(&*disk, path)));
+            let own = run.and_then(|run| add_run(&*disk, &paths[0], files[0].clone(), me, run));
+            let starts = files.iter().flat_map(|file| file.store_starts.iter().copied());
+            let store_starts = Vec::from_iter(BTreeSet::from_iter(starts));
+            let found =
+                Vec::from_iter(paths.into_iter().zip(files.into_iter().map(|file| file.runs)));
+            (found, store_starts, own.unwrap_or_default())
         });
-        let (found, own) = opening.await;
+        let (found, store_starts, own) = opening.await;
         // A controller follows no leader before it has passed.
         let has_passed = options.is_controller || found.iter().all(|(_, known)| known.0.is_empty());
         Arc::new(CloneCheck {
             me,
             found,
+            store_starts: Mutex::new(store_starts),
             own: Mutex::new(own),
             heard: Mutex::default(),
             has_passed: watch::Sender::new(has_passed),
@@ -153,12 +161,39 @@ impl CloneCheck {
         if !own.is_empty() {
             known.0.insert(self.me, own);
         }
-        for (path, _) in &self.found {
-            let is_there = path.ends_with(METADATA_FOLDER) || disk.exists(&path.join(IDENTITY));
-            if is_there && read(disk, path) != known {
-                write(disk, path, &known);
-            }
+        let store_starts = self.store_starts.lock();
+        let file = RunsFile { runs: known, store_starts: store_starts.clone() };
+        for path in self.present_directories(disk).filter(|path| read(disk, path) != file) {
+            write(disk, path, &file);
         }
+    }
+
+    /// The starts of this node's logs, in rising order.
+    pub(crate) fn store_starts(&self) -> Vec<i64> {
+        self.store_starts.lock().clone()
+    }
+
+    /// Replaces the starts in each file, and returns whether the given directories have them now.
+    /// Waits for the disk.
+    pub(crate) fn replace_store_starts(
+        &self,
+        disk: &dyn Disk,
+        starts: &[i64],
+        needed: &[&Path],
+    ) -> bool {
+        let mut store_starts = self.store_starts.lock();
+        *store_starts = starts.to_vec();
+        let mut is_stored = true;
+        for path in self.present_directories(disk) {
+            let file = RunsFile { store_starts: starts.to_vec(), ..read(disk, path) };
+            is_stored &= write(disk, path, &file) || !needed.contains(&path);
+        }
+        is_stored
+    }
+
+    fn present_directories(&self, disk: &dyn Disk) -> impl Iterator<Item = &Path> {
+        let paths = self.found.iter().map(|(path, _)| path.as_path());
+        paths.filter(|path| path.ends_with(METADATA_FOLDER) || disk.exists(&path.join(IDENTITY)))
     }
 }
 
@@ -171,11 +206,11 @@ pub(crate) fn list(nodes: &[BrokerId]) -> String {
 fn add_run(
     disk: &dyn Disk,
     directory: &Path,
-    mut known: KnownRuns,
+    mut known: RunsFile,
     me: RaftId,
     run: u64,
 ) -> Option<Vec<u64>> {
-    let own = known.0.entry(me).or_default();
+    let own = known.runs.0.entry(me).or_default();
     own.push(run);
     own.drain(..own.len().saturating_sub(REMEMBERED_RUNS));
     let own = own.clone();
@@ -183,13 +218,13 @@ fn add_run(
 }
 
 /// A missing or damaged file knows no run.
-fn read(disk: &dyn Disk, directory: &Path) -> KnownRuns {
+fn read(disk: &dyn Disk, directory: &Path) -> RunsFile {
     let content = disk::read_file(disk, &directory.join(FILE), MAX_RUNS_FILE_BYTES).ok();
-    content.and_then(|content| KnownRuns::decode(&content)).unwrap_or_default()
+    content.and_then(|content| RunsFile::decode(&content)).unwrap_or_default()
 }
 
 /// Returns whether it has worked. A node must run on a full disk too, and an older list accuses no controller.
-fn write(disk: &dyn Disk, directory: &Path, known: &KnownRuns) -> bool {
+fn write(disk: &dyn Disk, directory: &Path, known: &RunsFile) -> bool {
     let written = disk::replace_file(disk, &directory.join(FILE), known.encode());
     let path = directory.display();
     written.inspect_err(|error| tracing::debug!(%path, %error, "cannot write {FILE}")).is_ok()

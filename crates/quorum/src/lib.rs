@@ -283,6 +283,17 @@ impl Quorum {
         has_passed.wait_for(|passed| *passed).await.expect("this quorum holds the sender");
     }
 
+    /// The starts of this node's logs that the files `.millrace-runs` have, in rising order.
+    pub fn store_starts(&self) -> Vec<i64> {
+        self.0.member.clone_check.store_starts()
+    }
+
+    /// Replaces [`Quorum::store_starts`], and returns whether these log directories have them now. Waits for the disk.
+    pub fn replace_store_starts(&self, starts: &[i64], directories: &[&std::path::Path]) -> bool {
+        let member = &self.0.member;
+        member.clone_check.replace_store_starts(&*member.host.disk, starts, directories)
+    }
+
     /// Resolves when the quorum cannot go on here (a failed disk, metadata of a newer release); the
     /// process must stop then.
     pub async fn failed(&self) -> QuorumError {

@@ -22,6 +22,14 @@ const FORMAT: Format = Format(*b"RUNS");
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KnownRuns(pub(crate) BTreeMap<RaftId, Vec<u64>>);
 
+/// The content of a file `.millrace-runs`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RunsFile {
+    pub(crate) runs: KnownRuns,
+    /// The starts of this node's logs. They stand in this file since other nodes can judge it.
+    pub(crate) store_starts: Vec<i64>,
+}
+
 /// What the other controllers say of a directory. A later variant overrules an earlier one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Origin {
@@ -46,24 +54,29 @@ enum Testimony {
     Disproves,
 }
 
-impl KnownRuns {
+impl RunsFile {
     /// Reads a file; `None` if it is damaged.
-    pub(crate) fn decode(content: &[u8]) -> Option<KnownRuns> {
-        let mut known = KnownRuns::default();
-        for controller in raft::KnownRuns::decode(FORMAT.content_of(content)?).ok()?.controllers {
-            known.0.insert(wire::decode_id(&controller.id?).ok()?, controller.runs);
+    pub(crate) fn decode(content: &[u8]) -> Option<RunsFile> {
+        let stored = raft::KnownRuns::decode(FORMAT.content_of(content)?).ok()?;
+        let mut runs = KnownRuns::default();
+        for controller in stored.controllers {
+            runs.0.insert(wire::decode_id(&controller.id?).ok()?, controller.runs);
         }
-        Some(known)
+        Some(RunsFile { runs, store_starts: stored.store_starts })
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        let controllers = self.0.iter().map(|(id, runs)| raft::ControllerRuns {
+        let controllers = self.runs.0.iter().map(|(id, runs)| raft::ControllerRuns {
             id: Some(wire::encode_id(id)),
             runs: runs.clone(),
         });
-        FORMAT.encode(&raft::KnownRuns { controllers: controllers.collect() }.encode_to_vec())
+        let store_starts = self.store_starts.clone();
+        let stored = raft::KnownRuns { controllers: controllers.collect(), store_starts };
+        FORMAT.encode(&stored.encode_to_vec())
     }
+}
 
+impl KnownRuns {
     /// Whether one of the `answers` speaks against these copies.
     pub(crate) fn is_contradicted_by(&self, answers: &KnownRuns) -> bool {
         let said = |(id, copy): (&RaftId, &Vec<u64>)| Some(testimony(copy, answers.0.get(id)?));
@@ -171,8 +184,9 @@ mod tests {
     #[test]
     fn a_file_is_read_whole_or_not_at_all() {
         let runs = known(&[(1, &[10, 11]), (2, &[u64::MAX])]);
-        let file = runs.encode();
-        assert_eq!(KnownRuns::decode(&file), Some(runs));
-        assert_eq!(KnownRuns::decode(&file[..file.len() - 1]), None);
+        let content = RunsFile { runs, store_starts: vec![5, 7] };
+        let file = content.encode();
+        assert_eq!(RunsFile::decode(&file), Some(content));
+        assert_eq!(RunsFile::decode(&file[..file.len() - 1]), None);
     }
 }

@@ -3,6 +3,7 @@
 //! A partition's folder can agree with itself and with the checkpoints, and still be wrong: it was written in a
 //! clone of the cluster, or is from before an erasure. So the end mark of a log has a [`Stamp`] of the store that
 //! has last changed it. Each log directory has the whole history. A damaged file counts as missing.
+//! So does one with a start that the [`StartWitness`] denies: it has come from a clone, together with a folder.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -12,6 +13,8 @@ use millrace_host::{Disk, Mutex, disk};
 use millrace_model::limits::{MAX_HISTORY_BYTES, REMEMBERED_RUNS};
 use millrace_model::{PartitionId, Timestamp, TopicId, Uuid};
 use prost::Message;
+
+use crate::settings::StartWitness;
 
 const FILE: &str = ".millrace-history";
 const FORMAT: Format = Format(*b"HIST");
@@ -46,6 +49,8 @@ struct KnownHistory {
     was_missing: bool,
     /// See [`StoredHistory::marks_adopted_starts`].
     marks_adopted_starts: bool,
+    /// See [`StoredHistory::witnessed_run`].
+    witnessed_run: i64,
     /// The latest erasure of each topic.
     topics: BTreeMap<TopicId, StoredErasure>,
     /// The orders that the store has been through; `None` while an older release may erase without noting them.
@@ -68,6 +73,9 @@ struct StoredHistory {
     /// Formats before 17 drop this field.
     #[prost(message, optional, tag = "4")]
     passed: Option<StoredOrders>,
+    /// The latest start that the witness had stored when this file was written. Formats before 18 drop this field.
+    #[prost(int64, tag = "5")]
+    witnessed_run: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -89,9 +97,19 @@ struct StoredErasure {
 
 impl History {
     /// Reads the files of these directories, and adds this start to them. Waits for the disk.
-    pub(crate) fn begin_run(&self, disk: &dyn Disk, directories: &[&Path], now: Timestamp) {
-        let found = Vec::from_iter(directories.iter().filter_map(|path| read(disk, path)));
+    pub(crate) fn begin_run(
+        &self,
+        disk: &dyn Disk,
+        directories: &[&Path],
+        witness: Option<&dyn StartWitness>,
+        now: Timestamp,
+    ) {
+        let witnessed = witness.map(StartWitness::starts).unwrap_or_default();
+        let own = |path: &&Path| read(disk, path).filter(|stored| is_own(stored, &witnessed, path));
+        let found = Vec::from_iter(directories.iter().filter_map(own));
         let mut known = self.known.lock();
+        known.witnessed_run =
+            found.iter().map(|stored| stored.witnessed_run).max().unwrap_or_default();
         known.was_missing = found.is_empty();
         known.marks_adopted_starts = found.iter().all(|stored| stored.marks_adopted_starts);
         known.runs.extend(found.is_empty().then_some(BEGINNING));
@@ -114,6 +132,28 @@ impl History {
         drop(known);
         let is_stored = self.write(disk, directories);
         self.known.lock().current = Stamp { run: if is_stored { run } else { 0 }, erased: run };
+    }
+
+    /// Tells the witness of this start, and then names it in the files. Waits for the disk.
+    pub(crate) fn witness_run(
+        &self,
+        disk: &dyn Disk,
+        directories: &[&Path],
+        witness: &dyn StartWitness,
+    ) {
+        let known = self.known.lock();
+        let earlier = known.witnessed_run;
+        let run = known.runs.last().copied().unwrap_or_default();
+        drop(known);
+        // The files may keep the earlier start, so that must stay.
+        let mut starts = witness.starts();
+        starts.retain(|start| *start != earlier);
+        starts.drain(..starts.len().saturating_sub(REMEMBERED_RUNS));
+        starts.extend([earlier, run].into_iter().filter(|start| *start != 0));
+        if witness.replace_starts(&starts, directories) {
+            self.known.lock().witnessed_run = run;
+            self.write(disk, directories);
+        }
     }
 
     /// The stamp for a log that is changed now.
@@ -205,6 +245,7 @@ impl History {
             runs: known.runs.iter().copied().collect(),
             erasures: known.topics.values().cloned().collect(),
             marks_adopted_starts: known.marks_adopted_starts,
+            witnessed_run: known.witnessed_run,
             passed: known.passed.as_ref().map(|orders| StoredOrders {
                 ids: orders.iter().map(|id| id.0.to_vec()).collect(),
             }),
@@ -233,6 +274,21 @@ impl KnownHistory {
             self.topics.insert(topic, erasure);
         }
     }
+}
+
+/// Whether the witness, who knows these starts, does not deny the history in `directory`.
+fn is_own(stored: &StoredHistory, witnessed: &[i64], directory: &Path) -> bool {
+    let is_own = stored.witnessed_run == 0
+        || witnessed.is_empty()
+        || witnessed.contains(&stored.witnessed_run);
+    if !is_own {
+        tracing::warn!(
+            directory = %directory.display(),
+            "{FILE} has a start that .millrace-runs lacks, so one of them is an old copy or comes from a clone \
+             of the cluster; the logs of this directory may be copied anew from their leaders"
+        );
+    }
+    is_own
 }
 
 fn read(disk: &dyn Disk, directory: &Path) -> Option<StoredHistory> {

@@ -107,8 +107,8 @@ pub use producers::{
 };
 pub use read_plan::{FileRange, ReadPlan};
 pub use settings::{
-    CleanerOptions, LogDirectory, LogSettings, StoreEvents, StoreOptions, TimestampType,
-    TopicCompression,
+    CleanerOptions, LogDirectory, LogSettings, StartWitness, StoreEvents, StoreOptions,
+    TimestampType, TopicCompression,
 };
 pub use store::dormant::{DormantLog, Presence};
 pub use store::metrics::{DirectoryMetrics, LogSize, StoreMetrics};

@@ -1,6 +1,6 @@
 //! Settings of the store and of each log, with Kafka's defaults.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -247,6 +247,14 @@ pub trait StoreEvents: Send + Sync + 'static {
     fn offline(&self, directory: DirectoryId, why: &str);
 }
 
+/// Keeps the starts of a store a second time, where the cluster can tell whether they are a clone's.
+pub trait StartWitness: Send + Sync + 'static {
+    /// The known starts, in rising order; none if the witness is new or has lost them.
+    fn starts(&self) -> Vec<i64>;
+    /// Replaces the starts, and returns whether all these log directories have them now. Waits for the disk.
+    fn replace_starts(&self, starts: &[i64], directories: &[&Path]) -> bool;
+}
+
 /// What a [`crate::Store`] needs.
 #[derive(Clone)]
 pub struct StoreOptions {
@@ -258,6 +266,8 @@ pub struct StoreOptions {
     pub host: Host,
     /// Receives the events of the store.
     pub events: Arc<dyn StoreEvents>,
+    /// Without a witness, the store believes its own list of starts.
+    pub start_witness: Option<Arc<dyn StartWitness>>,
     /// Bytes of the newest batches that stay in memory, for all logs together. Batches that are not
     /// written yet stay in any case.
     pub tail_budget_bytes: usize,
@@ -320,6 +330,7 @@ impl StoreOptions {
             unusable: Vec::new(),
             host,
             events,
+            start_witness: None,
             tail_budget_bytes: 64 << 20,
             followed_cache_bytes: 128 << 20,
             key_cache_bytes: 64 << 20,

@@ -15,6 +15,7 @@ mod dormant_files;
 mod encrypted;
 mod erasure;
 mod failures;
+mod files_of_a_clone;
 mod flipped_bits;
 mod gaps;
 mod idle_logs;

@@ -96,6 +96,7 @@ impl Reconciler {
                 }
             } else if image.broker(self.node.id).is_some_and(|own| Some(own.epoch) == own_epoch) {
                 erasures.begin(&self.node, &image, true);
+                self.node.broker().store.witness_start().await;
                 if mark.has_foreign_logs && !self.set_foreign_logs_aside(&image).await {
                     self.node.lifecycle.failed.send_replace(Some(CANNOT_SET_ASIDE.to_owned()));
                     return;

@@ -7,12 +7,26 @@ use millrace_model::Planted;
 use super::Directory;
 use crate::error::StorageError;
 use crate::names::NEW_REPLICA_TABLE;
-use crate::table::file::Snapshot;
+use crate::table::file::{self, Snapshot};
 
 /// The file is rewritten when it has twice the bytes of its rows, and this many more.
 const SLACK_BYTES: u64 = 64 << 10;
 
 impl Directory {
+    /// Removes a table that another store has written, before any log is opened. Its log starts would delete records.
+    pub(crate) fn drop_foreign_table(&self) {
+        let run = self.table_file.lock().run;
+        if self.context.history.allows_run(run) {
+            return;
+        }
+        tracing::warn!(directory = %self.path.display(), "removing a replica table that this broker may not have written, and opening all partitions, which takes longer");
+        let removed = file::remove(&self.context.folder(&self.path)).map(|(table, file)| {
+            *self.table.lock() = table;
+            *self.table_file.lock() = file;
+        });
+        self.fail_on_error(removed);
+    }
+
     /// Makes all changes of the table so far durable. On a full disk the directory refuses appends
     /// until a later call succeeds. Any other error takes it offline.
     pub(crate) fn flush_table(&self) -> Result<(), StorageError> {
@@ -25,7 +39,8 @@ impl Directory {
         if file.is_closed {
             return Err(StorageError::closed());
         }
-        let written = file.append(&self.context.folder(&self.path), &changes);
+        let run = self.context.history.stamp().run;
+        let written = file.append(&self.context.folder(&self.path), run, &changes);
         match &written {
             Ok(()) => self.table_lags.store(false, Ordering::SeqCst),
             Err(StorageError::NoSpace) => {
@@ -63,7 +78,8 @@ impl Directory {
             return Ok(());
         }
         let root = self.context.folder(&self.path);
-        let replaced = Snapshot::write(&root, &self.table).and_then(|snapshot| {
+        let run = self.context.history.stamp().run;
+        let replaced = Snapshot::write(&root, run, &self.table).and_then(|snapshot| {
             let mut file = self.table_file.lock();
             self.check_online()?;
             file.replace(&root, snapshot, from)?;

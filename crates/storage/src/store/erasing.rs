@@ -112,6 +112,19 @@ impl Store {
         storing.await
     }
 
+    /// Tells the [`StartWitness`](crate::StartWitness) of this start. The owner calls this when it knows that no directory is
+    /// a clone's, and before it uses the logs.
+    pub async fn witness_start(&self) {
+        let witnessing = self.0.blocking(|store| {
+            let StoreContext { history, host, options, .. } = &*store.context;
+            let paths = Vec::from_iter(store.working_directories().map(|found| &*found.path));
+            if let Some(witness) = &options.start_witness {
+                history.witness_run(&*host.disk, &paths, &**witness);
+            }
+        });
+        witnessing.await
+    }
+
     /// Whether the log of a partition may still hold records that an order erases.
     pub fn must_erase(&self, id: PartitionId, order: Uuid) -> bool {
         let pending = self.0.context.erasures.up_to(id, ErasureStage::Pending);

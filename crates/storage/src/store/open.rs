@@ -191,9 +191,15 @@ impl Opening {
         let shared = context.clone();
         let begin_run = move || {
             let paths = Vec::from_iter(paths.iter().map(PathBuf::as_path));
-            shared.history.begin_run(&*shared.host.disk, &paths, shared.host.clock.wall());
+            let witness = shared.options.start_witness.as_deref();
+            shared.history.begin_run(&*shared.host.disk, &paths, witness, shared.host.clock.wall());
         };
         context.host.tasks.blocking(begin_run).await;
+        let drop_foreign_tables = move || {
+            locked.iter().for_each(|found| found.directory.drop_foreign_table());
+            locked
+        };
+        let locked = context.host.tasks.blocking(drop_foreign_tables).await;
         for found in &locked {
             found.directory.checkpoints.lock().doubt_foreign_starts(&context.history);
         }

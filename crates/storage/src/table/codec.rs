@@ -6,6 +6,8 @@
 //! A row goes on with log start, log end, cleaner offset, size, oldest timestamp and due time (8 bytes each),
 //! first epoch, last epoch, segments and settings mark (4 bytes each), flags (u8), and the topic's name
 //! behind its length (u8).
+//! A start of the store names itself before its first change. That record has the form of a removal, of partition -1
+//! of a topic whose id is the start's number. So older releases pass over it.
 //!
 //! Each frame of changes is synced before the next is written. So only the last one can be torn.
 
@@ -28,6 +30,9 @@ const ROW: u8 = 1;
 const WAKE: u8 = 2;
 const REMOVAL: u8 = 3;
 
+/// The partition in the record of a start.
+const START_INDEX: i32 = -1;
+
 const IS_AWAKE: u8 = 1;
 const COMPACTS: u8 = 2;
 const IS_DIRTY: u8 = 4;
@@ -39,6 +44,16 @@ pub(super) enum Unreadable {
     Damaged(String),
     /// A later release wrote it, in this version.
     Newer(u16),
+}
+
+/// The content of a file.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct StoredTable {
+    pub(super) rows: BTreeMap<PartitionId, TableRow>,
+    /// The file's length without a torn end.
+    pub(super) length: u64,
+    /// The start of the store that has last named itself; 0 if none has.
+    pub(super) run: i64,
 }
 
 enum Change {
@@ -99,8 +114,14 @@ pub(super) fn put_removal(out: &mut Vec<u8>, id: PartitionId) {
     put_key(out, REMOVAL, id);
 }
 
-/// The rows of a file, and its length without a torn end.
-pub(super) fn decode(file: &[u8]) -> Result<(BTreeMap<PartitionId, TableRow>, u64), Unreadable> {
+/// Notes that the following records are written in this start of the store.
+pub(super) fn put_run(out: &mut Vec<u8>, run: i64) {
+    let topic = TopicId(Uuid(i128::from(run).to_be_bytes()));
+    put_key(out, REMOVAL, PartitionId { topic, index: START_INDEX });
+}
+
+/// Reads a whole file.
+pub(super) fn decode(file: &[u8]) -> Result<StoredTable, Unreadable> {
     let damaged = |at: usize| Unreadable::Damaged(format!("the frame at byte {at} is not intact"));
     let mut head = FORMAT.content_of(file).ok_or_else(|| damaged(0))?;
     let mut at = frame::HEAD_BYTES + head.len();
@@ -120,7 +141,9 @@ pub(super) fn decode(file: &[u8]) -> Result<(BTreeMap<PartitionId, TableRow>, u6
     if (at as u64) < sealed_bytes || FORMAT.is_in(&file[at..]) {
         return Err(damaged(at));
     }
-    Ok((replay(changes), at as u64))
+    let last_start = changes.iter().rfind(|(id, _)| id.index == START_INDEX);
+    let run = last_start.map_or(0, |(id, _)| i128::from_be_bytes(id.topic.0.0) as i64);
+    Ok(StoredTable { rows: replay(changes), length: at as u64, run })
 }
 
 /// Applies changes in their order. A map that is built from sorted rows takes half the memory.
@@ -211,6 +234,7 @@ mod tests {
         (0..3).for_each(|index| put_row(&mut rows, id(index), &row()));
         let snapshot = frame(&rows);
         let mut wake = Vec::new();
+        put_run(&mut wake, 7);
         put_wake(&mut wake, id(1));
         let mut removal = Vec::new();
         put_removal(&mut removal, id(0));
@@ -235,7 +259,10 @@ mod tests {
     fn changes_apply_in_their_order() {
         let (file, _) = file();
         let rows = [(id(1), TableRow { state: RowState::Woken, ..row() }), (id(2), row())];
-        assert_eq!(decode(&file), Ok((rows.into(), file.len() as u64)));
+        assert_eq!(
+            decode(&file),
+            Ok(StoredTable { rows: rows.into(), length: file.len() as u64, run: 7 })
+        );
     }
 
     #[test]
@@ -245,7 +272,9 @@ mod tests {
             let mut flipped = file.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             match decode(&flipped) {
-                Ok((_, length)) => assert!(bit / 8 >= last && length == last as u64, "{bit}"),
+                Ok(StoredTable { length, .. }) => {
+                    assert!(bit / 8 >= last && length == last as u64, "{bit}")
+                }
                 Err(why) => assert!(bit / 8 < last && matches!(why, Unreadable::Damaged(_))),
             }
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use millrace_host::Mutex;
 use millrace_host::disk::{self, OpenMode};
 
-use super::codec::{self, HEAD_BYTES, Unreadable};
+use super::codec::{self, HEAD_BYTES, StoredTable, Unreadable};
 use super::{PAGE_ROWS, Table};
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::files::{self, Folder, NamedFile};
@@ -22,6 +22,8 @@ pub(crate) struct TableFile {
     file: Option<NamedFile>,
     /// The bytes that are durable.
     pub(crate) length: u64,
+    /// The start of the store that has last written the file; 0 if that is not known.
+    pub(crate) run: i64,
     /// Another process may own the directory now.
     pub(crate) is_closed: bool,
 }
@@ -34,7 +36,6 @@ pub(crate) fn read(
     root: &Folder,
     maybe_unsynced: bool,
 ) -> Result<(Table, TableFile), StorageError> {
-    let none = || (Table::of(BTreeMap::new()), TableFile::default());
     let Some(file) = root.open(REPLICA_TABLE, OpenMode::ReadWrite).if_exists()? else {
         return Ok(none());
     };
@@ -47,12 +48,12 @@ pub(crate) fn read(
     let content = file.read(|file| files::read_whole(file, MAX_TABLE_BYTES))?;
     let content = content.ok_or_else(|| Unreadable::Damaged("it is too large".to_owned()));
     match content.and_then(|content| codec::decode(&content)) {
-        Ok((rows, length)) => {
+        Ok(StoredTable { rows, length, run }) => {
             if file.len()? > length {
                 file.set_len(length)?;
                 file.sync()?;
             }
-            Ok((Table::of(rows), TableFile { file: Some(file), length, is_closed: false }))
+            Ok((Table::of(rows), TableFile { file: Some(file), length, run, is_closed: false }))
         }
         Err(Unreadable::Newer(version)) => {
             let why = format!("it has version {version} of a later release; start that release");
@@ -60,16 +61,30 @@ pub(crate) fn read(
         }
         Err(Unreadable::Damaged(why)) => {
             tracing::error!(file = %file.path.display(), why, "removing a damaged replica table and opening all partitions, which takes longer; check the disk");
-            root.remove(REPLICA_TABLE)?;
-            root.sync()?;
-            Ok(none())
+            remove(root)
         }
     }
 }
 
+/// Durably removes the table of a directory, and returns an empty one.
+pub(crate) fn remove(root: &Folder) -> Result<(Table, TableFile), StorageError> {
+    root.remove(REPLICA_TABLE)?;
+    root.sync()?;
+    Ok(none())
+}
+
+fn none() -> (Table, TableFile) {
+    (Table::of(BTreeMap::new()), TableFile::default())
+}
+
 impl TableFile {
-    /// Adds a frame of changes, durably.
-    pub(crate) fn append(&mut self, root: &Folder, changes: &[u8]) -> Result<(), StorageError> {
+    /// Adds a frame of changes, durably. `run` is the present start of the store.
+    pub(crate) fn append(
+        &mut self,
+        root: &Folder,
+        run: i64,
+        changes: &[u8],
+    ) -> Result<(), StorageError> {
         let file = match &mut self.file {
             Some(file) => file,
             absent @ None => {
@@ -80,12 +95,17 @@ impl TableFile {
                 absent.insert(root.open(REPLICA_TABLE, OpenMode::ReadWrite)?)
             }
         };
-        let frame = codec::frame(changes);
+        let mut named = Vec::new();
+        if run != self.run {
+            codec::put_run(&mut named, run);
+        }
+        let frame = codec::frame(&[&named, changes].concat());
         let bytes = frame.len() as u64;
         // After a write that found no space, the next frame is at least as long and covers it.
         file.write_at(frame, self.length)?;
         sync_once(file)?;
         self.length += bytes;
+        self.run = run;
         Ok(())
     }
 
@@ -133,7 +153,11 @@ pub(crate) struct Snapshot {
 
 impl Snapshot {
     /// Writes and syncs the rows. The table is locked for one page at a time.
-    pub(crate) fn write(root: &Folder, table: &Mutex<Table>) -> Result<Snapshot, StorageError> {
+    pub(crate) fn write(
+        root: &Folder,
+        run: i64,
+        table: &Mutex<Table>,
+    ) -> Result<Snapshot, StorageError> {
         let file = root.write(NEW_REPLICA_TABLE, Bytes::new())?;
         let mut length = HEAD_BYTES;
         let mut after = None;
@@ -146,6 +170,9 @@ impl Snapshot {
             if page.is_empty() {
                 file.sync()?;
                 return Ok(Snapshot { file, length });
+            }
+            if length == HEAD_BYTES {
+                codec::put_run(&mut page, run);
             }
             let frame = codec::frame(&page);
             let at = length;
