@@ -6,7 +6,7 @@
 //! So does one with a start that the [`StartWitness`] denies: it has come from a clone, together with a folder.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use millrace_host::frame::Format;
 use millrace_host::{Disk, Mutex, disk};
@@ -51,6 +51,11 @@ struct KnownHistory {
     marks_adopted_starts: bool,
     /// See [`StoredHistory::witnessed_run`].
     witnessed_run: i64,
+    /// The starts that the witness knew at this one.
+    witnessed: BTreeSet<i64>,
+    /// What each directory held at this start. One may be a clone's, so none gets the history of the others
+    /// before this start is witnessed.
+    unmerged: BTreeMap<PathBuf, StoredHistory>,
     /// The latest erasure of each topic.
     topics: BTreeMap<TopicId, StoredErasure>,
     /// The orders that the store has been through; `None` while an older release may erase without noting them.
@@ -105,11 +110,17 @@ impl History {
         now: Timestamp,
     ) {
         let witnessed = witness.map(StartWitness::starts).unwrap_or_default();
-        let own = |path: &&Path| read(disk, path).filter(|stored| is_own(stored, &witnessed, path));
-        let found = Vec::from_iter(directories.iter().filter_map(own));
+        let own = |path: &&Path| {
+            let stored = read(disk, path).filter(|stored| is_own(stored, &witnessed, path))?;
+            Some((path.to_path_buf(), stored))
+        };
+        let by_directory = BTreeMap::from_iter(directories.iter().filter_map(own));
+        let found = Vec::from_iter(by_directory.values().cloned());
         let mut known = self.known.lock();
         known.witnessed_run =
             found.iter().map(|stored| stored.witnessed_run).max().unwrap_or_default();
+        known.witnessed = witnessed.iter().copied().collect();
+        known.unmerged = witness.map(|_| by_directory).unwrap_or_default();
         known.was_missing = found.is_empty();
         known.marks_adopted_starts = found.iter().all(|stored| stored.marks_adopted_starts);
         known.runs.extend(found.is_empty().then_some(BEGINNING));
@@ -126,6 +137,10 @@ impl History {
         let latest = erasures.chain(known.runs.last().copied()).max().unwrap_or_default();
         let run = now.get().max(latest.saturating_add(1));
         known.runs.insert(run);
+        for stored in known.unmerged.values_mut() {
+            stored.runs.push(run);
+            stored.runs.drain(..stored.runs.len().saturating_sub(REMEMBERED_RUNS));
+        }
         while known.runs.len() > REMEMBERED_RUNS {
             known.runs.pop_first();
         }
@@ -141,7 +156,8 @@ impl History {
         directories: &[&Path],
         witness: &dyn StartWitness,
     ) {
-        let known = self.known.lock();
+        let mut known = self.known.lock();
+        known.unmerged.clear();
         let earlier = known.witnessed_run;
         let run = known.runs.last().copied().unwrap_or_default();
         drop(known);
@@ -152,8 +168,8 @@ impl History {
         starts.extend([earlier, run].into_iter().filter(|start| *start != 0));
         if witness.replace_starts(&starts, directories) {
             self.known.lock().witnessed_run = run;
-            self.write(disk, directories);
         }
+        self.write(disk, directories);
     }
 
     /// The stamp for a log that is changed now.
@@ -175,6 +191,17 @@ impl History {
     /// Whether this store can have had this run.
     pub(crate) fn allows_run(&self, run: i64) -> bool {
         self.known.lock().may_have_had(run)
+    }
+
+    /// Whether this store can have written a file that names this run, and that holds the only record of a deletion.
+    /// The witness speaks for such a file too, so that an old or lost history brings no record back.
+    pub(crate) fn may_have_written(&self, run: i64) -> bool {
+        let known = self.known.lock();
+        let is_witnessed = match known.witnessed.first() {
+            Some(first) => run < *first || known.witnessed.contains(&run),
+            None => known.was_missing,
+        };
+        is_witnessed || known.may_have_had(run)
     }
 
     /// Whether this store can have left this stamp on the log of `id`.
@@ -250,11 +277,14 @@ impl History {
                 ids: orders.iter().map(|id| id.0.to_vec()).collect(),
             }),
         };
+        let unmerged = known.unmerged.clone();
         drop(known);
-        let content = FORMAT.encode(&stored.encode_to_vec());
         let mut is_stored = true;
         for directory in directories {
-            if let Err(error) = disk::replace_file(disk, &directory.join(FILE), content.clone()) {
+            let own = unmerged.get(*directory).cloned().unwrap_or_else(|| stored.clone());
+            let own = StoredHistory { marks_adopted_starts: stored.marks_adopted_starts, ..own };
+            let content = FORMAT.encode(&own.encode_to_vec());
+            if let Err(error) = disk::replace_file(disk, &directory.join(FILE), content) {
                 tracing::debug!(directory = %directory.display(), %error, "cannot write {FILE}");
                 is_stored = false;
             }

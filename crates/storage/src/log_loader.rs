@@ -127,7 +127,7 @@ pub(crate) fn open(
 ) -> Result<LoadedLog, StorageError> {
     let mut names: BTreeSet<String> = folder.list()?.into_iter().collect();
     let end_mark = EndMark::take(&mut names);
-    let marks = FoundMarks::take(&mut names, id);
+    let marks = FoundMarks::take(&mut names, id, &params.directory.context.history);
     let deleted = names.iter().filter_map(|name| names::parse_file(name.strip_suffix(".deleted")?));
     let last_deleted = deleted.map(|(base, _)| base).max();
     let has_marks = end_mark.is_some() || marks.prove_own_log();
@@ -162,7 +162,7 @@ pub(crate) fn open(
     let is_orphan =
         |(base, kind)| kind != FileKind::Snapshot && bases.binary_search(&base).is_err();
     loader.remove_where(|name| names::parse_file(name).is_some_and(is_orphan))?;
-    loader.follow_start_mark(&bases, &mut checkpoint)?;
+    loader.follow_start_mark(&bases, &mut checkpoint);
     loader.mark_missing_start(&mut bases, deleted_by_others)?;
     loader.cut_unmarked_end(&mut bases)?;
     loader.begin_epochs(&bases, checkpoint.log_start)?;

@@ -90,11 +90,6 @@ impl MixedEnd {
 }
 
 offset_mark! {
-    /// The segments before this offset were deleted on purpose.
-    FirstBase = "start"
-}
-
-offset_mark! {
     /// Kafka or an older release has left this log start in the checkpoint, where it has no tag yet.
     AdoptedStart = "adopted-start"
 }

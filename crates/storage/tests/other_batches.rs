@@ -101,13 +101,14 @@ fn batches_that_follow_a_truncation_are_no_damage_after_any_power_cut() {
 #[test]
 fn a_segment_keeps_its_digest_through_a_start_with_one_batch_and_through_a_truncation() {
     // The batches before the start, and the offset of the truncation.
-    for (batches, to) in [(1, 3), (4, 6), (6, 6)] {
+    for (batches, to) in [(1, 3), (4, 6), (6, 6), (6, 12)] {
         for (replaced, damage) in [(1..1, None), (1..2, Some(Offset::ZERO))] {
             simulate(async {
                 let machine = Machine::new().await;
                 write(&machine, &vec![1; batches]).await;
                 let machine = machine.restart(|_| {}).await;
                 machine.wake(0).await.unwrap().truncate_to(Offset(to)).await.unwrap();
+                let machine = machine.restart(|_| {}).await;
                 write(&machine, &[1; 6]).await;
                 let machine = machine.restart(|machine| replace(machine, replaced)).await;
                 tokio::time::sleep(ONE_SCRUB).await;

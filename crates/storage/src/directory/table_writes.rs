@@ -16,7 +16,7 @@ impl Directory {
     /// Removes a table that another store has written, before any log is opened. Its log starts would delete records.
     pub(crate) fn drop_foreign_table(&self) {
         let run = self.table_file.lock().run;
-        if self.context.history.allows_run(run) {
+        if self.context.history.may_have_written(run) {
             return;
         }
         tracing::warn!(directory = %self.path.display(), "removing a replica table that this broker may not have written, and opening all partitions, which takes longer");

@@ -261,12 +261,14 @@ impl Log {
     /// which may be the only sign of the damage.
     pub(crate) fn write_batches_mark(&self) -> Result<(), StorageError> {
         let state = self.state();
-        let active = state.active();
-        let Some(last_checksum) = active.last_checksum else { return Ok(()) };
-        let digest = active.batches.unwrap_or(BatchDigest::UNKNOWN);
-        let mark = KnownBatches { base: active.base, end: state.log_end, last_checksum, digest };
+        // An empty segment has no mark yet, which would describe the one before it.
+        let mut newest = state.segments.iter().rev().take(2);
+        let Some(segment) = newest.find(|segment| segment.size > 0) else { return Ok(()) };
+        let Some(last_checksum) = segment.last_checksum else { return Ok(()) };
+        let digest = segment.batches.unwrap_or(BatchDigest::UNKNOWN);
+        let mark = KnownBatches { base: segment.base, end: state.log_end, last_checksum, digest };
         let before = state.batches_mark;
-        let is_own = active.mark.is_some_and(SegmentMark::is_as_appended);
+        let is_own = segment.mark.is_some_and(SegmentMark::is_as_appended) && !segment.ends_early;
         if !is_own || before == Some(mark) || state.damages.first().is_some() {
             return Ok(());
         }
@@ -290,7 +292,8 @@ impl Log {
         }
         state.batches_marked_at = Some(now);
         drop(state);
-        self.write_batches_mark()
+        // A folder that was removed is damage of one log, and reads find it.
+        self.write_batches_mark().if_exists().map(drop)
     }
 
     /// Durably removes a batches mark that reaches beyond `end`, before other batches follow there.

@@ -24,8 +24,9 @@ impl LogLoader<'_> {
         let segment = found.segments.iter_mut().rfind(|segment| segment.base == known.base);
         if let Some(segment) = segment.filter(|_| holds) {
             segment.known_batches = Some(known);
-            if let Some(last) = found.last_batch.filter(|_| known.end == found.end) {
-                if known.is_contradicted_by(&last, BatchDigest::UNKNOWN) {
+            if known.end == found.end {
+                let contradicts = |last| known.is_contradicted_by(&last, BatchDigest::UNKNOWN);
+                if found.last_batch.is_some_and(contradicts) {
                     found.other_version = Some(known.base);
                 }
                 if known.digest != BatchDigest::UNKNOWN {

@@ -13,13 +13,15 @@ use crate::batches_mark::KnownBatches;
 use crate::end_mark::EndMark;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
+use crate::history::History;
 use crate::index::TimeEntry;
 use crate::log::LogState;
 use crate::names::{self, FileKind, UNJUDGED};
-use crate::number_mark::{CompactedEnd, DroppedEnd, FirstBase, MixedEnd, NumberMark, UncheckedEnd};
+use crate::number_mark::{CompactedEnd, DroppedEnd, MixedEnd, NumberMark, UncheckedEnd};
 use crate::producers;
 use crate::segment::{self, Segment};
 use crate::segment_mark::SegmentMark;
+use crate::start_mark;
 use crate::time_checksum::SMALL_SEGMENT_BYTES;
 
 /// Exists while a start gives the segments of Kafka or of an older release their marks.
@@ -58,7 +60,11 @@ pub(super) struct FoundMarks {
 
 impl FoundMarks {
     /// Takes the marks out of the names of a folder, which lack the end mark if there is only one. They are no leftovers.
-    pub(super) fn take(names: &mut BTreeSet<String>, id: PartitionId) -> FoundMarks {
+    pub(super) fn take(
+        names: &mut BTreeSet<String>,
+        id: PartitionId,
+        history: &History,
+    ) -> FoundMarks {
         let mut of_segments = BTreeMap::<Offset, Vec<SegmentMark>>::new();
         let mut erased = BTreeSet::new();
         names.retain(|name| {
@@ -83,7 +89,7 @@ impl FoundMarks {
             compacted_end,
             batches: KnownBatches::take(names, id),
             matched: Matched::take(names, id),
-            start: FirstBase::take(names, id).map(|first| first.0),
+            start: start_mark::take(names, id, history),
             unchecked_end: UncheckedEnd::take(names, id),
             has_foreign_start: false,
             has_adopted_start: false,

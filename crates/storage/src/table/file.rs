@@ -135,6 +135,8 @@ impl TableFile {
         root.rename(NEW_REPLICA_TABLE, REPLICA_TABLE)?;
         self.file = Some(NamedFile { handle: new.handle, path: root.path.join(REPLICA_TABLE) });
         self.length = length;
+        // A snapshot without rows names no start.
+        self.run = 0;
         Ok(())
     }
 }

@@ -60,6 +60,8 @@ struct TruncationPlan {
     times: Option<TimeSummary>,
     /// The digest of what stays of the segment, if it is known.
     batches: Option<BatchDigest>,
+    /// If nothing stays of it: the digest of the segment before it, and the checksum of that one's last batch.
+    previous: Option<(BatchDigest, u32)>,
 }
 
 impl TruncationPoint {
@@ -79,6 +81,17 @@ impl TruncationPoint {
             }
         });
         Some(read.ok()??.into_iter().rev().fold(whole, BatchDigest::before))
+    }
+
+    /// See [`TruncationPlan::previous`]. Only the mark of the segment that is cut has that digest. Reads the files.
+    fn previous_segment(&self, log: &Log) -> Option<(BatchDigest, u32)> {
+        let state = log.state();
+        let place = state.floor(self.segment).checked_sub(1).filter(|_| self.position == 0)?;
+        let digest = state.appended_digest(place)?;
+        let segment = state.view(place);
+        drop(state);
+        let (_, last) = segment.seek(self.segment.plus(-1)).ok()??;
+        Some((digest, last.crc))
     }
 
     /// The new log end, as the indexes of its segment count.
@@ -134,20 +147,15 @@ impl Writer {
             Err(error) if error.is_wrong_file() => return Err(StorageError::DamagedBeforeCut),
             planned => planned?,
         };
-        let Some(TruncationPlan { cut, times, batches }) = planned else {
+        let Some(plan) = planned else {
             return self.restart(log, Restart::empty(log_start));
         };
-        checkpoints::lower_recovery_point(log, cut.end)?;
-        self.truncate_at(log, &cut, times, batches).map_err(|error| Writer::fatal(error, log))
+        checkpoints::lower_recovery_point(log, plan.cut.end)?;
+        self.truncate_at(log, plan).map_err(|error| Writer::fatal(error, log))
     }
 
-    fn truncate_at(
-        &mut self,
-        log: &Arc<Log>,
-        cut: &TruncationPoint,
-        times: Option<TimeSummary>,
-        batches: Option<BatchDigest>,
-    ) -> Result<(), StorageError> {
+    fn truncate_at(&mut self, log: &Arc<Log>, plan: TruncationPlan) -> Result<(), StorageError> {
+        let TruncationPlan { ref cut, times, batches, previous } = plan;
         let mut state = log.state();
         let place = state.floor(cut.segment);
         let mut extents = cut.extents(&state);
@@ -186,6 +194,10 @@ impl Writer {
         let mut state = log.state();
         active.txn_index = state.segments[place].txn_index.truncated(cut.position, cut.end);
         state.segments.truncate(place);
+        if let Some((segment, (digest, last_checksum))) = state.segments.last_mut().zip(previous) {
+            segment.batches = Some(digest);
+            segment.last_checksum = Some(last_checksum);
+        }
         state.segments.push(active);
         state.producers = loaded.producers;
         state.snapshot_end = loaded.snapshot;
@@ -201,7 +213,7 @@ impl Writer {
         set_end(log, &mut state, cut.end);
         drop(state);
         log.verify_suspects(&loaded.suspects);
-        Ok(())
+        log.write_batches_mark()
     }
 
     /// Syncs all files of a log.
@@ -323,7 +335,7 @@ impl Writer {
         log.cut_segment_marks(Offset::ZERO, None)?;
         log.reset_end_mark()?;
         let files = retired[0].sibling(base);
-        start_mark::write(&files.folder, log.id(), base)?;
+        start_mark::write(&files.folder, log.id(), base, &log.context.history)?;
         files.folder.open(&names::file(base, FileKind::Log), OpenMode::Create)?;
         self.sync_log(log)?;
         log.remove_mixed_mark()?;
@@ -419,7 +431,8 @@ fn plan_truncation(log: &Log, to: Offset) -> Result<Option<TruncationPlan>, Stor
     drop(state);
     let times = log.time_summary_before(&segment, cut.relative_end())?;
     let batches = whole.and_then(|whole| cut.digest_before(&segment, whole));
-    Ok(Some(TruncationPlan { cut, times, batches }))
+    let previous = cut.previous_segment(log);
+    Ok(Some(TruncationPlan { cut, times, batches, previous }))
 }
 
 /// Where the bytes begin that a truncation to `to` drops: the segment, the position in it, and the

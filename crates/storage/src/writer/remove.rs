@@ -65,7 +65,7 @@ impl Writer {
         folder.open(&names::file(first, FileKind::Log), OpenMode::Create)?;
         // The first remaining snapshot has the producers of the removed segments.
         folder.sync_files(first, &[FileKind::Snapshot])?;
-        let is_marked = match start_mark::write(&folder, log.id(), first) {
+        let is_marked = match start_mark::write(&folder, log.id(), first, &log.context.history) {
             // Only the removal can make room. Until the mark follows, a crash looks like damage.
             Err(StorageError::NoSpace) => false,
             marked => marked.map(|()| true)?,
@@ -94,7 +94,11 @@ impl Writer {
             self.directory.note_full();
         }
         removed.iter().try_for_each(|files| self.discard(log, files, &FileKind::ALL))?;
-        if is_marked { Ok(()) } else { start_mark::write(&folder, log.id(), first) }
+        if is_marked {
+            Ok(())
+        } else {
+            start_mark::write(&folder, log.id(), first, &log.context.history)
+        }
     }
 
     /// Renames the files of a retired segment, to remove them after a delay. On a full disk they are

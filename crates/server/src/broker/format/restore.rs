@@ -11,11 +11,20 @@ use super::directories;
 /// Restores the identity of each directory whose copy is of this node, and of `cluster_id` if that is known.
 /// Whatever remains wrong, the caller reports when it reads the files. Waits for the disk.
 pub(super) fn restore_identities(config: &Config, cluster_id: Option<&str>, disk: &dyn Disk) {
+    let id_of = |path: &PathBuf| MetaProperties::read(disk, path).ok()??.directory_id;
+    let ids = Vec::from_iter(directories(config).iter().filter_map(id_of));
+    let is_of_a_neighbour = |found: &MetaProperties, path: &Path| {
+        let is_doubled = ids.iter().filter(|id| Some(**id) == found.directory_id).count() > 1;
+        is_doubled && MetaProperties::read_copy(disk, path).is_some_and(|copy| copy != *found)
+    };
     for path in directories(config) {
         let why = match MetaProperties::read(disk, &path) {
             Err(error) if !error.is_disk_failure() => error.to_string(),
             Ok(Some(found)) if found.node_id != config.node_id => {
                 format!("the file is that of node {}", found.node_id)
+            }
+            Ok(Some(found)) if is_of_a_neighbour(&found, &path) => {
+                "the file is that of another directory".to_owned()
             }
             Ok(None) if has_data(disk, &path) => "the file is missing".to_owned(),
             _ => continue,
