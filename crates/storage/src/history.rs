@@ -198,7 +198,10 @@ impl History {
     pub(crate) fn may_have_written(&self, run: i64) -> bool {
         let known = self.known.lock();
         let is_witnessed = match known.witnessed.first() {
-            Some(first) => run < *first || known.witnessed.contains(&run),
+            Some(first) if run < *first => {
+                known.witnessed.len() >= REMEMBERED_RUNS && known.was_missing
+            }
+            Some(_) => known.witnessed.contains(&run),
             None => known.was_missing,
         };
         is_witnessed || known.may_have_had(run)
@@ -281,7 +284,8 @@ impl History {
         drop(known);
         let mut is_stored = true;
         for directory in directories {
-            let own = unmerged.get(*directory).cloned().unwrap_or_else(|| stored.clone());
+            let own = if unmerged.is_empty() { Some(&stored) } else { unmerged.get(*directory) };
+            let Some(own) = own.cloned() else { continue };
             let own = StoredHistory { marks_adopted_starts: stored.marks_adopted_starts, ..own };
             let content = FORMAT.encode(&own.encode_to_vec());
             if let Err(error) = disk::replace_file(disk, &directory.join(FILE), content) {

@@ -162,7 +162,7 @@ pub(crate) fn open(
     let is_orphan =
         |(base, kind)| kind != FileKind::Snapshot && bases.binary_search(&base).is_err();
     loader.remove_where(|name| names::parse_file(name).is_some_and(is_orphan))?;
-    loader.follow_start_mark(&bases, &mut checkpoint);
+    loader.follow_start_mark(&bases, &mut checkpoint)?;
     loader.mark_missing_start(&mut bases, deleted_by_others)?;
     loader.cut_unmarked_end(&mut bases)?;
     loader.begin_epochs(&bases, checkpoint.log_start)?;

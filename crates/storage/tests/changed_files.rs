@@ -151,6 +151,16 @@ async fn a_truncation_does_not_hide_it() {
     }
 }
 
+#[tokio::test]
+async fn a_truncation_at_the_next_segment_does_not_hide_it() {
+    let disk = Disk::with_a_closed_log().await;
+    disk.overwrite(12, 1).await;
+    let (_store, log) = disk.open().await;
+    log.truncate_to(Offset(24)).await.unwrap();
+    let read = log.read(Offset(15), 1, Offset(24), true).unwrap();
+    assert!(matches!(read.load_verified(&disk.host.tasks).await, Err(ReadError::Damaged { .. })));
+}
+
 /// A verification would give the marks new times.
 #[tokio::test]
 async fn a_restart_and_a_copy_that_keeps_times_cost_no_verification() {

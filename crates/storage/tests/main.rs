@@ -41,4 +41,5 @@ mod tails;
 mod tiers;
 mod time_indexes;
 mod transactions;
+mod witnessed_starts;
 mod wrong_offsets;

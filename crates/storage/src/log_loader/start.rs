@@ -90,10 +90,29 @@ impl LogLoader<'_> {
 
     /// Moves the log start to the start mark, if a crash has come before the checkpoint. A mark without its
     /// segment may be from before the log began anew at a lower offset.
-    pub(super) fn follow_start_mark(&mut self, bases: &[Offset], checkpoint: &mut LogCheckpoint) {
-        let marked = self.marks.start.filter(|marked| bases.contains(marked));
+    ///
+    /// The removal begins with the marks of the segments. While they all have theirs, nothing confirms the start mark,
+    /// which may be that of a clone in an older format. It goes back to the first segment then.
+    pub(super) fn follow_start_mark(
+        &mut self,
+        bases: &[Offset],
+        checkpoint: &mut LogCheckpoint,
+    ) -> Result<(), StorageError> {
+        let mut marked = self.marks.start.filter(|marked| bases.contains(marked));
+        let earlier = &bases[..bases.partition_point(|base| Some(*base) < marked)];
+        if let Some(first) = earlier.first().copied()
+            && marked > checkpoint.log_start
+            && earlier.iter().all(|base| self.marks.first_base(*base..base.next()).is_some())
+        {
+            let history = &self.params.directory.context.history;
+            start_mark::write(self.folder, self.marks.id, first, history)?;
+            self.folder.sync()?;
+            marked = Some(first).filter(|first| *first > Offset::ZERO);
+            self.marks.start = marked;
+        }
         checkpoint.log_start = checkpoint.log_start.max(marked);
         self.log_start = checkpoint.log_start.unwrap_or_default();
+        Ok(())
     }
 
     /// If no record explains where the first segment begins, an empty one takes the place of the missing

@@ -11,6 +11,7 @@ use millrace_model::{LeaderEpoch, Offset};
 
 use super::{Writer, dirty_keys};
 use crate::batch;
+use crate::batches_mark::KnownBatches;
 use crate::checkpoints;
 use crate::damaged_ranges::{DamagedRange, DamagedRanges};
 use crate::error::{IoContext, StorageError};
@@ -197,6 +198,8 @@ impl Writer {
         if let Some((segment, (digest, last_checksum))) = state.segments.last_mut().zip(previous) {
             segment.batches = Some(digest);
             segment.last_checksum = Some(last_checksum);
+            segment.known_batches =
+                Some(KnownBatches { base: segment.base, end: cut.end, last_checksum, digest });
         }
         state.segments.push(active);
         state.producers = loaded.producers;
