@@ -291,6 +291,10 @@ impl Run {
         assert_eq!(model.end().max(model.start.min(end)), end, "no batch ends here: {context}");
         model.promised = end;
         model.start = model.start.min(end);
+        if restarting {
+            // A restart stores its log start before it removes the first segment.
+            model.start = model.start.max(start);
+        }
         // A log start that moved just before a crash may have to move again.
         log.advance_log_start(Offset(model.start));
         let from = start.max(model.start);

@@ -330,8 +330,9 @@ async fn a_log_without_the_key_gets_only_a_new_stamp() {
     machine.order(b"z", 29);
     machine.store.erase(&machine.log).await.unwrap();
     let after = files();
-    assert!(after[0].starts_with(".millrace-end.") && after[0] != before[0], "{after:?}");
-    assert_eq!((&after[1..], machine.sim.used()), (&before[1..], used));
+    let changed = Vec::from_iter(after.iter().zip(&before).filter(|(new, old)| new != old));
+    assert!(matches!(changed[..], [(new, _)] if new.starts_with(".millrace-end.")), "{changed:?}");
+    assert_eq!((after.len(), machine.sim.used()), (before.len(), used));
 }
 
 #[tokio::test(start_paused = true)]
