@@ -185,6 +185,18 @@ async fn a_failed_directory_takes_only_its_replicas() {
         pause().await;
     }
 
+    // The quorum saves the end of its log a moment after an append. If that save meets the loss first, the node
+    // ends with the quorum's error.
+    let written =
+        |file: fs::DirEntry| (file.metadata().ok()?.modified().ok()).zip(Some(file.file_name()));
+    let newest = || {
+        let files = fs::read_dir(on.path("a").join("__millrace_metadata")).unwrap();
+        files.flatten().filter_map(written).max().unwrap().1
+    };
+    while newest() != "quorum-state" {
+        pause().await;
+    }
+
     // Without its metadata the node cannot go on.
     fs::rename(on.path("a"), on.path("away-too")).unwrap();
     let why = on.node.broker.wait().await.to_string();
