@@ -407,6 +407,9 @@ impl Log {
     /// may be that of another log, and its first batches may fit by chance.
     pub fn first_damaged_segment(&self) -> Option<Offset> {
         let state = self.state();
+        if state.has_unproven_segment && state.needs_copy() {
+            return Some(state.log_start);
+        }
         let damaged = state.damaged_from()?;
         Some(state.segments[state.floor(damaged)].base.min(damaged))
     }
@@ -442,17 +445,22 @@ impl Log {
     }
 
     /// Records the damage that a truncation to `to` has met; may wait for the disk for long. If the batches show
-    /// none, the whole log is unproven.
+    /// none, or the repair itself has met more damage, the whole log is unproven.
     pub(crate) fn find_damage_before(&self, to: Offset) -> Result<(), StorageError> {
+        let was_repair = self.first_damaged_segment() == Some(to);
         match self.verify_segment_at(to) {
             Err(StorageError::Replaced) => return Ok(()),
             Err(error) if !error.is_wrong_file() => return Err(error),
             _ => {}
         }
-        if self.first_damaged_segment().is_some_and(|damaged| damaged <= to) {
+        if !was_repair && self.first_damaged_segment().is_some_and(|damaged| damaged <= to) {
             return Ok(());
         }
-        self.note_outdated()
+        match self.note_outdated() {
+            // The repair follows in this run, also without the mark.
+            Err(error) if error.is_wrong_file() || matches!(error, StorageError::NoSpace) => Ok(()),
+            noted => noted,
+        }
     }
 
     /// Soon records the segments whose file is gone as damaged. A read has missed a file, which may be a mere index.

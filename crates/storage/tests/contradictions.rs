@@ -9,7 +9,7 @@ use bytes::Bytes;
 use millrace_host::disk::OpenMode;
 use millrace_host::disk::sim::SimDisk;
 use millrace_model::{LeaderEpoch, Matched, Offset};
-use millrace_storage::{Log, OpenFailure, ReadError, StorageError};
+use millrace_storage::{Log, LogSettings, OpenFailure, ReadError, StorageError};
 
 use crate::dormant::{A_WHILE, Machine, TABLE, id, put_to_sleep, settings};
 use crate::seal::{Saved, put_back, remove, save};
@@ -745,4 +745,25 @@ fn a_truncation_that_meets_damage_records_it_and_cuts_nothing() {
             assert_eq!((log.bounds().log_end, log.damaged_from()), (Offset::ZERO, None));
         });
     }
+}
+
+#[test]
+fn a_repair_that_meets_earlier_damage_copies_the_whole_log() {
+    const MAGIC: u64 = 16;
+    simulate(async {
+        let machine = Machine::new().await;
+        let log = write(&machine, &[1; 7]).await;
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        overwrite(&machine, IN_SEGMENT, MAGIC, &[6]);
+        assert!(read(&machine, &log, IN_SEGMENT).await.is_err());
+        // The repair of a compacted log reads the producers before its cut.
+        log.reconfigure(LogSettings { compact: true, is_replicated: true, ..settings() });
+        remove_all(&machine, FOLDER, ".snapshot");
+        let first = machine.host.disk.open(Path::new(&segment(0)), OpenMode::ReadWrite).unwrap();
+        first.set_len(0).unwrap();
+        let refused = log.truncate_to(log.first_damaged_segment().unwrap()).await;
+        assert!(matches!(refused, Err(StorageError::DamagedBeforeCut)), "{refused:?}");
+        log.truncate_to(log.first_damaged_segment().unwrap()).await.unwrap();
+        assert_eq!((log.bounds().log_end, log.damaged_from()), (Offset::ZERO, None));
+    });
 }
