@@ -18,7 +18,7 @@ use millrace_model::{Planted, Timestamp};
 use tokio::runtime::{Builder, EnterGuard, Runtime};
 
 use crate::jobs::Jobs;
-use crate::{seal, trace};
+use crate::{seal, speed, trace};
 
 /// Time moves by this much at once: it is the precision of tokio's timers too.
 pub const TICK: Duration = Duration::from_millis(1);
@@ -197,7 +197,7 @@ impl Machine {
             clock: Clock::with_wall_clock(wall),
             random: self.random.clone(),
             keys: None,
-            tasks: new_thread(&self.record_micros),
+            tasks: new_thread(&self.record_micros).with_turn_watch(speed::DATA_TURNS.clone()),
             metadata: beside_control(&self.record_micros),
             reconciler: beside_control(&self.reconciler_micros),
             service: beside_control(&self.record_micros),

@@ -95,6 +95,9 @@ fn one_seed(request: Request) -> ExitCode {
     match running.join() {
         Ok(Ok((figures, situations))) => {
             println!("seed {seed}: {figures}\nplan: {plan}");
+            if let Some(turn) = speed::DATA_TURNS.longest() {
+                println!("the longest turn of a data thread took {turn}");
+            }
             for situation in situations {
                 println!("{}{situation:?}", regressions::REACHED);
             }

@@ -3,12 +3,18 @@
 
 use std::fmt;
 use std::fs;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
+
+use millrace_host::task::TurnWatch;
 
 /// What the kernel counts the time of processes in (`USER_HZ`).
 const TICK: Duration = Duration::from_millis(10);
 /// What a line about speed begins with.
 const MARK: &str = "speed: ";
+
+/// The long turns on the data threads of all machines. They depend on the real clock, so no run fails by them.
+pub static DATA_TURNS: LazyLock<Arc<TurnWatch>> = LazyLock::new(|| TurnWatch::new(drop));
 
 /// Measures the work of this process from here on.
 pub struct Stopwatch(Duration);

@@ -14,6 +14,7 @@ use crate::{Host, Tasks, Worker};
 
 impl Host {
     /// Runs `task` on `tasks`; a panic in it is [`Host::fatal`].
+    #[track_caller]
     pub fn spawn_essential<T: Send + 'static>(
         &self,
         tasks: &Tasks,
@@ -23,6 +24,7 @@ impl Host {
         self.spawn_essential_boxed(tasks, name, Box::pin(task.map(drop)));
     }
 
+    #[track_caller]
     fn spawn_essential_boxed(
         &self,
         tasks: &Tasks,

@@ -26,7 +26,6 @@ use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::TokioIo;
 use millrace_model::limits::MAX_IDLE_HTTP_CONNECTIONS;
 use serde_json::Value;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::tls::Tls;
@@ -87,7 +86,7 @@ pub struct HttpClient {
 
 struct Connection {
     sender: http1::SendRequest<Full<Bytes>>,
-    driver: JoinHandle<hyper::Result<()>>,
+    driver: crate::TaskHandle<hyper::Result<()>>,
 }
 
 impl Drop for Connection {

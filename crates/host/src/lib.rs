@@ -44,7 +44,7 @@ pub use histogram::Histogram;
 pub use lock::{Mutex, RwLock, on_held_lock};
 pub use network::{BoxListener, BoxStream, Network};
 pub use random::Random;
-pub use task::{Tasks, Worker};
+pub use task::{TaskHandle, Tasks, Worker};
 pub use time::Clock;
 pub use token_bucket::TokenBucket;
 pub use worker_thread::HeldWakeups;

@@ -1,24 +1,29 @@
 //! Tasks and worker threads.
 
 mod block_watch;
+mod handle;
 mod own_thread;
 mod portable;
 mod simulated_thread;
+mod turn_watch;
 
 use std::future::Future;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::{AssertUnwindSafe, Location, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::thread;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc as async_mpsc, oneshot};
-use tokio::task::{JoinError, JoinHandle};
+use tokio::task::JoinHandle;
 use tokio::time::Duration;
 
 pub use self::block_watch::BlockWatch;
+use self::handle::{AnyResult, boxed, result_of, unboxed};
+pub use self::handle::{TaskHandle, joined};
 pub use self::portable::run_woken_here;
 use self::simulated_thread::SimulatedThread;
+pub use self::turn_watch::{Turn, TurnWatch};
 use crate::worker_thread::WorkerThread;
 
 /// Where tasks run; cheap to clone.
@@ -28,9 +33,11 @@ pub struct Tasks(Arc<Pool>);
 struct Pool {
     executor: Executor,
     thread: Thread,
+    turns: Option<Arc<TurnWatch>>,
 }
 
 /// The one thread that runs the tasks, if its blocks are measured.
+#[derive(Clone)]
 enum Thread {
     Unwatched,
     Watched(Arc<BlockWatch>),
@@ -55,7 +62,7 @@ pub type JobRunner = Arc<dyn Fn(Box<dyn FnOnce() + Send>) -> BoxFuture<'static, 
 
 impl Tasks {
     fn new(executor: Executor, thread: Thread) -> Tasks {
-        Tasks(Arc::new(Pool { executor, thread }))
+        Tasks(Arc::new(Pool { executor, thread, turns: None }))
     }
 
     /// Tasks of this runtime.
@@ -94,6 +101,13 @@ impl Tasks {
         Tasks::new(self.0.executor.clone(), Thread::Simulated(Arc::new(thread)))
     }
 
+    /// These tasks, of which each further one reports its turns to `turns`.
+    pub fn with_turn_watch(&self, turns: Arc<TurnWatch>) -> Tasks {
+        let Pool { executor, thread, .. } = &*self.0;
+        let (executor, thread) = (executor.clone(), thread.clone());
+        Tasks(Arc::new(Pool { executor, thread, turns: Some(turns) }))
+    }
+
     pub(crate) async fn spend(&self, records: u64) {
         if let Thread::Simulated(thread) = &self.0.thread
             && let Some(until) = thread.block_current(records)
@@ -104,28 +118,36 @@ impl Tasks {
 
     /// Runs `task` beside the caller until it ends or its handle aborts it; dropping the handle
     /// lets it run on.
+    #[track_caller]
     pub fn spawn<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
-    ) -> JoinHandle<T> {
-        self.spawn_boxed(Box::pin(task))
+    ) -> TaskHandle<T> {
+        TaskHandle::of(self.spawn_boxed(Box::pin(task.map(boxed))))
     }
 
-    /// Boxed, so that the runtime's code is compiled once for each type of result, not for each caller.
-    fn spawn_boxed<T: Send + 'static>(&self, task: BoxFuture<'static, T>) -> JoinHandle<T> {
-        match (&self.0.executor, &self.0.thread) {
-            (Executor::Runtime(runtime), _) => runtime.spawn(task),
-            (_, Thread::Simulated(thread)) => tokio::spawn(thread.clone().run(task)),
-            (Executor::Simulated { .. }, _) => tokio::spawn(task),
+    /// Not generic, so that the runtime's code is compiled once, and not for each caller.
+    #[track_caller]
+    fn spawn_boxed(&self, mut task: BoxFuture<'static, AnyResult>) -> JoinHandle<AnyResult> {
+        if let Some(turns) = &self.0.turns {
+            task = Box::pin(turns.clone().run(Location::caller(), task));
+        }
+        if let Thread::Simulated(thread) = &self.0.thread {
+            task = Box::pin(thread.clone().run(task));
+        }
+        match &self.0.executor {
+            Executor::Runtime(runtime) => runtime.spawn(task),
+            Executor::Simulated { .. } => tokio::spawn(task),
         }
     }
 
     /// Like [`Tasks::spawn`], for a task whose steps are short. A thread that wakes it within
     /// [`run_woken_here`] runs it. In a simulation it is an ordinary task.
+    #[track_caller]
     pub fn spawn_portable(&self, task: BoxFuture<'static, ()>) {
         match &self.0.executor {
             Executor::Runtime(runtime) => portable::spawn(runtime, task),
-            Executor::Simulated { .. } => drop(self.spawn_boxed(task)),
+            Executor::Simulated { .. } => drop(self.spawn(task)),
         }
     }
 
@@ -133,6 +155,7 @@ impl Tasks {
     ///
     /// # Panics
     /// If `task` does.
+    #[track_caller]
     pub fn run<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         &self,
         task: F,
@@ -149,26 +172,28 @@ impl Tasks {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        self.blocking_boxed(Box::new(work)).await
+        unboxed(self.blocking_boxed(Box::new(|| boxed(work()))).await)
     }
 
-    /// Boxed, as [`Tasks::spawn_boxed`] is.
-    async fn blocking_boxed<T: Send + 'static>(&self, work: Box<dyn FnOnce() -> T + Send>) -> T {
+    /// Neither generic nor `async`, since each crate that awaits such a function compiles it again.
+    fn blocking_boxed(
+        &self,
+        work: Box<dyn FnOnce() -> AnyResult + Send>,
+    ) -> BoxFuture<'static, AnyResult> {
         match &self.0.executor {
-            Executor::Runtime(runtime) => joined(runtime.spawn_blocking(work)).await,
+            Executor::Runtime(runtime) => Box::pin(runtime.spawn_blocking(work).then(result_of)),
             Executor::Simulated { disk_latency, runner: None } => {
-                tokio::time::sleep(disk_latency()).await;
-                work()
+                Box::pin(tokio::time::sleep(disk_latency()).map(|()| work()))
             }
             Executor::Simulated { disk_latency, runner: Some(runner) } => {
                 let latency = disk_latency();
                 let runner = runner.clone();
                 // A task of its own: as on a thread, the job runs on if its caller is dropped.
-                let job = tokio::spawn(async move {
+                let job: BoxFuture<'static, AnyResult> = Box::pin(async move {
                     tokio::time::sleep(latency).await;
                     run_job(&runner, work).await
                 });
-                joined(job).await
+                Box::pin(tokio::spawn(job).then(result_of))
             }
         }
     }
@@ -222,7 +247,7 @@ impl Tasks {
                 let disk_latency = disk_latency.clone();
                 let runner = runner.clone();
                 let (sender, mut receiver) = async_mpsc::unbounded_channel::<J>();
-                tokio::spawn(async move {
+                spawn_simulated(Box::pin(async move {
                     while let Some(first) = receiver.recv().await {
                         tokio::time::sleep(disk_latency()).await;
                         let mut jobs = vec![first];
@@ -238,26 +263,17 @@ impl Tasks {
                             None => round(),
                         };
                     }
-                });
+                }));
                 Worker(JobSender::Task(sender))
             }
         }
     }
 }
 
-/// The result of a task that is never aborted by its handle.
-///
-/// A runtime that shuts down cancels its tasks one by one, so the caller may outlive the task for a
-/// moment. That is no fault: the caller then waits until it is dropped too.
-///
-/// # Panics
-/// If the task does, with the task's own message.
-pub async fn joined<T>(task: JoinHandle<T>) -> T {
-    match task.await.map_err(JoinError::try_into_panic) {
-        Ok(result) => result,
-        Err(Ok(panic)) => resume_unwind(panic),
-        Err(Err(_cancelled)) => std::future::pending().await,
-    }
+/// Not generic, as [`Tasks::spawn_boxed`].
+fn spawn_simulated(task: BoxFuture<'static, ()>) {
+    let task: BoxFuture<'static, AnyResult> = Box::pin(task.map(boxed));
+    tokio::spawn(task);
 }
 
 /// Has `runner` do the work. A panic reaches the caller, whichever task resumed the job last.
@@ -301,7 +317,6 @@ impl<J> Worker<J> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::FutureExt;
     use std::sync::Mutex;
 
     async fn every_job_is_done_in_order(tasks: Tasks) {

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, join3};
+use millrace_host::TaskHandle;
 use millrace_host::{Backoff, Mutex, log_limited};
-use millrace_model::{Timestamp, TopicId};
+use millrace_model::{Timestamp, TopicId, map_of};
 use millrace_tools::mirror_notes::{Notes, PROCESSES, ProcessNote};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout, timeout_at};
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::copier::{Copier, Job};
 use crate::core::members::{Members, owner};
@@ -38,7 +38,13 @@ pub struct Process {
 
 struct Running {
     job: Arc<Job>,
-    _task: AbortOnDropHandle<()>,
+    task: TaskHandle<()>,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
 }
 
 impl Process {
@@ -131,8 +137,7 @@ impl Process {
             let now = clock.wall();
             let own = ProcessNote { expires_ms: now.after(times.session).get() };
             let expiry = |key| notes.get::<ProcessNote>(key).unwrap_or_default().expires_ms;
-            let mut signs =
-                BTreeMap::from_iter(notes.keys(PROCESSES).map(|key| (key.to_owned(), expiry(key))));
+            let mut signs = map_of(notes.keys(PROCESSES).map(|key| (key.to_owned(), expiry(key))));
             signs.insert(self.key.clone(), own.expires_ms);
             members.observe(signs, clock.now(), now.get());
             living = members.living(clock.now(), times.session);
@@ -204,7 +209,7 @@ impl Process {
                     let job = Arc::new(Job::new(topic.clone(), index, rank, notes));
                     let task =
                         self.mirror.host().tasks.spawn(self.copier.clone().copy(job.clone()));
-                    Running { job, _task: AbortOnDropHandle::new(task) }
+                    Running { job, task }
                 });
                 jobs.insert((topic.id, index), running);
             }

@@ -170,6 +170,9 @@ pub const MAX_SLEEPING_TRAFFIC_COUNTERS: usize = 10_000;
 /// Dormant replicas that a reading request wakes at once. They share a sync; the others wake later.
 pub const MAX_WAKES_OF_A_REQUEST: usize = 256;
 
+/// A log with at most so many segments falls asleep with its newest timestamp, which may take a read of each.
+pub const MAX_SEGMENTS_READ_FOR_SLEEP: usize = 100;
+
 /// How long DeleteRecords waits on a disk that is short of space. If the new log start cannot be
 /// written by then, the operator must free space first.
 pub const FULL_DISK_DELETE_WAIT: std::time::Duration = std::time::Duration::from_secs(1);

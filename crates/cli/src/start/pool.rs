@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use millrace_config::Config;
-use millrace_host::Tasks;
-use millrace_host::task::BlockWatch;
+use millrace_host::task::{BlockWatch, Turn, TurnWatch};
+use millrace_host::{Tasks, log_limited};
 use millrace_model::limits::MAX_CONTROL_BLOCKING_THREADS;
 use millrace_tools::failure::Failure;
 use tokio::runtime::{Builder, Runtime};
@@ -26,7 +26,11 @@ impl Pool {
         let mut builder =
             builder("data", config.data_threads(cores), config.blocking_threads(cores));
         let runtime = build(builder.on_thread_park(memory::at_park))?;
-        Ok(Pool { tasks: Tasks::on(runtime.handle().clone()), runtime })
+        let mut tasks = Tasks::on(runtime.handle().clone());
+        if cfg!(debug_assertions) {
+            tasks = tasks.with_turn_watch(TurnWatch::new(log_long_turn));
+        }
+        Ok(Pool { tasks, runtime })
     }
 
     /// One thread, whose blocks are measured.
@@ -43,6 +47,10 @@ impl Pool {
         let runtime = build(&mut builder)?;
         Ok(Pool { tasks: Tasks::on_watched(runtime.handle().clone(), blocks), runtime })
     }
+}
+
+fn log_long_turn(turn: Turn) {
+    log_limited!(info, turn.origin, "a data thread has computed without a pause for {turn}");
 }
 
 fn builder(name: &str, workers: usize, blocking: usize) -> Builder {

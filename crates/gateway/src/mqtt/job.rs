@@ -5,13 +5,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures::FutureExt;
-use tokio::task::JoinHandle;
+use millrace_host::TaskHandle;
 use tokio::time::{Instant, sleep_until};
 
 /// Yields the task's result, or `None` if the task has panicked. Dropping it aborts the task.
-pub struct Job<T>(pub JoinHandle<T>);
+pub struct Job<T>(pub TaskHandle<T>);
 
-impl<T> Future for Job<T> {
+impl<T: 'static> Future for Job<T> {
     type Output = Option<T>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {

@@ -22,7 +22,7 @@ fn moved(location: &str) -> &'static str {
 async fn play(
     tls: Option<Tls>,
     script: Vec<Vec<&'static str>>,
-) -> (HttpClient, JoinHandle<String>) {
+) -> (HttpClient, tokio::task::JoinHandle<String>) {
     let mut listener = host().network.listen("127.0.0.1", 0).await.unwrap();
     let scheme = if tls.is_some() { "https" } else { "http" };
     let url = format!("{scheme}://{}/keys?token=hidden", listener.local_address().unwrap());

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use millrace_client::{BrokerNode, Connection, TopicPartition};
 use millrace_host::Budget;
+use millrace_host::TaskHandle;
 use millrace_model::{ErrorCode, Timestamp, Uuid};
 use millrace_protocol::batch::restored::MIRROR_ACKS;
 use millrace_protocol::messages::fetch_request::FetchRequest;
 use millrace_protocol::messages::fetch_response::FetchResponse;
 use millrace_tools::mirror_notes::State;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout, timeout_at};
 
 use super::cursor::{Cursor, Delivery};
@@ -35,7 +35,7 @@ pub struct Seat {
 struct Append {
     /// The partitions by their names at the source.
     keys: Vec<TopicPartition>,
-    outcomes: JoinHandle<Result<Vec<Result<()>>>>,
+    outcomes: TaskHandle<Result<Vec<Result<()>>>>,
 }
 
 #[derive(Default)]

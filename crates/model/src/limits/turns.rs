@@ -5,9 +5,16 @@ use std::time::Duration;
 /// A connection that has spent this long on beginning requests lets other tasks run.
 pub const CONNECTION_TURN: Duration = Duration::from_millis(1);
 
+/// A debug build and the simulation report a task that computes for longer without a pause. Both are
+/// slower than a release.
+pub const REPORTED_TURN: Duration = Duration::from_millis(10);
+
 /// Checking or reading so many bytes of plain batches takes about one turn. More work in one
 /// piece goes to a blocking thread.
 pub const TURN_BYTES: usize = 2 * 1024 * 1024;
+
+/// A connection lets other tasks run when it has sent so many bytes of an answer. With TLS that takes about one turn.
+pub const SEND_TURN_BYTES: usize = 512 * 1024;
 
 /// Blocking threads that check produced batches at once, for each data thread. By default that is
 /// one for each core. Each may hold a decompressed batch.
