@@ -17,7 +17,7 @@ pub mod users;
 
 use std::collections::BTreeMap;
 
-use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, TopicId};
+use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, TopicId, map_of};
 use millrace_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
 };
@@ -167,7 +167,7 @@ impl ClusterClient {
         }
         let answer = self.call(&request).await?;
         let by_name = answer.responses.iter().map(|topic| (topic.name.as_deref(), topic));
-        let by_name = BTreeMap::from_iter(by_name);
+        let by_name = map_of(by_name);
         let results = names.iter().map(|name| {
             let topic = by_name.get(&Some(name.as_str())).ok_or_else(topic_missing_in_response)?;
             ClientError::check(topic.error_code, topic.error_message.clone())
@@ -258,7 +258,7 @@ impl ClusterClient {
     ) -> Result<BTreeMap<String, BTreeMap<String, String>>, ClientError> {
         let differing = |entries: &[ConfigEntry]| {
             let kept = entries.iter().filter(|entry| entry.config_source != DEFAULT_CONFIG_SOURCE);
-            BTreeMap::from_iter(kept.map(|entry| (entry.name.clone(), value_of(entry))))
+            map_of(kept.map(|entry| (entry.name.clone(), value_of(entry))))
         };
         let mut derived = Derived::default();
         let settings = self.read_topic_configs(names, None).await?.into_iter();

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use millrace_host::{Budget, Host, Mutex};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, TopicId};
 use millrace_protocol::Message;
@@ -229,14 +230,19 @@ impl ClusterClient {
     }
 
     /// A connection to this address, an existing one if it still lives.
-    pub async fn connect(&self, node: &BrokerNode) -> Result<Connection, ClientError> {
-        let existing = self.cache().connections.get(node).cloned();
-        if let Some(connection) = existing.filter(|connection| !connection.is_broken()) {
-            return Ok(connection);
-        }
-        let connection = self.open_dedicated(node).await?;
-        self.cache().connections.insert(node.clone(), connection.clone());
-        Ok(connection)
+    pub fn connect<'a>(
+        &'a self,
+        node: &'a BrokerNode,
+    ) -> BoxFuture<'a, Result<Connection, ClientError>> {
+        Box::pin(async move {
+            let existing = self.cache().connections.get(node).cloned();
+            if let Some(connection) = existing.filter(|connection| !connection.is_broken()) {
+                return Ok(connection);
+            }
+            let connection = self.open_dedicated(node).await?;
+            self.cache().connections.insert(node.clone(), connection.clone());
+            Ok(connection)
+        })
     }
 
     /// A connection for one caller alone. Answers come in the order of the requests, so a slow request on
@@ -249,21 +255,23 @@ impl ClusterClient {
     }
 
     /// A connection for one caller alone, whose answers wait for room in `answer_memory`.
-    pub async fn open_within(
-        &self,
-        node: &BrokerNode,
+    pub fn open_within<'a>(
+        &'a self,
+        node: &'a BrokerNode,
         answer_memory: Option<Arc<Budget>>,
-    ) -> Result<Connection, ClientError> {
-        let state = &self.0;
-        let dialer = Dialer {
-            answer_memory,
-            host: state.host.clone(),
-            host_name: node.host.clone(),
-            port: node.port,
-            client_id: state.client_id.clone(),
-            security: state.security.clone(),
-        };
-        Connection::open(dialer, &state.waits, state.limit).await
+    ) -> BoxFuture<'a, Result<Connection, ClientError>> {
+        Box::pin(async move {
+            let state = &self.0;
+            let dialer = Dialer {
+                answer_memory,
+                host: state.host.clone(),
+                host_name: node.host.clone(),
+                port: node.port,
+                client_id: state.client_id.clone(),
+                security: state.security.clone(),
+            };
+            Connection::open(dialer, &state.waits, state.limit).await
+        })
     }
 
     /// A connection to this broker.
@@ -279,19 +287,21 @@ impl ClusterClient {
     }
 
     /// A connection to any broker that answers: those in the metadata first, then the bootstrap list.
-    pub async fn any_broker(&self) -> Result<Connection, ClientError> {
-        if !self.0.waits_for_brokers.load(Ordering::Relaxed) {
-            return self.connect_to_any().await;
-        }
-        let policy =
-            RetryPolicy { pause: RECONNECT_BACKOFF, ..self.retry_policy("the connection") };
-        match self.retry_with(&policy, || self.connect_to_any()).await {
-            Err(error) if error.is_retriable() => {
-                let doing = format!("waiting for a broker: {error}");
-                Err(ClientError::Timeout { limit_ms: self.0.limit.as_millis(), doing })
+    pub fn any_broker(&self) -> BoxFuture<'_, Result<Connection, ClientError>> {
+        Box::pin(async move {
+            if !self.0.waits_for_brokers.load(Ordering::Relaxed) {
+                return self.connect_to_any().await;
             }
-            outcome => outcome,
-        }
+            let policy =
+                RetryPolicy { pause: RECONNECT_BACKOFF, ..self.retry_policy("the connection") };
+            match self.retry_with(&policy, || self.connect_to_any()).await {
+                Err(error) if error.is_retriable() => {
+                    let doing = format!("waiting for a broker: {error}");
+                    Err(ClientError::Timeout { limit_ms: self.0.limit.as_millis(), doing })
+                }
+                outcome => outcome,
+            }
+        })
     }
 
     async fn connect_to_any(&self) -> Result<Connection, ClientError> {
@@ -316,19 +326,21 @@ impl ClusterClient {
     }
 
     /// Any broker, or the controller if the brokers do not forward requests of this API.
-    async fn broker_for(&self, api_key: i16) -> Result<Connection, ClientError> {
-        let connection = self.any_broker().await?;
-        if !ApiKey::try_from(api_key).is_ok_and(|api| connection.leaves_to_controller(api)) {
-            return Ok(connection);
-        }
-        let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-        let answer = Box::pin(connection.call(&request, self.0.limit)).await;
-        if answer.is_err() {
-            Box::pin(connection.check_missing_login()).await?;
-        }
-        self.update_cache(&answer?);
-        let id = self.controller().ok_or_else(|| ClientError::of(ErrorCode::NotController))?;
-        self.broker(id).await
+    fn broker_for(&self, api_key: i16) -> BoxFuture<'_, Result<Connection, ClientError>> {
+        Box::pin(async move {
+            let connection = self.any_broker().await?;
+            if !ApiKey::try_from(api_key).is_ok_and(|api| connection.leaves_to_controller(api)) {
+                return Ok(connection);
+            }
+            let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+            let answer = connection.call(&request, self.0.limit).await;
+            if answer.is_err() {
+                connection.check_missing_login().await?;
+            }
+            self.update_cache(&answer?);
+            let id = self.controller().ok_or_else(|| ClientError::of(ErrorCode::NotController))?;
+            self.broker(id).await
+        })
     }
 
     /// Asks any broker, and another one if the first does not answer.
@@ -373,13 +385,15 @@ impl ClusterClient {
     }
 
     /// Sends the caller's Metadata request, and keeps the response as the client's metadata.
-    pub async fn refresh_by(
-        &self,
-        request: &MetadataRequest,
-    ) -> Result<MetadataResponse, ClientError> {
-        let answer = self.call(request).await?;
-        self.update_cache(&answer);
-        Ok(answer)
+    pub fn refresh_by<'a>(
+        &'a self,
+        request: &'a MetadataRequest,
+    ) -> BoxFuture<'a, Result<MetadataResponse, ClientError>> {
+        Box::pin(async move {
+            let answer = self.call(request).await?;
+            self.update_cache(&answer);
+            Ok(answer)
+        })
     }
 
     fn update_cache(&self, answer: &MetadataResponse) {

@@ -1,4 +1,7 @@
 //! One connection to one broker: requests go out in order, answers come back in order.
+//!
+//! A function that is generic or `async` is compiled again in each crate that calls it. So the steps that all
+//! calls share are plain functions that return boxed futures, here and in [`crate::ClusterClient`].
 
 mod dial;
 mod frames;
@@ -16,12 +19,14 @@ use bytes::{Buf, Bytes};
 use futures::future::{BoxFuture, FutureExt};
 use millrace_host::{BoxStream, Mutex};
 use millrace_protocol::api::ApiKey;
+use millrace_protocol::messages::metadata_request::MetadataRequest;
+use millrace_protocol::messages::metadata_response::MetadataResponse;
 use millrace_protocol::{Decode, Message};
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub(crate) use self::dial::Dialer;
-use self::frames::{api_of, decode, encode, encode_with_room, read_frame_within, write_frame};
+use self::frames::{RequestBody, api_of, decode, encode, read_frame_within, write_frame};
 use self::login::{Exchange, LOGIN_CORRELATION_ID, Session};
 pub use self::requests::KafkaRequest;
 use crate::ClientError;
@@ -74,12 +79,17 @@ const LOOK_UP_LIMIT: Duration = Duration::from_secs(12);
 
 /// A request that is on its way.
 pub(crate) struct PendingResponse<A> {
+    frame: PendingFrame,
+    answer: PhantomData<fn() -> A>,
+}
+
+/// The part of a [`PendingResponse`] that is the same for all APIs, and so is compiled once.
+struct PendingFrame {
     connection: Connection,
     receiver: oneshot::Receiver<Bytes>,
     api: ApiKey,
     version: i16,
     may_create_topics: bool,
-    answer: PhantomData<fn() -> A>,
 }
 
 impl Connection {
@@ -144,12 +154,14 @@ impl Connection {
 
     /// Fails if the connection broke because the listener demands a login. Such a listener answers
     /// ApiVersions and closes at the next request, without a reason.
-    pub(crate) async fn check_missing_login(&self) -> Result<(), ClientError> {
-        let state = self.state();
-        if state.dialer.security.sasl().is_some() || state.in_flight().was_answered {
-            return Ok(());
-        }
-        Box::pin(login::check_not_required(&state.dialer)).await
+    pub(crate) fn check_missing_login(&self) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let state = self.state();
+            if state.dialer.security.sasl().is_some() || state.in_flight().was_answered {
+                return Ok(());
+            }
+            login::check_not_required(&state.dialer).await
+        })
     }
 
     /// Ends the connection; calls that wait for answers fail.
@@ -159,8 +171,18 @@ impl Connection {
 
     /// The newest version of a request that both sides know, but none above `max_version`.
     pub fn version_of<R: Message>(&self, max_version: i16) -> Result<i16, ClientError> {
-        let (low, high) = R::VERSIONS;
-        let common = self.versions().get(&R::API_KEY).and_then(|(theirs_low, theirs_high)| {
+        self.common_version(R::API_KEY, R::NAME, R::VERSIONS, max_version)
+    }
+
+    fn common_version(
+        &self,
+        api_key: i16,
+        name: &'static str,
+        own_versions: (i16, i16),
+        max_version: i16,
+    ) -> Result<i16, ClientError> {
+        let (low, high) = own_versions;
+        let common = self.versions().get(&api_key).and_then(|(theirs_low, theirs_high)| {
             let version = high.min(*theirs_high).min(max_version);
             (version >= low.max(*theirs_low)).then_some(version)
         });
@@ -168,20 +190,20 @@ impl Connection {
             if self.serves(ApiKey::DescribeQuorum) && !self.serves(ApiKey::Metadata) {
                 return ClientError::ControllerPort { address: self.address().to_owned() };
             }
-            match ApiKey::try_from(R::API_KEY) {
+            match ApiKey::try_from(api_key) {
                 Ok(api) if api.is_extension() => ClientError::NeedsMillrace { api: api.name() },
-                _ => ClientError::NoCommonVersion { api: R::NAME },
+                _ => ClientError::NoCommonVersion { api: name },
             }
         })
     }
 
     /// Sends a request in the newest common version and waits for the answer at most `limit`.
-    pub async fn call<R: KafkaRequest>(
+    pub fn call<R: KafkaRequest>(
         &self,
         request: &R,
         limit: Duration,
-    ) -> Result<R::Response, ClientError> {
-        self.call_up_to_version(request, i16::MAX, limit).await
+    ) -> impl Future<Output = Result<R::Response, ClientError>> {
+        self.call_up_to_version(request, i16::MAX, limit)
     }
 
     /// Like [`Connection::call`], in no version above `max_version`.
@@ -194,23 +216,21 @@ impl Connection {
         if !self.serves(api_of::<R>())
             && let Some(substitute) = request.as_metadata()
         {
-            let answer = self.call_own_api(&substitute.request, i16::MAX, limit).await?;
-            return Ok((substitute.translate)(answer));
+            return self.call_substitute(substitute.request, limit).await.map(substitute.translate);
         }
-        self.call_own_api(request, max_version, limit).await
-    }
-
-    async fn call_own_api<R: KafkaRequest>(
-        &self,
-        request: &R,
-        max_version: i16,
-        limit: Duration,
-    ) -> Result<R::Response, ClientError> {
-        let pending = self.send(request, max_version)?;
-        let version = pending.version;
-        let mut answer = pending.receive(limit).await?;
+        let PendingResponse { frame, .. } = self.send(request, max_version)?;
+        let PendingFrame { api, version, .. } = frame;
+        let mut answer = decode(&frame.receive(limit).await?, api, version)?;
         request.modernize(&mut answer, version);
         Ok(answer)
+    }
+
+    fn call_substitute(
+        &self,
+        request: MetadataRequest,
+        limit: Duration,
+    ) -> BoxFuture<'_, Result<MetadataResponse, ClientError>> {
+        Box::pin(async move { self.call(&request, limit).await })
     }
 
     /// Puts a request, in no version above `max_version`, behind those already on their way; nothing
@@ -223,24 +243,28 @@ impl Connection {
         let version = self.version_of::<R>(max_version)?;
         let older = request.in_older_form(version);
         let request = older.as_ref().unwrap_or(request);
+        let body = RequestBody::of(request, version, request.room());
+        let frame = self.send_body(&body, request.may_create_topics())?;
+        Ok(PendingResponse { frame, answer: PhantomData })
+    }
+
+    fn send_body(
+        &self,
+        body: &RequestBody<'_>,
+        may_create_topics: bool,
+    ) -> Result<PendingFrame, ClientError> {
         let (sender, receiver) = oneshot::channel();
         let mut in_flight = self.state().in_flight();
         let correlation_id = in_flight.next_correlation_id;
         let client_id = &self.state().dialer.client_id;
-        let frame = encode_with_room(request, version, correlation_id, client_id, request.room())?;
+        let frame = body.framed(correlation_id, client_id)?;
         in_flight.next_correlation_id = correlation_id.wrapping_add(1) & i32::MAX;
         let open = in_flight.open.as_mut().ok_or_else(|| self.connection_lost())?;
         open.callers.push_back((correlation_id, sender));
         // If the writer has ended, the connection is about to be marked as broken.
         let _ = open.outgoing.send(OutgoingFrame { frame, written: None });
-        Ok(PendingResponse {
-            connection: self.clone(),
-            receiver,
-            api: api_of::<R>(),
-            version,
-            may_create_topics: request.may_create_topics(),
-            answer: PhantomData,
-        })
+        let RequestBody { api, version, .. } = *body;
+        Ok(PendingFrame { connection: self.clone(), receiver, api, version, may_create_topics })
     }
 
     /// Queues a request that gets no answer (Produce with acks=0); the future ends when it is
@@ -272,6 +296,13 @@ impl Connection {
 impl<A: for<'a> Decode<'a>> PendingResponse<A> {
     /// Waits for the answer at most `limit`.
     pub(crate) async fn receive(self, limit: Duration) -> Result<A, ClientError> {
+        let PendingFrame { api, version, .. } = self.frame;
+        decode(&self.frame.receive(limit).await?, api, version)
+    }
+}
+
+impl PendingFrame {
+    fn receive(self, limit: Duration) -> BoxFuture<'static, Result<Bytes, ClientError>> {
         let api = self.api.name();
         let address = self.connection.address();
         let mut doing = format!("waiting for the answer to {api} from {address}");
@@ -280,11 +311,11 @@ impl<A: for<'a> Decode<'a>> PendingResponse<A> {
         } else if self.may_create_topics {
             doing += "; a new topic needs a majority of the controllers";
         }
-        let receiver = self.receiver;
-        let frame = with_timeout(&self.connection.state().waits, limit, doing, async {
-            receiver.await.map_err(|_| self.connection.connection_lost())
-        });
-        decode(&frame.await?, self.api, self.version)
+        let PendingFrame { connection, receiver, .. } = self;
+        Box::pin(async move {
+            let answered = async { receiver.await.map_err(|_| connection.connection_lost()) };
+            with_timeout(&connection.state().waits, limit, doing, answered).await
+        })
     }
 }
 

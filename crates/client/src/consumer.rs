@@ -16,7 +16,7 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use millrace_model::limits::MAX_FETCH_PARTITIONS;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
-use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId};
+use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId, map_of};
 use millrace_protocol::batch;
 use millrace_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use tokio::time::Instant;
@@ -243,7 +243,7 @@ impl Consumer {
             StartPosition::At(_) | StartPosition::Since(_) => return BTreeMap::new(),
         };
         let found = self.cluster.list_offsets(partitions, time, self.options.read_committed).await;
-        found.into_iter().map(|(partition, (offset, _))| (partition, offset)).collect()
+        map_of(found.into_iter().map(|(partition, (offset, _))| (partition, offset)))
     }
 
     /// Stops reading these partitions, which must be sorted, and drops what was fetched of them.

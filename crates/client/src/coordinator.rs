@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use futures::future::BoxFuture;
 use millrace_model::BrokerId;
 use millrace_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 
@@ -53,11 +54,14 @@ impl ClusterClient {
         self.call_by_key(Key::Transaction(id), request, max_version, code).await
     }
 
-    async fn wait_for_coordinator(
-        &self,
-        key: Key<'_>,
-    ) -> Result<(BrokerNode, Connection), ClientError> {
-        self.retry_with(&self.retry_policy(&key.to_string()), || self.find_coordinator(key)).await
+    fn wait_for_coordinator<'a>(
+        &'a self,
+        key: Key<'a>,
+    ) -> BoxFuture<'a, Result<(BrokerNode, Connection), ClientError>> {
+        Box::pin(async move {
+            self.retry_with(&self.retry_policy(&key.to_string()), || self.find_coordinator(key))
+                .await
+        })
     }
 
     async fn find_coordinator(

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use millrace_model::topic_names::GROUP_OFFSETS;
-use millrace_model::{ErrorCode, LeaderEpoch, Offset};
+use millrace_model::{ErrorCode, LeaderEpoch, Offset, map_of};
 use millrace_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use millrace_protocol::messages::consumer_group_describe_response as described;
 use millrace_protocol::messages::consumer_protocol_assignment::ConsumerProtocolAssignment;
@@ -177,7 +177,7 @@ impl ClusterClient {
             let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
             let leaders =
                 partitions.map(|partition| (partition.partition_index, partition.leader_id));
-            Ok::<_, ClientError>(BTreeMap::from_iter(leaders))
+            Ok::<_, ClientError>(map_of(leaders))
         };
         let before = coordinators().await?;
         let listed = self.list_groups(&[], &[]).await?;

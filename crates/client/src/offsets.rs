@@ -7,7 +7,7 @@ use futures::future::join_all;
 use millrace_model::special_timestamps::{
     EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST_TIERED, MAX_TIMESTAMP,
 };
-use millrace_model::{BrokerId, ErrorCode, Offset, Timestamp};
+use millrace_model::{BrokerId, ErrorCode, Offset, Timestamp, set_of};
 use millrace_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
@@ -76,7 +76,7 @@ impl ClusterClient {
     ) -> BTreeMap<TopicPartition, (Offset, Timestamp)> {
         let deadline = self.host().clock.now() + LEADER_CHANGE_DELAY;
         let mut found = BTreeMap::new();
-        let mut open = BTreeSet::from_iter(partitions);
+        let mut open = set_of(partitions);
         loop {
             let calls = by_leader(self, &mut open, timestamp).into_iter().map(
                 |(leader, topics)| async move {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
-use millrace_model::{BrokerId, ErrorCode, Offset, TopicId};
+use millrace_model::{BrokerId, ErrorCode, Offset, TopicId, set_of};
 use millrace_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use millrace_protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
 use tokio::time::Instant;
@@ -178,7 +178,7 @@ impl ShareConsumer {
     pub async fn commit(&mut self) {
         while !self.pending.is_empty() || self.busy.values().any(|confirms| *confirms) {
             let leaders = self.pending.keys().map(|partition| self.holder(*partition));
-            for leader in BTreeSet::from_iter(leaders) {
+            for leader in set_of(leaders) {
                 self.start(leader, Request::Acknowledge);
             }
             let Some(answer) = self.in_flight.next().await else { return };
@@ -274,7 +274,7 @@ impl ShareConsumer {
             }
         }
         let holders = self.pending.keys().map(|partition| self.holder(*partition));
-        let mut others = BTreeSet::from_iter(holders.chain(self.idle.keys().copied()));
+        let mut others = set_of(holders.chain(self.idle.keys().copied()));
         others.retain(|broker| !by_leader.contains_key(broker));
         others.into_iter().for_each(|broker| self.start(broker, Request::Close));
         for (leader, partitions) in by_leader {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_model::{ErrorCode, LeaderEpoch, Offset};
+use millrace_model::{ErrorCode, LeaderEpoch, Offset, map_of};
 use millrace_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
     AlterShareGroupOffsetsRequestTopic,
@@ -145,7 +145,7 @@ impl ShareGroup {
         let members = group.members.iter().map(|member| {
             let topics = member.assignment.topic_partitions.iter();
             let topics = topics.map(|topic| (topic.topic_name.clone(), topic.partitions.clone()));
-            let assignment = BTreeMap::from_iter(topics);
+            let assignment = map_of(topics);
             GroupMember {
                 id: member.member_id.clone(),
                 host: member.client_host.clone(),

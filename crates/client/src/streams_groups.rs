@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, map_of};
 use millrace_protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use millrace_protocol::messages::streams_group_describe_response::{
     Assignment, DescribedGroup, Subtopology,
@@ -76,7 +76,7 @@ impl StreamsGroup {
     /// partitions than its subtopology has tasks.
     pub fn partitions_of(&self, assignment: &Assignment) -> BTreeMap<String, Vec<i32>> {
         let active = assignment.active_tasks.iter();
-        let active = BTreeMap::from_iter(active.map(|ids| (&ids.subtopology_id, &ids.partitions)));
+        let active = map_of(active.map(|ids| (&ids.subtopology_id, &ids.partitions)));
         let mut partitions = BTreeMap::new();
         for each in self.subtopologies() {
             let Some(&indexes) = active.get(&each.subtopology_id) else { continue };

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, map_of, set_of};
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::alter_configs_request as whole;
 use millrace_protocol::messages::describe_configs_request::{
@@ -79,7 +79,7 @@ impl ClusterClient {
             DescribeConfigsRequest { include_synonyms: true, ..shared_configs::request(resources) };
         let answer = Box::pin(self.call_controller(&request)).await.unwrap_or_default();
         let results = shared_configs::results(answer).into_iter();
-        results.filter_map(|(name, configs)| Some((name, configs.ok()?))).collect()
+        map_of(results.filter_map(|(name, configs)| Some((name, configs.ok()?))))
     }
 
     /// Changes settings of topics in one request without retries, and returns the topics for which
@@ -94,7 +94,7 @@ impl ClusterClient {
             IncrementalAlterConfigsRequest { resources: resources.collect(), ..Default::default() };
         let answer = Box::pin(self.call_controller(&request)).await.unwrap_or_default();
         let done = answer.responses.into_iter().filter(|result| result.error_code == 0);
-        done.map(|result| result.resource_name).collect()
+        set_of(done.map(|result| result.resource_name))
     }
 
     /// Changes settings of a resource, all or none. A setting without a value is deleted.

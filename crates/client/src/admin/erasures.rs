@@ -1,11 +1,11 @@
 //! Erasure of keys, by Millrace's own APIs. The keys do not leave this client; an order has hashes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
 use millrace_model::special_timestamps::LATEST;
-use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId, Uuid};
+use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId, Uuid, set_of};
 use millrace_protocol::hash::{erasure_digest, key_fingerprint};
 use millrace_protocol::messages::describe_erasures_request::DescribeErasuresRequest;
 use millrace_protocol::messages::describe_erasures_response::{DescribedErasure, ErasureWait};
@@ -104,7 +104,7 @@ impl ClusterClient {
     ) -> Result<ErasurePlan, ClientError> {
         self.version_of::<EraseKeysRequest>().await?;
         let id = self.host().random.uuid();
-        let keys = BTreeSet::from_iter(keys);
+        let keys = set_of(keys);
         let mut planned = Vec::new();
         for name in topics {
             let policy = RetryPolicy { refresh: Refresh::Topic(name), ..self.retry_policy(name) };

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use futures::future::BoxFuture;
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::describe_cluster_request::DescribeClusterRequest;
@@ -42,26 +43,31 @@ impl ClusterClient {
     }
 
     /// The id and the live nodes of the cluster; on request also the fenced brokers (KIP-1073).
-    pub async fn describe_cluster(
+    pub fn describe_cluster(
         &self,
         include_fenced_brokers: bool,
-    ) -> Result<ClusterDescription, ClientError> {
-        let endpoint_type = if self.is_at_controllers().await? { CONTROLLERS } else { BROKERS };
-        let request =
-            DescribeClusterRequest { endpoint_type, include_fenced_brokers, ..Default::default() };
-        let answer = self.call(&request).await?;
-        ClientError::check(answer.error_code, answer.error_message)?;
-        let fenced = answer.brokers.iter().filter(|node| node.is_fenced);
-        let fenced = fenced.map(|node| BrokerId(node.broker_id)).collect();
-        let mut nodes = Vec::from_iter(answer.brokers.into_iter().map(|node| BrokerNode {
-            id: BrokerId(node.broker_id),
-            host: node.host,
-            port: u16::try_from(node.port).unwrap_or(0),
-            rack: node.rack,
-        }));
-        nodes.sort();
-        let controller = BrokerId(answer.controller_id);
-        Ok(ClusterDescription { id: answer.cluster_id, nodes, fenced, controller })
+    ) -> BoxFuture<'_, Result<ClusterDescription, ClientError>> {
+        Box::pin(async move {
+            let endpoint_type = if self.is_at_controllers().await? { CONTROLLERS } else { BROKERS };
+            let request = DescribeClusterRequest {
+                endpoint_type,
+                include_fenced_brokers,
+                ..Default::default()
+            };
+            let answer = self.call(&request).await?;
+            ClientError::check(answer.error_code, answer.error_message)?;
+            let fenced = answer.brokers.iter().filter(|node| node.is_fenced);
+            let fenced = fenced.map(|node| BrokerId(node.broker_id)).collect();
+            let mut nodes = Vec::from_iter(answer.brokers.into_iter().map(|node| BrokerNode {
+                id: BrokerId(node.broker_id),
+                host: node.host,
+                port: u16::try_from(node.port).unwrap_or(0),
+                rack: node.rack,
+            }));
+            nodes.sort();
+            let controller = BrokerId(answer.controller_id);
+            Ok(ClusterDescription { id: answer.cluster_id, nodes, fenced, controller })
+        })
     }
 
     /// The ids of the live nodes.
@@ -115,12 +121,15 @@ impl ClusterClient {
         if !self.is_at_controllers().await? {
             return self.call(request).await;
         }
-        let active = self.retry("the active controller", || async {
+        self.active_controller().await?.call(request, self.request_timeout()).await
+    }
+
+    fn active_controller(&self) -> BoxFuture<'_, Result<Connection, ClientError>> {
+        Box::pin(self.retry("the active controller", || async {
             let cluster = self.describe_cluster(false).await?;
             let active = cluster.nodes.iter().find(|node| node.id == cluster.controller);
             self.connect(active.ok_or_else(|| ClientError::of(ErrorCode::NotController))?).await
-        });
-        active.await?.call(request, self.request_timeout()).await
+        }))
     }
 
     /// Asks one node; [`ErrorCode::BrokerNotAvailable`] if it is not among the live nodes.

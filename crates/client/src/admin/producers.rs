@@ -1,8 +1,8 @@
 //! Producers and their transactions, listed and ended by an operator (KIP-664).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use millrace_model::{BrokerId, ErrorCode, ProducerEpoch, ProducerId};
+use millrace_model::{BrokerId, ErrorCode, ProducerEpoch, ProducerId, set_of};
 use millrace_protocol::messages::describe_producers_request::{
     DescribeProducersRequest, TopicRequest,
 };
@@ -133,7 +133,7 @@ impl ClusterClient {
         &self,
         partitions: &[TopicPartition],
     ) -> Result<BTreeMap<BrokerId, Vec<TopicPartition>>, ClientError> {
-        let topics = BTreeSet::from_iter(partitions.iter().map(|(topic, _)| topic.as_str()));
+        let topics = set_of(partitions.iter().map(|(topic, _)| topic.as_str()));
         self.refresh(Some(&Vec::from_iter(topics)), false).await?;
         let mut groups: BTreeMap<BrokerId, Vec<TopicPartition>> = BTreeMap::new();
         for (topic, index) in partitions {

@@ -1,5 +1,6 @@
 //! Requests and answers as frames on a stream.
 
+use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 
@@ -22,32 +23,60 @@ pub(super) fn encode<R: Message>(
     correlation_id: i32,
     client_id: &str,
 ) -> Result<Bytes, ClientError> {
-    encode_with_room(request, version, correlation_id, client_id, 0)
+    RequestBody::of(request, version, 0).framed(correlation_id, client_id)
 }
 
-/// Like [`encode`], with room for a body of `room` bytes, since a buffer that grows is copied.
-pub(super) fn encode_with_room<R: Message>(
-    request: &R,
-    version: i16,
-    correlation_id: i32,
-    client_id: &str,
+/// A request of any API, in one version.
+pub(super) struct RequestBody<'a> {
+    pub(super) api: ApiKey,
+    pub(super) version: i16,
+    name: &'static str,
+    /// Bytes to reserve, since a buffer that grows is copied.
     room: usize,
-) -> Result<Bytes, ClientError> {
-    let codec = |error| ClientError::Codec(format!("{} version {version}: {error}", R::NAME));
-    let mut writer =
-        start_request(api_of::<R>(), version, correlation_id, Some(client_id)).map_err(codec)?;
-    if room > 0 {
-        let header = writer.into_bytes();
-        writer = Writer::framed(header.len() + room);
-        writer.put(&header[size_of::<i32>()..]);
+    request: &'a dyn EncodedRequest,
+}
+
+trait EncodedRequest {
+    fn write(&self, writer: &mut Writer, version: i16) -> Result<(), EncodeError>;
+}
+
+impl<R: Message> EncodedRequest for R {
+    fn write(&self, writer: &mut Writer, version: i16) -> Result<(), EncodeError> {
+        self.encode(writer, version)
     }
-    request.encode(&mut writer, version).map_err(|error| match error {
-        EncodeError::FieldNotInVersion { field, .. } => {
-            ClientError::too_old(format!("{field} in a {}", R::NAME))
+}
+
+impl RequestBody<'_> {
+    pub(super) fn of<R: Message>(request: &R, version: i16, room: usize) -> RequestBody<'_> {
+        RequestBody { api: api_of::<R>(), version, name: R::NAME, room, request }
+    }
+
+    pub(super) fn framed(
+        &self,
+        correlation_id: i32,
+        client_id: &str,
+    ) -> Result<Bytes, ClientError> {
+        let RequestBody { api, version, name, room, request } = *self;
+        let codec = |error| codec_error(name, version, &error);
+        let mut writer =
+            start_request(api, version, correlation_id, Some(client_id)).map_err(codec)?;
+        if room > 0 {
+            let header = writer.into_bytes();
+            writer = Writer::framed(header.len() + room);
+            writer.put(&header[size_of::<i32>()..]);
         }
-        error => codec(error),
-    })?;
-    Ok(writer.into_bytes())
+        request.write(&mut writer, version).map_err(|error| match error {
+            EncodeError::FieldNotInVersion { field, .. } => {
+                ClientError::too_old(format!("{field} in a {name}"))
+            }
+            error => codec(error),
+        })?;
+        Ok(writer.into_bytes())
+    }
+}
+
+fn codec_error(message: &str, version: i16, error: &dyn Display) -> ClientError {
+    ClientError::Codec(format!("{message} version {version}: {error}"))
 }
 
 pub(super) fn decode<A: for<'a> Decode<'a>>(
@@ -55,7 +84,7 @@ pub(super) fn decode<A: for<'a> Decode<'a>>(
     api: ApiKey,
     version: i16,
 ) -> Result<A, ClientError> {
-    let codec = |error| ClientError::Codec(format!("{} version {version}: {error}", A::NAME));
+    let codec = |error| codec_error(A::NAME, version, &error);
     let mut reader = Reader::of_frame(frame);
     decode_response_header(&mut reader, api, version).map_err(codec)?;
     A::decode(&mut reader, version).map_err(codec)

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use millrace_model::Offset;
 use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
+use millrace_model::{Offset, set_of};
 use millrace_protocol::batch::{self, BatchError, ControlType, RawBatch};
 use millrace_protocol::messages::fetch_response::AbortedTransaction;
 
@@ -22,7 +22,7 @@ pub struct Visible {
 /// Leaves out control batches, those of `aborted` transactions, and a last batch that is cut off.
 pub fn select(batches: &[u8], aborted: &[AbortedTransaction]) -> Result<Visible, BatchError> {
     let ahead: BTreeSet<_> =
-        aborted.iter().map(|a| (Offset(a.first_offset), a.producer_id)).collect();
+        set_of(aborted.iter().map(|a| (Offset(a.first_offset), a.producer_id)));
     let mut ahead = ahead.into_iter().peekable();
     let mut aborting = BTreeSet::new();
     let mut visible = Visible { runs: Vec::new(), next_offset: Offset::ZERO };

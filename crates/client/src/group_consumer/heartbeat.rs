@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millrace_model::{ErrorCode, TopicId, Uuid};
+use millrace_model::{ErrorCode, TopicId, Uuid, map_of};
 use millrace_protocol::messages::consumer_group_heartbeat_request::{
     ConsumerGroupHeartbeatRequest, TopicPartitions,
 };
@@ -117,7 +117,7 @@ impl GroupConsumer {
         let cluster = &self.cluster;
         let topics = &self.options.topics;
         let with_id = |name: &String| Some((cluster.cached_topic(name)?.id, name.clone()));
-        let known = BTreeMap::from_iter(topics.iter().filter_map(with_id));
+        let known = map_of(topics.iter().filter_map(with_id));
         if ids.iter().all(|id| known.contains_key(id)) {
             return Ok(known);
         }

@@ -5,7 +5,7 @@ mod lease;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use millrace_model::{BrokerId, ErrorCode, Offset, TopicId};
+use millrace_model::{BrokerId, ErrorCode, Offset, TopicId, set_of};
 use millrace_protocol::batch::{self, RecordCursor, Step};
 use millrace_protocol::messages::share_acknowledge_request::{
     self as acknowledge, AcknowledgePartition, AcknowledgeTopic, ShareAcknowledgeRequest,
@@ -136,7 +136,7 @@ impl Session {
         wanted: BTreeSet<i32>,
         mut runs: BTreeMap<i32, Vec<Run>>,
     ) -> Result<Response, ClientError> {
-        let named = BTreeSet::from_iter(wanted.iter().chain(runs.keys()).copied());
+        let named = set_of(wanted.iter().chain(runs.keys()).copied());
         let forgotten = &(&self.partitions | &named) - &wanted;
         let partitions = named.into_iter().map(|partition_index| {
             let batches = runs.remove(&partition_index).into_iter().flatten();
