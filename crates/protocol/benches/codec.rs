@@ -107,6 +107,7 @@ fn validate_batch(c: &mut Criterion) {
         partition: &"topic-0",
         max_message_bytes: 1 << 20,
         max_record_bytes: usize::MAX,
+        max_unpacked_bytes: usize::MAX,
         compacted: false,
         timestamp_type: TimestampType::CreateTime,
         timestamp_before_max_ms: i64::MAX,

@@ -87,6 +87,7 @@ pub fn produced(input: &[u8]) {
         partition: &"topic-0",
         max_message_bytes: LIMIT,
         max_record_bytes: usize::MAX,
+        max_unpacked_bytes: usize::MAX,
         compacted: bytes.len().is_multiple_of(2),
         timestamp_type: TimestampType::CreateTime,
         timestamp_before_max_ms: i64::MAX,

@@ -202,6 +202,7 @@ fn a_validated_batch_is_unpacked_piece_by_piece() {
             partition: &"topic-0",
             max_message_bytes: batch.len(),
             max_record_bytes: usize::MAX,
+            max_unpacked_bytes: usize::MAX,
             compacted: false,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: i64::MAX,

@@ -59,6 +59,7 @@ fn validate(batch: BytesMut, timestamp_type: TimestampType) -> Result<(), ErrorC
         partition: &"topic-0",
         max_message_bytes: 1 << 20,
         max_record_bytes: usize::MAX,
+        max_unpacked_bytes: usize::MAX,
         compacted: false,
         timestamp_type,
         timestamp_before_max_ms: i64::MAX,

@@ -17,6 +17,7 @@ fn rules() -> Rules<'static> {
         partition: &"topic-0",
         max_message_bytes: 1024,
         max_record_bytes: usize::MAX,
+        max_unpacked_bytes: usize::MAX,
         compacted: false,
         timestamp_type: TimestampType::CreateTime,
         timestamp_before_max_ms: i64::MAX,

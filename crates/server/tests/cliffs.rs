@@ -61,7 +61,8 @@ async fn a_consumer_that_is_behind_does_not_wait_for_its_min_bytes() {
     let mut limited = fetch(500_000);
     limited.topics[0].partitions[0].partition_max_bytes = 500_000;
     assert_eq!(fetched(&mut wire, &limited).await[0].len(), 1);
-    // From the disk, a read ends with its segment.
+    // A read ends with its segment, from memory as from the disk.
+    assert_eq!(fetched(&mut wire, &fetch(10_000_000)).await[0].len(), 2);
     let node = node.restart().await;
     assert_eq!(fetched(&mut node.connect().await, &fetch(10_000_000)).await[0].len(), 2);
 }
@@ -112,6 +113,29 @@ async fn a_long_check_holds_up_only_its_own_connection() {
         assert_eq!(written(&mut wire, sent).await, expected);
     }
     assert_eq!(fetched(&mut wire, &fetch(1)).await, [[Compression::Gzip; 3]]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_small_batch_that_unpacks_to_much_is_a_long_check() {
+    let node = TestNode::start("").await;
+    let mut wire = node.connect().await;
+    create(&mut wire, "t", 1).await;
+    produce_to(&mut wire, 0, 10).await;
+    let checks = &node.broker.node().broker().batch_checks;
+    let all_threads = checks.acquire_many(checks.available_permits() as u32).await;
+    let [large, small] = [10_000_000, 10_000].map(|bytes| {
+        let mut batch = BatchBuilder::compressed(Compression::Zstd);
+        batch.push(Timestamp(1_000), None, Some(&vec![7; bytes]), &[]);
+        batch.build().unwrap().to_vec()
+    });
+    let waiting = wire.send(9, &write_of(0, &large)).await;
+    let mut other = node.connect().await;
+    for offset in 1..=5 {
+        let sent = other.send(9, &write_of(0, &small)).await;
+        assert_eq!(written(&mut other, sent).await, (0, offset));
+    }
+    drop(all_threads);
+    assert_eq!(written(&mut wire, waiting).await, (0, 6));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -370,7 +370,8 @@ impl Log {
     /// Plans a read that begins with the batch that holds `from` and contains no offset at or above
     /// `upper`. It returns whole batches of at most `max_bytes` in all. With `at_least_one` the
     /// first batch may be larger. The plan holds batches that are in memory; its methods read the
-    /// others from disk. The plan ends before offsets that are known to be damaged.
+    /// others from disk. Either way it ends with its segment, as in Kafka. It also ends before offsets
+    /// that are known to be damaged.
     pub fn read(
         &self,
         from: Offset,
@@ -398,7 +399,12 @@ impl Log {
             return Ok(ReadPlan::empty());
         }
         if state.tail.start().is_some_and(|start| start <= from) {
-            let parts = state.tail.read(from, upper, max_bytes, at_least_one);
+            let next = state.segments.get(state.floor(from) + 1).map(|next| next.base);
+            let read_to = |end| state.tail.read(from, end, max_bytes, at_least_one);
+            // The rest of a compacted segment may be empty.
+            let in_segment = next.map(|next| read_to(upper.min(next)));
+            let parts =
+                in_segment.filter(|parts| !parts.is_empty()).unwrap_or_else(|| read_to(upper));
             let generation = state.generation;
             let erasing = self.pending_erasures();
             drop(state);

@@ -46,6 +46,8 @@ pub struct Rules<'a> {
     pub max_message_bytes: usize,
     /// The largest record, decompressed and without its length field.
     pub max_record_bytes: usize,
+    /// The most bytes that compressed records may unpack to, if that is less than their size allows anyway.
+    pub max_unpacked_bytes: usize,
     /// Whether `cleanup.policy` has `compact`: every record needs a key.
     pub compacted: bool,
     /// `message.timestamp.type`.

@@ -2,8 +2,8 @@
 //!
 //! Batches are appended when the request starts, so the requests of a connection append in order.
 //! Their responses then wait for durability concurrently. Batches are not copied: each partition's
-//! part of the frame goes to its log. Large and compressed batches are checked on another thread
-//! first, and only those are copied (`long_checks`).
+//! part of the frame goes to its log. Large and compressed batches are checked first, on another thread
+//! if that takes long. Only those are copied (`long_checks`).
 //!
 //! - 3: transactional ids (KIP-98); 5: log start offset; 7: zstd allowed (KIP-110);
 //! - 8: errors of single records and a message (KIP-467); 9: flexible;
@@ -67,7 +67,13 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
     let throttle_time_ms = context.meter.produced(request.frame.len());
     let mut produce = ProduceBatches::split(request, context.api_version)?;
     let deadline = context.node.host.clock.now() + timeout_from_ms(produce.timeout_ms);
-    let blockers = append_blockers::find_blockers(&context, &mut produce);
+    let mut blockers = append_blockers::find_blockers(&context, &mut produce);
+    if blockers.is_empty()
+        && !restore::is_meant(produce.acks)
+        && !long_checks::unpack_within_turn(&context, &mut produce)
+    {
+        blockers.push(AppendBlocker::LongCheck);
+    }
     let start = move |context, produce| {
         append(context, produce, correlation_id, throttle_time_ms, deadline)
     };
@@ -76,6 +82,7 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
     }
     let held = append_blockers::hold_replicas(&context, &produce);
     let wakes = blockers.iter().any(|blocker| matches!(blocker, AppendBlocker::NotLeading(_)));
+    let is_long = blockers.iter().any(|blocker| matches!(blocker, AppendBlocker::LongCheck));
     let blocked = if wakes { PipelinedRequest::Waking } else { PipelinedRequest::Blocked };
     Ok(blocked(Box::pin(async move {
         let _held = held;
@@ -99,7 +106,7 @@ pub fn begin(context: Context, request: RequestFrame) -> Result<PipelinedRequest
             schemas::check_all(&context, &mut produce, deadline).await;
         }
         transaction::join(&context, &mut produce).await;
-        if may_take_long {
+        if is_long || (may_take_long && !long_checks::fits_into_turn(&context, &mut produce)) {
             produce = long_checks::check(&context, produce).await;
         }
         Ok(start(context, produce))

@@ -38,11 +38,25 @@ impl Log {
         batch: UnvalidatedBatch,
         now: Timestamp,
     ) -> Result<ValidBatch, AppendError> {
+        self.validate_within(batch, now, usize::MAX)
+    }
+
+    /// Like [`Log::validate`], but gives up before it unpacks more than `max_unpacked_bytes`.
+    ///
+    /// # Errors
+    /// With [`AppendError::Refused`], also for a valid batch that is larger.
+    pub fn validate_within(
+        &self,
+        batch: UnvalidatedBatch,
+        now: Timestamp,
+        max_unpacked_bytes: usize,
+    ) -> Result<ValidBatch, AppendError> {
         let settings = self.settings();
         let rules = Rules {
             partition: &fmt::from_fn(|f| write!(f, "{}-{}", self.topic, self.id.index)),
             max_message_bytes: settings.max_message_bytes,
             max_record_bytes: recompress::max_record_bytes(batch.header(), &settings),
+            max_unpacked_bytes,
             compacted: settings.compact || settings.is_compacted_elsewhere,
             timestamp_type: settings.timestamp_type,
             timestamp_before_max_ms: settings.timestamp_before_max_ms,

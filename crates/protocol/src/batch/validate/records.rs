@@ -20,7 +20,7 @@ pub(super) fn check_records(
     rules: &Rules<'_>,
 ) -> Result<Timestamp, Refusal> {
     let body = &batch[HEADER_BYTES..];
-    let limit = output_limit(body.len());
+    let limit = output_limit(body.len()).min(rules.max_unpacked_bytes);
     let each = rules.max_record_bytes;
     let codec = header.compression().map_err(|error| refuse_corrupt(error.into(), rules))?;
     let mut check = RecordsCheck::new(header, rules);

@@ -1,13 +1,17 @@
 //! Checks and compresses the batches of a request on a blocking thread, if that takes longer than a turn.
 //!
+//! No header tells what a batch unpacks to. So small compressed batches are tried on the connection's thread, which
+//! gives up at the work of a turn.
+//!
 //! The request blocks its connection meanwhile, so the order of appends stays. The check works on a copy,
 //! since a batch that was sent again is compared as its producer wrote it.
 
 use std::sync::Arc;
 
-use millrace_host::Reservation;
+use bytes::BytesMut;
+use millrace_host::{Budget, Reservation};
 use millrace_model::limits::TURN_BYTES;
-use millrace_model::{Operation, PartitionId, ResourceKind};
+use millrace_model::{Operation, PartitionId, ResourceKind, Timestamp};
 use millrace_protocol::batch::{BatchHeader, Origin, UnvalidatedBatch};
 use millrace_protocol::compression::Compression;
 use millrace_storage::Log;
@@ -68,18 +72,75 @@ fn codec_of(log: &Log) -> Option<Compression> {
     log.settings().compression.map(|wanted| wanted.codec)
 }
 
-/// Returns the request with its batches checked, or as it is if the checks fit into a turn.
-pub async fn check(context: &Context, mut produce: ProduceBatches) -> ProduceBatches {
-    let logs = logs_of(context, &produce, |_| true);
+fn writable_logs(context: &Context, produce: &ProduceBatches) -> Vec<Option<Arc<Log>>> {
+    logs_of(context, produce, |topic| !context.lacks(Operation::Write, ResourceKind::Topic, topic))
+}
+
+/// The bytes of a compressed batch, and 0 for any other.
+fn compressed_bytes(batch: &[u8]) -> usize {
+    let codec = BatchHeader::parse(batch).ok().and_then(|header| header.compression().ok());
+    if codec.is_some_and(|codec| codec != Compression::None) { batch.len() } else { 0 }
+}
+
+/// `None` if the bytes are not one batch.
+fn check_copy(
+    log: &Log,
+    batch: &BytesMut,
+    origin: Origin,
+    now: Timestamp,
+    max_unpacked_bytes: usize,
+    memory: &Arc<Budget>,
+) -> Option<Box<CheckedBatch>> {
+    let copy = UnvalidatedBatch::of(batch.clone(), origin).ok()?;
+    let settings = log.settings();
+    let result = log.validate_within(copy, now, max_unpacked_bytes);
+    let mut held = Reservation::empty(memory);
+    held.grow_to(result.as_ref().map_or(0, |batch| batch.header().size));
+    Some(Box::new(CheckedBatch { settings, result, _held: held }))
+}
+
+/// Checks the compressed batches here, each within its share of a turn. False if one is larger or
+/// invalid; only a check without that limit tells which.
+pub fn unpack_within_turn(context: &Context, produce: &mut ProduceBatches) -> bool {
+    let partitions = produce.topics.iter().flat_map(|topic| &topic.partitions);
+    let sizes = partitions.map(|sent| compressed_bytes(&sent.batches)).filter(|bytes| *bytes > 0);
+    let count = sizes.clone().count();
+    let total: usize = sizes.sum();
+    if count == 0 {
+        return true;
+    }
+    let logs = writable_logs(context, produce);
+    let origin = Origin::Client { produce_version: context.api_version };
+    let now = context.node.host.clock.wall();
+    let partitions = produce.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+    for (sent, log) in partitions.zip(logs) {
+        let bytes = compressed_bytes(&sent.batches);
+        let Some(log) = log.filter(|_| bytes > 0) else { continue };
+        // One half of the turn goes by size, and the other in equal parts.
+        let share = (TURN_BYTES / total * bytes + TURN_BYTES / count) / 2;
+        let checked =
+            check_copy(&log, &sent.batches, origin, now, share, &context.account.requests);
+        if checked.as_ref().is_some_and(|checked| checked.result.is_err()) {
+            return false;
+        }
+        sent.checked = checked;
+    }
+    true
+}
+
+/// Whether the checks of the request fit into a turn. Its compressed batches are checked then.
+pub fn fits_into_turn(context: &Context, produce: &mut ProduceBatches) -> bool {
+    let logs = logs_of(context, produce, |_| true);
     let partitions = produce.topics.iter().flat_map(|topic| &topic.partitions).zip(&logs);
     let work = partitions
         .filter_map(|(sent, log)| Some(work_for(&sent.batches, codec_of(log.as_ref()?))))
         .fold(0, usize::saturating_add);
-    if work <= TURN_BYTES {
-        return produce;
-    }
-    let may_write = |topic: &str| !context.lacks(Operation::Write, ResourceKind::Topic, topic);
-    let logs = logs_of(context, &produce, may_write);
+    work <= TURN_BYTES && unpack_within_turn(context, produce)
+}
+
+/// Returns the request with all its batches checked on a blocking thread.
+pub async fn check(context: &Context, mut produce: ProduceBatches) -> ProduceBatches {
+    let logs = writable_logs(context, &produce);
     let permit = context.node.broker().batch_checks.clone().acquire_owned().await;
     let origin = Origin::Client { produce_version: context.api_version };
     let clock = context.node.host.clock.clone();
@@ -91,12 +152,7 @@ pub async fn check(context: &Context, mut produce: ProduceBatches) -> ProduceBat
         let partitions = produce.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         for (sent, log) in partitions.zip(logs) {
             sent.checked = log.and_then(|log| {
-                let copy = UnvalidatedBatch::of(sent.batches.clone(), origin).ok()?;
-                let settings = log.settings();
-                let result = log.validate(copy, clock.wall());
-                let mut held = Reservation::empty(&memory);
-                held.grow_to(result.as_ref().map_or(0, |batch| batch.header().size));
-                Some(Box::new(CheckedBatch { settings, result, _held: held }))
+                check_copy(&log, &sent.batches, origin, clock.wall(), usize::MAX, &memory)
             });
         }
         meter.worked_since(began);

@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use millrace_host::BoxStream;
 use millrace_model::limits::{
-    MAX_SOCKET_SLICES, OWN_BYTES, RECORDS_HOLD_LIMIT, STALLED_ANSWER_BYTES, UNCOUNTED_ANSWER_WAIT,
+    MAX_SOCKET_SLICES, OWN_BYTES, RECORDS_HOLD_LIMIT, SEND_TURN_BYTES, STALLED_ANSWER_BYTES,
+    UNCOUNTED_ANSWER_WAIT,
 };
 use millrace_tier::limits::COLD_STALL_LIMIT;
 use tokio::io::AsyncWriteExt;
@@ -80,15 +81,16 @@ pub async fn write_counted(
     let bytes: usize = plain.map(ResponseSegment::len).sum();
     let held = (bytes > OWN_BYTES).then(|| limits.waiting_memory.admit(bytes));
     if let Some(None) = held {
-        let writing =
-            Box::pin(timeout(UNCOUNTED_ANSWER_WAIT, write_segments(stream, segments, limits)));
+        // In one turn, since the work of other tasks must not count as the client's time.
+        let writing = write_segments(stream, segments, limits, usize::MAX);
+        let writing = Box::pin(timeout(UNCOUNTED_ANSWER_WAIT, writing));
         return Ok(writing.await.map_err(|_| RequestError::NoRoom)??);
     }
-    Ok(write_segments(stream, segments, limits).await?)
+    Ok(write_segments(stream, segments, limits, SEND_TURN_BYTES).await?)
 }
 
-/// Writes all of `segments`. If the client stalls or memory is short, the memory of unsent records
-/// is released.
+/// Writes all of `segments`, and lets other tasks run after each `turn_bytes`. If the client stalls or
+/// memory is short, the memory of unsent records is released.
 ///
 /// # Errors
 /// `TimedOut` if the client takes nothing for `connections.max.idle.ms`, as in Kafka. For records of a
@@ -97,6 +99,7 @@ async fn write_segments(
     stream: &mut BoxStream,
     mut segments: VecDeque<ResponseSegment>,
     limits: &ConnectionLimits,
+    turn_bytes: usize,
 ) -> io::Result<()> {
     let mut max_idle = limits.max_idle.unwrap_or(Duration::MAX);
     let is_cold = segments.iter().any(ResponseSegment::is_cold);
@@ -107,6 +110,7 @@ async fn write_segments(
     let mut interval = hold_limit;
     let mut idle = Duration::ZERO;
     let mut has_progress = false;
+    let mut left_in_turn = turn_bytes;
     let mut next_check = pin!(sleep(interval));
     loop {
         while segments.front().is_some_and(ResponseSegment::is_empty) {
@@ -123,10 +127,17 @@ async fn write_segments(
             Some(ResponseSegment::Pieces(pieces)) => pieces.load().await?,
             Some(_) => {}
         }
+        // A socket does not fill while its client reads quickly.
+        if left_in_turn == 0 {
+            tokio::task::yield_now().await;
+            left_in_turn = turn_bytes;
+        }
         tokio::select! {
             biased;
-            written = write_some(stream, &segments) => {
-                advance(&mut segments, written?);
+            written = write_some(stream, &segments, left_in_turn) => {
+                let written = written?;
+                advance(&mut segments, written);
+                left_in_turn -= written;
                 has_progress = true;
                 if interval > hold_limit {
                     next_check.set(sleep(interval));
@@ -149,30 +160,36 @@ async fn write_segments(
     }
 }
 
-/// Writes what the socket takes at once, up to the first records that are not in memory.
-async fn write_some(
+/// Writes what the socket takes at once: at most `max_bytes`, and up to the first records that are not in memory.
+async fn write_some<'a>(
     stream: &mut BoxStream,
-    segments: &VecDeque<ResponseSegment>,
+    segments: &'a VecDeque<ResponseSegment>,
+    mut max_bytes: usize,
 ) -> io::Result<usize> {
     let mut slices = [IoSlice::new(&[]); MAX_SOCKET_SLICES];
     let mut count = 0;
+    let mut slice_of = |bytes: &'a [u8]| {
+        let taken = bytes.len().min(max_bytes);
+        max_bytes -= taken;
+        IoSlice::new(&bytes[..taken])
+    };
     for segment in segments {
         if count == MAX_SOCKET_SLICES {
             break;
         }
         match segment {
             ResponseSegment::Bytes(bytes) => {
-                slices[count] = IoSlice::new(bytes);
+                slices[count] = slice_of(bytes);
                 count += 1;
             }
             ResponseSegment::Pieces(pieces) => {
-                slices[count] = IoSlice::new(pieces.held());
+                slices[count] = slice_of(pieces.held());
                 count += 1;
                 break;
             }
             ResponseSegment::Records(records) => {
                 for (slice, held) in slices[count..].iter_mut().zip(records.slices()) {
-                    *slice = IoSlice::new(held);
+                    *slice = slice_of(held);
                     count += 1;
                 }
                 if !records.is_complete() {
@@ -226,15 +243,16 @@ async fn release(
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
     use millrace_host::network::RealNetwork;
     use millrace_host::{Budget, Clock, Network, Reservation, Tasks};
+    use tokio::io::AsyncReadExt;
 
     use super::super::held_files::HeldFiles;
     use super::*;
 
-    #[tokio::test]
-    async fn a_client_that_takes_no_cold_records_is_disconnected_and_their_memory_is_freed() {
-        let limits = ConnectionLimits {
+    fn limits() -> ConnectionLimits {
+        ConnectionLimits {
             max_frame_bytes: 100,
             max_idle: None,
             clock: Clock::real(),
@@ -245,7 +263,37 @@ mod tests {
             evicted: tokio_util::sync::CancellationToken::new(),
             reading: std::sync::Arc::default(),
             tasks: Tasks::simulated(Duration::ZERO),
-        };
+        }
+    }
+
+    #[tokio::test]
+    async fn other_tasks_run_while_a_quick_client_takes_a_long_answer() {
+        let mut listener = RealNetwork.listen("127.0.0.1", 0).await.unwrap();
+        let port = listener.local_address().unwrap().port();
+        let mut stream = RealNetwork.connect("127.0.0.1", port).await.unwrap();
+        let mut client = listener.accept().await.unwrap();
+        let answer = ResponseSegment::Bytes(vec![0; 16 * SEND_TURN_BYTES].into());
+        let limits = limits();
+        let mut writing =
+            pin!(write_segments(&mut stream, [answer].into(), &limits, SEND_TURN_BYTES));
+        let mut buffer = vec![0; 16 * SEND_TURN_BYTES];
+        let mut received = 0;
+        let mut turns = 0;
+        // Each poll is a turn, and the socket is empty before it.
+        while futures::poll!(&mut writing).is_pending() {
+            turns += 1;
+            tokio::task::yield_now().await;
+            while let Some(read) = client.read(&mut buffer).now_or_never() {
+                received += read.unwrap();
+            }
+            assert!(received <= turns * SEND_TURN_BYTES, "{received} bytes in {turns} turns");
+        }
+        assert!(turns >= 15);
+    }
+
+    #[tokio::test]
+    async fn a_client_that_takes_no_cold_records_is_disconnected_and_their_memory_is_freed() {
+        let limits = limits();
         let cold_memory = Budget::new(1 << 20);
         let [reservation, share] = [&limits.records_memory, &cold_memory].map(|memory| {
             let mut reservation = Reservation::empty(memory);
@@ -259,8 +307,12 @@ mod tests {
         let mut stream = RealNetwork.connect("127.0.0.1", port).await.unwrap();
         tokio::time::pause();
         let began = limits.clock.now();
-        let written =
-            write_segments(&mut stream, [ResponseSegment::Records(records)].into(), &limits);
+        let written = write_segments(
+            &mut stream,
+            [ResponseSegment::Records(records)].into(),
+            &limits,
+            SEND_TURN_BYTES,
+        );
         assert_eq!(written.await.unwrap_err().kind(), io::ErrorKind::TimedOut);
         let waited = limits.clock.now() - began;
         assert!((COLD_STALL_LIMIT..COLD_STALL_LIMIT * 2).contains(&waited), "{waited:?}");
