@@ -10,7 +10,8 @@
 //!
 //! **A replica wakes only if its row cannot answer.** **The pointer is read after the local start**,
 //! so it covers all that local retention has deleted meanwhile; only `ColdPart` and `Replica::read` read both.
-//! **No record leaves a tier without the filter of open erasures.**
+//! **No record leaves a tier without the filter of open erasures.** A search by time returns no record. So it
+//! may name the offset of an erased one until the tier is rewritten.
 
 mod broker;
 mod error;

@@ -127,7 +127,7 @@ impl Partitions {
 
     /// Begins to wake the first dormant replicas in which `reader` has records to search, so that they
     /// share a sync. Returns the place of the first one that is left asleep.
-    pub fn wake_needed(
+    fn wake_needed(
         &self,
         ids: impl IntoIterator<Item = PartitionId>,
         reader: Reader,

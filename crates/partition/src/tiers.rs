@@ -19,7 +19,7 @@ use std::time::Duration;
 use millrace_config::{Settings, broker};
 use millrace_host::{Backoff, Clock, Mutex, Tasks};
 use millrace_metadata::{Image, tier_prefix};
-use millrace_model::{PartitionId, Tier};
+use millrace_model::{PartitionId, Tier, set_of};
 use millrace_tier::limits::{MAX_RENEWAL, MIN_RENEWAL};
 use millrace_tier::{Object, Remote, TierRef, key_tag};
 use tokio::sync::Notify;
@@ -124,7 +124,7 @@ pub(crate) fn with_pointer(image: &Image, id: PartitionId, pointer: Tier) -> Opt
 /// Those of the master keys `ids` that seal a manifest of the cluster. It visits all tiered partitions.
 pub fn master_keys_in_use(image: &Image, ids: &[String]) -> Vec<String> {
     let partitions = image.tiered_topics().flat_map(|(topic, _)| image.partitions_of(topic));
-    let tags = BTreeSet::from_iter(partitions.filter_map(|(id, _)| Some(image.tier(id)?.key)));
+    let tags = set_of(partitions.filter_map(|(id, _)| Some(image.tier(id)?.key)));
     ids.iter().filter(|id| tags.contains(&key_tag(id))).cloned().collect()
 }
 

@@ -74,6 +74,7 @@ async fn only_records_wake_a_replica() {
     let mut wire = node.connect().await;
     assert_eq!(list_offset(&mut wire, EARLIEST).await, 0);
     assert_eq!(list_offset(&mut wire, LATEST).await, 1);
+    assert_eq!(list_offset(&mut wire, 1_001).await, -1);
     let sent = send_fetch(&mut wire, 1, 10).await;
     assert_eq!(fetched_bytes(&mut wire, sent).await, 0);
     let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
@@ -85,8 +86,10 @@ async fn only_records_wake_a_replica() {
     let sent = send_fetch(&mut wire, 0, 60_000).await;
     assert_eq!(fetched_bytes(&mut wire, sent).await, size);
     until_dormant(&node, 2).await;
-    assert_eq!(list_offset(&mut wire, 500).await, 0);
-    until_dormant(&node, 2).await;
+    for timestamp in [500, 1_000] {
+        assert_eq!(list_offset(&mut wire, timestamp).await, 0);
+        until_dormant(&node, 2).await;
+    }
     let sent = send_fetch(&mut wire, 1, 60_000).await;
     produce_to(&mut node.connect().await, 0, 100).await;
     assert_eq!(fetched_bytes(&mut wire, sent).await, size);

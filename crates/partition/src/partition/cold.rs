@@ -54,8 +54,13 @@ impl<'a> Partition<'a> {
 
     /// The tier before `log`. Ask the log first: this covers all that local retention has deleted since.
     pub(super) fn cold_part(&self, log: &Log) -> Option<ColdPart<'a>> {
+        self.all.tiers.as_ref()?;
+        self.cold_part_before(log.bounds().log_start)
+    }
+
+    /// The tier before a local start that was read earlier.
+    pub(super) fn cold_part_before(&self, local_start: Offset) -> Option<ColdPart<'a>> {
         let tiers = self.all.tiers.as_ref()?;
-        let local_start = log.bounds().log_start;
         Some(ColdPart { tiers, pointer: self.pointer()?, local_start })
     }
 

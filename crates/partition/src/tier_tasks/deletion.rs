@@ -1,13 +1,13 @@
 //! Deletes garbage, lists prefixes for orphans (TIER-11), and empties removed tiers (TIER-12). The
 //! store's health keeps the failures, and the next round repeats what has failed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
 use millrace_config::broker;
 use millrace_metadata::decide::TierChange;
-use millrace_model::PartitionId;
+use millrace_model::{PartitionId, set_of};
 use millrace_tier::limits::MAX_DELETIONS_OF_A_ROUND;
 use millrace_tier::{TierError, object_key};
 use tokio::time::Instant;
@@ -84,7 +84,7 @@ pub(super) async fn empty_removed_tiers(node: Arc<LocalBroker>, tiers: Arc<Tiers
     let mut removals: BTreeMap<String, Removal> = BTreeMap::new();
     loop {
         let image = node.image();
-        let removed = BTreeSet::from_iter(image.removed_tiers().map(str::to_owned));
+        let removed = set_of(image.removed_tiers().map(str::to_owned));
         let home = image.tier_home().unwrap_or_default().to_owned();
         removals.retain(|prefix, _| removed.contains(prefix));
         drop(image);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use millrace_metadata::Image;
 use millrace_metadata::decide::TierChange;
+use millrace_model::set_of;
 use millrace_tier::home_for;
 use millrace_tier::limits::MAX_PROPOSED_HOMES;
 
@@ -53,7 +54,7 @@ async fn propose(node: &LocalBroker, tiers: &Tiers) -> Option<(String, BTreeSet<
         let _ = tokio::time::timeout(tiers.times.pause(attempts), recorded).await;
         attempts = attempts.saturating_add(1);
     };
-    let mut strays = BTreeSet::from_iter(own_homes(node, &image));
+    let mut strays = set_of(own_homes(node, &image));
     strays.extend(proposed);
     let home = image.tier_home()?.to_owned();
     strays.remove(&home);

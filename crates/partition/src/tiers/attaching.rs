@@ -8,7 +8,7 @@ use millrace_config::rules::TableRules;
 use millrace_metadata::decide::{StoredTopic, TierChange, TopicDefaults, create_topics};
 use millrace_metadata::{Image, Refusal};
 use millrace_model::{
-    ErrorCode, LeaderEpoch, PartitionId, Planted, StoreClaim, Tier, TierId, TopicId, Uuid,
+    ErrorCode, LeaderEpoch, PartitionId, Planted, StoreClaim, Tier, TierId, TopicId, Uuid, set_of,
 };
 use millrace_protocol::messages::manage_store_request::ManageStoreRequest;
 use millrace_protocol::messages::manage_store_response::{
@@ -55,7 +55,7 @@ fn facts_of(manifest: &Manifest) -> TopicFacts {
 /// The folders of the tiers that the cluster has, or is deleting.
 fn folders_in_use(image: &Image) -> BTreeSet<String> {
     let live = image.tiered_topics().filter_map(|(topic, _)| image.tier_prefix(topic));
-    live.chain(image.removed_tiers().map(str::to_owned)).collect()
+    set_of(live.chain(image.removed_tiers().map(str::to_owned)))
 }
 
 impl StoreOrder {
@@ -172,7 +172,7 @@ impl StoreOrder {
         let prefix = format!("{}/{folder}/", self.request.home);
         let names = self.tiers.remote.store().folders(&prefix).await?;
         let numbers = names.iter().filter_map(|name| name.parse().ok()).filter(|index| *index >= 0);
-        Ok(BTreeSet::from_iter(numbers).into_iter().collect())
+        Ok(set_of(numbers).into_iter().collect())
     }
 
     /// `None` if the partition has no object.

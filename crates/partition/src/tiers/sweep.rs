@@ -7,7 +7,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use millrace_config::broker;
 use millrace_host::log_limited;
-use millrace_model::{LeaderEpoch, PartitionId};
+use millrace_model::{LeaderEpoch, PartitionId, set_of};
 use millrace_objects::Listing;
 use millrace_tier::core::garbage::{self, Findings};
 use millrace_tier::limits::{MAX_DELETIONS_OF_A_ROUND, MAX_GARBAGE};
@@ -28,7 +28,7 @@ struct Judged {
 /// The objects that lie directly below `prefix`, and have names that brokers write.
 pub(super) fn objects_in(listing: &Listing, prefix: &str) -> BTreeSet<Object> {
     let names = listing.keys().filter_map(|key| key.strip_prefix(prefix));
-    names.filter(|name| !name.contains('/')).filter_map(parse_key).collect()
+    set_of(names.filter(|name| !name.contains('/')).filter_map(parse_key))
 }
 
 /// How many whole segments were uploaded after the manifest of `tier`. A new leadership would delete them.

@@ -112,12 +112,12 @@ fn wake_searched(context: &Context, request: &ListOffsetsRequest, grants: &Grant
     let image = context.node.image();
     let topics = request.topics.iter().filter(|topic| grants.allows(&topic.name));
     let asked = topics.flat_map(|topic| topic.partitions.iter().map(move |asked| (topic, asked)));
-    let searched = asked.filter(|(_, asked)| query_for(asked.timestamp).is_some());
-    let ids = searched.filter_map(|(topic, asked)| {
+    let searches = asked.filter_map(|(topic, asked)| {
+        let query = query_for(asked.timestamp)?;
         let topic = image.topic_named(&topic.name)?.id;
-        Some(PartitionId { topic, index: asked.partition_index })
+        Some((PartitionId { topic, index: asked.partition_index }, query))
     });
-    context.node.broker().partitions.wake_needed(ids, Reader::OF_ANY_REPLICA);
+    context.node.broker().partitions.wake_for_searches(searches);
 }
 
 /// The search for a timestamp whose answer depends on the timestamps of records.

@@ -154,7 +154,8 @@ impl Log {
         })
     }
 
-    fn largest_timestamp(&self) -> Result<Option<(Timestamp, Offset)>, StorageError> {
+    /// The largest timestamp of all batches, and the last offset of its batch; may wait for the disk.
+    pub(crate) fn largest_timestamp(&self) -> Result<Option<(Timestamp, Offset)>, StorageError> {
         let mut largest: Option<(Timestamp, Offset)> = None;
         self.find_in_segments::<()>(|segment| {
             if let Some(found) = self.proven_max_timestamp(segment)?

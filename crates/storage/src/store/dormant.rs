@@ -27,6 +27,8 @@ pub struct DormantLog {
     pub first_epoch: LeaderEpoch,
     /// The epoch of the last record; `NONE` if the log has no record.
     pub last_epoch: LeaderEpoch,
+    /// No record has a later timestamp. It is the largest of all timestamps if the store does not know.
+    pub newest: Timestamp,
     /// Bytes of all batches.
     pub size_bytes: u64,
     /// Whether a closed segment was not uploaded when the log fell asleep.
@@ -58,6 +60,7 @@ impl DormantLog {
             log_end: row.log_end,
             first_epoch: row.first_epoch,
             last_epoch: row.last_epoch,
+            newest: row.newest,
             size_bytes: row.size_bytes,
             has_backlog: row.is_dirty,
         }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use millrace_model::limits::MAX_SEGMENTS_READ_FOR_SLEEP;
 use millrace_model::{Offset, Timestamp};
 
 use super::{Store, StoreInner};
@@ -146,8 +147,9 @@ impl StoreInner {
         });
         drop(state);
         let is_empty = size_bytes == 0 && mark.segments == 1;
-        let newest = if is_empty { Ok(NEVER) } else { log.newest_timestamp(&first) };
-        let oldest = newest.map_err(|error| log.handle_read_error(error))?;
+        let oldest = if is_empty { Ok(NEVER) } else { log.newest_timestamp(&first) };
+        let oldest = oldest.map_err(|error| log.handle_read_error(error))?;
+        let newest = if is_empty { Timestamp::NONE } else { newest_of(log, mark) };
         let is_too_large = !is_empty && settings.is_beyond_size(size_bytes - first.size);
         let retention = if is_too_large { Timestamp::NONE } else { settings.expiry_of(oldest) };
         let retention = if settings.may_delete_before(first_end) { retention } else { NEVER };
@@ -159,6 +161,7 @@ impl StoreInner {
             cleaned: cleaned.unwrap_or(Offset(-1)),
             size_bytes,
             oldest,
+            newest,
             due: retention.min(compaction).min(closing),
             first_epoch: epochs.epoch_at(mark.log_start),
             last_epoch: epochs.last(),
@@ -171,4 +174,13 @@ impl StoreInner {
             is_wanted: false,
         })
     }
+}
+
+/// The newest timestamp of a log, or `NEVER` if its segments are too many or damage hides it. A search then
+/// wakes the log.
+fn newest_of(log: &Log, mark: &IdleMark) -> Timestamp {
+    if mark.segments > MAX_SEGMENTS_READ_FOR_SLEEP {
+        return NEVER;
+    }
+    log.largest_timestamp().map_or(NEVER, |found| found.map_or(Timestamp::NONE, |(time, _)| time))
 }

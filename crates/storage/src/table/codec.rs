@@ -8,6 +8,7 @@
 //! behind its length (u8).
 //! A start of the store names itself before its first change. That record has the form of a removal, of partition -1
 //! of a topic whose id is the start's number. So older releases pass over it.
+//! In the same way the newest timestamp of a log follows its row, as a removal of partition -2.
 //!
 //! Each frame of changes is synced before the next is written. So only the last one can be torn.
 
@@ -18,6 +19,7 @@ use millrace_host::frame::{self, Format};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName, Uuid};
 
 use super::{RowState, TableRow};
+use crate::agenda::NEVER;
 
 const FORMAT: Format = Format(*b"MRRT");
 const VERSION: u16 = 1;
@@ -32,6 +34,9 @@ const REMOVAL: u8 = 3;
 
 /// The partition in the record of a start.
 const START_INDEX: i32 = -1;
+
+/// The partition in the record of a newest timestamp.
+const NEWEST_INDEX: i32 = -2;
 
 const IS_AWAKE: u8 = 1;
 const COMPACTS: u8 = 2;
@@ -72,7 +77,8 @@ pub(super) fn head(sealed_bytes: u64) -> Bytes {
 }
 
 pub(super) fn row_bytes(row: &TableRow) -> u64 {
-    (KEY_BYTES + FIELD_BYTES + row.topic.as_str().len()) as u64
+    let newest_bytes = if row.newest == NEVER { 0 } else { KEY_BYTES };
+    (KEY_BYTES + FIELD_BYTES + row.topic.as_str().len() + newest_bytes) as u64
 }
 
 fn put_key(out: &mut Vec<u8>, kind: u8, id: PartitionId) {
@@ -104,6 +110,9 @@ pub(super) fn put_row(out: &mut Vec<u8>, id: PartitionId, row: &TableRow) {
     let name = row.topic.as_str();
     out.put_u8(u8::try_from(name.len()).expect("a topic name has at most 249 bytes"));
     out.put_slice(name.as_bytes());
+    if row.newest != NEVER {
+        put_number(out, NEWEST_INDEX, row.newest.get());
+    }
 }
 
 pub(super) fn put_wake(out: &mut Vec<u8>, id: PartitionId) {
@@ -116,8 +125,17 @@ pub(super) fn put_removal(out: &mut Vec<u8>, id: PartitionId) {
 
 /// Notes that the following records are written in this start of the store.
 pub(super) fn put_run(out: &mut Vec<u8>, run: i64) {
-    let topic = TopicId(Uuid(i128::from(run).to_be_bytes()));
-    put_key(out, REMOVAL, PartitionId { topic, index: START_INDEX });
+    put_number(out, START_INDEX, run);
+}
+
+/// Writes a number as the removal of a partition that cannot exist.
+fn put_number(out: &mut Vec<u8>, index: i32, number: i64) {
+    let topic = TopicId(Uuid(i128::from(number).to_be_bytes()));
+    put_key(out, REMOVAL, PartitionId { topic, index });
+}
+
+fn number_of(id: PartitionId) -> i64 {
+    i128::from_be_bytes(id.topic.0.0) as i64
 }
 
 /// Reads a whole file.
@@ -134,7 +152,13 @@ pub(super) fn decode(file: &[u8]) -> Result<StoredTable, Unreadable> {
     while let Some(mut content) = FORMAT.content_of(&file[at..]) {
         let next = at + frame::HEAD_BYTES + content.len();
         while !content.is_empty() {
-            changes.push(get_change(&mut content).ok_or_else(|| damaged(at))?);
+            let (id, change) = get_change(&mut content).ok_or_else(|| damaged(at))?;
+            match (id.index, changes.last_mut()) {
+                (NEWEST_INDEX, Some((_, Change::Row(row)))) => {
+                    row.newest = Timestamp(number_of(id))
+                }
+                _ => changes.push((id, change)),
+            }
         }
         at = next;
     }
@@ -142,7 +166,7 @@ pub(super) fn decode(file: &[u8]) -> Result<StoredTable, Unreadable> {
         return Err(damaged(at));
     }
     let last_start = changes.iter().rfind(|(id, _)| id.index == START_INDEX);
-    let run = last_start.map_or(0, |(id, _)| i128::from_be_bytes(id.topic.0.0) as i64);
+    let run = last_start.map_or(0, |(id, _)| number_of(*id));
     Ok(StoredTable { rows: replay(changes), length: at as u64, run })
 }
 
@@ -186,6 +210,7 @@ fn get_row(input: &mut &[u8]) -> Option<TableRow> {
         cleaned: Offset(fields.get_i64()),
         size_bytes: fields.get_u64(),
         oldest: Timestamp(fields.get_i64()),
+        newest: NEVER,
         due: Timestamp(fields.get_i64()),
         first_epoch: LeaderEpoch(fields.get_i32()),
         last_epoch: LeaderEpoch(fields.get_i32()),
@@ -215,6 +240,7 @@ mod tests {
             cleaned: Offset(3),
             size_bytes: 4,
             oldest: Timestamp(5),
+            newest: NEVER,
             due: Timestamp(6),
             first_epoch: LeaderEpoch(7),
             last_epoch: LeaderEpoch(8),
@@ -252,7 +278,22 @@ mod tests {
         expected.extend([2, 1, b't']);
         assert_eq!(out, expected);
         assert_eq!(row_bytes(&row()), out.len() as u64);
-        assert_eq!(size_of::<TableRow>(), 88);
+        assert_eq!(size_of::<TableRow>(), 96);
+    }
+
+    #[test]
+    fn the_newest_timestamp_follows_its_row_as_a_removal() {
+        let timed = TableRow { newest: Timestamp(11), ..row() };
+        let mut rows = Vec::new();
+        put_row(&mut rows, id(0), &timed);
+        assert_eq!(rows.len() as u64, row_bytes(&timed));
+        let removal = [&[3][..], &11_i128.to_be_bytes(), &(-2_i32).to_be_bytes()].concat();
+        assert_eq!(rows[row_bytes(&row()) as usize..], removal);
+        put_row(&mut rows, id(1), &timed);
+        // An older release has woken this log, and put it to sleep again.
+        put_row(&mut rows, id(1), &row());
+        let stored = decode(&[head(HEAD_BYTES), frame(&rows)].concat()).unwrap();
+        assert_eq!(stored.rows, [(id(0), timed), (id(1), row())].into());
     }
 
     #[test]

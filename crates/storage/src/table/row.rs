@@ -35,6 +35,8 @@ pub(crate) struct TableRow {
     pub(crate) size_bytes: u64,
     /// The newest timestamp of the oldest segment; `NEVER` if the log is empty.
     pub(crate) oldest: Timestamp,
+    /// No record has a later timestamp; `NEVER` if that is not known, as in a row of an older release.
+    pub(crate) newest: Timestamp,
     /// When retention or compaction needs the log.
     pub(crate) due: Timestamp,
     pub(crate) first_epoch: LeaderEpoch,

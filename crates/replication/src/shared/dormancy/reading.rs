@@ -1,6 +1,6 @@
 //! What a dormant replica answers without waking (REPL-21).
 
-use millrace_model::{BrokerId, LeaderEpoch, Offset, PartitionId, Tier};
+use millrace_model::{BrokerId, LeaderEpoch, Offset, PartitionId, Tier, Timestamp};
 use millrace_storage::Presence;
 
 use super::PlacedReplica;
@@ -15,6 +15,8 @@ pub(super) struct DormantRow {
     pub(super) log: DormantLog,
     /// The epoch of the first record; `NONE` if there is none.
     first_epoch: LeaderEpoch,
+    /// No record has a later timestamp.
+    newest: Timestamp,
     size_bytes: u64,
     /// Whether a closed segment was not uploaded when the log fell asleep.
     has_backlog: bool,
@@ -29,6 +31,7 @@ impl DormantRow {
             last_epoch: LeaderEpoch::NONE,
         },
         first_epoch: LeaderEpoch::NONE,
+        newest: Timestamp::NONE,
         size_bytes: 0,
         has_backlog: false,
     };
@@ -79,6 +82,11 @@ impl DormantReplica {
     /// The offset the next record gets. Everything below is durable, committed and stable.
     pub fn log_end(&self) -> Offset {
         self.row.log.log_end
+    }
+
+    /// Whether the replica's own log may have a record with this timestamp or a later one.
+    pub fn may_reach(&self, timestamp: Timestamp) -> bool {
+        self.row.log.log_start < self.row.log.log_end && timestamp <= self.row.newest
     }
 
     /// The epoch of the last record; `NONE` if there is none.
@@ -159,6 +167,7 @@ impl ReplicationContext {
                 Some(DormantRow {
                     log,
                     first_epoch: row.first_epoch,
+                    newest: row.newest,
                     size_bytes: row.size_bytes,
                     has_backlog: row.has_backlog,
                 })
