@@ -39,7 +39,7 @@ const OUTSIDE_HOST: &[Ban] = &[
 const BEYOND_THE_SEAMS: &[&str] = &["host", "tools", "offline", "backup", "cli", "testkit"];
 
 /// What tells a reader where records lie.
-const PLACES_OF_RECORDS: [&str; 11] = [
+const PLACES_OF_RECORDS: [&str; 12] = [
     "Tier",
     "TierRef",
     "Tiers",
@@ -51,6 +51,7 @@ const PLACES_OF_RECORDS: [&str; 11] = [
     "dormant(",
     "replica.read(",
     "tier_id(",
+    "epoch_end_for_clients(",
 ];
 
 /// The code that reads records for clients.

@@ -2,6 +2,6 @@
 
 mod dead_letters;
 mod members;
-mod offsets;
+pub mod offsets;
 mod records;
 pub mod worker;

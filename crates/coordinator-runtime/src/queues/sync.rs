@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use millrace_coordinator::share_state::{Operation, ShareState};
 use millrace_host::log_limited;
-use millrace_model::{ErrorCode, LeaderEpoch, Planted};
+use millrace_model::{ErrorCode, LeaderEpoch, Offset, Planted};
+use millrace_partition::{Patience, Reader};
 use millrace_queue::Window;
 
 use super::partition::{Live, Loaded, SharePartition};
@@ -51,8 +52,12 @@ impl Queues {
             let results = self.ask_state_shard(&group, &Vec::from_iter(operations)).await;
             let largest = steps.iter().map(WindowRequest::size).max().unwrap_or(0);
             for (step, result) in std::mem::take(&mut steps).into_iter().zip(results) {
-                if result != Err(ErrorCode::CoordinatorNotAvailable) {
-                    partitions.push(step.finish(result));
+                if let Ok(Some(found)) = &result
+                    && step.loads_older_epoch(found)
+                {
+                    self.spawn(self.clone().finish_at_epoch_end(step, found.clone()));
+                } else if result != Err(ErrorCode::CoordinatorNotAvailable) {
+                    partitions.push(step.finish(result, None));
                 } else if step.partition.if_live(|_| ()).is_some() {
                     steps.push(step);
                 }
@@ -74,6 +79,30 @@ impl Queues {
             if let pause @ 1.. = (largest / BYTES_PER_MILLISECOND) as u64 {
                 tokio::time::sleep(Duration::from_millis(pause)).await;
             }
+        }
+    }
+
+    /// Loads a state that an earlier leader epoch has saved. If an unclean election has cut that epoch, the
+    /// state's offsets behind its end belong to other records now.
+    ///
+    /// Only the store may know that end. So this is a task of its own, and no other window waits for it.
+    async fn finish_at_epoch_end(self: Arc<Self>, step: WindowRequest, found: ShareState) {
+        let SharePartition { group, id, .. } = &*step.partition;
+        let records = self.records.get(*id);
+        let mut backoff = RETRIES;
+        while step.partition.with(Live::offsets).is_ok() {
+            match records.epoch_end(Reader::OF_LEADER, found.saved_in, Patience::OneAttempt).await {
+                Ok(end) => {
+                    let end = end.map_or(Offset(i64::MAX), |(_, end)| end);
+                    return self.sync(vec![step.finish(Ok(Some(found)), Some(end))]);
+                }
+                Err(error) if is_overdue(&backoff) => log_limited!(
+                    warn, &**group, group = &**group, %error,
+                    "cannot read from a tier where a share group goes on, so its members wait; check the store"
+                ),
+                Err(_) => {}
+            }
+            backoff.pause().await;
         }
     }
 }
@@ -112,15 +141,26 @@ impl WindowRequest {
         }
     }
 
-    /// Takes the state shard's answer. A refusal ends the partition.
-    fn finish(self, result: Result<Option<ShareState>, ErrorCode>) -> Arc<SharePartition> {
+    fn loads_older_epoch(&self, found: &ShareState) -> bool {
+        let is_older = |live: &mut Live| {
+            live.loaded.is_none() && (LeaderEpoch(0)..live.epoch).contains(&found.saved_in)
+        };
+        self.partition.if_live(is_older) == Some(true)
+    }
+
+    /// Takes the state shard's answer. A refusal ends the partition. A new window keeps nothing from `cut` on.
+    fn finish(
+        self,
+        result: Result<Option<ShareState>, ErrorCode>,
+        cut: Option<Offset>,
+    ) -> Arc<SharePartition> {
         let WindowRequest { partition, operation, version, arrivals } = self;
         // Clients get the error from the partition, which has ended with it.
         let _ = partition.with(|live| {
             match (operation, result, &mut live.loaded) {
                 (Operation::Save(saved), Ok(_), Some(loaded)) => loaded.stored = saved,
                 (_, Ok(Some(found)), None) => {
-                    live.loaded = Some(load(live, found)?);
+                    live.loaded = Some(load(live, found, cut)?);
                     partition.wakeup.notify_one();
                 }
                 (_, Ok(Some(found)), Some(Loaded { stored, .. }))
@@ -151,15 +191,12 @@ impl WindowRequest {
     }
 }
 
-/// The window of a stored state. If an unclean election has cut the log that the state was saved
-/// for, its offsets behind the cut belong to other records now.
-fn load(live: &mut Live, stored: ShareState) -> Result<Loaded, ErrorCode> {
+/// The window of a stored state, without the offsets from `cut` or from the log end on.
+fn load(live: &mut Live, stored: ShareState, cut: Option<Offset>) -> Result<Loaded, ErrorCode> {
     live.offsets()?;
     let mut window = Window::new(&stored.snapshot);
-    if (LeaderEpoch(0)..live.epoch).contains(&stored.saved_in) {
-        let log = live.replica.log();
-        let end = log.epoch_end_for_clients(stored.saved_in).map(|(_, end)| end);
-        window.truncate(end.unwrap_or_else(|| log.bounds().log_end));
+    if let Some(cut) = cut {
+        window.truncate(cut.min(live.replica.log().bounds().log_end));
     }
     Ok(Loaded { window, stored })
 }

@@ -65,7 +65,27 @@ async fn delete_group(queue: &mut Queue) -> ErrorCode {
     code(queue.admin.ask::<_, DeleteGroupsResponse>(2, &request).await.results[0].error_code)
 }
 
-async fn read_state(queue: &mut Queue, leader_epoch: i32) -> PartitionResult {
+pub async fn write_state(
+    queue: &mut Queue,
+    state_epoch: i32,
+    start_offset: i64,
+    state_batches: Vec<write::StateBatch>,
+) -> ErrorCode {
+    let data = write::PartitionData {
+        state_epoch,
+        leader_epoch: -1,
+        start_offset,
+        state_batches,
+        ..Default::default()
+    };
+    let topics = vec![write::WriteStateData::new(queue.topic, vec![data])];
+    let request =
+        write::WriteShareGroupStateRequest { group_id: GROUP.into(), topics, ..Default::default() };
+    let answer: WriteShareGroupStateResponse = queue.admin.ask(1, &request).await;
+    code(answer.results[0].partitions[0].error_code)
+}
+
+pub async fn read_state(queue: &mut Queue, leader_epoch: i32) -> PartitionResult {
     let partitions = vec![read::PartitionData { leader_epoch, ..Default::default() }];
     let topics = vec![read::ReadStateData::new(queue.topic, partitions)];
     let request =
@@ -197,21 +217,7 @@ async fn kafkas_apis_for_the_state_fence_the_leader() {
             delivery_state: 2,
             ..Default::default()
         }];
-        let data = write::PartitionData {
-            state_epoch,
-            leader_epoch: -1,
-            start_offset: 3,
-            state_batches,
-            ..Default::default()
-        };
-        let topics = vec![write::WriteStateData::new(queue.topic, vec![data])];
-        let request = write::WriteShareGroupStateRequest {
-            group_id: GROUP.into(),
-            topics,
-            ..Default::default()
-        };
-        let answer: WriteShareGroupStateResponse = queue.admin.ask(1, &request).await;
-        assert_eq!(code(answer.results[0].partitions[0].error_code), error);
+        assert_eq!(write_state(&mut queue, state_epoch, 3, state_batches).await, error);
     }
     assert_eq!(worker.acknowledge(&[(0, 0, &[ACCEPT])]).await, NotLeaderOrFollower);
     assert_eq!(worker.fetch(9).await, [(3, 3, 1), (7, 8, 1)]);

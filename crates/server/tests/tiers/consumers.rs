@@ -3,6 +3,7 @@
 use tempfile::TempDir;
 
 use super::*;
+use crate::share_groups::offsets::{read_state, write_state};
 use crate::share_groups::worker::{ACCEPT, Queue, REJECT};
 use crate::transaction_coordinator;
 use crate::transactional_log::write;
@@ -107,4 +108,28 @@ async fn a_share_group_begins_in_the_tier_and_copies_a_cold_dead_letter() {
     let batch = batches(records.as_bytes().unwrap()).next().unwrap().unwrap();
     let letters = batch.records(1 << 20).unwrap();
     assert_eq!(letters.iter().next().unwrap().unwrap().value, Some(&[1; 100][..]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_share_group_goes_back_to_the_end_of_an_epoch_that_only_the_tier_has() {
+    let folder = TempDir::new().unwrap();
+    let mut queue = Queue::start(&in_folder(&folder), 1).await;
+    set(&queue.node, &TIERED).await;
+    let now = queue.node.broker.node().host.clock.wall().get();
+    for _ in 0..2 {
+        produce(&mut queue.admin, "t", now).await;
+    }
+    let mut worker = queue.join("a").await;
+    assert_eq!(worker.fetch(3).await, [(0, 2, 1)]);
+    assert_eq!(worker.acknowledge(&[(0, 2, &[ACCEPT])]).await, OK);
+    // As if the group had finished the offsets up to 8, and an unclean election had then cut the log at 6.
+    let state_epoch = read_state(&mut queue, -1).await.state_epoch;
+    assert_eq!(write_state(&mut queue, state_epoch, 9, Vec::new()).await, OK);
+    let mut queue = queue.restart().await;
+    for _ in 0..5 {
+        produce(&mut queue.admin, "t", now).await;
+    }
+    wait_for_local_start(&queue.node, 18).await;
+    assert_eq!(read_state(&mut queue, -1).await.start_offset, 9);
+    assert_eq!(queue.join("b").await.fetch(3).await, [(6, 8, 1)]);
 }
