@@ -250,7 +250,7 @@ impl SegmentVerifier {
         self.gap = (begins > offset).then_some(BatchPosition { offset, position });
         self.close(begins, position);
         if self.passed == position {
-            let shifted = self.offsets.add(&self.log, &self.segment, (position, *header));
+            let shifted = self.offsets.add(&self.log, &self.segment, position, *header);
             self.add_shifted(shifted, begins, position);
         } else {
             self.offsets.resume((position, *header), begins);

@@ -451,7 +451,9 @@ impl<'a> ActiveController<'a> {
         let decisions = std::mem::take(&mut self.proposed);
         if let Ok(Applied { accepted: false, .. }) = outcome {
             // The image had changed. These requests are decided again, before those that came later.
-            decisions.into_iter().rev().for_each(|decision| self.queue.push_front(decision));
+            for (priority, pending) in decisions.into_iter().rev() {
+                self.queue.push_front(priority, pending);
+            }
         } else {
             // This frees the requests, which may be large.
             let version = outcome.map(|applied| applied.version);

@@ -56,7 +56,7 @@ impl Queue {
         self.of(priority).push_back(pending);
     }
 
-    pub(super) fn push_front(&mut self, (priority, pending): Queued) {
+    pub(super) fn push_front(&mut self, priority: Priority, pending: Box<dyn PendingDecision>) {
         self.of(priority).push_front(pending);
     }
 
@@ -121,7 +121,7 @@ impl Round {
                 if let Err(error) = batch.add(&records) {
                     if batch.record_count() > 0 {
                         // The request may fit the next batch, and is decided again for that batch.
-                        self.queue.push_front((priority, pending));
+                        self.queue.push_front(priority, pending);
                         break;
                     }
                     log_limited!(warn, member.peers.me, %error, "refused a change of the metadata that is too large");

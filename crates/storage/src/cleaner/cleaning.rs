@@ -201,7 +201,7 @@ impl Cleaning {
             let knows_epoch = log.state().knows_epoch(&header);
             let fits = self.place.advance(&header, knows_epoch);
             fits.map_err(|why| self.found_damage(files, &why))?;
-            if self.offsets.add(&log, source, (position, header)).is_some() {
+            if self.offsets.add(&log, source, position, header).is_some() {
                 return Err(self.found_damage(files, SHIFTED));
             }
             let bytes = files.checked(FileKind::Log, scanner.batch(position, &header))?;

@@ -133,7 +133,7 @@ impl SegmentPass {
             };
             let knows_epoch = self.log.state().knows_epoch(&header);
             self.place.advance(&header, knows_epoch).map_err(corrupt)?;
-            if self.offsets.add(&self.log, &self.source, (position, header)).is_some() {
+            if self.offsets.add(&self.log, &self.source, position, header).is_some() {
                 return Err(corrupt(SHIFTED.to_owned()));
             }
             let bytes = files.checked(FileKind::Log, scanner.batch(position, &header))?;

@@ -208,7 +208,10 @@ impl DiskRead {
         let own =
             batch::whole_batches(&read.batches).map(|(at, header)| (start + at as u64, header));
         let mut check = OffsetCheck::default();
-        batches.into_iter().chain(own).any(|batch| check.add(&self.log, segment, batch).is_some())
+        batches
+            .into_iter()
+            .chain(own)
+            .any(|(at, header)| check.add(&self.log, segment, at, header).is_some())
             || check.finish(&self.log, segment, read.next_base.unwrap_or(end.offset)).is_some()
     }
 

@@ -48,7 +48,8 @@ impl OffsetCheck {
         &mut self,
         log: &Log,
         segment: &SegmentView,
-        (position, header): BatchAt,
+        position: u64,
+        header: Header,
     ) -> Option<Shifted> {
         let end =
             self.waiting.map_or_else(|| segment.base(), |((_, before), _)| before.next_offset());

@@ -52,9 +52,6 @@ pub enum ColdRead {
     Failed(Failure),
 }
 
-/// A segment with its index.
-pub(super) type Indexed<'a> = (&'a RemoteSegment, &'a Arc<SegmentIndex>);
-
 /// The batches that a read has taken so far.
 struct Taken {
     parts: Vec<Bytes>,
@@ -100,7 +97,8 @@ fn blocks_from(
     cache: &Cache,
     now: Instant,
     tier: &TierRef,
-    (segment, index): Indexed<'_>,
+    segment: &RemoteSegment,
+    index: &Arc<SegmentIndex>,
     first: usize,
     wanted: usize,
 ) -> Download {
@@ -144,7 +142,7 @@ impl Remote {
         let index = self.look_at_index(tier, segment)?;
         let first = index.block_at(request.from).expect("an index ends with its segment");
         let mut taken = Taken { parts: Vec::new(), bytes: 0, next: request.from };
-        let mut block = self.look_at_block(tier, (segment, &index), first, request.max_bytes)?;
+        let mut block = self.look_at_block(tier, segment, &index, first, request.max_bytes)?;
         for number in first.. {
             let before = taken.bytes;
             let is_used_up = taken.add(&block, request);
@@ -173,12 +171,14 @@ impl Remote {
     pub(super) fn look_at_block(
         &self,
         tier: &TierRef,
-        indexed: Indexed<'_>,
+        segment: &RemoteSegment,
+        index: &Arc<SegmentIndex>,
         number: usize,
         wanted: usize,
     ) -> Result<Bytes, Miss> {
-        let item = block_item(tier, indexed.0, number);
-        let download = |cache: &Cache, now| blocks_from(cache, now, tier, indexed, number, wanted);
+        let item = block_item(tier, segment, number);
+        let download =
+            |cache: &Cache, now| blocks_from(cache, now, tier, segment, index, number, wanted);
         match self.look(tier, item, false, &download)? {
             Value::Bytes(block) => Ok(block),
             _ => unreachable!("an item's kind decides its value"),
@@ -220,7 +220,7 @@ impl Remote {
                 }
                 left = left.saturating_sub(index.blocks[number].bytes as usize);
                 if cache.state(&block_item(tier, segment, number), now).is_none() {
-                    let blocks = blocks_from(&cache, now, tier, (segment, &index), number, window);
+                    let blocks = blocks_from(&cache, now, tier, segment, &index, number, window);
                     if !begin(&mut cache, blocks) {
                         break 'segments;
                     }
