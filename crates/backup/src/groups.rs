@@ -1,10 +1,10 @@
 //! Saves and restores the committed offsets of groups with their metadata, and the start offsets of
 //! share groups. A restored share group gets the finished records behind those again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use millrace_client::{ClientError, ClusterClient};
-use millrace_model::{ErrorCode, Offset};
+use millrace_model::{ErrorCode, Offset, set_of};
 use millrace_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -69,9 +69,8 @@ pub fn retain(groups: &mut Groups, has_partition: &dyn Fn(&str, i32) -> bool) {
 /// added while no worker ran, so all their jobs are due. A new cluster would begin there as the settings say.
 pub fn complete_queues(manifest: &mut Manifest) {
     for positions in manifest.groups.values_mut().filter(|positions| is_shared(positions)) {
-        let known =
-            BTreeSet::from_iter(positions.iter().map(|one| (one.topic.clone(), one.partition)));
-        for topic in BTreeSet::from_iter(known.iter().map(|(topic, _)| topic)) {
+        let known = set_of(positions.iter().map(|one| (one.topic.clone(), one.partition)));
+        for topic in set_of(known.iter().map(|(topic, _)| topic)) {
             let partitions =
                 manifest.topics.get(topic).into_iter().flat_map(|saved| &saved.partitions);
             for (saved, partition) in partitions.zip(0..) {

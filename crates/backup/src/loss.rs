@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use millrace_model::set_of;
 use millrace_tools::failure::Failure;
 
 use crate::archive::Archive;
@@ -128,7 +129,7 @@ pub async fn standing(
 pub fn kept(snapshots: &[u32], count: usize, losses: &[Loss]) -> BTreeSet<u32> {
     let lasts = losses.iter().map(|loss| loss.snapshot).chain([u32::MAX]);
     let up_to = |last| snapshots.iter().rev().filter(move |number| **number <= last).take(count);
-    lasts.flat_map(up_to).copied().collect()
+    set_of(lasts.flat_map(up_to).copied())
 }
 
 #[cfg(test)]

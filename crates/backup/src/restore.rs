@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use clap::Args;
 use millrace_client::ClusterClient;
-use millrace_model::Timestamp;
 use millrace_model::topic_names::SCHEMAS;
+use millrace_model::{Timestamp, set_of};
 use millrace_tools::connect::Bootstrap;
 use millrace_tools::failure::Failure;
 use millrace_tools::output::Output;
@@ -253,8 +253,7 @@ async fn prepare(
     manifest: &mut Manifest,
 ) -> Result<BTreeSet<String>, Failure> {
     let listed = cluster.list_topics().await?.into_iter();
-    let existing =
-        BTreeSet::from_iter(listed.filter(|(_, internal)| !internal).map(|(name, _)| name));
+    let existing = set_of(listed.filter(|(_, internal)| !internal).map(|(name, _)| name));
     if args.groups_only {
         positions::fit_to_logs(cluster, manifest, &existing).await?;
         positions::check_queues(cluster, manifest).await?;

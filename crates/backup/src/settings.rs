@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use millrace_client::ClusterClient;
 use millrace_client::admin::configs::{ConfigEntry, ConfigKind};
 use millrace_client::admin::shared_configs::Derived;
-use millrace_model::MirrorOf;
+use millrace_model::{MirrorOf, map_of};
 use millrace_tools::failure::Failure;
 
 use crate::manifest::{Inherited, Manifest, Settings, Topic};
@@ -114,7 +114,7 @@ pub async fn of_topics(cluster: &ClusterClient, names: &[&str]) -> BTreeMap<Stri
     let described = Box::pin(cluster.try_describe_topic_configs(names)).await;
     let mut derived = Derived::default();
     let topics = described.into_iter();
-    topics.map(|(name, entries)| (name, derived.of(&entries, topic_with).clone())).collect()
+    map_of(topics.map(|(name, entries)| (name, derived.of(&entries, topic_with).clone())))
 }
 
 fn topic_with(entries: &[ConfigEntry]) -> Topic {

@@ -1,6 +1,5 @@
 //! `millrace gateway`: the gateways as a process of their own, for any Kafka cluster.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -14,8 +13,8 @@ use millrace_gateway::{
     AuditVerdict, Brokers, Gateways, HTTP_LISTENER, KafkaListener, MQTT_LISTENER, Room, Settings,
 };
 use millrace_host::{Capacity, log_limited, tls};
-use millrace_model::Principal;
 use millrace_model::limits::MAX_AUDIT_TEXT_BYTES;
+use millrace_model::{Principal, map_of};
 use millrace_security::Mechanism;
 use millrace_server::telemetry::logging;
 use millrace_tools::failure::Failure;
@@ -127,7 +126,7 @@ fn listener(given: &mut GivenProperties) -> Result<KafkaListener, Failure> {
         let names = tls::SETTINGS.into_iter().filter(|name| !name.starts_with("ssl.key"));
         let values =
             names.filter_map(|name| Some((name.into(), given.take(name)?.as_str().into())));
-        BTreeMap::from_iter(values)
+        map_of(values)
     });
     Ok(KafkaListener {
         mechanisms,

@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_host::properties;
+use millrace_model::map_of;
 
 /// The prefixes of properties. The second is Bitnami's.
 const STYLES: [&str; 2] = ["KAFKA_", "KAFKA_CFG_"];
@@ -81,7 +82,7 @@ pub struct Environment {
 
 /// Extracts a node's settings from `variables`.
 pub fn read(variables: impl Iterator<Item = (String, String)>) -> Environment {
-    let variables: BTreeMap<String, String> = variables.collect();
+    let variables: BTreeMap<String, String> = map_of(variables);
     if variables.get("MILLRACE_ENV_PROPERTIES").is_some_and(|value| value == "false") {
         return Environment { variables, ..Environment::default() };
     }
@@ -95,7 +96,7 @@ pub fn read(variables: impl Iterator<Item = (String, String)>) -> Environment {
     let given = |name: &&str| variables.get(*name).filter(|value| !value.is_empty());
     let cluster_id = CLUSTER_IDS.iter().find_map(given).cloned();
     let styles = styles_by_rising_rank(&variables);
-    let mut given: BTreeMap<_, _> = styles.into_iter().flat_map(properties).collect();
+    let mut given: BTreeMap<_, _> = map_of(styles.into_iter().flat_map(properties));
     let mut malformed = BTreeSet::new();
     for (name, value) in &mut given {
         match unescape(value) {

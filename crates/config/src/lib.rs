@@ -52,8 +52,8 @@ use std::time::Duration;
 
 use millrace_host::Capacity;
 use millrace_metadata::Image;
-use millrace_model::liveness;
 use millrace_model::{BrokerId, NodeAddress, Voter};
+use millrace_model::{liveness, set_of};
 
 pub use budget_plan::BudgetPlan;
 pub use findings::Findings;
@@ -397,7 +397,7 @@ fn voters(
              parseable set of controllers.",
         );
     }
-    let ids: BTreeSet<String> = voters.iter().map(|voter| voter.id.to_string()).collect();
+    let ids: BTreeSet<String> = set_of(voters.iter().map(|voter| voter.id.to_string()));
     if ids.len() != voters.len() {
         return refuse("controller.quorum.voters names a node twice.");
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millrace_host::properties::Properties;
 use millrace_metadata::{Image, Resource, config_names};
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, set_of};
 
 use crate::deletion_defaults;
 use crate::key::{FitsIn, Key};
@@ -186,7 +186,7 @@ impl Settings {
             now.iter().filter(|(name, value)| before.get(*name) != Some(*value))
         });
         let names = changed.map(|(name, _)| name.as_str());
-        names.filter(|name| row_of(name).is_none_or(|row| row.effect != Effect::Enforced)).collect()
+        set_of(names.filter(|name| row_of(name).is_none_or(|row| row.effect != Effect::Enforced)))
     }
 
     /// The value that holds for a name which is known only at run time; `None` is Kafka's null.
@@ -197,7 +197,7 @@ impl Settings {
     /// All names with a value at any place.
     pub fn names(&self) -> BTreeSet<&String> {
         let maps = [&self.fixed, &self.dynamic_default, &self.dynamic_own];
-        maps.into_iter().flat_map(|map| map.keys()).collect()
+        set_of(maps.into_iter().flat_map(|map| map.keys()))
     }
 
     /// The value that holds, as any type that fits its row.

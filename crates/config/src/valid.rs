@@ -1,9 +1,8 @@
 //! The types of values and the bounds on them, with the words of Kafka's `ConfigDef`.
 
-use std::collections::BTreeSet;
 use std::str::FromStr;
 
-use millrace_model::{BrokerId, MirrorOf, NodeAddress, Voter};
+use millrace_model::{BrokerId, MirrorOf, NodeAddress, Voter, set_of};
 
 /// The type of a property's value (`ConfigDef.Type`), with its number in DescribeConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,7 +146,7 @@ fn check_list(name: &str, choices: &[&str], text: &str) -> Result<(), String> {
         let values = if choices.is_empty() { "any non-empty value" } else { &listed };
         return refuse(&format!("must not be empty. Valid values include: {values}"));
     }
-    if BTreeSet::from_iter(&parts).len() != parts.len() {
+    if set_of(&parts).len() != parts.len() {
         return refuse("values must not be duplicated.");
     }
     parts.into_iter().try_for_each(|part| match part {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use millrace_client::ClusterClient;
 use millrace_edge::ConcurrencyLimit;
 use millrace_host::Mutex;
-use millrace_model::Principal;
+use millrace_model::{Principal, set_of};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -79,7 +79,7 @@ impl Verdicts {
         let is_silent =
             |broker: &&Value| broker["state"] == "down" || broker["state"] == "unreachable";
         let silent = brokers.into_iter().flatten().filter(is_silent);
-        silent.filter_map(|broker| broker["id"].as_i64()?.try_into().ok()).collect()
+        set_of(silent.filter_map(|broker| broker["id"].as_i64()?.try_into().ok()))
     }
 
     /// Drops the verdicts that are too old to be shown. Returns whether users remain.

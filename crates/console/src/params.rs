@@ -1,12 +1,11 @@
 //! The fields of a query or of a JSON body, and the paging that all lists share.
 
-use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use axum::body::{Body, to_bytes};
 use axum::extract::Query;
 use axum::http::Uri;
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, set_of};
 use serde_json::{Map, Value};
 use tokio::time::timeout;
 
@@ -86,7 +85,7 @@ impl Params {
     pub fn brokers(&self, name: &str) -> Result<Vec<BrokerId>> {
         let ids = self.text(name)?.split(',').map(|id| id.trim().parse().ok().map(BrokerId));
         ids.collect::<Option<Vec<_>>>()
-            .filter(|ids| BTreeSet::from_iter(ids).len() == ids.len())
+            .filter(|ids| set_of(ids).len() == ids.len())
             .ok_or_else(|| invalid(name, "must be different ids of brokers, as in 1,2,3"))
     }
 

@@ -7,6 +7,7 @@ use millrace_config::{
 };
 use millrace_coordinator::group::{self, GroupSettings, MigrationPolicy};
 use millrace_metadata::{Image, Resource, ResourceKind};
+use millrace_model::map_of;
 
 use crate::share_settings::share_settings;
 use crate::streams_settings::streams_settings;
@@ -66,5 +67,5 @@ fn of_single_groups(image: &Image) -> BTreeMap<String, GroupSettings> {
         };
         (resource.name.clone(), settings)
     });
-    settings.collect()
+    map_of(settings)
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use millrace_config::Config;
 use millrace_host::{Budget, Host, RwLock};
 use millrace_metadata::{Delta, Image};
-use millrace_model::{ErrorCode, LeaderEpoch, Offset, PartitionId};
+use millrace_model::{ErrorCode, LeaderEpoch, Offset, PartitionId, map_of};
 use millrace_replication::{AppendFailure, Replicas};
 use millrace_storage::Marker;
 use tokio::sync::oneshot;
@@ -88,10 +88,11 @@ impl<K: CoordinatorKind> Coordinator<K> {
         self.kind.update(config, image, delta);
         let topic = image.topic_named(K::TOPIC).filter(|_| K::owns_topic(image));
         let partitions = topic.into_iter().flat_map(|topic| image.partitions_of(topic.id));
-        let led: BTreeMap<PartitionId, LeaderEpoch> = partitions
-            .filter(|(_, partition)| partition.leader == Some(config.node_id))
-            .map(|(id, partition)| (id, partition.leader_epoch))
-            .collect();
+        let led: BTreeMap<PartitionId, LeaderEpoch> = map_of(
+            partitions
+                .filter(|(_, partition)| partition.leader == Some(config.node_id))
+                .map(|(id, partition)| (id, partition.leader_epoch)),
+        );
         let mut drivers = self.drivers.write();
         if self.stopped.load(Ordering::Acquire) {
             return;

@@ -3,13 +3,13 @@
 mod http;
 mod print;
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use millrace_client::ClusterClient;
+use millrace_model::map_of;
 use millrace_tools::connect::Bootstrap;
 use millrace_tools::failure::Failure;
 use millrace_tools::output::Output;
@@ -238,7 +238,7 @@ impl File {
         }
         given.resolve_providers().map_err(in_file)?;
         given.take_all("config.providers");
-        let mut all = BTreeMap::from_iter(
+        let mut all = map_of(
             given
                 .names()
                 .map(|name| (name.to_owned(), given.peek(name).unwrap_or_default().to_owned())),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::{GroupListing, OffsetNotes, TopicPartition};
-use millrace_model::Offset;
+use millrace_model::{Offset, map_of};
 
 use crate::core::positions::{GroupNote, Position, Positions};
 use crate::error::Result;
@@ -155,8 +155,7 @@ async fn positions(
 pub async fn commit(side: &Side, group: &GroupListing, positions: &Positions) -> Result<()> {
     let doing = format!("store the positions of group {}", group.id);
     for some in Vec::from_iter(positions).chunks(POSITIONS_PER_COMMIT) {
-        let offsets =
-            BTreeMap::from_iter(some.iter().map(|(key, at)| ((*key).clone(), Offset(at.offset))));
+        let offsets = map_of(some.iter().map(|(key, at)| ((*key).clone(), Offset(at.offset))));
         if group.is_share() {
             side.ask(&doing, side.client.alter_share_offsets(&group.id, &offsets)).await?;
         } else {

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
 use millrace_host::{Mutex, log_limited};
+use millrace_model::map_of;
 use millrace_tools::mirror_notes::{Notes, PARTITIONS, PROBLEMS, PartitionNote};
 use tokio::sync::Notify;
 
@@ -110,7 +111,7 @@ impl Manager {
     /// Notes the chosen topics that are not copied, for a failover. The first is an error of the round.
     async fn note_left_out(&self, survey: &Survey, offer: &Offer) -> Result<()> {
         let left_out = self.mirror.left_out(survey, offer).await;
-        let left_out = BTreeMap::from_iter(left_out.into_iter().take(NOTED_LEFT_OUT));
+        let left_out = map_of(left_out.into_iter().take(NOTED_LEFT_OUT));
         let mut decide = |notes: &Notes, changes: &mut Changes| {
             if notes.get::<BTreeMap<String, String>>(LEFT_OUT).unwrap_or_default() != left_out {
                 changes.put(LEFT_OUT.to_owned(), &left_out);

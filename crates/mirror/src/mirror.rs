@@ -1,13 +1,13 @@
 //! One mirror: its two clusters, and the topics that it has in each.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use millrace_client::{ClusterClient, NewTopic, TopicMetadata};
 use millrace_host::Host;
 use millrace_model::topic_names::SCHEMAS;
-use millrace_model::{ErrorCode, MirrorOf, TopicId};
+use millrace_model::{ErrorCode, MirrorOf, TopicId, map_of, set_of};
 use millrace_protocol::batch::restored::MIRROR_ACKS;
 use millrace_tools::topic_filter::TopicFilter;
 
@@ -220,9 +220,8 @@ impl Mirror {
     /// The names at the source of the topics that are still to be created here (MIRROR-11).
     pub(crate) async fn missing(&self, survey: &Survey, offer: &Offer) -> Vec<String> {
         let notes = self.journal.known().await;
-        let present = BTreeSet::from_iter(
-            survey.topics.iter().map(|topic| &topic.name).chain(survey.others.keys()),
-        );
+        let present =
+            set_of(survey.topics.iter().map(|topic| &topic.name).chain(survey.others.keys()));
         let missing = offer.topics.keys().filter(|name| {
             let name = self.settings.name_here(name);
             let was_promoted = |note: TopicNote| !note.cuts.is_empty() && !note.is_back;
@@ -238,9 +237,7 @@ impl Mirror {
         offer: &Offer,
     ) -> BTreeMap<String, String> {
         let missing = self.missing(survey, offer).await;
-        let copied = BTreeSet::from_iter(
-            survey.topics.iter().map(|topic| &topic.source_name).chain(&missing),
-        );
+        let copied = set_of(survey.topics.iter().map(|topic| &topic.source_name).chain(&missing));
         let notes = self.journal.known().await;
         let was_adopted = |name: &str| {
             notes.get::<TopicNote>(&TopicNote::key(name)).is_some_and(|note| note.is_adopted)
@@ -273,7 +270,7 @@ impl Mirror {
             let sentence = format!("{name} is not copied, since {why}, or add it to exclude");
             (name, sentence)
         });
-        left.collect()
+        map_of(left)
     }
 
     /// The setting of a mirror of this topic of the source.

@@ -13,7 +13,7 @@ use millrace_client::admin::{MAX_PARTITIONS_PER_REQUEST, MAX_TOPICS_PER_REQUEST}
 use millrace_client::{BrokerNode, ClientError, ClusterClient, KafkaRequest, TopicPartition};
 use millrace_host::Mutex;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
-use millrace_model::{ErrorCode, MirrorOf, TopicId};
+use millrace_model::{ErrorCode, MirrorOf, TopicId, set_of};
 use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use millrace_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -170,7 +170,7 @@ impl Side {
     /// Checks that all brokers name these leaders. A deposed leader may still answer, from a shorter log.
     pub async fn confirm(&self, places: &[Place]) -> Result<()> {
         for some in places.chunks(MAX_TOPICS_PER_REQUEST) {
-            let names = BTreeSet::from_iter(some.iter().map(|place| place.topic.clone()));
+            let names = set_of(some.iter().map(|place| place.topic.clone()));
             let topics = Vec::from_iter(
                 names
                     .into_iter()

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use millrace_host::disk::RealDisk;
 use millrace_host::encryption::DirectoryKeys;
+use millrace_model::map_of;
 use millrace_storage::MetaProperties;
 use millrace_tools::failure::Failure;
 use millrace_tools::output::Output;
@@ -26,7 +27,7 @@ pub fn info(directories: &BTreeSet<String>, output: Output) -> Result<(), Failur
         output.line(format!("Found metadata: {{{}}}\n", pairs.join(", ")));
     }
     let key_of = |path| Some((path, DirectoryKeys::master_id_in(&RealDisk, Path::new(path))?));
-    let keys: BTreeMap<&String, String> = found.iter().filter_map(key_of).collect();
+    let keys: BTreeMap<&String, String> = map_of(found.iter().filter_map(key_of));
     let lines = keys.iter().map(|(path, id)| format!("{path} needs the master key '{id}'"));
     let lines = Vec::from_iter(lines);
     print_list("Found encrypted directory:", "Found encrypted directories:", &lines, output);
@@ -64,7 +65,7 @@ fn properties(identity: MetaProperties) -> BTreeMap<&'static str, String> {
     let node = identity.node_id.to_string();
     let version = identity.version().to_string();
     let rest = [("cluster.id", identity.cluster_id), ("node.id", node), ("version", version)];
-    rest.into_iter().chain(directory).collect()
+    map_of(rest.into_iter().chain(directory))
 }
 
 fn print_list(singular: &str, plural: &str, items: &[String], output: Output) {

@@ -4,13 +4,12 @@
 //! A voter tells its list in its answer to `survey`. The rules are in `runs`.
 //! The files also list the starts of this node's logs, so that a log of a clone cannot bring its own list along.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use millrace_host::{Disk, Mutex, disk, log_limited};
-use millrace_model::BrokerId;
 use millrace_model::limits::{MAX_RUNS_FILE_BYTES, REMEMBERED_RUNS};
+use millrace_model::{BrokerId, set_of};
 use tokio::sync::watch;
 
 use crate::options::{METADATA_FOLDER, QuorumOptions};
@@ -52,7 +51,7 @@ impl CloneCheck {
             let files = Vec::from_iter(paths.iter().map(|path| read(&*disk, path)));
             let own = run.and_then(|run| add_run(&*disk, &paths[0], files[0].clone(), me, run));
             let starts = files.iter().flat_map(|file| file.store_starts.iter().copied());
-            let store_starts = Vec::from_iter(BTreeSet::from_iter(starts));
+            let store_starts = Vec::from_iter(set_of(starts));
             let found =
                 Vec::from_iter(paths.into_iter().zip(files.into_iter().map(|file| file.runs)));
             (found, store_starts, own.unwrap_or_default())

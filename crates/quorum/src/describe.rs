@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::Mutex;
-use millrace_model::{BrokerId, DirectoryId, NodeAddress, Timestamp};
+use millrace_model::{BrokerId, DirectoryId, NodeAddress, Timestamp, set_of};
 use millrace_rpc::proto::control as wire;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -75,7 +75,7 @@ impl MemberContacts {
         let timeout = member.options.timing.observer_timeout;
         let contacts = self.0.lock();
         let silent = contacts.iter().filter(|(_, contact)| contact.silent_since + timeout < now);
-        silent.map(|(id, _)| *id).collect()
+        set_of(silent.map(|(id, _)| *id))
     }
 
     fn refresh(&self, member: &Member) {

@@ -4,12 +4,11 @@
 //! of its log, the configured addresses and, if none of these answers, other observers. The question
 //! carries its own address. An address replaces the one in use only after the right node has answered there.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
 use millrace_host::log_limited;
-use millrace_model::NodeAddress;
+use millrace_model::{NodeAddress, set_of};
 use millrace_rpc::{ChannelPurpose, PeerChannel};
 
 use crate::hello::{self, Hello};
@@ -34,7 +33,7 @@ pub(crate) async fn search(member: &Member) -> Vec<Hello> {
     let voters = hellos.iter().filter(|hello| membership.voter_ids().any(|id| id == hello.id));
     let voters = voters.filter_map(|hello| Some((hello.id, hello.place.clone()?)));
     let leader = hello::newest_leader(&hellos).cloned();
-    let found = BTreeSet::from_iter(voters.chain(leader.clone()));
+    let found = set_of(voters.chain(leader.clone()));
     join_all(found.iter().map(|(id, place)| switch_if_silent(peers, *id, place))).await;
     if let Some((leader, _)) = leader {
         peers.learn_leader(leader.node);
@@ -46,8 +45,7 @@ pub(crate) async fn search(member: &Member) -> Vec<Hello> {
 pub(crate) async fn ask_configured(member: &Member) -> (Vec<Hello>, Vec<NodeAddress>) {
     let Member { peers, options, .. } = member;
     let voters = options.voters.iter().filter(|voter| voter.id != peers.me.node);
-    let mut places =
-        BTreeSet::from_iter(voters.map(|voter| &voter.place).chain(&options.bootstrap_servers));
+    let mut places = set_of(voters.map(|voter| &voter.place).chain(&options.bootstrap_servers));
     places.remove(&options.place);
     let asking = places
         .iter()
@@ -66,8 +64,7 @@ fn controllers(member: &Member, membership: &StoredMembership) -> Vec<PeerChanne
     let configured = configured.map(|voter| &voter.place);
     let recorded = membership.voter_ids().filter(|id| *id != peers.me);
     let recorded = recorded.filter_map(|id| membership.get_node(&id));
-    let mut places =
-        BTreeSet::from_iter(configured.chain(recorded).chain(&options.bootstrap_servers));
+    let mut places = set_of(configured.chain(recorded).chain(&options.bootstrap_servers));
     places.retain(|place| **place != options.place && !in_use.values().any(|used| used == *place));
     let voters = peers.other_voters().into_iter();
     let voters = voters.map(|node| peers.channels.channel(node, ChannelPurpose::Control));

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use millrace_host::disk::OpenMode;
 use millrace_host::log_limited;
+use millrace_model::map_of;
 use millrace_rpc::ChannelPurpose;
 use millrace_rpc::proto::control::JoinRequest;
 use millrace_rpc::proto::control::control_client::ControlClient;
@@ -166,8 +167,7 @@ impl Formation {
         if !self.log.is_pristine() || first.is_some_and(|first| first < me) {
             return;
         }
-        let mut ids: BTreeMap<_, _> =
-            hellos.iter().map(|hello| (hello.id.node, hello.id)).collect();
+        let mut ids: BTreeMap<_, _> = map_of(hellos.iter().map(|hello| (hello.id.node, hello.id)));
         ids.insert(me.node, me);
         let mut members = BTreeMap::new();
         for voter in &self.member.options.voters {

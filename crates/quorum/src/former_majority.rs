@@ -1,10 +1,8 @@
 //! Finds that `millrace quorum recover` was run although the majority is not lost: by mistake, or in a clone
 //! whose disk has come here. The other voters would take this node's older metadata, and cut their logs by it.
 
-use std::collections::BTreeSet;
-
 use futures::future::join_all;
-use millrace_model::{BrokerId, NodeAddress};
+use millrace_model::{BrokerId, NodeAddress, set_of};
 
 use crate::clone_check::list;
 use crate::hello::{self, Hello};
@@ -28,7 +26,7 @@ pub(crate) async fn ask(member: &Member, own: &StoredMembership) -> Vec<Hello> {
 
 /// Why this only voter must end, if the former quorum could have gone on with those who have answered.
 pub(crate) fn refusal(member: &Member, own: &StoredMembership, hellos: &[Hello]) -> Option<String> {
-    let removed = BTreeSet::from_iter(vacancies(own).map(|(node, _)| node));
+    let removed = set_of(vacancies(own).map(|(node, _)| node));
     // They need not know this directory: it may be a clone's, of a disk that was replaced since.
     let has_former_metadata = |hello: &&Hello| {
         removed.contains(&hello.id.node)
@@ -38,7 +36,7 @@ pub(crate) fn refusal(member: &Member, own: &StoredMembership, hellos: &[Hello])
             && hello.voters.len() != 1
     };
     let intact = hellos.iter().filter(has_former_metadata).map(|hello| hello.id.node);
-    let intact = Vec::from_iter(BTreeSet::from_iter(intact));
+    let intact = Vec::from_iter(set_of(intact));
     let were_majority = !intact.is_empty() && 2 * (intact.len() + 1) > removed.len() + 1;
     // The answers may have taken longer than this node's election. Others may be joining it then.
     let is_settled = member.status.borrow().leads().is_some();

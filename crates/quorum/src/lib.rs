@@ -74,7 +74,7 @@ use std::time::Duration;
 
 use millrace_host::Mutex;
 use millrace_metadata::{Decision, Image, Sessions};
-use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, NodeAddress, limits};
+use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, NodeAddress, limits, set_of};
 use millrace_rpc::proto::control::control_server::ControlServer;
 use millrace_rpc::proto::raft::raft_server::RaftServer;
 use millrace_rpc::{PeerIdentity, Routes};
@@ -271,7 +271,7 @@ impl Quorum {
     /// disks stall, so a controller can be expected back.
     pub async fn majority_runs(&self) -> bool {
         let membership = self.0.member.status.borrow().membership.clone();
-        let voters: BTreeSet<BrokerId> = membership.voter_ids().map(|voter| voter.node).collect();
+        let voters: BTreeSet<BrokerId> = set_of(membership.voter_ids().map(|voter| voter.node));
         let count = voters.len();
         2 * (count - self.unreachable(voters).await.len()) > count
     }

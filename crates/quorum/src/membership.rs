@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
 
-use millrace_model::NodeAddress;
+use millrace_model::{NodeAddress, set_of};
 use openraft::ChangeMembers;
 use tokio::sync::OwnedMutexGuard;
 
@@ -45,7 +45,7 @@ impl MembershipChange {
     }
 
     pub(crate) fn voters(&self) -> BTreeSet<RaftId> {
-        self.before.voter_ids().collect()
+        set_of(self.before.voter_ids())
     }
 
     /// Commits the steps in order. After an error they may still take effect.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use millrace_host::Mutex;
 use millrace_model::liveness::{QuorumTimes, Timeouts};
-use millrace_model::{BrokerId, NodeAddress};
+use millrace_model::{BrokerId, NodeAddress, map_of, set_of};
 use millrace_rpc::{PeerChannels, PeerListener};
 use tokio::sync::watch;
 
@@ -50,7 +50,7 @@ impl Peers {
         let channels = options.channels.clone();
         let identity = options.channels.identity();
         let timeouts = Timeouts::of_session(options.heartbeat_interval, options.session_timeout);
-        let voters = BTreeSet::from_iter(options.voters.iter().map(|voter| voter.id));
+        let voters = set_of(options.voters.iter().map(|voter| voter.id));
         let peers = Peers {
             me: RaftId { node: identity.node, directory: identity.directory },
             channels,
@@ -102,7 +102,7 @@ impl Peers {
         self.update(|book| {
             // If a node had two directories, the address of the remaining one counts.
             let gone = book.recorded.keys().filter(|id| membership.get_node(id).is_none());
-            let gone = BTreeSet::from_iter(gone.map(|id| id.node));
+            let gone = set_of(gone.map(|id| id.node));
             book.recorded.retain(|id, _| !gone.contains(&id.node));
             book.voters = membership.voter_ids().map(|id| id.node).collect();
         });
@@ -116,7 +116,7 @@ impl Peers {
 
     /// Every voter but this node.
     pub(crate) fn other_voters(&self) -> BTreeSet<BrokerId> {
-        self.voters.borrow().keys().copied().filter(|node| *node != self.me.node).collect()
+        set_of(self.voters.borrow().keys().copied().filter(|node| *node != self.me.node))
     }
 
     fn update(&self, change: impl FnOnce(&mut AddressBook)) {
@@ -124,8 +124,7 @@ impl Peers {
         change(book);
         book.new_leader.take_if(|leader| book.voters.contains(leader));
         let ids = book.voters.iter().chain(&book.new_leader);
-        let now =
-            BTreeMap::from_iter(ids.filter_map(|id| Some((*id, book.in_use.get(id)?.clone()))));
+        let now = map_of(ids.filter_map(|id| Some((*id, book.in_use.get(id)?.clone()))));
         self.voters.send_if_modified(|voters| std::mem::replace(voters, now) != *voters);
     }
 }

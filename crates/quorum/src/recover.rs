@@ -4,14 +4,14 @@
 //! every other member gets it as a snapshot, whatever its own log holds. The steps before that checkpoint
 //! only copy files and raise the term, so a crash leaves the old quorum or the new one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use millrace_host::{Disk, disk};
 use millrace_metadata::{Batch, Image, decide};
 use millrace_model::limits::RECOVERY_INDEX_JUMP;
-use millrace_model::{BrokerId, ImageVersion, Timestamp};
+use millrace_model::{BrokerId, ImageVersion, Timestamp, map_of};
 
 use crate::checkpoint::{self, Source};
 use crate::inspect::{self, StoredImage};
@@ -109,7 +109,7 @@ impl Survivor {
     fn new_membership(&self) -> io::Result<Membership> {
         let me = self.quorum_state.id();
         let others = self.membership.nodes().filter(|(id, _)| **id == me || id.node != me.node);
-        let members = BTreeMap::from_iter(others.map(|(id, place)| {
+        let members = map_of(others.map(|(id, place)| {
             let id = if self.lost.contains(&id.node) { RaftId::vacancy(id.node) } else { *id };
             (id, place.clone())
         }));

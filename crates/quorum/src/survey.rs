@@ -5,11 +5,11 @@
 //! and its last entry. This node may have forgotten a change of the voters, so an answer also brings a newer membership.
 //! If no voter that it knows answers, they may all have been replaced. It then asks whichever nodes a search finds.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
 use millrace_host::log_limited;
+use millrace_model::set_of;
 use millrace_rpc::ChannelPurpose;
 use millrace_rpc::proto::raft;
 use millrace_rpc::proto::raft::raft_client::RaftClient;
@@ -259,7 +259,7 @@ async fn ask_voters(
     let others = voters.iter().filter(|id| id.node != me.node);
     let answers = join_all(others.map(|id| async { (id.node, ask(member, *id, known).await) }));
     // While a directory is replaced, its node has two voters.
-    let nodes = BTreeSet::from_iter(voters.iter().map(|id| id.node).chain([me.node]));
+    let nodes = set_of(voters.iter().map(|id| id.node).chain([me.node]));
     let mut silent = &nodes - &[me.node].into();
     let mut uninformed = silent.clone();
     let mut survey = Survey::default();

@@ -9,9 +9,8 @@ mod read;
 mod register;
 mod rights;
 
-use std::collections::BTreeSet;
-
 use millrace_decode::{Definition, Referenced};
+use millrace_model::set_of;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -107,7 +106,7 @@ fn sources(registry: &Registry, id: &str) -> Result<Sources> {
             .into_iter()
             .map(|(name, text)| (name.to_owned(), text.to_owned()))
             .collect(),
-        subjects: BTreeSet::from_iter(versions.iter().map(|version| version.subject.to_string())),
+        subjects: set_of(versions.iter().map(|version| version.subject.to_string())),
     })
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use millrace_decode::limits::MAX_REFERENCES;
+use millrace_model::set_of;
 
 use crate::limits::{IDS_SKIPPED_AFTER_LOSS, PART_OF_IDS_SKIPPED};
 use crate::record::{Entry, Key, Record};
@@ -261,8 +262,7 @@ impl Registry {
         if known.is_some_and(|known| known.is(loss)) {
             return Vec::new();
         }
-        let contexts =
-            BTreeSet::from_iter(self.highest_ids.keys().map(|context| &**context).chain([""]));
+        let contexts = set_of(self.highest_ids.keys().map(|context| &**context).chain([""]));
         let records = contexts.into_iter().map(|context| {
             let max_id = Some(last_skipped_id(self.highest_id(context), loss));
             own_record(context, Config { max_id, loss: Some(loss), ..self.own_config(context) })

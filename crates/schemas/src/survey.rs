@@ -1,8 +1,9 @@
 //! Reads the topic of another registry before it is adopted, and finds what would not work (SCHEMA-13).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use millrace_decode::encrypts;
+use millrace_model::set_of;
 
 use crate::decide::definition_of;
 use crate::limits::MAX_LISTED_PROBLEMS;
@@ -82,10 +83,7 @@ impl Survey {
                 ));
             }
         }
-        (
-            BTreeSet::from_iter(registry.all().map(|version| &version.subject)).len(),
-            registry.size().versions,
-        )
+        (set_of(registry.all().map(|version| &version.subject)).len(), registry.size().versions)
     }
 
     /// What the records count in the registry's limit.

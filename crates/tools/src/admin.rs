@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::path::Path;
 
 use millrace_client::{ClientError, TopicPartition};
-use millrace_model::{BrokerId, Principal};
+use millrace_model::{BrokerId, Principal, set_of};
 use serde::de::DeserializeOwned;
 
 use crate::failure::Failure;
@@ -75,7 +75,7 @@ pub fn join(items: impl IntoIterator<Item: Display>, separator: &str) -> String 
 /// The items that occur more than once.
 pub fn duplicates<'a, T: Ord>(items: impl IntoIterator<Item = &'a T>) -> BTreeSet<&'a T> {
     let mut seen = BTreeSet::new();
-    items.into_iter().filter(|item| !seen.insert(*item)).collect()
+    set_of(items.into_iter().filter(|item| !seen.insert(*item)))
 }
 
 /// A partition as Kafka writes it: `orders-3`.

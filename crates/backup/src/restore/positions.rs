@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::ClusterClient;
+use millrace_model::set_of;
 use millrace_model::special_timestamps::LATEST;
 use millrace_tools::failure::Failure;
 use millrace_tools::share_support::{self, DEAD_LETTER_LEVEL, DEAD_LETTER_TOPIC, GROUP_LEVEL};
@@ -31,7 +32,7 @@ pub async fn fit_to_logs(
         let largest = needed.entry((&position.topic, position.partition)).or_insert(offset);
         *largest = offset.max(*largest);
     }
-    let mut absent = BTreeSet::from_iter(needed.keys().map(|(topic, _)| *topic));
+    let mut absent = set_of(needed.keys().map(|(topic, _)| *topic));
     absent.retain(|topic| !existing.contains(*topic));
     for topic in &absent {
         eprintln!("Note: topic {topic} does not exist, so the positions in it are left out.");
@@ -73,8 +74,7 @@ pub async fn drop_present(
         let present = present
             .iter()
             .filter(|position| position.offset >= 0 && complete.contains(&position.topic));
-        let present =
-            BTreeSet::from_iter(present.map(|position| (&position.topic, position.partition)));
+        let present = set_of(present.map(|position| (&position.topic, position.partition)));
         positions.retain(|position| !present.contains(&(&position.topic, position.partition)));
         Ok(())
     });

@@ -1,10 +1,8 @@
 //! `--rename`: gives topics of a snapshot other names. Their settings and the positions in them go
 //! along. ACLs stay as they are, because one rule may cover many topics.
 
-use std::collections::BTreeMap;
-
-use millrace_model::ResourceKind;
 use millrace_model::topic_names::{INTERNAL, REGISTRY_MARK};
+use millrace_model::{ResourceKind, map_of};
 use millrace_tools::failure::Failure;
 
 use crate::manifest::Manifest;
@@ -79,7 +77,7 @@ pub fn apply(manifest: &mut Manifest, renames: &[Rename]) -> Result<(), Failure>
             )));
         }
     }
-    let names = BTreeMap::from_iter(renames.iter().map(|rename| (&rename.old, &rename.new)));
+    let names = map_of(renames.iter().map(|rename| (&rename.old, &rename.new)));
     for position in manifest.groups.values_mut().flatten() {
         if let Some(new) = names.get(&position.topic) {
             position.topic.clone_from(new);

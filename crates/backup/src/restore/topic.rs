@@ -11,7 +11,7 @@ use millrace_client::admin::shared_configs::SharedConfigs;
 use millrace_client::{ClientError, ClusterClient, TopicMetadata, TopicPartition};
 use millrace_model::special_timestamps::LATEST;
 use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
-use millrace_model::{ErrorCode, Timestamp, TopicId, Uuid};
+use millrace_model::{ErrorCode, Timestamp, TopicId, Uuid, set_of};
 use millrace_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
@@ -58,7 +58,7 @@ pub async fn check_all_absent(
         let request = CreateTopicsRequest { topics, validate_only: true, ..Default::default() };
         let results = Box::pin(cluster.call(&request)).await.unwrap_or_default().topics;
         let valid = results.iter().filter(|result| result.error_code == 0);
-        let valid = BTreeSet::from_iter(valid.map(|result| result.name.as_str()));
+        let valid = set_of(valid.map(|result| result.name.as_str()));
         let doubtful = some.iter().filter(|target| !valid.contains(target.name));
         concurrently(doubtful.map(Target::check_absent)).await?;
     }
@@ -148,7 +148,7 @@ async fn empty_logs(cluster: &ClusterClient, targets: &[Target<'_>]) -> BTreeSet
     let empty = logs.filter(|log| log.layout.end() == 0);
     let names = Vec::from_iter(empty.map(|log| (log.leader.topic.to_owned(), log.leader.index)));
     let ends = Box::pin(cluster.list_offsets(&names, LATEST, false)).await.into_iter();
-    ends.filter(|(_, (end, _))| end.get() == 0).map(|(name, _)| name).collect()
+    set_of(ends.filter(|(_, (end, _))| end.get() == 0).map(|(name, _)| name))
 }
 
 fn is_among(log: &TargetLog<'_>, partitions: &BTreeSet<TopicPartition>) -> bool {

@@ -3,13 +3,13 @@
 //! The checks are those of `millrace start`, so they also read the environment, the stores and the
 //! JAAS file. No port is bound and no log directory is opened, so the node may be running.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use millrace_config::{Config, Findings, Sources};
 use millrace_host::Capacity;
 use millrace_host::properties::{self, Entry};
+use millrace_model::map_of;
 use millrace_server::Broker;
 use millrace_tools::failure::Failure;
 use millrace_tools::output::Output;
@@ -94,7 +94,7 @@ fn without_repetitions<'a>(
     entries: &'a [Entry],
     sources: &Sources,
 ) -> (Vec<&'a Entry>, Vec<Problem>) {
-    let last = BTreeMap::from_iter(entries.iter().map(|entry| (&entry.name, entry)));
+    let last = map_of(entries.iter().map(|entry| (&entry.name, entry)));
     let variable = |entry: &Entry| sources.environment.properties.get(&entry.name);
     let mut in_force = Vec::new();
     let mut warnings = Vec::new();

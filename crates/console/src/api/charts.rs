@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use millrace_client::ClusterClient;
-use millrace_model::{BrokerId, ErrorCode, Operation};
+use millrace_model::{BrokerId, ErrorCode, Operation, set_of};
 use millrace_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use serde_json::Value;
 use tokio::time::timeout;
@@ -90,7 +90,7 @@ async fn listed_groups(client: &ClusterClient, groups: BTreeSet<String>) -> BTre
     let own_client = client.with_own_connections();
     let listed = timeout(OPTIONAL_CALL_TIMEOUT, own_client.list_groups(&[], &[])).await;
     let listed = listed.ok().and_then(|listed| listed.ok()).unwrap_or_default();
-    listed.into_iter().map(|group| group.id).filter(|id| groups.contains(id)).collect()
+    set_of(listed.into_iter().map(|group| group.id).filter(|id| groups.contains(id)))
 }
 
 /// Those of `topics` that the person may describe.

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{ClientError, ClusterClient, TopicMetadata};
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
-use millrace_model::{BrokerId, ErrorCode, Offset, Operation};
+use millrace_model::{BrokerId, ErrorCode, Offset, Operation, map_of};
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use serde_json::{Value, json};
 
@@ -68,7 +68,7 @@ pub async fn execute(Call { client, mut params, .. }: Call) -> Result<Value> {
         by_leader.entry(leader).or_default().push((index, end));
     }
     let calls = by_leader.iter().map(|(leader, led)| delete(&client, *leader, &topic.name, led));
-    let reasons = BTreeMap::from_iter(join_all(calls).await.into_iter().flatten());
+    let reasons = map_of(join_all(calls).await.into_iter().flatten());
     let failures = reasons.iter().take(MAX_PAGE_ROWS).map(|(partition, reason)| {
         json!({"topic": topic.name, "partition": partition, "reason": reason})
     });

@@ -8,6 +8,7 @@ use millrace_client::{
     TopicPartition,
 };
 use millrace_model::special_timestamps::LATEST;
+use millrace_model::{map_of, set_of};
 use millrace_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use millrace_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use serde_json::{Value, json};
@@ -99,7 +100,7 @@ async fn with_lags(
             ends.ask(client, commits.keys().cloned().collect()).await?;
             let lags = commits.iter().map(|(key, commit)| ends.lag(key, *commit));
             let lag = sum(lags).filter(|_| !commits.is_empty());
-            let topics = BTreeSet::from_iter(commits.into_keys().map(|(name, _)| name));
+            let topics = set_of(commits.into_keys().map(|(name, _)| name));
             let topics = topics.into_iter().take(MAX_PAGE_ROWS).collect();
             rows.push(Listed { group: group.clone(), topics, lag });
         }
@@ -113,7 +114,7 @@ pub async fn describe(Call { client, params, .. }: Call) -> Result<Value> {
     let commits = positions(&client, &group.id, group.kind == GroupKind::Share).await?;
     let rights = rights(&client, &group).await?;
     let owners = owners(&group);
-    let keys = BTreeSet::from_iter(commits.keys().chain(owners.keys()));
+    let keys = set_of(commits.keys().chain(owners.keys()));
     let mut ends = Ends::default();
     ends.ask(&client, keys.iter().copied().cloned().collect()).await?;
     let committed = |key: &TopicPartition| commits.get(key).map(|commit| commit.offset);
@@ -142,7 +143,7 @@ pub async fn describe(Call { client, params, .. }: Call) -> Result<Value> {
         "coordinator": group.coordinator.id.get(),
         "assignor": group.assignor,
         "lag": long(sum(commits.keys().map(lag)).filter(|_| !commits.is_empty())),
-        "topics": BTreeSet::from_iter(keys.iter().map(|(topic, _)| topic)),
+        "topics": set_of(keys.iter().map(|(topic, _)| topic)),
         "member_count": group.members.len(),
         "members": Value::from_iter(group.members.iter().take(MAX_PAGE_ROWS).map(show_member)),
         "operations": rights.map(operations),
@@ -247,7 +248,7 @@ fn owners(group: &GroupDescription) -> BTreeMap<TopicPartition, &GroupMember> {
             indexes.iter().map(move |i| ((name.clone(), *i), member))
         })
     });
-    owned.take(MAX_ASSIGNED_PARTITIONS).collect()
+    map_of(owned.take(MAX_ASSIGNED_PARTITIONS))
 }
 
 fn show_member(member: &GroupMember) -> Value {

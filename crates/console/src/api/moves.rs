@@ -1,11 +1,11 @@
 //! Reassignments in progress (KIP-455): how far they are, what stops them, and their cancellation.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use millrace_client::admin::partitions::Reassignment;
 use millrace_client::{ClusterClient, TopicPartition};
-use millrace_model::{BrokerId, ErrorCode};
+use millrace_model::{BrokerId, ErrorCode, set_of};
 use millrace_tools::commands::moves::layout::Move;
 use millrace_tools::commands::moves::survey;
 use serde_json::{Value, json};
@@ -91,7 +91,7 @@ pub async fn cancel_all(Call { client, .. }: Call) -> Result<Value> {
 
 impl Sizes {
     async fn ask(client: &ClusterClient, active: &BTreeMap<TopicPartition, Reassignment>) -> Sizes {
-        let brokers = BTreeSet::from_iter(active.values().flat_map(|one| &one.replicas).copied());
+        let brokers = set_of(active.values().flat_map(|one| &one.replicas).copied());
         let calls = brokers.into_iter().map(|broker| async move {
             let moving = Vec::from_iter(active.keys());
             let answer =

@@ -2,9 +2,8 @@
 //!
 //! An entity is an object with the keys `user`, `client-id` or `ip`. Null stands for the default.
 
-use std::collections::BTreeMap;
-
 use millrace_client::admin::quotas::QuotaEntity;
+use millrace_model::map_of;
 use serde_json::{Value, json};
 
 use super::{Call, once_shown};
@@ -27,7 +26,7 @@ pub async fn list(Call { client, params, .. }: Call) -> Result<Value> {
     let (total, rows) = params.page(rows)?;
     let items = rows.into_iter().map(|(entity, values)| {
         let values = values.into_iter().map(|(key, value)| (key, value.to_string()));
-        json!({"entity": entity, "values": BTreeMap::from_iter(values)})
+        json!({"entity": entity, "values": map_of(values)})
     });
     Ok(json!({"total": total, "items": Value::from_iter(items)}))
 }

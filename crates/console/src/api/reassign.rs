@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use millrace_client::{ClusterClient, TopicPartition};
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, map_of};
 use millrace_tools::commands::moves::layout::Layout;
 use millrace_tools::commands::moves::survey;
 use serde_json::{Value, json};
@@ -107,7 +107,7 @@ fn place(before: &[Vec<BrokerId>], racks: &Racks<'_>, factor: usize) -> Vec<Vec<
         Vec::from_iter(replicas.iter().copied().filter(|id| racks.contains_key(id)).take(factor))
     };
     let mut after = Vec::from_iter(before.iter().map(kept));
-    let mut loads = BTreeMap::from_iter(racks.keys().map(|id| (*id, 0_usize)));
+    let mut loads = map_of(racks.keys().map(|id| (*id, 0_usize)));
     after.iter().flatten().for_each(|id| *loads.entry(*id).or_default() += 1);
     // Puts the best broker into a slot. The broker that has the slot wins a tie.
     let mut fill = |replicas: &mut Vec<BrokerId>, slot: usize| {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use millrace_client::admin::producers::TransactionFilter;
 use millrace_client::{BrokerNode, ClusterClient, TransactionDescription};
-use millrace_model::{BrokerId, Timestamp};
+use millrace_model::{BrokerId, Timestamp, map_of};
 use millrace_tools::commands::txn::diagnosis::Diagnosis;
 use millrace_tools::explanation::quoted;
 use serde_json::{Value, json};
@@ -112,7 +112,7 @@ async fn describe_all(
         .into_iter()
         .map(|(broker, ids)| client.describe_transactions_at(broker, ids));
     let described = futures::future::join_all(calls).await.into_iter().flatten().flatten();
-    described.map(|transaction| (transaction.id.clone(), transaction)).collect()
+    map_of(described.map(|transaction| (transaction.id.clone(), transaction)))
 }
 
 fn summary(transaction: &TransactionDescription, now: Timestamp) -> Value {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use millrace_model::{BrokerId, Timestamp};
+use millrace_model::{BrokerId, Timestamp, set_of};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -98,7 +98,7 @@ impl History {
             "seconds": Value::from_iter(rounds.iter().map(|round| round.length_ms as f64 / 1e3)),
             "interval_seconds": ROUND_INTERVAL.as_secs(),
             "gap_seconds": MAX_ROUND_LENGTH.as_secs(),
-            "uncounted_brokers": BTreeSet::from_iter(uncounted.map(|id| id.get())),
+            "uncounted_brokers": set_of(uncounted.map(|id| id.get())),
             "max_topics": MAX_CHARTED_TOPICS,
             "max_groups": MAX_CHARTED_GROUPS,
             "lag": lag_columns(&rounds, subject, visible),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use millrace_coordinator::share_state::Operation;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
-use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp};
+use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, map_of};
 use millrace_partition::{Patience, Reader, TimeQuery};
 use millrace_queue::Window;
 use millrace_rpc::proto::queues::exchange_request::Kind;
@@ -111,7 +111,7 @@ impl Queues {
                     },
                 )
             });
-        found.collect()
+        map_of(found)
     }
 
     /// Handles Offsets as the partitions' leader.

@@ -12,8 +12,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use millrace_model::ErrorCode;
 use millrace_model::limits::MAX_HIDDEN_MATCHES;
+use millrace_model::{ErrorCode, set_of};
 
 use super::draft::{ApiError, GroupDraft};
 use super::records;
@@ -61,7 +61,7 @@ pub(super) fn resolve(draft: &mut GroupDraft<'_>, visible: &VisibleTopics) -> bo
             undecided |= verdict.is_none();
             verdict.unwrap_or_else(|| known.is_some_and(|known| known.topics.contains(name)))
         });
-        let topics = BTreeSet::from_iter(shown.cloned());
+        let topics = set_of(shown.cloned());
         let is_new = known.is_none_or(|known| *known.topics != topics);
         let hidden = names.len() - topics.len();
         remember(draft, expression, Matches { version, names, hidden });

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use millrace_model::{ErrorCode, TopicId};
+use millrace_model::{ErrorCode, TopicId, set_of};
 
 use super::consumer_group::ConsumerGroup;
 use super::draft::{ApiError, GroupDraft};
@@ -96,7 +96,7 @@ impl Reconciliation<'_> {
         let mut added = OwnedPartitions::default();
         let mut waits = false;
         let topics: BTreeSet<TopicId> =
-            target.0.keys().chain(member.assigned.0.keys()).copied().collect();
+            set_of(target.0.keys().chain(member.assigned.0.keys()).copied());
         for topic in topics {
             let wanted: &[i32] = match target.0.get(&topic) {
                 Some(partitions) if self.is_subscribed(member, topic) => partitions,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_model::TopicId;
+use millrace_model::{TopicId, set_of};
 
 use super::consumer_group::ConsumerGroup;
 use super::draft::GroupDraft;
@@ -87,7 +87,7 @@ fn subscribed_topic_ids(
     let by_expression = state.expressions.get(&member.expression);
     let by_expression = by_expression.iter().flat_map(|resolved| resolved.topics.iter());
     let names = member.topic_names.iter().chain(by_expression);
-    let ids: BTreeSet<TopicId> = names.filter_map(|name| Some(topics.by_name(name)?.id)).collect();
+    let ids: BTreeSet<TopicId> = set_of(names.filter_map(|name| Some(topics.by_name(name)?.id)));
     ids.into_iter().collect()
 }
 

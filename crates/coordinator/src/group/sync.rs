@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, map_of};
 
 use super::classic::{self, ActiveGroup, ClassicGroupState};
 use super::decision::{Caller, Decision, Outcome};
@@ -83,12 +83,13 @@ pub(crate) fn check_protocol(named: Option<&str>, known: Option<&str>) -> Result
 fn assign(active: &mut ActiveGroup<'_>, request: &SyncGroupRequest) {
     let group = &mut *active.group;
     // Copied, because the request's bytes keep its whole frame in memory.
-    let assigned: BTreeMap<&str, Bytes> = request
-        .assignments
-        .iter()
-        .filter(|entry| group.members.contains_key(entry.member_id.as_str()))
-        .map(|entry| (entry.member_id.as_str(), Bytes::copy_from_slice(&entry.assignment)))
-        .collect();
+    let assigned: BTreeMap<&str, Bytes> = map_of(
+        request
+            .assignments
+            .iter()
+            .filter(|entry| group.members.contains_key(entry.member_id.as_str()))
+            .map(|entry| (entry.member_id.as_str(), Bytes::copy_from_slice(&entry.assignment))),
+    );
     let assignment_of = |id: &str| assigned.get(id).cloned().unwrap_or_default();
     active.effects.records.push(group.to_record(active.id, |member| assignment_of(&member.id)));
     let common = group.sync_response(Bytes::new());

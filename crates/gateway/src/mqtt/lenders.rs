@@ -3,10 +3,10 @@
 //! A quota shows as a feed that lags. The feed then notes its rate, and moves to a user that may be faster.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_model::{Offset, Principal};
+use millrace_model::{Offset, Principal, set_of};
 use tokio::time::Instant;
 
 use super::audience::Member;
@@ -28,7 +28,7 @@ pub struct Lenders {
 impl Lenders {
     /// The oldest member of the fastest user. A user without a recent rate counts as fastest.
     pub fn choose(&mut self, members: &[Arc<Member>], now: Instant) -> Option<Arc<Member>> {
-        let users = BTreeSet::from_iter(members.iter().map(|member| &member.caller.principal));
+        let users = set_of(members.iter().map(|member| &member.caller.principal));
         self.rates.retain(|user, _| users.contains(user));
         let best = members.iter().min_by_key(|member| {
             let known = self.rates.get(&member.caller.principal);

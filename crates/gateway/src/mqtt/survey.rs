@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_client::{ClientError, ClusterClient};
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
-use millrace_model::{ErrorCode, Offset, TopicId};
+use millrace_model::{ErrorCode, Offset, TopicId, map_of};
 
 use super::retained::Erasures;
 use super::rights::{self, Right};
@@ -51,7 +51,7 @@ impl Survey {
         let lists = [(EARLIEST, true), (LATEST, true), (LATEST, false)]
             .map(|(time, committed)| Box::pin(client.list_offsets(&partitions, time, committed)));
         let mut lists = futures::future::join_all(lists).await.into_iter().map(|found| {
-            BTreeMap::from_iter(found.into_iter().map(|((_, index), (offset, _))| (index, offset)))
+            map_of(found.into_iter().map(|((_, index), (offset, _))| (index, offset)))
         });
         let starts = lists.next().unwrap_or_default();
         let mut ends = lists.next().unwrap_or_default();

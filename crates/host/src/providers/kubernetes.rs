@@ -13,6 +13,7 @@ use bytes::Bytes;
 use millrace_model::limits::{
     KUBERNETES_TIMEOUT, MAX_KUBERNETES_OBJECT_BYTES, MAX_PROPERTIES_FILE_BYTES,
 };
+use millrace_model::map_of;
 use regex::Regex;
 use serde_json::Value;
 
@@ -50,7 +51,7 @@ impl<'a> Objects<'a> {
             self.fetched.insert(path.to_owned(), self.fetch(path)?);
         }
         let entries = self.fetched[path]["data"].as_object().into_iter().flatten();
-        let entries = BTreeMap::from_iter(entries.filter(|(name, _)| wanted.is_match(name)));
+        let entries = map_of(entries.filter(|(name, _)| wanted.is_match(name)));
         if entries.is_empty() {
             return Err(format!("{path} has no entry {key}"));
         }

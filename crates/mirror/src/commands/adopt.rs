@@ -1,12 +1,10 @@
 //! `adopt`: topics that exist here become mirrors (MIRROR-17).
 
-use std::collections::BTreeSet;
-
 use futures::future::BoxFuture;
 use millrace_client::admin::producers::TransactionFilter;
 use millrace_host::Mutex;
-use millrace_model::MirrorOf;
 use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
+use millrace_model::{MirrorOf, set_of};
 use millrace_tools::mirror_notes::{Notes, PartitionNote};
 
 use super::check::check_clusters;
@@ -73,7 +71,7 @@ async fn choose(mirror: &Mirror, order: &Order) -> Result<(Vec<Topic>, Vec<Strin
     let missing = mirror.missing(&survey, &offer).await;
     let mut topics = survey.topics;
     topics.retain(|topic| topic.is_mirror);
-    let mirrors = BTreeSet::from_iter(topics.iter().map(|topic| topic.name.clone()));
+    let mirrors = set_of(topics.iter().map(|topic| topic.name.clone()));
     // An adoption that was interrupted is finished, and other mirrors stay as they are.
     topics.retain(|topic| topic.note.is_adopted);
     for (source_name, there) in &offer.topics {

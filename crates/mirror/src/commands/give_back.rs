@@ -10,6 +10,7 @@ use bytes::Bytes;
 use millrace_client::{
     Compression, GroupListing, Producer, ProducerOptions, ProducerRecord, TopicPartition,
 };
+use millrace_model::set_of;
 use millrace_protocol::batch::RecordSet;
 use millrace_protocol::compression::output_limit;
 use millrace_tools::mirror_notes::{Notes, State};
@@ -88,9 +89,8 @@ async fn attempt(
     let mut journeys = BTreeMap::new();
     for (topic, index) in partitions_of(&topics) {
         let key = (topic.name.clone(), index);
-        let positions = BTreeSet::from_iter(
-            moved.iter().filter_map(|(_, found)| Some(found.here.get(&key)?.offset)),
-        );
+        let positions =
+            set_of(moved.iter().filter_map(|(_, found)| Some(found.here.get(&key)?.offset)));
         let journey = Box::pin(Journey::resume(mirror, topic, index, positions)).await?;
         if !is_forced && !journey.rest.is_empty() {
             check_tombstones(mirror, topic)?;
@@ -164,7 +164,7 @@ async fn producer_for(source: &Side, topics: &[Topic]) -> Result<Producer> {
 
 async fn note_progress(mirror: &Mirror, topics: &[Topic], is_back: bool) -> Result<()> {
     let mut decide = |notes: &Notes, changes: &mut Changes| {
-        let own = BTreeSet::from_iter(topics.iter().map(|topic| TopicNote::key(&topic.name)));
+        let own = set_of(topics.iter().map(|topic| TopicNote::key(&topic.name)));
         let others = notes.keys(TOPICS).filter(|key| !own.contains(*key));
         let mut others = others.filter_map(|key| notes.get::<TopicNote>(key));
         if is_back && !own.is_empty() && others.all(|note| note.is_back || note.cuts.is_empty()) {

@@ -1,10 +1,10 @@
 //! A swap of two clusters. Between `adopt` here and the promotion of the opposite mirror at the source, neither
 //! takes records (MIRROR-17).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use millrace_host::Mutex;
-use millrace_model::{MirrorOf, TopicId};
+use millrace_model::{MirrorOf, TopicId, map_of, set_of};
 use millrace_tools::mirror_notes::{Notes, State};
 
 use super::order::{self, Order};
@@ -35,11 +35,9 @@ pub async fn check_ready(
     let mut followers = followers(mirror, order).await?;
     let open = topics.iter().filter(|topic| !topic.is_mirror && is_followed(topic, &followers));
     let open = Vec::from_iter(open.cloned());
-    let names = BTreeSet::from_iter(
-        open.iter().map(|topic| followers[&topic.source_name].origin.name.clone()),
-    );
+    let names = set_of(open.iter().map(|topic| followers[&topic.source_name].origin.name.clone()));
     followers.retain(|_, follower| names.contains(&follower.origin.name));
-    let counts = BTreeMap::from_iter(topics.iter().map(|topic| (topic.id, topic.partitions)));
+    let counts = map_of(topics.iter().map(|topic| (topic.id, topic.partitions)));
     for (name, follower) in &followers {
         if counts.get(&follower.origin.topic).is_none_or(|count| *count < follower.partitions) {
             return Err(Error::refusal(format!(

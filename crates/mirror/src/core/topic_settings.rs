@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use millrace_client::admin::configs::ConfigEntry;
+use millrace_model::map_of;
 
 /// The settings that decide which records a topic takes and keeps. Their values are copied, also
 /// inherited ones, since the defaults of this cluster may differ.
@@ -51,7 +52,7 @@ pub fn wanted(
         };
         Some((key.to_owned(), value))
     });
-    copied.chain(overrides.clone()).collect()
+    map_of(copied.chain(overrides.clone()))
 }
 
 /// The topic's own settings that its mirror does not get, as a list of `NAME=VALUE`.

@@ -1,9 +1,7 @@
 //! Copies the positions of groups, and then moves the log starts (MIRROR-7, MIRROR-13, MIRROR-14).
 
-use std::collections::BTreeSet;
-
 use millrace_client::GroupListing;
-use millrace_model::{Offset, Planted};
+use millrace_model::{Offset, Planted, set_of};
 use millrace_tools::mirror_notes::{Notes, State};
 
 use super::agreement::Agreement;
@@ -188,8 +186,7 @@ async fn move_starts(
 /// Removes the notes of groups that neither cluster has.
 async fn forget(mirror: &Mirror, groups: &Groups<'_>) -> Result<()> {
     let now = mirror.host().clock.wall().get();
-    let listed =
-        BTreeSet::from_iter(groups.there.keys().chain(groups.here.keys()).map(String::as_str));
+    let listed = set_of(groups.there.keys().chain(groups.here.keys()).map(String::as_str));
     let mut decide = |notes: &Notes, changes: &mut Changes| {
         for key in notes.keys(GROUPS) {
             let id = &key[GROUPS.len()..];

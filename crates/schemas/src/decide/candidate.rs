@@ -1,9 +1,8 @@
 //! The schema in the body of a call, and which stored version is the same (SCHEMA-10).
 
-use std::collections::BTreeSet;
-
 use millrace_decode::limits::MAX_REFERENCES;
 use millrace_decode::{Definition, SchemaType};
+use millrace_model::set_of;
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -159,10 +158,10 @@ impl<'a> Draft<'a> {
         versions: impl IntoIterator<Item = &'a Version>,
     ) -> Option<&'a Version> {
         let sent = &candidate.schema;
-        let references = BTreeSet::from_iter(&sent.references);
+        let references = set_of(&sent.references);
         let alike = Vec::from_iter(versions.into_iter().filter(|Version { schema, .. }| {
             schema.kind == sent.kind
-                && BTreeSet::from_iter(&schema.references) == references
+                && set_of(&schema.references) == references
                 && (!candidate.has_own_metadata || schema.metadata == sent.metadata)
                 && (!candidate.has_own_rules || schema.rule_set == sent.rule_set)
         }));

@@ -1,7 +1,6 @@
 //! Calls that list. Each leaves out what the caller may not see, and takes `offset` and `limit`.
 
-use std::collections::BTreeSet;
-
+use millrace_model::set_of;
 use serde_json::{Value, json};
 
 use super::Draft;
@@ -48,7 +47,7 @@ impl<'a> Draft<'a> {
         match self.route.verb {
             Verb::SubjectsOfId => self.page(versions.chunk_by(same_subject), |own| own[0].subject.to_string().into()),
             Verb::IdsOfGuid => {
-                let ids = BTreeSet::from_iter(versions.iter().map(|version| (&version.subject.context, version.id)));
+                let ids = set_of(versions.iter().map(|version| (&version.subject.context, version.id)));
                 self.page(ids, |(context, id)| json!({"context": format!(".{context}"), "id": id}))
             }
             _ => self.page(versions, |version| json!({"subject": version.subject.to_string(), "version": version.number})),
@@ -61,7 +60,7 @@ impl<'a> Draft<'a> {
         let referrers = self.registry.referrers_of(version.place());
         let shown =
             referrers.filter(|version| !version.is_deleted && self.access.sees(&version.subject));
-        let ids = BTreeSet::from_iter(shown.map(|version| version.id));
+        let ids = set_of(shown.map(|version| version.id));
         self.page(ids, Value::from)
     }
 
@@ -69,7 +68,7 @@ impl<'a> Draft<'a> {
         let subjects = self.registry.all().map(|version| &version.subject);
         let shown =
             subjects.filter(|subject| !subject.context.is_empty() && self.access.sees(subject));
-        let contexts = BTreeSet::from_iter(shown.map(|subject| &*subject.context).chain([""]));
+        let contexts = set_of(shown.map(|subject| &*subject.context).chain([""]));
         self.page(contexts, |context| format!(".{context}").into())
     }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_metadata::Refusal;
 use millrace_metadata::decide::{ScramChange, alter_scram_users, check_change_count};
-use millrace_model::{ErrorCode, Operation};
+use millrace_model::{ErrorCode, Operation, map_of, set_of};
 use millrace_protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -31,7 +31,7 @@ pub async fn handle(
     check_change_count(names(request).count())?;
     let changes =
         request.deletions.iter().map(deletion).chain(request.upsertions.iter().map(upsertion));
-    let mut by_user: BTreeMap<_, _> = names(request).zip(changes).collect();
+    let mut by_user: BTreeMap<_, _> = map_of(names(request).zip(changes));
     for name in duplicates(names(request)) {
         let why = "A user credential cannot be altered twice in the same request";
         by_user.insert(name, Err(Refusal::new(ErrorCode::DuplicateResource, why)));
@@ -53,7 +53,7 @@ pub fn refuse(
     request: &AlterUserScramCredentialsRequest,
     why: Refusal,
 ) -> AlterUserScramCredentialsResponse {
-    let names: BTreeSet<_> = names(request).collect();
+    let names: BTreeSet<_> = set_of(names(request));
     let results = names.into_iter().map(|name| respond(name, Err(why.clone())));
     AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
 }

@@ -11,11 +11,9 @@
 //! the completion, and the topics that the client may read. An entry with the zero id comes first, and has
 //! the topics that were ever erased: the cluster forgets old erasures.
 
-use std::collections::BTreeSet;
-
 use millrace_metadata::{Awaited, Decision, Erasure, Image, Refusal, WaitReason};
 use millrace_model::limits::MAX_AWAITED_PARTITIONS;
-use millrace_model::{BrokerId, Operation, ResourceKind, Timestamp};
+use millrace_model::{BrokerId, Operation, ResourceKind, Timestamp, set_of};
 use millrace_protocol::messages::describe_erasures_request::DescribeErasuresRequest;
 use millrace_protocol::messages::describe_erasures_response::{
     AwaitedPartition, DescribeErasuresResponse, DescribedErasure, ErasureWait,
@@ -46,7 +44,7 @@ pub async fn handle(
     let id = request.erasure_id;
     let mut orders =
         Vec::from_iter(image.erasures().filter(|order| id.is_zero() || order.id == id));
-    let names = BTreeSet::from_iter(orders.iter().flat_map(|order| names_of(order)));
+    let names = set_of(orders.iter().flat_map(|order| names_of(order)));
     if id.is_zero() {
         let grants = context.filter(Operation::Delete, ResourceKind::Topic, names).await;
         orders.retain(|order| names_of(order).all(|name| grants.allows(name)));
@@ -67,9 +65,9 @@ pub fn refuse(_request: &DescribeErasuresRequest, why: Refusal) -> DescribeErasu
 
 async fn for_reader(context: &Context, image: &Image) -> Vec<DescribedErasure> {
     let erased = image.erased_topics().filter_map(|id| Some(image.topic(id)?.name.as_str()));
-    let erased = BTreeSet::from_iter(erased);
+    let erased = set_of(erased);
     let named = image.erasures().flat_map(|order| names_of(order));
-    let names = BTreeSet::from_iter(named.chain(erased.iter().copied()));
+    let names = set_of(named.chain(erased.iter().copied()));
     let grants = context.filter(Operation::Read, ResourceKind::Topic, names).await;
     let readable = |name: &str| grants.allows(name).then(|| name.to_owned());
     let topics = erased.into_iter().filter_map(readable).collect();

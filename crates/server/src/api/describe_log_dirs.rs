@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_metadata::{Image, Refusal};
-use millrace_model::{BrokerId, DirectoryId, ErrorCode, PartitionId, TopicName};
+use millrace_model::{BrokerId, DirectoryId, ErrorCode, PartitionId, TopicName, map_of};
 use millrace_partition::Partitions;
 use millrace_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use millrace_protocol::messages::describe_log_dirs_response::{
@@ -93,7 +93,7 @@ impl Listing {
             }
         }
         let directories = logs.chunk_by(|one, next| one.directory == next.directory);
-        directories.map(|logs| (logs[0].directory, by_topic(logs))).collect()
+        map_of(directories.map(|logs| (logs[0].directory, by_topic(logs))))
     }
 
     fn remote_size(&self, log: &ListedLog) -> Option<TierSizeReport> {

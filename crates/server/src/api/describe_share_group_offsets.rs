@@ -6,12 +6,12 @@
 //! offset is being altered has its new offset, and no lag yet. Needs
 //! Describe on the group and on each topic; a request for all topics leaves the others out.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use millrace_coordinator::group::share::{ListSharePartitions, SharePartitions};
 use millrace_coordinator_runtime::queues::Progress;
 use millrace_metadata::Image;
-use millrace_model::{ErrorCode, LeaderEpoch, Operation, PartitionId, ResourceKind};
+use millrace_model::{
+    ErrorCode, LeaderEpoch, Operation, PartitionId, ResourceKind, map_of, set_of,
+};
 use millrace_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup as RequestedGroup,
     DescribeShareGroupOffsetsRequestTopic as RequestedTopic,
@@ -72,10 +72,10 @@ async fn describe(
     let wanted = wanted.flat_map(|(topic, indexes)| {
         indexes.iter().map(move |&index| PartitionId { topic, index })
     });
-    let wanted = BTreeSet::from_iter(wanted);
+    let wanted = set_of(wanted);
     let ids = Vec::from_iter(ready.into_iter().filter(|id| wanted.contains(id)));
     let progress = context.node.broker().coordinators.queues.progress(group, &ids).await;
-    let mut progress = BTreeMap::from_iter(ids.into_iter().zip(progress));
+    let mut progress = map_of(ids.into_iter().zip(progress));
     for (id, start) in ordered_starts {
         progress
             .insert(id, Ok(Some(Progress { start, leader_epoch: LeaderEpoch::NONE, lag: None })));

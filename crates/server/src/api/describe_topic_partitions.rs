@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use millrace_metadata::Image;
-use millrace_model::{BrokerId, ErrorCode, Operation, PartitionId, ResourceKind};
+use millrace_model::{BrokerId, ErrorCode, Operation, PartitionId, ResourceKind, set_of};
 use millrace_protocol::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use millrace_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponsePartition,
@@ -32,7 +32,7 @@ pub async fn handle(
     context: &Context,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
-    let names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
+    let names: BTreeSet<&str> = set_of(request.topics.iter().map(|topic| topic.name.as_str()));
     let cursor = request.cursor.as_ref().map(|at| (at.topic_name.as_str(), at.partition_index));
     let is_requested = |name| names.is_empty() || names.contains(name);
     if cursor.is_some_and(|(name, index)| index < 0 || !is_requested(name)) {

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use millrace_metadata::{Image, Refusal, ScramMechanism};
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, set_of};
 use millrace_protocol::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
 use millrace_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult,
@@ -24,7 +24,7 @@ pub async fn handle(
     let image = context.node.image();
     let named = || request.users.iter().flatten().map(|user| user.name.as_str());
     let twice = duplicates(named());
-    let mut names: BTreeSet<&str> = named().collect();
+    let mut names: BTreeSet<&str> = set_of(named());
     if names.is_empty() {
         names.extend(image.scram_users().map(|user| user.name.as_str()));
     }

@@ -2,10 +2,8 @@
 //!
 //! - 1: the assignor's name, and on request the topology's description (KIP-1331).
 
-use std::collections::BTreeSet;
-
 use millrace_coordinator::group::DescribeStreamsGroups;
-use millrace_model::{ErrorCode, Operation, ResourceKind};
+use millrace_model::{ErrorCode, Operation, ResourceKind, set_of};
 use millrace_protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use millrace_protocol::messages::streams_group_describe_response::{
     DescribedGroup, StreamsGroupDescribeResponse,
@@ -26,7 +24,7 @@ pub async fn handle(
     let with_descriptions = request.include_topology_description;
     let describe = |groups| DescribeStreamsGroups { groups, with_descriptions };
     // A topology may take a megabyte, so a group that is named again is answered once.
-    let distinct = Vec::from_iter(BTreeSet::from_iter(request.group_ids));
+    let distinct = Vec::from_iter(set_of(request.group_ids));
     let mut groups = ask_each(context, Operation::Describe, distinct, describe).await;
     hide_denied_topics(context, &mut groups).await;
     if request.include_authorized_operations {

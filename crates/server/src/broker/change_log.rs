@@ -1,11 +1,10 @@
 //! Logs what happens to this broker's replicas: one line for a change of any number of partitions.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_metadata::{Delta, Image, Partition};
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, set_of};
 
 use crate::node::Node;
 
@@ -60,7 +59,7 @@ fn log_difference(own: BrokerId, old: &Image, new: &Image) -> bool {
         ids = own.map(|change| change.id).take(changed).collect();
     }
     let topics = ids.iter().filter_map(|id| new.topic(id.topic).or_else(|| old.topic(id.topic)));
-    let topics = BTreeSet::from_iter(topics.map(|topic| topic.name.as_str()));
+    let topics = set_of(topics.map(|topic| topic.name.as_str()));
     let if_any = |count: usize| (count > 0).then_some(count);
     let [added, removed, began_leading, stopped_leading, isr_grew, isr_shrank] = counts.map(if_any);
     tracing::info!(

@@ -20,7 +20,9 @@ use futures::StreamExt;
 use millrace_config::{Config, broker};
 use millrace_host::{log_grouped, log_limited};
 use millrace_metadata::{Delta, Image, Partition, Resource};
-use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, PartitionId, Situation, TopicName};
+use millrace_model::{
+    BrokerEpoch, BrokerId, ImageVersion, PartitionId, Situation, TopicName, set_of,
+};
 use millrace_quorum::BrokerStatus;
 use millrace_replication::{ClusterView, PeerView};
 use millrace_rpc::{PeerChannels, PeerListener};
@@ -192,7 +194,7 @@ impl Reconciler {
     /// Outdated logs may have missed an erasure, and so may what was cut from them (ERASE-15).
     fn remove_unerased_cuts(&self, image: &Image, outdated: &[PartitionId]) {
         let is_erased = |id: &PartitionId| image.erased_topics().any(|topic| topic == id.topic);
-        let ids = BTreeSet::from_iter(outdated.iter().copied().filter(is_erased));
+        let ids = set_of(outdated.iter().copied().filter(is_erased));
         if !ids.is_empty() {
             let store = self.node.broker().store.clone();
             self.node.host.tasks.spawn(async move { store.remove_cuts_of(ids).await });

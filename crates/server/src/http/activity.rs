@@ -6,12 +6,12 @@
 mod groups;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use millrace_model::{BrokerId, PartitionId};
+use millrace_model::{BrokerId, PartitionId, map_of, set_of};
 use millrace_protocol::api::ApiKey;
 use millrace_replication::TrafficTotals;
 use millrace_rpc::proto::activity::activity_server::SERVICE_NAME;
@@ -48,9 +48,9 @@ pub fn of_cluster(
     Box::pin(async move {
         let brokers = Vec::from_iter(node.image().brokers().map(|broker| broker.id));
         let answers = join_all(brokers.iter().map(|id| of_broker(&node, *id, &request))).await;
-        let reports = BTreeMap::from_iter(brokers.into_iter().zip(answers));
+        let reports = map_of(brokers.into_iter().zip(answers));
         let partitions = committed_partitions(&node, &reports);
-        let found = high_watermarks(&node, BTreeSet::from_iter(partitions.keys().copied())).await;
+        let found = high_watermarks(&node, set_of(partitions.keys().copied())).await;
         let ends = partitions.into_iter().filter_map(|(id, name)| {
             let end = (*found.get(&id)?)?;
             Some((name, end.get()))
@@ -137,7 +137,7 @@ fn committed_partitions(
         let index = commit.partition;
         Some((PartitionId { topic, index }, (commit.topic.clone(), index)))
     });
-    partitions.collect()
+    map_of(partitions)
 }
 
 fn counters(totals: TrafficTotals) -> Counters {

@@ -3,7 +3,7 @@
 
 mod sockets;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use millrace_config::{Config, ConfigError, Endpoint, Key, broker, key, refuse};
 use millrace_host::{BoxListener, BoxStream, Network, tls};
 use millrace_metadata::{Acl, Acls};
-use millrace_model::{Permission, Principal, Secret};
+use millrace_model::{Permission, Principal, Secret, set_of};
 use millrace_security::Mechanism;
 
 pub use crate::access::audit::GatewayVerdict;
@@ -221,7 +221,7 @@ fn bypassed<'a>(acls: &'a Acls, principal: &Principal, browser: Option<IpAddr>) 
     let own = Vec::from_iter(own.map(Arc::as_ref));
     let right = |acl: &'a Acl| (acl.permission, acl.kind, acl.pattern, &acl.name, acl.operation);
     let holds = |acl: &Acl| acl.host == "*" || browser.is_some_and(|address| acl.is_at(address));
-    let at_browser = BTreeSet::from_iter(own.iter().copied().filter(|acl| holds(acl)).map(right));
+    let at_browser = set_of(own.iter().copied().filter(|acl| holds(acl)).map(right));
     own.into_iter().find(|acl| match acl.permission {
         Permission::Allow => !at_browser.contains(&right(acl)),
         Permission::Deny => acl.host != "*" && (browser.is_none() || holds(acl)),

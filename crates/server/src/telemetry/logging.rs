@@ -10,6 +10,7 @@ use std::io::IsTerminal;
 
 use millrace_config::{Settings, broker};
 use millrace_host::Mutex;
+use millrace_model::map_of;
 use tracing::level_filters::LevelFilter;
 use tracing::subscriber::Interest;
 use tracing::{Metadata, Subscriber};
@@ -124,7 +125,7 @@ pub(crate) fn loggers() -> BTreeMap<String, &'static str> {
         let (name, _) = LEVEL_NAMES.iter().find(|(_, level)| *level == levels.of(logger))?;
         Some((logger.to_owned(), *name))
     });
-    described.collect()
+    map_of(described)
 }
 
 /// Sets the level of one of the [`loggers`]. `None` takes an earlier change back.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use millrace_client::admin::acls::{AclEntry, Acls, ResourcePattern};
+use millrace_model::set_of;
 use serde_json::{Value, json};
 
 use self::rules::{RuleArgs, pattern_name};
@@ -79,7 +80,7 @@ async fn list(args: &AclsArgs) -> Result<Value, AdminError> {
         return Ok(documents(&acls).collect());
     }
     let mut listed = Vec::new();
-    for principal in BTreeSet::from_iter(args.principal.iter().map(|text| text.trim())) {
+    for principal in set_of(args.principal.iter().map(|text| text.trim())) {
         args.output.line(format!("ACLs for principal `{principal}`"));
         let mut own = acls.clone();
         own.values_mut().for_each(|entries| entries.retain(|entry| entry.principal == principal));

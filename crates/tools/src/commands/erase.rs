@@ -17,7 +17,7 @@ use millrace_client::admin::pages::name_of;
 use millrace_client::{ClusterClient, Producer, ProducerOptions, ProducerRecord};
 use millrace_model::limits::{MAX_ERASURE_KEYS, MAX_ERASURE_TOPICS};
 use millrace_model::topic_names::SCHEMAS;
-use millrace_model::{TopicName, Uuid};
+use millrace_model::{TopicName, Uuid, set_of};
 use serde_json::json;
 
 use crate::admin::confirm;
@@ -130,7 +130,7 @@ async fn erase(
         confirm("Erase the keys from all replicas? This cannot be undone.", "Nothing was erased")?;
     }
     let plan = cluster.plan_erasure(topics, keys).await?;
-    let mut holders = BTreeSet::from_iter(findings.into_keys());
+    let mut holders = set_of(findings.into_keys());
     if args.tombstone {
         holders.extend(stable.keys_behind(cluster, &plan, keys).await?);
     }

@@ -1,7 +1,7 @@
 //! `millrace get-offsets`: the offsets of partitions at a time, as `topic:partition:offset`, with the
 //! options of `kafka-get-offsets.sh`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use clap::Args;
 use millrace_client::admin::MAX_PARTITIONS_PER_REQUEST;
@@ -10,7 +10,7 @@ use millrace_client::{ClientError, ClusterClient, TopicPartition};
 use millrace_model::special_timestamps::{
     EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
 };
-use millrace_model::{Offset, Timestamp};
+use millrace_model::{Offset, Timestamp, set_of};
 use regex::Regex;
 use serde_json::json;
 
@@ -114,7 +114,7 @@ async fn at_once(
     partitions: &[TopicPartition],
     time: i64,
 ) -> Result<BTreeMap<TopicPartition, (Offset, Timestamp)>, ClientError> {
-    let topics = BTreeSet::from_iter(partitions.iter().map(|(topic, _)| topic.as_str()));
+    let topics = set_of(partitions.iter().map(|(topic, _)| topic.as_str()));
     cluster.forget_topics();
     cluster.refresh(Some(&Vec::from_iter(topics)), false).await?;
     // Only the single request checks that a broker knows the newer special times.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use millrace_client::admin::log_dirs::LogDir;
 use millrace_client::{ClusterClient, TopicPartition};
+use millrace_model::set_of;
 use serde::Serialize;
 
 use crate::admin::{join, parse_brokers, partition_name, refuse_if, thrown};
@@ -66,8 +67,8 @@ struct Replica {
 /// Runs `millrace log-dirs`.
 pub async fn run(args: LogDirsArgs) -> Result<(), Failure> {
     let topics = args.topic_list.unwrap_or_default();
-    let topics = BTreeSet::from_iter(topics.split(',').filter(|topic| !topic.is_empty()));
-    let wanted = BTreeSet::from_iter(parse_brokers(&args.broker_list.unwrap_or_default())?);
+    let topics = set_of(topics.split(',').filter(|topic| !topic.is_empty()));
+    let wanted = set_of(parse_brokers(&args.broker_list.unwrap_or_default())?);
     let cluster = args.bootstrap.cluster("log-dirs")?;
     let live = cluster.node_ids().await.map_err(thrown)?;
     refuse_if(

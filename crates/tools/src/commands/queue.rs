@@ -12,7 +12,7 @@ use futures::future::join_all;
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{ClientError, ClusterClient, GroupListing, ShareProgress, TopicPartition};
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
-use millrace_model::{ErrorCode, Offset};
+use millrace_model::{ErrorCode, Offset, set_of};
 use serde_json::{Value, json};
 
 use crate::admin::join;
@@ -216,7 +216,7 @@ impl Queue {
     }
 
     fn topics(&self) -> BTreeSet<&str> {
-        self.progress.keys().map(|(topic, _)| topic.as_str()).collect()
+        set_of(self.progress.keys().map(|(topic, _)| topic.as_str()))
     }
 
     /// Adds the partitions that no worker has seen yet. The group will read them from their start.

@@ -13,7 +13,7 @@ use millrace_client::{
     ClientError, ClusterClient, Consumer, ConsumerOptions, StartPosition, TopicPartition,
 };
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
-use millrace_model::{BrokerId, Offset, Timestamp};
+use millrace_model::{BrokerId, Offset, Timestamp, set_of};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use millrace_protocol::messages::fetch_response::FetchResponse;
 use serde_json::{Value, json};
@@ -159,7 +159,7 @@ async fn find_partitions(
 impl Verifier {
     async fn run(&mut self) -> Result<(), Failure> {
         let replicas = self.partitions.values().flat_map(|partition| &partition.replicas);
-        let brokers = BTreeSet::from_iter(replicas.copied());
+        let brokers = set_of(replicas.copied());
         self.print("verification process is started", json!({"event": "started"}));
         let mut reported_at = Instant::now();
         loop {

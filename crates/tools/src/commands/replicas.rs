@@ -18,13 +18,13 @@ mod remote;
 mod repair;
 mod report;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use futures::{StreamExt, stream};
 use millrace_client::{ClusterClient, TopicPartition};
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, map_of};
 use serde_json::json;
 
 use crate::admin::{partition_name, refuse_if};
@@ -154,7 +154,7 @@ async fn choose(
         chosen.extend(matching);
     }
     let mut names = Vec::new();
-    for (topic, found) in BTreeMap::from_iter(chosen.iter().map(|found| (&found.name, found))) {
+    for (topic, found) in map_of(chosen.iter().map(|found| (&found.name, found))) {
         names.extend(found.partitions.iter().map(|partition| (topic.clone(), partition.index)));
     }
     for wanted in &args.partition {

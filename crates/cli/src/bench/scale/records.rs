@@ -10,7 +10,7 @@ use futures::future::join_all;
 use millrace_client::ClientError;
 use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
 use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
-use millrace_model::{BrokerId, ErrorCode};
+use millrace_model::{BrokerId, ErrorCode, map_of};
 use millrace_protocol::batch::{self, BatchBuilder, BatchOptions};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use millrace_protocol::messages::produce_request::{
@@ -111,7 +111,7 @@ impl Records {
         open: &mut Vec<u32>,
         is_retry: bool,
     ) -> Result<Option<String>, Failure> {
-        let numbers = BTreeMap::from_iter(open.iter().copied().zip(self.next_number..));
+        let numbers = map_of(open.iter().copied().zip(self.next_number..));
         self.next_number += open.len() as u64;
         let leaders = topics.by_leader(open, is_retry).await;
         let sending = leaders.iter().map(|(leader, led)| self.send(topics, *leader, led, &numbers));

@@ -1,11 +1,11 @@
 //! The topics of the bench, known by their numbers: their creation, their leaders and their deletion.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
 use millrace_client::{ClientError, ClusterClient, KafkaRequest};
-use millrace_model::{BrokerId, ErrorCode, Uuid};
+use millrace_model::{BrokerId, ErrorCode, Uuid, set_of};
 use millrace_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
@@ -213,7 +213,7 @@ impl Topics {
             MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
         let answer = self.cluster.call(&request).await?;
         let known = self.cluster.nodes().into_iter().map(|node| node.id.get());
-        if !known.eq(BTreeSet::from_iter(answer.brokers.iter().map(|broker| broker.node_id))) {
+        if !known.eq(set_of(answer.brokers.iter().map(|broker| broker.node_id))) {
             self.cluster.refresh(Some(&[]), false).await?;
         }
         for topic in answer.topics {

@@ -10,7 +10,7 @@ use millrace_client::{
     ClientError, ClusterClient, OpenTransaction, TopicPartition, TransactionDescription,
 };
 use millrace_model::special_timestamps::LATEST;
-use millrace_model::{ErrorCode, Operation, ProducerId, Timestamp};
+use millrace_model::{ErrorCode, Operation, ProducerId, Timestamp, map_of};
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use millrace_tools::commands::txn::diagnosis::Diagnosis;
 use serde_json::{Value, json};
@@ -219,7 +219,7 @@ async fn stops(
         let held = (ends.get(&key)?.0.get() - last_stable).max(0);
         Some((key, Stop { last_stable, held }))
     });
-    stops.collect()
+    map_of(stops)
 }
 
 /// The oldest open transaction of each partition that has one.

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_model::TopicId;
+use millrace_model::{TopicId, set_of};
 
 use super::racks::Racks;
 use super::{TopicOwners, UNASSIGNED, keep_owned, partitions_by_member, unassigned_topics};
@@ -20,10 +20,11 @@ const MAX_ROUNDS: usize = 16;
 const MAX_RACK_CANDIDATES: usize = 64;
 
 pub(super) fn assign(members: &[MemberSpec<'_>], topics: &dyn TopicDescriber) -> Vec<Partitions> {
-    let ids: BTreeSet<TopicId> = subscription_classes(members)
-        .iter()
-        .flat_map(|class| members[class[0]].topics.iter().copied())
-        .collect();
+    let ids: BTreeSet<TopicId> = set_of(
+        subscription_classes(members)
+            .iter()
+            .flat_map(|class| members[class[0]].topics.iter().copied()),
+    );
     let mut assignment = unassigned_topics(ids, topics);
     let sizes = keep_owned(members, &mut assignment);
     let mut balancer = LoadBalancer::new(members, topics, sizes, &assignment);
@@ -181,7 +182,7 @@ impl<'a> LoadBalancer<'a> {
             }
         }
         let mut owners: BTreeSet<(usize, u32)> =
-            of_owner.keys().map(|owner| (self.loads[*owner as usize], *owner)).collect();
+            set_of(of_owner.keys().map(|owner| (self.loads[*owner as usize], *owner)));
         let mut moved = 0;
         while let Some((most, giver)) = owners.last().copied() {
             let (least, taker) = self.least_loaded(place);

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, set_of};
 
 use super::{ClassicGroup, ClassicGroupState, InitialDelay, join_error_reply, sync_error_reply};
 use crate::group::Response;
@@ -122,7 +122,7 @@ impl ActiveGroup<'_> {
 
     /// Answers all joined members, and starts the time in which they must fetch their assignment.
     fn announce_generation(&mut self) {
-        let ids: BTreeSet<_> = self.group.members.keys().cloned().collect();
+        let ids: BTreeSet<_> = set_of(self.group.members.keys().cloned());
         for id in &ids {
             if let Some(to) = self.group.take_awaiting_join(id) {
                 self.effects.replies.push((to, Response::JoinGroup(self.group.join_response(id))));

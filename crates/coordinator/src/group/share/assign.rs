@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_model::PartitionId;
+use millrace_model::{PartitionId, set_of};
 
 use super::share_group::{Assignment, ShareGroup};
 use crate::group::Topics;
@@ -72,7 +72,7 @@ fn spread(
             placed[item] += 1;
         }
     }
-    let mut by_load = BTreeSet::from_iter(contents.iter().map(BTreeSet::len).zip(0..));
+    let mut by_load = set_of(contents.iter().map(BTreeSet::len).zip(0..));
     for (item, placed) in placed.into_iter().enumerate() {
         for _ in placed..copies {
             let lightest =

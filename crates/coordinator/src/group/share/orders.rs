@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use millrace_model::{ErrorCode, Offset, PartitionId};
+use millrace_model::{ErrorCode, Offset, PartitionId, map_of};
 use millrace_protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
 };
@@ -278,8 +278,7 @@ fn delete(
     request: &DeleteShareGroupOffsetsRequest,
 ) -> Result<DeleteShareGroupOffsetsResponse, Refusal> {
     let group = find_empty(shard, &request.group_id, false)?;
-    let mut is_deleted =
-        BTreeMap::from_iter(group.partitions.all_ids().map(|id| (id.topic, false)));
+    let mut is_deleted = map_of(group.partitions.all_ids().map(|id| (id.topic, false)));
     let mut response = DeleteShareGroupOffsetsResponse::default();
     for wanted in &request.topics {
         let topic = shard.context.topics.by_name(&wanted.topic_name).map(|topic| topic.id);

@@ -4,11 +4,10 @@
 //! - Version 1: the coordinator may ask for the topology's description (KIP-1331).
 //! - An empty group takes a new topology. Kafka demands that the group is deleted first.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_model::limits::MAX_GROUP_SUBSCRIPTION_BYTES;
-use millrace_model::{ErrorCode, Timestamp};
+use millrace_model::{ErrorCode, Timestamp, map_of};
 use millrace_protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 use millrace_protocol::messages::streams_group_member_metadata_value::{Endpoint, KeyValue};
 use millrace_protocol::messages::streams_group_metadata_value::LastAssignmentConfig;
@@ -195,7 +194,7 @@ fn updated_profile(
         profile.user_endpoint = endpoint.map(|own| Endpoint::new(own.host.clone(), own.port));
     }
     if let Some(tags) = &request.client_tags {
-        let by_key = BTreeMap::from_iter(tags.iter().map(|tag| (&tag.key, &tag.value)));
+        let by_key = map_of(tags.iter().map(|tag| (&tag.key, &tag.value)));
         let tags = by_key.into_iter().map(|(key, value)| KeyValue {
             key: key.clone(),
             value: value.clone(),

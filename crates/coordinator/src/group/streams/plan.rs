@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_model::limits::MAX_STREAMS_TASKS;
+use millrace_model::set_of;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use millrace_protocol::messages::streams_group_topology_value::{
     CopartitionGroup, StreamsGroupTopologyValue, Subtopology, TopicInfo,
@@ -64,7 +65,7 @@ impl Plan {
         let existing = |name: &str| cluster.by_name(name).map(|topic| topic.partitions);
         let subtopologies = topology.subtopologies();
         let sources = subtopologies.iter().flat_map(|each| &each.source_topics).map(String::as_str);
-        let missing = BTreeSet::from_iter(sources.filter(|name| existing(name).is_none()));
+        let missing = set_of(sources.filter(|name| existing(name).is_none()));
         if !missing.is_empty() {
             let text = format!("Source topics {} are missing.", summary(missing.into_iter()));
             return Err(Obstacle::MissingSources(text));

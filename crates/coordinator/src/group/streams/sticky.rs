@@ -11,6 +11,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use millrace_model::set_of;
+
 use super::plan::TaskCount;
 use super::tasks::{Role, Task, Tasks};
 
@@ -187,8 +189,7 @@ impl<'a> Members<'a> {
             processes[process].push(member);
         }
         let by_load = places.iter().enumerate().map(|(member, (_, place))| (0, *place, member));
-        let values =
-            |tag: usize| BTreeSet::from_iter(specs.iter().filter_map(|spec| spec.tags[tag])).len();
+        let values = |tag: usize| set_of(specs.iter().filter_map(|spec| spec.tags[tag])).len();
         Members {
             specs,
             loads: vec![0; specs.len()],
@@ -233,7 +234,7 @@ impl<'a> Members<'a> {
     fn best_standby(&self, slot: &Slot) -> (usize, usize) {
         let has_unused_value = |(tag, values): &(usize, &usize)| {
             let used = slot.holders.iter().filter_map(|holder| self.specs[*holder].tags[*tag]);
-            BTreeSet::from_iter(used).len() < **values
+            set_of(used).len() < **values
         };
         let ideal = self.tag_values.iter().enumerate().filter(has_unused_value).count();
         let mut best = None;

@@ -8,7 +8,7 @@ use millrace_client::{
     ClusterClient, Consumer, ConsumerOptions, ConsumerRecord, StartPosition, TopicMetadata,
 };
 use millrace_host::Reservation;
-use millrace_model::{ErrorCode, Offset, Timestamp};
+use millrace_model::{ErrorCode, Offset, Timestamp, map_of};
 
 use super::cursor::Cursor;
 use super::record::{Encoding, Record};
@@ -120,7 +120,7 @@ impl Reader {
         let all = Vec::from_iter(self.cursor.next.keys().map(|index| (self.topic.clone(), *index)));
         let latest = millrace_model::special_timestamps::LATEST;
         let ends = self.client.list_offsets(&all, latest, true).await;
-        ends.into_iter().map(|((_, index), (end, _))| (index, end)).collect()
+        map_of(ends.into_iter().map(|((_, index), (end, _))| (index, end)))
     }
 
     /// Whether the cursor is known to have come to these ends in all partitions.

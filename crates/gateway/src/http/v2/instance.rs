@@ -13,7 +13,7 @@ use millrace_client::{
     TopicPartition,
 };
 use millrace_host::Mutex;
-use millrace_model::Offset;
+use millrace_model::{Offset, set_of};
 use regex::Regex;
 use tokio::time::Instant;
 
@@ -196,7 +196,7 @@ impl Instance {
     /// Moves partitions; none, if one of them is not assigned.
     pub async fn seek(&mut self, targets: &[(TopicPartition, StartPosition)]) -> Result<()> {
         self.keep_membership().await?;
-        let topics = BTreeSet::from_iter(targets.iter().map(|((topic, _), _)| topic.clone()));
+        let topics = set_of(targets.iter().map(|((topic, _), _)| topic.clone()));
         self.refresh_topics(topics).await?;
         let owned = self.assignment();
         if let Some(((topic, index), _)) = targets.iter().find(|(one, _)| !owned.contains(one)) {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path};
 
+use millrace_model::set_of;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -340,7 +341,7 @@ impl FileTree {
                 }
             }
         }
-        let alive: BTreeSet<InodeId> = self.reachable().into_iter().collect();
+        let alive: BTreeSet<InodeId> = set_of(self.reachable());
         self.inodes.retain(|id, _| alive.contains(id));
     }
 

@@ -9,7 +9,7 @@ use futures::{StreamExt, stream};
 use millrace_metadata::{Acls, Rights};
 use millrace_model::limits::MAX_POLICY_QUESTIONS;
 use millrace_model::topic_names::SCHEMAS;
-use millrace_model::{ErrorCode, Operation, ResourceKind};
+use millrace_model::{ErrorCode, Operation, ResourceKind, set_of};
 use tokio::time::Instant;
 
 use super::remote::{AccessRequest, Pending};
@@ -226,7 +226,7 @@ impl Subject {
                 Err(pending) => open.push((name.to_owned(), pending)),
             }
         }
-        let mut allowed = BTreeSet::from_iter(allowed);
+        let mut allowed = set_of(allowed);
         if open.is_empty() {
             return Either::Left(ready(Grants { kind, allowed: Some(allowed) }));
         }

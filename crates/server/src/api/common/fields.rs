@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use millrace_metadata::Refusal;
-use millrace_model::{BrokerId, LeaderEpoch};
+use millrace_model::{BrokerId, LeaderEpoch, set_of};
 
 /// The `timeout_ms` of a request as a duration. A negative timeout is zero.
 pub fn timeout_from_ms(timeout_ms: i32) -> Duration {
@@ -34,5 +34,5 @@ pub fn code_and_message(result: Result<(), Refusal>) -> (i16, Option<String>) {
 /// The keys that occur more than once.
 pub fn duplicates<K: Ord + Copy>(keys: impl Iterator<Item = K>) -> BTreeSet<K> {
     let mut seen = BTreeSet::new();
-    keys.filter(|key| !seen.insert(*key)).collect()
+    set_of(keys.filter(|key| !seen.insert(*key)))
 }

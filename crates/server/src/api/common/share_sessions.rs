@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_coordinator_runtime::queues::{Confirmation, ShareSession};
 use millrace_metadata::Image;
-use millrace_model::{BrokerId, ErrorCode, Operation, PartitionId, ResourceKind, TopicId};
+use millrace_model::{BrokerId, ErrorCode, Operation, PartitionId, ResourceKind, TopicId, set_of};
 use millrace_queue::limits::MAX_MEMBER_ID_CHARS;
 use millrace_queue::{Acknowledgement, Refusal};
 
@@ -44,7 +44,7 @@ pub async fn wait_for_verdicts(context: &Context, image: &Image, ids: &[Partitio
     if !context.node.authorizer.is_remote() {
         return;
     }
-    let topics: BTreeSet<TopicId> = ids.iter().map(|id| id.topic).collect();
+    let topics: BTreeSet<TopicId> = set_of(ids.iter().map(|id| id.topic));
     let names = topics.into_iter().filter_map(|id| Some(image.topic(id)?.name.as_str()));
     let pending =
         names.filter_map(|name| context.undecided(Operation::Read, ResourceKind::Topic, name));

@@ -1,8 +1,7 @@
 //! What a node tells `millrace doctor` about itself. It waits for no disk and no other node.
 
-use std::collections::BTreeSet;
-
 use millrace_model::limits::MAX_STRAYS_REPORTED;
+use millrace_model::set_of;
 use millrace_protocol::TaggedFields;
 use millrace_protocol::report::{self, DirectoryReport, FencingReport, KeysReport, NodeReport};
 use millrace_protocol::report::{BudgetReport, OpenErasureReport, SetAsideReport, StrayReport};
@@ -83,7 +82,7 @@ fn keys(node: &Node, master: Vec<(String, i64)>) -> KeysReport {
     let config = node.config();
     let paths = config.log_dirs.iter().chain([&config.metadata_log_dir]);
     let of_directories = paths.filter_map(|path| node.host.disk.keys_of(path));
-    let mut needed = BTreeSet::from_iter(of_directories.map(|keys| keys.master_id()));
+    let mut needed = set_of(of_directories.map(|keys| keys.master_id()));
     // This visits all tiers, so it is left out unless a rotation is under way.
     if loaded.len() > 1 {
         needed.extend(master_keys_in_use(&node.image(), &loaded));

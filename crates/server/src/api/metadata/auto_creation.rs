@@ -10,7 +10,7 @@ use millrace_host::log_limited;
 use millrace_metadata::Refusal;
 use millrace_model::limits::{LEADERSHIP_WAIT, MAX_ENDS_ASKED};
 use millrace_model::topic_names::SCHEMAS;
-use millrace_model::{BrokerId, ErrorCode, Operation, PartitionId, Principal, TopicName};
+use millrace_model::{BrokerId, ErrorCode, Operation, PartitionId, Principal, TopicName, set_of};
 use millrace_protocol::api::ApiKey;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use millrace_protocol::messages::create_topics_response::{
@@ -60,7 +60,7 @@ pub async fn create_missing<'a>(
         request_creation(context, topics).await;
         let _ = tokio::time::timeout(LEADERSHIP_WAIT, wait_for_leaders(context, &missing)).await;
     }
-    missing.into_iter().filter(|name| !grants.allows(name)).collect()
+    set_of(missing.into_iter().filter(|name| !grants.allows(name)))
 }
 
 /// Waits until the leaders of these topics serve. A leader whose image lacks the topic would refuse

@@ -13,7 +13,7 @@ use millrace_host::frame::Format;
 use millrace_host::{Disk, disk, log_limited};
 use millrace_metadata::Image;
 use millrace_model::limits::{MAX_COMPLETE_ERASURES, MAX_PASSED_ERASURES_BYTES};
-use millrace_model::{DirectoryId, PartitionId, TopicId, Uuid};
+use millrace_model::{DirectoryId, PartitionId, TopicId, Uuid, set_of};
 use millrace_storage::Store;
 use prost::Message;
 
@@ -138,7 +138,7 @@ pub(super) async fn remove_files(node: &Node) {
 
 /// Compares the files and the history with the orders of the first image.
 pub(super) async fn missed_orders(node: &Node, image: &Image) -> MissedOrders {
-    let expected = BTreeSet::from_iter(expected(node, image));
+    let expected = set_of(expected(node, image));
     if !image.has_snapshot_tags() || expected.is_empty() {
         return MissedOrders::new();
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use millrace_host::{Backoff, log_limited};
 use millrace_metadata::{ErasedTopic, Erasure, ErasureReport, Image, UNASSIGNED_DIRECTORY};
-use millrace_model::{DirectoryId, PartitionId, TopicId, TopicName, Uuid};
+use millrace_model::{DirectoryId, PartitionId, TopicId, TopicName, Uuid, set_of};
 use millrace_storage::{Presence, Stray};
 use tokio::time::Instant;
 
@@ -183,7 +183,7 @@ impl Work {
         if image.has_snapshot_tags() {
             let count = |topic: &ErasedTopic| topic.ends.len().try_into().unwrap_or(i32::MAX);
             let topics = order.topics.iter().map(|topic| (topic.id, count(topic))).collect();
-            let remembered = BTreeSet::from_iter(image.erased_topics());
+            let remembered = set_of(image.erased_topics());
             node.broker().store.note_erased(order.id, topics, remembered).await;
         }
         self.erasures.passed.note(node, image, Some(order.id)).await;

@@ -1,11 +1,9 @@
 //! The features a cluster begins with, from `--release-version` and `--feature`.
 
-use std::collections::BTreeMap;
-
 use millrace_config::Config;
 use millrace_metadata::feature_names::KRAFT;
 use millrace_metadata::{SUPPORTED_FEATURES, feature_names};
-use millrace_model::release;
+use millrace_model::{map_of, release};
 
 use super::{ConfigError, FormatOptions, refuse};
 
@@ -63,7 +61,7 @@ pub(super) fn finalized(
 ) -> Result<Vec<(String, i16)>, ConfigError> {
     let wanted = options.features.iter().map(|text| parse(text)).collect::<Result<Vec<_>, _>>()?;
     let metadata_level = metadata_level(options, &wanted)?;
-    let mut levels = BTreeMap::from_iter(defaults(metadata_level));
+    let mut levels = map_of(defaults(metadata_level));
     levels.insert(KRAFT.to_owned(), i16::from(config.quorum_voters.is_empty()));
     for (name, level) in wanted {
         if name == KRAFT {

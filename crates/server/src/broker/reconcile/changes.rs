@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
 use millrace_metadata::{Delta, Partition, ResourceKind};
-use millrace_model::{DirectoryId, Durability, PartitionId, TopicId};
+use millrace_model::{DirectoryId, Durability, PartitionId, TopicId, set_of};
 use millrace_replication::{AssignedReplica, PlacedReplica, Placement};
 use millrace_storage::Presence;
 
@@ -58,7 +58,7 @@ impl Comparison<'_> {
         let waiting = logs.filter(|log| log.first_unstable().is_some());
         let erased = image.erased_topics().flat_map(|topic| image.partitions_of(topic));
         let erased = erased.filter(|(_, partition)| partition.adding.contains(me));
-        let ids = BTreeSet::from_iter(waiting.map(|log| log.id()).chain(erased.map(|(id, _)| id)));
+        let ids = set_of(waiting.map(|log| log.id()).chain(erased.map(|(id, _)| id)));
         let assigned = ids.into_iter().filter_map(|id| self.placement.assigned(id));
         assigned.filter(|replica| self.must_copy_anew(replica)).map(|replica| replica.id).collect()
     }
@@ -143,7 +143,7 @@ impl Comparison<'_> {
             return changed.into_iter().filter(|id| replicas.get(*id).is_some()).collect();
         }
         let awake = replicas.all().into_iter().map(|replica| replica.id());
-        awake.filter(|id| self.delta.partitions.get(*id).is_some()).collect()
+        set_of(awake.filter(|id| self.delta.partitions.get(*id).is_some()))
     }
 
     /// The led partitions that were changed to fsync. The controller waits for their leader to confirm
@@ -228,7 +228,7 @@ impl Comparison<'_> {
         let topics = resources.filter(|resource| resource.kind == ResourceKind::Topic);
         let topics = topics.filter_map(|resource| image.topic_named(&resource.name));
         let ids: BTreeSet<TopicId> =
-            topics.map(|topic| topic.id).chain(self.delta.tiered_topics.iter().copied()).collect();
+            set_of(topics.map(|topic| topic.id).chain(self.delta.tiered_topics.iter().copied()));
         let partitions = ids.into_iter().flat_map(|id| image.partitions_of(id));
         let moved = self.delta.tiers.iter().filter_map(|id| Some((*id, image.partition(*id)?)));
         let hosted = partitions.chain(moved).filter(|(_, partition)| self.hosts(Some(partition)));

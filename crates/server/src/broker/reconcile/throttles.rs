@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_config::{broker, topic};
 use millrace_metadata::{Delta, Image, Partition, Resource, ResourceKind, SharedState};
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, set_of};
 use millrace_replication::{ThrottleRates, ThrottledTraffic};
 
 use crate::broker::log_settings::rate;
@@ -102,7 +102,7 @@ impl ThrottledTopics {
             state.leader.filter(|_| is_behind)
         };
         // All topics may be throttled, so the search ends when it can find no further leader.
-        let possible = BTreeSet::from_iter(image.states().filter_map(|count| sender(count.state)));
+        let possible = set_of(image.states().filter_map(|count| sender(count.state)));
         let mut leaders = BTreeSet::new();
         for (name, list) in &self.0 {
             if leaders.len() == possible.len() {

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use millrace_coordinator::group::share::ListSharePartitions;
 use millrace_coordinator::group::{CallVariant, ClientInfo, FetchOffsets, Request};
 use millrace_coordinator_runtime::{CoordinatorKind, Groups};
+use millrace_model::set_of;
 use millrace_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use millrace_rpc::proto::activity::{ActivityRequest, Commit, Group};
 use tokio::time::{Instant, timeout_at};
@@ -26,7 +27,7 @@ pub async fn report(node: &Node, request: &ActivityRequest) -> (Vec<Group>, bool
     let now = node.host.clock.now();
     let deadline = now + SHARDS_TIMEOUT;
     let (active, mut has_more) = node.metrics.commits.lock().active(limits, now);
-    let named = BTreeSet::from_iter(request.groups.iter().cloned());
+    let named = set_of(request.groups.iter().cloned());
     let mut wanted = &active | &named;
     if request.wants_idle_groups {
         wanted.extend(some_with_offsets(node, deadline).await);
@@ -62,7 +63,7 @@ async fn some_with_offsets(node: &Node, deadline: Instant) -> BTreeSet<String> {
     let collecting = node.broker().coordinators.groups.collect_metrics();
     let shards = timeout_at(deadline, collecting).await.unwrap_or_default();
     let offsets = shards.into_iter().flat_map(|(_, metrics)| metrics.offsets);
-    offsets.map(|(group, ..)| group).collect()
+    set_of(offsets.map(|(group, ..)| group))
 }
 
 /// The group's partition of `__consumer_offsets`, if this broker leads it.

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use millrace_config::broker;
 use millrace_metadata::{Image, Partition, UNASSIGNED_DIRECTORY};
-use millrace_model::{BrokerId, PartitionId};
+use millrace_model::{BrokerId, PartitionId, set_of};
 use millrace_replication::{Replica, ReplicaState, Replicas};
 use millrace_storage::{Store, StoreMetrics};
 
@@ -119,7 +119,7 @@ fn troubled(node: &Node, health: &PartitionHealth) -> Vec<PartitionId> {
         let min_insync = health.image.min_insync(replica.topic(), partition);
         Some((health.trouble(partition, min_insync)?, replica.id()))
     });
-    BTreeSet::from_iter(troubled).into_iter().map(|(_, id)| id).collect()
+    set_of(troubled).into_iter().map(|(_, id)| id).collect()
 }
 
 /// Each follower with its lag. A follower's lag is unknown until it has answered this leader.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use millrace_host::log_limited;
 use millrace_model::limits::{MAX_PUSHED_BYTES_PER_CLIENT, MAX_PUSHED_TEXT_CHARS};
+use millrace_model::map_of;
 
 use super::otlp::{self, Point, Value};
 use super::subscription::{Client, Requested};
@@ -54,7 +55,7 @@ impl Series {
 
     fn add(&mut self, point: &Point<'_>, mut labels: String) {
         let attributes = point.attributes.iter().map(|(key, value)| (plain(key), *value));
-        for (name, value) in BTreeMap::from_iter(attributes) {
+        for (name, value) in map_of(attributes) {
             let value = match value {
                 Value::Text(text) => escape(text),
                 Value::Integer(number) => number.to_string(),

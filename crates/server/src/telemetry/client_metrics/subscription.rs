@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use millrace_config::subscription::{DEFAULT_INTERVAL_MS, SELECTORS, Subscription};
-use millrace_model::{Principal, Uuid};
+use millrace_model::{Principal, Uuid, set_of};
 
 /// The prefix that stands for all metrics.
 const ALL: &str = "*";
@@ -69,8 +69,7 @@ impl Requested {
             .map(|subscription| subscription.interval_ms)
             .min()
             .unwrap_or(DEFAULT_INTERVAL_MS);
-        let mut prefixes =
-            BTreeSet::from_iter(matching.iter().flat_map(|subscription| subscription.prefixes()));
+        let mut prefixes = set_of(matching.iter().flat_map(|subscription| subscription.prefixes()));
         if prefixes.contains(ALL) {
             prefixes = BTreeSet::from([ALL]);
         }

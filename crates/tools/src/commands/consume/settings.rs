@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use millrace_client::{ConsumerOptions, GroupOptions, StartPosition};
-use millrace_model::{Offset, Timestamp};
+use millrace_model::{Offset, Timestamp, set_of};
 
 use super::ConsumeArgs;
 use crate::client_options::{boolean, consumer_options, group_options, span};
@@ -106,7 +106,7 @@ pub(super) fn group_id(
     arguments: &GivenProperties,
 ) -> Result<Option<String>, Failure> {
     let places = [option, file.peek("group.id"), arguments.peek("group.id")];
-    let ids: BTreeSet<&str> = places.into_iter().flatten().collect();
+    let ids: BTreeSet<&str> = set_of(places.into_iter().flatten());
     if ids.len() > 1 {
         let ids: Vec<String> = ids.into_iter().map(|id| format!("'{id}'")).collect();
         return Err(Failure::new(format!(

@@ -1,7 +1,6 @@
 //! The findings as text and as JSON.
 
-use std::collections::BTreeSet;
-
+use millrace_model::set_of;
 use serde_json::{Value, json};
 
 use super::facts::{Broker, Facts, keys};
@@ -65,7 +64,7 @@ fn untried(facts: &Facts) -> Vec<String> {
     }
     let listeners = facts.brokers.values().flat_map(|broker| &broker.listeners);
     let of_clients = listeners.filter(|(_, listener)| !listener.is_inter_broker);
-    let names = BTreeSet::from_iter(of_clients.map(|(name, _)| name));
+    let names = set_of(of_clients.map(|(name, _)| name));
     if !names.is_empty() {
         untried.push(format!("requests by {}", named("listener", names)));
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::BoxFuture;
 use millrace_client::{BrokerNode, ClusterClient, TopicPartition};
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, set_of};
 use serde_json::{Value, json};
 
 use super::checks::causes::{Fault, faults_of, trace};
@@ -105,8 +105,7 @@ fn broker_state(facts: &Facts, id: BrokerId) -> &'static str {
 /// broker that does not answer, but may still serve others.
 fn partitions(facts: &Facts, max_topics: usize) -> Value {
     let impacts = Vec::from_iter(trace(facts).into_values());
-    let offline =
-        BTreeSet::from_iter(impacts.iter().flat_map(|impact| &impact.leaderless).copied());
+    let offline = set_of(impacts.iter().flat_map(|impact| &impact.leaderless).copied());
     let weak = impacts
         .iter()
         .flat_map(|impact| impact.below_min_insync.iter().chain(&impact.under_replicated));

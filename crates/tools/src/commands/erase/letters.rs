@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_client::admin::pages::name_of;
 use millrace_client::{ClientError, ClusterClient, ConsumerRecord};
-use millrace_model::{ErrorCode, Offset, Uuid};
+use millrace_model::{ErrorCode, Offset, Uuid, map_of};
 use serde_json::json;
 
 use super::search::{Places, places_of, read_topic};
@@ -168,7 +168,7 @@ impl Wanted<'_> {
             return Ok(None);
         }
         let own = letters.copies.extract_if(.., |place, _| !letters.shared.contains(place));
-        let own = BTreeMap::from_iter(own);
+        let own = map_of(own);
         if own.is_empty() {
             return Ok(None);
         }

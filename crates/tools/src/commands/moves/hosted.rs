@@ -1,8 +1,7 @@
 //! `millrace broker replicas`: tells a script whether brokers can be removed.
 
-use std::collections::BTreeSet;
-
 use clap::Args;
+use millrace_model::set_of;
 use serde_json::json;
 
 use super::survey;
@@ -29,7 +28,7 @@ pub async fn run(args: HostedArgs) -> Result<(), Failure> {
     let cluster = args.bootstrap.cluster("broker")?;
     let layout = survey::places(&cluster, None).await?;
     let mut occupied = Vec::new();
-    for id in BTreeSet::from_iter(survey::brokers(&args.ids)) {
+    for id in set_of(survey::brokers(&args.ids)) {
         let count =
             layout.partitions.values().filter(|partition| partition.replicas.contains(&id)).count();
         args.output.print(

@@ -1,9 +1,9 @@
 //! Where the replicas of a cluster lie, and moves that change it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use millrace_client::TopicPartition;
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, map_of, set_of};
 
 /// The brokers and partitions of a cluster.
 #[derive(Clone, Debug, Default)]
@@ -77,7 +77,7 @@ pub struct Load {
 impl Layout {
     /// The load of each broker.
     pub fn loads(&self) -> BTreeMap<BrokerId, Load> {
-        let mut loads = BTreeMap::from_iter(self.brokers.keys().map(|id| (*id, Load::default())));
+        let mut loads = map_of(self.brokers.keys().map(|id| (*id, Load::default())));
         for partition in self.partitions.values() {
             for id in &partition.replicas {
                 let load = loads.entry(*id).or_default();
@@ -126,7 +126,7 @@ impl Layout {
     /// Over how many racks these brokers are spread.
     pub fn racks(&self, brokers: &[BrokerId]) -> usize {
         let known = brokers.iter().filter_map(|id| self.brokers.get(id));
-        BTreeSet::from_iter(known.map(|broker| &broker.rack)).len()
+        set_of(known.map(|broker| &broker.rack)).len()
     }
 
     /// Whether a broker is fenced or unknown.

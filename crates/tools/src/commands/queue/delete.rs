@@ -7,7 +7,7 @@ use clap::Args;
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{ClientError, ClusterClient};
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
-use millrace_model::{ErrorCode, Operation};
+use millrace_model::{ErrorCode, Operation, set_of};
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use serde_json::json;
 
@@ -89,7 +89,7 @@ pub(super) async fn delete(args: &DeleteArgs, output: Output) -> Result<(), Fail
     let mut kept = Vec::new();
     let named =
         queue.topics().into_iter().chain([&**name]).chain(queue.setting(keys::DEAD_LETTER_TOPIC));
-    for topic in BTreeSet::from_iter(named) {
+    for topic in set_of(named) {
         if !topics.iter().any(|deleted| deleted == topic)
             && cluster.fetch_topic(topic, false).await.is_ok()
         {

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::Path;
 
 use millrace_client::TopicPartition;
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, set_of};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{duplicates, join, partition_name, read_json, refuse_if};
@@ -111,17 +111,17 @@ impl Plan {
 
     /// The topics of the plan.
     pub fn topics(&self) -> BTreeSet<&str> {
-        self.replicas.keys().map(|(topic, _)| topic.as_str()).collect()
+        set_of(self.replicas.keys().map(|(topic, _)| topic.as_str()))
     }
 
     /// The brokers of the plan.
     pub fn brokers(&self) -> BTreeSet<BrokerId> {
-        self.replicas.values().flatten().copied().collect()
+        set_of(self.replicas.values().flatten().copied())
     }
 
     /// The brokers for which the plan names a directory.
     pub fn brokers_with_log_dirs(&self) -> BTreeSet<BrokerId> {
-        self.log_dirs.keys().map(|replica| replica.broker).collect()
+        set_of(self.log_dirs.keys().map(|replica| replica.broker))
     }
 
     /// The plan in the form of its file.

@@ -10,12 +10,11 @@
 //! A signal never ends the command between 4 and 5. After a kill there, the next run finds the
 //! replica in the state file. Until step 6 the order keeps damaged replicas from leading.
 
-use std::collections::BTreeSet;
 use std::time::Instant;
 
 use millrace_client::admin::partitions::ElectionType;
 use millrace_client::{ClusterClient, PartitionMetadata, TopicPartition};
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, set_of};
 use serde_json::json;
 
 use super::examine::{Examined, Examiner};
@@ -316,7 +315,7 @@ impl Repair<'_> {
     async fn finish(&self, journal: &mut Journal) -> Result<(), Failure> {
         let Some(original) = self.origin(journal) else { return Ok(()) };
         let present = self.state().await?.replicas;
-        if BTreeSet::from_iter(&present) == BTreeSet::from_iter(&original) {
+        if set_of(&present) == set_of(&original) {
             self.reassign(&original, false).await?;
             self.elect().await?;
         }

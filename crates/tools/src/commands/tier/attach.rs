@@ -1,11 +1,11 @@
 //! `millrace tier attach`: makes topics from the objects of a cluster that is gone.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
 use millrace_client::ClusterClient;
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, map_of};
 use millrace_protocol::messages::manage_store_request::{ManageStoreRequest, WantedSetting};
 use millrace_protocol::messages::manage_store_response::{FoundTopic, ManageStoreResponse};
 use millrace_protocol::store_steps::StoreStep;
@@ -163,7 +163,7 @@ impl Site {
     ) -> Result<(), Failure> {
         refuse_if(!topic.problem.is_empty(), &topic.problem)?;
         let had = topic.settings.iter().map(|one| (one.name.clone(), one.value.clone()));
-        let mut settings = BTreeMap::from_iter(had);
+        let mut settings = map_of(had);
         settings.retain(|name, _| !name.ends_with(".throttled.replicas"));
         let mut former = Vec::new();
         for name in RETENTION {

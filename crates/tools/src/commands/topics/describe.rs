@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
 use millrace_client::{ClientError, ClusterClient, PartitionDescription, TopicDescription};
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, map_of};
 use millrace_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use millrace_protocol::messages::list_partition_reassignments_response::OngoingPartitionReassignment;
 use serde_json::{Value, json};
@@ -117,7 +117,7 @@ async fn look_up(
 ) -> Result<Vec<Shown>, ClientError> {
     let mut topics =
         cluster.describe_topics_in_pages(names, args.partition_size_limit_per_response).await?;
-    let places = BTreeMap::from_iter(names.iter().zip(0..));
+    let places = map_of(names.iter().zip(0..));
     topics.sort_by_cached_key(|topic| places.get(&topic.name).copied());
     // The settings cost far more than the partitions, and the text of a filter does not show them.
     let shows_configs = args.output.is_json() || args.only.partition_filter().is_none();

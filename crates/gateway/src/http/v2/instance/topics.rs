@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use millrace_client::{StartPosition, TopicMetadata, TopicPartition};
-use millrace_model::{ErrorCode, Offset, TopicId};
+use millrace_model::{ErrorCode, Offset, TopicId, set_of};
 
 use super::{Instance, Source};
 use crate::http::error::Result;
@@ -32,7 +32,7 @@ impl Instance {
 
     /// Starts over in each assigned topic that the client knows to be replaced.
     pub(super) async fn follow_topics(&mut self) -> Result<()> {
-        let topics = BTreeSet::from_iter(self.assignment().iter().map(|(topic, _)| topic.clone()));
+        let topics = set_of(self.assignment().iter().map(|(topic, _)| topic.clone()));
         self.topics.retain(|topic, _| topics.contains(topic));
         for topic in topics {
             self.follow_topic(&topic).await?;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::TopicPartition;
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, set_of};
 
 use crate::commands::doctor::facts::{Broker, Directory, Facts, Partition, Quorum};
 
@@ -124,7 +124,7 @@ fn disk_fault<'a>(path: &'a str, directory: &Directory) -> Option<Fault<'a>> {
 
 /// The brokers for which a partition without a working leader waits.
 fn possible_leaders(partition: &Partition) -> BTreeSet<BrokerId> {
-    let complete = BTreeSet::from_iter(partition.isr.iter().chain(&partition.eligible).copied());
+    let complete = set_of(partition.isr.iter().chain(&partition.eligible).copied());
     match partition.leader {
         Some(leader) => [leader].into(),
         None if complete.is_empty() => partition.replicas.iter().copied().collect(),

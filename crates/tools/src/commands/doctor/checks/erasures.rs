@@ -1,6 +1,6 @@
 //! Erasures that stay open.
 
-use std::collections::BTreeMap;
+use millrace_model::map_of;
 
 use crate::commands::doctor::facts::Facts;
 use crate::commands::doctor::finding::{Check, Finding};
@@ -10,7 +10,7 @@ use crate::commands::doctor::wording::Commands;
 pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let reports = facts.brokers.values().flat_map(|broker| &broker.erasures);
     let age_of = |ordered_ms: i64| facts.now.get().saturating_sub(ordered_ms);
-    let ages = BTreeMap::from_iter(reports.map(|open| (&open.id, age_of(open.ordered_ms))));
+    let ages = map_of(reports.map(|open| (&open.id, age_of(open.ordered_ms))));
     let finding = |(id, age_ms): (&String, i64)| {
         Check::OpenErasure
             .warning(format!("erasure {id} has been open for {} s", age_ms / 1_000))

@@ -1,9 +1,9 @@
 //! One finding for each fault of a broker or disk, with the partitions that suffer from it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use millrace_client::TopicPartition;
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, set_of};
 use serde_json::json;
 
 use super::causes::{Fault, Impact, trace};
@@ -161,7 +161,7 @@ impl Case<'_> {
     fn unverified(&self) -> Finding {
         let waiting = self.impact.leaderless.iter().map(|name| &self.facts.partitions[*name]);
         let members = waiting.flat_map(|partition| partition.isr.iter().chain(&partition.eligible));
-        let awaited = BTreeSet::from_iter(members.copied().filter(|other| *other != self.id));
+        let awaited = set_of(members.copied().filter(|other| *other != self.id));
         let problem = format!(
             "broker {} did not stop cleanly, or its files have changed since; it leads only after \
              it has been compared with a second replica",
@@ -188,13 +188,12 @@ impl Case<'_> {
     fn behind(&self) -> Finding {
         let Case { facts, commands, id, impact } = self;
         let behind = || impact.below_min_insync.iter().chain(&impact.under_replicated);
-        let leaders =
-            BTreeSet::from_iter(behind().filter_map(|name| facts.partitions[*name].leader));
+        let leaders = set_of(behind().filter_map(|name| facts.partitions[*name].leader));
         let has_damaged_leader = leaders.iter().any(|leader| self.damaged_replicas_of(*leader) > 0);
         let problem = format!("broker {id} is behind the leaders on {}", named("broker", leaders));
         let throttled =
             behind().map(|(topic, _)| topic).filter(|topic| settings::is_throttled(facts, topic));
-        let throttled = BTreeSet::from_iter(throttled);
+        let throttled = set_of(throttled);
         let finding = if throttled.is_empty() {
             let advice = "after a restart, wait while it catches up; otherwise check the network \
                           between these brokers, and their logs";

@@ -1,8 +1,6 @@
 //! Whether the brokers lead their shares of the partitions.
 
-use std::collections::BTreeMap;
-
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, map_of};
 
 use super::causes::{Fault, trace};
 use crate::commands::doctor::facts::{Facts, Partition};
@@ -33,7 +31,7 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
 }
 
 fn skew(facts: &Facts, leader_of: fn(&Partition) -> Option<BrokerId>) -> Option<String> {
-    let mut led = BTreeMap::from_iter(facts.open_brokers().into_iter().map(|id| (id, 0)));
+    let mut led = map_of(facts.open_brokers().into_iter().map(|id| (id, 0)));
     for leader in facts.partitions.values().filter_map(leader_of) {
         led.entry(leader).and_modify(|count| *count += 1);
     }

@@ -1,8 +1,6 @@
 //! The master keys of encryption at rest, as the brokers report them.
 
-use std::collections::BTreeSet;
-
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, set_of};
 use millrace_protocol::report::{KeysReport, NodeReport};
 
 use crate::commands::doctor::facts::{Broker, Facts};
@@ -12,9 +10,8 @@ use crate::commands::doctor::wording::{Commands, named};
 /// Checks that all brokers have the keys in use, and names the keys that are not the current one.
 pub fn check(facts: &Facts, _: &Commands) -> Vec<Finding> {
     let reports = || facts.brokers.values().filter_map(|broker| broker.keys.as_ref());
-    let current = BTreeSet::from_iter(reports().filter_map(|keys| keys.loaded.first()));
-    let all =
-        BTreeSet::from_iter(reports().flat_map(|keys| keys.loaded.iter().chain(&keys.needed)));
+    let current = set_of(reports().filter_map(|keys| keys.loaded.first()));
+    let all = set_of(reports().flat_map(|keys| keys.loaded.iter().chain(&keys.needed)));
     let mut findings = Vec::from_iter(unreadable(facts));
     if current.is_empty() {
         return findings;

@@ -1,6 +1,6 @@
 //! Settings that endanger data, and throttles that a reassignment has left behind.
 
-use std::collections::{BTreeMap, BTreeSet};
+use millrace_model::{map_of, set_of};
 
 use crate::commands::doctor::facts::{Facts, Settings, keys};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
@@ -59,18 +59,18 @@ const DANGERS: &[Danger] = &[
 
 /// Checks the settings of topics. An inherited value is corrected once, for the cluster.
 pub fn of_topics(facts: &Facts, commands: &Commands) -> Vec<Finding> {
-    let factors = BTreeMap::from_iter(facts.partitions.iter().map(|(name, partition)| {
+    let factors = map_of(facts.partitions.iter().map(|(name, partition)| {
         (&name.0, partition.replicas.len().saturating_sub(facts.adding(name).map_or(0, Vec::len)))
     }));
     let findings = DANGERS.iter().filter_map(|danger| {
         let Danger { check, key, applies, value, effect, safe_value } = danger;
-        let topics = BTreeMap::from_iter(facts.topics.iter().filter(|(name, settings)| {
+        let topics = map_of(facts.topics.iter().filter(|(name, settings)| {
             factors.get(name).is_some_and(|replicas| applies(settings, *replicas))
         }));
         // With a default of 2, a topic of two replicas would stop at each restart.
         let keeps_default = *key == keys::MIN_INSYNC && factors.values().any(|count| *count == 2);
         let change = format!("--add-config {key}={safe_value}");
-        let changes = BTreeSet::from_iter(topics.iter().map(|(name, settings)| {
+        let changes = set_of(topics.iter().map(|(name, settings)| {
             if keeps_default || settings.is_own(key) {
                 commands.alter_topic(name, &change)
             } else {
@@ -87,13 +87,11 @@ pub fn of_topics(facts: &Facts, commands: &Commands) -> Vec<Finding> {
 /// Checks the settings of brokers.
 pub fn of_brokers(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let key = keys::VERIFICATION;
-    let off = BTreeMap::from_iter(
-        facts.brokers.iter().filter(|(_, broker)| broker.settings.is(key, "false")),
-    );
+    let off = map_of(facts.brokers.iter().filter(|(_, broker)| broker.settings.is(key, "false")));
     if off.is_empty() {
         return Vec::new();
     }
-    let changes = BTreeSet::from_iter(off.iter().map(|(id, broker)| {
+    let changes = set_of(off.iter().map(|(id, broker)| {
         let is_own = broker.settings.is_own(key);
         let entity = if is_own { &format!("--broker {id}") } else { "--broker-defaults" };
         commands.line("configs", &format!("--alter {entity} --add-config {key}=true"))
@@ -117,8 +115,7 @@ pub fn throttles(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let topics = Vec::from_iter(facts.topics.keys().filter(|topic| is_throttled(facts, topic)));
     let has_rate =
         |settings: &Settings| keys::THROTTLED_RATES.iter().any(|key| settings.is_own(key));
-    let brokers =
-        BTreeMap::from_iter(facts.brokers.iter().filter(|(_, broker)| has_rate(&broker.settings)));
+    let brokers = map_of(facts.brokers.iter().filter(|(_, broker)| has_rate(&broker.settings)));
     let mut places = Vec::from_iter((!topics.is_empty()).then(|| named("topic", &topics)));
     places.extend((!brokers.is_empty()).then(|| named("broker", brokers.keys())));
     if places.is_empty() {

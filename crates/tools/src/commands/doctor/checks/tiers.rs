@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, set_of};
 use millrace_protocol::report::{TierProblem, TierProblemReport, TierReport};
 
 use super::causes::{Fault, faults_of};
@@ -81,7 +81,7 @@ fn failing_store(facts: &Facts, kind: TierProblem, reported: &Reported<'_>) -> F
         ),
         _ => (Check::StoreWrong, "cannot be used", "correct what the message names"),
     };
-    let ids = BTreeSet::from_iter(reported.iter().map(|(id, _)| *id));
+    let ids = set_of(reported.iter().map(|(id, _)| *id));
     let own = Vec::from_iter(reports(facts).filter(|(id, _)| ids.contains(id)));
     let longest = reported.iter().map(|(_, one)| *one).max_by_key(|one| one.since_ms);
     let longest = longest.expect("a kind is listed only with a report");
@@ -122,7 +122,7 @@ fn not_owned(facts: &Facts, commands: &Commands, reported: &Reported<'_>) -> Fin
 fn lost_objects(kind: TierProblem, reported: &Reported<'_>) -> Finding {
     let state = if kind == TierProblem::MissingObject { "missing" } else { "damaged" };
     let partitions = reported.iter().map(|(_, one)| (&one.topic, one.partition));
-    let partitions = BTreeSet::from_iter(partitions).into_iter();
+    let partitions = set_of(partitions).into_iter();
     let partitions =
         named("partition", partitions.map(|(topic, index)| format!("{topic}-{index}")));
     let problem =

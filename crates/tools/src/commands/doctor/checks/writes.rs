@@ -1,7 +1,6 @@
 //! Writes that fail although each broker and partition may look sound.
 
-use std::collections::BTreeSet;
-
+use millrace_model::set_of;
 use millrace_model::topic_names::{GROUP_OFFSETS, TRANSACTION_STATE};
 
 use crate::commands::doctor::facts::{Facts, Settings, keys};
@@ -106,7 +105,7 @@ pub fn mqtt_routes(facts: &Facts, commands: &Commands) -> Vec<Finding> {
         routes.flat_map(|routes| routes.split(',')).filter_map(|route| route.rsplit_once(':'));
     // A target that begins with `!` is no topic.
     let topics = targets.map(|(_, topic)| topic.trim()).filter(|topic| !topic.starts_with('!'));
-    let missing = BTreeSet::from_iter(topics.filter(|topic| lacks(facts, topic)));
+    let missing = set_of(topics.filter(|topic| lacks(facts, topic)));
     let finding = |topic: &str| {
         let line =
             commands.line("topics", &format!("--create --if-not-exists --topic {}", quoted(topic)));

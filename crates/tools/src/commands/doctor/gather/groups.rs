@@ -1,11 +1,11 @@
 //! Asks each broker for the groups that it coordinates, and measures their lag.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use millrace_client::TopicPartition;
 use millrace_client::admin::configs::ConfigKind;
-use millrace_model::{BrokerId, Operation};
+use millrace_model::{BrokerId, Operation, map_of, set_of};
 use millrace_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
 };
@@ -37,8 +37,8 @@ pub async fn gather(survey: &Survey, facts: &Facts, offsets: &Offsets) -> BTreeM
     }
     let unfenced = facts.brokers.iter().filter(|(_, broker)| !broker.is_fenced);
     let asking = unfenced.map(|(id, _)| coordinated_by(survey, *id, offsets));
-    let mut groups = BTreeMap::from_iter(join_all(asking).await.into_iter().flatten());
-    let unread = BTreeSet::from_iter(groups.values().flat_map(|group| group.lags.keys()));
+    let mut groups = map_of(join_all(asking).await.into_iter().flatten());
+    let unread = set_of(groups.values().flat_map(|group| group.lags.keys()));
     let recent = first_recent(survey, facts, &Vec::from_iter(unread)).await;
     for (partition, lag) in groups.values_mut().flat_map(|group| &mut group.lags) {
         if let Some(first) = recent.get(partition) {
@@ -62,7 +62,7 @@ async fn coordinated_by(survey: &Survey, id: BrokerId, ends: &Offsets) -> BTreeM
             .skip(SUBJECT, format!("broker {id} has too many for this check; run millrace doctor"));
         return BTreeMap::new();
     }
-    let mut groups = BTreeMap::from_iter(listed.iter().map(|group| {
+    let mut groups = map_of(listed.iter().map(|group| {
         let rebalances = report::read(&group.unknown_tagged_fields);
         let state = group.group_state.clone();
         let kind = group.group_type.to_lowercase();
@@ -107,7 +107,7 @@ fn lags(group: &OffsetFetchResponseGroup, ends: &Offsets) -> BTreeMap<TopicParti
         let lag = lag(&partition, position, ends)?;
         Some((partition, lag))
     });
-    lags.collect()
+    map_of(lags)
 }
 
 /// The lag of a group that reads `position` next; `None` if it has none.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use millrace_model::NodeAddress;
+use millrace_model::{NodeAddress, map_of};
 
 use super::survey::Survey;
 use crate::commands::doctor::facts::{Broker, Facts, Listener, keys};
@@ -52,5 +52,5 @@ fn advertised(broker: &Broker) -> BTreeMap<String, Listener> {
             (name.to_ascii_uppercase(), Listener { address, is_inter_broker, connection: None })
         })
     });
-    listeners.collect()
+    map_of(listeners)
 }

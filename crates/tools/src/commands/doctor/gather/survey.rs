@@ -6,7 +6,7 @@ use millrace_client::admin::configs::ConfigKind;
 use millrace_client::admin::shared_configs;
 use millrace_client::{BrokerNode, ClientError, ClusterClient, Connection, KafkaRequest};
 use millrace_host::Mutex;
-use millrace_model::{BrokerId, ErrorCode, Operation};
+use millrace_model::{BrokerId, ErrorCode, Operation, map_of};
 use millrace_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
 
@@ -158,7 +158,7 @@ impl Survey {
                 }
             }
         }
-        BTreeMap::from_iter(found)
+        map_of(found)
     }
 
     /// Whether an error code is 0. Notes any other.

@@ -1,9 +1,9 @@
 //! `--reset-offsets` and `--delete-offsets`: the state of a share group without members.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use millrace_client::{ClusterClient, CommittedOffset};
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, map_of, set_of};
 use serde_json::json;
 
 use super::super::list::print_table;
@@ -43,7 +43,7 @@ pub(super) async fn reset(cluster: &ClusterClient, args: &ShareGroupsArgs) -> Re
 
 async fn plan(cluster: &ClusterClient, args: &ShareGroupsArgs, id: &str) -> Result<Plan, Failure> {
     let progress = cluster.share_progress(id).await.map_err(|error| java_failure(&error))?;
-    let starts = BTreeMap::from_iter(progress.into_iter().map(|(partition, progress)| {
+    let starts = map_of(progress.into_iter().map(|(partition, progress)| {
         (partition, CommittedOffset { offset: progress.start, leader_epoch: progress.leader_epoch })
     }));
     let partitions = if args.all_topics {
@@ -56,7 +56,7 @@ async fn plan(cluster: &ClusterClient, args: &ShareGroupsArgs, id: &str) -> Resu
 }
 
 pub(super) async fn delete(cluster: &ClusterClient, args: &ShareGroupsArgs) -> Result<(), Failure> {
-    let topics = Vec::from_iter(BTreeSet::from_iter(args.topic.iter().cloned()));
+    let topics = Vec::from_iter(set_of(args.topic.iter().cloned()));
     let mut errors: BTreeMap<String, Option<String>> = match cluster
         .delete_share_offsets(&args.group[0], &topics)
         .await

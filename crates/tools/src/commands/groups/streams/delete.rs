@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::{ClientError, ClusterClient, StreamsGroup};
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, set_of};
 use serde_json::json;
 
 use super::super::java_failure;
@@ -29,7 +29,7 @@ pub(super) async fn delete(
 ) -> Result<(), Failure> {
     let all = listed(cluster, &[]).await?;
     let mut outcome = Outcome::default();
-    for id in BTreeSet::from_iter(wanted(cluster, args).await?) {
+    for id in set_of(wanted(cluster, args).await?) {
         let refusal = match all.iter().find(|group| group.id == id) {
             None => Some(java::with_class(
                 "java.lang.IllegalArgumentException",
@@ -70,7 +70,7 @@ pub(super) async fn delete(
 /// chosen may belong to another application, and is left out.
 pub(super) fn internal_topics(group: &StreamsGroup, output: Output) -> Vec<String> {
     let id = &group.described.group_id;
-    let sources = BTreeSet::from_iter(group.subtopologies().flat_map(|each| &each.source_topics));
+    let sources = set_of(group.subtopologies().flat_map(|each| &each.source_topics));
     let mut topics = BTreeSet::new();
     for each in group.subtopologies() {
         let internal = each.repartition_source_topics.iter().chain(&each.state_changelog_topics);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use millrace_client::{ClusterClient, CommittedOffset, StreamsGroup, TopicPartition};
+use millrace_model::set_of;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_protocol::messages::streams_group_describe_response::{Assignment, TaskIds};
 use serde_json::{Value, json};
@@ -70,7 +71,7 @@ async fn rows(cluster: &ClusterClient, group: &StreamsGroup) -> Result<Vec<Strea
         partitions.extend(committed.keys().cloned());
     }
     let mut partitions = Vec::from_iter(partitions);
-    let topics = BTreeSet::from_iter(partitions.iter().map(|(topic, _)| topic.as_str()));
+    let topics = set_of(partitions.iter().map(|(topic, _)| topic.as_str()));
     let refreshed = cluster.refresh(Some(&Vec::from_iter(topics)), false).await;
     refreshed.map_err(|error| java_failure(&error))?;
     let starts = cluster.list_offsets(&partitions, EARLIEST, false).await;

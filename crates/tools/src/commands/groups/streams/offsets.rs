@@ -1,9 +1,9 @@
 //! `--reset-offsets` and `--delete-offsets`: the offsets of an application's input topics.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use millrace_client::{ClusterClient, StreamsGroup, TopicPartition};
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, set_of};
 
 use super::super::{delete_partitions, java_failure, reset};
 use super::delete::{delete_topics, internal_topics};
@@ -24,7 +24,7 @@ pub(super) async fn reset(
     let ids = wanted(cluster, args).await?;
     let mut from_file = reset::read_plans(&args.reset, &args.group, &ids)?;
     let mut plans = BTreeMap::new();
-    for id in BTreeSet::from_iter(ids) {
+    for id in set_of(ids) {
         let group = cluster.describe_streams_group(&id, false).await;
         let group = group.map_err(|error| java_failure(&error))?;
         let state = &group.described.group_state;
@@ -75,7 +75,7 @@ fn of_source_topics<'a>(
     group: &StreamsGroup,
     partitions: impl Iterator<Item = &'a TopicPartition>,
 ) -> Vec<TopicPartition> {
-    let sources = BTreeSet::from_iter(group.subtopologies().flat_map(|each| &each.source_topics));
+    let sources = set_of(group.subtopologies().flat_map(|each| &each.source_topics));
     partitions.filter(|(topic, _)| sources.contains(topic)).cloned().collect()
 }
 

@@ -1,7 +1,8 @@
 //! `--describe --topology`: the description of a topology, as `Topology.describe()` prints it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use millrace_model::set_of;
 use millrace_protocol::messages::streams_group_describe_response::{
     TopologyDescription, TopologyDescriptionNode as Node,
 };
@@ -33,10 +34,10 @@ fn section(title: &str, nodes: &[&Node]) -> String {
             predecessors.entry(successor).or_default().push(node.name.clone());
         }
     }
-    let sorted = |names: &[String]| java::list(BTreeSet::from_iter(names));
+    let sorted = |names: &[String]| java::list(set_of(names));
     let named = |names: &[String]| match names {
         [] => "none".to_owned(),
-        _ => join(BTreeSet::from_iter(names), ", "),
+        _ => join(set_of(names), ", "),
     };
     let mut text = format!("   Sub-topology: {title}\n");
     for node in nodes {

@@ -1,11 +1,11 @@
 //! How far the moves are: a bar on a terminal, and a line now and then in a log.
 
-use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
 
 use indicatif::HumanBytes;
 use millrace_client::ClusterClient;
+use millrace_model::set_of;
 
 use crate::commands::moves::layout::Move;
 use crate::progress::Progress;
@@ -92,7 +92,7 @@ async fn copied_so_far(cluster: &ClusterClient, running: &[&Move]) -> u64 {
     let mut copied = 0;
     let running = Vec::from_iter(running.iter().copied().filter(|planned| planned.bytes > 0));
     let partitions = Vec::from_iter(running.iter().map(|planned| &planned.partition));
-    for id in BTreeSet::from_iter(running.iter().flat_map(|planned| planned.added())) {
+    for id in set_of(running.iter().flat_map(|planned| planned.added())) {
         let dirs = cluster.describe_logs(id, &partitions).await.unwrap_or_default();
         for planned in running.iter().filter(|planned| !planned.from.contains(&id)) {
             let log = dirs.iter().find_map(|dir| dir.replicas.get(&planned.partition));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat_n;
 
 use millrace_client::TopicPartition;
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, map_of, set_of};
 
 use crate::commands::moves::layout::{Layout, Load, Move, Partition, State};
 
@@ -186,5 +186,5 @@ impl Node {
 
 /// Numbers the distinct items in their order.
 fn indexes<T: Ord>(items: impl Iterator<Item = T>) -> BTreeMap<T, usize> {
-    BTreeSet::from_iter(items).into_iter().zip(0..).collect()
+    map_of(set_of(items).into_iter().zip(0..))
 }

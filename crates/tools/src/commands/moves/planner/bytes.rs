@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use millrace_model::set_of;
+
 use super::board::Board;
 
 /// Two brokers are even if they differ by less than this share of the mean. Sizes change all the time.
@@ -59,5 +61,5 @@ fn exchange(board: &mut Board<'_>, heavy: usize, light: usize, mean: u64, tolera
 /// The partitions that may go from one broker to the other, as size and row, the smallest first.
 fn movable(board: &Board<'_>, from: usize, to: usize) -> BTreeSet<(u64, usize)> {
     let rows = board.nodes[from].rows.iter().filter(|row| board.may_shift(**row, from, to));
-    rows.map(|row| (board.rows[*row].found.bytes, *row)).collect()
+    set_of(rows.map(|row| (board.rows[*row].found.bytes, *row)))
 }
