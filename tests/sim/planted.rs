@@ -5,14 +5,19 @@
 #![allow(clippy::print_stdout, reason = "this is the report")]
 
 mod finders;
+mod known_seeds;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::ExitCode;
 
 use finders::{Finder, Place};
+use known_seeds::KnownSeeds;
+use millrace_host::Mutex;
 use millrace_model::Planted;
 
 use crate::child;
+use crate::plan::Plan;
 use crate::workload::scenarios;
 
 /// The bug of this name.
@@ -62,61 +67,89 @@ fn find_all(bugs: &[Planted]) -> Result<String, String> {
     }
     let mut found = String::new();
     let mut missed = String::new();
-    for (bug, outcome) in bugs.iter().zip(child::on_all_cores(bugs, |bug| find(*bug))) {
+    let search = Search { seeds: KnownSeeds::read(), sound_runs: Mutex::default() };
+    for (bug, outcome) in bugs.iter().zip(child::on_all_cores(bugs, |bug| search.find(*bug))) {
         match outcome {
             Ok(how) => found.push_str(&format!("\n    {bug:?} {how}")),
             Err(why) => missed.push_str(&format!("{bug:?} was not found: {why}\n")),
         }
     }
+    found.push_str(&search.seeds.save());
     if missed.is_empty() { Ok(format!("{} planted bugs{found}", bugs.len())) } else { Err(missed) }
 }
 
-/// Says where and how the bug showed.
-fn find(bug: Planted) -> Result<String, String> {
-    match finders::of(bug) {
-        Finder::Case(place, finding) | Finder::Soak(place, finding) => search(bug, place, finding),
-        Finder::UnitTest(file) => {
-            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates").join(file);
-            let text = std::fs::read_to_string(path).map_err(|error| format!("{file}: {error}"))?;
-            let mut code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
-            if code.any(|line| line.contains(&format!("Planted::{bug:?}"))) {
-                Ok(format!("is left to {file}"))
-            } else {
-                Err(format!("{file} does not plant it"))
+struct Search {
+    seeds: KnownSeeds,
+    /// The arguments of the runs that were sound without a bug. Many bugs show in the same run.
+    sound_runs: Mutex<BTreeSet<String>>,
+}
+
+impl Search {
+    /// Says where and how the bug showed.
+    fn find(&self, bug: Planted) -> Result<String, String> {
+        match finders::of(bug) {
+            Finder::Case(place, finding) | Finder::Soak(place, finding) => {
+                self.in_seeds(bug, place, finding)
+            }
+            Finder::UnitTest(file) => {
+                let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates").join(file);
+                let text =
+                    std::fs::read_to_string(path).map_err(|error| format!("{file}: {error}"))?;
+                let mut code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+                if text.contains("#[ignore") {
+                    Err(format!("{file} has a test that does not run"))
+                } else if code.any(|line| line.contains(&format!("Planted::{bug:?}"))) {
+                    Ok(format!("is left to {file}"))
+                } else {
+                    Err(format!("{file} does not plant it"))
+                }
             }
         }
     }
-}
 
-/// Runs one seed after the other with the bug, until a finding has the words `wanted`.
-fn search(bug: Planted, place: Place, wanted: &str) -> Result<String, String> {
-    let flags = flags(bug, place)?;
-    let name = format!("{bug:?}");
-    let with_bug = [&flags[..], &["--planted", &name]].concat();
-    let plans = place.plans();
-    let count = plans.len();
-    let mut others = String::new();
-    for plan in plans {
-        let seed = plan.seed;
-        let outcome = child::run(plan, &with_bug);
-        if outcome.sound {
-            continue;
+    /// Runs one seed after the other with the bug, until a finding has the words `wanted`.
+    fn in_seeds(&self, bug: Planted, place: Place, wanted: &str) -> Result<String, String> {
+        let flags = flags(bug, place)?;
+        let name = format!("{bug:?}");
+        let with_bug = [&flags[..], &["--planted", &name]].concat();
+        let mut plans = place.plans();
+        self.seeds.put_first(bug, &mut plans);
+        let count = plans.len();
+        let mut others = String::new();
+        for plan in plans {
+            let seed = plan.seed;
+            let outcome = child::run(plan, &with_bug);
+            if outcome.sound {
+                continue;
+            }
+            let mark = format!("seed {seed} failed: ");
+            let Some(finding) = outcome.report.lines().find_map(|line| line.strip_prefix(&mark))
+            else {
+                return Err(format!("seed {seed} crashed or hung\n{}", outcome.report));
+            };
+            if !finding.contains(wanted) {
+                others.push_str(&format!("\n    seed {seed}: {finding:.100}"));
+                continue;
+            }
+            self.check_sound(plan, &flags)?;
+            self.seeds.note(bug, seed);
+            return Ok(format!("in seed {seed}: {finding:.80}"));
         }
-        let mark = format!("seed {seed} failed: ");
-        let Some(finding) = outcome.report.lines().find_map(|line| line.strip_prefix(&mark)) else {
-            return Err(format!("seed {seed} crashed or hung\n{}", outcome.report));
-        };
-        if !finding.contains(wanted) {
-            others.push_str(&format!("\n    seed {seed}: {finding:.100}"));
-            continue;
-        }
-        let without_bug = child::run(plan, &flags);
-        if !without_bug.sound {
-            return Err(format!("seed {seed} fails without it too\n{}", without_bug.report));
-        }
-        return Ok(format!("in seed {seed}: {finding:.80}"));
+        Err(format!("none of {count} seeds says '{wanted}'{others}"))
     }
-    Err(format!("none of {count} seeds says '{wanted}'{others}"))
+
+    fn check_sound(&self, plan: Plan, flags: &[&str]) -> Result<(), String> {
+        let arguments = format!("{plan} {}", flags.join(" "));
+        if self.sound_runs.lock().contains(&arguments) {
+            return Ok(());
+        }
+        let outcome = child::run(plan, flags);
+        if !outcome.sound {
+            return Err(format!("seed {} fails without it too\n{}", plan.seed, outcome.report));
+        }
+        self.sound_runs.lock().insert(arguments);
+        Ok(())
+    }
 }
 
 fn flags(bug: Planted, place: Place) -> Result<Vec<&'static str>, String> {
