@@ -66,6 +66,9 @@ class Load:
                 producer.poll(0.005)
                 continue
             self.sent[place] += 1
+            # An acknowledged record stays in the producer's queue until a poll.
+            if rate or sent % 50 == 0:
+                producer.poll(0)
             if in_transaction and self.sent[place] % in_transaction == 0:
                 producer.commit_transaction(60)
                 producer.begin_transaction()
@@ -100,6 +103,8 @@ class Load:
         consumer.close()
 
     def count(self) -> dict[str, float]:
+        for producer in self.producers:
+            producer.poll(0)
         done = self.received or self.sent
         unacknowledged = 0 if self.received else sum(map(len, self.producers))
         return {"records": sum(done) - unacknowledged, "busy": sum(count > 0 for count in done), "seconds": time.monotonic()}
