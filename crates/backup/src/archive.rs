@@ -12,7 +12,7 @@ use millrace_tools::failure::Failure;
 
 use crate::manifest::{DataFile, Manifest};
 use crate::retry::concurrently;
-use crate::store::{Place, Store};
+use crate::store::{Store, StoreArguments};
 
 /// The snapshots of one cluster.
 pub struct Archive {
@@ -46,7 +46,7 @@ fn manifest_key(snapshot: u32) -> String {
 
 impl Archive {
     /// The archive at a place.
-    pub fn open(place: &Place) -> Result<Archive, Failure> {
+    pub fn open(place: &StoreArguments) -> Result<Archive, Failure> {
         Ok(Archive { store: Store::open(&millrace_client::this_host(), place)? })
     }
 
@@ -181,7 +181,7 @@ mod tests {
     #[tokio::test]
     async fn pruning_spares_what_is_named_running_or_foreign() {
         let folder = tempfile::tempdir().unwrap();
-        let archive = Archive::open(&Place::at(folder.path())).unwrap();
+        let archive = Archive::open(&StoreArguments::at(folder.path())).unwrap();
         let spared = [data_key(1, 7, 0), data_key(3, 9, 0), "data/1-2/3.log".to_owned()];
         let unused = [data_key(1, 7, 1), data_key(2, 8, 0) + ".tmp", data_key(2, 8, 1) + ".0a.tmp"];
         for key in spared.iter().chain(&unused) {
@@ -201,7 +201,7 @@ mod tests {
     #[tokio::test]
     async fn pruning_goes_on_after_a_crash_and_spares_the_files_of_a_damaged_manifest() {
         let folder = tempfile::tempdir().unwrap();
-        let archive = Archive::open(&Place::at(folder.path())).unwrap();
+        let archive = Archive::open(&StoreArguments::at(folder.path())).unwrap();
         let keys = [1, 2, 3].map(|snapshot| data_key(snapshot, 7, 0));
         for (key, snapshot) in keys.iter().zip(1..) {
             assert!(archive.store.create(key, Bytes::from("x")).await.unwrap());
@@ -223,7 +223,7 @@ mod tests {
     #[tokio::test]
     async fn a_folder_has_one_writer_and_no_file_outside() {
         let folder = tempfile::tempdir().unwrap();
-        let archive = Archive::open(&Place::at(&folder.path().join("a/b"))).unwrap();
+        let archive = Archive::open(&StoreArguments::at(&folder.path().join("a/b"))).unwrap();
         let _held = archive.store.lock().unwrap();
         assert!(archive.store.lock().err().unwrap().message.contains("another backup"));
         let outside = DataFile { key: "../x".to_owned(), ..DataFile::default() };

@@ -14,7 +14,7 @@ use millrace_tools::failure::Failure;
 use crate::archive::Archive;
 use crate::limits::{KEEP_LOST_DAYS, MAX_NAMED_TOPICS};
 use crate::manifest::{Loss, LostTopic, Manifest, Topic};
-use crate::selection::{Part, Selection};
+use crate::selection::{Selection, StateKind};
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -48,7 +48,7 @@ impl Loss {
                 topics.insert(name.clone(), lost);
             }
         }
-        let parts = Part::ALL.into_iter().filter(|part| older.has(*part) && !newer.has(*part));
+        let parts = StateKind::ALL.into_iter().filter(|part| older.has(*part) && !newer.has(*part));
         let is_lasting = topics.len() * 2 > older.topics.len();
         Loss { snapshot, since_ms: newer.began_ms, is_lasting, topics, parts: parts.collect() }
     }
@@ -198,7 +198,7 @@ mod tests {
     #[tokio::test]
     async fn snapshots_of_earlier_versions_are_compared() {
         let folder = tempfile::tempdir().unwrap();
-        let archive = Archive::open(&crate::store::Place::at(folder.path())).unwrap();
+        let archive = Archive::open(&crate::store::StoreArguments::at(folder.path())).unwrap();
         let days = [(0, "aa1 bb1 cc1"), (1, "aa1 bb1"), (50, "aa1 bb1"), (51, ""), (99, "")];
         for ((day, topics), number) in days.into_iter().zip(1..) {
             archive.commit(number, &manifest(day, topics)).await.unwrap();

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::limits::{MAX_NOTED_GAPS, MAX_OFFSET};
-use crate::selection::Part;
+use crate::selection::StateKind;
 
 /// Rises with each change that an older version would restore wrongly.
 const FORMAT: u64 = 2;
@@ -58,7 +58,7 @@ pub struct Loss {
     pub is_lasting: bool,
     pub topics: BTreeMap<String, LostTopic>,
     /// The kinds of state of which the next snapshot had nothing.
-    pub parts: BTreeSet<Part>,
+    pub parts: BTreeSet<StateKind>,
 }
 
 /// A topic as the fuller snapshot has it.
@@ -236,14 +236,14 @@ impl Manifest {
     }
 
     /// Whether the snapshot has any state of this kind.
-    pub fn has(&self, part: Part) -> bool {
+    pub fn has(&self, part: StateKind) -> bool {
         match part {
-            Part::Groups => !self.groups.is_empty(),
-            Part::Settings => {
+            StateKind::Groups => !self.groups.is_empty(),
+            StateKind::Settings => {
                 self.settings.values().flat_map(BTreeMap::values).any(|own| !own.is_empty())
             }
-            Part::Quotas => !self.quotas.is_empty(),
-            Part::Acls => !self.acls.is_empty(),
+            StateKind::Quotas => !self.quotas.is_empty(),
+            StateKind::Acls => !self.acls.is_empty(),
         }
     }
 

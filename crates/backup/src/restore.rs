@@ -27,8 +27,8 @@ use crate::archive::Archive;
 use crate::inventory::Inventory;
 use crate::manifest::{Loss, Manifest};
 use crate::retry::cannot;
-use crate::selection::{Part, Pattern, Selection, or_skip};
-use crate::store::Place;
+use crate::selection::{Pattern, Selection, StateKind, or_skip};
+use crate::store::StoreArguments;
 use crate::{access, erasures, groups, leader, loss, settings};
 use rename::Rename;
 use topic::Target;
@@ -37,7 +37,7 @@ use topic::Target;
 #[derive(Args, Debug)]
 pub struct RestoreArgs {
     #[command(flatten)]
-    place: Place,
+    place: StoreArguments,
     #[command(flatten)]
     bootstrap: Bootstrap,
     /// The snapshot to restore [default: the newest, unless an older one has more]
@@ -142,9 +142,9 @@ async fn restore(args: &RestoreArgs) -> Result<(), Failure> {
 }
 
 impl RestoreArgs {
-    fn wants(&self, part: Part) -> bool {
+    fn wants(&self, part: StateKind) -> bool {
         let is_whole_cluster = !self.selection.names_topics() && !self.groups_only;
-        self.selection.has(part) && (part == Part::Groups || is_whole_cluster)
+        self.selection.has(part) && (part == StateKind::Groups || is_whole_cluster)
     }
 }
 
@@ -213,18 +213,18 @@ fn narrow(manifest: &mut Manifest, args: &RestoreArgs) -> Result<(), Failure> {
     }
     let is_chosen =
         |id: &str| args.group.is_empty() || args.group.iter().any(|pattern| pattern.matches(id));
-    manifest.groups.retain(|id, _| args.wants(Part::Groups) && is_chosen(id));
+    manifest.groups.retain(|id, _| args.wants(StateKind::Groups) && is_chosen(id));
     groups::retain(&mut manifest.groups, &|topic, _| manifest.topics.contains_key(topic));
-    let skips_settings = !args.wants(Part::Settings);
+    let skips_settings = !args.wants(StateKind::Settings);
     for id in positions::queues_with_dead_letters(manifest).filter(|_| skips_settings) {
         eprintln!(
             "Note: the settings of queue {id} are not restored. It drops its dead letters unless \
              the cluster has its {DEAD_LETTER_TOPIC}."
         );
     }
-    manifest.settings.retain(|_, _| args.wants(Part::Settings));
-    manifest.quotas.retain(|_| args.wants(Part::Quotas));
-    manifest.acls.retain(|_| args.wants(Part::Acls));
+    manifest.settings.retain(|_, _| args.wants(StateKind::Settings));
+    manifest.quotas.retain(|_| args.wants(StateKind::Quotas));
+    manifest.acls.retain(|_| args.wants(StateKind::Acls));
     manifest.not_saved.retain(|_| !selection.names_topics() && !args.groups_only);
     Ok(())
 }

@@ -25,8 +25,8 @@ use crate::archive::{Archive, run_prefix};
 use crate::inventory::Inventory;
 use crate::limits::KEEP_LOST_DAYS;
 use crate::manifest::{Loss, Manifest};
-use crate::selection::{Part, Selection, or_skip};
-use crate::store::Place;
+use crate::selection::{Selection, StateKind, or_skip};
+use crate::store::StoreArguments;
 use crate::{access, erasures, groups, inspect, loss, settings};
 use journal::{Interrupted, Journal};
 use partition::Run;
@@ -51,7 +51,7 @@ const OF_SAVING: [&str; 10] = [
 #[derive(Args, Debug)]
 pub struct BackupArgs {
     #[command(flatten)]
-    place: Place,
+    place: StoreArguments,
     #[command(flatten)]
     bootstrap: Bootstrap,
     #[command(flatten)]
@@ -268,16 +268,16 @@ async fn save_parts(
     manifest: &mut Manifest,
 ) -> Result<(), Failure> {
     manifest.not_saved = access::credentials(cluster).await;
-    if selection.has(Part::Settings) {
+    if selection.has(StateKind::Settings) {
         settings::save(cluster, manifest).await.map_err(or_skip("settings"))?;
     }
-    if selection.has(Part::Quotas) {
+    if selection.has(StateKind::Quotas) {
         manifest.quotas = access::quotas(cluster).await.map_err(or_skip("quotas"))?;
     }
-    if selection.has(Part::Acls) {
+    if selection.has(StateKind::Acls) {
         manifest.acls = access::acls(cluster).await.map_err(or_skip("acls"))?.unwrap_or_default();
     }
-    if selection.has(Part::Groups) {
+    if selection.has(StateKind::Groups) {
         let saved = groups::save(cluster, &mut manifest.not_saved).await;
         manifest.groups = saved.map_err(or_skip("groups"))?;
     }

@@ -18,13 +18,13 @@ pub struct Selection {
     exclude: Vec<Pattern>,
     /// Leave these out
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PART,...")]
-    skip: Vec<Part>,
+    skip: Vec<StateKind>,
 }
 
 /// A kind of state beside topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Part {
+pub enum StateKind {
     /// The positions of groups
     Groups,
     /// The settings of the cluster, of groups and of client metrics
@@ -35,17 +35,18 @@ pub enum Part {
     Acls,
 }
 
-impl Part {
+impl StateKind {
     /// All kinds.
-    pub const ALL: [Part; 4] = [Part::Groups, Part::Settings, Part::Quotas, Part::Acls];
+    pub const ALL: [StateKind; 4] =
+        [StateKind::Groups, StateKind::Settings, StateKind::Quotas, StateKind::Acls];
 
     /// The part's name in a sentence.
     pub fn name(self) -> &'static str {
         match self {
-            Part::Groups => "groups",
-            Part::Settings => "settings",
-            Part::Quotas => "quotas",
-            Part::Acls => "ACLs",
+            StateKind::Groups => "groups",
+            StateKind::Settings => "settings",
+            StateKind::Quotas => "quotas",
+            StateKind::Acls => "ACLs",
         }
     }
 }
@@ -88,7 +89,7 @@ impl Selection {
     }
 
     /// Whether this part is chosen.
-    pub fn has(&self, part: Part) -> bool {
+    pub fn has(&self, part: StateKind) -> bool {
         !self.skip.contains(&part)
     }
 

@@ -15,7 +15,7 @@ use crate::retry::cannot;
 
 /// The arguments that name a store.
 #[derive(Args, Debug, Default)]
-pub struct Place {
+pub struct StoreArguments {
     /// A folder, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`
     #[arg(id = "place", value_name = "PLACE")]
     pub url: String,
@@ -46,11 +46,11 @@ pub struct Store {
     is_waiting: AtomicBool,
 }
 
-impl Place {
+impl StoreArguments {
     /// The place at a path.
     #[cfg(test)]
-    pub fn at(path: &std::path::Path) -> Place {
-        Place { url: path.display().to_string(), ..Place::default() }
+    pub fn at(path: &std::path::Path) -> StoreArguments {
+        StoreArguments { url: path.display().to_string(), ..StoreArguments::default() }
     }
 
     fn settings(&self) -> Result<StoreSettings, Failure> {
@@ -85,7 +85,7 @@ impl Place {
 
 impl Store {
     /// The store at a place. Nothing is read yet.
-    pub fn open(host: &Host, place: &Place) -> Result<Store, Failure> {
+    pub fn open(host: &Host, place: &StoreArguments) -> Result<Store, Failure> {
         let url = place.url.as_str();
         let path = url.strip_prefix("file://").filter(|path| path.starts_with('/')).unwrap_or(url);
         let (objects, folder): (Arc<dyn Objects>, _) = if path.contains("://") {

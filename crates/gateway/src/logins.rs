@@ -27,7 +27,7 @@ use crate::limits::{
 use crate::room::{ReaderMemory, Room};
 use crate::session::{KeptProducerIds, Session};
 use audit::AuditedLogins;
-use pool::{Entry, Pool};
+use pool::{Pool, PooledLogin};
 
 /// What a caller shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -207,7 +207,8 @@ impl Logins {
             client.read_within(logins.reader_memory.of_consumers(principal.as_str()));
             let ids = logins.producer_ids.clone();
             let session = Session::new(client, principal.clone(), ids, logins.counters.clone());
-            let entry = Entry::new(principal, credential, login, session, logins.host.clock.now());
+            let entry =
+                PooledLogin::new(principal, credential, login, session, logins.host.clock.now());
             logins.filled.notify_one();
             logins.pool.lock().insert(entry).ok_or(LoginError::Busy)
         });
@@ -246,7 +247,7 @@ impl Logins {
     }
 
     /// Shows a known credential to a broker again, once for all callers that wait.
-    async fn renew(&self, entry: &Arc<Entry<Session>>) -> Result<Arc<Session>, LoginError> {
+    async fn renew(&self, entry: &Arc<PooledLogin<Session>>) -> Result<Arc<Session>, LoginError> {
         let asked_at = self.host.clock.now();
         let mut failure = entry.failure.lock().await;
         if let Some((error, failed_at)) = &*failure

@@ -14,7 +14,7 @@ use millrace_tools::topic_filter::TopicFilter;
 use crate::error::{Error, Result};
 use crate::journal::{Journal, TopicNote};
 use crate::settings::{Settings, is_internal};
-use crate::side::{Offsets, Place, Side, value_of};
+use crate::side::{LedPartition, Offsets, Side, value_of};
 
 const POLICY: &str = "cleanup.policy";
 pub const TOMBSTONES: &str = "delete.retention.ms";
@@ -284,7 +284,7 @@ impl Mirror {
     }
 
     /// The partitions of topics here, as last looked up.
-    pub(crate) fn places_here(&self, topics: &[Topic]) -> Vec<Result<Place>> {
+    pub(crate) fn places_here(&self, topics: &[Topic]) -> Vec<Result<LedPartition>> {
         partitions_of(topics)
             .into_iter()
             .map(|(topic, index)| self.here.place(&topic.name, index))
@@ -292,7 +292,7 @@ impl Mirror {
     }
 
     /// The same partitions at the source.
-    pub(crate) fn places_there(&self, topics: &[Topic]) -> Vec<Result<Place>> {
+    pub(crate) fn places_there(&self, topics: &[Topic]) -> Vec<Result<LedPartition>> {
         partitions_of(topics)
             .into_iter()
             .map(|(topic, index)| self.source.place(&topic.source_name, index))
@@ -323,7 +323,7 @@ impl Mirror {
         self.here.look_up(&[]).await?;
         let id = TopicId(self.host().random.uuid());
         for leader in self.here.client.nodes() {
-            let nowhere = Place { topic: String::new(), index: 0, id, leader, epoch: -1 };
+            let nowhere = LedPartition { topic: String::new(), index: 0, id, leader, epoch: -1 };
             let Err(error) = self.here.append(&nowhere, MIRROR_ACKS, &[]).await else { continue };
             match error.code {
                 Some(ErrorCode::UnknownTopicId) => {}

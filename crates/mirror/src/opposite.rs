@@ -9,7 +9,7 @@ use millrace_tools::mirror_notes::{Notes, TOPIC_PREFIX};
 use crate::error::Result;
 use crate::journal::{ACLS, Changes, QUOTAS, TOPICS, TopicNote};
 use crate::mirror::{Mirror, Offer, Topic};
-use crate::side::{Place, value_of};
+use crate::side::{LedPartition, value_of};
 
 /// The keys of the ACLs and quotas that opposite mirrors had copied before their promotion or failover.
 pub async fn copied_rights(mirror: &Mirror) -> Result<BTreeSet<String>> {
@@ -69,7 +69,11 @@ pub async fn end_handing_over(mirror: &Mirror, topics: &[&Topic]) -> Result<()> 
 }
 
 /// Where the records end that the partition `there` has copied from the one `here`, if it is promoted.
-pub async fn cut(mirror: &Mirror, there: &Place, here: &Place) -> Result<Option<i64>> {
+pub async fn cut(
+    mirror: &Mirror,
+    there: &LedPartition,
+    here: &LedPartition,
+) -> Result<Option<i64>> {
     for name in names(mirror).await? {
         let notes = notes_at_source(mirror, &name).await?;
         if let Some(note) =

@@ -43,7 +43,7 @@ pub struct Side {
 
 /// A partition and its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct LedPartition {
     pub topic: String,
     pub index: i32,
     /// Zero before Kafka 2.8.
@@ -63,13 +63,13 @@ pub enum Bound {
     End,
 }
 
-impl Place {
+impl LedPartition {
     pub fn key(&self) -> TopicPartition {
         (self.topic.clone(), self.index)
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for LedPartition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.topic, self.index)
     }
@@ -148,7 +148,7 @@ impl Side {
     }
 
     /// A partition as last looked up.
-    pub fn place(&self, topic: &str, index: i32) -> Result<Place> {
+    pub fn place(&self, topic: &str, index: i32) -> Result<LedPartition> {
         let lacks = |what: &str| {
             self.client.note_stale_metadata();
             Error::not_yet(format!("{topic}-{index} {what} {}", self.label))
@@ -158,7 +158,7 @@ impl Side {
         let partition = known.partition(index).ok_or_else(|| lacks("does not exist"))?;
         let leader = partition.leader.and_then(|id| self.client.cached_broker(id));
         let leader = leader.ok_or_else(|| lacks("has no leader"))?;
-        Ok(Place {
+        Ok(LedPartition {
             topic: topic.to_owned(),
             index,
             id: known.id,
@@ -168,7 +168,7 @@ impl Side {
     }
 
     /// Checks that all brokers name these leaders. A deposed leader may still answer, from a shorter log.
-    pub async fn confirm(&self, places: &[Place]) -> Result<()> {
+    pub async fn confirm(&self, places: &[LedPartition]) -> Result<()> {
         for some in places.chunks(MAX_TOPICS_PER_REQUEST) {
             let names = set_of(some.iter().map(|place| place.topic.clone()));
             let topics = Vec::from_iter(
@@ -194,7 +194,7 @@ impl Side {
                         );
                     }
                 }
-                let differs = |place: &&Place| {
+                let differs = |place: &&LedPartition| {
                     named.get(&place.key()) != Some(&(place.id, place.leader.id.get(), place.epoch))
                 };
                 if let Some(place) = some.iter().find(differs) {
@@ -210,12 +210,12 @@ impl Side {
     }
 
     /// An offset of one partition.
-    pub async fn offset(&self, place: &Place, bound: Bound) -> Result<i64> {
+    pub async fn offset(&self, place: &LedPartition, bound: Bound) -> Result<i64> {
         Ok(self.all_offsets(std::slice::from_ref(place), bound).await?[0])
     }
 
     /// An offset of each partition, in their order.
-    pub async fn all_offsets(&self, places: &[Place], bound: Bound) -> Result<Vec<i64>> {
+    pub async fn all_offsets(&self, places: &[LedPartition], bound: Bound) -> Result<Vec<i64>> {
         let (found, error) = self.offsets(places, bound).await;
         error.map_or(Ok(()), Err)?;
         places
@@ -227,7 +227,7 @@ impl Side {
     /// The offsets that the leaders tell, and one of the errors.
     pub fn offsets<'a>(
         &'a self,
-        places: &'a [Place],
+        places: &'a [LedPartition],
         bound: Bound,
     ) -> BoxFuture<'a, (Offsets, Option<Error>)> {
         let mut calls = Vec::new();
@@ -266,7 +266,7 @@ impl Side {
         })
     }
 
-    fn no_answer(&self, place: &Place) -> Error {
+    fn no_answer(&self, place: &LedPartition) -> Error {
         Error::not_yet(format!("the leader {} says nothing of {place}", self.label))
     }
 
@@ -325,8 +325,8 @@ impl Side {
     }
 }
 
-fn offsets_request(places: &[&Place], bound: Bound) -> ListOffsetsRequest {
-    let partition = |place: &&Place| ListOffsetsPartition {
+fn offsets_request(places: &[&LedPartition], bound: Bound) -> ListOffsetsRequest {
+    let partition = |place: &&LedPartition| ListOffsetsPartition {
         partition_index: place.index,
         current_leader_epoch: place.epoch,
         timestamp: if bound == Bound::Start { EARLIEST } else { LATEST },
@@ -353,7 +353,7 @@ pub fn value_of<'a>(settings: &'a SharedConfigs, key: &str) -> Option<&'a str> {
 /// Items by the leader of their place, each in their order.
 pub fn by_leader<T>(
     items: impl IntoIterator<Item = T>,
-    place_of: fn(&T) -> &Place,
+    place_of: fn(&T) -> &LedPartition,
 ) -> BTreeMap<BrokerNode, Vec<T>> {
     let mut led: BTreeMap<BrokerNode, Vec<T>> = BTreeMap::new();
     for item in items {

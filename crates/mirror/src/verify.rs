@@ -11,12 +11,12 @@ use crate::error::{Error, Result};
 use crate::limits::{COMPARED_BYTES, MAX_EMPTY_BATCHES};
 use crate::mirror::{Mirror, Topic};
 use crate::opposite;
-use crate::side::{Bound, CONSUMER, INSPECTOR, Place};
+use crate::side::{Bound, CONSUMER, INSPECTOR, LedPartition};
 
 /// The two logs of a partition.
 pub struct Logs {
-    pub there: Place,
-    pub here: Place,
+    pub there: LedPartition,
+    pub here: LedPartition,
     /// The high watermark here.
     pub end: i64,
     pub source_start: i64,
@@ -40,7 +40,7 @@ pub fn verify<'a>(
         let Mirror { source, here, .. } = mirror;
         source.renew(&topic.source_name).await?;
         here.renew(&topic.name).await?;
-        let ours = Place { id: topic.id, ..here.place(&topic.name, index)? };
+        let ours = LedPartition { id: topic.id, ..here.place(&topic.name, index)? };
         let there = source.place(&topic.source_name, index)?;
         // Another process may append meanwhile, so the source's end is read after ours.
         let end = here.offset(&ours, Bound::HighWatermark).await?;
@@ -143,7 +143,7 @@ async fn read_tail(mirror: &Mirror, logs: &Logs) -> Result<Tail> {
 }
 
 /// Where a leader epoch ends at the source; -1 if the source cannot tell.
-async fn epoch_end(mirror: &Mirror, place: &Place, leader_epoch: i32) -> Result<i64> {
+async fn epoch_end(mirror: &Mirror, place: &LedPartition, leader_epoch: i32) -> Result<i64> {
     let asked = OffsetForLeaderPartition {
         partition: place.index,
         current_leader_epoch: place.epoch,

@@ -19,7 +19,7 @@ pub struct Record {
     /// The bytes of the key. Compaction takes two spellings of one key for two keys.
     pub spelling: Bytes,
     /// `None` is a tombstone.
-    pub(crate) entry: Option<Entry>,
+    pub(crate) entry: Option<RecordValue>,
 }
 
 /// What a record is about.
@@ -35,7 +35,7 @@ pub enum Key {
 
 /// The value of a record.
 #[derive(Clone, Debug)]
-pub enum Entry {
+pub enum RecordValue {
     Version(Arc<Version>),
     Config(Config),
     Mode(Mode),
@@ -86,21 +86,21 @@ struct StoredDeletion {
 }
 
 impl Record {
-    pub(crate) fn new(key: Key, entry: Option<Entry>) -> Record {
+    pub(crate) fn new(key: Key, entry: Option<RecordValue>) -> Record {
         Record { spelling: key.spelling().into(), key, entry }
     }
 
     pub(crate) fn of_version(version: Version) -> Record {
         let key = Key::Schema(version.subject.clone(), version.number);
-        Record::new(key, Some(Entry::Version(Arc::new(version))))
+        Record::new(key, Some(RecordValue::Version(Arc::new(version))))
     }
 
     /// Whether the record is no deletion of either kind.
     pub(crate) fn adds(&self) -> bool {
         match &self.entry {
-            Some(Entry::Version(version)) => !version.is_deleted,
-            Some(Entry::Config(_) | Entry::Mode(_)) => true,
-            Some(Entry::DeletedUpTo(_) | Entry::Unreadable { .. }) | None => false,
+            Some(RecordValue::Version(version)) => !version.is_deleted,
+            Some(RecordValue::Config(_) | RecordValue::Mode(_)) => true,
+            Some(RecordValue::DeletedUpTo(_) | RecordValue::Unreadable { .. }) | None => false,
         }
     }
 
@@ -120,7 +120,7 @@ impl Record {
     /// The bytes of the value; `None` for a tombstone.
     pub fn value(&self) -> Option<Bytes> {
         let mut value = match self.entry.as_ref()? {
-            Entry::Version(version) => {
+            RecordValue::Version(version) => {
                 let mut value = version.json();
                 value["deleted"] = version.is_deleted.into();
                 if let Some(owner) = version.owner {
@@ -128,10 +128,10 @@ impl Record {
                 }
                 value
             }
-            Entry::Unreadable { id, .. } => json!({"id": id}),
-            Entry::Config(config) => json!(config),
-            Entry::Mode(mode) => json!({"mode": mode}),
-            Entry::DeletedUpTo(number) => json!({"version": number}),
+            RecordValue::Unreadable { id, .. } => json!({"id": id}),
+            RecordValue::Config(config) => json!(config),
+            RecordValue::Mode(mode) => json!({"mode": mode}),
+            RecordValue::DeletedUpTo(number) => json!({"version": number}),
         };
         if let Some(subject) = self.key.subject() {
             value["subject"] = subject.into();
@@ -156,19 +156,21 @@ impl Key {
         })
     }
 
-    fn decode_entry(&self, value: &[u8]) -> Result<Option<Entry>, String> {
+    fn decode_entry(&self, value: &[u8]) -> Result<Option<RecordValue>, String> {
         Ok(Some(match self {
             Key::Schema(subject, number) => {
                 let stored = read::<StoredVersion>("value", value);
                 match stored.and_then(|stored| stored.into_version(subject, *number)) {
-                    Ok(version) => Entry::Version(Arc::new(version)),
-                    Err(why) => Entry::Unreadable { id: read::<StoredId>("value", value)?.id, why },
+                    Ok(version) => RecordValue::Version(Arc::new(version)),
+                    Err(why) => {
+                        RecordValue::Unreadable { id: read::<StoredId>("value", value)?.id, why }
+                    }
                 }
             }
-            Key::Config(_) => Entry::Config(read("value", value)?),
-            Key::Mode(_) => Entry::Mode(read::<StoredMode>("value", value)?.mode),
+            Key::Config(_) => RecordValue::Config(read("value", value)?),
+            Key::Mode(_) => RecordValue::Mode(read::<StoredMode>("value", value)?.mode),
             Key::DeleteSubject(_) => {
-                Entry::DeletedUpTo(read::<StoredDeletion>("value", value)?.version)
+                RecordValue::DeletedUpTo(read::<StoredDeletion>("value", value)?.version)
             }
             Key::Noop => return Ok(None),
         }))

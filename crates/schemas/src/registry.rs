@@ -8,9 +8,9 @@ use millrace_decode::limits::MAX_REFERENCES;
 use millrace_model::set_of;
 
 use crate::limits::{IDS_SKIPPED_AFTER_LOSS, PART_OF_IDS_SKIPPED};
-use crate::record::{Entry, Key, Record};
+use crate::record::{Key, Record, RecordValue};
 use crate::refusal::{Code, Refusal, Result};
-use crate::schema::{Place, Reference, Version, entry_bytes};
+use crate::schema::{Reference, SubjectVersion, Version, entry_bytes};
 use crate::settings::{Config, Level, Loss, Mode};
 use crate::subject::Subject;
 
@@ -19,11 +19,11 @@ use crate::subject::Subject;
 pub struct Registry {
     /// The offset behind the last record that has changed anything.
     pub revision: i64,
-    versions: OrdMap<Place, Arc<Version>>,
+    versions: OrdMap<SubjectVersion, Arc<Version>>,
     by_id: Index<i32>,
     by_guid: Index<u128>,
     /// The versions that reference a version.
-    referrers: Index<Place>,
+    referrers: Index<SubjectVersion>,
     pub(crate) configs: OrdMap<Subject, Config>,
     pub(crate) modes: OrdMap<Subject, Mode>,
     /// For each context, the highest id that any record has had.
@@ -36,7 +36,7 @@ pub struct Registry {
 }
 
 /// Versions by something that several may share.
-type Index<K> = OrdSet<(K, Place)>;
+type Index<K> = OrdSet<(K, SubjectVersion)>;
 
 /// How much a registry holds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -59,12 +59,12 @@ impl Registry {
 
     pub(crate) fn apply(&mut self, record: Record) {
         match (record.key, record.entry) {
-            (_, Some(Entry::Version(version))) => self.insert(version),
-            (Key::Schema(subject, _), Some(Entry::Unreadable { id, .. })) => {
+            (_, Some(RecordValue::Version(version))) => self.insert(version),
+            (Key::Schema(subject, _), Some(RecordValue::Unreadable { id, .. })) => {
                 self.note_id(&subject, id)
             }
             (Key::Schema(subject, number), _) => self.remove(&(subject, number)),
-            (Key::Config(subject), Some(Entry::Config(config))) => {
+            (Key::Config(subject), Some(RecordValue::Config(config))) => {
                 if let Some(id) = config.max_id {
                     self.note_id(&subject, id);
                 }
@@ -73,11 +73,11 @@ impl Registry {
             (Key::Config(subject), _) => {
                 set(&mut self.configs, &mut self.setting_bytes, subject, None)
             }
-            (Key::Mode(subject), Some(Entry::Mode(mode))) => {
+            (Key::Mode(subject), Some(RecordValue::Mode(mode))) => {
                 set(&mut self.modes, &mut self.setting_bytes, subject, Some(mode))
             }
             (Key::Mode(subject), _) => set(&mut self.modes, &mut self.setting_bytes, subject, None),
-            (Key::DeleteSubject(subject), Some(Entry::DeletedUpTo(last))) => {
+            (Key::DeleteSubject(subject), Some(RecordValue::DeletedUpTo(last))) => {
                 let hit =
                     self.versions_of(&subject, false).filter(|version| version.number <= last);
                 for version in Vec::from_iter(hit.cloned()) {
@@ -105,7 +105,7 @@ impl Registry {
         self.versions.insert(place, version);
     }
 
-    fn remove(&mut self, place: &Place) {
+    fn remove(&mut self, place: &SubjectVersion) {
         let Some(version) = self.versions.remove(place) else { return };
         self.version_bytes -= version.bytes();
         if let Some(owner) = version.owner {
@@ -138,7 +138,7 @@ impl Registry {
         highest.unwrap_or(0).checked_add(1)
     }
 
-    pub(crate) fn version(&self, place: &Place) -> Option<&Version> {
+    pub(crate) fn version(&self, place: &SubjectVersion) -> Option<&Version> {
         self.versions.get(place).map(Arc::as_ref)
     }
 
@@ -173,7 +173,7 @@ impl Registry {
     }
 
     /// The versions that reference this one directly.
-    pub(crate) fn referrers_of(&self, place: Place) -> impl Iterator<Item = &Version> {
+    pub(crate) fn referrers_of(&self, place: SubjectVersion) -> impl Iterator<Item = &Version> {
         self.indexed(&self.referrers, place)
     }
 
@@ -182,7 +182,7 @@ impl Registry {
         index: &'a Index<K>,
         key: K,
     ) -> impl Iterator<Item = &'a Version> {
-        let from = index.range((key.clone(), Place::default())..);
+        let from = index.range((key.clone(), SubjectVersion::default())..);
         from.take_while(move |(found, _)| *found == key)
             .filter_map(|(_, place)| self.version(place))
     }
@@ -272,7 +272,7 @@ impl Registry {
 }
 
 /// The refusal of a reference to a version that does not exist.
-pub(crate) fn missing_reference(name: &str, place: &Place) -> Refusal {
+pub(crate) fn missing_reference(name: &str, place: &SubjectVersion) -> Refusal {
     let (subject, number) = place;
     Code::InvalidSchema.because(format!(
         "Invalid schema: the reference '{name}' names version {number} of the subject '{subject}', which \
@@ -293,7 +293,7 @@ fn last_skipped_id(highest: i32, loss: Loss) -> i32 {
 }
 
 fn own_record(context: &str, config: Config) -> Record {
-    Record::new(Key::Config(Subject::own(context)), Some(Entry::Config(config)))
+    Record::new(Key::Config(Subject::own(context)), Some(RecordValue::Config(config)))
 }
 
 /// Whose settings hold for a subject, the nearest first. Confluent has a context for those of all contexts.

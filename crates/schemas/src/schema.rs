@@ -11,7 +11,7 @@ use crate::limits::ENTRY_BYTES;
 use crate::subject::Subject;
 
 /// A subject, and the number of one of its versions.
-pub type Place = (Subject, i32);
+pub type SubjectVersion = (Subject, i32);
 
 /// Another schema whose types a schema uses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -51,7 +51,7 @@ pub struct Version {
 
 impl Reference {
     /// The version that a schema of `owner` means by this reference.
-    pub fn place(&self, owner: &Subject) -> Place {
+    pub fn place(&self, owner: &Subject) -> SubjectVersion {
         (Subject::within(&owner.context, &self.subject), self.version)
     }
 }
@@ -76,12 +76,12 @@ impl Schema {
 }
 
 impl Version {
-    pub fn place(&self) -> Place {
+    pub fn place(&self) -> SubjectVersion {
         (self.subject.clone(), self.number)
     }
 
     /// The versions that this one references directly.
-    pub fn referenced(&self) -> impl Iterator<Item = Place> {
+    pub fn referenced(&self) -> impl Iterator<Item = SubjectVersion> {
         self.schema.references.iter().map(|reference| reference.place(&self.subject))
     }
 

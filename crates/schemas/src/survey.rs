@@ -7,7 +7,7 @@ use millrace_model::set_of;
 
 use crate::decide::definition_of;
 use crate::limits::MAX_LISTED_PROBLEMS;
-use crate::record::{Entry, Key, Record};
+use crate::record::{Key, Record, RecordValue};
 use crate::registry::Registry;
 use crate::settings::unsupported;
 use crate::subject::Subject;
@@ -34,7 +34,7 @@ impl Survey {
                     .note(format!("The record at offset {offset} is skipped, because {why}."));
             }
         };
-        if let Some(Entry::Unreadable { id, why }) = &record.entry {
+        if let Some(RecordValue::Unreadable { id, why }) = &record.entry {
             self.note(format!("The id {id} at offset {offset} is not served, because {why}."));
         }
         if let Key::Config(subject) = &record.key {

@@ -35,7 +35,7 @@ use crate::node::Node;
 use admission::Admitted;
 use closing::RefusedRequest;
 pub use places::ConnectionQuotas;
-use places::{Place, Places, ReachedLimit};
+use places::{ConnectionPlace, Places, ReachedLimit};
 
 /// Pause after a failed accept, for instance when the process has too many open files.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -183,7 +183,7 @@ impl Acceptor {
         stream: BoxStream,
         address: SocketAddr,
         number: u64,
-        place: Place,
+        place: ConnectionPlace,
     ) -> CloseReason {
         if !self.node.quotas.admit(&self.name, address.ip()).await {
             self.node.metrics.connection_refused(&self.name);
@@ -216,9 +216,11 @@ impl Acceptor {
         &self,
         stream: BoxStream,
         address: SocketAddr,
-        place: &Place,
+        place: &ConnectionPlace,
     ) -> Result<Admitted, CloseReason> {
-        let Place::Probation(probation) = place else { return self.admit(stream, address).await };
+        let ConnectionPlace::Probation(probation) = place else {
+            return self.admit(stream, address).await;
+        };
         let admitting = tokio::time::timeout(PROBATION_TIME, Box::pin(self.admit(stream, address)));
         match probation.displaced.run_until_cancelled(admitting).await {
             Some(Ok(Ok(peer))) if !self.is_node_preface(peer.first) => {

@@ -266,7 +266,7 @@ mod tests {
     use super::*;
     use crate::archive::data_key;
     use crate::manifest::DataFile;
-    use crate::store::Place;
+    use crate::store::StoreArguments;
 
     fn topic(policy: &str) -> Topic {
         let settings = [("cleanup.policy", policy), ("delete.retention.ms", "100")];
@@ -297,7 +297,7 @@ mod tests {
     #[tokio::test]
     async fn a_run_goes_on_only_from_whole_steps_of_its_own_snapshot() {
         let folder = tempfile::tempdir().unwrap();
-        let archive = Archive::open(&Place::at(folder.path())).unwrap();
+        let archive = Archive::open(&StoreArguments::at(folder.path())).unwrap();
         let topic = topic("delete");
         let journal = interrupted_run(&archive, &topic).await;
         let found = async |snapshot, is_full| {
@@ -329,7 +329,7 @@ mod tests {
     #[tokio::test]
     async fn a_compacted_copy_is_dropped_before_it_can_miss_a_tombstone() {
         let folder = tempfile::tempdir().unwrap();
-        let archive = Archive::open(&Place::at(folder.path())).unwrap();
+        let archive = Archive::open(&StoreArguments::at(folder.path())).unwrap();
         interrupted_run(&archive, &topic("compact")).await;
         let read = Interrupted::read(&archive, 2, false).await.unwrap();
         for policy in ["compact", "delete"] {

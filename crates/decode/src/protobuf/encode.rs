@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::encoding::WireType;
 
 use super::schema::{Field, Kind, Message, Scalar, Schema, scalar_name};
-use super::wire::Item;
+use super::wire::FieldOccurrence;
 use crate::document::{Json, Number, Shape, Wrong};
 use crate::input::to_zigzag;
 use crate::limits::MAX_DEPTH;
@@ -84,8 +84,11 @@ impl<'a> Encoder<'a> {
     }
 
     fn field(&mut self, field: &Field, json: Json<'a>, bytes: &mut Vec<u8>) -> Outcome<'a> {
-        let whole =
-            Item { number: field.number, wire_type: WireType::LengthDelimited, ..Item::DEFAULT };
+        let whole = FieldOccurrence {
+            number: field.number,
+            wire_type: WireType::LengthDelimited,
+            ..FieldOccurrence::DEFAULT
+        };
         match field.kind {
             _ if !field.is_repeated => {
                 self.single(field, json, !field.is_proto3 || field.oneof.is_some(), bytes)?
@@ -96,7 +99,7 @@ impl<'a> Encoder<'a> {
                     for (field, json) in self.schema.messages[id].fields.iter().zip([key, value]) {
                         self.single(field, json, true, &mut entry)?;
                     }
-                    Item { bytes: &entry, ..whole }.write(bytes);
+                    FieldOccurrence { bytes: &entry, ..whole }.write(bytes);
                 }
             }
             kind => {
@@ -104,14 +107,14 @@ impl<'a> Encoder<'a> {
                 let mut packed = Vec::new();
                 for element in shaped(json, Shape::Array, "an array")?.children() {
                     if field.is_packed && wire_type != WireType::LengthDelimited {
-                        Item { wire_type, bits: self.bits(kind, element)?, ..whole }
+                        FieldOccurrence { wire_type, bits: self.bits(kind, element)?, ..whole }
                             .write_value(&mut packed);
                     } else {
                         self.single(field, element, true, bytes)?;
                     }
                 }
                 if !packed.is_empty() {
-                    Item { bytes: &packed, ..whole }.write(bytes);
+                    FieldOccurrence { bytes: &packed, ..whole }.write(bytes);
                 }
             }
         }
@@ -138,7 +141,8 @@ impl<'a> Encoder<'a> {
         };
         let wire_type = if field.is_group { WireType::StartGroup } else { field.kind.wire_type() };
         if keeps_default || bits != 0 || !contents.is_empty() {
-            Item { number: field.number, wire_type, bits, bytes: &contents }.write(bytes);
+            FieldOccurrence { number: field.number, wire_type, bits, bytes: &contents }
+                .write(bytes);
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ use super::print::{Order, print};
 use super::schema::{Schema, counts_entries};
 use super::simplify::guarded;
 use super::strict;
-use super::wire::{Item, Splitter};
+use super::wire::{FieldOccurrence, Splitter};
 use crate::error::SchemaError;
 use crate::limits::{MAX_LOCATIONS, MAX_PROTO_FILE_BYTES};
 use crate::notation::read;
@@ -216,7 +216,8 @@ fn no_descriptor() -> SchemaError {
 
 /// A descriptor without some of its fields.
 fn without(descriptor: &[u8], numbers: &[u32]) -> Result<Vec<u8>, SchemaError> {
-    let items = Splitter::default().split(&[Item { bytes: descriptor, ..Item::DEFAULT }]);
+    let items = Splitter::default()
+        .split(&[FieldOccurrence { bytes: descriptor, ..FieldOccurrence::DEFAULT }]);
     let mut kept = Vec::new();
     for item in items.map_err(|_| no_descriptor())? {
         // No version of descriptors has other fields, but a word may be Base64 by chance.

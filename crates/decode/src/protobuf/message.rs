@@ -10,7 +10,7 @@ use prost::encoding::WireType;
 
 pub use self::well_known::Form;
 use super::schema::{Field, Kind, Message, Scalar, Schema};
-use super::wire::{Item, Splitter};
+use super::wire::{FieldOccurrence, Splitter};
 use crate::error::{DecodeResult, Stop, deeper};
 use crate::input::{Input, zigzag};
 use crate::output::Output;
@@ -35,25 +35,40 @@ impl<'a> Decoder<'a> {
     }
 
     pub fn whole(&mut self, message: &Message, bytes: &[u8]) -> DecodeResult {
-        self.message(message, &[Item { bytes, ..Item::DEFAULT }], 0)
+        self.message(message, &[FieldOccurrence { bytes, ..FieldOccurrence::DEFAULT }], 0)
     }
 
-    fn message(&mut self, message: &Message, parts: &[Item], depth: usize) -> DecodeResult {
+    fn message(
+        &mut self,
+        message: &Message,
+        parts: &[FieldOccurrence],
+        depth: usize,
+    ) -> DecodeResult {
         let items = self.splitter.split(parts)?;
         let depth = deeper(depth)?;
         self.well_known(message, &items, depth)
             .unwrap_or_else(|| self.object(message, items, depth))
     }
 
-    fn object(&mut self, message: &Message, items: Vec<Item>, depth: usize) -> DecodeResult {
+    fn object(
+        &mut self,
+        message: &Message,
+        items: Vec<FieldOccurrence>,
+        depth: usize,
+    ) -> DecodeResult {
         self.output.push("{")?;
         self.members(message, items, depth)?;
         self.output.push("}")
     }
 
-    fn members(&mut self, message: &Message, mut items: Vec<Item>, depth: usize) -> DecodeResult {
+    fn members(
+        &mut self,
+        message: &Message,
+        mut items: Vec<FieldOccurrence>,
+        depth: usize,
+    ) -> DecodeResult {
         drop_replaced(message, &mut items);
-        let member = |item: &Item| (item.number, field_of(message, item).is_some());
+        let member = |item: &FieldOccurrence| (item.number, field_of(message, item).is_some());
         items.sort_by_key(member);
         for items in items.chunk_by(|one, other| member(one) == member(other)) {
             if let Some(field) = field_of(message, &items[0]) {
@@ -72,11 +87,12 @@ impl<'a> Decoder<'a> {
         &mut self,
         message: &Message,
         number: u32,
-        items: &[Item],
+        items: &[FieldOccurrence],
         depth: usize,
     ) -> DecodeResult {
         let field = message.field(number).ok_or(Stop::Invalid("the schema lacks a field"))?;
-        let is_meant = |item: &Item| item.number == number && field.accepts(item.wire_type);
+        let is_meant =
+            |item: &FieldOccurrence| item.number == number && field.accepts(item.wire_type);
         let items = Vec::from_iter(items.iter().copied().filter(is_meant));
         self.field(field.kind, field.is_repeated, &items, depth)
     }
@@ -85,7 +101,7 @@ impl<'a> Decoder<'a> {
         &mut self,
         kind: Kind,
         is_repeated: bool,
-        items: &[Item],
+        items: &[FieldOccurrence],
         depth: usize,
     ) -> DecodeResult {
         let messages = &self.schema.messages;
@@ -96,7 +112,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn list(&mut self, kind: Kind, items: &[Item], depth: usize) -> DecodeResult {
+    fn list(&mut self, kind: Kind, items: &[FieldOccurrence], depth: usize) -> DecodeResult {
         self.output.push("[")?;
         let mut element =
             |item| self.output.element().and_then(|()| self.value(kind, &[item], depth));
@@ -104,7 +120,7 @@ impl<'a> Decoder<'a> {
             if item.wire_type == WireType::LengthDelimited && item.wire_type != kind.wire_type() {
                 let mut packed = Input(item.bytes);
                 while !packed.0.is_empty() {
-                    element(Item::read(item.number, kind.wire_type(), &mut packed)?)?;
+                    element(FieldOccurrence::read(item.number, kind.wire_type(), &mut packed)?)?;
                 }
             } else {
                 element(*item)?;
@@ -113,14 +129,14 @@ impl<'a> Decoder<'a> {
         self.output.push("]")
     }
 
-    fn map(&mut self, entry: &Message, items: &[Item], depth: usize) -> DecodeResult {
+    fn map(&mut self, entry: &Message, items: &[FieldOccurrence], depth: usize) -> DecodeResult {
         let Some(Kind::Scalar(key_type)) = entry.field(1).map(|key| key.kind) else {
             return Err(Stop::Invalid("the schema has a map without a valid key"));
         };
         let mut entries = BTreeMap::new();
         for item in items {
             let fields = self.splitter.split(slice::from_ref(item))?;
-            let key = Item::last(&fields, 1);
+            let key = FieldOccurrence::last(&fields, 1);
             entries.insert((key.bits, key.bytes), fields.into_boxed_slice());
         }
         self.output.push("{")?;
@@ -134,8 +150,8 @@ impl<'a> Decoder<'a> {
         self.output.push("}")
     }
 
-    fn value(&mut self, kind: Kind, items: &[Item], depth: usize) -> DecodeResult {
-        let last = items.last().copied().unwrap_or(Item::DEFAULT);
+    fn value(&mut self, kind: Kind, items: &[FieldOccurrence], depth: usize) -> DecodeResult {
+        let last = items.last().copied().unwrap_or(FieldOccurrence::DEFAULT);
         match kind {
             Kind::Message(id) => self.message(&self.schema.messages[id], items, depth),
             Kind::Scalar(scalar) => write_scalar(&mut self.output, scalar, last),
@@ -148,8 +164,8 @@ impl<'a> Decoder<'a> {
     }
 
     /// Fixed numbers are shown in hexadecimal, because they may be integers or floats.
-    fn undefined(&mut self, item: Item, depth: usize) -> DecodeResult {
-        let Item { wire_type, bits, bytes, .. } = item;
+    fn undefined(&mut self, item: FieldOccurrence, depth: usize) -> DecodeResult {
+        let FieldOccurrence { wire_type, bits, bytes, .. } = item;
         let is_nested = match wire_type {
             WireType::Varint => return self.output.display(&bits.cast_signed()),
             WireType::ThirtyTwoBit => return self.output.quoted(&format_args!("{bits:#010x}")),
@@ -168,12 +184,12 @@ impl<'a> Decoder<'a> {
 }
 
 /// A field with an unexpected encoding counts as unknown.
-fn field_of<'a>(message: &'a Message, item: &Item) -> Option<&'a Field> {
+fn field_of<'a>(message: &'a Message, item: &FieldOccurrence) -> Option<&'a Field> {
     message.field(item.number).filter(|field| field.accepts(item.wire_type))
 }
 
 /// Removes the items that another field of the same oneof follows.
-fn drop_replaced(message: &Message, items: &mut Vec<Item>) {
+fn drop_replaced(message: &Message, items: &mut Vec<FieldOccurrence>) {
     let mut last_fields = BTreeMap::new();
     items.reverse();
     items.retain(|item| {
@@ -190,7 +206,7 @@ fn drop_replaced(message: &Message, items: &mut Vec<Item>) {
 fn write_scalar(
     output: &mut Output,
     scalar: Scalar,
-    Item { bits, bytes, .. }: Item,
+    FieldOccurrence { bits, bytes, .. }: FieldOccurrence,
 ) -> DecodeResult {
     match scalar {
         Scalar::String => output.string(bytes),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use protox::prost_reflect::DynamicMessage;
 use protox::prost_reflect::prost_types::field_descriptor_proto::Label;
 
-use self::part::{Part, quoted};
+use self::part::{DescriptorView, quoted};
 use super::schema::{COUNTS_ENTRIES, Scalar, json_name, scalar_name};
 use crate::limits::MAX_NAME_BYTES;
 
@@ -38,13 +38,13 @@ struct Scope<'a> {
     name: String,
     positions: BTreeMap<&'a str, usize>,
     /// Those with a statement of their own.
-    plain: BTreeMap<usize, Part<'a>>,
+    plain: BTreeMap<usize, DescriptorView<'a>>,
     /// The groups and entries of maps, which their fields declare.
-    implied: BTreeMap<usize, Part<'a>>,
+    implied: BTreeMap<usize, DescriptorView<'a>>,
 }
 
 pub fn print(descriptor: &DynamicMessage, order: Order) -> String {
-    let file = Part(descriptor);
+    let file = DescriptorView(descriptor);
     let is_proto3 = file.text("syntax") == "proto3";
     let mut printer =
         Printer { order, is_proto3, has_shifted_index: false, depth: 0, text: String::new() };
@@ -62,7 +62,7 @@ pub fn print(descriptor: &DynamicMessage, order: Order) -> String {
 }
 
 impl<'a> Scope<'a> {
-    fn of(owner: Part<'a>, key: &str, mut name: String) -> Scope<'a> {
+    fn of(owner: DescriptorView<'a>, key: &str, mut name: String) -> Scope<'a> {
         // The parser refuses a longer name. Until then it must not be copied for each message.
         name.truncate(name.floor_char_boundary(2 * MAX_NAME_BYTES));
         let mut scope = Scope {
@@ -85,7 +85,7 @@ impl<'a> Scope<'a> {
         scope
     }
 
-    fn position(&self, field: Part) -> Option<usize> {
+    fn position(&self, field: DescriptorView) -> Option<usize> {
         let written = field.text("type_name");
         let (scope, name) = written.rsplit_once('.').unwrap_or(("", written));
         let is_here =
@@ -94,20 +94,20 @@ impl<'a> Scope<'a> {
     }
 
     /// The position of the message that `field` declares.
-    fn implied_by(&self, field: Part) -> Option<usize> {
+    fn implied_by(&self, field: DescriptorView) -> Option<usize> {
         let position = self.position(field)?;
         implies(field, *self.implied.get(&position)?).then_some(position)
     }
 }
 
 /// Whether an index can mean two of these messages, by whether it counts the entries of maps.
-fn has_shifted_index(nested: &[Part]) -> bool {
-    let is_written = |message: &&Part| !message.is_map_entry();
+fn has_shifted_index(nested: &[DescriptorView]) -> bool {
+    let is_written = |message: &&DescriptorView| !message.is_map_entry();
     let written = nested.iter().filter(is_written).count();
     written > 1 && nested.iter().take_while(is_written).count() < written
 }
 
-fn implies(field: Part, message: Part) -> bool {
+fn implies(field: DescriptorView, message: DescriptorView) -> bool {
     is_group(field)
         || message.is_map_entry()
             && message.list("field").len() == 2
@@ -115,7 +115,7 @@ fn implies(field: Part, message: Part) -> bool {
             && message.name() == json_name(&format!("_{}Entry", field.name()))
 }
 
-fn is_group(field: Part) -> bool {
+fn is_group(field: DescriptorView) -> bool {
     field.number("type") == Scalar::Group as i32
 }
 
@@ -142,11 +142,11 @@ impl Printer {
         lines.iter().for_each(|line| self.line(line));
     }
 
-    fn options(&mut self, owner: Part) {
+    fn options(&mut self, owner: DescriptorView) {
         owner.options().iter().for_each(|option| self.line(&format!("option {option};")));
     }
 
-    fn head(&mut self, file: Part) {
+    fn head(&mut self, file: DescriptorView) {
         self.line(if self.is_proto3 { "syntax = \"proto3\";" } else { "syntax = \"proto2\";" });
         if !file.text("package").is_empty() {
             self.line(&format!("package {};", file.text("package")));
@@ -161,7 +161,7 @@ impl Printer {
         self.options(file);
     }
 
-    fn message(&mut self, head: &str, message: Part, outer: &str) {
+    fn message(&mut self, head: &str, message: DescriptorView, outer: &str) {
         self.open(head);
         self.options(message);
         self.ranges(message, LAST_FIELD, 1);
@@ -172,7 +172,7 @@ impl Printer {
         self.close();
     }
 
-    fn contents(&mut self, owner: Part, mut scope: Scope) {
+    fn contents(&mut self, owner: DescriptorView, mut scope: Scope) {
         let mut fields = owner.parts("field");
         self.has_shifted_index |= has_shifted_index(&owner.parts("nested_type"));
         if self.order == Order::Normal && scope.implied.values().all(|part| part.is_map_entry()) {
@@ -180,7 +180,7 @@ impl Printer {
             self.messages_before(usize::MAX, &mut scope);
         }
         let declared = owner.parts("oneof_decl");
-        let oneof_of = |field: Part| {
+        let oneof_of = |field: DescriptorView| {
             let index = usize::try_from(field.get("oneof_index")?.as_i32()?).ok()?;
             (index < declared.len() && !field.is("proto3_optional")).then_some(index)
         };
@@ -213,7 +213,7 @@ impl Printer {
         }
     }
 
-    fn oneof(&mut self, oneof: Part, fields: &[Part], scope: &mut Scope) {
+    fn oneof(&mut self, oneof: DescriptorView, fields: &[DescriptorView], scope: &mut Scope) {
         if !fields.is_empty() {
             let group = fields.iter().find_map(|field| scope.implied_by(*field));
             self.messages_before(group.unwrap_or(0), scope);
@@ -224,7 +224,7 @@ impl Printer {
         }
     }
 
-    fn label(&self, field: Part) -> &'static str {
+    fn label(&self, field: DescriptorView) -> &'static str {
         match Label::try_from(field.number("label")) {
             Ok(Label::Repeated) => "repeated ",
             Ok(Label::Required) => "required ",
@@ -233,7 +233,7 @@ impl Printer {
         }
     }
 
-    fn field(&mut self, field: Part, label: &str, scope: &mut Scope) {
+    fn field(&mut self, field: DescriptorView, label: &str, scope: &mut Scope) {
         let name = field.name();
         let mut options = Vec::from_iter(default(field).map(|value| format!("default = {value}")));
         if !["", &json_name(name)].contains(&field.text("json_name"))
@@ -256,7 +256,7 @@ impl Printer {
     }
 
     /// The end of a message's range lies one `beyond` its last number, and that of an enum's does not.
-    fn ranges(&mut self, owner: Part, highest: i32, beyond: i32) {
+    fn ranges(&mut self, owner: DescriptorView, highest: i32, beyond: i32) {
         let mut lines = Vec::new();
         for (key, word) in [("reserved_range", "reserved"), ("extension_range", "extensions")] {
             for range in owner.parts(key) {
@@ -274,7 +274,7 @@ impl Printer {
         self.statements(lines);
     }
 
-    fn enumeration(&mut self, declared: Part) {
+    fn enumeration(&mut self, declared: DescriptorView) {
         self.open(&format!("enum {}", declared.name()));
         self.options(declared);
         self.ranges(declared, i32::MAX, 0);
@@ -285,7 +285,7 @@ impl Printer {
         self.close();
     }
 
-    fn service(&mut self, service: Part) {
+    fn service(&mut self, service: DescriptorView) {
         self.open(&format!("service {}", service.name()));
         self.options(service);
         for method in service.parts("method") {
@@ -307,7 +307,7 @@ impl Printer {
     }
 }
 
-fn default(field: Part) -> Option<String> {
+fn default(field: DescriptorView) -> Option<String> {
     let text = field.get("default_value")?.as_str()?;
     Some(match (Scalar::try_from(field.number("type")), text.parse::<f64>()) {
         (Ok(Scalar::String), _) => quoted(text),
@@ -319,7 +319,7 @@ fn default(field: Part) -> Option<String> {
     })
 }
 
-fn type_name(field: Part<'_>) -> &str {
+fn type_name(field: DescriptorView<'_>) -> &str {
     match (field.text("type_name"), Scalar::try_from(field.number("type"))) {
         ("", Ok(scalar)) => scalar_name(scalar),
         (name, _) => name,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use prost::encoding::{WireType, decode_key};
 
 use super::schema::{Field, Kind, Message, Scalar, Schema};
-use super::wire::Item;
+use super::wire::FieldOccurrence;
 use crate::error::{DecodeResult, Misfit, Stop, deeper};
 use crate::input::{Input, require, utf8};
 
@@ -51,7 +51,7 @@ impl<'a> Walk<'a> {
                 (WireType::StartGroup, None) => {
                     self.message(self.unknown, input, Some(number), depth)?
                 }
-                (_, None) => drop(Item::read(number, wire_type, input)?),
+                (_, None) => drop(FieldOccurrence::read(number, wire_type, input)?),
             }
         }
         if required.len() < message.required_fields {
@@ -73,7 +73,7 @@ impl<'a> Walk<'a> {
         let fits =
             field.accepts(wire_type) && field.is_group == (wire_type == WireType::StartGroup);
         require(fits, "the field is encoded as another type")?;
-        let mut inner = Input(Item::read(field.number, wire_type, input)?.bytes);
+        let mut inner = Input(FieldOccurrence::read(field.number, wire_type, input)?.bytes);
         match field.kind {
             Kind::Message(id) if field.is_group => {
                 self.message(&self.schema.messages[id], input, Some(field.number), depth)
@@ -84,7 +84,7 @@ impl<'a> Walk<'a> {
             Kind::Undefined => Err(Stop::Invalid("no file of the schema defines the field's type")),
             packed => {
                 while !inner.0.is_empty() {
-                    Item::read(field.number, packed.wire_type(), &mut inner)?;
+                    FieldOccurrence::read(field.number, packed.wire_type(), &mut inner)?;
                 }
                 Ok(())
             }

@@ -8,7 +8,7 @@ use crate::limits::MAX_FIELDS;
 
 /// One occurrence of a field.
 #[derive(Clone, Copy)]
-pub struct Item<'a> {
+pub struct FieldOccurrence<'a> {
     pub number: u32,
     pub wire_type: WireType,
     /// The value if it is a number, else 0.
@@ -17,14 +17,18 @@ pub struct Item<'a> {
     pub bytes: &'a [u8],
 }
 
-impl<'a> Item<'a> {
+impl<'a> FieldOccurrence<'a> {
     /// An item with the default value of any type.
-    pub const DEFAULT: Item<'static> =
-        Item { number: 0, wire_type: WireType::Varint, bits: 0, bytes: &[] };
+    pub const DEFAULT: FieldOccurrence<'static> =
+        FieldOccurrence { number: 0, wire_type: WireType::Varint, bits: 0, bytes: &[] };
 
     /// Reads a value. The marks of a group have none.
-    pub fn read(number: u32, wire_type: WireType, input: &mut Input<'a>) -> DecodeResult<Item<'a>> {
-        let mut item = Item { number, wire_type, ..Item::DEFAULT };
+    pub fn read(
+        number: u32,
+        wire_type: WireType,
+        input: &mut Input<'a>,
+    ) -> DecodeResult<FieldOccurrence<'a>> {
+        let mut item = FieldOccurrence { number, wire_type, ..FieldOccurrence::DEFAULT };
         match wire_type {
             WireType::Varint => item.bits = input.varint()?,
             WireType::SixtyFourBit => item.bits = u64::from_le_bytes(input.array()?),
@@ -58,8 +62,12 @@ impl<'a> Item<'a> {
     }
 
     /// The occurrence that holds for a field that is not repeated.
-    pub fn last(items: &[Item<'a>], number: u32) -> Item<'a> {
-        items.iter().rfind(|item| item.number == number).copied().unwrap_or(Item::DEFAULT)
+    pub fn last(items: &[FieldOccurrence<'a>], number: u32) -> FieldOccurrence<'a> {
+        items
+            .iter()
+            .rfind(|item| item.number == number)
+            .copied()
+            .unwrap_or(FieldOccurrence::DEFAULT)
     }
 }
 
@@ -72,7 +80,10 @@ pub struct Splitter {
 impl Splitter {
     /// The fields of a message, in their order. A message that occurs several times has the fields
     /// of all `parts`.
-    pub fn split<'a>(&mut self, parts: &[Item<'a>]) -> DecodeResult<Vec<Item<'a>>> {
+    pub fn split<'a>(
+        &mut self,
+        parts: &[FieldOccurrence<'a>],
+    ) -> DecodeResult<Vec<FieldOccurrence<'a>>> {
         let mut items = Vec::new();
         for part in parts {
             let mut input = Input(part.bytes);
@@ -89,7 +100,7 @@ impl Splitter {
         input: &mut Input<'a>,
         group: Option<u32>,
         depth: usize,
-    ) -> DecodeResult<Item<'a>> {
+    ) -> DecodeResult<FieldOccurrence<'a>> {
         self.fields_read += 1;
         if self.fields_read > MAX_FIELDS {
             return Err(Stop::Invalid("they have too many fields"));
@@ -98,7 +109,7 @@ impl Splitter {
         let key =
             key.filter(|(number, kind)| *kind != WireType::EndGroup || group == Some(*number));
         let (number, wire_type) = key.ok_or(Stop::Invalid("the tag of a field is invalid"))?;
-        let mut item = Item::read(number, wire_type, input)?;
+        let mut item = FieldOccurrence::read(number, wire_type, input)?;
         if wire_type == WireType::StartGroup {
             let start = input.0;
             while self.next(input, Some(number), deeper(depth)?)?.wire_type != WireType::EndGroup {

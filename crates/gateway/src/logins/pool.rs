@@ -12,7 +12,7 @@ use super::{Credential, LoginError};
 use crate::limits::{MAX_SESSIONS_PER_PRINCIPAL, SESSION_IDLE};
 
 /// An accepted credential with its session `S`.
-pub struct Entry<S> {
+pub struct PooledLogin<S> {
     pub session: Arc<S>,
     /// The credential in the form that the brokers have accepted.
     pub login: Option<Arc<Sasl>>,
@@ -27,11 +27,11 @@ pub struct Entry<S> {
 
 /// The entries by principal.
 pub struct Pool<S> {
-    entries: BTreeMap<String, Vec<Arc<Entry<S>>>>,
+    entries: BTreeMap<String, Vec<Arc<PooledLogin<S>>>>,
     limit: usize,
 }
 
-impl<S> Entry<S> {
+impl<S> PooledLogin<S> {
     /// The entry of a login that has succeeded at `now`.
     pub fn new(
         principal: Principal,
@@ -39,8 +39,8 @@ impl<S> Entry<S> {
         login: Option<Arc<Sasl>>,
         session: S,
         now: Instant,
-    ) -> Entry<S> {
-        Entry {
+    ) -> PooledLogin<S> {
+        PooledLogin {
             session: Arc::new(session),
             login,
             accepted_at: Mutex::new(now),
@@ -69,7 +69,7 @@ impl<S> Pool<S> {
         principal: &Principal,
         credential: &Credential,
         now: Instant,
-    ) -> Option<Arc<Entry<S>>> {
+    ) -> Option<Arc<PooledLogin<S>>> {
         let own = self.entries.get(principal.as_str())?;
         let entry = own.iter().find(|entry| entry.credential == *credential)?;
         *entry.used_at.lock() = now;
@@ -78,7 +78,7 @@ impl<S> Pool<S> {
 
     /// The session of the entry, or that of an earlier one with the same credential. `None` if there
     /// is no room, because all sessions are held.
-    pub fn insert(&mut self, entry: Entry<S>) -> Option<Arc<S>> {
+    pub fn insert(&mut self, entry: PooledLogin<S>) -> Option<Arc<S>> {
         let now = *entry.used_at.lock();
         if let Some(earlier) = self.find(&entry.principal, &entry.credential, now) {
             return Some(earlier.session.clone());
@@ -95,7 +95,7 @@ impl<S> Pool<S> {
     }
 
     /// Drops an entry.
-    pub fn remove(&mut self, entry: &Arc<Entry<S>>) {
+    pub fn remove(&mut self, entry: &Arc<PooledLogin<S>>) {
         self.retain(&|other| !Arc::ptr_eq(other, entry));
     }
 
@@ -105,7 +105,7 @@ impl<S> Pool<S> {
         !self.entries.is_empty()
     }
 
-    fn retain(&mut self, keeps: &dyn Fn(&Arc<Entry<S>>) -> bool) {
+    fn retain(&mut self, keeps: &dyn Fn(&Arc<PooledLogin<S>>) -> bool) {
         self.entries.retain(|_, own| {
             own.retain(keeps);
             !own.is_empty()
@@ -114,8 +114,8 @@ impl<S> Pool<S> {
 }
 
 fn longest_unused<'a, S: 'a>(
-    entries: impl Iterator<Item = &'a Arc<Entry<S>>>,
-) -> Option<Arc<Entry<S>>> {
+    entries: impl Iterator<Item = &'a Arc<PooledLogin<S>>>,
+) -> Option<Arc<PooledLogin<S>>> {
     entries.filter(|entry| !entry.is_held()).min_by_key(|entry| *entry.used_at.lock()).cloned()
 }
 
@@ -129,7 +129,7 @@ mod tests {
     }
 
     fn add(pool: &mut Pool<()>, user: &str, secret: &str, now: Instant) -> Option<Arc<()>> {
-        pool.insert(Entry::new(Principal::user(user), password(user, secret), None, (), now))
+        pool.insert(PooledLogin::new(Principal::user(user), password(user, secret), None, (), now))
     }
 
     fn has(pool: &Pool<()>, user: &str, secret: &str, now: Instant) -> bool {

@@ -24,7 +24,7 @@ use super::limits::{
     BURST_PAUSE, BURST_PAUSE_ONE_IN, CURSOR_BYTES, ERASURE_GRACE, FEED_FETCH_BYTES, FEED_STEP,
     MEMORY_PAUSE, RETAINED_IDLE, RETRY_PAUSE, SURVEY_INTERVAL,
 };
-use super::place::Place;
+use super::place::ReadPosition;
 use super::publication::{Publication, has_retain_flag, name_of};
 use super::reason::Reason;
 use super::retained::{Cursor, Erasures, Retained};
@@ -51,7 +51,7 @@ struct Progress {
     erasures: Option<Erasures>,
     /// When the erasures changed, as long as mailboxes may have earlier messages.
     erased_at: Option<Instant>,
-    places: BTreeMap<i32, Place>,
+    places: BTreeMap<i32, ReadPosition>,
     /// The subscriptions up to this ticket are admitted when the feed has reached these offsets.
     goal: Option<(u64, BTreeMap<i32, Offset>)>,
     /// Whether a leader has said that an offset is outside its log.
@@ -284,7 +284,7 @@ impl Feed {
         if std::mem::take(&mut progress.is_out_of_range) {
             for (index, place) in &mut progress.places {
                 if let Some(end) = survey.ends.get(index).filter(|end| **end < place.next) {
-                    *place = Place::new(*end, *end);
+                    *place = ReadPosition::new(*end, *end);
                     is_cut = true;
                 }
             }
@@ -315,8 +315,11 @@ impl Feed {
             let start = survey.starts[index];
             let live_from = if *index < old_partitions { *end } else { start };
             let next = if self.retained.is_some() { start } else { live_from };
-            let place =
-                self.progress.places.entry(*index).or_insert_with(|| Place::new(next, live_from));
+            let place = self
+                .progress
+                .places
+                .entry(*index)
+                .or_insert_with(|| ReadPosition::new(next, live_from));
             let position = consumer.next_to_return(&self.topic, *index);
             // Markers and aborted records that the consumer has passed are no gap.
             place.skip_to(position.unwrap_or(place.next));

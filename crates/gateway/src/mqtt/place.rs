@@ -7,7 +7,7 @@ use millrace_model::Offset;
 use super::limits::MAX_STARTS;
 
 /// See the module.
-pub struct Place {
+pub struct ReadPosition {
     /// Where a new consumer goes on.
     pub next: Offset,
     /// Earlier records are read only for their retained messages.
@@ -16,10 +16,10 @@ pub struct Place {
     starts: VecDeque<(u64, Offset)>,
 }
 
-impl Place {
+impl ReadPosition {
     /// All subscriptions get the records from `live_from` on.
-    pub fn new(next: Offset, live_from: Offset) -> Place {
-        Place { next, live_from, starts: VecDeque::new() }
+    pub fn new(next: Offset, live_from: Offset) -> ReadPosition {
+        ReadPosition { next, live_from, starts: VecDeque::new() }
     }
 
     /// Keeps the records before `offset` from the subscriptions from `ticket` on.

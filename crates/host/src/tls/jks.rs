@@ -18,14 +18,14 @@ const CERTIFICATE_ENTRY: u32 = 2;
 const HASH_PHRASE: &[u8] = b"Mighty Aphrodite";
 
 /// A trusted certificate, or a key with its chain.
-pub(super) struct Entry {
+pub(super) struct KeyStoreEntry {
     /// The private key. In JKS it is still encrypted.
     pub key: Option<zeroize::Zeroizing<Vec<u8>>>,
     pub chain: Vec<CertificateDer<'static>>,
 }
 
 /// The entries of a store; `None` if it is malformed.
-pub(super) fn entries(store: &[u8]) -> Option<Vec<Entry>> {
+pub(super) fn entries(store: &[u8]) -> Option<Vec<KeyStoreEntry>> {
     let mut rest = store.strip_prefix(MAGIC)?;
     if rest.try_get_u32().ok()? != VERSION {
         return None;
@@ -67,15 +67,16 @@ fn hash(password: &str, parts: &[&[u8]]) -> Digest {
     hash.finish()
 }
 
-fn entry(rest: &mut &[u8]) -> Option<Entry> {
+fn entry(rest: &mut &[u8]) -> Option<KeyStoreEntry> {
     let kind = rest.try_get_u32().ok()?;
     let _alias = name(rest)?;
     let _created = rest.try_get_u64().ok()?;
     match kind {
-        KEY_ENTRY => {
-            Some(Entry { key: Some(bytes(rest)?.into()), chain: counted(rest, certificate)? })
-        }
-        CERTIFICATE_ENTRY => Some(Entry { key: None, chain: vec![certificate(rest)?] }),
+        KEY_ENTRY => Some(KeyStoreEntry {
+            key: Some(bytes(rest)?.into()),
+            chain: counted(rest, certificate)?,
+        }),
+        CERTIFICATE_ENTRY => Some(KeyStoreEntry { key: None, chain: vec![certificate(rest)?] }),
         _ => None,
     }
 }

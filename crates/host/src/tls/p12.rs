@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 
 use super::ber::{elements, fields, first, octets, oid};
 use super::certificate::{is_self_issued, parse};
-use super::jks::Entry;
+use super::jks::KeyStoreEntry;
 use super::password::{self, Fault};
 
 const DATA: &str = "1.2.840.113549.1.7.1";
@@ -37,7 +37,7 @@ struct Bags {
 
 /// The keys by alias, then the trusted certificates. As in Java, the integrity of the store is
 /// checked only if a password is given.
-pub(super) fn entries(store: &[u8], password: Option<&str>) -> Result<Vec<Entry>, Fault> {
+pub(super) fn entries(store: &[u8], password: Option<&str>) -> Result<Vec<KeyStoreEntry>, Fault> {
     let parts = fields(store).ok_or(Fault::Malformed)?;
     let content = parts.get(1).and_then(typed).filter(|(kind, _)| kind == DATA);
     let content = content.and_then(|(_, value)| octets(&first(value)?)).ok_or(Fault::Malformed)?;
@@ -52,10 +52,11 @@ pub(super) fn entries(store: &[u8], password: Option<&str>) -> Result<Vec<Entry>
     }
     bags.keys.sort_by(|one, other| one.alias.cmp(&other.alias));
     let keys = bags.keys.iter().filter_map(|key| {
-        Some(Entry { key: Some(key.content.clone()), chain: bags.chain_of(key)? })
+        Some(KeyStoreEntry { key: Some(key.content.clone()), chain: bags.chain_of(key)? })
     });
     let trusted = bags.certificates.iter().filter(|bag| bag.is_trusted);
-    let trusted = trusted.map(|bag| Entry { key: None, chain: vec![bag.content.to_vec().into()] });
+    let trusted =
+        trusted.map(|bag| KeyStoreEntry { key: None, chain: vec![bag.content.to_vec().into()] });
     Ok(keys.chain(trusted).collect())
 }
 

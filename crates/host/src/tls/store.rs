@@ -6,7 +6,7 @@ use rustls::sign::CertifiedKey;
 
 use super::certificate::{Strength, blame, is_self_issued, parse};
 use super::error::{TlsError, refuse};
-use super::jks::{self, Entry};
+use super::jks::{self, KeyStoreEntry};
 use super::password::Fault;
 use super::settings::{ClientAuth, File, TlsSettings};
 use super::{p12, pem};
@@ -148,7 +148,7 @@ impl<'a> Store<'a> {
     }
 
     /// As in Java, the first bytes decide between JKS and PKCS12, whatever the type says.
-    fn entries(&self) -> Result<Vec<Entry>, TlsError> {
+    fn entries(&self) -> Result<Vec<KeyStoreEntry>, TlsError> {
         if self.content.starts_with(jks::MAGIC) {
             self.jks_entries()
         } else if self.content.starts_with(PKCS12_MAGIC) {
@@ -160,7 +160,7 @@ impl<'a> Store<'a> {
         }
     }
 
-    fn jks_entries(&self) -> Result<Vec<Entry>, TlsError> {
+    fn jks_entries(&self) -> Result<Vec<KeyStoreEntry>, TlsError> {
         let Some(entries) = jks::entries(self.content) else {
             return refuse("the JKS store is damaged or cut off");
         };
@@ -170,7 +170,7 @@ impl<'a> Store<'a> {
         }
     }
 
-    fn pkcs12_entries(&self) -> Result<Vec<Entry>, TlsError> {
+    fn pkcs12_entries(&self) -> Result<Vec<KeyStoreEntry>, TlsError> {
         p12::entries(self.content, self.password).or_else(|fault| match fault {
             Fault::WrongPassword => self.wrong_password(),
             fault => unreadable(&fault),

@@ -26,7 +26,7 @@ use crate::limits::SETTINGS_PER_ROUND;
 use crate::manager::topics::{Planned, plan};
 use crate::manager::{access, check_source};
 use crate::mirror::{Mirror, Offer, Survey, all, lacks_right};
-use crate::side::{CONSUMER, LAST_VERSION_WITH_NAMES, Place, Side, fetch_topics, for_each};
+use crate::side::{CONSUMER, LAST_VERSION_WITH_NAMES, LedPartition, Side, fetch_topics, for_each};
 
 const NO_PARTITION: i32 = i32::MAX;
 const DOING: &str = "check the rights";
@@ -284,7 +284,7 @@ async fn check_topic(mirror: &Mirror, source_name: &str) -> Result<()> {
 }
 
 async fn check_read(side: &Side, name: &str) -> Result<()> {
-    let place = Place {
+    let place = LedPartition {
         topic: name.to_owned(),
         index: NO_PARTITION,
         id: TopicId(Uuid::ZERO),

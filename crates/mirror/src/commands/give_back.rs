@@ -25,7 +25,7 @@ use crate::groups::{self, Groups, Standing, has_members};
 use crate::journal::{Changes, RIGHTS_ENDED, TOPICS, TopicNote};
 use crate::limits::{FOLLOWING_BYTES, RETURNED_AT_ONCE};
 use crate::mirror::{Mirror, Topic, all, partitions_of};
-use crate::side::{Bound, CONSUMER, Place, Side, value_of};
+use crate::side::{Bound, CONSUMER, LedPartition, Side, value_of};
 
 /// What became of one partition.
 #[derive(Serialize)]
@@ -42,8 +42,8 @@ pub struct Returned {
 
 /// One partition on its way back.
 struct Journey {
-    there: Place,
-    here: Place,
+    there: LedPartition,
+    here: LedPartition,
     /// Where the own records begin at the source.
     cut: i64,
     /// The offset that the next record gets there.
@@ -59,7 +59,7 @@ struct Journey {
 /// The committed records in a range of a log.
 struct Reader<'a> {
     side: &'a Side,
-    place: Place,
+    place: LedPartition,
     unfetched: Range<i64>,
     /// Fetched batches that an application sees, and the offsets that count in them.
     batches: VecDeque<(Bytes, Range<i64>)>,
@@ -352,7 +352,7 @@ impl Journey {
 }
 
 /// The end of a log in which all is committed.
-async fn settled_end(side: &Side, place: &Place) -> Result<i64> {
+async fn settled_end(side: &Side, place: &LedPartition) -> Result<i64> {
     let end = side.offset(place, Bound::End).await?;
     if side.offset(place, Bound::LastStable).await? != end {
         return Err(Error::not_yet(format!(
@@ -364,7 +364,7 @@ async fn settled_end(side: &Side, place: &Place) -> Result<i64> {
 }
 
 impl<'a> Reader<'a> {
-    fn new(side: &'a Side, place: &Place, unfetched: Range<i64>) -> Reader<'a> {
+    fn new(side: &'a Side, place: &LedPartition, unfetched: Range<i64>) -> Reader<'a> {
         Reader {
             side,
             place: place.clone(),

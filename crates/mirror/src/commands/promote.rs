@@ -18,7 +18,7 @@ use crate::limits::SETTINGS_PER_ROUND;
 use crate::manager::topics::copy_settings;
 use crate::mirror::{Mirror, Topic, all, partitions_of};
 use crate::opposite;
-use crate::side::{Bound, Offsets, Place, for_each};
+use crate::side::{Bound, LedPartition, Offsets, for_each};
 
 /// A promotion that waits.
 struct Promotion<'a> {
@@ -27,7 +27,7 @@ struct Promotion<'a> {
     quiet: Duration,
     is_forced: bool,
     /// The source's leaders and log ends, and since when they are so.
-    leaders: Vec<Place>,
+    leaders: Vec<LedPartition>,
     ends: Vec<i64>,
     since: Instant,
     /// Whether the logs were compared since then.
@@ -193,7 +193,7 @@ impl Promotion<'_> {
             all(for_each(&partitions, |(topic, index)| this.check_history(topic, *index)).await)?;
             self.is_verified = true;
         }
-        Ok(places.iter().map(Place::key).zip(ends).collect())
+        Ok(places.iter().map(LedPartition::key).zip(ends).collect())
     }
 
     async fn check_history(&self, topic: &Topic, index: i32) -> Result<()> {

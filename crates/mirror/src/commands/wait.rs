@@ -11,7 +11,7 @@ use crate::core::positions::differing;
 use crate::error::{Error, Result};
 use crate::groups::{Groups, Standing, has_members};
 use crate::mirror::{Mirror, all, partitions_of};
-use crate::side::{Bound, Offsets, Place, for_each};
+use crate::side::{Bound, LedPartition, Offsets, for_each};
 
 /// Waits until each of `groups` has stopped at the source and has its positions here. Without groups it waits
 /// until the topics have all that the source had at the call. Returns the other topics that the groups
@@ -126,7 +126,7 @@ async fn check_group(mirror: &Mirror, order: &Order, id: &str) -> Result<BTreeSe
             .zip(ends)
             .map(|((topic, index), end)| topic.cut(index).unwrap_or(end)),
     );
-    let limits = Offsets::from_iter(there.iter().map(Place::key).zip(limits));
+    let limits = Offsets::from_iter(there.iter().map(LedPartition::key).zip(limits));
     match differing(&found.there, &found.here, &limits).len() {
         0 => check_no_skip(mirror, id, &found).await.map(|()| found.other_topics),
         _ if found.is_moved => Err(Error::refusal(format!(

@@ -13,14 +13,14 @@ use super::job::Job;
 use crate::core::convert::{Converted, convert};
 use crate::error::{Error, Result};
 use crate::limits::{NEAR_OFFSETS, Times};
-use crate::side::{Fetched, Place};
+use crate::side::{Fetched, LedPartition};
 use crate::verify::Logs;
 
 /// A partition whose logs agree, with the leaders that they had then.
 pub struct Cursor {
     pub job: Arc<Job>,
-    pub there: Place,
-    pub here: Place,
+    pub there: LedPartition,
+    pub here: LedPartition,
     /// The next offset to fetch. The batches before it may still be on their way.
     pub next: i64,
     /// Which kind of lane it belongs in.
@@ -35,7 +35,7 @@ pub struct Cursor {
 /// Batches on their way to this cluster.
 pub struct Delivery {
     pub job: Arc<Job>,
-    pub place: Place,
+    pub place: LedPartition,
     pub converted: Converted,
     /// The answer holds its part of the budget until the batches are appended.
     _answer: Bytes,

@@ -7,12 +7,12 @@ use millrace_model::TopicId;
 use millrace_tools::mirror_notes::State;
 
 use crate::mirror::{Mirror, Offer, Survey, Topic, partitions_of};
-use crate::side::{Bound, Place, for_each};
+use crate::side::{Bound, LedPartition, for_each};
 use crate::verify::verify;
 
 /// The source's leader with which each partition was compared.
 #[derive(Default)]
-pub struct Agreement(BTreeMap<(TopicId, i32), Place>);
+pub struct Agreement(BTreeMap<(TopicId, i32), LedPartition>);
 
 impl Agreement {
     /// Keeps the partitions whose leaders are the same, and compares the others.

@@ -12,7 +12,7 @@ use crate::journal::Changes;
 use crate::limits::GROUPS_AT_ONCE;
 use crate::mirror::{Mirror, Offer, Survey, all, available, partitions_of};
 use crate::opposite;
-use crate::side::{Bound, Offsets, Place, for_each};
+use crate::side::{Bound, LedPartition, Offsets, for_each};
 
 /// What is to happen to one group.
 struct Step<'a> {
@@ -164,7 +164,7 @@ fn decide<'a>(
 /// Deletes the records before the source's log starts, in logs that have none before `kept` (MIRROR-19).
 async fn move_starts(
     mirror: &Mirror,
-    mut places: Vec<Place>,
+    mut places: Vec<LedPartition>,
     wanted: &Offsets,
     kept: &Offsets,
 ) -> Result<()> {

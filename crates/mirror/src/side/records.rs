@@ -13,7 +13,7 @@ use millrace_protocol::messages::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
 
-use super::{Place, Side};
+use super::{LedPartition, Side};
 use crate::error::{Error, Result};
 use crate::limits::{MAX_THROTTLE, READ_WAIT_MS, THROTTLED_READS};
 
@@ -43,13 +43,13 @@ impl From<PartitionData> for Fetched {
 }
 
 /// The newest version of Fetch for a place. With a topic id it never reaches a topic that was made anew.
-pub fn fetch_version(place: &Place) -> i16 {
+pub fn fetch_version(place: &LedPartition) -> i16 {
     if place.id.0.is_zero() { LAST_VERSION_WITH_NAMES } else { LAST_VERSION_WITH_REPLICA_ID }
 }
 
 /// Asks for each place from its offset on.
 pub fn fetch_topics<'a>(
-    wanted: &[(&'a Place, i64)],
+    wanted: &[(&'a LedPartition, i64)],
     partition_max_bytes: i32,
 ) -> Vec<FetchTopic<'a>> {
     let topics = wanted.chunk_by(|one, next| one.0.topic == next.0.topic).map(|run| {
@@ -75,7 +75,7 @@ impl Side {
     /// At least one batch from an offset on, with `read_committed`.
     pub fn read<'a>(
         &'a self,
-        place: &'a Place,
+        place: &'a LedPartition,
         from: i64,
         replica_id: i32,
         max_bytes: i32,
@@ -120,7 +120,7 @@ impl Side {
     }
 
     /// Appends batches at the offsets that they state, and waits until they are committed.
-    pub async fn append(&self, place: &Place, acks: i16, batches: &[u8]) -> Result<()> {
+    pub async fn append(&self, place: &LedPartition, acks: i16, batches: &[u8]) -> Result<()> {
         self.append_all(&place.leader, acks, &[(place, batches)]).await?.remove(0)
     }
 
@@ -129,7 +129,7 @@ impl Side {
         &'a self,
         leader: &'a BrokerNode,
         acks: i16,
-        parts: &'a [(&'a Place, &'a [u8])],
+        parts: &'a [(&'a LedPartition, &'a [u8])],
     ) -> BoxFuture<'a, Result<Vec<Result<()>>>> {
         let topics = parts.chunk_by(|one, next| one.0.id == next.0.id).map(|run| {
             let partitions = run.iter().map(|(place, batches)| PartitionProduceData {

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::Draft;
 use crate::limits::MAX_ANNOTATION_BYTES;
-use crate::record::{Entry, Key, Record};
+use crate::record::{Key, Record, RecordValue};
 use crate::refusal::{Code, Result};
 use crate::schema::entry_bytes;
 use crate::settings::{Config, Mode, named, unsupported};
@@ -56,7 +56,8 @@ impl Draft<'_> {
         if let Some(level) = sent.compatibility_level {
             answer["compatibility"] = json!(level);
         }
-        self.records.push(Record::new(Key::Config(subject.clone()), Some(Entry::Config(config))));
+        self.records
+            .push(Record::new(Key::Config(subject.clone()), Some(RecordValue::Config(config))));
         self.change = Some(format!("set {answer} for {}", self.scope()));
         Ok(answer)
     }
@@ -102,7 +103,7 @@ impl Draft<'_> {
         }
         self.check_room_for_setting(self.registry.modes.contains_key(subject))?;
         let answer = json!({"mode": mode});
-        self.records.push(Record::new(Key::Mode(subject.clone()), Some(Entry::Mode(mode))));
+        self.records.push(Record::new(Key::Mode(subject.clone()), Some(RecordValue::Mode(mode))));
         self.change = Some(format!("set {answer} for {}", self.scope()));
         Ok(answer)
     }

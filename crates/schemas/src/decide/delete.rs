@@ -4,7 +4,7 @@ use millrace_model::Planted;
 use serde_json::Value;
 
 use super::Draft;
-use crate::record::{Entry, Key, Record};
+use crate::record::{Key, Record, RecordValue};
 use crate::refusal::{Code, Result};
 use crate::route::context_named;
 use crate::schema::Version;
@@ -32,7 +32,7 @@ impl Draft<'_> {
             // Compaction drops the subject's earlier record of this kind, so this one covers all versions.
             self.records.push(Record::new(
                 Key::DeleteSubject(subject.clone()),
-                Some(Entry::DeletedUpTo(last)),
+                Some(RecordValue::DeletedUpTo(last)),
             ));
         }
         self.remove_settings(subject);

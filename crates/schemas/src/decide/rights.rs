@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::question::{Reply, Rights};
 use crate::refusal::{Code, Refusal, Result};
 use crate::registry::Registry;
-use crate::schema::{Place, digest};
+use crate::schema::{SubjectVersion, digest};
 use crate::subject::Subject;
 
 /// The caller's rights, and what a call has asked about them.
@@ -34,7 +34,7 @@ impl<'a> Access<'a> {
     }
 
     /// Requires that the caller sees one of these versions, or a version that references it. Returns which one.
-    pub fn require_any(&mut self, registry: &Registry, places: &[Place]) -> Result<usize> {
+    pub fn require_any(&mut self, registry: &Registry, places: &[SubjectVersion]) -> Result<usize> {
         let mut open = Vec::from_iter(places.iter().cloned().enumerate());
         let mut seen = BTreeSet::new();
         let mut next = 0;

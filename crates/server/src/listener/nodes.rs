@@ -11,7 +11,7 @@ use millrace_rpc::{PrefixedStream, is_peer_connection};
 
 use super::Acceptor;
 use super::admission::Admitted;
-use super::places::Place;
+use super::places::ConnectionPlace;
 use crate::access::session::{ListenerKind, Session};
 use crate::listener::login::node_secret::proven_node;
 use crate::listener::login::reverse;
@@ -25,12 +25,16 @@ impl Acceptor {
             || (policy.kind == ListenerKind::Controller && first == reverse::PREFACE)
     }
 
-    pub(super) async fn serve_node(&self, peer: Admitted, mut place: Place) -> CloseReason {
+    pub(super) async fn serve_node(
+        &self,
+        peer: Admitted,
+        mut place: ConnectionPlace,
+    ) -> CloseReason {
         let session = self.session(&peer);
         let Admitted { stream, login, first, .. } = peer;
         let mut images = self.node.quorum.images();
         if !self.admits_node(&session).await {
-            if !matches!(place, Place::Probation(_)) {
+            if !matches!(place, ConnectionPlace::Probation(_)) {
                 tokio::time::sleep(self.authenticator.policy().failure_delay).await;
             }
             return CloseReason::Unauthenticated;

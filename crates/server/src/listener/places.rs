@@ -53,7 +53,7 @@ pub(super) enum ReachedLimit {
 }
 
 /// What a connection holds until it ends.
-pub(super) enum Place {
+pub(super) enum ConnectionPlace {
     /// The place of a client, or of a node that is not known as one yet.
     Client { _counted: Counted, _slot: Reservation, _file: Reservation },
     /// There was no place, but the connection may prove to be a node's.
@@ -123,7 +123,7 @@ impl Places {
         address: IpAddr,
         limits: &Limits,
         budgets: &Budgets,
-    ) -> Result<Place, ReachedLimit> {
+    ) -> Result<ConnectionPlace, ReachedLimit> {
         let _counted = self.counter.count(address, limits, self.is_exempt)?;
         let own_limit =
             ReachedLimit::Setting("this listener's max.connections", self.slots.limit());
@@ -132,12 +132,12 @@ impl Places {
         let of_reserve = || budgets.nodes.try_take(1).filter(|_| may_use_reserve);
         let file = budgets.connections.try_take(1).or_else(of_reserve);
         let _file = file.ok_or_else(|| ReachedLimit::Budget(budgets.connections.limit()))?;
-        Ok(Place::Client { _counted, _slot, _file })
+        Ok(ConnectionPlace::Client { _counted, _slot, _file })
     }
 
     /// Puts a connection on probation. If there are `most` already, the oldest gives way: a node proves
     /// itself at once, and a leaked connection never does.
-    pub fn on_probation(&self, number: u64, reached: ReachedLimit, most: usize) -> Place {
+    pub fn on_probation(&self, number: u64, reached: ReachedLimit, most: usize) -> ConnectionPlace {
         let displaced = CancellationToken::new();
         let mut unproven = self.unproven.lock();
         if unproven.len() >= most
@@ -146,19 +146,26 @@ impl Places {
             oldest.cancel();
         }
         unproven.insert(number, displaced.clone());
-        Place::Probation(Probation { reached, displaced, number, unproven: self.unproven.clone() })
+        ConnectionPlace::Probation(Probation {
+            reached,
+            displaced,
+            number,
+            unproven: self.unproven.clone(),
+        })
     }
 }
 
-impl Place {
+impl ConnectionPlace {
     /// Moves a node's connection to the nodes' reserve. If that is full, it keeps a client's place.
     ///
     /// # Errors
     /// If the connection has neither.
     pub fn give_to_node(&mut self, budgets: &Budgets) -> Result<(), ReachedLimit> {
         match (budgets.nodes.try_take(1), &self) {
-            (Some(_file), _) => *self = Place::Node { _file },
-            (None, Place::Probation(_)) => return Err(ReachedLimit::Nodes(budgets.nodes.limit())),
+            (Some(_file), _) => *self = ConnectionPlace::Node { _file },
+            (None, ConnectionPlace::Probation(_)) => {
+                return Err(ReachedLimit::Nodes(budgets.nodes.limit()));
+            }
             (None, _) => {}
         }
         Ok(())

@@ -3,7 +3,7 @@
 
 use millrace_model::{LeaderEpoch, Offset};
 
-use super::stray_copy::{Part, StrayCopy};
+use super::stray_copy::{StrayCopy, StraySegment};
 use super::{Log, LogMode};
 use crate::directory::Directory;
 use crate::error::StorageError;
@@ -106,7 +106,7 @@ impl Log {
     }
 
     /// The bytes that a truncation to `from` drops.
-    fn parts_from(&self, from: Offset) -> Result<Vec<Part>, StorageError> {
+    fn parts_from(&self, from: Offset) -> Result<Vec<StraySegment>, StorageError> {
         let state = self.state();
         let first = state.segments[state.floor(from)].files.clone();
         drop(state);
@@ -123,7 +123,12 @@ impl Log {
             let (base, from) =
                 if dropped.base == segment { (base, position) } else { (dropped.base, 0) };
             if from < dropped.written {
-                parts.push(Part { files: dropped.files.clone(), base, from, to: dropped.written });
+                parts.push(StraySegment {
+                    files: dropped.files.clone(),
+                    base,
+                    from,
+                    to: dropped.written,
+                });
             }
         }
         Ok(parts)

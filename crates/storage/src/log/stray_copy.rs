@@ -24,12 +24,12 @@ use crate::text_files;
 pub(crate) struct StrayCopy {
     pub(crate) name: LogName,
     pub(crate) id: PartitionId,
-    pub(crate) parts: Vec<Part>,
+    pub(crate) parts: Vec<StraySegment>,
     pub(crate) label: StrayLabel,
 }
 
 /// The bytes of one segment that are set aside.
-pub(crate) struct Part {
+pub(crate) struct StraySegment {
     pub(crate) files: Arc<SegmentFiles>,
     /// The offset in the name of the new file.
     pub(crate) base: Offset,
@@ -83,7 +83,7 @@ impl StrayCopy {
     }
 }
 
-impl Part {
+impl StraySegment {
     /// Copies the bytes durably, as far as they can be read.
     fn copy(&self, folder: &Folder, name: &str, reason: StrayReason) -> Result<(), StorageError> {
         let copy = folder.open(name, OpenMode::Create)?;

@@ -15,7 +15,7 @@ use millrace_model::Offset;
 
 use super::{LogLoader, gaps};
 use crate::error::StorageError;
-use crate::log::stray_copy::{Part, StrayCopy};
+use crate::log::stray_copy::{StrayCopy, StraySegment};
 use crate::names::{self, FileKind};
 use crate::strays::{Stray, StrayLabel, StrayReason};
 
@@ -85,7 +85,12 @@ impl LogLoader<'_> {
         let mut parts = Vec::new();
         for later in names::bases(&self.names, FileKind::Log).into_iter().filter(|at| *at >= base) {
             let from = if later == base { position } else { 0 };
-            parts.push(Part { files: self.files(later), base: later, from, to: self.size(later)? });
+            parts.push(StraySegment {
+                files: self.files(later),
+                base: later,
+                from,
+                to: self.size(later)?,
+            });
         }
         parts.retain(|part| part.from < part.to);
         if parts.is_empty() {

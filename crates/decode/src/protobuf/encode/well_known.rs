@@ -7,7 +7,7 @@ use crate::document::{Json, Shape};
 use crate::notation::read;
 use crate::protobuf::message::Form;
 use crate::protobuf::schema::{Field, Kind, Message};
-use crate::protobuf::wire::Item;
+use crate::protobuf::wire::FieldOccurrence;
 
 impl<'a> Encoder<'a> {
     /// Whether `null` is a value of the field, and not its absence.
@@ -27,7 +27,9 @@ impl<'a> Encoder<'a> {
         let field = |number| message.field(number).ok_or_else(|| json.expected(&message.full_name));
         match (form, json.shape()) {
             (Form::Wrapper, _) => self.field(field(1)?, json, bytes)?,
-            (Form::Value, Shape::Null) => Item { number: 1, ..Item::DEFAULT }.write(bytes),
+            (Form::Value, Shape::Null) => {
+                FieldOccurrence { number: 1, ..FieldOccurrence::DEFAULT }.write(bytes)
+            }
             (Form::Value, Shape::Number) => self.field(field(2)?, json, bytes)?,
             (Form::Value, Shape::String) => self.field(field(3)?, json, bytes)?,
             (Form::Value, Shape::Boolean) => self.field(field(4)?, json, bytes)?,
@@ -76,13 +78,14 @@ impl<'a> Encoder<'a> {
 /// Writes the integer fields `first` and the one after it.
 fn write_pair(first: u32, values: [i64; 2], bytes: &mut Vec<u8>) {
     for (number, value) in (first..).zip(values).filter(|(_, value)| *value != 0) {
-        Item { number, bits: value.cast_unsigned(), ..Item::DEFAULT }.write(bytes);
+        FieldOccurrence { number, bits: value.cast_unsigned(), ..FieldOccurrence::DEFAULT }
+            .write(bytes);
     }
 }
 
 fn write_sized(number: u32, contents: &[u8], bytes: &mut Vec<u8>) {
     if !contents.is_empty() {
-        Item { number, wire_type: WireType::LengthDelimited, bits: 0, bytes: contents }
+        FieldOccurrence { number, wire_type: WireType::LengthDelimited, bits: 0, bytes: contents }
             .write(bytes);
     }
 }

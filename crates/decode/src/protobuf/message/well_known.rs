@@ -4,7 +4,7 @@ use super::{Decoder, field_of};
 use crate::error::DecodeResult;
 use crate::notation;
 use crate::protobuf::schema::{Kind, Message};
-use crate::protobuf::wire::Item;
+use crate::protobuf::wire::FieldOccurrence;
 
 pub enum Form {
     Any,
@@ -43,18 +43,18 @@ impl Decoder<'_> {
     pub(super) fn well_known(
         &mut self,
         message: &Message,
-        items: &[Item],
+        items: &[FieldOccurrence],
         depth: usize,
     ) -> Option<DecodeResult> {
         let form = Form::of(message)?;
         if items.iter().any(|item| field_of(message, item).is_none()) {
             return None;
         }
-        let integer = |number| Item::last(items, number).bits.cast_signed();
+        let integer = |number| FieldOccurrence::last(items, number).bits.cast_signed();
         let text = match form {
             Form::Timestamp => notation::date_time(integer(1), integer(2))? + "Z",
             Form::Duration => notation::duration(integer(1), integer(2))?,
-            Form::Decimal => notation::decimal(Item::last(items, 1).bytes, integer(3))?,
+            Form::Decimal => notation::decimal(FieldOccurrence::last(items, 1).bytes, integer(3))?,
             Form::FieldMask => {
                 let paths = Vec::from_iter(items.iter().map(|path| path.bytes)).join(&b',');
                 return Some(self.output.string(&paths));
@@ -71,9 +71,9 @@ impl Decoder<'_> {
         Some(self.output.quoted(&text))
     }
 
-    fn any(&mut self, items: &[Item], depth: usize) -> DecodeResult {
-        let url = Item::last(items, 1).bytes;
-        let value = Item::last(items, 2);
+    fn any(&mut self, items: &[FieldOccurrence], depth: usize) -> DecodeResult {
+        let url = FieldOccurrence::last(items, 1).bytes;
+        let value = FieldOccurrence::last(items, 2);
         let name = str::from_utf8(url).ok().and_then(|url| url.rsplit('/').next());
         let message = match name.and_then(|name| self.schema.names.get(name)) {
             Some(Kind::Message(id)) => &self.schema.messages[*id],

@@ -6,9 +6,9 @@ use protox::prost_reflect::{DynamicMessage, Kind, Value};
 
 /// The descriptor of a file, a message, a field and so on. What it lacks is empty.
 #[derive(Clone, Copy)]
-pub struct Part<'a>(pub &'a DynamicMessage);
+pub struct DescriptorView<'a>(pub &'a DynamicMessage);
 
-impl<'a> Part<'a> {
+impl<'a> DescriptorView<'a> {
     pub fn get(self, key: &str) -> Option<&'a Value> {
         match self.0.get_field_by_name(key)? {
             Cow::Borrowed(value) => Some(value),
@@ -38,12 +38,14 @@ impl<'a> Part<'a> {
         self.get(key).and_then(Value::as_list).unwrap_or_default()
     }
 
-    pub fn parts(self, key: &str) -> Vec<Part<'a>> {
-        self.list(key).iter().filter_map(Value::as_message).map(Part).collect()
+    pub fn parts(self, key: &str) -> Vec<DescriptorView<'a>> {
+        self.list(key).iter().filter_map(Value::as_message).map(DescriptorView).collect()
     }
 
     pub fn is_map_entry(self) -> bool {
-        self.get("options").and_then(Value::as_message).is_some_and(|set| Part(set).is("map_entry"))
+        self.get("options")
+            .and_then(Value::as_message)
+            .is_some_and(|set| DescriptorView(set).is("map_entry"))
     }
 
     /// Each option as `name = value`, in the order of their numbers.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::merge::{Entry, Set, places};
+use super::merge::{MergedOffset, Set, places};
 use super::offsets::Offsets;
 
 /// The differences between the replicas of a partition that compaction and retention do not explain.
@@ -58,7 +58,7 @@ impl Findings {
     }
 
     /// Notes the offset of an entry if the replicas have different records there.
-    pub fn note_versions(&mut self, entry: &Entry) {
+    pub fn note_versions(&mut self, entry: &MergedOffset) {
         if !entry.versions.is_empty() {
             self.differing.add(entry.offset);
             self.sides.extend(&entry.versions);

@@ -76,7 +76,7 @@ pub struct Group {
 
 /// One offset that some replica has a record for.
 #[derive(Debug)]
-pub struct Entry {
+pub struct MergedOffset {
     pub offset: i64,
     /// The replicas that have a record at this offset.
     pub holders: Set,
@@ -144,7 +144,7 @@ impl Group {
     }
 
     /// The records of all batches, in the order of their offsets.
-    pub fn entries(&self, hasher: &RandomState) -> Result<Vec<Entry>, Unreadable> {
+    pub fn entries(&self, hasher: &RandomState) -> Result<Vec<MergedOffset>, Unreadable> {
         let mut all = Vec::new();
         for (holders, batch) in &self.variants {
             let unreadable = |error: BatchError| Unreadable {
@@ -158,7 +158,7 @@ impl Group {
             for record in records.map_err(unreadable)?.iter() {
                 let record = record.map_err(unreadable)?;
                 let content = if self.variants.len() > 1 { digest(&record, hasher) } else { 0 };
-                all.push((content, Entry::of(&record, &batch.header, *holders, hasher)));
+                all.push((content, MergedOffset::of(&record, &batch.header, *holders, hasher)));
             }
         }
         all.retain(|(_, entry)| entry.offset >= self.from);
@@ -184,9 +184,14 @@ impl Group {
     }
 }
 
-impl Entry {
-    fn of(record: &Record<'_>, header: &BatchHeader, holders: Set, hasher: &RandomState) -> Entry {
-        Entry {
+impl MergedOffset {
+    fn of(
+        record: &Record<'_>,
+        header: &BatchHeader,
+        holders: Set,
+        hasher: &RandomState,
+    ) -> MergedOffset {
+        MergedOffset {
             offset: record.offset.get(),
             holders,
             versions: Vec::new(),

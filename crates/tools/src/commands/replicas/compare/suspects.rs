@@ -9,7 +9,7 @@ use std::hash::RandomState;
 use millrace_model::ProducerId;
 use millrace_protocol::batch::{BatchHeader, ControlType};
 
-use crate::commands::replicas::merge::{Entry, Group, Set, Unreadable, places, wide_hash};
+use crate::commands::replicas::merge::{Group, MergedOffset, Set, Unreadable, places, wide_hash};
 
 /// The keys whose hashes lie from `first` to `last`.
 #[derive(Clone, Copy, Debug)]
@@ -107,7 +107,7 @@ impl<'a> Suspects<'a> {
 
     /// Takes the next batches of the first reading. Records from `end` on only explain earlier
     /// ones. Returns the records if it had to decode them.
-    pub fn collect(&mut self, group: &Group, end: i64) -> Result<Vec<Entry>, Unreadable> {
+    pub fn collect(&mut self, group: &Group, end: i64) -> Result<Vec<MergedOffset>, Unreadable> {
         let header = group.header();
         self.note_gaps(header);
         self.note_transaction(group);
@@ -212,7 +212,13 @@ impl<'a> Suspects<'a> {
         }
     }
 
-    fn take_record(&mut self, header: &BatchHeader, entry: &Entry, key: u128, is_suspect: bool) {
+    fn take_record(
+        &mut self,
+        header: &BatchHeader,
+        entry: &MergedOffset,
+        key: u128,
+        is_suspect: bool,
+    ) {
         if is_suspect {
             self.add(key, entry, if entry.is_tombstone { Kind::Tombstone } else { Kind::Value });
         }
@@ -229,7 +235,7 @@ impl<'a> Suspects<'a> {
     fn end_transaction(
         &mut self,
         header: &BatchHeader,
-        entry: &Entry,
+        entry: &MergedOffset,
         marker: ControlType,
         is_suspect: bool,
     ) {
@@ -256,8 +262,8 @@ impl<'a> Suspects<'a> {
         wide_hash(self.hasher, &(header.producer_id.get(), header.base_offset.get()))
     }
 
-    fn add(&mut self, key: u128, entry: &Entry, kind: Kind) {
-        let Entry { offset, holders, timestamp, .. } = *entry;
+    fn add(&mut self, key: u128, entry: &MergedOffset, kind: Kind) {
+        let MergedOffset { offset, holders, timestamp, .. } = *entry;
         let suspect = Suspect { kind, timestamp, holders, confirmed: 0, with_older: 0 };
         self.found.insert((key, offset), suspect);
     }
