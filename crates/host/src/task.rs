@@ -104,8 +104,8 @@ impl Tasks {
     /// These tasks, of which each further one reports its turns to `turns`.
     pub fn with_turn_watch(&self, turns: Arc<TurnWatch>) -> Tasks {
         let Pool { executor, thread, .. } = &*self.0;
-        let (executor, thread) = (executor.clone(), thread.clone());
-        Tasks(Arc::new(Pool { executor, thread, turns: Some(turns) }))
+        let turns = Some(turns);
+        Tasks(Arc::new(Pool { executor: executor.clone(), thread: thread.clone(), turns }))
     }
 
     pub(crate) async fn spend(&self, records: u64) {

@@ -26,6 +26,8 @@ use crate::transaction_coordinator::producer::{NAME, Producer};
 use crate::transaction_coordinator::start;
 
 const OK: ErrorCode = ErrorCode::None;
+/// A marker is decades younger than these records, and would begin a segment. A fetch ends with its segment.
+const ONE_SEGMENT: &str = "log.roll.ms=9223372036854775807\n";
 
 /// Sends one transactional record to partition 0.
 pub async fn write(
@@ -114,7 +116,7 @@ async fn abort_by_tool(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batches_are_verified_and_read_when_their_transaction_has_ended() {
-    let (node, mut producer) = start("").await;
+    let (node, mut producer) = start(ONE_SEGMENT).await;
     let producer = &mut producer;
     let reader = &mut node.connect().await;
     let id = Some(NAME);
@@ -159,7 +161,8 @@ async fn an_aborted_batch_does_not_stand_for_one_of_the_next_transaction() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tool_finds_and_aborts_a_transaction_that_no_coordinator_knows() {
-    let (_node, mut producer) = start("transaction.partition.verification.enable=false").await;
+    let (_node, mut producer) =
+        start(&format!("{ONE_SEGMENT}transaction.partition.verification.enable=false")).await;
     let producer = &mut producer;
     assert_eq!(write(producer, 12, Some(NAME), 0).await, OK);
     assert_eq!(producer.end(5, true).await, OK);

@@ -314,7 +314,7 @@ fn a_log_that_has_slept_since_an_older_release_needs_the_size_and_the_age_of_its
     }
 }
 
-/// Clears the flag in the row of `t-0` that older releases do not know.
+/// Takes from the row of `t-0` what older releases do not know: a flag, and the newest timestamp behind it.
 fn write_rows_of_older_release(machine: &Machine) {
     let format = Format(*b"MRRT");
     let mut files = save(machine, "/data");
@@ -322,6 +322,9 @@ fn write_rows_of_older_release(machine: &Machine) {
     let mut table = Vec::new();
     while let Some(content) = format.content_of(&files[0].1[table.len()..]) {
         let mut content = content.to_vec();
+        if content.ends_with(&(-2_i32).to_be_bytes()) {
+            content.truncate(content.len() - 21);
+        }
         if let [.., flags, 1, b't'] = &mut content[..] {
             *flags &= !8;
         }

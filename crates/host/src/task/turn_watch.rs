@@ -111,8 +111,8 @@ mod tests {
         tasks.run(with_pauses).await;
         tasks.blocking(|| compute(2 * REPORTED_TURN)).await;
         assert!(turns.longest().is_none(), "{:?}", turns.longest());
-        let (line, task) = (line!(), tasks.run(async { compute(2 * REPORTED_TURN) }));
-        task.await;
+        let line = line!() + 1;
+        tasks.run(async { compute(2 * REPORTED_TURN) }).await;
         let Turn { length, origin } = turns.longest().unwrap();
         assert!(length >= 2 * REPORTED_TURN);
         assert_eq!((origin.file(), origin.line()), (file!(), line));
