@@ -173,6 +173,9 @@ pub const MAX_WAKES_OF_A_REQUEST: usize = 256;
 /// A log with at most so many segments falls asleep with its newest timestamp, which may take a read of each.
 pub const MAX_SEGMENTS_READ_FOR_SLEEP: usize = 100;
 
+/// The most bytes of batches that are read for that. Each segment is read from its largest timestamp on.
+pub const MAX_BYTES_READ_FOR_SLEEP: u64 = 1024 * 1024;
+
 /// How long DeleteRecords waits on a disk that is short of space. If the new log start cannot be
 /// written by then, the operator must free space first.
 pub const FULL_DISK_DELETE_WAIT: std::time::Duration = std::time::Duration::from_secs(1);

@@ -139,6 +139,26 @@ async fn a_small_batch_that_unpacks_to_much_is_a_long_check() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_with_equal_timestamps_is_not_read_when_it_falls_asleep() {
+    let disk = CountingDisk::default();
+    let settings = "log.segment.bytes=1048576\nlog.retention.ms=-1\nmillrace.replica.idle.ms=200\n";
+    let node = TestNode::start_on(disk.clone(), settings).await;
+    let mut wire = node.connect().await;
+    create(&mut wire, "t", 1).await;
+    let mut total = 0;
+    for _ in 0..400 {
+        total += produce_to(&mut wire, 0, 20_000).await;
+    }
+    let replicas = &node.broker.node().broker().replicas;
+    until(|| replicas.counts().dormant == 1).await;
+    let before = disk.read_bytes();
+    produce_to(&mut wire, 0, 10).await;
+    until(|| replicas.counts().dormant == 1).await;
+    let read = disk.read_bytes() - before;
+    assert!(read < total / 2, "{read} bytes of {total} were read");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_replicas_of_queued_writes_wake_before_the_first_sync_ends() {
     let disk = CountingDisk::default();
     let node = TestNode::start_on(disk.clone(), "millrace.replica.idle.ms=1000\n").await;

@@ -168,6 +168,25 @@ impl Log {
         Ok(largest)
     }
 
+    /// The most bytes of batches that [`Log::largest_timestamp`] would read; may wait for the disk.
+    pub(crate) fn bytes_to_largest_timestamp(&self) -> Result<u64, StorageError> {
+        let mut bytes = 0;
+        self.find_in_segments::<()>(|view| {
+            let mut state = self.state();
+            let segment = state.segment_of(&view.files)?;
+            let is_known = segment.max_timestamp.is_some() && !segment.has_unverified_time;
+            drop(state);
+            let from = match self.time_proof(view)? {
+                TimeProof::Own(_) | TimeProof::Wrong if is_known => view.size,
+                TimeProof::Own(own) => view.confirmed_position(own.last)?.unwrap_or(0),
+                TimeProof::Wrong | TimeProof::Unread | TimeProof::Absent => 0,
+            };
+            bytes += view.size.saturating_sub(from);
+            Ok(None)
+        })?;
+        Ok(bytes)
+    }
+
     /// The largest timestamp of a segment, and the last offset of its batch. Damage that it meets is recorded.
     pub(super) fn segment_max_timestamp(
         &self,

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use millrace_model::limits::MAX_SEGMENTS_READ_FOR_SLEEP;
+use millrace_model::limits::{MAX_BYTES_READ_FOR_SLEEP, MAX_SEGMENTS_READ_FOR_SLEEP};
 use millrace_model::{Offset, Timestamp};
 
 use super::{Store, StoreInner};
@@ -149,7 +149,7 @@ impl StoreInner {
         let is_empty = size_bytes == 0 && mark.segments == 1;
         let oldest = if is_empty { Ok(NEVER) } else { log.newest_timestamp(&first) };
         let oldest = oldest.map_err(|error| log.handle_read_error(error))?;
-        let newest = if is_empty { Timestamp::NONE } else { newest_of(log, mark) };
+        let newest = if is_empty { Timestamp::NONE } else { newest_of(log, mark, size_bytes) };
         let is_too_large = !is_empty && settings.is_beyond_size(size_bytes - first.size);
         let retention = if is_too_large { Timestamp::NONE } else { settings.expiry_of(oldest) };
         let retention = if settings.may_delete_before(first_end) { retention } else { NEVER };
@@ -176,10 +176,13 @@ impl StoreInner {
     }
 }
 
-/// The newest timestamp of a log, or `NEVER` if its segments are too many or damage hides it. A search then
+/// The newest timestamp of a log, or `NEVER` if that takes long to read or damage hides it. A search then
 /// wakes the log.
-fn newest_of(log: &Log, mark: &IdleMark) -> Timestamp {
-    if mark.segments > MAX_SEGMENTS_READ_FOR_SLEEP {
+fn newest_of(log: &Log, mark: &IdleMark, size_bytes: u64) -> Timestamp {
+    let is_short = |bytes| bytes <= MAX_BYTES_READ_FOR_SLEEP;
+    let is_quick = mark.segments <= MAX_SEGMENTS_READ_FOR_SLEEP
+        && (is_short(size_bytes) || log.bytes_to_largest_timestamp().is_ok_and(is_short));
+    if !is_quick {
         return NEVER;
     }
     log.largest_timestamp().map_or(NEVER, |found| found.map_or(Timestamp::NONE, |(time, _)| time))
