@@ -37,6 +37,11 @@ impl NumberMark for FirstBase {
     }
 }
 
+/// Whether `name` is a start mark of the log of `id`.
+pub(crate) fn is_of(name: &str, id: PartitionId) -> bool {
+    FirstBase::parse(name, id).is_some()
+}
+
 /// Takes the largest mark of this store out of the names of a folder. That of a clone stays there, as a leftover.
 pub(crate) fn take(
     names: &mut BTreeSet<String>,
@@ -58,7 +63,7 @@ pub(crate) fn write(
 ) -> Result<(), StorageError> {
     let wanted = FirstBase { base: first, run: history.stamp().run }.name(id);
     let names = folder.list()?;
-    let is_outdated = |name: &&String| FirstBase::parse(name, id).is_some() && **name != wanted;
+    let is_outdated = |name: &&String| is_of(name, id) && **name != wanted;
     let mut outdated = Vec::from_iter(names.iter().filter(is_outdated));
     if first > Offset::ZERO {
         match outdated.pop() {

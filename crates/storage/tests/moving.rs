@@ -106,6 +106,35 @@ async fn a_log_moves_while_it_is_appended_to_and_read() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_moved_log_keeps_all_its_marks() {
+    let sim = SimDisk::new(1);
+    let (options, host, _) = two(&sim);
+    let (store, _) = Store::open(options).await.unwrap();
+    let log = made(&store).await;
+    for count in 0..200 {
+        append(&log, batch(count));
+    }
+    log.make_durable().await.unwrap();
+    log.note_high_watermark(Offset(600));
+    log.advance_log_start(Offset(300));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let marks = |directory: &str| {
+        let entries = host.disk.list(&Path::new(directory).join("t-0")).unwrap();
+        let mut names = Vec::from_iter(entries.into_iter().map(|entry| entry.name));
+        names.retain(|name| name.starts_with(".millrace-"));
+        names.sort();
+        names
+    };
+    let before = marks(A);
+    // Without it, only the checkpoint would say that the first segments were deleted on purpose.
+    assert!(before.iter().any(|name| name.starts_with(".millrace-start.")), "{before:?}");
+    store.move_log(log.id(), Path::new(B)).unwrap();
+    moved(&store).await;
+    assert_eq!(marks(B), before);
+    store.close(BrokerEpoch(1)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_power_cut_at_any_step_of_a_move_loses_nothing() {
     let mut places = [0, 0];
     let mut in_both = 0;

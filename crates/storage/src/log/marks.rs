@@ -14,6 +14,7 @@ use crate::end_mark::EndMark;
 use crate::error::{IfExists, StorageError};
 use crate::files::Folder;
 use crate::history::Stamp;
+use crate::names::UNJUDGED;
 use crate::number_mark::{
     AdoptedStart, CompactedEnd, DroppedEnd, MixedEnd, NumberMark, UncheckedEnd,
 };
@@ -21,6 +22,7 @@ use crate::producers::SnapshotTag;
 use crate::segment::Segment;
 use crate::segment_mark::{BatchDigest, SegmentMark};
 use crate::segment_view::SegmentView;
+use crate::start_mark;
 
 /// How long a log is written before its batches mark is renewed. After a crash, no digest covers the later batches.
 const BATCHES_MARK_INTERVAL: Duration = Duration::from_secs(60);
@@ -394,6 +396,12 @@ impl Log {
         names.extend(state.batches_mark.map(|known| known.name(self.id)));
         names.extend(state.matched_mark.map(|matched| matched.name(self.id)));
         drop(state);
+        // Only the folder knows these.
+        names.extend(self.folder().list()?.into_iter().filter(|name| {
+            start_mark::is_of(name, self.id)
+                || AdoptedStart::parse(name, self.id).is_some()
+                || UNJUDGED.contains(&name.as_str())
+        }));
         names.iter().try_for_each(|name| to.open(name, OpenMode::Create).map(drop))
     }
 }
