@@ -78,10 +78,17 @@ impl<'a> Scanner<'a> {
         let ReadBuffer { bytes, position } = &mut self.buffer;
         if at < *position || at + len as u64 > *position + bytes.len() as u64 {
             let rest = usize::try_from(self.end - at).unwrap_or(usize::MAX);
-            bytes.resize(self.chunk.max(len).min(rest), 0);
-            let read = self.file.read_at(bytes, at)?;
-            bytes.truncate(read);
+            let wanted = self.chunk.max(len).min(rest);
+            // The buffer mostly ends within a batch, whose beginning need not be read again.
+            let passed = at.checked_sub(*position).and_then(|passed| usize::try_from(passed).ok());
+            let passed = passed.map_or(bytes.len(), |passed| passed.min(bytes.len()));
+            let kept = (bytes.len() - passed).min(wanted);
+            bytes.copy_within(passed..passed + kept, 0);
+            bytes.resize(wanted, 0);
             *position = at;
+            let read = self.file.read_at(&mut bytes[kept..], at + kept as u64);
+            bytes.truncate(kept + read.as_ref().map_or(0, |read| *read));
+            read?;
         }
         let start = (at - *position) as usize;
         Ok(&bytes[start..bytes.len().min(start + len)])
@@ -136,5 +143,60 @@ impl<'a> Scanner<'a> {
     /// The bytes of the batch that was returned last.
     pub(crate) fn batch(&mut self, position: u64, header: &Header) -> io::Result<&[u8]> {
         self.bytes(position, header.size)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use bytes::Bytes;
+
+    use super::*;
+
+    /// Each byte tells its position.
+    #[derive(Default)]
+    struct Numbered {
+        read_bytes: AtomicUsize,
+    }
+
+    impl DiskFile for Numbered {
+        fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+            buffer.iter_mut().zip(offset..).for_each(|(byte, at)| *byte = (at % 251) as u8);
+            self.read_bytes.fetch_add(buffer.len(), Ordering::Relaxed);
+            Ok(buffer.len())
+        }
+        fn read_at_nowait(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+            self.read_at(buffer, offset)
+        }
+        fn write_at(&self, _: &[Bytes], _: u64) -> io::Result<()> {
+            Ok(())
+        }
+        fn sync_data(&self) -> io::Result<()> {
+            Ok(())
+        }
+        fn set_len(&self, _: u64) -> io::Result<()> {
+            Ok(())
+        }
+        fn len(&self) -> io::Result<u64> {
+            Ok(u64::MAX)
+        }
+    }
+
+    #[test]
+    fn a_scan_reads_each_byte_once() {
+        for size in [1_000, WINDOW_BYTES * 2 / 3, WINDOW_BYTES + 1] {
+            let file = Numbered::default();
+            let total = size * 9;
+            let mut scanner = Scanner::resume(&file, 0, total as u64, ReadBuffer::default());
+            let starts = (0..total as u64).step_by(size);
+            for at in starts {
+                scanner.bytes(at, HEADER_BYTES).unwrap();
+                let bytes = scanner.bytes(at, size).unwrap();
+                assert!(bytes.iter().copied().eq((at..).take(size).map(|at| (at % 251) as u8)));
+            }
+            assert_eq!(file.read_bytes.load(Ordering::Relaxed), total, "batches of {size}");
+            assert_eq!(scanner.bytes(1, 2).unwrap(), [1, 2]);
+        }
     }
 }

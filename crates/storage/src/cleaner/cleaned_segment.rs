@@ -22,6 +22,9 @@ const WRITE_BYTES: usize = 128 << 10;
 /// Bytes between two syncs, so that the last sync does not occupy the disk for long.
 const SYNC_BYTES: u64 = 16 << 20;
 
+/// The disk is asked to begin writing after so many bytes, so that a sync has little to wait for.
+const WRITE_BEHIND_BYTES: u64 = 2 << 20;
+
 /// A compacted segment while it is written.
 pub(crate) struct CleanedSegment {
     file: NamedFile,
@@ -29,6 +32,8 @@ pub(crate) struct CleanedSegment {
     pub(crate) segment: Segment,
     buffer: BytesMut,
     unsynced: u64,
+    /// The disk was asked to write the file up to this position.
+    handed_over: u64,
     headers: HeaderDigest,
     /// The last batch that was removed completely.
     dropped: Option<Header>,
@@ -52,6 +57,7 @@ impl CleanedSegment {
             segment: Segment::new(first.sibling(first.base), now, 0),
             buffer: BytesMut::new(),
             unsynced: 0,
+            handed_over: 0,
             headers: HeaderDigest::default(),
             dropped: None,
             dropped_marker: false,
@@ -88,6 +94,12 @@ impl CleanedSegment {
         let bytes = self.buffer.split().freeze();
         let written = bytes.len() as u64;
         self.file.write_at(bytes, self.segment.size - written)?;
+        let end = self.segment.size - self.segment.size % WRITE_BEHIND_BYTES;
+        if end > self.handed_over {
+            // This is only a hint. The next sync reports a failed write.
+            let _ = self.file.handle.drop_cache_range(self.handed_over, end - self.handed_over);
+            self.handed_over = end;
+        }
         self.unsynced += written;
         if self.unsynced >= SYNC_BYTES {
             self.file.sync()?;

@@ -2,6 +2,9 @@
 //!
 //! A key is stored as a 128-bit hash with a secret of this run, so clients cannot choose keys that
 //! collide. Each key takes 24 bytes, whatever its length.
+//!
+//! The map begins small and grows. Most logs have far fewer keys than records, and a look-up in a large
+//! table waits for memory longer than the rest of a record's compaction takes.
 
 use std::hash::Hasher;
 
@@ -12,6 +15,16 @@ pub(super) const ENTRY_BYTES: u64 = 24;
 
 /// The smallest map holds the keys of a few batches.
 const MIN_SLOTS: u64 = 12;
+
+/// The size of a new map.
+const FIRST_SLOTS: usize = 4096;
+
+/// A map grows by this factor when it is half full.
+const GROWTH: usize = 4;
+
+/// A map that is still to grow takes at most one of so many parts of its memory. It needs that
+/// part twice while it grows for the last time.
+const GROWING_SHARE: usize = 8;
 
 /// Hash and offset plus one; zero marks a free entry.
 #[derive(Clone, Copy, Default)]
@@ -25,6 +38,10 @@ struct Entry {
 pub(crate) struct OffsetMap {
     secret: (u64, u64),
     entries: Vec<Entry>,
+    /// The size to which `entries` may grow.
+    last_slots: usize,
+    /// The largest size of `entries` before that.
+    growing_slots: usize,
     len: usize,
     limit: usize,
     /// The map has all keys up to this offset; -1 if it is empty.
@@ -41,8 +58,28 @@ impl OffsetMap {
         let slots = usize::try_from(most.min(wanted)).unwrap_or(usize::MAX);
         let load = load.clamp(0.5, 0.99);
         let limit = (slots as f64 * load) as usize;
-        let entries = vec![Entry::default(); slots];
-        OffsetMap { secret, entries, len: 0, limit: limit.clamp(1, slots - 1), latest: Offset(-1) }
+        let mut map = OffsetMap {
+            secret,
+            entries: Vec::new(),
+            last_slots: slots,
+            growing_slots: slots.min(usize::try_from(most).unwrap_or(usize::MAX) / GROWING_SHARE),
+            len: 0,
+            limit: limit.clamp(1, slots - 1),
+            latest: Offset(-1),
+        };
+        map.grow();
+        map
+    }
+
+    /// Moves the keys to a table of the next size.
+    fn grow(&mut self) {
+        let next = (self.entries.len() * GROWTH).max(FIRST_SLOTS);
+        let slots = if next <= self.growing_slots { next } else { self.last_slots };
+        let smaller = std::mem::replace(&mut self.entries, vec![Entry::default(); slots]);
+        for entry in smaller.into_iter().filter(|entry| entry.offset != 0) {
+            let place = self.place((entry.high, entry.low));
+            self.entries[place] = entry;
+        }
     }
 
     fn hash(&self, key: &[u8]) -> (u64, u64) {
@@ -56,13 +93,14 @@ impl OffsetMap {
     fn place(&self, hash: (u64, u64)) -> usize {
         let (high, low) = hash;
         let slots = self.entries.len();
-        let mut place = usize::try_from(high % slots as u64).unwrap_or(0);
+        // This scales the hash to the table, and is quicker than a division.
+        let mut place = usize::try_from((u128::from(high) * slots as u128) >> 64).unwrap_or(0);
         loop {
             let entry = &self.entries[place];
             if entry.offset == 0 || (entry.high, entry.low) == (high, low) {
                 return place;
             }
-            place = (place + 1) % slots;
+            place = if place + 1 == slots { 0 } else { place + 1 };
         }
     }
 
@@ -72,6 +110,9 @@ impl OffsetMap {
         let (high, low) = self.hash(key);
         if self.len >= self.limit {
             return false;
+        }
+        if self.entries.len() < self.last_slots && 2 * self.len >= self.entries.len() {
+            self.grow();
         }
         let place = self.place((high, low));
         self.len += usize::from(self.entries[place].offset == 0);
@@ -95,6 +136,23 @@ impl OffsetMap {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_map_grows_with_its_keys_and_keeps_them() {
+        let most = 600_000;
+        let mut map = OffsetMap::new(most * ENTRY_BYTES, 0.9, u64::MAX, (1, 2));
+        let key = |n: i64| n.to_be_bytes();
+        for n in 0..100_000 {
+            assert!(map.put(&key(n % 1_000), Offset(n)));
+        }
+        assert_eq!((map.len(), map.entries.len()), (1_000, FIRST_SLOTS));
+        let put = (1_000..).take_while(|n| map.put(&key(*n), Offset(100_000 + *n))).count();
+        assert_eq!((1_000 + put, map.entries.len() as u64), (540_000, most));
+        for n in 0..540_000 {
+            let newest = if n < 1_000 { 99_000 + n } else { 100_000 + n };
+            assert_eq!(map.get(&key(n)), Some(Offset(newest)));
+        }
+    }
 
     #[test]
     fn a_full_map_refuses_keys_and_keeps_the_others() {
