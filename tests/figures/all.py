@@ -8,7 +8,7 @@ The figures of the image need Docker, and come from `tests/run image figures`.
 
     --out FOLDER     gets figures.jsonl and tables.md after each figure; by default a new folder in TMPDIR.
                      A further run of the same binary adds to them, and --rounds 0 only prints the tables
-    --rounds 1
+    --rounds 1       the rounds of a workload follow each other on one warm cluster. A further run has new clusters
     --systems LIST   of kafka, millrace, millrace-page-cache and kafka-fsync. Without it the first two run,
                      and the third too for producing, consuming, many partitions, queues and TLS throughput
     --warm-up 900    seconds after which the first warm-up of three brokers begins no further pass.
@@ -21,7 +21,7 @@ A warm-up repeats the loads of a table until the compilers of all JVMs together 
 the table says whether they did. Other remarks name figures during which compilers or other programs took CPU.
 A workload that fails gets a remark too, leaves its brokers' logs in FOLDER, and makes the exit status 1.
 
-It needs an idle machine, Java 17, Maven for Kafka's jars, Go, openssl, and 10 GB of disk in TMPDIR.
+It needs an idle machine, Java 17, Maven for Kafka's jars, Go, openssl, and 25 GB of disk in TMPDIR.
 Kafka is the release of tests/compat/pom.xml, unless MILLRACE_TEST_KAFKA_JARS names the folder libs of another.
 """
 import beside_kafka, command_starts, groups, log_life, queues, security, transactions

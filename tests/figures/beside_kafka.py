@@ -8,6 +8,7 @@
     end-to-end    the same, until a consumer has the record
     flood-1k      2 producers as fast as they can, with a linger of 5 ms and batches of 256 KiB
     flood-100b    the same with records of 100 bytes
+    flood-long    flood-1k for five times as long, so that the disk must take what the page cache has taken
     read          2 consumers read --gb / 2 from the beginning, again and again; the page cache has all of it
     producers     records with a batch each: 1,000 and 2,000 a second from 1 producer, 2,000 from 100. Millrace alone
     partitions    --partitions are created, get 1,000 records/s with a batch each, are left idle and deleted
@@ -64,9 +65,9 @@ def end_to_end(run: Run) -> None:
     paced("end to end", "e2e --throughput 5000", run)
 
 
-def flood(name: str, record_bytes: int, run: Run) -> None:
+def flood(name: str, record_bytes: int, run: Run, length: float = 1) -> None:
     with run.cluster.topic() as topic:
-        result, cost = timed_bench(run, f"{FLOOD} --record-size {record_bytes} --topic {topic}")
+        result, cost = timed_bench(run, f"{FLOOD} --record-size {record_bytes} --topic {topic}", run.seconds * length)
         run.note(name, {"records/s": result["records_per_second"], **latency_figures(result, cost),
                         "CPU of the load program, cores": result["client_cores"]}, cost)
 
@@ -174,7 +175,7 @@ def failover(how: signal.Signals, is_controller: bool, run: Run) -> None:
     cluster, controller = run.cluster, run.cluster.controller()
     victim = next(node for node in cluster.nodes if (node == controller) == is_controller)
     others = {node: broker for node, broker in cluster.nodes.items() if node != victim}
-    topic = f"figures-{how.name}-{'controller' if is_controller else 'broker'}"
+    topic = new_topic_name()
     cluster.create(topic, "--replica-assignment " + ":".join(map(str, [victim, *others])))
     client = Path(cluster.folder, "impatient.properties")
     client.write_text(f"request.timeout.ms={IMPATIENT_MS}\n")
@@ -207,7 +208,7 @@ def failover(how: signal.Signals, is_controller: bool, run: Run) -> None:
 RECORDS, STARTS = "Producing and consuming", "Starts and memory"
 # The floods come after the rates, because a disk is busy for a while after a flood.
 WORKLOADS = [
-    Workload("start", STARTS, start),
+    Workload("start", STARTS, start, needs_new_cluster=True),
     Workload("light", RECORDS, light, rehearse_records, WITH_PAGE_CACHE),
     Workload("steady", RECORDS, steady, rehearse_records, WITH_PAGE_CACHE),
     Workload("end-to-end", RECORDS, end_to_end, rehearse_records, WITH_PAGE_CACHE),
@@ -217,6 +218,7 @@ WORKLOADS = [
     Workload("flood-1k", RECORDS, partial(flood, "flood, 1 KiB", 1024), rehearse_records, WITH_PAGE_CACHE),
     Workload("flood-100b", RECORDS, partial(flood, "flood, 100 B", 100), rehearse_records, WITH_PAGE_CACHE),
     Workload("read", RECORDS, read, rehearse_records, WITH_PAGE_CACHE),
+    Workload("flood-long", RECORDS, partial(flood, "long flood, 1 KiB", 1024, length=5), rehearse_records, WITH_PAGE_CACHE),
     *(Workload(verb + "-controller" * is_controller, "Failover", partial(failover, how, is_controller),
                rehearse_records, is_fault=True)
       for verb, how in (("stop", signal.SIGSTOP), ("kill", signal.SIGKILL)) for is_controller in (False, True)),

@@ -83,11 +83,13 @@ def rebalance(run: Run) -> None:
 
 def newcomer(run: Run) -> None:
     partitions = LARGE_GROUP * 10
-    load = gather(run.cluster, "joined", "consumer", 1, LARGE_GROUP, partitions)
-    result, cost = load.measure(run, "newcomer", "joined")
+    load = load_of(run.cluster)
+    with run.cluster.topic(f"--partitions {partitions} --replication-factor 1") as topic:
+        group = f"joined-{topic}"
+        load.ask("gather", group, "consumer", 1, LARGE_GROUP, topic, partitions)
+        result, cost = load.measure(run, "newcomer", group)
     run.note(f"a member joins {LARGE_GROUP} by the consumer protocol",
              {"until it has its share, s": result["p50_ms"] / 1000, "broker CPU, cores": cost.cores}, cost)
-    run.cluster.delete(topic_of(run.cluster, partitions))
 
 
 def groups_of(partition: int, count: int) -> list[str]:

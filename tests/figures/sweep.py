@@ -135,6 +135,9 @@ def load_options(cluster: Swept, shape: Shape, client: str, topic: str) -> list[
     # The two clients have other defaults for these.
     producer = {"acks": "all", "enable.idempotence": "true", **shape.producer}
     consumer = {"auto.offset.reset": "earliest", "enable.auto.commit": "false", "isolation.level": "read_uncommitted", **shape.consumer}
+    if not shape.producers:
+        # Otherwise the rate counts pauses of the client: at the end of each pass, and whenever librdkafka's queue is full.
+        consumer = {"fetch.max.wait.ms": 10, **({} if client == JAVA else {"fetch.queue.backoff.ms": 10}), **consumer}
     fields = ("producers", "consumers", "record_bytes", "partitions", "rate", "transaction_records", "reading")
     options = {"topic": topic, "filled": 0 if shape.producers else FILLED_BYTES // shape.record_bytes,
                **{name: getattr(shape, name) for name in fields}, **prefixed("producer", producer), **prefixed("consumer", consumer)}
@@ -161,13 +164,16 @@ def measure(shape: Shape, client: str, run: Run) -> None:
                 time.sleep(0.05)
             with kept_cold(files):
                 # A sync of the disk would wait for the load.
-                quiet, cost = timed_bench(replace(run, write=None), QUIET, at_start=lambda: counts.append(count()))
+                quiet, cost = timed_bench(replace(run, write=None), QUIET, run.seconds * shape.length,
+                                          at_start=lambda: counts.append(count()))
             counts.append(count())
         finally:
             program.ask("end")
     before, after = counts
     rate = (after["records"] - before["records"]) / (after["seconds"] - before["seconds"])
-    figures = {"records/s": rate, "broker CPU a record, µs": cost.cores * 1e6 / max(rate, 1), "quiet p99, ms": quiet["latency_ms"]["p99"]}
+    # A rate above the offered one only shows that the clients had fallen behind before.
+    figures = {"records/s": min(rate, shape.offered_rate()),
+               "broker CPU a record, µs": cost.cores * 1e6 / max(rate, 1), "quiet p99, ms": quiet["latency_ms"]["p99"]}
     run.note(title(shape, client), figures, cost)
 
 

@@ -45,12 +45,6 @@ def commit_each_shape(run: Run) -> None:
                   "broker CPU a transaction, ms": cost.brokers * 1000 / result["commits"]}, cost)
 
 
-def transactions(run: Run) -> None:
-    commit_each_shape(run)
-    producer_of(run.cluster).end()
-    run.cluster.delete("figures")
-
-
 class Client:
     """Opens transactions by plain requests: ten thousand producers do not fit in one JVM."""
 
@@ -96,7 +90,7 @@ def open_transactions(run: Run) -> None:
 
 
 WORKLOADS = [
-    Workload("transactions", "Transactions", transactions, commit_each_shape, prepare=fetch_kafka),
+    Workload("transactions", "Transactions", commit_each_shape, commit_each_shape, prepare=fetch_kafka),
     Workload("open-transactions", "Memory of groups and transactions", open_transactions, systems=MILLRACE_ALONE,
              needs_new_cluster=True),
 ]

@@ -2,6 +2,7 @@
 import argparse, os, resource, shutil, signal, sys, tempfile, time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import product
 from pathlib import Path
 
 from processes import DEADLINE, Failed, Late, end_all, output_of
@@ -77,21 +78,22 @@ class Workload:
 
 
 class Turn:
-    """The workloads that share a cluster, on one system in one round."""
+    """The workloads that share a cluster, on one system."""
 
-    def __init__(self, book: Book, sizes: argparse.Namespace, system: str, number: int, folder: str) -> None:
-        self.book, self.sizes, self.system, self.number, self.folder = book, sizes, system, number, folder
+    def __init__(self, book: Book, sizes: argparse.Namespace, system: str, folder: str) -> None:
+        self.book, self.sizes, self.system, self.folder = book, sizes, system, folder
         self.cluster: Cluster | None = None
         # How each warm-up of the cluster ended.
         self.warm_ups: dict[Callable[[Run], None], str | None] = {}
 
-    def attempt(self, workload: Workload) -> bool:
-        """Measures a workload. If it fails, the table says so."""
+    def attempt(self, workload: Workload, number: int) -> bool:
+        """Measures a workload in the round of this number. If it fails, the table says so."""
         def write(**entry: object) -> None:
-            self.book.add(table=workload.table, system=self.system, round=self.number, **entry)
+            self.book.add(table=workload.table, system=self.system, round=number, **entry)
 
         began = time.time()
-        DEADLINE[0] = began + self.sizes.limit + self.sizes.warm_up
+        # A warm-up ends with the pass in which its time runs out.
+        DEADLINE[0] = began + self.sizes.limit + 2 * self.sizes.warm_up
         try:
             self.measure(workload, write)
             print(f"== {workload.name} on {self.system} took {time.time() - began:.0f} s", file=sys.stderr)
@@ -124,23 +126,30 @@ class Turn:
         workload.measure(run)
 
 
-def one_round(book: Book, sizes: argparse.Namespace, workloads: list[Workload]) -> bool:
+def turns(workloads: list[Workload], rounds: range) -> list[list[tuple[Workload, int]]]:
+    """What each cluster measures: workloads with the numbers of their rounds.
+
+    A JVM takes longer to warm up than a round takes. So the rounds of a workload follow each other on one cluster.
+    """
+    by_cluster: dict[object, list[tuple[Workload, int]]] = {}
+    for workload, number in product(workloads, rounds):
+        cluster = (workload.name, number) if workload.needs_new_cluster else workload.cluster
+        by_cluster.setdefault(cluster, []).append((workload, number))
+    return [sorted(steps, key=lambda step: step[0].is_fault) for steps in by_cluster.values()]
+
+
+def measure_all(book: Book, sizes: argparse.Namespace, workloads: list[Workload]) -> bool:
     """Returns whether every workload gave its figures."""
     tables = {workload.table for workload in workloads}
-    number = 1 + max((entry["round"] for entry in book.entries if entry.get("table") in tables), default=0)
-    by_cluster: dict[object, list[Workload]] = {}
-    for workload in workloads:
-        by_cluster.setdefault(workload.name if workload.needs_new_cluster else workload.cluster, []).append(workload)
+    first = 1 + max((entry["round"] for entry in book.entries if entry.get("table") in tables), default=0)
     outcomes = []
-    for sharing in by_cluster.values():
-        for system in SYSTEMS:
-            with tempfile.TemporaryDirectory(prefix="millrace-figures-") as folder:
-                turn = Turn(book, sizes, system, number, folder + "/cluster")
-                try:
-                    in_order = sorted(sharing, key=lambda workload: workload.is_fault)
-                    outcomes += [turn.attempt(workload) for workload in in_order if workload.runs_on(system, sizes.systems)]
-                finally:
-                    end_all()
+    for steps, system in product(turns(workloads, range(first, first + sizes.rounds)), SYSTEMS):
+        with tempfile.TemporaryDirectory(prefix="millrace-figures-") as folder:
+            turn = Turn(book, sizes, system, folder + "/cluster")
+            try:
+                outcomes += [turn.attempt(workload, number) for workload, number in steps if workload.runs_on(system, sizes.systems)]
+            finally:
+                end_all()
     return all(outcomes)
 
 
@@ -204,7 +213,7 @@ def main(usage: str | None, choices: Mapping[str, Sequence[Workload]], conclude:
     elif not book.entries:
         raise SystemExit(f"{book.folder} has no figures to print: give --out the folder of a run")
     try:
-        outcomes = [one_round(book, sizes, workloads) for _ in range(sizes.rounds)]
+        outcomes = [measure_all(book, sizes, workloads)]
     except KeyboardInterrupt:
         outcomes = [False]
     print(book.tables(), end="", flush=True)

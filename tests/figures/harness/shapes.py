@@ -1,4 +1,5 @@
 """The shapes of load of `tests/run figures sweep`. Their settings are those that tuning guides name."""
+import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -37,10 +38,17 @@ class Shape:
     listener: str = "PLAINTEXT"
     # The topic's files leave the page cache again and again.
     is_cold: bool = False
+    # It is measured so many times as long, since its clients pause for a second or so.
+    length: int = 1
     clients: tuple[str, ...] = (JAVA, LIBRDKAFKA)
 
     def size(self) -> int:
         return int({**vars(self), **self.producer, **self.consumer}[self.grows])
+
+    def offered_rate(self) -> float:
+        """Records a second that its clients count while they keep up. Each consumer outside a shared group counts all."""
+        copies = 1 if self.reading in ("group", "queue") else max(self.consumers, 1)
+        return self.rate * self.producers * copies or math.inf
 
     def large(self) -> "Shape":
         grown: dict[str, Any] = {self.grows: 10 * self.size()}
@@ -70,12 +78,12 @@ def producing() -> Iterator[Shape]:
         yield Shape(f"topic-{codec}", "batch.size", 1, producer={"batch.size": 50_000}, topic={"compression.type": codec})
     yield Shape("produce-tls", "producers", 1, listener="SSL")
     yield Shape("produce-distant", "batch.size", 1, producer={"batch.size": 50_000}, listener="DISTANT")
-    yield Shape("produce-quota", "producers", 1, producer={"client.id": LIMITED})
+    yield Shape("produce-quota", "producers", 1, producer={"client.id": LIMITED}, length=4)
 
 
 def catching_up() -> Iterator[Shape]:
     yield Shape("catch-up", "consumers", consumers=1)
-    yield Shape("catch-up-min-bytes", "fetch.min.bytes", consumers=1, consumer={"fetch.min.bytes": 100_000})
+    yield Shape("catch-up-min-bytes", "fetch.min.bytes", consumers=1, consumer={"fetch.min.bytes": 100_000, "fetch.max.wait.ms": 500}, length=4)
     yield Shape("catch-up-small-fetches", "max.partition.fetch.bytes", consumers=1, consumer={"max.partition.fetch.bytes": 16_000})
     yield Shape("catch-up-large-fetches", "max.partition.fetch.bytes", consumers=1, consumer={"max.partition.fetch.bytes": 1_000_000})
     yield Shape("catch-up-partitions", "partitions", consumers=1, partitions=50)
@@ -83,7 +91,7 @@ def catching_up() -> Iterator[Shape]:
     yield Shape("catch-up-cold", "consumers", consumers=1, is_cold=True)
     yield Shape("catch-up-tls", "consumers", consumers=1, listener="SSL")
     yield Shape("catch-up-distant", "consumers", consumers=1, listener="DISTANT")
-    yield Shape("catch-up-quota", "consumers", consumers=1, consumer={"client.id": LIMITED})
+    yield Shape("catch-up-quota", "consumers", consumers=1, consumer={"client.id": LIMITED}, length=4)
 
 
 def following() -> Iterator[Shape]:
