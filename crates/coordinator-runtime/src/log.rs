@@ -190,9 +190,10 @@ impl CoordinatorLog for ReplicaLog {
         read.plan.load_verified(&self.tasks).await.map_err(|error| match error {
             ReadError::Changed | ReadError::OutOfRange { .. } => LogReadError::OffsetsChanged,
             ReadError::Deleted => LogReadError::LeadershipLost,
-            ReadError::Offline | ReadError::Damaged { .. } | ReadError::Storage(_) => {
-                LogReadError::Unreadable(error.to_string())
-            }
+            ReadError::Offline
+            | ReadError::NoRoom { .. }
+            | ReadError::Damaged { .. }
+            | ReadError::Storage(_) => LogReadError::Unreadable(error.to_string()),
         })
     }
 }

@@ -21,6 +21,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 use millrace_model::Timestamp;
 use millrace_model::limits::FILE_SHORTAGE_PAUSE;
+use rustix::buffer::spare_capacity;
 use rustix::io::{Errno, ReadWriteFlags};
 
 use crate::keys::DirectoryKeys;
@@ -125,6 +126,13 @@ pub struct Space {
 pub trait DiskFile: Send + Sync + 'static {
     /// Reads at `offset`; fewer bytes than asked for only at the end of the file.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
+    /// Like [`DiskFile::read_at`], for `len` bytes in a new buffer.
+    fn read_new(&self, len: usize, offset: u64) -> io::Result<Vec<u8>> {
+        let mut buffer = vec![0; len];
+        let read = self.read_at(&mut buffer, offset)?;
+        buffer.truncate(read);
+        Ok(buffer)
+    }
     /// Reads cached bytes without waiting for the disk, perhaps fewer than asked for; `WouldBlock` if
     /// there is none. May be called from any task.
     fn read_at_nowait(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
@@ -364,6 +372,21 @@ impl DiskFile for RealFile {
             }
         }
         Ok(done)
+    }
+
+    /// The memory is not filled with zeros first. That would take half as long as the read.
+    fn read_new(&self, len: usize, offset: u64) -> io::Result<Vec<u8>> {
+        let mut buffer = Vec::with_capacity(len);
+        while buffer.len() < len {
+            let position = offset + buffer.len() as u64;
+            match rustix::io::pread(&self.0, spare_capacity(&mut buffer), position) {
+                Ok(0) => break,
+                Ok(_) | Err(Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        buffer.truncate(len);
+        Ok(buffer)
     }
 
     fn read_at_nowait(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {

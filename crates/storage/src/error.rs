@@ -162,6 +162,13 @@ pub enum ReadError {
     /// The segment was compacted, truncated or moved during the read. The caller asks again.
     #[error("the log changed while it was read")]
     Changed,
+    /// The first batch exceeds the memory that [`crate::ReadPlan::within`] has named. The caller gets
+    /// that much, and asks again.
+    #[error("a batch of {bytes} bytes exceeds the memory for its read")]
+    NoRoom {
+        /// The size of the batch.
+        bytes: usize,
+    },
     /// The directory is offline (KAFKA_STORAGE_ERROR).
     #[error("the log directory is offline")]
     Offline,

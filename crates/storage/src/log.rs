@@ -419,7 +419,8 @@ impl Log {
             None => upper,
         };
         let search = SegmentSearch::below(&state, from, upper);
-        let read = DiskRead { log: self.arc(), search, max_bytes, upper, at_least_one };
+        let read =
+            DiskRead { log: self.arc(), search, max_bytes, upper, at_least_one, room: usize::MAX };
         Ok(ReadPlan::on_disk(read, state.generation))
     }
 

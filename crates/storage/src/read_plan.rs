@@ -104,6 +104,16 @@ impl ReadPlan {
         self.disk_read.as_ref().map_or(in_memory, |read| read.max_bytes)
     }
 
+    /// The same plan for a reader with memory for `bytes`, which are [`ReadPlan::len`] at least. If
+    /// its single batch is larger, loading fails with [`ReadError::NoRoom`] before it is read.
+    #[must_use]
+    pub fn within(mut self, bytes: usize) -> ReadPlan {
+        if let Some(read) = &mut self.disk_read {
+            read.room = bytes;
+        }
+        self
+    }
+
     /// The batches that are in memory; none if the plan needs the disk.
     pub fn parts(&self) -> &[Bytes] {
         &self.parts

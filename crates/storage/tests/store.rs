@@ -1,13 +1,15 @@
 //! The store on a real disk: append, roll, read, truncate, close and open again.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use crate::support::*;
+use millrace_host::disk::sim::SimDisk;
 use millrace_model::{BrokerEpoch, Durability, LeaderEpoch, Offset, Timestamp};
 use millrace_protocol::batch::BatchBuilder;
 use millrace_protocol::compression::Compression;
 use millrace_storage::PreviousBatch::{self, Sent, Unknown};
-use millrace_storage::{AppendError, Log, LogSettings, Store};
+use millrace_storage::{AppendError, Log, LogSettings, ReadError, Store};
 
 fn small() -> LogSettings {
     LogSettings { segment_bytes: 600, index_interval_bytes: 100, ..LogSettings::default() }
@@ -209,4 +211,34 @@ async fn records_in_compressed_batches_are_found_by_timestamp() {
     }
     let max = log.max_timestamp().await.unwrap().unwrap();
     assert_eq!((max.0, max.1), (Offset(5), Timestamp(4_040)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_beyond_the_readers_memory_is_not_read() {
+    let sim = SimDisk::new(1);
+    let host = sim_host(&sim, 1);
+    let options = options(Path::new("/a"), host.clone(), Arc::new(Told::default()));
+    let (store, _) = Store::open(options.clone()).await.unwrap();
+    let log = store.create(partition(1, 0), &topic("t"), LogSettings::default()).await.unwrap();
+    append(&log, Batch::default());
+    append(&log, Batch::default());
+    store.close(BrokerEpoch(1)).await.unwrap();
+    drop((log, store));
+
+    let (store, _) = Store::open(options).await.unwrap();
+    let log = store.log(partition(1, 0)).unwrap();
+    let size = Batch::default().bytes().len();
+    // The first batch needs a search. The second one follows an earlier read.
+    for from in [Offset(0), Offset(3)] {
+        let load = |room| {
+            let plan = log.read(from, 1, Offset(6), true).unwrap();
+            plan.within(room).load_verified(&host.tasks)
+        };
+        let refused = load(size - 1).await;
+        assert!(
+            matches!(refused, Err(ReadError::NoRoom { bytes }) if bytes == size),
+            "{refused:?}"
+        );
+        assert_eq!(load(size).await.unwrap().concat().len(), size);
+    }
 }

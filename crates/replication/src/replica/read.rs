@@ -274,7 +274,9 @@ fn failure(error: &ReadError, follows: bool) -> ReadFailure {
         }
         ReadError::Damaged { from, to } => ReadFailure::Damaged { from, to },
         ReadError::Changed | ReadError::Deleted => ReadFailure::NotLeader,
-        ReadError::Offline | ReadError::Storage(_) => ReadFailure::Storage(error.to_string()),
+        ReadError::Offline | ReadError::NoRoom { .. } | ReadError::Storage(_) => {
+            ReadFailure::Storage(error.to_string())
+        }
     }
 }
 

@@ -25,6 +25,8 @@ pub(crate) struct DiskRead {
     pub(crate) max_bytes: usize,
     pub(crate) upper: Offset,
     pub(crate) at_least_one: bool,
+    /// Bytes of memory that the reader has for the batches.
+    pub(crate) room: usize,
 }
 
 /// Batches as the disk has returned them.
@@ -292,7 +294,7 @@ impl DiskRead {
             return is_in_place.then(|| self.stop_before(position, &first, Joint::Tight));
         }
         let length = self.read_length(position, &first);
-        if length > TURN_BYTES {
+        if length > TURN_BYTES || first.size > self.room {
             return None;
         }
         let buffer = file.read_cached(length, position).ok()?;
@@ -306,8 +308,8 @@ impl DiskRead {
     fn read(&mut self) -> Result<Option<Unverified>, ReadError> {
         loop {
             let error = match self.read_batches() {
-                Ok(read) => return Ok(read),
-                Err(error) => self.log.handle_read_error(error),
+                Err(ReadError::Storage(error)) => self.log.handle_read_error(error),
+                read => return read,
             };
             if !matches!(error, StorageError::Corrupt { .. }) {
                 return Err(error.into());
@@ -319,7 +321,7 @@ impl DiskRead {
         }
     }
 
-    fn read_batches(&mut self) -> Result<Option<Unverified>, StorageError> {
+    fn read_batches(&mut self) -> Result<Option<Unverified>, ReadError> {
         if Planted::ReadSkipsDeleted.is_here() {
             self.search = SegmentSearch::new(&self.log.state(), self.from());
         }
@@ -329,10 +331,12 @@ impl DiskRead {
         if self.is_too_large(&header) {
             return Ok(Some(self.stop_before(position, &header, joint)));
         }
-        let mut buffer = vec![0; self.read_length(position, &header)];
+        if header.size > self.room {
+            return Err(ReadError::NoRoom { bytes: header.size });
+        }
+        let length = self.read_length(position, &header);
         let files = &self.search.segment.files;
-        let read = files.read(FileKind::Log, |file| file.read_at(&mut buffer, position))?;
-        buffer.truncate(read);
+        let buffer = files.read(FileKind::Log, |file| file.read_new(length, position))?;
         Ok(self.cut_to_batches(buffer, position, joint))
     }
 

@@ -22,8 +22,8 @@ pub use cold::{Origin, or_download};
 use empty_batches::{Bounds, needs_stand_in};
 pub use empty_batches::{Selection, SkipBudget};
 
-/// How often one read of a partition is planned, if each plan is outdated before it is loaded.
-const READ_ATTEMPTS: usize = 3;
+/// How often one read of a partition is planned, if each plan is outdated or lacks memory.
+const READ_ATTEMPTS: usize = 4;
 
 /// Reads partitions for one request of a consumer.
 pub struct PartitionReader<'a> {
@@ -210,9 +210,10 @@ impl PartitionReader<'_> {
 
     async fn read_from(&self, request: &PartitionRequest<'_>, from: Offset) -> PartitionRead {
         let mut attempts_left = READ_ATTEMPTS;
+        let mut large_batch_bytes = 0;
         loop {
             attempts_left -= 1;
-            match self.try_read(request, from).await {
+            match self.try_read(request, from, &mut large_batch_bytes).await {
                 Err(_) if attempts_left > 0 => {}
                 // A follower is being truncated, or memory is short. The client will ask again.
                 Ok(read) | Err(read) => return read,
@@ -225,10 +226,12 @@ impl PartitionReader<'_> {
     /// # Errors
     /// A result without records, if the segment left the log in between, or if other readers took
     /// the memory. A new plan finds the segment's successor, a smaller size, or the client's error.
+    /// Also if the first batch is larger than planned. The next attempt reserves its `large_batch_bytes`.
     async fn try_read(
         &self,
         request: &PartitionRequest<'_>,
         from: Offset,
+        large_batch_bytes: &mut usize,
     ) -> Result<PartitionRead, PartitionRead> {
         let PartitionRequest { replica, at_least_one, .. } = *request;
         if self.has_stopped_following(replica) {
@@ -273,9 +276,15 @@ impl PartitionReader<'_> {
         if planned > RECORDS_PIECE_BYTES && !found.reservation.try_grow_to(planned) {
             return Err(PartitionRead { must_answer: true, ..found });
         }
-        found.reservation.grow_to(plan.len());
+        found.reservation.grow_to(plan.len().max(*large_batch_bytes));
+        let plan = plan.within(found.reservation.amount().max(RECORDS_PIECE_BYTES));
         let (parts, aborted) = match self.load(replica, plan).await {
             Ok(loaded) => loaded,
+            Err(ReadError::NoRoom { bytes }) => {
+                *large_batch_bytes = bytes;
+                found.reservation.shrink_to(0);
+                return Err(PartitionRead { must_answer: true, ..found });
+            }
             Err(ReadError::Changed | ReadError::OutOfRange { .. } | ReadError::Deleted) => {
                 found.reservation.shrink_to(0);
                 return Err(found);
