@@ -22,8 +22,7 @@ const FIRST_SLOTS: usize = 4096;
 /// A map grows by this factor when it is half full.
 const GROWTH: usize = 4;
 
-/// A map that is still to grow takes at most one of so many parts of its memory. It needs that
-/// part twice while it grows for the last time.
+/// A map that is still to grow takes at most one of so many parts of its memory.
 const GROWING_SHARE: usize = 8;
 
 /// Hash and offset plus one; zero marks a free entry.
@@ -50,7 +49,7 @@ pub(crate) struct OffsetMap {
 
 impl OffsetMap {
     /// A map with at most `bytes` of memory, filled up to `load`, and not larger than `keys` keys
-    /// need.
+    /// need. While it grows for the last time, it also holds its smaller table: see [`GROWING_SHARE`].
     pub(crate) fn new(bytes: u64, load: f64, keys: u64, secret: (u64, u64)) -> OffsetMap {
         let most = (bytes / ENTRY_BYTES).max(MIN_SLOTS);
         // If there is enough memory, the map stays half empty, so that probing is short.

@@ -395,12 +395,12 @@ impl Log {
         names.extend(state.unchecked_end.map(|end| UncheckedEnd(end).name(self.id)));
         names.extend(state.batches_mark.map(|known| known.name(self.id)));
         names.extend(state.matched_mark.map(|matched| matched.name(self.id)));
+        // A full disk may have had no room for these.
+        names.extend(UNJUDGED.iter().filter(|_| state.is_unjudged).map(|name| (*name).to_owned()));
         drop(state);
         // Only the folder knows these.
         names.extend(self.folder().list()?.into_iter().filter(|name| {
-            start_mark::is_of(name, self.id)
-                || AdoptedStart::parse(name, self.id).is_some()
-                || UNJUDGED.contains(&name.as_str())
+            start_mark::is_of(name, self.id) || AdoptedStart::parse(name, self.id).is_some()
         }));
         names.iter().try_for_each(|name| to.open(name, OpenMode::Create).map(drop))
     }
