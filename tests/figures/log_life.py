@@ -94,8 +94,8 @@ def compaction(run: Run) -> None:
         log.begin_compaction()
         wait("the log is compacted", log.is_compacted)
         cost = meter.read()
-        run.note(f"compacting {run.sizes.gb * 2:g} GB", {"MB/s": log.bytes / cost.seconds / 1e6,
-                                                     "broker CPU a MB, ms": cost.brokers * 1e9 / log.bytes}, cost)
+        run.note(f"compacting {run.sizes.gb * 2:g} GB with {records_of(run.sizes.gb * 2) // 10:,} keys",
+                 {"MB/s": log.bytes / cost.seconds / 1e6, "broker CPU a MB, ms": cost.brokers * 1e9 / log.bytes}, cost)
 
 
 def produce(run: Run, share: float = 1) -> None:

@@ -5,6 +5,7 @@
 A name is that of a shape in harness/shapes.py. Each shape runs with Java's client and with librdkafka, at its size and at ten
 times its size, on three brokers that acknowledge from the page cache. Beside it a quiet client writes 100 records a second
 to another topic. The figures are the shape's rate, the brokers' CPU for one of its records, and the quiet client's p99.
+Consumers that catch up have fetch.max.wait.ms=10, since each pass ends with a wait. Only catch-up-min-bytes keeps the default.
 
 The last table has the rows in which Millrace does worst. A row is *behind* if Millrace's best round is more than a tenth
 worse than Kafka's worst one. Then the exit status is 1. One round knows no noise, so repeat its rows with --rounds 3.

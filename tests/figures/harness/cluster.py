@@ -145,12 +145,13 @@ class Cluster:
     def is_whole(self) -> bool:
         return all(broker.process.poll() is None for broker in self.brokers)
 
-    def heal(self) -> None:
-        """Starts the brokers that were killed."""
-        for broker in self.brokers:
-            if broker.process.poll() is not None:
-                broker.start()
+    def heal(self) -> bool:
+        """Starts the brokers that were killed. Returns whether there were any."""
+        killed = [broker for broker in self.brokers if broker.process.poll() is not None]
+        for broker in killed:
+            broker.start()
         self.wait_in_sync()
+        return bool(killed)
 
     def create(self, topic: str, options: str) -> None:
         self.command(f"topics --create --if-not-exists --topic {topic} {options}")

@@ -85,6 +85,7 @@ class Turn:
         self.cluster: Cluster | None = None
         # How each warm-up of the cluster ended.
         self.warm_ups: dict[Callable[[Run], None], str | None] = {}
+        self.has_restarted = False
 
     def attempt(self, workload: Workload, number: int) -> bool:
         """Measures a workload in the round of this number. If it fails, the table says so."""
@@ -108,12 +109,12 @@ class Turn:
             if not (isinstance(error, Failed) and self.cluster and self.cluster.is_whole()):
                 end_all()
                 shutil.rmtree(self.folder, ignore_errors=True)
-                self.cluster, self.warm_ups = None, {}
+                self.cluster, self.warm_ups, self.has_restarted = None, {}, False
             return False
 
     def measure(self, workload: Workload, write: Callable[..., None]) -> None:
         self.cluster = self.cluster or workload.cluster(SYSTEMS[self.system], self.folder)
-        self.cluster.heal()
+        self.has_restarted |= self.cluster.heal()
         run = Run(self.cluster, self.sizes, self.sizes.seconds, write)
         if rehearse := workload.rehearse:
             if rehearse not in self.warm_ups:
@@ -122,19 +123,21 @@ class Turn:
                 rehearsal = replace(run, seconds=run.seconds / 2, write=None)
                 self.warm_ups[rehearse] = warm_up(lambda: rehearse(rehearsal), most_seconds)
             if outcome := self.warm_ups[rehearse]:
-                run.remark(outcome)
+                run.remark(f"{workload.name} met JVMs that were cold after a restart" if self.has_restarted else outcome)
         workload.measure(run)
 
 
 def turns(workloads: list[Workload], rounds: range) -> list[list[tuple[Workload, int]]]:
     """What each cluster measures: workloads with the numbers of their rounds.
 
-    A JVM takes longer to warm up than a round takes. So the rounds of a workload follow each other on one cluster.
+    A JVM takes longer to warm up than a round takes. So where there is a warm-up, the rounds of a workload follow each
+    other on one cluster. Elsewhere each round has its own.
     """
+    warmed = {workload.cluster for workload in workloads if workload.rehearse}
     by_cluster: dict[object, list[tuple[Workload, int]]] = {}
     for workload, number in product(workloads, rounds):
-        cluster = (workload.name, number) if workload.needs_new_cluster else workload.cluster
-        by_cluster.setdefault(cluster, []).append((workload, number))
+        kind = workload.name if workload.needs_new_cluster else workload.cluster
+        by_cluster.setdefault(kind if kind in warmed else (kind, number), []).append((workload, number))
     return [sorted(steps, key=lambda step: step[0].is_fault) for steps in by_cluster.values()]
 
 
