@@ -22,7 +22,7 @@ from pathlib import Path
 from harness.cluster import Cluster, Node, wait
 from harness.cost import Cost, Meter
 from harness.loads import Program, go_program
-from harness.runner import MILLRACE_ALONE, Run, Workload, by_name, main
+from harness.runner import MILLRACE_ALONE, WITH_PAGE_CACHE, Run, Workload, by_name, main
 from harness.wire import OFFSET_COMMIT, array, text
 from single_broker import exchange
 
@@ -175,9 +175,9 @@ def memory(protocol: str, run: Run) -> None:
 
 TABLE = "Consumer groups"
 WORKLOADS = [
-    Workload("commits", TABLE, commits, rehearse, prepare=build),
-    Workload("heartbeats", TABLE, heartbeats, rehearse, prepare=build),
-    Workload("rebalance", TABLE, rebalance, rehearse, prepare=build),
+    Workload("commits", TABLE, commits, rehearse, WITH_PAGE_CACHE, prepare=build),
+    Workload("heartbeats", TABLE, heartbeats, rehearse, WITH_PAGE_CACHE, prepare=build),
+    Workload("rebalance", TABLE, rebalance, rehearse, WITH_PAGE_CACHE, prepare=build),
     Workload("loading", TABLE, loading, rehearse, prepare=build),
     Workload("newcomer", TABLE, newcomer, rehearse, prepare=build),
     Workload("kill-coordinator", TABLE, kill_coordinator, rehearse, is_fault=True, prepare=build),

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from harness.cluster import Cluster, Node, wait
 from harness.loads import Bench, latency_figures, timed_bench
-from harness.runner import MILLRACE_ALONE, Run, Workload, by_name, main
+from harness.runner import MILLRACE_ALONE, WITH_PAGE_CACHE, Run, Workload, by_name, main
 from harness.wire import FETCH, array, frame, text
 from processes import Failed, begin, left
 from single_broker import exchange
@@ -209,8 +209,8 @@ def stopped_readers(count: int, answer_mib: int, run: Run) -> None:
 
 TABLE, MEMORY = "Compaction, deletion and restarts", "Memory of compaction"
 WORKLOADS = [
-    Workload("compaction", TABLE, compaction, rehearse, cluster=OneBroker),
-    Workload("produce", TABLE, produce, rehearse, cluster=OneBroker),
+    Workload("compaction", TABLE, compaction, rehearse, WITH_PAGE_CACHE, OneBroker),
+    Workload("produce", TABLE, produce, rehearse, WITH_PAGE_CACHE, OneBroker),
     Workload("unclean-start", TABLE, unclean_start, cluster=OneBroker, is_fault=True),
     Workload("clean-start", TABLE, clean_start, cluster=OneBroker, is_fault=True),
     Workload("memory", MEMORY, partial(memory, "128 MB"), None, MILLRACE_ALONE, OneBroker, needs_new_cluster=True),

@@ -157,7 +157,7 @@ def rehearse(run: Run) -> None:
 
 TABLE = "TLS and ACLs"
 WORKLOADS = [
-    Workload("acls", TABLE, acls, rehearse, cluster=Secured),
+    Workload("acls", TABLE, acls, rehearse, WITH_PAGE_CACHE, Secured),
     Workload("handshakes", TABLE, handshakes, rehearse, cluster=Secured),
     Workload("throughput", TABLE, throughput, rehearse, WITH_PAGE_CACHE, Secured),
 ]
