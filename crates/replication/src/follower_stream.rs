@@ -6,8 +6,9 @@
 //! Live traffic has one queue for each lane, and the lanes are sent side by side.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use millrace_host::Mutex;
@@ -22,6 +23,8 @@ use crate::leader_connection::keep_alive_due;
 use crate::replica::{NextMessage, Replica, StreamKind};
 use crate::shards::lane_of;
 use crate::shared::ReplicationContext;
+use crate::turns::Turns;
+use crate::window::Window;
 use crate::wire;
 
 /// Most advances in one message.
@@ -59,20 +62,17 @@ pub(crate) enum SendQueueKind {
 }
 
 /// What waits to be sent on one call of a stream.
-#[derive(Default)]
 pub(crate) struct SendQueue {
     queue: Mutex<QueuedReplicas>,
     not_empty: Notify,
     /// Whether a `Lane` call sends from this queue.
     has_call: AtomicBool,
-    window_bytes: u64,
-    sent_bytes: AtomicU64,
-    consumed_bytes: AtomicU64,
+    window: Mutex<Window>,
 }
 
 #[derive(Default)]
 struct QueuedReplicas {
-    batches: VecDeque<Arc<Replica>>,
+    batches: Turns<Arc<Replica>>,
     advances: VecDeque<Arc<Replica>>,
     /// When the advances must be sent, with or without batches. The time stays if batches take them
     /// along: each new timer may cost two system calls.
@@ -124,15 +124,20 @@ impl ThrottledReplicas {
 }
 
 impl SendQueue {
-    fn new(window_bytes: u64) -> SendQueue {
-        SendQueue { window_bytes, ..SendQueue::default() }
+    fn new(window_sizes: RangeInclusive<u64>, now: Instant) -> SendQueue {
+        SendQueue {
+            queue: Mutex::default(),
+            not_empty: Notify::new(),
+            has_call: AtomicBool::new(false),
+            window: Mutex::new(Window::new(window_sizes, now)),
+        }
     }
 
     /// The next replica with something to send. Throttled ones come last.
-    fn next(&self, now: Instant) -> Option<Arc<Replica>> {
+    fn next(&self, shared: &ReplicationContext) -> Option<Arc<Replica>> {
         let mut queued = self.queue.lock();
-        let next = queued.batches.pop_front();
-        next.or_else(|| queued.throttled.next(now))
+        let next = queued.batches.next(shared.settings.chunk_bytes);
+        next.or_else(|| queued.throttled.next(shared.host.clock.now()))
     }
 
     /// Adds what a replica has to send to a message, and returns the bytes of its batches.
@@ -141,6 +146,7 @@ impl SendQueue {
         message: &mut proto::LeaderMessage,
         replica: Arc<Replica>,
         next: NextMessage,
+        now: Instant,
     ) -> usize {
         match next {
             NextMessage::Throttled(retry_at) => self.queue.lock().throttled.add(replica, retry_at),
@@ -148,9 +154,11 @@ impl SendQueue {
             NextMessage::Batches(append, more) => {
                 let bytes = append.batches.iter().map(|batch| batch.len()).sum();
                 message.appends.push(append);
-                self.sent_bytes.fetch_add(bytes as u64, Ordering::SeqCst);
+                self.window.lock().note_sent(bytes, now);
+                let mut queued = self.queue.lock();
+                queued.batches.note_sent(bytes);
                 if more {
-                    self.queue.lock().batches.push_back(replica);
+                    queued.batches.add_backlog([replica]);
                 }
                 return bytes;
             }
@@ -177,48 +185,49 @@ impl SendQueue {
         let mut queued = self.queue.lock();
         let throttled = std::mem::take(&mut queued.throttled);
         if !throttled.replicas.is_empty() {
-            queued.batches.extend(throttled.replicas);
+            queued.batches.add_backlog(throttled.replicas);
             drop(queued);
             self.not_empty.notify_one();
         }
     }
 
     fn has_room(&self) -> bool {
-        self.has_room_after(self.consumed_bytes.load(Ordering::SeqCst))
-    }
-
-    fn has_room_after(&self, consumed: u64) -> bool {
-        self.sent_bytes.load(Ordering::SeqCst).saturating_sub(consumed) < self.window_bytes
+        self.window.lock().has_room()
     }
 
     /// The follower has handled so many bytes since the call began.
-    pub(crate) fn consumed(&self, bytes: u64) {
-        // The sender may fill the window meanwhile. Each side writes its count before it reads the
-        // other's, so the sender sees the new room, or this sees the full window.
-        let before = self.consumed_bytes.fetch_max(bytes, Ordering::SeqCst);
-        if !self.has_room_after(before) && self.has_room() {
+    pub(crate) fn consumed(&self, bytes: u64, now: Instant) {
+        let mut window = self.window.lock();
+        let had_room = window.has_room();
+        window.note_handled(bytes, now);
+        if !had_room && window.has_room() {
             self.not_empty.notify_one();
         }
     }
 }
 
 impl FollowerStream {
+    /// `unreported_bytes` is that of the follower's `Hello`.
     pub(crate) fn new(
         shared: &Arc<ReplicationContext>,
         peer: BrokerId,
         broker_epoch: BrokerEpoch,
         id: StreamId,
         lanes: usize,
+        unreported_bytes: u64,
     ) -> Arc<FollowerStream> {
+        let began = shared.host.clock.now();
+        let live = shared.settings.live_window_sizes(unreported_bytes);
+        let catch_up = shared.settings.catch_up_window_bytes;
         Arc::new(FollowerStream {
             peer,
             broker_epoch,
             id,
             shared: shared.clone(),
-            lanes: (0..lanes).map(|_| SendQueue::new(shared.settings.live_window_bytes)).collect(),
-            catch_up: SendQueue::new(shared.settings.catch_up_window_bytes),
+            lanes: (0..lanes).map(|_| SendQueue::new(live.clone(), began)).collect(),
+            catch_up: SendQueue::new(catch_up..=catch_up, began),
             needs_catch_up: AtomicBool::new(false),
-            began: shared.host.clock.now(),
+            began,
             heard: Mutex::default(),
             closed: CancellationToken::new(),
         })
@@ -271,9 +280,9 @@ impl FollowerStream {
             _ => self.lane_of(replica.id()),
         };
         match into {
-            SendQueueKind::Live => lane.queue.lock().batches.push_back(replica),
+            SendQueueKind::Live => lane.queue.lock().batches.add_fresh(replica),
             SendQueueKind::CatchUp => {
-                self.catch_up.queue.lock().batches.push_back(replica);
+                self.catch_up.queue.lock().batches.add_fresh(replica);
                 self.catch_up.not_empty.notify_one();
                 if self.needs_catch_up.swap(true, Ordering::Relaxed) {
                     return;
@@ -362,7 +371,7 @@ impl FollowerStream {
         while bytes < self.shared.settings.message_bytes
             && message.advances.len() < MAX_ADVANCES
             && lane.has_room()
-            && let Some(replica) = lane.next(self.shared.host.clock.now())
+            && let Some(replica) = lane.next(&self.shared)
         {
             bytes += self.add(lane, &mut message, replica);
         }
@@ -377,7 +386,7 @@ impl FollowerStream {
         replica: Arc<Replica>,
     ) -> usize {
         let next = replica.next_message(self, StreamKind::Live);
-        next.map_or(0, |next| lane.add(message, replica, next))
+        next.map_or(0, |next| lane.add(message, replica, next, self.shared.host.clock.now()))
     }
 
     /// Adds new high watermarks, if there are batches to send them with or they are due.
@@ -390,6 +399,10 @@ impl FollowerStream {
         let taken = std::mem::take(&mut queued.advances);
         drop(queued);
         for replica in taken {
+            // Batches must wait for their turn and for the window.
+            if replica.lock().core.leave_advance_to_batches(self.peer) {
+                continue;
+            }
             if message.advances.len() < MAX_ADVANCES {
                 self.add(lane, message, replica);
             } else {
@@ -401,8 +414,8 @@ impl FollowerStream {
     /// The next message of the `CatchUp` call: batches of one partition, read from the disk.
     pub(crate) async fn next_catch_up(self: &Arc<Self>) -> Option<proto::LeaderMessage> {
         while !self.closed.is_cancelled() {
-            let now = self.shared.host.clock.now();
-            let replica = if self.catch_up.has_room() { self.catch_up.next(now) } else { None };
+            let replica =
+                if self.catch_up.has_room() { self.catch_up.next(&self.shared) } else { None };
             let Some(replica) = replica else {
                 self.closed.run_until_cancelled(self.catch_up.changed()).await;
                 continue;
@@ -416,7 +429,7 @@ impl FollowerStream {
             let Some(next) = next else {
                 continue;
             };
-            self.catch_up.add(&mut message, replica, next);
+            self.catch_up.add(&mut message, replica, next, self.shared.host.clock.now());
             if !is_empty(&message) {
                 return Some(message);
             }
@@ -442,10 +455,10 @@ mod tests {
 
     #[test]
     fn the_sender_is_woken_when_a_full_window_gets_room() {
-        let queue = SendQueue::new(100);
-        queue.sent_bytes.store(150, Ordering::SeqCst);
+        let queue = SendQueue::new(100..=100, Instant::now());
+        queue.window.lock().note_sent(150, Instant::now());
         let woken = [50, 51, 150].map(|bytes| {
-            queue.consumed(bytes);
+            queue.consumed(bytes, Instant::now());
             queue.not_empty.notified().now_or_never().is_some()
         });
         assert_eq!(woken, [false, true, false]);

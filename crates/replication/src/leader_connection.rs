@@ -33,10 +33,6 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// replaced sooner.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 
-/// On a lane, acknowledgements carry the number of handled bytes. A message of its own
-/// does so only after one part in so many of the leader's window.
-const WINDOW_PARTS: u64 = 8;
-
 /// The connection to a leader broker.
 #[derive(Default)]
 pub(crate) struct LeaderConnection {
@@ -359,6 +355,7 @@ impl ConnectionTask {
             stream: self.shared.next_stream.fetch_add(1, Ordering::Relaxed),
             further_lanes: lane_number(need.lanes - 1),
             lane: 0,
+            unreported_bytes: self.shared.settings.unreported_bytes(),
         };
         let ended = CancellationToken::new();
         let stream = Arc::new(OpenStream { hello, catch_up_needed: Notify::new(), ended });
@@ -411,8 +408,8 @@ impl ConnectionTask {
             channel.open(SERVICE_NAME, method, messages, limits::MAX_LEADER_MESSAGE_BYTES);
         let opened = tokio::time::timeout(OPEN_TIMEOUT, opening).await;
         let inbound = opened.map_err(|_| Status::deadline_exceeded("no answer in time"))??;
-        let window_part = self.shared.settings.live_window_bytes / WINDOW_PARTS;
-        let unreported_limit = if lane.is_some() { window_part } else { 0 };
+        // On a lane, acknowledgements carry the number of handled bytes too.
+        let unreported_limit = if lane.is_some() { hello.unreported_bytes } else { 0 };
         Ok(OpenCall { inbound, progress, unreported_limit, _closing })
     }
 

@@ -31,8 +31,10 @@ mod shards;
 mod shared;
 mod throttle;
 mod traffic;
+mod turns;
 mod waiting;
 mod watchers;
+mod window;
 mod wire;
 
 pub use core::{

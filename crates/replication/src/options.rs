@@ -1,6 +1,7 @@
 //! The options of replication, and what it needs of the rest of the broker.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,7 +44,7 @@ pub struct ReplicaSettings {
     /// `num.replica.fetchers`: the lanes of each stream that this broker opens to a leader, until
     /// [`crate::Replicas::set_lanes`] changes it.
     pub lanes: usize,
-    /// Bytes that may be in flight to a follower broker on each lane.
+    /// Most bytes that may be in flight to a follower broker on each lane. A slow follower gets fewer.
     pub live_window_bytes: u64,
     /// Bytes that may be in flight to a follower broker on the `CatchUp` call.
     pub catch_up_window_bytes: u64,
@@ -66,6 +67,20 @@ impl ReplicaSettings {
     /// How often brokers send keep-alives to each other while the controller does not answer them.
     pub(crate) fn heartbeat(&self) -> Duration {
         self.session_timeout / 4
+    }
+
+    /// Bytes that this broker handles on a lane before it tells the leader by a message of its own.
+    pub(crate) fn unreported_bytes(&self) -> u64 {
+        (self.live_window_bytes / 64).max(1)
+    }
+
+    /// The least and the most bytes of a lane's window, for a follower with these
+    /// [`ReplicaSettings::unreported_bytes`]. A window within those could stay full for ever. A follower
+    /// that names none is of a release that keeps an eighth of the largest window unreported.
+    pub(crate) fn live_window_sizes(&self, unreported_bytes: u64) -> RangeInclusive<u64> {
+        let most = self.live_window_bytes;
+        let unreported = if unreported_bytes == 0 { most / 8 } else { unreported_bytes };
+        unreported.saturating_mul(2).min(most)..=most
     }
 
     /// These settings for a broker that sends consumers to followers, if `reads_from_followers`.
@@ -213,4 +228,18 @@ pub struct ThrottleRates {
     /// For each of these followers: this broker's share of the follower's limit
     /// (`follower.replication.throttled.rate`).
     pub followers: BTreeMap<BrokerId, u64>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_window_holds_more_than_its_follower_leaves_unreported() {
+        let settings = ReplicaSettings::default();
+        assert_eq!(settings.live_window_sizes(settings.unreported_bytes()), 1 << 20..=32 << 20);
+        // A follower of an earlier release reports after 4 MiB.
+        assert_eq!(settings.live_window_sizes(0), 8 << 20..=32 << 20);
+        assert_eq!(settings.live_window_sizes(u64::MAX), 32 << 20..=32 << 20);
+    }
 }

@@ -75,7 +75,14 @@ impl Service {
         }
         let id = StreamId(hello.stream);
         let broker_epoch = BrokerEpoch(hello.broker_epoch);
-        let stream = FollowerStream::new(&self.0, call.peer.node, broker_epoch, id, lanes);
+        let stream = FollowerStream::new(
+            &self.0,
+            call.peer.node,
+            broker_epoch,
+            id,
+            lanes,
+            hello.unreported_bytes,
+        );
         if self.0.stopping.is_cancelled() || !self.0.open_follower_stream(&stream) {
             return Err(Status::aborted("a newer stream of this broker is open"));
         }
@@ -124,7 +131,7 @@ impl Service {
         self.0.host.tasks.spawn(async move {
             while let Ok(Some(message)) = call.messages.next::<proto::FollowerMessage>().await {
                 stream.note_answer(message.answers);
-                stream.catch_up.consumed(message.consumed_bytes);
+                stream.catch_up.consumed(message.consumed_bytes, stream.shared.host.clock.now());
             }
             stream.closed.cancel();
         });
@@ -173,7 +180,7 @@ fn wake_followers(shared: &Arc<ReplicationContext>) {
 fn handle_message(stream: &Arc<FollowerStream>, lane: usize, message: proto::FollowerMessage) {
     let shared = &stream.shared;
     stream.note_answer(message.answers);
-    stream.lanes[lane].consumed(message.consumed_bytes);
+    stream.lanes[lane].consumed(message.consumed_bytes, shared.host.clock.now());
     let mut actions = Actions::default();
     for ack in &message.acks {
         if let Some(replica) = shared.replica_named(&ack.topic, ack.partition) {

@@ -308,6 +308,14 @@ impl Core {
         Some(Outgoing { header, offsets, from: sent_end, upper })
     }
 
+    /// Drops the queued advance for a follower if it is queued for batches too, which carry the same
+    /// offsets. Returns whether it did.
+    pub fn leave_advance_to_batches(&mut self, to: BrokerId) -> bool {
+        let epoch = self.epoch();
+        let queued = self.state.progress(epoch, to).filter(|follower| follower.queued);
+        queued.map(|follower| follower.advance_queued = false).is_some()
+    }
+
     /// Notes that batches up to `end` are about to be sent, and returns whether there is more to
     /// send. `None` if they must be dropped, because the leadership or the stream has changed since
     /// they were read.

@@ -376,7 +376,7 @@ mod tests {
         let replica = leader(&replicas);
         let [old, new] = [1, 2].map(|number| {
             let id = StreamId(number);
-            let stream = FollowerStream::new(&replicas.0, FOLLOWER, BROKER_EPOCH, id, 1);
+            let stream = FollowerStream::new(&replicas.0, FOLLOWER, BROKER_EPOCH, id, 1, 0);
             assert!(replicas.0.open_follower_stream(&stream));
             stream
         });
@@ -392,7 +392,7 @@ mod tests {
     async fn a_late_answer_confirms_a_leader_only_for_the_time_of_its_question() {
         let folder = tempfile::tempdir().unwrap();
         let replicas = broker(folder.path()).await;
-        let stream = FollowerStream::new(&replicas.0, FOLLOWER, BROKER_EPOCH, StreamId(1), 1);
+        let stream = FollowerStream::new(&replicas.0, FOLLOWER, BROKER_EPOCH, StreamId(1), 1, 0);
         let asked_by = Instant::now();
         tokio::time::sleep(Duration::from_millis(5)).await;
         // This answers a message from the first millisecond of the stream.

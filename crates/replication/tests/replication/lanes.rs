@@ -1,5 +1,7 @@
 //! Streams with several lanes.
 
+use std::sync::atomic::Ordering;
+
 use millrace_model::Offset;
 use millrace_replication::{Acks, ReplicaSettings};
 use millrace_storage::PreviousBatch;
@@ -135,5 +137,28 @@ fn lanes_that_are_not_used_leave_room_for_catching_up() {
         until("the batch to leave the memory", || read().needs_disk().then_some(())).await;
         cluster.broker(2).wires.limit(cluster.port(1), LANES - 1);
         cluster.wait_to_agree(0, &[1, 2]).await;
+    });
+}
+
+#[test]
+fn a_quiet_partition_waits_behind_few_batches_of_a_flood() {
+    const BATCH_BYTES: usize = 100_000;
+    run(async {
+        let cluster = Cluster::started(Setup::default(), 2).await;
+        create_all(&cluster).await;
+        let sent = || cluster.broker(1).replicas.metrics().sent.all.load(Ordering::Relaxed);
+        cluster.hold(2, 1);
+        // The high watermarks that these partitions have just reached may still wait to be sent.
+        for index in (1..PARTITIONS).cycle().take(200) {
+            let batch = batch(&vec![0; BATCH_BYTES]);
+            cluster.replica(1, index).append(batch, Acks::All, PreviousBatch::Unknown).unwrap();
+        }
+        cluster.produce(1, 0, batch(b"quiet"), Acks::Leader).await.unwrap();
+        until("the window to fill", || (sent() >= 1 << 20).then_some(())).await;
+        assert!(sent() < 3 << 20, "{} bytes are ahead of the quiet batch", sent());
+        cluster.release(2, 1);
+        for index in 0..PARTITIONS {
+            cluster.wait_to_agree(index, &[1, 2]).await;
+        }
     });
 }
