@@ -269,13 +269,17 @@ impl Cleaning {
             self.transactions.on_control_batch(header, marker);
         } else if !self.transactions.on_batch(header) {
             let records = batch::records(bytes).map_err(|why| self.damaged(header, &why))?;
-            for record in records.iter() {
-                let record = record.map_err(|error| self.damaged(header, &error.to_string()))?;
-                if let Some(key) = record.key
-                    && record.offset >= self.range.first_dirty
-                    && !self.map.put(key, record.offset)
-                {
-                    return Ok(false);
+            let mut rest = records.iter();
+            while let Some(next) = self.map.hash_next(&mut rest) {
+                for hashed in next {
+                    let (record, key) =
+                        hashed.map_err(|error| self.damaged(header, &error.to_string()))?;
+                    if let Some(key) = key
+                        && record.offset >= self.range.first_dirty
+                        && !self.map.put(key, record.offset)
+                    {
+                        return Ok(false);
+                    }
                 }
             }
         }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use millrace_model::{Offset, Planted, ProducerEpoch, ProducerId, Timestamp};
 use millrace_protocol::batch::{ControlType, Record, emptied, retained};
 
-use super::offset_map::OffsetMap;
+use super::offset_map::{KeyHash, OffsetMap};
 use super::transactions::CleanedTransactions;
 use crate::batch::{self, Header};
 
@@ -71,9 +71,10 @@ pub(crate) fn filter(
     let mut kept = Vec::new();
     let mut all = true;
     let mut tombstones = false;
-    for record in records.iter() {
-        let record = record.map_err(|error| error.to_string())?;
-        let keep = !drop_records && (is_control || rules.keeps(&record, header, map));
+    let mut rest = records.iter();
+    for hashed in std::iter::from_fn(|| map.hash_next(&mut rest)).flatten() {
+        let (record, key) = hashed.map_err(|error| error.to_string())?;
+        let keep = !drop_records && (is_control || rules.keeps(&record, key, header, map));
         all &= keep;
         if keep {
             tombstones |= record.value.is_none();
@@ -112,11 +113,17 @@ impl Rules {
         }
     }
 
-    fn keeps(&self, record: &Record<'_>, header: &Header, map: &OffsetMap) -> bool {
+    fn keeps(
+        &self,
+        record: &Record<'_>,
+        key: Option<KeyHash>,
+        header: &Header,
+        map: &OffsetMap,
+    ) -> bool {
         if record.offset > map.latest {
             return true;
         }
-        let Some(key) = record.key else { return false };
+        let Some(key) = key else { return false };
         let is_newest = map.get(key).is_none_or(|newest| record.offset >= newest);
         is_newest && (record.value.is_some() || !self.may_drop_expired(header))
     }
