@@ -9,6 +9,7 @@ mod cached_read;
 pub mod encrypted;
 pub mod paced;
 pub mod sim;
+mod writeback;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, IoSliceMut};
@@ -161,6 +162,13 @@ pub trait DiskFile: Send + Sync + 'static {
     /// the writing of its dirty pages begins.
     fn drop_cache_range(&self, offset: u64, len: u64) -> io::Result<()> {
         let _ = (offset, len);
+        Ok(())
+    }
+    /// A hint to begin writing the dirty pages of a range to the disk. They stay in the cache.
+    fn begin_writeback(&self, _offset: u64, _len: u64) {}
+    /// Waits while pages of a range are on their way to the disk, where the system tells. That makes nothing
+    /// durable. An error is a failed write of the file, which [`DiskFile::sync_data`] of this handle reports too.
+    fn wait_for_writeback(&self, _offset: u64, _len: u64) -> io::Result<()> {
         Ok(())
     }
     /// Cuts or extends the file.
@@ -431,6 +439,14 @@ impl DiskFile for RealFile {
         let len = std::num::NonZero::new(len);
         let advice = rustix::fs::Advice::DontNeed;
         Ok(rustix::fs::fadvise(&self.0, offset, len, advice)?)
+    }
+
+    fn begin_writeback(&self, offset: u64, len: u64) {
+        writeback::begin(&self.0, offset, len);
+    }
+
+    fn wait_for_writeback(&self, offset: u64, len: u64) -> io::Result<()> {
+        writeback::wait(&self.0, offset, len)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

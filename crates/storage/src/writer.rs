@@ -9,12 +9,12 @@
 mod close;
 mod commit;
 mod control;
-mod follower_cache;
 mod prepare;
 mod relocate;
 mod remove;
 mod replace;
 mod syncs;
+mod writeback;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -33,8 +33,8 @@ use crate::error::StorageError;
 use crate::log::{Log, LogMode};
 use crate::segment_files::SegmentFiles;
 use crate::space;
-use follower_cache::FollowerCacheTrimmer;
 use syncs::{DirtyFiles, Syncs};
+use writeback::Writeback;
 
 pub(crate) use control::{Restart, first_dropped};
 pub(crate) use relocate::Relocation;
@@ -111,8 +111,8 @@ pub(crate) struct Writer {
     /// A round is under way.
     busy: bool,
     checked_space_at: Option<Instant>,
-    /// Keeps replicated batches from filling the page cache.
-    follower_cache: FollowerCacheTrimmer,
+    /// Paces the way of written batches to the disk, and releases replicated ones from the page cache.
+    writeback: Writeback,
     /// Batches that may leave the tails, oldest first.
     evictable: VecDeque<Evictable>,
     /// Syncs the logs that are prepared for sleep.
@@ -130,8 +130,15 @@ struct Evictable {
 impl Writer {
     pub(crate) fn new(directory: Arc<Directory>) -> Writer {
         let context = directory.context.clone();
-        let follower_cache =
-            FollowerCacheTrimmer::start(&context.host.tasks, context.options.followed_cache_bytes);
+        // A strong reference would keep the directory locked for longer than its writer does.
+        let weak = Arc::downgrade(&directory);
+        let failed = move |error| {
+            if let Some(directory) = weak.upgrade() {
+                directory.fail(format!("writing a segment to the disk: {error}"));
+            }
+        };
+        let keep_bytes = context.options.followed_cache_bytes;
+        let writeback = Writeback::start(&context.host.tasks, keep_bytes, failed);
         Writer {
             context,
             sleep_syncer: prepare::start_syncer(directory.clone()),
@@ -142,7 +149,7 @@ impl Writer {
             unremoved: Default::default(),
             busy: false,
             checked_space_at: None,
-            follower_cache,
+            writeback,
             evictable: Default::default(),
         }
     }

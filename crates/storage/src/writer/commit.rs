@@ -10,6 +10,7 @@ use millrace_host::DiskFile;
 use millrace_model::{Durability, Offset, Planted};
 
 use super::syncs::{SYNC_ALL_FROM, Unsynced, UnsyncedLog};
+use super::writeback::Treatment;
 use super::{Evictable, Writer, dirty_keys};
 use crate::checkpoints;
 use crate::end_mark::EndMark;
@@ -115,7 +116,7 @@ impl Writer {
                 work.answer(&Err(error));
                 continue;
             }
-            match marks.write(&log).and_then(|()| self.write(&log, &work)) {
+            match marks.write(&log).and_then(|()| self.write(&log, &work, durability)) {
                 Ok(()) => {
                     written.push(self.note_written(log, work, durability, &mut round));
                     if self.dirty.len() >= dirty_before + self.context.options.max_dirty_files {
@@ -200,7 +201,12 @@ impl Writer {
     }
 
     /// Writes a log's pending batches into its files.
-    fn write(&mut self, log: &Arc<Log>, work: &PendingWork) -> Result<(), StorageError> {
+    fn write(
+        &mut self,
+        log: &Arc<Log>,
+        work: &PendingWork,
+        durability: Durability,
+    ) -> Result<(), StorageError> {
         for run in work.chunks.chunk_by(|a, b| a.segment.number == b.segment.number) {
             let PendingWrite { ref segment, position, .. } = run[0];
             let base = segment.base;
@@ -211,10 +217,10 @@ impl Writer {
             let written = file.write_at(&buffers, position);
             written.map_err(|error| StorageError::io("writing", &path(), error))?;
             let last = &run[run.len() - 1];
-            if last.followed {
-                let end = last.position_after();
-                self.follower_cache.written((log.number, base), &file, position, end);
-            }
+            let is_paced = durability == Durability::PageCache;
+            let treatment = Treatment { is_paced, is_released: last.followed };
+            let end = last.position_after();
+            self.writeback.written((log.number, base), &file, position, end, treatment);
         }
         if !work.chunks.is_empty() {
             log.renew_batches_mark()?;

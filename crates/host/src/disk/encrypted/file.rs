@@ -162,6 +162,12 @@ impl EncryptedFile {
         keystream.unused_from.store(position + encrypted.len() as u64, Ordering::Relaxed);
         Ok(())
     }
+
+    /// Where the inner file has `offset`, as far as that is known without reading it.
+    fn hinted_position(&self, offset: u64) -> u64 {
+        let is_plain = matches!(self.known_layout(), Some(Layout::Plain));
+        if is_plain { offset } else { offset + HEADER_BYTES }
+    }
 }
 
 impl DiskFile for EncryptedFile {
@@ -261,8 +267,15 @@ impl DiskFile for EncryptedFile {
     }
 
     fn drop_cache_range(&self, offset: u64, len: u64) -> io::Result<()> {
-        let is_plain = matches!(self.known_layout(), Some(Layout::Plain));
-        self.inner.drop_cache_range(if is_plain { offset } else { offset + HEADER_BYTES }, len)
+        self.inner.drop_cache_range(self.hinted_position(offset), len)
+    }
+
+    fn begin_writeback(&self, offset: u64, len: u64) {
+        self.inner.begin_writeback(self.hinted_position(offset), len);
+    }
+
+    fn wait_for_writeback(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.inner.wait_for_writeback(self.hinted_position(offset), len)
     }
 
     fn reserve(&self, len: u64) -> io::Result<()> {
