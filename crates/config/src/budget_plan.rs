@@ -67,7 +67,7 @@ pub struct BudgetPlan {
     pub log_files: usize,
     /// Files that one round of a log directory's writer keeps open until their sync.
     pub dirty_files: usize,
-    /// Files that the answers of stalled consumers keep open.
+    /// Files that the answers to consumers keep open.
     pub answer_files: usize,
     /// What the operator should change.
     pub warnings: Vec<String>,

@@ -6,6 +6,7 @@
 //! until [`DiskDirectory::sync`] of the directory that holds the name.
 
 mod cached_read;
+mod cached_send;
 pub mod encrypted;
 pub mod paced;
 pub mod sim;
@@ -13,7 +14,7 @@ mod writeback;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, IoSliceMut};
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::BorrowedFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -188,9 +189,20 @@ pub trait DiskFile: Send + Sync + 'static {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// The descriptor where there is one, for sendfile.
-    fn raw_fd(&self) -> Option<RawFd> {
-        None
+    /// Whether [`DiskFile::send_cached`] works at `offset` now. It never does for an [`encrypted`] file, or
+    /// where the file system refuses reads that must not wait.
+    fn can_send_from(&self, _offset: u64) -> bool {
+        false
+    }
+    /// Gives up to `len` bytes from `offset` on to a socket without copying them (sendfile). Returns how many
+    /// it took, or `None` if the page cache lacks them. May be called from any task.
+    fn send_cached(
+        &self,
+        _socket: BorrowedFd<'_>,
+        _offset: u64,
+        _len: usize,
+    ) -> io::Result<Option<usize>> {
+        Ok(None)
     }
 }
 
@@ -469,8 +481,17 @@ impl DiskFile for RealFile {
         Ok(Timestamp(seconds.saturating_mul(1000).saturating_add(nanos / 1_000_000)))
     }
 
-    fn raw_fd(&self) -> Option<RawFd> {
-        Some(self.0.as_raw_fd())
+    fn can_send_from(&self, offset: u64) -> bool {
+        cached_send::is_cached(&self.0, offset)
+    }
+
+    fn send_cached(
+        &self,
+        socket: BorrowedFd<'_>,
+        offset: u64,
+        len: usize,
+    ) -> io::Result<Option<usize>> {
+        cached_send::send(&self.0, socket, offset, len)
     }
 }
 

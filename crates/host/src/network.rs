@@ -6,13 +6,13 @@ pub mod sim;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
 /// One connection's bytes, both ways.
@@ -22,8 +22,22 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {
     /// This side's address.
     fn local_address(&self) -> io::Result<SocketAddr>;
     /// The socket itself where there is one, for sendfile; `None` under simulation or TLS.
-    fn raw_fd(&self) -> Option<RawFd> {
+    fn socket(&self) -> Option<PlainSocket<'_>> {
         None
+    }
+}
+
+/// A socket whose peer gets the bytes as they are written.
+pub struct PlainSocket<'a>(&'a TcpStream);
+
+impl PlainSocket<'_> {
+    /// Calls `write` when the socket takes bytes, and again for as long as that fails with `WouldBlock`.
+    /// Cancelling loses nothing.
+    pub async fn write_with<T>(
+        &self,
+        mut write: impl FnMut(BorrowedFd<'_>) -> io::Result<T>,
+    ) -> io::Result<T> {
+        self.0.async_io(Interest::WRITABLE, || write(self.0.as_fd())).await
     }
 }
 
@@ -178,8 +192,8 @@ impl Stream for RealStream {
         self.0.local_addr().map(canonical)
     }
 
-    fn raw_fd(&self) -> Option<RawFd> {
-        Some(self.0.as_raw_fd())
+    fn socket(&self) -> Option<PlainSocket<'_>> {
+        Some(PlainSocket(&self.0))
     }
 }
 

@@ -215,6 +215,17 @@ pub const RECORDS_HOLD_LIMIT: std::time::Duration = std::time::Duration::from_mi
 /// hundreds of slow clients have room beside each other.
 pub const RECORDS_PIECE_BYTES: usize = 256 * 1024;
 
+/// From this size on, the records of a partition go from the page cache to a plain socket. Copying
+/// fewer costs less than the further system calls.
+pub const MIN_SENT_FROM_FILE_BYTES: usize = 128 * 1024;
+
+/// How long after their check records may go from the page cache to a socket. Later they are checked again.
+pub const CHECK_LIFETIME: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// For each checked byte that the page cache loses before it is sent, so many are sent from memory. So even with a
+/// page cache that is far too small, only about a fifth of the records is read twice.
+pub const COPIED_FOR_AN_EVICTED_BYTE: usize = 4;
+
 /// Bytes of empty batches that one Fetch request reads to find the next records: a million batches.
 pub const MAX_SKIPPED_BYTES: usize = 64 * 1024 * 1024;
 

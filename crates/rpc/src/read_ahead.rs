@@ -12,7 +12,7 @@ const READ_AHEAD_BYTES: usize = 16 * 1024;
 /// Buffers a plain socket. TLS has a buffer of its own, and a simulated stream makes no system calls.
 pub(crate) fn read_ahead(stream: BoxStream) -> BufReader<BoxStream> {
     // Every read bypasses a buffer of one byte, which is the smallest.
-    let bytes = if stream.raw_fd().is_some() { READ_AHEAD_BYTES } else { 1 };
+    let bytes = if stream.socket().is_some() { READ_AHEAD_BYTES } else { 1 };
     BufReader::with_capacity(bytes, stream)
 }
 

@@ -249,7 +249,11 @@ impl Acceptor {
         if closing.run_until_cancelled(self.until_serving()).await.is_none() {
             return CloseReason::Stopping;
         }
-        let session = Arc::new(Session { connection: handle.clone(), ..self.session(&client) });
+        let session = Arc::new(Session {
+            connection: handle.clone(),
+            has_plain_socket: client.stream.socket().is_some(),
+            ..self.session(&client)
+        });
         if let Some(software) = client.login.as_ref().and_then(|login| login.software.as_ref()) {
             session.set_software(&software.name, &software.version);
         }

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_host::Disk;
+use millrace_host::disk::RealDisk;
 use millrace_model::Timestamp;
 use millrace_model::limits::MAX_RECORDS_BYTES_IN_FLIGHT;
 use millrace_protocol::batch::BatchBuilder;
@@ -21,7 +23,7 @@ use crate::support::wire::Wire;
 use crate::topics::create;
 
 /// The last version that names topics.
-const VERSION: i16 = 12;
+pub const VERSION: i16 = 12;
 
 /// Appends one record of so many bytes, and returns the size of its batch.
 async fn produce(wire: &mut Wire, bytes: usize) -> usize {
@@ -71,7 +73,7 @@ pub fn fetch(min_bytes: usize) -> FetchRequest<'static> {
     }
 }
 
-async fn receive_records(wire: &mut Wire, sent: i32) -> Bytes {
+pub async fn receive_records(wire: &mut Wire, sent: i32) -> Bytes {
     let response: FetchResponse = wire.receive(VERSION, sent).await;
     let partition = &response.responses[0].partitions[0];
     assert_eq!(partition.error_code, 0, "{partition:?}");
@@ -104,8 +106,16 @@ async fn appends_do_not_make_a_waiting_fetch_read_everything_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_answer_stays_whole_when_its_records_are_deleted() {
-    let properties = "log.segment.delete.delay.ms=0\nlog.segment.bytes=1048576\n";
-    let node = TestNode::start(properties).await;
+    delete_under_a_stopped_reader(RealDisk, 1 << 20).await;
+    delete_under_a_stopped_reader(CountingDisk::default(), 30 << 20).await;
+    let sending = CountingDisk::sending();
+    delete_under_a_stopped_reader(sending.clone(), 30 << 20).await;
+    assert!(sending.sent_bytes() > 0);
+}
+
+async fn delete_under_a_stopped_reader(disk: impl Disk, segment_bytes: usize) {
+    let properties = format!("log.segment.delete.delay.ms=0\nlog.segment.bytes={segment_bytes}\n");
+    let node = TestNode::start_on(disk, &properties).await;
     let mut wire = node.connect().await;
     create(&mut wire, "t", 1).await;
     // These records are more than the sockets' buffers take.
@@ -133,7 +143,12 @@ async fn an_answer_stays_whole_when_its_records_are_deleted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readers_that_stop_hold_bounded_memory_while_others_are_served() {
-    let node = TestNode::start("millrace.tail.bytes=1048576\n").await;
+    serve_beside_stopped_readers(CountingDisk::default()).await;
+    serve_beside_stopped_readers(RealDisk).await;
+}
+
+async fn serve_beside_stopped_readers(disk: impl Disk) {
+    let node = TestNode::start_on(disk, "millrace.tail.bytes=1048576\n").await;
     let mut wire = node.connect().await;
     create(&mut wire, "t", 1).await;
     let mut batch = 0;

@@ -21,6 +21,7 @@ mod logins;
 mod look_up;
 mod metadata;
 mod metrics;
+mod old_records;
 mod producing;
 mod quorum;
 mod quotas;

@@ -41,6 +41,7 @@
 mod agenda;
 mod batch;
 mod batches_mark;
+mod checked_batches;
 mod checkpoint_contents;
 mod checkpoints;
 mod cleaner;
@@ -54,6 +55,7 @@ mod epochs;
 mod erasures;
 mod error;
 mod file_copy;
+mod file_range;
 mod files;
 mod history;
 mod index;
@@ -91,10 +93,12 @@ mod txn_index;
 mod verify;
 mod writer;
 
+pub use checked_batches::{CheckedBatches, Sent};
 pub use cleaner::CleanerMetrics;
 pub use directory::{DirectoryHealth, ScrubStats};
 pub use erasures::{ErasureRule, ErasureStage};
 pub use error::{AppendError, FailedLog, OpenFailure, ReadError, StorageError};
+pub use file_range::FileRange;
 pub use key_format::key_fingerprint;
 pub use keys::detached::{KeyIndexBuilder, batches_by_index};
 pub use keys::search::{KeyRecord, KeySearch, LookUpBudget};
@@ -105,7 +109,7 @@ pub use producers::{
     Joined, Marker, MarkerSource, PreviousBatch, ProducerInfo, RememberedBatch,
     snapshot_without_producers,
 };
-pub use read_plan::{FileRange, ReadPlan};
+pub use read_plan::{Loaded, ReadPlan};
 pub use settings::{
     CleanerOptions, LogDirectory, LogSettings, StartWitness, StoreEvents, StoreOptions,
     TimestampType, TopicCompression,

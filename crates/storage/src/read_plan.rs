@@ -1,67 +1,32 @@
 //! Planned reads. A log plans a read under its lock; the caller loads the bytes without the lock.
 
-use std::io;
-use std::sync::Arc;
-
 use bytes::Bytes;
-use millrace_host::{DiskFile, Tasks};
+use millrace_host::Tasks;
+use tokio::time::Instant;
 
+use crate::checked_batches::{CheckedBatches, PlaceInFile};
 use crate::erasures::{LogErasure, filtered};
 use crate::error::ReadError;
 use crate::log::DiskRead;
 
-/// A range of a segment file. It stays readable after the segment was deleted or compacted, as
-/// long as it is held.
-#[derive(Clone)]
-pub struct FileRange {
-    pub(crate) file: Arc<dyn DiskFile>,
-    pub(crate) position: u64,
-    pub(crate) len: usize,
+/// The verified batches of a read.
+#[derive(Default)]
+pub struct Loaded {
+    /// Runs of whole batches.
+    pub parts: Vec<Bytes>,
+    /// Where a file has the one part, if that was read from there and not changed.
+    pub(crate) place: Option<PlaceInFile>,
 }
 
-impl FileRange {
-    /// Bytes of the range.
-    pub fn len(&self) -> usize {
-        self.len
+impl Loaded {
+    pub(crate) fn in_memory(parts: Vec<Bytes>) -> Loaded {
+        Loaded { parts, place: None }
     }
 
-    /// A number that ranges share if they hold the same open file. It is unique while one of them lives.
-    pub fn file_id(&self) -> usize {
-        Arc::as_ptr(&self.file).addr()
-    }
-
-    /// Whether nothing is left of the range.
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
-    /// Takes off the first `len` bytes, or all if there are fewer.
-    pub fn split_to(&mut self, len: usize) -> FileRange {
-        let len = len.min(self.len);
-        let first = FileRange { len, ..self.clone() };
-        self.position += len as u64;
-        self.len -= len;
-        first
-    }
-
-    /// Reads the range: at once if it is in the page cache, else on a blocking thread.
-    ///
-    /// # Errors
-    /// If the disk fails, or the file has become shorter.
-    pub async fn read(&self, tasks: &Tasks) -> io::Result<Bytes> {
-        let mut buffer = vec![0; self.len];
-        let cached = self.file.read_at_nowait(&mut buffer, self.position);
-        if cached.is_ok_and(|read| read == self.len) {
-            return Ok(buffer.into());
-        }
-        let FileRange { file, position, len } = self.clone();
-        let reading = tasks.blocking(move || {
-            if file.read_at(&mut buffer, position)? < len {
-                return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
-            }
-            Ok(buffer)
-        });
-        reading.await.map(Bytes::from)
+    /// The same batches in their file, for a reader that gives their memory back. `None` if they
+    /// cannot be sent from there.
+    pub fn in_file(self, now: Instant) -> Option<CheckedBatches> {
+        CheckedBatches::new(self.place?, self.parts.first()?, now)
     }
 }
 
@@ -125,15 +90,23 @@ impl ReadPlan {
     /// [`ReadError::Damaged`] if the disk returns other bytes than were written. The store reports
     /// new damage through [`crate::StoreEvents::damaged`].
     pub async fn load_verified(self, tasks: &Tasks) -> Result<Vec<Bytes>, ReadError> {
-        let Some(read) = self.disk_read else { return Ok(self.parts) };
+        Ok(self.load_with_place(tasks).await?.parts)
+    }
+
+    /// Like [`ReadPlan::load_verified`], and keeps the place of the batches in their file.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn load_with_place(self, tasks: &Tasks) -> Result<Loaded, ReadError> {
+        let Some(read) = self.disk_read else { return Ok(Loaded::in_memory(self.parts)) };
         let erasing = read.log.pending_erasures();
         if !erasing.is_empty() {
-            return without_erased(tasks, erasing, move || read.load_verified()).await;
+            let load = move || Ok(read.load_verified()?.parts.pop());
+            return without_erased(tasks, erasing, load).await.map(Loaded::in_memory);
         }
         match read.load_verified_from_page_cache() {
-            Some(bytes) if bytes.is_empty() => Ok(Vec::new()),
-            Some(bytes) => Ok(vec![bytes]),
-            None => tasks.blocking(move || read.load_verified()).await.map(Vec::from_iter),
+            Some(loaded) => Ok(loaded),
+            None => tasks.blocking(move || read.load_verified()).await,
         }
     }
 
@@ -141,7 +114,7 @@ impl ReadPlan {
     pub(crate) fn load_verified_here(self) -> Result<Vec<Bytes>, ReadError> {
         let Some(read) = self.disk_read else { return Ok(self.parts) };
         let erasing = read.log.pending_erasures();
-        Ok(Vec::from_iter(read.load_verified()?.map(|read| filtered(&erasing, read))))
+        Ok(read.load_verified()?.parts.into_iter().map(|read| filtered(&erasing, read)).collect())
     }
 
     /// Returns the batches: at once from memory or the page cache, else from a blocking thread.

@@ -173,10 +173,11 @@ impl Machine {
         let mut from = start;
         while from < self.last_stable() {
             let plan = self.log.read(from, 1 << 20, self.last_stable(), true).unwrap();
-            let (parts, aborted) = match self.log.load_with_aborted(plan).await {
-                Err(ReadError::Changed) => continue,
-                loaded => loaded.unwrap(),
-            };
+            let (millrace_storage::Loaded { parts, .. }, aborted) =
+                match self.log.load_with_aborted(plan).await {
+                    Err(ReadError::Changed) => continue,
+                    loaded => loaded.unwrap(),
+                };
             for batch in parts.iter().flat_map(|part| batches(part)).map(Result::unwrap) {
                 let header = batch.header().unwrap();
                 from = header.next_offset();

@@ -138,10 +138,11 @@ impl Machine {
         let mut markers = Vec::new();
         while from < self.last_stable() {
             let plan = self.log.read(from, 300, self.last_stable(), true)?;
-            let (parts, mut aborted) = match self.log.load_with_aborted(plan).await {
-                Err(ReadError::Changed) => continue,
-                loaded => loaded?,
-            };
+            let (millrace_storage::Loaded { parts, .. }, mut aborted) =
+                match self.log.load_with_aborted(plan).await {
+                    Err(ReadError::Changed) => continue,
+                    loaded => loaded?,
+                };
             let mut skipped = BTreeSet::new();
             for batch in parts.iter().flat_map(|part| batches(part)) {
                 let header = batch.unwrap().header().unwrap();

@@ -5,7 +5,6 @@
 //! job for a pause; a real process lets the thread sleep.
 
 use std::io;
-use std::os::fd::RawFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -166,10 +165,6 @@ impl DiskFile for Paced<dyn DiskFile> {
 
     fn modified(&self) -> io::Result<Timestamp> {
         self.call(DiskCall::Look, DiskFile::modified)
-    }
-
-    fn raw_fd(&self) -> Option<RawFd> {
-        self.inner.raw_fd()
     }
 }
 

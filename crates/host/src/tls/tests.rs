@@ -313,7 +313,7 @@ async fn much_data_arrives_whole_in_large_reads_and_a_bare_close_ends_it() {
     let (accepted, dialled) = sockets().await;
     let ((mut server, _), mut client) =
         tokio::try_join!(tls.accept(accepted), tls.connect(dialled, "127.0.0.1")).unwrap();
-    assert!(server.raw_fd().is_none() && server.is_write_vectored());
+    assert!(server.socket().is_none() && server.is_write_vectored());
     let sent = (0..=250).collect::<Vec<u8>>().repeat(50_000);
     let send = async {
         server.write_all_buf(&mut bytes::Buf::chain(&sent[..7], &sent[7..])).await.unwrap();

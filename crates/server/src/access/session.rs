@@ -42,6 +42,8 @@ pub struct Session {
     pub protocol: SecurityProtocol,
     /// Whether another node received the request and forwarded it here, to the active controller.
     pub forwarded: bool,
+    /// Whether the connection can take records straight from a file.
+    pub has_plain_socket: bool,
     /// The handle by which a request mutes or closes the connection.
     pub connection: ConnectionHandle,
     /// The verdicts that the authorizer keeps for the connection.
@@ -76,6 +78,7 @@ impl Session {
             listener_kind,
             protocol,
             forwarded: false,
+            has_plain_socket: false,
             connection: ConnectionHandle::default(),
             permits: Permits::default(),
             software: OnceLock::new(),

@@ -1,9 +1,10 @@
 //! The machine's own disk, which counts what is read of segments, and can hold up syncs.
 
-use std::io;
+use std::io::{self, Write};
+use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use millrace_host::disk::{DirectoryEntry, OpenMode, RealDisk, Space};
@@ -13,10 +14,28 @@ use tokio::sync::{RwLock, RwLockWriteGuard};
 #[derive(Clone, Default)]
 pub struct CountingDisk {
     read_bytes: Arc<AtomicUsize>,
+    sent_bytes: Arc<AtomicUsize>,
+    /// Whether files can be sent to sockets. That is imitated, since not every file system allows it.
+    sends: Arc<AtomicBool>,
     syncs: Arc<RwLock<()>>,
 }
 
 impl CountingDisk {
+    /// A disk whose files can be sent to sockets, until [`CountingDisk::evict`].
+    pub fn sending() -> CountingDisk {
+        CountingDisk { sends: Arc::new(true.into()), ..CountingDisk::default() }
+    }
+
+    /// From now on the page cache seems to lack all that is to be sent.
+    pub fn evict(&self) {
+        self.sends.store(false, Ordering::Relaxed);
+    }
+
+    /// Bytes that went from files to sockets so far.
+    pub fn sent_bytes(&self) -> usize {
+        self.sent_bytes.load(Ordering::Relaxed)
+    }
+
     /// Bytes read of all segments so far.
     pub fn read_bytes(&self) -> usize {
         self.read_bytes.load(Ordering::Relaxed)
@@ -89,6 +108,25 @@ impl DiskFile for CountingFile {
 
     fn read_at_nowait(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         self.count(self.0.read_at_nowait(buf, offset))
+    }
+
+    fn can_send_from(&self, _offset: u64) -> bool {
+        self.1.sends.load(Ordering::Relaxed)
+    }
+
+    fn send_cached(
+        &self,
+        socket: BorrowedFd<'_>,
+        offset: u64,
+        len: usize,
+    ) -> io::Result<Option<usize>> {
+        if !self.can_send_from(offset) {
+            return Ok(None);
+        }
+        let mut socket = std::fs::File::from(socket.try_clone_to_owned()?);
+        let sent = socket.write(&self.0.read_new(len, offset)?)?;
+        self.1.sent_bytes.fetch_add(sent, Ordering::Relaxed);
+        Ok(Some(sent))
     }
 
     fn write_at(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {

@@ -12,13 +12,13 @@ use super::{Log, LogMode, LogState};
 use crate::batch;
 use crate::error::{ReadError, StorageError};
 use crate::producers::{DamagedSegment, TxnIndexBuilder};
-use crate::read_plan::ReadPlan;
+use crate::read_plan::{Loaded, ReadPlan};
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
 use crate::txn_index::{AbortedTransaction, IndexOwner, MAX_ABORTED, TxnIndex};
 
 impl Log {
-    /// Like [`ReadPlan::load_verified`], for a plan of this log that ends at the last stable offset
+    /// Like [`ReadPlan::load_with_place`], for a plan of this log that ends at the last stable offset
     /// or before. Also returns the aborted transactions that overlap the batches (KIP-98).
     ///
     /// # Errors
@@ -26,15 +26,17 @@ impl Log {
     pub async fn load_with_aborted(
         &self,
         plan: ReadPlan,
-    ) -> Result<(Vec<Bytes>, Vec<AbortedTransaction>), ReadError> {
+    ) -> Result<(Loaded, Vec<AbortedTransaction>), ReadError> {
         let generation = plan.generation;
-        let parts = plan.load_verified(&self.context.host.tasks).await?;
-        let Some((from, to)) = transactional_range(&parts) else { return Ok((parts, Vec::new())) };
+        let loaded = plan.load_with_place(&self.context.host.tasks).await?;
+        let Some((from, to)) = transactional_range(&loaded.parts) else {
+            return Ok((loaded, Vec::new()));
+        };
         let mut found = self.find_aborted(generation, from, to).await?;
         if Planted::AbortedNotNamed.is_here() {
             found.retain(|aborted| aborted.last < to);
         }
-        Ok((parts, found))
+        Ok((loaded, found))
     }
 
     /// The aborted transactions that overlap the offsets from `from` to before `to`.

@@ -10,10 +10,12 @@ use millrace_model::{Offset, Planted};
 use super::segment_search::{Joint, Searched, SegmentSearch};
 use super::{Log, LogMode, ReadHint};
 use crate::batch::{self, HEADER_BYTES};
+use crate::checked_batches::PlaceInFile;
 use crate::error::{ReadError, StorageError};
+use crate::file_range::FileRange;
 use crate::log::offset_check::OffsetCheck;
 use crate::names::FileKind;
-use crate::read_plan::FileRange;
+use crate::read_plan::Loaded;
 use crate::scan::{Scanned, Scanner};
 use crate::segment_mark::FOREIGN;
 use crate::tail;
@@ -33,6 +35,8 @@ pub(crate) struct DiskRead {
 struct Unverified {
     /// Empty if the first batch is too large.
     batches: Bytes,
+    /// Where they were read; `None` if there are none.
+    range: Option<FileRange>,
     /// How the batches before them follow each other, up to their first.
     joint: Joint,
     /// Where they end, and the next read begins; `None` if that is not known.
@@ -54,14 +58,14 @@ impl DiskRead {
 
     /// Like [`DiskRead::load_from_page_cache`], if the batches are intact. Batches beside a gap need the
     /// index too, which may wait for the disk.
-    pub(crate) fn load_verified_from_page_cache(&self) -> Option<Bytes> {
+    pub(crate) fn load_verified_from_page_cache(&self) -> Option<Loaded> {
         let segment = &self.search.segment;
         if segment.is_changed(segment.files.cached(FileKind::Log).as_deref()) {
             return None;
         }
         let read = self.read_page_cache()?;
         if read.batches.is_empty() {
-            return Some(read.batches);
+            return Some(Loaded::default());
         }
         let mut needs_index = self.touches_gap(&read);
         // An old position looks like a gap, so that check would hide the planted bug.
@@ -69,7 +73,7 @@ impl DiskRead {
             needs_index = false;
         }
         let is_sound = !needs_index && self.is_own_by_page_cache() && self.is_intact(&read);
-        is_sound.then(|| self.accept(read))
+        is_sound.then(|| self.accept_with_place(read))
     }
 
     /// Whether the file still holds this segment, and no other one was put in its place.
@@ -100,12 +104,13 @@ impl DiskRead {
 
     /// Like [`DiskRead::load`], but verifies the batches. Damage is recorded in the log and not
     /// returned.
-    pub(crate) fn load_verified(mut self) -> Result<Option<Bytes>, ReadError> {
-        let read = self.read_verified();
-        Ok(read.map_err(|error| self.explain(error))?.filter(|bytes| !bytes.is_empty()))
+    pub(crate) fn load_verified(mut self) -> Result<Loaded, ReadError> {
+        let mut loaded = self.read_verified().map_err(|error| self.explain(error))?;
+        loaded.parts.retain(|bytes| !bytes.is_empty());
+        Ok(loaded)
     }
 
-    fn read_verified(&mut self) -> Result<Option<Bytes>, ReadError> {
+    fn read_verified(&mut self) -> Result<Loaded, ReadError> {
         if self.log.verify_if_changed(&self.search.segment)? {
             if let Some((from, to)) = self.known_damage(self.from().next()) {
                 return Err(ReadError::Damaged { from, to });
@@ -116,7 +121,7 @@ impl DiskRead {
             && self.is_own()
             && !(self.touches_gap(&read) && self.has_shifted_batch(&read))
         {
-            return Ok(Some(self.accept(read)));
+            return Ok(self.accept_with_place(read));
         }
         // Finding no batch is suspect too: there must be one, unless it has a wrong offset.
         self.fail_if_damaged()?;
@@ -125,7 +130,7 @@ impl DiskRead {
         let Some(read) = self.read()? else {
             // The verifier has read the file under its name. The open one may be another, and hide the batch.
             self.search.segment.files.open_anew();
-            return Ok(None);
+            return Ok(Loaded::default());
         };
         if !self.is_own() {
             self.fail_if_damaged()?;
@@ -133,7 +138,7 @@ impl DiskRead {
             let path = self.search.segment.files.path(FileKind::Log);
             return Err(StorageError::corrupt(&path, FOREIGN).into());
         }
-        self.intact_part(&read.batches).map(Some)
+        Ok(Loaded::in_memory(vec![self.intact_part(&read.batches)?]))
     }
 
     /// Notes where the batches end, for the read that follows.
@@ -142,6 +147,12 @@ impl DiskRead {
             self.log.state().remember(end);
         }
         read.batches
+    }
+
+    fn accept_with_place(&self, mut read: Unverified) -> Loaded {
+        let segment = Arc::downgrade(&self.search.segment.files);
+        let place = read.range.take().map(|range| PlaceInFile { range, segment });
+        Loaded { parts: vec![self.accept(read)], place }
     }
 
     /// Whether the batches are intact, and their offsets fit between those of their neighbours.
@@ -301,7 +312,7 @@ impl DiskRead {
         segment.files.check().ok()?;
         let joint = Joint::of(self.from(), &batch::parse(&buffer).ok()?);
         // After an overlap the hint may be wrong, so the search begins anew.
-        (joint != Joint::Overlap).then(|| self.cut_to_batches(buffer, position, joint))?
+        (joint != Joint::Overlap).then(|| self.cut_to_batches(file, buffer, position, joint))?
     }
 
     /// Reads batches; `None` if there is none.
@@ -336,8 +347,9 @@ impl DiskRead {
         }
         let length = self.read_length(position, &header);
         let files = &self.search.segment.files;
-        let buffer = files.read(FileKind::Log, |file| file.read_new(length, position))?;
-        Ok(self.cut_to_batches(buffer, position, joint))
+        let file = files.open(FileKind::Log)?;
+        let buffer = files.checked(FileKind::Log, file.read_new(length, position))?;
+        Ok(self.cut_to_batches(file, buffer, position, joint))
     }
 
     /// Whether the read must leave out its first batch.
@@ -350,7 +362,7 @@ impl DiskRead {
         let offset = first.base_offset;
         let hint = ReadHint { offset, segment: self.search.segment.files.number, position };
         let end = (joint == Joint::Tight && offset == self.from()).then_some(hint);
-        Unverified { batches: Bytes::new(), joint, end, next_base: Some(offset) }
+        Unverified { batches: Bytes::new(), range: None, joint, end, next_base: Some(offset) }
     }
 
     /// How much to read at `position`, where `first` begins, for the batches and the header behind them.
@@ -383,14 +395,22 @@ impl DiskRead {
         }
     }
 
-    /// The whole batches within the bounds, of bytes that were read at `position`; `None` if there are
-    /// none.
-    fn cut_to_batches(&self, buffer: Vec<u8>, position: u64, joint: Joint) -> Option<Unverified> {
+    /// The whole batches within the bounds, of bytes that were read at `position` of `file`; `None` if
+    /// there are none.
+    fn cut_to_batches(
+        &self,
+        file: Arc<dyn DiskFile>,
+        buffer: Vec<u8>,
+        position: u64,
+        joint: Joint,
+    ) -> Option<Unverified> {
         let cut = tail::cut(&buffer, self.from(), self.upper, self.max_bytes, self.at_least_one);
         if cut.range.is_empty() {
             return None;
         }
         let segment = &self.search.segment;
+        let start = position + cut.range.start as u64;
+        let range = Some(FileRange { file, position: start, len: cut.range.len() });
         let position = position + cut.range.end as u64;
         let next_base = if position == segment.size {
             Some(segment.end)
@@ -398,7 +418,13 @@ impl DiskRead {
             batch::parse(&buffer[cut.range.end..]).ok().map(|next| next.base_offset)
         };
         let end = Some(ReadHint { offset: cut.end, segment: segment.files.number, position });
-        Some(Unverified { batches: Bytes::from(buffer).slice(cut.range), joint, end, next_base })
+        Some(Unverified {
+            batches: Bytes::from(buffer).slice(cut.range),
+            range,
+            joint,
+            end,
+            next_base,
+        })
     }
 }
 

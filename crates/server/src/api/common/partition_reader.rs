@@ -5,6 +5,7 @@
 
 mod cold;
 mod empty_batches;
+mod in_file;
 
 use bytes::Bytes;
 use millrace_host::{Reservation, log_limited};
@@ -14,7 +15,7 @@ use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionId};
 use millrace_partition::{Reader, RecordsPlan, WakeBudget};
 use millrace_protocol::batch::{BatchHeader, batches, stand_in};
 use millrace_replication::{FetchIsolation, ReadRequest, Replica};
-use millrace_storage::{AbortedTransaction, ReadError, ReadPlan};
+use millrace_storage::{AbortedTransaction, Loaded, ReadError, ReadPlan};
 
 use super::errors::{code_of_read, code_of_records};
 use crate::node::Node;
@@ -38,6 +39,8 @@ pub struct PartitionReader<'a> {
     /// Whether the client inspects this very replica. It then gets empty batches too, and is served
     /// by a replica that has stopped following.
     pub as_stored: bool,
+    /// Whether a read may leave its batches in their file. It has no [`Selection::parts`] then.
+    pub may_leave_in_file: bool,
     /// Names another broker at which the consumer should read a partition from an offset.
     pub preferred_replica: &'a (dyn Fn(&Replica, Offset) -> Option<BrokerId> + Sync),
 }
@@ -100,6 +103,9 @@ impl PartitionRead {
 
     /// The offset after the last batch.
     pub fn next_offset(&self) -> Option<Offset> {
+        if let Origin::File { next_offset, .. } = self.origin {
+            return Some(next_offset);
+        }
         let last = batches(self.batches.parts.last()?).filter_map(Result::ok).last()?;
         last.header().ok().map(|header| header.next_offset())
     }
@@ -278,7 +284,7 @@ impl PartitionReader<'_> {
         }
         found.reservation.grow_to(plan.len().max(*large_batch_bytes));
         let plan = plan.within(found.reservation.amount().max(RECORDS_PIECE_BYTES));
-        let (parts, aborted) = match self.load(replica, plan).await {
+        let (loaded, aborted) = match self.load(replica, plan).await {
             Ok(loaded) => loaded,
             Err(ReadError::NoRoom { bytes }) => {
                 *large_batch_bytes = bytes;
@@ -294,15 +300,27 @@ impl PartitionReader<'_> {
         if let Ok(status) = &mut found.outcome {
             status.aborted = aborted;
         }
-        let loaded = parts.iter().map(Bytes::len).sum();
         let end = if self.read_committed { read.last_stable } else { read.high_watermark };
-        let batches = if self.as_stored {
+        self.hold_loaded(&mut found, loaded, Bounds { end, max_bytes, at_least_one });
+        Ok(found)
+    }
+
+    /// Gives `read` those of the `loaded` batches that the consumer gets.
+    fn hold_loaded(&self, read: &mut PartitionRead, loaded: Loaded, bounds: Bounds) {
+        let parts = loaded.parts.clone();
+        let loaded_bytes = parts.iter().map(Bytes::len).sum();
+        read.hold(self.select(parts, bounds), loaded_bytes);
+        if read.bytes == loaded_bytes {
+            self.leave_in_file(read, loaded);
+        }
+    }
+
+    fn select(&self, parts: Vec<Bytes>, bounds: Bounds) -> Selection {
+        if self.as_stored {
             Selection::of_all(parts)
         } else {
-            Selection::for_consumer(parts, Bounds { end, max_bytes, at_least_one })
-        };
-        found.hold(batches, loaded);
-        Ok(found)
+            Selection::for_consumer(parts, bounds)
+        }
     }
 
     /// Loads and verifies the batches, with their aborted transactions if the consumer needs them.
@@ -311,11 +329,11 @@ impl PartitionReader<'_> {
         &self,
         replica: &Replica,
         plan: ReadPlan,
-    ) -> Result<(Vec<Bytes>, Vec<AbortedTransaction>), ReadError> {
+    ) -> Result<(Loaded, Vec<AbortedTransaction>), ReadError> {
         if self.read_committed {
             replica.log().load_with_aborted(plan).await
         } else {
-            Ok((plan.load_verified(&self.node.host.tasks).await?, Vec::new()))
+            Ok((plan.load_with_place(&self.node.host.tasks).await?, Vec::new()))
         }
     }
 

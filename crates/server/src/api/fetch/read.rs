@@ -103,6 +103,7 @@ pub async fn read_when_ready(
         read_committed: params.read_committed,
         allow_follower: params.rack.is_some() || params.is_debugging(),
         as_stored: params.is_debugging(),
+        may_leave_in_file: context.caller.has_plain_socket,
         preferred_replica: &preferred_replica,
     };
     let mut seen_before = 0;

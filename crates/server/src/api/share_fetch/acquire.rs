@@ -266,6 +266,7 @@ impl<'a> Acquisition<'a> {
             read_committed: self.settings.read_committed,
             allow_follower: false,
             as_stored: false,
+            may_leave_in_file: false,
             preferred_replica: &|_, _| None,
         };
         let request = PartitionRequest {

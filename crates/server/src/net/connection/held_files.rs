@@ -1,9 +1,12 @@
-//! Counts the files that the answers of stalled consumers keep open. Many answers may share one file.
+//! Counts the files that the answers to consumers keep open. Many answers may share one file.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use millrace_host::{Budget, Mutex, Reservation};
+use millrace_model::limits::COPIED_FOR_AN_EVICTED_BYTE;
 use millrace_storage::FileRange;
 
 /// The files that answers hold, on one node.
@@ -11,6 +14,8 @@ pub struct HeldFiles {
     budget: Arc<Budget>,
     /// By [`FileRange::file_id`].
     files: Mutex<BTreeMap<usize, Weak<HeldFile>>>,
+    /// Bytes of records that stay in memory before further ones are left in their files.
+    copied_first: AtomicUsize,
 }
 
 /// A counted file. It counts until the last answer drops this.
@@ -24,12 +29,29 @@ pub struct HeldFile {
 impl HeldFiles {
     /// Room for `limit` files.
     pub fn new(limit: usize) -> Arc<HeldFiles> {
-        Arc::new(HeldFiles { budget: Budget::new(limit), files: Mutex::default() })
+        Arc::new(HeldFiles {
+            budget: Budget::new(limit),
+            files: Mutex::default(),
+            copied_first: AtomicUsize::new(0),
+        })
     }
 
     /// How many files are held.
     pub fn budget(&self) -> &Budget {
         &self.budget
+    }
+
+    /// Whether an answer may leave these `bytes` of records in their file. Half of the room is kept for
+    /// answers whose clients stall.
+    pub fn admits(&self, bytes: usize) -> bool {
+        let count_down = |left: usize| (left > 0).then(|| left.saturating_sub(bytes));
+        let is_copied = self.copied_first.fetch_update(Relaxed, Relaxed, count_down).is_ok();
+        !is_copied && self.budget.used() < self.budget.free()
+    }
+
+    /// The page cache has lost records, so that these `bytes` must be read again.
+    pub fn note_eviction(&self, bytes: usize) {
+        self.copied_first.fetch_add(bytes * COPIED_FOR_AN_EVICTED_BYTE, Relaxed);
     }
 
     /// Counts the file of `range`; `None` if there is no room for a further file.
@@ -53,5 +75,18 @@ impl Drop for HeldFile {
         if files.get(&id).is_some_and(|held| held.strong_count() == 0) {
             files.remove(&id);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn after_an_eviction_a_multiple_of_its_bytes_stays_in_memory() {
+        let files = HeldFiles::new(10);
+        files.note_eviction(100);
+        let copied = (0..100).take_while(|_| !files.admits(100)).count();
+        assert_eq!(copied, COPIED_FOR_AN_EVICTED_BYTE);
     }
 }

@@ -119,7 +119,7 @@ async fn write_segments(
         match segments.front_mut() {
             // TLS may still hold the last bytes.
             None => return timeout(max_idle, stream.flush()).await?,
-            Some(ResponseSegment::Records(records)) if records.slices().next().is_none() => {
+            Some(ResponseSegment::Records(records)) if records.must_load() => {
                 records.load(limits).await?;
                 interval = hold_limit;
                 next_check.set(sleep(interval));
@@ -134,10 +134,8 @@ async fn write_segments(
         }
         tokio::select! {
             biased;
-            written = write_some(stream, &segments, left_in_turn) => {
-                let written = written?;
-                advance(&mut segments, written);
-                left_in_turn -= written;
+            sent = send_some(stream, &mut segments, left_in_turn, limits) => {
+                left_in_turn -= sent?;
                 has_progress = true;
                 if interval > hold_limit {
                     next_check.set(sleep(interval));
@@ -158,6 +156,24 @@ async fn write_segments(
             }
         }
     }
+}
+
+/// Sends at most `max_bytes`, and drops them from `segments`. Cancelling loses nothing.
+async fn send_some(
+    stream: &mut BoxStream,
+    segments: &mut VecDeque<ResponseSegment>,
+    max_bytes: usize,
+    limits: &ConnectionLimits,
+) -> io::Result<usize> {
+    if let Some(ResponseSegment::Records(records)) = segments.front_mut()
+        && records.is_sent_from_file()
+    {
+        let socket = stream.socket().ok_or(io::ErrorKind::Unsupported)?;
+        return records.send_from_file(socket, max_bytes, limits).await;
+    }
+    let written = write_some(stream, segments, max_bytes).await?;
+    advance(segments, written);
+    Ok(written)
 }
 
 /// Writes what the socket takes at once: at most `max_bytes`, and up to the first records that are not in memory.

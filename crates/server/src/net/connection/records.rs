@@ -4,6 +4,9 @@
 //! their place in the segment files is kept. Once the socket takes bytes again, they are read from
 //! there in small pieces. The files stay open, so that the answer remains whole when its segments are
 //! deleted or compacted meanwhile. Records of a tier have no file, and stay in memory.
+//!
+//! Long runs of old records for a plain socket take no memory from the start. They go from the page
+//! cache to the socket, as long as [`CheckedBatches`] allows that.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,9 +15,10 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use millrace_host::Reservation;
+use millrace_host::network::PlainSocket;
 use millrace_model::Offset;
 use millrace_model::limits::{MEMORY_WAIT, MIN_SEGMENT_BYTES, RECORDS_PIECE_BYTES};
-use millrace_storage::{FileRange, Log};
+use millrace_storage::{CheckedBatches, FileRange, Log, Sent};
 use tokio::time::timeout;
 
 use super::ConnectionLimits;
@@ -31,6 +35,8 @@ pub struct ResponseRecords {
     /// The pieces that follow the bytes in memory.
     stored: VecDeque<StoredPiece>,
     stored_bytes: usize,
+    /// The batches that follow those pieces, and were left in their file.
+    in_file: Option<Box<CheckedBatches>>,
     /// Counts the files of the pieces.
     files: Vec<Arc<HeldFile>>,
 }
@@ -73,6 +79,7 @@ impl ResponseRecords {
             reservation,
             stored: VecDeque::new(),
             stored_bytes: 0,
+            in_file: None,
             files: Vec::new(),
         }
     }
@@ -91,7 +98,26 @@ impl ResponseRecords {
             reservation,
             stored: VecDeque::new(),
             stored_bytes: 0,
+            in_file: None,
             files: Vec::new(),
+        }
+    }
+
+    /// Whole batches that stay in their `file`. The `reservation` is empty.
+    pub fn in_file(
+        batches: Box<CheckedBatches>,
+        file: Arc<HeldFile>,
+        reservation: Reservation,
+    ) -> ResponseRecords {
+        ResponseRecords {
+            held: VecDeque::new(),
+            held_bytes: 0,
+            source: Source::File(batches.range().clone()),
+            reservation,
+            stored: VecDeque::new(),
+            stored_bytes: 0,
+            in_file: Some(batches),
+            files: vec![file],
         }
     }
 
@@ -102,7 +128,7 @@ impl ResponseRecords {
 
     /// Bytes that have not been sent.
     pub fn len(&self) -> usize {
-        self.held_bytes + self.stored_bytes
+        self.held_bytes + self.stored_bytes + self.in_file.as_ref().map_or(0, |rest| rest.len())
     }
 
     /// Whether everything has been sent.
@@ -117,7 +143,40 @@ impl ResponseRecords {
 
     /// Whether all unsent bytes are in memory.
     pub fn is_complete(&self) -> bool {
-        self.stored.is_empty()
+        self.held_bytes == self.len()
+    }
+
+    /// Whether the next bytes need [`ResponseRecords::load`].
+    pub fn must_load(&self) -> bool {
+        self.held_bytes == 0 && !self.is_sent_from_file()
+    }
+
+    /// Whether the next bytes go by [`ResponseRecords::send_from_file`].
+    pub fn is_sent_from_file(&self) -> bool {
+        self.in_file.as_ref().is_some_and(|batches| batches.is_trusted())
+    }
+
+    /// Waits until `socket` takes up to `max_bytes` from the page cache, and drops those. Returns 0 if the
+    /// rest must be loaded instead. Cancelling loses nothing.
+    ///
+    /// # Errors
+    /// Those of the socket.
+    pub async fn send_from_file(
+        &mut self,
+        socket: PlainSocket<'_>,
+        max_bytes: usize,
+        limits: &ConnectionLimits,
+    ) -> io::Result<usize> {
+        let Some(batches) = &mut self.in_file else { return Ok(0) };
+        let sent = socket.write_with(|socket| batches.send(socket, max_bytes, limits.clock.now()));
+        Ok(match sent.await? {
+            Sent::Bytes(bytes) => bytes,
+            Sent::Outdated => 0,
+            Sent::Evicted => {
+                limits.answer_files.note_eviction(batches.len());
+                0
+            }
+        })
     }
 
     /// Whether there is memory to give back.
@@ -203,6 +262,11 @@ impl ResponseRecords {
         self.reservation.shrink_to(0);
         timeout(MEMORY_WAIT, limits.records_memory.wait_for_room()).await?;
         let Some(StoredPiece { range, checksum }) = self.stored.pop_front() else {
+            if let Some(batches) = &mut self.in_file {
+                self.reservation.grow_to(batches.piece_bytes());
+                let (bytes, range) = batches.read_piece(&limits.tasks).await?;
+                self.hold(bytes, range);
+            }
             return Ok(());
         };
         self.reservation.grow_to(range.len());

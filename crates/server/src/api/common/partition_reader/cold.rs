@@ -6,19 +6,30 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::select_all;
 use millrace_host::Reservation;
+use millrace_model::Offset;
 use millrace_model::limits::RECORDS_PIECE_BYTES;
 use millrace_partition::{ColdPlan, ColdRecords, Pending};
 use millrace_replication::ReadRequest;
-use millrace_storage::Log;
+use millrace_storage::{CheckedBatches, Log};
 
-use super::{Bounds, PartitionRead, PartitionReader, Selection};
+use super::{Bounds, PartitionRead, PartitionReader};
 use crate::api::common::errors::code_of_records;
+use crate::net::connection::held_files::HeldFile;
 use crate::net::connection::records::ResponseRecords;
 
 /// Where the batches of a read come from.
 pub enum Origin {
     /// The local log.
     Log,
+    /// The local log, and they were left in their file.
+    File {
+        /// The batches.
+        batches: Box<CheckedBatches>,
+        /// Counts the open file.
+        file: Arc<HeldFile>,
+        /// The offset after the last batch.
+        next_offset: Offset,
+    },
     /// The store. They hold this share of the memory for cold records.
     Store(Reservation),
     /// The store, and they are not there yet.
@@ -41,6 +52,9 @@ impl Origin {
     ) -> ResponseRecords {
         match self {
             Origin::Store(share) => ResponseRecords::cold(parts, reservation, share),
+            Origin::File { batches, file, .. } => {
+                ResponseRecords::in_file(batches, file, reservation)
+            }
             _ => ResponseRecords::new(log.clone(), parts, omitted, reservation),
         }
     }
@@ -107,11 +121,7 @@ impl PartitionReader<'_> {
             return PartitionRead { origin: Origin::Awaited(plan.later()), ..found };
         }
         share.grow_to(loaded);
-        let batches = if self.as_stored {
-            Selection::of_all(parts)
-        } else {
-            Selection::for_consumer(parts, bounds)
-        };
+        let batches = self.select(parts, bounds);
         // As in Kafka, cold records do not wait for `min_bytes`.
         found.must_answer |= batches.has_records;
         found.hold(batches, loaded);
