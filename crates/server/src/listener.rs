@@ -30,6 +30,7 @@ use crate::api::{Caller, ClientService, ListenerKind, Session};
 use crate::listener::login::node_secret::proven_node;
 use crate::listener::login::renewal::ExpiringService;
 use crate::listener::login::{Authenticator, Security};
+use crate::net::connection::busy_queue::BusyQueue;
 use crate::net::connection::{self, CloseReason, ConnectionLimits, Ended, RequestError};
 use crate::node::Node;
 use admission::Admitted;
@@ -100,6 +101,7 @@ impl BoundListener {
                 answer_files: node.budgets.answer_files.clone(),
                 evicted: CancellationToken::new(),
                 reading: Arc::default(),
+                busy_queue: BusyQueue::new(self.tasks.threads()),
                 tasks: self.tasks.clone(),
             },
             places,

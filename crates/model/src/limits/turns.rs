@@ -16,6 +16,17 @@ pub const TURN_BYTES: usize = 2 * 1024 * 1024;
 /// A connection lets other tasks run when it has sent so many bytes of an answer. With TLS that takes about one turn.
 pub const SEND_TURN_BYTES: usize = 512 * 1024;
 
+/// A connection is busy if it has received and sent so many bytes within [`BUSY_WITHIN`]. It then waits for a new turn.
+/// One read takes no more than this, since the thread must also replicate what it has read.
+pub const BUSY_BYTES: usize = 256 * 1024;
+
+/// See [`BUSY_BYTES`]. The time begins anew with each turn.
+pub const BUSY_WITHIN: Duration = Duration::from_millis(200);
+
+/// A busy connection waits at most so long for the other busy ones, so that it gets on while small requests fill the thread.
+/// If their turns take longer than this together, other tasks wait for several of them again.
+pub const LONGEST_TURN_WAIT: Duration = Duration::from_millis(100);
+
 /// Blocking threads that check produced batches at once, for each data thread. By default that is
 /// one for each core. Each may hold a decompressed batch.
 pub const CHECKS_FOR_A_DATA_THREAD: usize = 2;

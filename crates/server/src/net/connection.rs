@@ -7,6 +7,7 @@
 //! Nothing is read while an answer is written, so
 //! that a client that stops reading gets no further answers.
 
+pub mod busy_queue;
 pub mod frames;
 pub mod held_files;
 mod output;
@@ -32,6 +33,7 @@ use millrace_protocol::{DecodeError, EncodeError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use busy_queue::{BusyQueue, Traffic};
 use frames::{Frame, FrameError, FrameReader, Reading};
 use held_files::HeldFiles;
 pub use output::ResponseSegment;
@@ -112,8 +114,22 @@ pub struct ConnectionLimits {
     pub evicted: CancellationToken,
     /// Where the connection shows what it receives.
     pub reading: Arc<Mutex<Reading>>,
+    /// Where the connection waits after it has moved many bytes.
+    pub busy_queue: BusyQueue,
     /// The runtime of the connection and of its disk reads.
     pub tasks: Tasks,
+}
+
+impl ConnectionLimits {
+    /// Ends the turn of a busy connection. While memory is short it does not queue: others wait for what it
+    /// holds, and it could be evicted as stalled.
+    async fn wait_for_turn(&self) {
+        if self.memory.is_short() || self.waiting_memory.is_short() {
+            tokio::task::yield_now().await;
+        } else {
+            self.busy_queue.wait().await;
+        }
+    }
 }
 
 /// Why a connection ended.
@@ -247,6 +263,7 @@ struct Connection<S> {
     muted_until: Option<Instant>,
     /// The time spent on beginning requests since the connection last let other tasks run.
     worked: Duration,
+    traffic: Traffic,
 }
 
 /// Serves `stream` until it ends. `first` holds the bytes that were read already.
@@ -265,6 +282,7 @@ pub async fn serve(
         service,
         reader,
         pending: VecDeque::new(),
+        traffic: Traffic::new(limits.clock.now()),
         limits,
         handle,
         muted_until: None,
@@ -292,6 +310,16 @@ impl<S: RequestService> Connection<S> {
         let mut idle = pin!(tokio::time::sleep(Duration::MAX));
         loop {
             self.begin_requests().await?;
+            self.traffic.add(self.reader.take_received_bytes());
+            if self.traffic.is_busy(&self.limits.clock) {
+                // Reading comes first below, and a busy client always has something to read.
+                if stopping.is_cancelled() {
+                    return self.drain_for_stop().await;
+                }
+                self.limits.wait_for_turn().await;
+                self.traffic = Traffic::new(self.limits.clock.now());
+                self.worked = Duration::ZERO;
+            }
             let is_muted = self.muted_until.is_some();
             let max_idle = self.limits.max_idle.filter(|_| self.pending.is_empty() && !is_muted);
             let idle_at = max_idle.and_then(|limit| self.limits.clock.now().checked_add(limit));
@@ -440,6 +468,7 @@ impl<S: RequestService> Connection<S> {
                 next = next_reply(&mut self.pending).now_or_never().transpose()?;
             }
         }
+        self.traffic.add(segments.iter().map(ResponseSegment::len).sum());
         output::write_counted(&mut self.stream, segments, &self.limits).await?;
         if closing { Err(CloseReason::Unanswerable) } else { Ok(()) }
     }

@@ -16,7 +16,8 @@ use bytes::{BufMut, BytesMut};
 use futures::FutureExt;
 use millrace_host::{BoxStream, Budget, Reservation};
 use millrace_model::limits::{
-    FRAME_RESERVE_BYTES, OWN_BYTES, READ_AHEAD_BYTES, READ_AHEAD_REQUESTS, REFUSED_HEADER_BYTES,
+    BUSY_BYTES, FRAME_RESERVE_BYTES, OWN_BYTES, READ_AHEAD_BYTES, READ_AHEAD_REQUESTS,
+    REFUSED_HEADER_BYTES,
 };
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
@@ -82,6 +83,8 @@ pub struct FrameReader {
     previewed: usize,
     /// The error of a read ahead. The next read reports it, so the frames before it are served.
     failure: Option<FrameError>,
+    /// See [`FrameReader::take_received_bytes`].
+    received_bytes: usize,
 }
 
 struct PartialFrame {
@@ -149,6 +152,7 @@ impl FrameReader {
             ready: VecDeque::new(),
             previewed: 0,
             failure: None,
+            received_bytes: 0,
         }
     }
 
@@ -183,6 +187,11 @@ impl FrameReader {
     /// How many whole frames wait.
     pub fn whole_frames(&self) -> usize {
         self.ready.len()
+    }
+
+    /// How many bytes were read from the stream since the last call.
+    pub fn take_received_bytes(&mut self) -> usize {
+        std::mem::take(&mut self.received_bytes)
     }
 
     /// Whether a frame has begun and is not whole yet.
@@ -225,8 +234,9 @@ impl FrameReader {
             && body.missing() >= SCRATCH_BYTES
         {
             body.reserve(0, &self.memory);
-            let room = body.missing();
+            let room = body.missing().min(BUSY_BYTES);
             let read = stream.read_buf(&mut (&mut body.frame.bytes).limit(room)).await?;
+            self.received_bytes += read;
             self.complete_body();
             return Ok(read > 0);
         }
@@ -237,6 +247,7 @@ impl FrameReader {
                 let mut buffer = ReadBuf::new(&mut scratch[..most]);
                 ready!(Pin::new(&mut *stream).poll_read(cx, &mut buffer))?;
                 let received = buffer.filled();
+                self.received_bytes += received.len();
                 Poll::Ready(self.feed(received).map(|()| !received.is_empty()))
             })
         })

@@ -89,7 +89,7 @@ pub async fn write_counted(
     Ok(write_segments(stream, segments, limits, SEND_TURN_BYTES).await?)
 }
 
-/// Writes all of `segments`, and lets other tasks run after each `turn_bytes`. If the client stalls or
+/// Writes all of `segments`, and waits for a new turn after each `turn_bytes`. If the client stalls or
 /// memory is short, the memory of unsent records is released.
 ///
 /// # Errors
@@ -129,7 +129,7 @@ async fn write_segments(
         }
         // A socket does not fill while its client reads quickly.
         if left_in_turn == 0 {
-            tokio::task::yield_now().await;
+            limits.wait_for_turn().await;
             left_in_turn = turn_bytes;
         }
         tokio::select! {
@@ -264,6 +264,7 @@ mod tests {
     use millrace_host::{Budget, Clock, Network, Reservation, Tasks};
     use tokio::io::AsyncReadExt;
 
+    use super::super::busy_queue::BusyQueue;
     use super::super::held_files::HeldFiles;
     use super::*;
 
@@ -278,6 +279,7 @@ mod tests {
             answer_files: HeldFiles::new(10),
             evicted: tokio_util::sync::CancellationToken::new(),
             reading: std::sync::Arc::default(),
+            busy_queue: BusyQueue::new(1),
             tasks: Tasks::simulated(Duration::ZERO),
         }
     }

@@ -10,11 +10,13 @@ use tokio::sync::oneshot;
 
 use super::*;
 
+mod turns;
+
 /// More than sockets take while the client reads nothing.
 const LONG_ANSWER_BYTES: usize = 64 << 20;
 
 /// A request begins with a letter: `p` overlaps and waits to be released, `f` is a fetch that does so, `b` is a barrier, `n` has no
-/// answer, `c` closes, `l` has a long answer, anything else is malformed. Notes what it was told to
+/// answer, `c` closes, `l` has a long answer, `m` one of 300 kB, anything else is malformed. Notes what it was told to
 /// begin.
 struct Letters {
     begun: Arc<Mutex<Vec<u8>>>,
@@ -44,6 +46,9 @@ impl RequestService for Letters {
             b'l' => Ok(DispatchedRequest::Pipelined(Box::pin(async {
                 Ok(Reply::Segments(vec![Bytes::from(vec![0; LONG_ANSWER_BYTES]).into()]))
             }))),
+            b'm' => Ok(DispatchedRequest::Pipelined(Box::pin(async {
+                Ok(Reply::Segments(vec![Bytes::from(vec![0; 300_000]).into()]))
+            }))),
             b'n' => Ok(DispatchedRequest::Pipelined(Box::pin(async { Ok(Reply::Nothing) }))),
             b'c' => Ok(DispatchedRequest::Pipelined(Box::pin(async { Ok(Reply::Close) }))),
             _ => Err(RequestError::Malformed("no letter".to_owned())),
@@ -52,6 +57,22 @@ impl RequestService for Letters {
 
     fn is_latest_a_fetch(&self) -> bool {
         self.begun.lock().unwrap().last() == Some(&b'f')
+    }
+}
+
+fn limits(max_idle: Duration) -> ConnectionLimits {
+    ConnectionLimits {
+        max_frame_bytes: 100 << 20,
+        max_idle: Some(max_idle),
+        clock: millrace_host::Clock::real(),
+        memory: Budget::new(1 << 30),
+        records_memory: Budget::new(1 << 20),
+        waiting_memory: Budget::new(1 << 20),
+        answer_files: HeldFiles::new(10),
+        evicted: CancellationToken::new(),
+        reading: Arc::default(),
+        busy_queue: BusyQueue::new(1),
+        tasks: Tasks::on(tokio::runtime::Handle::current()),
     }
 }
 
@@ -71,18 +92,7 @@ impl Client {
         let accepted = listener.accept().await.unwrap();
         let begun = Arc::new(Mutex::new(Vec::new()));
         let service = Letters { begun: begun.clone(), gates: gates.into() };
-        let limits = ConnectionLimits {
-            max_frame_bytes: 100 << 20,
-            max_idle: Some(max_idle),
-            clock: millrace_host::Clock::real(),
-            memory: Budget::new(1 << 30),
-            records_memory: Budget::new(1 << 20),
-            waiting_memory: Budget::new(1 << 20),
-            answer_files: HeldFiles::new(10),
-            evicted: CancellationToken::new(),
-            reading: Arc::default(),
-            tasks: Tasks::on(tokio::runtime::Handle::current()),
-        };
+        let limits = limits(max_idle);
         let stopping = CancellationToken::new();
         let handle = ConnectionHandle::new(1);
         let serving = serve(accepted, b"", service, handle.clone(), limits, stopping.clone());
