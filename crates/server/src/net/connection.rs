@@ -33,7 +33,7 @@ use millrace_protocol::{DecodeError, EncodeError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use busy_queue::{BusyQueue, Traffic};
+use busy_queue::{BusyQueue, Direction, Traffic};
 use frames::{Frame, FrameError, FrameReader, Reading};
 use held_files::HeldFiles;
 pub use output::ResponseSegment;
@@ -123,11 +123,11 @@ pub struct ConnectionLimits {
 impl ConnectionLimits {
     /// Ends the turn of a busy connection. While memory is short it does not queue: others wait for what it
     /// holds, and it could be evicted as stalled.
-    async fn wait_for_turn(&self) {
+    async fn wait_for_turn(&self, direction: Direction) {
         if self.memory.is_short() || self.waiting_memory.is_short() {
             tokio::task::yield_now().await;
         } else {
-            self.busy_queue.wait().await;
+            self.busy_queue.wait(direction).await;
         }
     }
 }
@@ -310,13 +310,13 @@ impl<S: RequestService> Connection<S> {
         let mut idle = pin!(tokio::time::sleep(Duration::MAX));
         loop {
             self.begin_requests().await?;
-            self.traffic.add(self.reader.take_received_bytes());
-            if self.traffic.is_busy(&self.limits.clock) {
+            self.traffic.received += self.reader.take_received_bytes();
+            if let Some(direction) = self.traffic.busy_direction(&self.limits.clock) {
                 // Reading comes first below, and a busy client always has something to read.
                 if stopping.is_cancelled() {
                     return self.drain_for_stop().await;
                 }
-                self.limits.wait_for_turn().await;
+                self.limits.wait_for_turn(direction).await;
                 self.traffic = Traffic::new(self.limits.clock.now());
                 self.worked = Duration::ZERO;
             }
@@ -468,7 +468,7 @@ impl<S: RequestService> Connection<S> {
                 next = next_reply(&mut self.pending).now_or_never().transpose()?;
             }
         }
-        self.traffic.add(segments.iter().map(ResponseSegment::len).sum());
+        self.traffic.sent += segments.iter().map(ResponseSegment::len).sum::<usize>();
         output::write_counted(&mut self.stream, segments, &self.limits).await?;
         if closing { Err(CloseReason::Unanswerable) } else { Ok(()) }
     }

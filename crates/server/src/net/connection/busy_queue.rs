@@ -1,8 +1,8 @@
-//! Makes the connections that move many bytes take turns, so that other tasks seldom wait for more than one.
+//! Makes the connections that move many bytes take turns, so that other tasks wait for few of them.
 //!
 //! A task that only yields runs again in the thread's next round. With ten flooding clients, each round would have
 //! ten long turns. A quiet client's batch needs several rounds, and replication would get no more of the thread than one
-//! of the ten. So busy connections wait in a queue, and about one for each thread runs in a round.
+//! of the ten. So busy connections wait in a queue, and about one for each thread and direction runs in a round.
 
 use std::sync::Arc;
 
@@ -11,54 +11,66 @@ use millrace_model::limits::{BUSY_BYTES, BUSY_WITHIN, LONGEST_TURN_WAIT};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+/// Which way most bytes of a busy connection go, as the broker sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Direction {
+    Receiving,
+    Sending,
+}
+
 /// The busy connections of one listener, in the order in which they ended their turns.
+///
+/// Each direction has places of its own. Otherwise many consumers that catch up would leave a producer less than its rate.
+/// A connection holds a place while the other tasks of its thread run.
 #[derive(Clone)]
 pub struct BusyQueue {
-    /// A connection holds a place while the other tasks of its thread run.
-    places: Arc<Semaphore>,
+    receiving: Arc<Semaphore>,
+    sending: Arc<Semaphore>,
 }
 
 impl BusyQueue {
     /// A queue for connections that run on so many threads.
     pub fn new(threads: usize) -> BusyQueue {
-        BusyQueue { places: Arc::new(Semaphore::new(threads)) }
+        let places = || Arc::new(Semaphore::new(threads));
+        BusyQueue { receiving: places(), sending: places() }
     }
 
     /// Waits for the busy connections before this one, at most for [`LONGEST_TURN_WAIT`], and then lets other tasks run.
     ///
     /// Await it in the connection's task itself: a future that is set aside keeps its place.
-    pub(super) async fn wait(&self) {
-        let _place = tokio::time::timeout(LONGEST_TURN_WAIT, self.places.acquire()).await;
+    pub(super) async fn wait(&self, direction: Direction) {
+        let places = match direction {
+            Direction::Receiving => &self.receiving,
+            Direction::Sending => &self.sending,
+        };
+        let _place = tokio::time::timeout(LONGEST_TURN_WAIT, places.acquire()).await;
         tokio::task::yield_now().await;
     }
 }
 
 /// The bytes that a connection has received and sent lately.
 pub(super) struct Traffic {
-    bytes: usize,
+    pub(super) received: usize,
+    pub(super) sent: usize,
     since: Instant,
 }
 
 impl Traffic {
     pub(super) fn new(since: Instant) -> Traffic {
-        Traffic { bytes: 0, since }
+        Traffic { received: 0, sent: 0, since }
     }
 
-    pub(super) fn add(&mut self, bytes: usize) {
-        self.bytes += bytes;
-    }
-
-    /// Whether [`BUSY_BYTES`] were moved within [`BUSY_WITHIN`]. If they took longer, the count begins anew.
-    pub(super) fn is_busy(&mut self, clock: &Clock) -> bool {
-        if self.bytes < BUSY_BYTES {
-            return false;
+    /// The main direction, if [`BUSY_BYTES`] were moved within [`BUSY_WITHIN`]. If they took longer, the count begins anew.
+    pub(super) fn busy_direction(&mut self, clock: &Clock) -> Option<Direction> {
+        if self.received + self.sent < BUSY_BYTES {
+            return None;
         }
         let now = clock.now();
-        let is_busy = now - self.since < BUSY_WITHIN;
-        if !is_busy {
+        if now - self.since >= BUSY_WITHIN {
             *self = Traffic::new(now);
+            return None;
         }
-        is_busy
+        Some(if self.received > self.sent { Direction::Receiving } else { Direction::Sending })
     }
 }
 
@@ -67,13 +79,13 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_waits_only_for_others_and_not_without_end() {
+    async fn a_connection_waits_only_for_those_of_its_direction_and_not_without_end() {
         let queue = BusyQueue::new(1);
         let began = Instant::now();
-        queue.wait().await;
+        let _taken = queue.sending.acquire().await;
+        queue.wait(Direction::Receiving).await;
         assert_eq!(Instant::now(), began);
-        let _taken = queue.places.acquire().await;
-        queue.wait().await;
+        queue.wait(Direction::Sending).await;
         assert_eq!(Instant::now(), began + LONGEST_TURN_WAIT);
     }
 
@@ -81,12 +93,14 @@ mod tests {
     async fn only_many_bytes_in_a_short_time_make_a_connection_busy() {
         let clock = Clock::real();
         let mut traffic = Traffic::new(clock.now());
-        traffic.add(BUSY_BYTES - 1);
-        assert!(!traffic.is_busy(&clock));
+        traffic.received += BUSY_BYTES - 1;
+        assert_eq!(traffic.busy_direction(&clock), None);
         tokio::time::advance(BUSY_WITHIN).await;
-        traffic.add(1);
-        assert!(!traffic.is_busy(&clock));
-        traffic.add(BUSY_BYTES);
-        assert!(traffic.is_busy(&clock));
+        traffic.sent += 1;
+        assert_eq!(traffic.busy_direction(&clock), None);
+        traffic.received += BUSY_BYTES;
+        assert_eq!(traffic.busy_direction(&clock), Some(Direction::Receiving));
+        traffic.sent += 2 * BUSY_BYTES;
+        assert_eq!(traffic.busy_direction(&clock), Some(Direction::Sending));
     }
 }

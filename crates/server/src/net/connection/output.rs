@@ -15,6 +15,7 @@ use millrace_tier::limits::COLD_STALL_LIMIT;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
+use super::busy_queue::Direction;
 use super::pieces::ResponsePieces;
 use super::records::ResponseRecords;
 use super::{CloseReason, ConnectionLimits, RequestError};
@@ -129,7 +130,7 @@ async fn write_segments(
         }
         // A socket does not fill while its client reads quickly.
         if left_in_turn == 0 {
-            limits.wait_for_turn().await;
+            limits.wait_for_turn(Direction::Sending).await;
             left_in_turn = turn_bytes;
         }
         tokio::select! {
