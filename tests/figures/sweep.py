@@ -6,6 +6,8 @@ A name is that of a shape in harness/shapes.py. Each shape runs with Java's clie
 times its size, on three brokers that acknowledge from the page cache. Beside it a quiet client writes 100 records a second
 to another topic. The figures are the shape's rate, the brokers' CPU for one of its records, and the quiet client's p99.
 Consumers that catch up have fetch.max.wait.ms=10, since each pass ends with a wait. Only catch-up-min-bytes keeps the default.
+A shape can send a JVM down paths that the warm-up has missed. If compilers work during a measurement, that shape gets
+a warm-up of its own, and is measured again. A cold Kafka is slower, but can seem to take less CPU: its clients send fewer requests.
 
 The last table has the rows in which Millrace does worst. A row is *behind* if Millrace's best round is more than a tenth
 worse than Kafka's worst one. Then the exit status is 1. One round knows no noise, so repeat its rows with --rounds 3.
@@ -21,9 +23,10 @@ from pathlib import Path
 from certificates import make_certificate
 from harness.book import Book, worst_rows
 from harness.cluster import Cluster, Listener, System, new_topic_name
+from harness.cost import Cost, warm_up
 from harness.loads import Bench, Program, timed_bench
 from harness.runner import Run, Workload, fetch_kafka, main
-from harness.shapes import JAVA, LIMITED, RENAMED, SHAPES, Shape
+from harness.shapes import JAVA, LIBRDKAFKA, LIMITED, RENAMED, SHAPES, Shape
 from processes import TOP, Failed, free_port, left, output_of
 from single_broker import KIT
 from slow_link import open_slow_link
@@ -37,6 +40,10 @@ FILLED_BYTES = 100_000_000
 LARGE_MESSAGES = {"max.message.bytes": 8_000_000}
 # The warm-up runs these, which have the requests of all others.
 REHEARSED = ("small-records", "transactions", "topic-lz4", "produce-tls", "catch-up", "many-groups", "consumer-protocol", "queue")
+# And these with librdkafka, at their large size. It sends other versions, and many more requests.
+REHEARSED_LARGE = ("single-records", "many-groups")
+# Seconds after which the warm-up for one workload begins no further pass.
+OWN_WARM_UP_SECONDS = 8
 CACHE = os.environ.get("MILLRACE_TEST_CACHE", os.path.expanduser("~/.cache/millrace-tests"))
 PYTHON = os.environ.get("MILLRACE_TEST_PYTHON", f"{CACHE}/venv/bin/python")
 
@@ -145,7 +152,8 @@ def load_options(cluster: Swept, shape: Shape, client: str, topic: str) -> list[
     return [f"{name}={value}" for name, value in options.items()]
 
 
-def measure(shape: Shape, client: str, run: Run) -> None:
+def run_load(shape: Shape, client: str, run: Run) -> tuple[dict[str, float], Cost]:
+    """Runs a shape beside the quiet client, and returns the figures."""
     cluster = run.cluster
     assert isinstance(cluster, Swept)
     program = program_of(cluster, client)
@@ -175,6 +183,14 @@ def measure(shape: Shape, client: str, run: Run) -> None:
     # A rate above the offered one only shows that the clients had fallen behind before.
     figures = {"records/s": min(rate, shape.offered_rate()),
                "broker CPU a record, µs": cost.cores * 1e6 / max(rate, 1), "quiet p99, ms": quiet["latency_ms"]["p99"]}
+    return figures, cost
+
+
+def measure(shape: Shape, client: str, run: Run) -> None:
+    figures, cost = run_load(shape, client, run)
+    if not cost.is_warm:
+        warm_up(partial(run_load, shape, client, run.rehearsal()), OWN_WARM_UP_SECONDS)
+        figures, cost = run_load(shape, client, run)
     run.note(title(shape, client), figures, cost)
 
 
@@ -185,7 +201,9 @@ def title(shape: Shape, client: str) -> str:
 def rehearse(run: Run) -> None:
     for shape in SHAPES:
         if shape.name in REHEARSED:
-            measure(shape, JAVA, run)
+            run_load(shape, JAVA, run)
+        if shape.name in REHEARSED_LARGE:
+            run_load(shape.large(), LIBRDKAFKA, run)
 
 
 def prepare() -> None:

@@ -1,7 +1,7 @@
 """What processor time a stretch of work takes, and the warm-up that waits for a JVM's compilers."""
 import os, time
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -10,6 +10,8 @@ from single_broker import TICK, Broker
 
 # The compilers of all JVMs together rest if they take fewer cores than this.
 RESTING_CORES = 0.08
+# In a warm-up the compilers have this nice value. On full cores they would otherwise wait behind the load.
+PREFERRED_NICE = -15
 
 
 class NothingDone(Failed):
@@ -31,6 +33,11 @@ class Cost:
     @property
     def cores(self) -> float:
         return self.brokers / self.seconds
+
+    @property
+    def is_warm(self) -> bool:
+        """Whether the compilers rested."""
+        return self.compilers / self.seconds < RESTING_CORES
 
 
 class Meter:
@@ -60,7 +67,8 @@ def warm_up(load: Callable[[], object], most_seconds: float) -> str | None:
     while True:
         meter = Meter()
         try:
-            load()
+            with compilers_preferred():
+                load()
         except NothingDone:
             if time.monotonic() - began < most_seconds:
                 continue
@@ -68,10 +76,27 @@ def warm_up(load: Callable[[], object], most_seconds: float) -> str | None:
         cores = cost.compilers / cost.seconds
         if not any(map(compiler_seconds, running())):
             return None
-        if cores < RESTING_CORES:
+        if cost.is_warm:
             return f"the JVM compilers rested after a warm-up of {took:.0f} s ({cores:.2f} cores in its last pass)"
         if took >= most_seconds:
             return f"the JVM compilers DID NOT REST in a warm-up of {took:.0f} s ({cores:.2f} cores in its last pass)"
+
+
+@contextmanager
+def compilers_preferred() -> Iterator[None]:
+    """Lets the compilers run before the load. Without the right to do so (CAP_SYS_NICE), a warm-up only takes longer."""
+    threads = [thread for pid in running() for thread, _ in compiler_threads(pid)]
+
+    def set_nice(value: int) -> None:
+        for thread in threads:
+            with suppress(PermissionError, ProcessLookupError):
+                os.setpriority(os.PRIO_PROCESS, thread, value)
+
+    set_nice(PREFERRED_NICE)
+    try:
+        yield
+    finally:
+        set_nice(os.nice(0))
 
 
 def running() -> list[int]:
@@ -83,15 +108,17 @@ def process_seconds(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)
 
 
-def compiler_seconds(pid: int) -> float:
-    """The CPU of HotSpot's compiler threads. Linux cuts their names short."""
-    ticks = 0
+def compiler_threads(pid: int) -> Iterator[tuple[int, float]]:
+    """The id of each of HotSpot's compiler threads, and its seconds of CPU. Linux cuts their names short."""
     for stat in Path(f"/proc/{pid}/task").glob("*/stat"):
         with suppress(OSError):
             name, _, fields = stat.read_text().rpartition(")")
             if "CompilerThre" in name:
-                ticks += sum(map(int, fields.split()[11:13]))
-    return ticks / TICK
+                yield int(stat.parent.name), sum(map(int, fields.split()[11:13])) / TICK
+
+
+def compiler_seconds(pid: int) -> float:
+    return sum(seconds for _, seconds in compiler_threads(pid))
 
 
 def own_seconds() -> float:

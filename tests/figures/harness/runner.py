@@ -10,7 +10,7 @@ from single_broker import BINARY, KIT
 
 from .book import Book
 from .cluster import SYSTEMS, Cluster
-from .cost import RESTING_CORES, Cost, Meter, warm_up
+from .cost import Cost, Meter, warm_up
 
 DEFAULT_DURABILITIES = ("kafka", "millrace")
 WITH_PAGE_CACHE = (*DEFAULT_DURABILITIES, "millrace-page-cache")
@@ -34,6 +34,10 @@ class Run:
         if self.write:
             os.sync()
 
+    def rehearsal(self) -> "Run":
+        """The same run as a pass of a warm-up."""
+        return replace(self, seconds=self.seconds / 2, write=None)
+
     def meter(self) -> Meter:
         return Meter(self.cluster.brokers)
 
@@ -43,7 +47,7 @@ class Run:
             self.write(workload=workload, figures={name: round(value, 4) for name, value in figures.items()})
         # Linux counts in ticks, which says little about a moment.
         if cost and cost.seconds >= 0.5:
-            if cost.compilers / cost.seconds >= RESTING_CORES:
+            if not cost.is_warm:
                 self.remark(f'JVM compilers took {cost.compilers / cost.seconds:.2f} cores during "{workload}"')
             if cost.others / cost.seconds >= DISTURBING_CORES:
                 self.remark(f'other work took {cost.others / cost.seconds:.1f} cores during "{workload}"')
@@ -120,8 +124,7 @@ class Turn:
             if rehearse not in self.warm_ups:
                 # The first warm-up compiles the code of every request, in each JVM.
                 most_seconds = self.sizes.warm_up / 3 * (1 if self.warm_ups else self.cluster.size)
-                rehearsal = replace(run, seconds=run.seconds / 2, write=None)
-                self.warm_ups[rehearse] = warm_up(lambda: rehearse(rehearsal), most_seconds)
+                self.warm_ups[rehearse] = warm_up(lambda: rehearse(run.rehearsal()), most_seconds)
             if outcome := self.warm_ups[rehearse]:
                 run.remark(f"{workload.name} met JVMs that were cold after a restart" if self.has_restarted else outcome)
         workload.measure(run)
