@@ -12,6 +12,7 @@ mod control;
 mod prepare;
 mod relocate;
 mod remove;
+mod remover;
 mod replace;
 mod syncs;
 mod writeback;
@@ -33,6 +34,8 @@ use crate::error::StorageError;
 use crate::log::{Log, LogMode};
 use crate::segment_files::SegmentFiles;
 use crate::space;
+use remove::AfterRemoval;
+use remover::Remover;
 use syncs::{DirtyFiles, Syncs};
 use writeback::Writeback;
 
@@ -59,6 +62,8 @@ pub(crate) enum Job {
     Restart(Arc<Log>, Restart, Reply<()>),
     /// Remove the segments before the log start.
     RemoveDeleted(Arc<Log>),
+    /// `log-remover` has done its part of a removal.
+    EndRemovals,
     /// Replace segments by a compacted one. The reply is the log's new generation, or `Replaced` if
     /// the log changed meanwhile.
     Replace(Box<Replacement>, Reply<u64>),
@@ -89,7 +94,12 @@ impl Job {
             | Job::Release(log)
             | Job::Retire(log, ..) => Some(log),
             Job::Relocate(wanted, ..) => Some(&wanted.log),
-            Job::Retry | Job::Age | Job::Replace(..) | Job::Barrier(_) | Job::Close(..) => None,
+            Job::Retry
+            | Job::Age
+            | Job::EndRemovals
+            | Job::Replace(..)
+            | Job::Barrier(_)
+            | Job::Close(..) => None,
         }
     }
 }
@@ -108,6 +118,9 @@ pub(crate) struct Writer {
     /// Logs whose deleted segments could not be removed for lack of space: the file of the next
     /// segment must exist first.
     unremoved: BTreeMap<u64, Arc<Log>>,
+    /// The numbers of the logs whose segments are being removed.
+    removing: BTreeMap<u64, AfterRemoval>,
+    remover: Remover,
     /// A round is under way.
     busy: bool,
     checked_space_at: Option<Instant>,
@@ -140,6 +153,7 @@ impl Writer {
         let keep_bytes = context.options.followed_cache_bytes;
         let writeback = Writeback::start(&context.host.tasks, keep_bytes, failed);
         Writer {
+            remover: Remover::start(&context.host),
             context,
             sleep_syncer: prepare::start_syncer(directory.clone()),
             syncs: Syncs::start(directory.clone()),
@@ -147,6 +161,7 @@ impl Writer {
             dirty: Default::default(),
             stalled: Default::default(),
             unremoved: Default::default(),
+            removing: Default::default(),
             busy: false,
             checked_space_at: None,
             writeback,
@@ -175,18 +190,23 @@ impl Writer {
                 Job::Retry => {
                     self.syncs.finish();
                     for log in std::mem::take(&mut self.unremoved).into_values() {
-                        self.remove_deleted(&log);
+                        self.begin_removal(&log);
                     }
+                    self.finish_removals();
                     group.append(&mut self.stalled);
                 }
                 Job::Age => self.evict(),
                 Job::Prepare(log, reply) => idle.push((log, reply)),
                 Job::Release(log) => {
                     self.syncs.finish();
+                    self.finish_removals();
                     self.release_dormant(&log);
                 }
                 other => {
                     self.commit(std::mem::take(&mut group));
+                    if !matches!(other, Job::RemoveDeleted(_) | Job::EndRemovals) {
+                        self.finish_removals();
+                    }
                     self.control(other);
                 }
             }
@@ -194,7 +214,13 @@ impl Writer {
         self.begin_commit(group);
         if !idle.is_empty() {
             self.syncs.finish();
+            self.finish_removals();
             self.prepare(idle);
+        }
+        if !self.removing.is_empty() && self.directory.is_full() {
+            // Appends are refused, and wait for this space.
+            self.syncs.finish();
+            self.finish_removals();
         }
         if self.stalled.is_empty() && self.unremoved.is_empty() {
             self.directory.full.store(false, Ordering::Relaxed);
@@ -225,7 +251,8 @@ impl Writer {
                 let done = self.may_change(&log).and_then(|()| self.restart(&log, wanted));
                 self.finish_change(&log, done, reply);
             }
-            Job::RemoveDeleted(log) => self.remove_deleted(&log),
+            Job::RemoveDeleted(log) => self.begin_removal(&log),
+            Job::EndRemovals => self.end_removals(),
             Job::Replace(wanted, reply) => {
                 let done = self.replace(*wanted);
                 if let Err(error @ (StorageError::Io { .. } | StorageError::Corrupt { .. })) = &done

@@ -1,4 +1,4 @@
-//! A second thread syncs while the writer goes on. Real threads; the syncer is held before a call of
+//! Other threads sync while the writer goes on. Real threads; the syncer or the remover is held before a call of
 //! the disk.
 
 use std::path::Path;
@@ -14,6 +14,7 @@ use crate::pausing::{Pause, pausing};
 use crate::support::*;
 
 const SYNCER: &str = "log-syncer";
+const REMOVER: &str = "log-remover";
 
 /// Each batch has one record and a segment of its own.
 const BATCH: Batch =
@@ -62,6 +63,29 @@ impl Machine {
         append(&machine.log, BATCH);
         until("the syncer to be held", || machine.pause.is_holding()).await;
         machine
+    }
+
+    /// Four batches are durable, and the first two are deleted. Their removal is held after `passing` calls
+    /// of this thread or on this file; `None` if it takes no more.
+    async fn removing(thread_or_path: &str, passing: u32) -> Option<Machine> {
+        let machine = Machine::start(SimDisk::new(1), usize::MAX).await;
+        for _ in 0..4 {
+            append(&machine.log, BATCH);
+        }
+        machine.log.make_durable().await.unwrap();
+        machine.log.note_high_watermark(Offset(4));
+        machine.pause.hold_after(thread_or_path, passing);
+        machine.log.advance_log_start(Offset(2));
+        until("the removal", || machine.pause.is_holding() || !machine.has_segment(1)).await;
+        if machine.pause.is_holding() {
+            return Some(machine);
+        }
+        machine.pause.release();
+        None
+    }
+
+    fn has_segment(&self, base: i64) -> bool {
+        self.sim.mount().exists(Path::new(&format!("/data/t-0/{base:020}.log")))
     }
 
     /// Appends a batch, and waits until the writer has passed its round on.
@@ -167,4 +191,74 @@ async fn a_sync_that_hangs_holds_up_appends_in_the_end() {
     }
     machine.pause.release();
     until("all batches to be durable", || machine.told_end() == Some(Offset(2 + appended))).await;
+}
+
+#[tokio::test]
+async fn appends_do_not_wait_for_the_syncs_of_a_removal() {
+    let machine = Machine::removing("00000000000000000002.snapshot", 0).await.unwrap();
+    machine.write().await;
+    assert_eq!(machine.told_end(), Some(Offset(5)));
+    assert!(machine.has_segment(0));
+    machine.pause.release();
+    until("the removal", || !machine.has_segment(1)).await;
+}
+
+#[tokio::test]
+async fn a_power_cut_at_any_step_of_a_removal_keeps_what_was_appended_meanwhile() {
+    let mut passing = 0;
+    while let Some(machine) = Machine::removing(REMOVER, passing).await {
+        machine.write().await;
+        machine.write().await;
+        assert_eq!(machine.told_end(), Some(Offset(6)));
+        let again = Machine::start(machine.sim.synced_copy(), 0).await;
+        let bounds = again.log.bounds();
+        assert!(
+            bounds.log_start <= Offset(2) && bounds.log_end == Offset(6),
+            "{passing}: {bounds:?}"
+        );
+        assert_eq!(again.log.damaged_from(), None, "{passing}");
+        machine.pause.release();
+        passing += 1;
+    }
+    assert!(passing > 5, "the remover made only {passing} calls");
+}
+
+#[tokio::test]
+async fn a_log_start_that_moves_during_a_removal_gets_a_further_one() {
+    let machine = Machine::removing(REMOVER, 0).await.unwrap();
+    machine.log.advance_log_start(Offset(3));
+    machine.write().await;
+    machine.pause.release();
+    until("the further removal", || !machine.has_segment(2)).await;
+    assert!(machine.has_segment(3));
+}
+
+#[tokio::test]
+async fn a_truncation_a_deletion_and_a_stop_wait_for_the_removal_under_way() {
+    for change in ["truncation", "deletion", "stop"] {
+        let machine = Machine::removing(REMOVER, 0).await.unwrap();
+        let mut changing = std::pin::pin!(async {
+            match change {
+                "truncation" => machine.log.truncate_to(Offset(3)).await.unwrap(),
+                "deletion" => machine.store.delete(machine.log.id()).await.unwrap(),
+                _ => machine.store.close(BrokerEpoch(1)).await.unwrap(),
+            }
+        });
+        let early = tokio::time::timeout(Duration::from_millis(50), &mut changing).await;
+        assert!(early.is_err(), "the {change} has overtaken the removal");
+        machine.pause.release();
+        changing.await;
+        assert!(!machine.has_segment(1), "{change}");
+        assert!(machine.told.offline.lock().unwrap().is_empty(), "{change}");
+    }
+}
+
+#[tokio::test]
+async fn a_failed_sync_of_the_remover_keeps_the_segments_and_takes_the_directory_offline() {
+    let machine = Machine::removing(REMOVER, 0).await.unwrap();
+    machine.sim.inject(DiskFault { times: 1, ..DiskFault::permanent(DiskOperation::Sync, "t-0/") });
+    machine.pause.release();
+    until("the directory to be offline", || !machine.told.offline.lock().unwrap().is_empty()).await;
+    assert!(machine.store.close(BrokerEpoch(1)).await.is_err());
+    assert!(machine.has_segment(0));
 }

@@ -24,6 +24,7 @@ const IN_SEGMENT: i64 = 4;
 const CUT: i64 = 6;
 
 const WRITER: &str = "log-writer";
+const REMOVER: &str = "log-remover";
 const READER: &str = "reader";
 
 fn settings() -> LogSettings {
@@ -233,13 +234,22 @@ async fn at_each_call_of_the_writer(
     meanwhile: impl AsyncFn(&Machine, &Log, &str),
     check: impl Fn(&Log, &str),
 ) {
+    at_each_call_of(WRITER, change, meanwhile, check).await;
+}
+
+async fn at_each_call_of(
+    thread: &str,
+    change: Change,
+    meanwhile: impl AsyncFn(&Machine, &Log, &str),
+    check: impl Fn(&Log, &str),
+) {
     for call in 0.. {
-        let context = format!("{change:?}, call {call}");
+        let context = format!("{change:?}, call {call} of {thread}");
         let machine = Machine::with_log(|_| {}).await;
         let log = machine.log();
         // Readers remember their positions, and the files are open.
         check_whole(&log, &machine.host.tasks, &context).await;
-        machine.pause.hold_after(WRITER, call);
+        machine.pause.hold_after(thread, call);
         let changing = tokio::spawn(machine.clone().change(change));
         until("the change", || machine.pause.is_holding() || changing.is_finished()).await;
         if !machine.pause.is_holding() {
@@ -274,13 +284,18 @@ async fn readers_go_on_at_every_step_of_a_compaction_or_a_move() {
 
 #[tokio::test]
 async fn readers_during_a_truncation_or_a_deletion_do_no_harm() {
-    for change in [Change::Truncation, Change::Deletion, Change::Recreation] {
+    for (thread, change) in [
+        (WRITER, Change::Truncation),
+        (WRITER, Change::Deletion),
+        (REMOVER, Change::Deletion),
+        (WRITER, Change::Recreation),
+    ] {
         let meanwhile = async |machine: &Machine, log: &Log, context: &str| {
             for from in 0..END {
                 check_read(read(log, &machine.host.tasks, from).await, change, context);
             }
         };
-        at_each_call_of_the_writer(change, meanwhile, |_, _| {}).await;
+        at_each_call_of(thread, change, meanwhile, |_, _| {}).await;
     }
 }
 

@@ -165,7 +165,7 @@ impl Log {
     }
 }
 
-/// Only the writer changes marks.
+/// Only the writer changes marks, except that `log-remover` removes those of deleted segments.
 impl Log {
     /// Gives the folder this mark, with the store's stamp. The next sync of the log covers it.
     pub(crate) fn write_end_mark(&self, mark: EndMark) -> Result<(), StorageError> {

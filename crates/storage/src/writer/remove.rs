@@ -1,30 +1,67 @@
 //! Removes the segments before the log start.
 //!
-//! After a power cut the log must not end before its durable end, even if it is empty. So the first
-//! segment that stays is durable before any file is removed, and the log begins there at the
-//! latest. The start mark is durable before a segment loses its own mark, so that a start can tell this from a loss.
+//! The writer chooses the segments. Then `log-remover` records their removal durably; see `remover`. Then the writer
+//! takes them out of the log. Only appends and other removals overlap those steps: every other job ends them first.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_host::disk::OpenMode;
-use millrace_model::Offset;
 
 use super::Writer;
-use crate::checkpoints;
+use super::remover::{Removal, StartMark, Step};
 use crate::error::{IfExists, StorageError};
 use crate::log::{Log, LogMode};
 use crate::names::{self, FileKind};
 use crate::segment_files::SegmentFiles;
 use crate::{start_mark, trash};
 
+/// What follows the removal that a log has under way.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AfterRemoval {
+    Nothing,
+    /// The log start has moved again.
+    Another,
+}
+
 impl Writer {
-    /// Removes the segments before the log start. If the disk is too full for that, it is tried
+    /// Begins to remove the segments before the log start. If the disk is too full for that, it is tried
     /// again when there is space.
-    pub(super) fn remove_deleted(&mut self, log: &Arc<Log>) {
-        if self.directory.is_offline() {
-            return;
+    pub(super) fn begin_removal(&mut self, log: &Arc<Log>) {
+        if let Some(after) = self.removing.get_mut(&log.number) {
+            *after = AfterRemoval::Another;
+        } else if !self.directory.is_offline() {
+            let begun = self.choose_segments(log);
+            self.note_outcome(log, begun);
         }
-        match self.remove_segments(log) {
+    }
+
+    /// Takes out the segments whose removal is durable.
+    pub(super) fn end_removals(&mut self) {
+        for (removal, mark) in self.remover.take_unmarked() {
+            let after = self.removing.remove(&removal.log.number);
+            if self.directory.is_offline() {
+                continue;
+            }
+            let ended = mark.and_then(|mark| self.take_out(&removal, mark));
+            self.note_outcome(&removal.log, ended);
+            if after == Some(AfterRemoval::Another) {
+                self.begin_removal(&removal.log);
+            }
+        }
+    }
+
+    /// Returns when no removal is under way.
+    pub(super) fn finish_removals(&mut self) {
+        self.remover.finish();
+        while self.remover.has_unmarked() {
+            self.end_removals();
+            self.remover.finish();
+        }
+    }
+
+    fn note_outcome(&mut self, log: &Arc<Log>, outcome: Result<(), StorageError>) {
+        match outcome {
             Ok(()) => {}
             Err(StorageError::NoSpace) => {
                 self.directory.note_full();
@@ -34,7 +71,7 @@ impl Writer {
         }
     }
 
-    fn remove_segments(&mut self, log: &Log) -> Result<(), StorageError> {
+    fn choose_segments(&mut self, log: &Arc<Log>) -> Result<(), StorageError> {
         let state = log.state();
         if matches!(state.mode, LogMode::Deleted | LogMode::Closed | LogMode::Dormant) {
             return Ok(());
@@ -42,44 +79,32 @@ impl Writer {
         let deleted = &state.segments[..state.floor(state.log_start)];
         // A segment stays while writes to it are pending.
         let count = deleted.iter().take_while(|segment| segment.written == segment.size).count();
-        let awaits_space = count < deleted.len() && self.stalled.contains_key(&log.number);
+        let is_stalled = self.stalled.contains_key(&log.number);
+        let awaits_space = count < deleted.len() && is_stalled;
         let first = state.segments[count].base;
+        let has_pending_work = state.pending.queued;
         drop(state);
         // The log start has moved, and a copy of the folder must show in which store.
         match log.renew_stamp(0) {
             Err(StorageError::NoSpace) => {}
             renewed => renewed?,
         }
-        if count > 0 {
-            self.remove_first(log, count, first)?;
-            if log.durable_log_start() < first {
-                checkpoints::sync_dir_entries(log)?;
-            }
+        if count == 0 {
+            return if awaits_space { Err(StorageError::NoSpace) } else { Ok(()) };
         }
-        if awaits_space { Err(StorageError::NoSpace) } else { Ok(()) }
+        if has_pending_work && !is_stalled {
+            // That may be the indexes of these segments, or the snapshot that follows them.
+            self.commit(BTreeMap::from([(log.number, log.clone())]));
+        }
+        log.folder().open(&names::file(first, FileKind::Log), OpenMode::Create)?;
+        self.removing.insert(log.number, AfterRemoval::Nothing);
+        self.remover.add(Step::Unmark(Removal { log: log.clone(), count, first, awaits_space }));
+        Ok(())
     }
 
-    /// Removes `count` segments, so that the log's files begin with the one at `first`.
-    fn remove_first(&mut self, log: &Log, count: usize, first: Offset) -> Result<(), StorageError> {
-        let folder = log.folder();
-        folder.open(&names::file(first, FileKind::Log), OpenMode::Create)?;
-        // The first remaining snapshot has the producers of the removed segments.
-        folder.sync_files(first, &[FileKind::Snapshot])?;
-        let is_marked = match start_mark::write(&folder, log.id(), first, &log.context.history) {
-            // Only the removal can make room. Until the mark follows, a crash looks like damage.
-            Err(StorageError::NoSpace) => false,
-            marked => marked.map(|()| true)?,
-        };
-        if log.durable_log_start() < first {
-            checkpoints::sync_dir_entries(log)?;
-        }
-        // A start takes a segment for lost as long as it has its mark.
-        let state = log.state();
-        let old = Vec::from_iter((0..count).map(|place| state.view(place)));
-        drop(state);
-        old.iter().try_for_each(|segment| log.remove_segment_mark(segment))?;
-        checkpoints::sync_dir_entries(log)?;
-
+    /// Takes the segments out of the log, and discards their files.
+    fn take_out(&mut self, removal: &Removal, mark: StartMark) -> Result<(), StorageError> {
+        let Removal { ref log, count, first, awaits_space } = *removal;
         let mut state = log.state();
         let removed: Vec<_> = state.segments.drain(..count).map(|segment| segment.files).collect();
         removed.iter().for_each(|files| files.retire());
@@ -90,15 +115,17 @@ impl Writer {
         state.unsynced_dir_entries = true;
         drop(state);
         log.note_change();
-        if !is_marked {
+        if mark == StartMark::Lacking {
             self.directory.note_full();
         }
         removed.iter().try_for_each(|files| self.discard(log, files, &FileKind::ALL))?;
-        if is_marked {
-            Ok(())
-        } else {
-            start_mark::write(&folder, log.id(), first, &log.context.history)
+        if mark == StartMark::Lacking {
+            start_mark::write(&log.folder(), log.id(), first, &log.context.history)?;
         }
+        if log.durable_log_start() < first {
+            self.remover.add(Step::SyncNames(log.clone()));
+        }
+        if awaits_space { Err(StorageError::NoSpace) } else { Ok(()) }
     }
 
     /// Renames the files of a retired segment, to remove them after a delay. On a full disk they are
