@@ -17,9 +17,8 @@ The figures of the image need Docker, and come from `tests/run image figures`.
     --limit 300      seconds that a workload may take beyond --warm-up
     --gb 0.5   --partitions 1000   --connections 2000   --groups 1000   --commits 1000000   --ids 10000   --acls 10000
 
-A warm-up repeats the loads of a table until the compilers of all JVMs together take less than 0.08 cores. As root it
-lets them run before the load, and ends sooner. A remark below the table says whether they rested.
-Other remarks name figures during which compilers or other programs took CPU.
+A warm-up repeats the loads of a table until the compilers of all JVMs together take less than 0.08 cores. A remark below
+the table says whether they did. Other remarks name figures during which compilers or other programs took CPU.
 A workload that fails gets a remark too, leaves its brokers' logs in FOLDER, and makes the exit status 1.
 
 It needs an idle machine, Java 17, Maven for Kafka's jars, Go, openssl, and 25 GB of disk in TMPDIR.

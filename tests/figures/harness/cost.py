@@ -1,7 +1,7 @@
 """What processor time a stretch of work takes, and the warm-up that waits for a JVM's compilers."""
 import os, time
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -10,8 +10,6 @@ from single_broker import TICK, Broker
 
 # The compilers of all JVMs together rest if they take fewer cores than this.
 RESTING_CORES = 0.08
-# In a warm-up the compilers have this nice value. On full cores they would otherwise wait behind the load.
-PREFERRED_NICE = -15
 
 
 class NothingDone(Failed):
@@ -36,7 +34,7 @@ class Cost:
 
     @property
     def is_warm(self) -> bool:
-        """Whether the compilers rested."""
+        """Whether the compilers rested. They also rest while too few requests come to make code hot."""
         return self.compilers / self.seconds < RESTING_CORES
 
 
@@ -67,8 +65,7 @@ def warm_up(load: Callable[[], object], most_seconds: float) -> str | None:
     while True:
         meter = Meter()
         try:
-            with compilers_preferred():
-                load()
+            load()
         except NothingDone:
             if time.monotonic() - began < most_seconds:
                 continue
@@ -82,23 +79,6 @@ def warm_up(load: Callable[[], object], most_seconds: float) -> str | None:
             return f"the JVM compilers DID NOT REST in a warm-up of {took:.0f} s ({cores:.2f} cores in its last pass)"
 
 
-@contextmanager
-def compilers_preferred() -> Iterator[None]:
-    """Lets the compilers run before the load. Without the right to do so (CAP_SYS_NICE), a warm-up only takes longer."""
-    threads = [thread for pid in running() for thread, _ in compiler_threads(pid)]
-
-    def set_nice(value: int) -> None:
-        for thread in threads:
-            with suppress(PermissionError, ProcessLookupError):
-                os.setpriority(os.PRIO_PROCESS, thread, value)
-
-    set_nice(PREFERRED_NICE)
-    try:
-        yield
-    finally:
-        set_nice(os.nice(0))
-
-
 def running() -> list[int]:
     return [process.pid for process in STARTED if process.returncode is None]
 
@@ -108,17 +88,15 @@ def process_seconds(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)
 
 
-def compiler_threads(pid: int) -> Iterator[tuple[int, float]]:
-    """The id of each of HotSpot's compiler threads, and its seconds of CPU. Linux cuts their names short."""
+def compiler_seconds(pid: int) -> float:
+    """The CPU of HotSpot's compiler threads. Linux cuts their names short."""
+    ticks = 0
     for stat in Path(f"/proc/{pid}/task").glob("*/stat"):
         with suppress(OSError):
             name, _, fields = stat.read_text().rpartition(")")
             if "CompilerThre" in name:
-                yield int(stat.parent.name), sum(map(int, fields.split()[11:13])) / TICK
-
-
-def compiler_seconds(pid: int) -> float:
-    return sum(seconds for _, seconds in compiler_threads(pid))
+                ticks += sum(map(int, fields.split()[11:13]))
+    return ticks / TICK
 
 
 def own_seconds() -> float:
