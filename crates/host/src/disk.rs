@@ -289,9 +289,12 @@ impl Disk for RealDisk {
         for entry in outlasting_shortage(|| fs::read_dir(path))? {
             let entry = entry?;
             // A name that is not UTF-8 is none of ours.
-            if let Ok(name) = entry.file_name().into_string() {
-                let is_directory = entry.file_type()?.is_dir();
-                entries.push(DirectoryEntry { name, is_directory });
+            let Ok(name) = entry.file_name().into_string() else { continue };
+            match entry.file_type() {
+                Ok(kind) => entries.push(DirectoryEntry { name, is_directory: kind.is_dir() }),
+                // Where a listing has no types, this is a further call, and the name may be gone by then.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
             }
         }
         entries.sort_by(|a, b| a.name.cmp(&b.name));
