@@ -20,7 +20,7 @@ use crate::checkpoint_contents::CheckpointContents;
 use crate::directory::Directory;
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::log::{Log, LogMode, LogState};
-use crate::names::{FileKind, LogName, PARTITION_METADATA};
+use crate::names::{FileKind, LogName};
 use crate::segment_files::SegmentFiles;
 use crate::text_files::LogCheckpoint;
 
@@ -115,6 +115,7 @@ fn flush(directory: &Directory, contents: &mut CheckpointContents) -> Result<(),
     directory.flush_table()?;
     let context = &directory.context;
     contents.write(&context.folder(&directory.path), context.history.stamp().run)?;
+    directory.name_syncs.check()?;
     directory.table.lock().settle(std::mem::take(&mut contents.woken));
     directory.flush_table()
 }
@@ -361,7 +362,7 @@ pub(crate) fn sync_dir_entries(log: &Log) -> Result<(), StorageError> {
     let directory_unsynced = log.state().directory_unsynced.load(Ordering::Relaxed);
     let folder = log.folder();
     if directory_unsynced {
-        folder.open(PARTITION_METADATA, OpenMode::Read)?.sync()?;
+        folder.sync_topic_id()?;
         log.directory().sync_names()?;
     }
     folder.sync()?;

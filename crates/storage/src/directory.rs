@@ -30,6 +30,7 @@ use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
 use crate::strays::Strays;
 use crate::sync_health::SyncHealth;
+use crate::sync_turns::SyncTurns;
 use crate::table::Table;
 use crate::table::file::TableFile;
 use crate::trash::Trash;
@@ -128,8 +129,10 @@ pub(crate) struct Directory {
     /// One sync of the file system may replace syncs of many files.
     pub(crate) can_sync_all: bool,
     pub(crate) closed_unsynced: Mutex<ClosedUnsynced>,
-    /// Held during a sync of the file system, which reports a failed write to one caller only.
-    pub(crate) sync_failure: Mutex<Option<StorageError>>,
+    /// The syncs of the file system through `root`.
+    pub(crate) file_system_syncs: SyncTurns,
+    /// The syncs of the names in `root`.
+    pub(crate) name_syncs: SyncTurns,
     /// The directory may have failed in an earlier run. Then bytes may be in the page cache only.
     pub(crate) maybe_unsynced: bool,
     /// The lock of the directory.
@@ -234,19 +237,18 @@ impl Directory {
 
     /// Syncs the names in the directory.
     pub(crate) fn sync_names(&self) -> Result<(), StorageError> {
-        self.root.sync().doing("syncing", &self.path)
+        self.name_syncs.run(&self.path, || self.root.sync())
     }
 
     /// Syncs the whole file system.
     pub(crate) fn sync_all(&self) -> Result<(), StorageError> {
-        let mut failure = self.sync_failure.lock();
-        failure.clone().map_or(Ok(()), Err)?;
-        let closings = self.closed_unsynced.lock().closings();
-        let synced = self.root.sync_filesystem().doing("syncing", &self.path);
-        *failure = synced.clone().err().filter(StorageError::is_disk_failure);
-        synced?;
-        self.closed_unsynced.lock().note_synced(closings);
-        Ok(())
+        self.file_system_syncs.run(&self.path, || {
+            let closings = self.closed_unsynced.lock().closings();
+            self.root.sync_filesystem()?;
+            self.closed_unsynced.lock().note_synced(closings);
+            Ok(())
+        })?;
+        self.name_syncs.check()
     }
 
     /// Syncs the file system if a file of the log with this number was closed with unsynced bytes.

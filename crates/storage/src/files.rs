@@ -12,6 +12,7 @@ use millrace_model::Offset;
 
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::names::{self, ACCEPT_LOSS, FileKind};
+use crate::sync_turns::SyncTurns;
 
 /// A directory of the file system, usually that of one partition.
 pub(crate) struct Folder {
@@ -19,6 +20,10 @@ pub(crate) struct Folder {
     pub(crate) path: PathBuf,
     /// False once the path may mean another folder. Held during each call that uses the path.
     is_in_use: RwLock<bool>,
+    /// Group commits, removals and checkpoints sync the folder of a log from their own threads.
+    syncs: SyncTurns,
+    /// Removals and tiers sync snapshots. No commit waits for that.
+    snapshot_syncs: SyncTurns,
 }
 
 /// An open file.
@@ -29,7 +34,8 @@ pub(crate) struct NamedFile {
 
 impl Folder {
     pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf) -> Folder {
-        Folder { disk, path, is_in_use: RwLock::new(true) }
+        let (syncs, snapshot_syncs) = Default::default();
+        Folder { disk, path, is_in_use: RwLock::new(true), syncs, snapshot_syncs }
     }
 
     /// Ends the use of the folder, before it is renamed. Waits for calls that are under way. Later
@@ -138,7 +144,24 @@ impl Folder {
     /// Syncs the names in the folder.
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
         let folder = self.call("syncing", &self.path, |disk| disk.open_directory(&self.path))?;
-        folder.sync().doing("syncing", &self.path)
+        self.syncs.run(&self.path, || folder.sync())
+    }
+
+    /// Fails if a sync of the folder has failed. A sync of the file system may not tell that.
+    pub(crate) fn check_syncs(&self) -> Result<(), StorageError> {
+        self.syncs.check()
+    }
+
+    /// Syncs the file with the topic id of a new log.
+    pub(crate) fn sync_topic_id(&self) -> Result<(), StorageError> {
+        let file = self.open(names::PARTITION_METADATA, OpenMode::Read)?;
+        self.syncs.run(&file.path, || file.handle.sync_data())
+    }
+
+    /// Syncs the producer snapshot of a segment, if it exists.
+    pub(crate) fn sync_snapshot(&self, base: Offset) -> Result<(), StorageError> {
+        let Some(file) = self.reader(base, FileKind::Snapshot).if_exists()? else { return Ok(()) };
+        self.snapshot_syncs.run(&file.path, || file.handle.sync_data())
     }
 
     /// Syncs the files with these names.

@@ -83,6 +83,7 @@ mod store;
 mod strays;
 mod swap_mark;
 mod sync_health;
+mod sync_turns;
 mod table;
 mod tail;
 mod text_files;

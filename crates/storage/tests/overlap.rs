@@ -207,6 +207,10 @@ async fn appends_do_not_wait_for_the_syncs_of_a_removal() {
 async fn a_power_cut_at_any_step_of_a_removal_keeps_what_was_appended_meanwhile() {
     let mut passing = 0;
     while let Some(machine) = Machine::removing(REMOVER, passing).await {
+        // A roll waits for a sync of its folder. The step before that sync has the same files.
+        if machine.pause.is_holding_folder_sync() {
+            machine.pause.release();
+        }
         machine.write().await;
         machine.write().await;
         assert_eq!(machine.told_end(), Some(Offset(6)));
@@ -261,4 +265,28 @@ async fn a_failed_sync_of_the_remover_keeps_the_segments_and_takes_the_directory
     until("the directory to be offline", || !machine.told.offline.lock().unwrap().is_empty()).await;
     assert!(machine.store.close(BrokerEpoch(1)).await.is_err());
     assert!(machine.has_segment(0));
+}
+
+#[tokio::test]
+async fn a_group_commit_learns_of_a_folder_sync_that_has_failed_on_another_thread() {
+    const EIO: i32 = 5;
+    const ENOSPC: i32 = 28;
+    // A round with many files syncs the whole file system.
+    for (errno, batches) in [(EIO, 1), (EIO, 8), (ENOSPC, 1)] {
+        let machine = Machine::removing(REMOVER, 0).await.unwrap();
+        // The sync of the snapshot comes first.
+        let fault = DiskFault::permanent(DiskOperation::Sync, "t-0");
+        machine.sim.inject(DiskFault { after: 1, times: 1, errno, ..fault });
+        machine.pause.hold_failed_folder_sync();
+        until("the sync to fail", || machine.pause.is_holding_folder_sync()).await;
+        for _ in 0..batches {
+            append(&machine.log, BATCH);
+        }
+        let mut durable = std::pin::pin!(machine.log.make_durable());
+        let early = tokio::time::timeout(Duration::from_millis(200), &mut durable).await;
+        machine.pause.release();
+        assert!(early.is_err(), "the commit of {batches} batches has overtaken error {errno}");
+        assert!(durable.await.is_err(), "{batches} batches, error {errno}");
+        assert_eq!(machine.log.bounds().durable_end, Offset(4));
+    }
 }

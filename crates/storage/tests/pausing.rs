@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use millrace_host::disk::{DirectoryEntry, OpenMode, Space};
@@ -21,7 +21,15 @@ enum State {
     Off,
     /// So many calls pass first. Only calls count whose thread name or path contains the text.
     Counting(String, u32),
-    Holding,
+    /// The next sync of a folder that fails is held before it returns.
+    AwaitingFailure,
+    Holding(Call),
+}
+
+#[derive(Clone, Copy)]
+enum Call {
+    FolderSync,
+    Other,
 }
 
 impl Pause {
@@ -32,8 +40,18 @@ impl Pause {
         self.released.notify_all();
     }
 
+    /// Holds the next sync of a folder that fails, before its caller learns of that. A call that is held goes on.
+    pub fn hold_failed_folder_sync(&self) {
+        *self.state.lock().unwrap() = State::AwaitingFailure;
+        self.released.notify_all();
+    }
+
     pub fn is_holding(&self) -> bool {
-        matches!(*self.state.lock().unwrap(), State::Holding)
+        matches!(*self.state.lock().unwrap(), State::Holding(_))
+    }
+
+    pub fn is_holding_folder_sync(&self) -> bool {
+        matches!(*self.state.lock().unwrap(), State::Holding(Call::FolderSync))
     }
 
     pub fn release(&self) {
@@ -41,7 +59,7 @@ impl Pause {
         self.released.notify_all();
     }
 
-    fn pass(&self, path: &Path) {
+    fn pass(&self, path: &Path, call: Call) {
         let mut state = self.state.lock().unwrap();
         let State::Counting(text, left) = &mut *state else { return };
         let is_thread = std::thread::current().name() == Some(text);
@@ -52,8 +70,19 @@ impl Pause {
             *left -= 1;
             return;
         }
-        *state = State::Holding;
-        drop(self.released.wait_while(state, |state| matches!(state, State::Holding)));
+        self.hold(state, call);
+    }
+
+    fn pass_failed_folder_sync(&self) {
+        let state = self.state.lock().unwrap();
+        if matches!(*state, State::AwaitingFailure) {
+            self.hold(state, Call::FolderSync);
+        }
+    }
+
+    fn hold(&self, mut state: MutexGuard<'_, State>, call: Call) {
+        *state = State::Holding(call);
+        drop(self.released.wait_while(state, |state| matches!(state, State::Holding(_))));
     }
 }
 
@@ -70,7 +99,7 @@ pub fn pausing(disk: Arc<dyn Disk>, pause: &Arc<Pause>) -> Arc<dyn Disk> {
 
 impl<T: ?Sized> Pausing<T> {
     fn at(&self, path: &Path) -> &T {
-        self.pause.pass(path);
+        self.pause.pass(path, Call::Other);
         &self.inner
     }
 
@@ -80,7 +109,7 @@ impl<T: ?Sized> Pausing<T> {
 
     fn wrap<U: ?Sized>(&self, inner: Arc<U>, path: &Path) -> Arc<Pausing<U>> {
         // The caller can also be held with a handle that it has not used or cached yet.
-        self.pause.pass(path);
+        self.pause.pass(path, Call::Other);
         Arc::new(Pausing { inner, pause: self.pause.clone(), path: path.into() })
     }
 }
@@ -141,7 +170,8 @@ impl DiskFile for Pausing<dyn DiskFile> {
 
 impl DiskDirectory for Pausing<dyn DiskDirectory> {
     fn sync(&self) -> io::Result<()> {
-        self.call().sync()
+        self.pause.pass(&self.path, Call::FolderSync);
+        self.inner.sync().inspect_err(|_| self.pause.pass_failed_folder_sync())
     }
     fn sync_filesystem(&self) -> io::Result<()> {
         self.call().sync_filesystem()

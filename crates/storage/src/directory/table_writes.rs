@@ -84,7 +84,7 @@ impl Directory {
             self.check_online()?;
             file.replace(&root, snapshot, from)?;
             // Without the sync it is not known which of the two files a start would find.
-            root.sync().inspect_err(|error| self.fail(error))
+            root.sync().and_then(|()| self.name_syncs.check()).inspect_err(|error| self.fail(error))
         });
         if replaced.is_err() {
             let _ = root.remove(NEW_REPLICA_TABLE);

@@ -207,7 +207,7 @@ impl Log {
     pub(super) fn keep_producers(&self, segments: &[Extent]) -> Result<bool, StorageError> {
         let Some((first, _)) = segments.last() else { return Ok(true) };
         let kept = intact_snapshot(self, first, segments).and_then(|snapshot| {
-            first.folder.sync_files(first.base, &[FileKind::Snapshot])?;
+            first.folder.sync_snapshot(first.base)?;
             // A start drops the snapshots behind a torn segment.
             checkpoints::sync_closed(self)?;
             match snapshot_files::write_copy(&first.folder, first.base, &snapshot) {

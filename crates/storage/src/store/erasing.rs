@@ -178,7 +178,9 @@ impl Store {
         let noting = self.0.blocking(move |store| {
             let awake = store.logs.read().get(&id).cloned();
             if let Some(log) = awake {
-                return log.note_outdated();
+                return log
+                    .note_outdated()
+                    .inspect_err(|error| log.directory().fail_if_broken(error));
             }
             let Some((directory, folder)) = store.closed_folder(id) else { return Ok(()) };
             let marked = folder.open(&MixedEnd::WHOLE_LOG.name(id), OpenMode::Create);

@@ -195,7 +195,7 @@ impl Writer {
             for log in unsynced.iter().filter_map(Weak::upgrade) {
                 log.store(false, Ordering::Relaxed);
             }
-            return Ok(());
+            return new.into_iter().try_for_each(|log| log.folder().check_syncs());
         }
         new.into_iter().try_for_each(|log| checkpoints::sync_dir_entries(log))
     }

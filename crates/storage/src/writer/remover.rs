@@ -13,7 +13,6 @@ use millrace_model::Offset;
 use super::Job;
 use crate::error::StorageError;
 use crate::log::Log;
-use crate::names::FileKind;
 use crate::{checkpoints, start_mark};
 
 /// The removal of a log's first segments. They are closed and written, so appends touch none of their files.
@@ -126,7 +125,7 @@ fn unmark(removal: &Removal) -> Result<StartMark, StorageError> {
     let Removal { ref log, count, first, .. } = *removal;
     let folder = log.folder();
     // The first remaining snapshot has the producers of the removed segments.
-    folder.sync_files(first, &[FileKind::Snapshot])?;
+    folder.sync_snapshot(first)?;
     let mark = match start_mark::write(&folder, log.id(), first, &log.context.history) {
         // Only the removal can make room. Until the mark follows, a crash looks like damage.
         Err(StorageError::NoSpace) => {

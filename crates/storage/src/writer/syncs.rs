@@ -203,14 +203,15 @@ impl Unsynced {
         for unsynced in self.logs.values().filter(|unsynced| unsynced.directory_unsynced) {
             checkpoints::sync_dir_entries(&unsynced.log)?;
         }
+        let mut with_names = self.logs.values().filter(|unsynced| unsynced.unsynced_dir_entries);
         if syncs_all {
-            return directory.sync_all();
+            directory.sync_all()?;
+            return with_names.try_for_each(|unsynced| unsynced.log.folder().check_syncs());
         }
         for ((_, base), file) in files {
             let path = || directory.path.join(names::file(base, FileKind::Log));
             file.sync_data().or_else(|error| Err(error).doing("syncing", &path()))?;
         }
-        let mut with_names = self.logs.values().filter(|unsynced| unsynced.unsynced_dir_entries);
         with_names.try_for_each(|unsynced| unsynced.log.folder().sync())
     }
 
