@@ -114,7 +114,7 @@ impl ReplicaLog {
             log_start: view.log_start,
             log_end: view.log_end,
             high_watermark: view.high_watermark,
-            led_alone_at: self.replica.led_alone_at(),
+            led_alone_at: self.replica.led_alone_at(self.epoch),
         })
     }
 }

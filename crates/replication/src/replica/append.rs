@@ -190,10 +190,12 @@ impl Replica {
         self.may_have_successor(&self.lock())
     }
 
-    /// The latest moment at which no other broker can have led; `None` if none is known. While this broker's
-    /// metadata is fresh, that is now.
-    pub fn led_alone_at(&self) -> Option<Instant> {
+    /// The latest moment at which no other broker can have led; `None` if none is known, or if this broker
+    /// does not serve in `epoch`. While this broker's metadata is fresh, that is now.
+    pub fn led_alone_at(&self, epoch: LeaderEpoch) -> Option<Instant> {
         let inner = self.lock();
+        // The leadership may have ended since the caller checked it. A follower has no contact to lose.
+        inner.core.serving().filter(|serving| *serving == epoch)?;
         let now = self.shared.host.clock.now();
         if self.contact_lost(&inner, None) { self.followed_by_all_at(&inner) } else { Some(now) }
     }

@@ -62,6 +62,22 @@ fn what_only_an_old_leader_holds_is_cut_off_by_epoch() {
     });
 }
 
+/// REPL-1. A coordinator checks the leadership first and asks this next. The leadership may end in between.
+#[test]
+fn a_former_leader_does_not_claim_that_it_leads_alone() {
+    run(async {
+        let cluster = Cluster::started(Setup::default(), 3).await;
+        cluster.create(0, &[1, 2, 3], &[1, 2, 3], 2).await;
+        cluster.wait_to_lead(1, 0).await;
+        let replica = cluster.replica(1, 0);
+        let epoch = replica.state().leader_epoch;
+        until("a leader without doubt", || replica.led_alone_at(epoch)).await;
+        cluster.controller.elect(partition(0), 2, &[1, 2, 3]);
+        until("the next epoch", || (replica.state().leader_epoch > epoch).then_some(())).await;
+        assert_eq!(replica.led_alone_at(epoch), None);
+    });
+}
+
 /// REPL-6. The push arrives by a stream that still lives, for the follower has other business with
 /// the old leader, and it would continue the follower's log; a later batch of that other partition
 /// shows that it has arrived.
