@@ -22,9 +22,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use crate::control_wire::{self, encode_uuid};
+use crate::liveness::longest_heartbeat_gap;
 use crate::member::Member;
 use crate::session_server::{self, Messages, STREAM_DEPTH};
 use crate::types::RaftId;
+use crate::wire::decode_millis;
 use crate::{Quorum, QuorumInner};
 
 /// Least time between two heartbeats.
@@ -115,7 +117,7 @@ impl ControllerSession {
         self.member.images.borrow().version() < overdue
     }
 
-    /// Whether the controller answers and is not suspect.
+    /// Whether the controller answers, is not suspect, and has lately had a majority.
     pub fn controller_reachable(&self) -> watch::Receiver<bool> {
         self.member.peers.liveness.controller_reachable.subscribe()
     }
@@ -178,7 +180,7 @@ impl HeartbeatTimer {
     /// The next heartbeat waits a little longer than the interval, for a Raft heartbeat to go with.
     fn note_reply(&mut self, now: Instant) {
         self.last_reply_at = now;
-        self.next = Some(now + self.early.unwrap_or(self.interval * 5 / 4));
+        self.next = Some(now + self.early.unwrap_or_else(|| longest_heartbeat_gap(self.interval)));
     }
 
     fn note_sent(&mut self, now: Instant) {
@@ -280,13 +282,20 @@ impl SessionTask {
             tokio::select! {
                 biased;
                 reply = replies.next() => {
-                    let version = self.handle_reply(reply.ok_or_else(ended)??)?;
+                    let reply = reply.ok_or_else(ended)??;
+                    let majority_age = decode_millis(reply.majority_age_ms);
+                    // Only a heartbeat renews the session at the controller, so only its reply renews the lease.
+                    let renews_lease = matches!(reply.message, Some(Down::State(_)));
+                    let version = self.handle_reply(reply)?;
                     timer.note_reply(clock.now());
                     // A local controller answers even if the node is cut off.
                     let at = if is_local { member.majority().confirmed_at } else { clock.now() };
-                    liveness.confirm_controller(at, sent_at, version);
+                    // Another controller may have been elected since a majority last answered this one.
+                    let newest_at = sent_at.checked_sub(majority_age).filter(|_| renews_lease);
+                    liveness.confirm_controller(at, newest_at, version);
                     self.note_reconciled();
-                    liveness.set_controller_reachable(true);
+                    // Followers must begin to confirm their leaders before the lease runs out.
+                    liveness.set_controller_reachable(majority_age < timeouts.dead_after / 2);
                 }
                 Ok(()) = self.heartbeat.changed() => timer.send_early(Duration::ZERO),
                 Ok(()) = self.reconciled.changed() => {

@@ -110,6 +110,9 @@ impl PeerClient {
         pre_vote: bool,
         limit: Duration,
     ) -> Result<VoteResponse<TypeConfig>, CallError> {
+        if !pre_vote {
+            self.peers.liveness.note_own_vote();
+        }
         let request = raft::VoteRequest {
             to: Some(wire::encode_id(&self.target)),
             vote: Some(wire::encode_vote(&request.vote)),
@@ -122,6 +125,9 @@ impl PeerClient {
         let reply = within(limit, self.client().request_vote(request)).await?.into_inner();
         let vote = wire::decode_some_vote(reply.vote.as_ref()).map_err(|e| failed(&e))?;
         let last = reply.last.as_ref().map(wire::decode_log_id);
+        if reply.granted && !pre_vote {
+            self.peers.liveness.note_lease_left(reply.lease_left_ms.map(wire::decode_millis));
+        }
         Ok(VoteResponse::new(vote, last, reply.granted))
     }
 }

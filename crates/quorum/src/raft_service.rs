@@ -186,6 +186,7 @@ impl Service for RaftService {
         self.check_leader(vote, &sent).await?;
         // The leader knows all that is committed once it has committed an entry of its own.
         let committed = rpc.leader_commit.filter(|id| id.leader_id.term == vote.leader_id().term);
+        self.member.peers.liveness.back_leases();
         let outcome = match self.member.raft.append_entries(rpc).await.map_err(stopped)? {
             AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
                 self.member.peers.liveness.confirm_leader(vote.leader_id().voted_for);
@@ -244,6 +245,7 @@ impl Service for RaftService {
         let check = &self.member.clone_check;
         let is_witness = is_survey && self.member.standing.is_trusted();
         Ok(Response::new(raft::VoteReply {
+            lease_left_ms: Some(wire::encode_millis(self.member.peers.liveness.lease_left())),
             membership: is_news.then(|| wire::encode_stored_membership(&own)),
             vote: Some(wire::encode_vote(&answer.vote)),
             granted: answer.vote_granted,
@@ -260,6 +262,7 @@ impl Service for RaftService {
         let (vote, snapshot) = self.receive(request.into_inner()).await?;
         self.check_leader(vote, snapshot.meta.last_log_id.as_slice()).await?;
         self.member.peers.liveness.confirm_leader(vote.leader_id().voted_for);
+        self.member.peers.liveness.back_leases();
         let installing = self.member.raft.install_full_snapshot(vote, snapshot);
         let answer = installing.await.map_err(stopped)?;
         let vote = Some(wire::encode_vote(&answer.vote));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::stream::{BoxStream, StreamExt, poll_fn};
 use millrace_metadata::decide::Heartbeat;
 use millrace_metadata::{DegradedDirectories, Refusal};
+use millrace_model::liveness::{PeerState, session_timeout};
 use millrace_model::{BrokerEpoch, ImageVersion};
 use millrace_rpc::PeerIdentity;
 use millrace_rpc::proto::control::session_down::Message as Down;
@@ -16,7 +17,10 @@ use tokio::sync::{mpsc, oneshot};
 use crate::QuorumInner;
 use crate::control_wire::{self, decode_directories};
 use crate::controller::{ControllerEvent, ControllerHandle, SessionRequest};
+use crate::hello::{self, Hello};
+use crate::liveness::{longest_heartbeat_gap, may_have_timed_out};
 use crate::member::Member;
+use crate::wire::encode_millis;
 
 /// Messages that may wait in each direction of a stream.
 pub(crate) const STREAM_DEPTH: usize = 16;
@@ -89,7 +93,8 @@ impl SessionStream {
     }
 
     async fn answer_heartbeats(&mut self, epoch: BrokerEpoch) -> Result<(), Status> {
-        while let Some(request) = self.requests.next().await.transpose()? {
+        let mut interval = Duration::ZERO;
+        while let Some(request) = self.next_request(interval).await.transpose()? {
             let Some(Up::Heartbeat(beat)) = request.message else {
                 return Err(Status::invalid_argument("a session registers once"));
             };
@@ -106,6 +111,7 @@ impl SessionStream {
                     slow_sync: decode_directories(&beat.slow_directories)?,
                 },
             };
+            interval = beat.interval;
             let (sender, answer) = oneshot::channel();
             let event = ControllerEvent::Session(SessionRequest::Heartbeat(beat, sender));
             let (reply, version) = self.controller.ask(event, answer).await?;
@@ -117,6 +123,20 @@ impl SessionStream {
         Ok(())
     }
 
+    /// The next message of a broker whose heartbeats have this `interval`. The end of a stream shortens the
+    /// session. If either side may have closed it only for silence, the end is reported later.
+    async fn next_request(&mut self, interval: Duration) -> Option<Result<SessionUp, Status>> {
+        let silent_since = self.member.host.clock.now();
+        let request = self.requests.next().await;
+        // The broker counts its silence from the reply before its last heartbeat.
+        let silence = self.member.host.clock.now() - silent_since + longest_heartbeat_gap(interval);
+        if !matches!(request, Some(Ok(_))) && may_have_timed_out(silence) {
+            let end = silent_since + session_timeout(self.member.options.session_timeout, interval);
+            let _ = tokio::time::timeout_at(end, silence_ends(&self.member, self.broker)).await;
+        }
+        request
+    }
+
     /// Sends the last reply of the stream.
     async fn refuse(&mut self, refusal: &Refusal) -> Result<(), Status> {
         self.reply(Down::Refused(control_wire::encode_refusal(refusal))).await;
@@ -124,7 +144,19 @@ impl SessionStream {
     }
 
     async fn reply(&mut self, message: Down) {
+        let answered_at = self.member.majority().confirmed_at;
+        let age = self.member.host.clock.now().saturating_duration_since(answered_at);
+        let reply = SessionDown { message: Some(message), majority_age_ms: encode_millis(age) };
         // If the broker is gone, its requests end too.
-        let _ = self.replies.send(Ok(SessionDown { message: Some(message) })).await;
+        let _ = self.replies.send(Ok(reply)).await;
+    }
+}
+
+/// Waits until the broker answers, or its process is known to have ended.
+async fn silence_ends(member: &Member, broker: PeerIdentity) {
+    let limit = member.options.times.reconnect_grace();
+    let is_same = |hello: &Hello| hello.incarnation == broker.incarnation;
+    while hello::probe(&member.peers, broker.node, limit, is_same).await == PeerState::Suspect {
+        tokio::time::sleep(limit).await;
     }
 }

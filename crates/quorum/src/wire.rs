@@ -3,6 +3,8 @@
 //! Both use the messages of `proto/raft.proto`, not openraft's own serialization, so an upgrade of
 //! openraft changes neither.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use millrace_model::{BrokerId, DirectoryId, NodeAddress, Uuid};
 use millrace_rpc::proto::raft;
@@ -36,6 +38,15 @@ impl From<Malformed> for millrace_rpc::tonic::Status {
 /// The error for damaged data on disk.
 pub(crate) fn invalid_data(why: impl ToString) -> std::io::Error {
     std::io::Error::new(std::io::ErrorKind::InvalidData, why.to_string())
+}
+
+/// Rounds up, so that no lease seems to end sooner and no age seems shorter.
+pub(crate) fn encode_millis(time: Duration) -> u32 {
+    u32::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX)
+}
+
+pub(crate) fn decode_millis(millis: u32) -> Duration {
+    Duration::from_millis(millis.into())
 }
 
 pub(crate) fn encode_id(id: &RaftId) -> raft::Id {

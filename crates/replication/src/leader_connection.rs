@@ -459,7 +459,7 @@ struct CallSender {
     stream: StreamId,
     progress: Arc<ReceiveProgress>,
     heartbeat: Duration,
-    /// Whether the controller answers this broker.
+    /// Whether a controller with a majority answers this broker.
     controller_reachable: watch::Receiver<bool>,
 }
 
@@ -484,7 +484,7 @@ impl CallSender {
     }
 }
 
-/// Waits until a keep-alive is due. Keep-alives are sent only while the controller does not answer
+/// Waits until a keep-alive is due. Keep-alives are sent only while no controller with a majority answers
 /// this broker: a leader then serves on as long as its followers answer (REPL-1).
 pub(crate) async fn keep_alive_due(
     controller_reachable: &mut watch::Receiver<bool>,

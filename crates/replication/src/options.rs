@@ -64,7 +64,7 @@ pub struct ReplicaSettings {
 }
 
 impl ReplicaSettings {
-    /// How often brokers send keep-alives to each other while the controller does not answer them.
+    /// How often brokers send keep-alives to each other while no controller with a majority answers them.
     pub(crate) fn heartbeat(&self) -> Duration {
         self.session_timeout / 4
     }
@@ -122,7 +122,7 @@ pub trait ControllerLink: Send + Sync + 'static {
     /// Whether this broker's newest image has lagged for a session behind a controller that answers.
     /// A replica calls this under its lock too.
     fn lags_behind(&self) -> bool;
-    /// Whether the controller answers this broker. While it does, brokers send each other no
+    /// Whether a controller with a majority answers this broker. While one does, brokers send each other no
     /// keep-alives.
     fn controller_reachable(&self) -> watch::Receiver<bool>;
     /// The leader of a partition in the newest image, also if this broker has no replica of it.

@@ -47,7 +47,7 @@ pub use exchange::{Exchange, ExchangeClient, ExchangeStream, exchange_routes};
 pub use identity::{NodeIdentity, PeerIdentity};
 pub use pieces::{PieceWriter, encode_message};
 pub use prefixed_stream::{PrefixedStream, is_peer_connection};
-pub use server::PeerServer;
+pub use server::{PeerServer, SILENCE_LIMIT};
 pub use tonic;
 pub use tonic::service::Routes;
 pub use unary::{UnaryService, unary_routes};

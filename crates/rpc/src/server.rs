@@ -27,6 +27,9 @@ const MAX_OPEN_CALLS: u32 = 1024;
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Each side closes a connection on which it has received nothing for this long.
+pub const SILENCE_LIMIT: Duration = KEEPALIVE_INTERVAL.saturating_add(KEEPALIVE_TIMEOUT);
+
 /// How long a stopping server waits for open calls.
 const STOP_GRACE: Duration = Duration::from_millis(200);
 

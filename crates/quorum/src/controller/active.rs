@@ -49,8 +49,8 @@ enum RoundOutcome {
 enum Probe {
     /// The broker has no stream. If it does not answer, its session decides.
     NoStream { delay: Duration },
-    /// The broker was the controller, and its silence has lasted a session at `session_end`. If it does not
-    /// answer by then, it is dead.
+    /// The broker was the controller, and its lease lasts until `session_end` at most. If it does not answer
+    /// by then, it is dead.
     PreviousLeader { session_end: Instant },
 }
 
@@ -247,8 +247,8 @@ impl<'a> ActiveController<'a> {
             for delay in [Duration::ZERO, self.member.options.times.reconnect_grace()] {
                 self.probe(broker.id, broker.epoch, Probe::NoStream { delay });
             }
-            if let Some((_, contact)) = previous_leader.filter(|(id, _)| id.node == broker.id) {
-                let session_end = contact.expires_at(self.member.options.session_timeout);
+            if previous_leader.is_some_and(|(id, _)| id.node == broker.id) {
+                let session_end = self.member.peers.liveness.earlier_leases_end_at();
                 self.probe(broker.id, broker.epoch, Probe::PreviousLeader { session_end });
             }
         }
@@ -302,12 +302,16 @@ impl<'a> ActiveController<'a> {
         self.member.host.control.spawn(async move {
             tokio::time::sleep(delay).await;
             let probing = hello::probe(&peers, id, limit, |hello| hello.incarnation == incarnation);
-            if let (PeerState::Dead, _) | (PeerState::Suspect, Probe::PreviousLeader { .. }) =
-                (probing.await, why)
-            {
-                // The controller task may have ended.
-                let _ = inbox.send(ControllerEvent::BrokerDead(id, epoch)).await;
+            match (probing.await, why) {
+                (PeerState::Dead, _) => {}
+                // A probe can fail long before its time is over, for example without a route.
+                (PeerState::Suspect, Probe::PreviousLeader { session_end }) => {
+                    tokio::time::sleep_until(session_end).await;
+                }
+                _ => return,
             }
+            // The controller task may have ended.
+            let _ = inbox.send(ControllerEvent::BrokerDead(id, epoch)).await;
         });
     }
 

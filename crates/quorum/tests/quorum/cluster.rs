@@ -22,6 +22,7 @@ use millrace_quorum::{
 use millrace_rpc::{NodeIdentity, PeerChannels, PeerServer};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
+use tokio::sync::watch;
 
 use crate::power::Power;
 
@@ -70,6 +71,7 @@ pub struct Node {
     pub runtime: Option<Runtime>,
     metadata: Background,
     power: Arc<Power>,
+    is_deaf: watch::Sender<bool>,
     pub incarnation: Incarnation,
 }
 
@@ -196,6 +198,7 @@ impl Cluster {
         let echo = Arc::new(Echo(BrokerId(id), std::sync::OnceLock::new()));
         let mut options = self.options(id, &identity, &host, echo.clone());
         (self.adjust)(&mut options);
+        let (is_deaf, deafness) = watch::channel(false);
         let starting = async {
             let quorum = Quorum::start(options).await?;
             let server = PeerServer::new(identity, quorum.routes());
@@ -212,15 +215,31 @@ impl Cluster {
                 while let Ok(stream) = listener.accept().await {
                     let server = server.clone();
                     let serving = tasks.clone();
-                    tasks.spawn(async move { server.serve(stream, &serving).await });
+                    let mut deafness = deafness.clone();
+                    tasks.spawn(async move {
+                        let mut connection = std::pin::pin!(server.serve(stream, &serving));
+                        let deaf = async { deafness.wait_for(|deaf| *deaf).await.is_ok() };
+                        tokio::select! {
+                            biased;
+                            true = deaf => std::future::pending().await,
+                            _ = &mut connection => {}
+                        }
+                    });
                 }
             });
             Ok::<_, QuorumError>(quorum)
         };
         let quorum = runtime.block_on(starting)?;
         echo.1.set(quorum.clone()).ok().unwrap();
-        self.nodes[id as usize - 1] =
-            Some(Node { id, quorum, runtime: Some(runtime), metadata, power, incarnation });
+        self.nodes[id as usize - 1] = Some(Node {
+            id,
+            quorum,
+            runtime: Some(runtime),
+            metadata,
+            power,
+            is_deaf,
+            incarnation,
+        });
         Ok(())
     }
 
@@ -279,6 +298,11 @@ impl Cluster {
     /// As SIGSTOP, until what is returned is dropped.
     pub fn freeze(&self, id: i32) -> Frozen {
         Cluster::block(self.node(id).runtime.as_ref().unwrap())
+    }
+
+    /// No call reaches the node any more, and no connection to it breaks. Its own calls still work.
+    pub fn deafen(&self, id: i32) {
+        self.node(id).is_deaf.send_replace(true);
     }
 
     /// The node decides and applies nothing, until what is returned is dropped.

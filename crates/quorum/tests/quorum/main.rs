@@ -6,6 +6,7 @@
 mod cluster;
 mod elections;
 mod failures;
+mod leases;
 mod membership;
 mod power;
 mod sessions;

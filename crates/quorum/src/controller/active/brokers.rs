@@ -3,7 +3,7 @@
 //! They wait for no decision: they tell the broker's state in the applied image. A change that a heartbeat
 //! asks for is queued, and a later answer shows it.
 //!
-//! An answer promises that the controller does not end the broker's session for a session timeout (REPL-1).
+//! The answer to a heartbeat promises that the controller does not end the broker's session for a session timeout (REPL-1).
 //! A round decides on a copy of the sessions, and cannot see a later heartbeat. So a broker that the
 //! running round may fence or replace gets its answer after that round.
 
