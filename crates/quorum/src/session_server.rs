@@ -13,6 +13,7 @@ use millrace_rpc::proto::control::session_up::Message as Up;
 use millrace_rpc::proto::control::{Registered, SessionDown, SessionUp};
 use millrace_rpc::tonic::Status;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 use crate::QuorumInner;
 use crate::control_wire::{self, decode_directories};
@@ -94,7 +95,9 @@ impl SessionStream {
 
     async fn answer_heartbeats(&mut self, epoch: BrokerEpoch) -> Result<(), Status> {
         let mut interval = Duration::ZERO;
-        while let Some(request) = self.next_request(interval).await.transpose()? {
+        let mut heard_at = self.member.host.clock.now();
+        while let Some(request) = self.next_request(interval, heard_at).await.transpose()? {
+            heard_at = self.member.host.clock.now();
             let Some(Up::Heartbeat(beat)) = request.message else {
                 return Err(Status::invalid_argument("a session registers once"));
             };
@@ -125,14 +128,17 @@ impl SessionStream {
 
     /// The next message of a broker whose heartbeats have this `interval`. The end of a stream shortens the
     /// session. If either side may have closed it only for silence, the end is reported later.
-    async fn next_request(&mut self, interval: Duration) -> Option<Result<SessionUp, Status>> {
-        let silent_since = self.member.host.clock.now();
+    async fn next_request(
+        &mut self,
+        interval: Duration,
+        silent_since: Instant,
+    ) -> Option<Result<SessionUp, Status>> {
         let request = self.requests.next().await;
         // The broker counts its silence from the reply before its last heartbeat.
         let silence = self.member.host.clock.now() - silent_since + longest_heartbeat_gap(interval);
         if !matches!(request, Some(Ok(_))) && may_have_timed_out(silence) {
             let end = silent_since + session_timeout(self.member.options.session_timeout, interval);
-            let _ = tokio::time::timeout_at(end, silence_ends(&self.member, self.broker)).await;
+            let _ = tokio::time::timeout_at(end, process_ends(&self.member, self.broker)).await;
         }
         request
     }
@@ -152,11 +158,11 @@ impl SessionStream {
     }
 }
 
-/// Waits until the broker answers, or its process is known to have ended.
-async fn silence_ends(member: &Member, broker: PeerIdentity) {
+/// Waits until the broker's process is known to have ended.
+async fn process_ends(member: &Member, broker: PeerIdentity) {
     let limit = member.options.times.reconnect_grace();
     let is_same = |hello: &Hello| hello.incarnation == broker.incarnation;
-    while hello::probe(&member.peers, broker.node, limit, is_same).await == PeerState::Suspect {
+    while hello::probe(&member.peers, broker.node, limit, is_same).await != PeerState::Dead {
         tokio::time::sleep(limit).await;
     }
 }
