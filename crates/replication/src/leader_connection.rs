@@ -429,7 +429,11 @@ impl ConnectionTask {
         let id = StreamId(stream.hello.stream);
         let controller_reachable = self.shared.link.controller_reachable();
         while let Some(message) = call.inbound.next::<proto::LeaderMessage>().await? {
-            call.progress.asked.fetch_max(message.asked, Ordering::Relaxed);
+            // A stream outlives a fence until all replicas here have followed the image. An answer
+            // would tell the leader that it still leads those which already have another one (REPL-1).
+            if !self.shared.link.is_fenced(leader) {
+                call.progress.asked.fetch_max(message.asked, Ordering::Relaxed);
+            }
             if message.needs_catch_up {
                 stream.catch_up_needed.notify_one();
             }

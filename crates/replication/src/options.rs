@@ -125,6 +125,8 @@ pub trait ControllerLink: Send + Sync + 'static {
     /// Whether a controller with a majority answers this broker. While one does, brokers send each other no
     /// keep-alives.
     fn controller_reachable(&self) -> watch::Receiver<bool>;
+    /// Whether the newest image shows this broker as fenced.
+    fn is_fenced(&self, broker: BrokerId) -> bool;
     /// The leader of a partition in the newest image, also if this broker has no replica of it.
     fn leader_of(&self, id: PartitionId) -> Option<BrokerId>;
     /// The log of a replica is open in this directory. Reports it if the image shows another one.

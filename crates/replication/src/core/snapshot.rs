@@ -155,7 +155,13 @@ impl Core {
         isr.iter().copied().filter(|id| *id != self.me)
     }
 
-    /// On a leader: whether another replica could be elected (REPL-1).
+    /// On a leader: the other members of the maximal ISR. The controller may have added the pending ones.
+    pub fn others_maybe_in_sync(&self) -> impl Iterator<Item = BrokerId> {
+        let members = self.state.leader().into_iter().flat_map(|leader| leader.maximal_isr());
+        members.filter(|id| *id != self.me)
+    }
+
+    /// On a leader: whether another replica could be elected by its image (REPL-1).
     pub fn has_possible_successor(&self) -> bool {
         self.state.leader().is_some_and(|leader| leader.image.has_possible_successor(self.me))
     }

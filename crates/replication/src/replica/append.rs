@@ -200,9 +200,9 @@ impl Replica {
         if self.contact_lost(&inner, None) { self.followed_by_all_at(&inner) } else { Some(now) }
     }
 
-    /// When the newest message was sent that all other ISR members have answered.
+    /// When the newest message was sent that all other members of the maximal ISR have answered.
     fn followed_by_all_at(&self, inner: &LockedReplica) -> Option<Instant> {
-        let others = inner.core.others_in_sync();
+        let others = inner.core.others_maybe_in_sync();
         let followed = others.map(|id| inner.confirmed_at(id)).min().flatten();
         // Answers on a stream rule out a fence, but not the election that a missing image may hold.
         followed.filter(|_| !self.shared.link.lags_behind())
@@ -223,7 +223,8 @@ impl Replica {
 
     fn contact_lost(&self, inner: &LockedReplica, followed: Option<Instant>) -> bool {
         let timeout = self.shared.settings.session_timeout;
-        inner.core.has_possible_successor()
+        let core = &inner.core;
+        (core.has_possible_successor() || core.others_maybe_in_sync().next().is_some())
             && self.contact(followed).is_dead(timeout, self.shared.host.clock.now())
     }
 
@@ -339,7 +340,7 @@ impl LockedReplica {
     }
 
     fn latest_confirmation(&self) -> Option<Instant> {
-        let others = self.core.others_in_sync();
+        let others = self.core.others_maybe_in_sync();
         others.filter_map(|id| self.confirmed_at(id)).max()
     }
 

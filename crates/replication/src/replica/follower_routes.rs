@@ -291,6 +291,9 @@ mod tests {
         fn controller_reachable(&self) -> watch::Receiver<bool> {
             self.0.subscribe()
         }
+        fn is_fenced(&self, _: BrokerId) -> bool {
+            false
+        }
         fn leader_of(&self, _: PartitionId) -> Option<BrokerId> {
             Some(LEADER)
         }

@@ -298,6 +298,10 @@ impl ControllerLink for Link {
         self.0.reachable.subscribe()
     }
 
+    fn is_fenced(&self, broker: BrokerId) -> bool {
+        self.0.lock().brokers.get(&broker).is_some_and(|broker| broker.fenced)
+    }
+
     fn leader_of(&self, id: PartitionId) -> Option<BrokerId> {
         Some(self.0.partition(id).leader)
     }

@@ -78,6 +78,37 @@ fn a_former_leader_does_not_claim_that_it_leads_alone() {
     });
 }
 
+/// REPL-1. The leader has missed the image that adds its follower.
+#[test]
+fn a_follower_whose_addition_is_pending_may_be_the_successor() {
+    run(async {
+        let cluster = Cluster::started(Setup::default(), 2).await;
+        cluster.hold(2, 1);
+        cluster.create(0, &[1, 2], &[1], 1).await;
+        cluster.controller.keep_from(1);
+        cluster.release(2, 1);
+        cluster.wait_for_isr(0, &[1, 2]).await;
+        cluster.hold(2, 1);
+        cluster.controller.answers(false);
+        cluster.wait_to_be_cut_off(1, 0).await;
+    });
+}
+
+/// REPL-1. The follower has the image with the fence, but its replica still follows the old leader.
+#[test]
+fn a_follower_confirms_no_leader_that_is_fenced() {
+    run(async {
+        let cluster = Cluster::started(Setup::default(), 2).await;
+        cluster.create(0, &[1, 2], &[1, 2], 1).await;
+        cluster.produce(1, 0, batch(b"first"), Acks::All).await.unwrap();
+        cluster.controller.keep_from(1);
+        cluster.controller.keep_from(2);
+        cluster.controller.fence(1);
+        cluster.controller.answers(false);
+        cluster.wait_to_be_cut_off(1, 0).await;
+    });
+}
+
 /// REPL-6. The push arrives by a stream that still lives, for the follower has other business with
 /// the old leader, and it would continue the follower's log; a later batch of that other partition
 /// shows that it has arrived.

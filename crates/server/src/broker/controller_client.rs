@@ -75,6 +75,10 @@ impl ControllerLink for ControllerClient {
         }
     }
 
+    fn is_fenced(&self, broker: BrokerId) -> bool {
+        self.quorum.image().broker(broker).is_some_and(|broker| broker.fenced)
+    }
+
     fn leader_of(&self, id: PartitionId) -> Option<BrokerId> {
         self.quorum.image().partition(id)?.leader
     }
