@@ -69,6 +69,13 @@ impl ReplicaSettings {
         self.session_timeout / 4
     }
 
+    /// How long the answers of all followers let a leader without fresh metadata acknowledge on its own (REPL-1).
+    /// A leader that hangs sent its last heartbeat up to a quarter of a session earlier, so the answers must end
+    /// within three quarters. They must also outlast two keep-alives: the leader's question and the follower's answer.
+    pub(crate) fn answers_last(&self) -> Duration {
+        self.session_timeout * 2 / 3
+    }
+
     /// Bytes that this broker handles on a lane before it tells the leader by a message of its own.
     pub(crate) fn unreported_bytes(&self) -> u64 {
         (self.live_window_bytes / 64).max(1)

@@ -184,7 +184,7 @@ impl Replica {
     }
 
     /// Whether another broker may have been elected: for a session this broker's metadata was
-    /// stale, and it lagged behind the controller or at least one other ISR member did not answer.
+    /// stale, and it lags behind the controller or another ISR member has no recent answer.
     /// It acknowledges nothing on its own then (REPL-1).
     pub fn is_cut_off(&self) -> bool {
         self.may_have_successor(&self.lock())
@@ -212,7 +212,9 @@ impl Replica {
         if !self.contact_lost(inner, None) {
             return false;
         }
-        self.contact_lost(inner, self.followed_by_all_at(inner))
+        let until =
+            self.followed_by_all_at(inner).map(|at| at + self.shared.settings.answers_last());
+        until.is_none_or(|until| until <= self.shared.host.clock.now())
     }
 
     /// Whether for a session this broker's metadata was stale, and no other ISR member answered.

@@ -271,8 +271,8 @@ mod tests {
     const BROKER_EPOCH: BrokerEpoch = BrokerEpoch(7);
     const EPOCH: LeaderEpoch = LeaderEpoch(0);
 
-    /// A controller that is reachable and grants nothing.
-    struct Silent(watch::Sender<bool>);
+    /// A controller that is reachable and grants nothing. Its metadata was last fresh at the given time.
+    struct Silent(watch::Sender<bool>, Instant);
 
     impl ControllerLink for Silent {
         fn move_tier_start(&self, _: crate::TierStart) -> BoxFuture<'static, ()> {
@@ -283,7 +283,7 @@ mod tests {
             Box::pin(pending())
         }
         fn metadata_fresh_at(&self) -> Instant {
-            Instant::now()
+            self.1
         }
         fn lags_behind(&self) -> bool {
             false
@@ -323,7 +323,7 @@ mod tests {
         let options = StoreOptions::new(vec![directory], host.clone(), events.clone());
         let (store, _) = Store::open(options).await.unwrap();
         let channels = PeerChannels::new(identity, host.clone());
-        let link = Arc::new(Silent(watch::Sender::new(true)));
+        let link = Arc::new(Silent(watch::Sender::new(true), Instant::now()));
         let settings = ReplicaSettings::default();
         let options = ReplicaOptions { node: LEADER, host, store, channels, link, settings };
         Replicas::start(options, &events)
@@ -401,6 +401,29 @@ mod tests {
         // This answers a message from the first millisecond of the stream.
         stream.note_answer(1);
         assert!(stream.confirmed_at().unwrap() <= asked_by);
+        replicas.stop();
+    }
+
+    /// REPL-1. The leader hangs between two heartbeats, just after its follower has answered.
+    #[tokio::test]
+    async fn an_answer_before_a_pause_does_not_outlast_the_session() {
+        let folder = tempfile::tempdir().unwrap();
+        let replicas = broker(folder.path()).await;
+        tokio::time::pause();
+        let replica = leader(&replicas);
+        let session = replicas.0.settings.session_timeout;
+        tokio::time::advance(session / 4).await;
+        let stream = FollowerStream::new(&replicas.0, FOLLOWER, BROKER_EPOCH, StreamId(1), 1, 0);
+        assert!(replicas.0.open_follower_stream(&stream));
+        join(&replica, &stream, 1);
+        stream.note_answer(1);
+        let pause = session * 3 / 4;
+        tokio::time::advance(pause).await;
+        assert!(replica.is_cut_off(), "the controller may have fenced it by now");
+
+        stream.note_answer(u64::try_from(pause.as_millis()).unwrap() + 1);
+        tokio::time::advance(2 * replicas.0.settings.heartbeat()).await;
+        assert!(!replica.is_cut_off(), "an answer lasts for two keep-alives");
         replicas.stop();
     }
 }
