@@ -70,8 +70,8 @@ impl ReplicaSettings {
     }
 
     /// How long the answers of all followers let a leader without fresh metadata acknowledge on its own (REPL-1).
-    /// A leader that hangs sent its last heartbeat up to a quarter of a session earlier, so the answers must end
-    /// within three quarters. They must also outlast two keep-alives: the leader's question and the follower's answer.
+    /// The controller counts a session from the last heartbeat before a hang. The remaining third is for that
+    /// heartbeat's age. The answers also outlast two keep-alives: the leader's question and the follower's answer.
     pub(crate) fn answers_last(&self) -> Duration {
         self.session_timeout * 2 / 3
     }

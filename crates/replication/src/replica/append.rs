@@ -185,7 +185,7 @@ impl Replica {
 
     /// Whether another broker may have been elected: for a session this broker's metadata was
     /// stale, and it lags behind the controller or another ISR member has no recent answer.
-    /// It acknowledges nothing on its own then (REPL-1).
+    /// It takes no further batch with acks=1 or acks=0 then (REPL-1).
     pub fn is_cut_off(&self) -> bool {
         self.may_have_successor(&self.lock())
     }
