@@ -55,7 +55,7 @@ const UNMOVED: Recipe = ORDINARY.without(&[Feature::Moves, Feature::BitsFlip]);
 const FIXED: u64 = 20;
 /// Whether this is what `tests/run sim` builds. Other builds are not optimized, and only show that a
 /// seed gives the same run twice, and one case.
-pub const OPTIMIZED: bool = cfg!(feature = "planted");
+pub const OPTIMIZED: bool = true;
 /// Seeds in which the controller stops receiving messages, each at another moment between
 /// heartbeats.
 const DEAF: std::ops::RangeInclusive<u64> = 1..=if OPTIMIZED { 8 } else { 2 };

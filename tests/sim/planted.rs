@@ -34,13 +34,11 @@ pub fn named(name: &str) -> Result<Planted, String> {
 /// # Errors
 /// If it was not compiled in.
 pub fn plant(bug: Planted) -> Result<(), String> {
-    #[cfg(feature = "planted")]
-    bug.plant();
-    if bug.is_here() {
-        Ok(())
-    } else {
-        Err("this build cannot plant bugs: it lacks the feature `planted`".to_owned())
+    if !bug.is_compiled() {
+        return Err("a release build cannot plant bugs".to_owned());
     }
+    bug.plant();
+    Ok(())
 }
 
 /// Looks for all bugs but those of the soak.

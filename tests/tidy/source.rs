@@ -118,7 +118,7 @@ fn crate_of(path: &Path) -> String {
 
 /// The top of the repository.
 pub fn top() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ lies in the repository")
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("it lies in tests/tidy")
 }
 
 fn collect(top: &Path, folder: &Path, files: &mut BTreeMap<PathBuf, String>) {

@@ -87,7 +87,6 @@ impl Host {
     /// The machine this process runs on. The data path runs on `tasks`, and all else on `control`.
     pub fn real(tasks: Tasks, control: Tasks) -> Host {
         let disk: Arc<dyn Disk> = Arc::new(disk::RealDisk);
-        #[cfg(feature = "delayed-disk")]
         let disk = disk::paced::delayed_if_asked(disk);
         Host {
             disk,

@@ -51,3 +51,7 @@ pub use tier::{ObjectName, StoreClaim, StoreOwner, Tier, TierSettings};
 pub use time::Timestamp;
 pub use uuid::{DirectoryId, Incarnation, ParseUuidError, TierId, TopicId, Uuid};
 pub use voter::{NodeAddress, Voter};
+
+/// Whether this is the build of `cargo run` and `cargo test`. It optimizes only the data path, checks its own
+/// invariants, and contains what tests need, such as [planted bugs](Planted).
+pub const IS_DEVELOPMENT_BUILD: bool = cfg!(debug_assertions);

@@ -1,10 +1,13 @@
 //! Bugs that tests plant, one at a time, to show that they would find them: the simulation of the
 //! whole cluster, the model checks of replication, metadata and groups, and the power cuts of storage. Only
-//! tests turn the feature `planted` on. Without it, [`Planted::is_here`] is a constant and the bugs are
-//! not compiled.
+//! a development build contains them, and only a test plants one. In a release build,
+//! [`Planted::is_here`] is a constant and the bugs are not compiled.
 
-#[cfg(feature = "planted")]
 use std::cell::Cell;
+
+use crate::IS_DEVELOPMENT_BUILD;
+
+const NOT_COMPILED: &str = "a release build has no planted bugs; run this test without --release";
 
 macro_rules! planted {
     ($($(#[$doc:meta])+ $name:ident,)*) => {
@@ -294,33 +297,40 @@ planted! {
     NoGap,
 }
 
-#[cfg(feature = "planted")]
 thread_local! {
     static HERE: Cell<Option<Planted>> = const { Cell::new(None) };
 }
 
 impl Planted {
     /// Plants it on this thread.
-    #[cfg(feature = "planted")]
+    ///
+    /// # Panics
+    /// In a release build.
     pub fn plant(self) {
+        assert!(self.is_compiled(), "{NOT_COMPILED}");
         HERE.set(Some(self));
     }
 
     /// Runs `test` with `bug` planted on this thread.
-    #[cfg(feature = "planted")]
+    ///
+    /// # Panics
+    /// In a release build, if there is a bug to plant.
     pub fn during<T>(bug: Option<Planted>, test: impl FnOnce() -> T) -> T {
+        assert!(bug.is_none_or(Planted::is_compiled), "{NOT_COMPILED}");
         let before = HERE.replace(bug);
         let result = test();
         HERE.set(before);
         result
     }
 
+    /// Whether this build contains the bug.
+    pub fn is_compiled(self) -> bool {
+        IS_DEVELOPMENT_BUILD
+    }
+
     /// Whether the bug is planted on this thread; never in production.
     #[inline]
     pub fn is_here(self) -> bool {
-        #[cfg(feature = "planted")]
-        return HERE.get() == Some(self);
-        #[cfg(not(feature = "planted"))]
-        false
+        IS_DEVELOPMENT_BUILD && HERE.get() == Some(self)
     }
 }

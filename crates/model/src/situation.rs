@@ -1,8 +1,9 @@
 //! Situations in which Millrace once had a bug, and which the simulation must still reach. The code that
-//! handles one notes it. Only tests turn the feature `planted` on. Without it, nothing is noted.
+//! handles one notes it. A release build notes nothing.
 
-#[cfg(feature = "planted")]
 use std::{cell::RefCell, collections::BTreeSet};
+
+use crate::IS_DEVELOPMENT_BUILD;
 
 /// A situation that a repair handles. `tests/sim/regressions.rs` says which seeds must reach each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,7 +12,6 @@ pub enum Situation {
     OldImageLacksLog,
 }
 
-#[cfg(feature = "planted")]
 thread_local! {
     static REACHED: RefCell<BTreeSet<Situation>> = const { RefCell::new(BTreeSet::new()) };
 }
@@ -20,17 +20,13 @@ impl Situation {
     /// Notes the situation if `holds` says so. Production never calls `holds`, so it must change nothing.
     #[inline]
     pub fn note_if(self, holds: impl FnOnce() -> bool) {
-        if cfg!(feature = "planted") && holds() {
-            #[cfg(feature = "planted")]
+        if IS_DEVELOPMENT_BUILD && holds() {
             REACHED.with_borrow_mut(|reached| reached.insert(self));
         }
     }
 
     /// The situations that this thread has reached; none in production.
     pub fn reached() -> Vec<Situation> {
-        #[cfg(feature = "planted")]
-        return REACHED.with_borrow(|reached| Vec::from_iter(reached.iter().copied()));
-        #[cfg(not(feature = "planted"))]
-        Vec::new()
+        REACHED.with_borrow(|reached| Vec::from_iter(reached.iter().copied()))
     }
 }

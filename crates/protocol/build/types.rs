@@ -246,7 +246,9 @@ fn names(messages: &[Message]) -> String {
 
 fn reencode(messages: &[Message]) -> String {
     let mut text = "/// Decodes the message of this schema name and encodes it again, in the same \
-                    version;\n/// `None` if there is no such message. For tools and tests.\n\
+                    version;\n/// `None` if there is no such message. For tests.\n\
+                    // With `inline`, only its callers generate the machine code, and no broker does.\n\
+                    #[inline]\n\
                     pub fn reencode(name: &str, version: i16, input: &[u8]) \
                     -> Option<Result<Bytes, CodecError>> {\n    Some(match name {\n"
         .to_owned();

@@ -5,12 +5,10 @@
 //! here waits for time to pass where it can wait for a state ([`wait`]). Failures panic with what
 //! was expected, since the caller is always a test.
 
-#[cfg(feature = "clusters")]
 pub mod admin;
 pub mod batch;
 pub mod cases;
 pub mod certificates;
-#[cfg(feature = "clusters")]
 pub mod cluster;
 pub mod guardian;
 pub mod history;
@@ -22,16 +20,13 @@ pub mod replicas;
 pub mod resources;
 pub mod system;
 pub mod wait;
-#[cfg(feature = "clusters")]
 pub mod wire;
 
-#[cfg(feature = "clusters")]
 pub use cluster::{Cluster, Options};
 pub use links::Links;
 pub use process::Process;
 pub use properties::Properties;
 pub use system::System;
-#[cfg(feature = "clusters")]
 pub use wire::Wire;
 
 /// `node.id` of a broker.

@@ -5,7 +5,6 @@ use std::fs;
 use std::path::Path;
 
 use crate::NodeId;
-#[cfg(feature = "clusters")]
 use crate::cluster::Cluster;
 
 /// Offset, length and leader epoch of one batch, and the checksum of all its bytes.
@@ -22,7 +21,6 @@ struct Batch {
 ///
 /// Returns a line for each difference. Call it when nothing writes any more and every replica is
 /// in sync.
-#[cfg(feature = "clusters")]
 pub fn differences(cluster: &Cluster, topic: &str) -> Vec<String> {
     let mut findings = Vec::new();
     let partitions = cluster.admin().partitions(topic).unwrap_or_default();

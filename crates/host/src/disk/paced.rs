@@ -259,15 +259,16 @@ impl Pauses {
     }
 }
 
-/// The environment variable with the seed of a real process's pauses. Only a build with the feature
-/// `delayed-disk` reads it.
+/// The environment variable with the seed of a real process's pauses. Only a development build reads it.
 pub const DELAY_SEED_VARIABLE: &str = "MILLRACE_TEST_DISK_DELAY_SEED";
 /// What a process with delayed disk calls logs.
 pub const DELAY_NOTICE: &str = "disk calls are delayed for a test";
 
 /// `disk`, with sleeping callers if the environment names a seed.
-#[cfg(feature = "delayed-disk")]
 pub(crate) fn delayed_if_asked(disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
+    if !millrace_model::IS_DEVELOPMENT_BUILD {
+        return disk;
+    }
     let Some(seed) = std::env::var(DELAY_SEED_VARIABLE).ok().and_then(|text| text.parse().ok())
     else {
         return disk;
