@@ -23,6 +23,10 @@ REJOINING = 15.0
 LEARNING = 1.0
 # Seconds in which kafka-go asks twice for Metadata. It asks at random times only, never after a refusal.
 TWO_REFRESHES = 12.0
+# Seconds between two heartbeats of kafka-go. Only a failed heartbeat makes it replace its connection to the coordinator.
+HEARTBEAT = 3.0
+# What kafka-go reports for a commit on the connection that it has closed itself. No broker sees such a commit.
+ON_CLOSED_CONNECTION = "use of closed network connection"
 # Seconds of deliveries that one commit in flight may stand for.
 COMMITTING = 1.0
 
@@ -100,9 +104,15 @@ def by_chance(report: Report, changes: list[Change]) -> Counts:
     if report.client in WITH_COMMIT_ERRORS:
         chance["errors"] = min(len(found["errors"]), len(found["rejoins"]), len(changes))
     for outage in (change for change in changes if change.cause == "outage"):
-        unconnected = sum(outage.began <= at <= outage.ended + LEARNING for at, _ in report.errors)
+        unconnected = sum(was_unconnected(report.client, at, error, outage) for at, error in report.errors)
         chance["errors"] = max(chance["errors"], unconnected)
     return chance
+
+
+def was_unconnected(client: str, at: float, error: str, outage: Change) -> bool:
+    """Whether a consumer reported this error before it could have a connection to the restarted broker."""
+    awaits_heartbeat = client in WITH_COMMIT_ERRORS and ON_CLOSED_CONNECTION in error
+    return outage.began <= at <= outage.ended + LEARNING + (HEARTBEAT if awaits_heartbeat else 0)
 
 
 def lacked_metadata(report: Report, sent: Sent, changes: list[Change]) -> bool:
