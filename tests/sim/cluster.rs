@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_data_path::node::Node;
 use millrace_host::Mutex;
 use millrace_host::network::sim::SimNetwork;
 use millrace_metadata::Image;
-use millrace_server::node::Node;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::oneshot;

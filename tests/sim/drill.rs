@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_data_path::node::Node;
 use millrace_metadata::Image;
 use millrace_model::{BrokerId, ImageVersion};
-use millrace_server::node::Node;
 use millrace_testkit::history;
 use tokio::sync::watch;
 

@@ -27,10 +27,10 @@ mod whole_or_not_at_all;
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_data_path::node::Node;
 use millrace_metadata::Image;
 use millrace_model::{PartitionId, TopicId};
 use millrace_replication::ReplicaState;
-use millrace_server::node::Node;
 
 use crate::book::Book;
 use crate::book::transactions::Place;

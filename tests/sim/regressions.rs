@@ -153,7 +153,7 @@ const BUGS: &[(&str, Guard)] = &[
     (
         "a retry that came after a later batch was taken for the producer's oldest",
         Test(
-            "server/src/api/produce/sent_batches.rs",
+            "data-path/src/api/produce/sent_batches.rs",
             "retries_in_another_order_do_not_overtake_a_refused_batch",
         ),
     ),

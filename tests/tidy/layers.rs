@@ -1,4 +1,4 @@
-//! The layers of `server`. Each uses only those below it, so a reader of one layer need not know those above.
+//! The layers of `server` and `data-path`. Each uses only those below it, so a reader of one layer need not know those above.
 
 use crate::circles::uses_by_crate;
 use crate::source::Tree;
@@ -9,18 +9,22 @@ const LAYERS: [&str; 8] =
 
 /// Top-level modules that are no layer, and uses of a layer above.
 pub fn broken(tree: &Tree) -> Vec<String> {
+    ["server", "data-path"].into_iter().flat_map(|name| broken_in(tree, name)).collect()
+}
+
+fn broken_in(tree: &Tree, name: &str) -> Vec<String> {
     let depth = |module: &str| LAYERS.iter().position(|layer| *layer == module);
     let mut findings = Vec::new();
-    for (module, used) in uses_by_crate(tree).remove("server").unwrap_or_default() {
+    for (module, used) in uses_by_crate(tree).remove(name).unwrap_or_default() {
         let Some(own_depth) = depth(&module) else {
             findings.push(format!(
-                "crates/server/src/{module} is no layer: move it into one of {LAYERS:?}"
+                "crates/{name}/src/{module} is no layer: move it into one of {LAYERS:?}"
             ));
             continue;
         };
         for above in used.iter().filter(|used| depth(used).is_some_and(|depth| depth < own_depth)) {
             findings.push(format!(
-                "crates/server/src/{module} uses {above}, which lies above it: move what it needs down, \
+                "crates/{name}/src/{module} uses {above}, which lies above it: move what it needs down, \
                  or hand it in as an argument"
             ));
         }

@@ -55,7 +55,8 @@ const PLACES_OF_RECORDS: [&str; 12] = [
 ];
 
 /// The code that reads records for clients.
-const READERS: [&str; 2] = ["crates/server/src/api", "crates/coordinator-runtime/src/queues"];
+const READERS: [&str; 3] =
+    ["crates/data-path/src/api", "crates/server/src/api", "crates/coordinator-runtime/src/queues"];
 
 /// Rows, pointers and tiers in handlers and queues.
 pub fn places_of_records(tree: &Tree) -> Vec<String> {

@@ -11,7 +11,7 @@ use crate::source::{Source, Tree};
 pub const TABLE: &str = include_str!("../../crates/config/src/properties.tsv");
 
 /// The code of a node that names settings by their keys.
-const BY_KEY: &[&str] = &["config", "coordinator-runtime", "partition", "server"];
+const BY_KEY: &[&str] = &["config", "coordinator-runtime", "partition", "data-path", "server"];
 
 /// The code of a node that cannot use `config`, and reads settings by their names.
 const BY_NAME: &[&str] = &["console", "gateway", "host", "metadata"];

@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use millrace_client::ClusterClient;
 use millrace_config::table::{Scope, property};
+use millrace_data_path::telemetry::logging;
 use millrace_gateway::{
     AuditVerdict, Brokers, Gateways, HTTP_LISTENER, KafkaListener, MQTT_LISTENER, Room, Settings,
 };
@@ -16,7 +17,6 @@ use millrace_host::{Capacity, log_limited, tls};
 use millrace_model::limits::MAX_AUDIT_TEXT_BYTES;
 use millrace_model::{Principal, map_of};
 use millrace_security::Mechanism;
-use millrace_server::telemetry::logging;
 use millrace_tools::failure::Failure;
 use millrace_tools::properties::GivenProperties;
 use tokio::signal::unix::{SignalKind, signal};

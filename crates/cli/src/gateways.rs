@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
 use millrace_config::{Config, Settings};
+use millrace_data_path::node::Node;
+use millrace_data_path::telemetry::GatewayCounts;
 use millrace_gateway::{
     Answerer, AuditVerdict, Brokers, Gateways, HTTP_LISTENER, MQTT_LISTENER, Room,
     SCHEMAS_LISTENER, Serving,
@@ -14,8 +16,6 @@ use millrace_gateway::{
 use millrace_model::Principal;
 use millrace_server::http::console::{ClientListener, GATEWAYS, GatewayVerdict};
 use millrace_server::http::gateway_peers;
-use millrace_server::node::Node;
-use millrace_server::telemetry::GatewayCounts;
 use millrace_server::{Broker, Host};
 use millrace_tools::failure::Failure;
 

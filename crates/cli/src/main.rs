@@ -182,7 +182,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Restore(args) => millrace_backup::restore::run(&args),
         Command::Mirror(args) => millrace_mirror::cli::run(&args, || {
             let levels = std::env::var("RUST_LOG").ok();
-            millrace_server::telemetry::logging::begin_without_node(levels.as_deref());
+            millrace_data_path::telemetry::logging::begin_without_node(levels.as_deref());
         }),
         Command::Security(args) => block_on(Box::pin(security::run(args))),
         Command::Health(args) => block_on(Box::pin(health::run(args))),

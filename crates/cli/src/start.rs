@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use millrace_config::Config;
+use millrace_data_path::telemetry::logging;
 use millrace_host::network::is_loopback;
 use millrace_host::{Backoff, Capacity, log_group};
 use millrace_model::BrokerId;
 use millrace_server::broker::encryption::check_without_keys;
-use millrace_server::telemetry::logging;
 use millrace_server::{Broker, Host};
 use tokio::signal::unix::{SignalKind, signal};
 

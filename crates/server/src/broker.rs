@@ -36,7 +36,7 @@ use millrace_model::BrokerEpoch;
 use millrace_quorum::ControllerSession;
 use millrace_rpc::PeerServer;
 
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 /// Why a node did not start, as one sentence for the operator.
 #[derive(Debug, thiserror::Error)]

@@ -26,15 +26,17 @@ use millrace_rpc::PeerServer;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{Caller, ClientService, ListenerKind, Session};
+use crate::api::{API_TABLE, Caller, ClientService, ListenerKind, Session};
 use crate::listener::login::node_secret::proven_node;
 use crate::listener::login::renewal::ExpiringService;
 use crate::listener::login::{Authenticator, Security};
-use crate::net::connection::busy_queue::BusyQueue;
-use crate::net::connection::{self, CloseReason, ConnectionLimits, Ended, RequestError};
-use crate::node::Node;
 use admission::Admitted;
 use closing::RefusedRequest;
+use millrace_data_path::net::connection::busy_queue::BusyQueue;
+use millrace_data_path::net::connection::{
+    self, CloseReason, ConnectionLimits, Ended, RequestError, RequestService,
+};
+use millrace_data_path::node::Node;
 pub use places::ConnectionQuotas;
 use places::{ConnectionPlace, Places, ReachedLimit};
 
@@ -259,7 +261,8 @@ impl Acceptor {
         if let Some(software) = client.login.as_ref().and_then(|login| login.software.as_ref()) {
             session.set_software(&software.name, &software.version);
         }
-        let service = ClientService::new(self.node.clone(), Caller { client_id: None, session });
+        let service =
+            ClientService::new(self.node.clone(), API_TABLE, Caller { client_id: None, session });
         let account = service.account().clone();
         let _enrolled = self.node.budgets.enroll(handle.number(), &account);
         let limits = ConnectionLimits {
@@ -270,12 +273,13 @@ impl Acceptor {
             ..self.limits.clone()
         };
         let Admitted { stream, address, login, first, .. } = client;
-        let ended = if let Some(login) = login.filter(|login| login.ends_at.is_some()) {
-            let service = ExpiringService::new(service, self.authenticator.clone(), address, login);
-            Box::pin(connection::serve(stream, &first, service, handle, limits, closing)).await
-        } else {
-            connection::serve(stream, &first, service, handle, limits, closing).await
+        let service: Box<dyn RequestService> = match login.filter(|login| login.ends_at.is_some()) {
+            Some(login) => {
+                Box::new(ExpiringService::new(service, self.authenticator.clone(), address, login))
+            }
+            None => Box::new(service),
         };
+        let ended = connection::serve(stream, &first, service, handle, limits, closing).await;
         let Ended { reason, mut stream, latest_request } = ended;
         if self.node.lifecycle.closing.is_cancelled() {
             Box::pin(closing::close_at_stop(&mut stream)).await;

@@ -24,7 +24,7 @@ use crate::support::wire::Wire;
 use crate::topics::create;
 use crate::{quotas, records};
 
-const CATALOG: &str = include_str!("../src/telemetry/metrics/catalog.tsv");
+const CATALOG: &str = include_str!("../../data-path/src/telemetry/metrics/catalog.tsv");
 
 pub const HTTP: &str = "millrace.http.listener=127.0.0.1:0\n";
 

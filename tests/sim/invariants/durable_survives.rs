@@ -1,7 +1,7 @@
 //! What a broker calls durable is on its disk after the power failed.
 
+use millrace_data_path::node::Node;
 use millrace_host::Disk;
-use millrace_server::node::Node;
 
 use super::replicas_are_identical::segments;
 use crate::cluster::folder_of;

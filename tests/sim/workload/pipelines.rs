@@ -6,7 +6,7 @@
 //! it. librdkafka does, and takes an acknowledgement for all batches before that one too: a broker
 //! that takes the second batch after it has refused the first has lost the first. Where a broker
 //! knows nothing of a producer nothing but its memory of what it refused keeps it from that
-//! (`server/api/produce/sent_batches`); so these begin anew all the time, with another partition or as
+//! (`data-path/api/produce/sent_batches`); so these begin anew all the time, with another partition or as
 //! another producer, and some of them just vanish with all that they have under way.
 
 use std::collections::VecDeque;

@@ -6,8 +6,8 @@ use millrace_console::activity::{
     ActivityQuery, BrokerActivity, ClusterActivity, Durations, GroupActivity, TopicActivity,
     Traffic,
 };
+use millrace_data_path::node::Node;
 use millrace_server::http::activity::{self, ActivityReport, ActivityRequest, Counters, Limits};
-use millrace_server::node::Node;
 
 /// Asks all brokers.
 pub async fn ask(node: Arc<Node>, query: ActivityQuery) -> ClusterActivity {

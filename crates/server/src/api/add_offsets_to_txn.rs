@@ -10,10 +10,10 @@ use millrace_protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnRes
 
 use super::Context;
 use crate::api::common::groups;
-use crate::api::common::internal::{self, GROUP_OFFSETS};
 use crate::api::common::transactions::{
     self, authorize_writer, code_for, connection_of, find_partition,
 };
+use millrace_data_path::api::common::internal::{self, GROUP_OFFSETS};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 4);

@@ -21,11 +21,11 @@ use millrace_protocol::messages::add_partitions_to_txn_response::{
 };
 
 use super::Context;
-use crate::api::common::internal::is_internal;
-use crate::api::common::mirrors;
 use crate::api::common::transactions::{
     self, authorize_writer, code_for, connection_of, find_partition,
 };
+use millrace_data_path::api::common::internal::is_internal;
+use millrace_data_path::api::common::mirrors;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 5);

@@ -18,7 +18,7 @@ use millrace_protocol::messages::alter_replica_log_dirs_response::{
 use millrace_storage::MoveRefusal;
 
 use super::Context;
-use crate::api::common::errors::replica_of;
+use millrace_data_path::api::common::errors::replica_of;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 2);

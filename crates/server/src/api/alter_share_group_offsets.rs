@@ -14,8 +14,9 @@ use millrace_protocol::messages::alter_share_group_offsets_response::{
 
 use super::Context;
 use crate::api::common::groups::ask;
-use crate::api::common::internal;
-use crate::api::common::share_groups::{check_enabled, wait_until_done};
+use crate::api::common::share_groups::wait_until_done;
+use millrace_data_path::api::common::internal;
+use millrace_data_path::api::common::share_sessions::check_enabled;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);

@@ -17,8 +17,8 @@ use millrace_protocol::messages::alter_user_scram_credentials_response::{
 use millrace_security::{SCRAM_ITERATIONS, ScramCredential, ScramHash};
 
 use super::{Context, code_and_message, duplicates};
-use crate::access::scram::{mechanism_of, stored_user};
 use crate::api::common::security_decisions;
+use millrace_data_path::access::scram::{mechanism_of, stored_user};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);

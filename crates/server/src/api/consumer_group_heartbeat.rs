@@ -11,8 +11,8 @@ use millrace_protocol::messages::consumer_group_heartbeat_response::ConsumerGrou
 
 use super::Context;
 use crate::api::common::groups::ask;
-use crate::net::refusal::ClientRefusal;
-use crate::telemetry::metrics::RefusalReason;
+use millrace_data_path::net::refusal::ClientRefusal;
+use millrace_data_path::telemetry::metrics::RefusalReason;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);

@@ -22,8 +22,8 @@ use millrace_protocol::messages::create_topics_response::{
 };
 
 use super::{Context, broker_ids, duplicates};
-use crate::api::common::internal::CLUSTER_METADATA;
 use crate::api::common::mutations;
+use millrace_data_path::api::common::internal::CLUSTER_METADATA;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (2, 7);

@@ -17,9 +17,9 @@ use millrace_replication::{AppendFailure, DeleteFailure};
 use tokio::time::Instant;
 
 use super::{Context, timeout_from_ms};
-use crate::access::authorize::Grants;
-use crate::api::common::errors::{code_of_append, find_replica};
-use crate::api::common::internal::is_internal;
+use millrace_data_path::access::authorize::Grants;
+use millrace_data_path::api::common::errors::{code_of_append, find_replica};
+use millrace_data_path::api::common::internal::is_internal;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);

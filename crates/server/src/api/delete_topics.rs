@@ -16,8 +16,8 @@ use millrace_protocol::messages::delete_topics_response::{
 };
 
 use super::{Context, code_and_message, decide, duplicates};
-use crate::access::authorize::Grants;
 use crate::api::common::mutations;
+use millrace_data_path::access::authorize::Grants;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 6);

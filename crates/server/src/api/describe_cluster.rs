@@ -20,7 +20,7 @@ use millrace_protocol::report;
 
 use super::metadata::named_controller;
 use super::{Context, ListenerKind};
-use crate::api::common::authorized;
+use millrace_data_path::api::common::authorized;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);

@@ -26,8 +26,8 @@ use millrace_protocol::report::{self, SameSettingsReport};
 
 use super::Context;
 use crate::api::common::alterations::{authorize, refuse};
-use crate::api::common::internal::is_internal;
 use crate::api::common::loggers::{self, BROKER_LOGGER};
+use millrace_data_path::api::common::internal::is_internal;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 4);

@@ -10,9 +10,9 @@ use millrace_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use millrace_protocol::messages::describe_groups_response::DescribeGroupsResponse;
 
 use super::Context;
-use crate::api::common::authorized;
 use crate::api::common::groups::ask_each;
 use crate::api::common::repeats::keep_first;
+use millrace_data_path::api::common::authorized;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 6);

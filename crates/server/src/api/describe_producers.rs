@@ -11,9 +11,9 @@ use millrace_protocol::messages::describe_producers_response::{
 use millrace_storage::ProducerInfo;
 
 use super::Context;
-use crate::access::authorize::Granted;
-use crate::api::common::errors::{code_of_records, find_partition};
 use crate::api::common::repeats::NamedPartitions;
+use millrace_data_path::access::authorize::Granted;
+use millrace_data_path::api::common::errors::{code_of_records, find_partition};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);

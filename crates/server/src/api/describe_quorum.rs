@@ -20,7 +20,7 @@ use millrace_protocol::messages::describe_quorum_response::{
 use millrace_quorum::{Outage, QuorumDescription, ReplicaProgress};
 
 use super::Context;
-use crate::api::common::internal::CLUSTER_METADATA;
+use millrace_data_path::api::common::internal::CLUSTER_METADATA;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);

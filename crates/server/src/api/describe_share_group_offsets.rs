@@ -25,7 +25,7 @@ use millrace_protocol::messages::describe_share_group_offsets_response::{
 use super::Context;
 use crate::api::common::groups::ask;
 use crate::api::common::repeats::keep_first;
-use crate::api::common::share_groups::check_enabled;
+use millrace_data_path::api::common::share_sessions::check_enabled;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);

@@ -18,8 +18,8 @@ use millrace_protocol::report::Omissions;
 
 use super::metadata::{missing, offline_replicas, reachable_leader};
 use super::{Context, broker_numbers};
-use crate::api::common::authorized;
-use crate::api::common::internal::is_internal;
+use millrace_data_path::api::common::authorized;
+use millrace_data_path::api::common::internal::is_internal;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);

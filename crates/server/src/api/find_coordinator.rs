@@ -19,8 +19,9 @@ use millrace_protocol::messages::find_coordinator_response::{
 };
 
 use super::Context;
-use crate::api::common::{internal, share_groups};
-use crate::node::endpoint;
+use millrace_data_path::api::common::internal;
+use millrace_data_path::api::common::share_sessions;
+use millrace_data_path::node::endpoint;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 6);
@@ -89,7 +90,7 @@ async fn find<K: CoordinatorKind>(
 }
 
 async fn find_share_coordinators(context: &Context, keys: &[String]) -> Vec<Coordinator> {
-    if share_groups::check_enabled(context).is_ok()
+    if share_sessions::check_enabled(context).is_ok()
         && keys.iter().any(|key| group_of(key).is_some())
     {
         internal::create_missing::<ShareStates>(context).await;

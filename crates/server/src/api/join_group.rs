@@ -14,8 +14,8 @@ use millrace_protocol::messages::join_group_response::JoinGroupResponse;
 
 use super::Context;
 use crate::api::common::groups::ask_as_member;
-use crate::net::refusal::ClientRefusal;
-use crate::telemetry::metrics::RefusalReason;
+use millrace_data_path::net::refusal::ClientRefusal;
+use millrace_data_path::telemetry::metrics::RefusalReason;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 9);

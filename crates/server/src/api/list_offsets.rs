@@ -30,8 +30,10 @@ use millrace_protocol::messages::list_offsets_response::{
 use tokio::time::Instant;
 
 use super::{Context, duplicates, known_epoch, timeout_from_ms};
-use crate::access::authorize::{Granted, Grants};
-use crate::api::common::errors::{code_of_records, find_partition, searches_at_a_time};
+use millrace_data_path::access::authorize::{Granted, Grants};
+use millrace_data_path::api::common::errors::{
+    code_of_records, find_partition, searches_at_a_time,
+};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 11);

@@ -23,7 +23,7 @@ use millrace_protocol::messages::look_up_key_response::{
 use millrace_storage::KeyRecord;
 
 use super::Context;
-use crate::api::common::errors::code_of_records;
+use millrace_data_path::api::common::errors::code_of_records;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 0);

@@ -25,7 +25,7 @@ use millrace_protocol::messages::offset_commit_response::{
 
 use super::common::groups::{ask, ask_in_order};
 use super::{Context, Remainder, RequestError};
-use crate::access::authorize::Grants;
+use millrace_data_path::access::authorize::Grants;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (2, 10);

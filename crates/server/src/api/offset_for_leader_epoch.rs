@@ -23,8 +23,10 @@ use millrace_protocol::messages::offset_for_leader_epoch_response::{
 use tokio::time::Instant;
 
 use super::{Context, known_epoch};
-use crate::access::authorize::Granted;
-use crate::api::common::errors::{code_of_records, find_partition, searches_at_a_time};
+use millrace_data_path::access::authorize::Granted;
+use millrace_data_path::api::common::errors::{
+    code_of_records, find_partition, searches_at_a_time,
+};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (2, 4);

@@ -15,7 +15,9 @@ use millrace_protocol::messages::share_acknowledge_response::{
 use millrace_queue::{Acknowledgement, CLOSING_EPOCH, OPENING_EPOCH};
 
 use super::Context;
-use crate::api::common::share_sessions::{Acknowledgements, Leaders, acknowledge, member_of};
+use millrace_data_path::api::common::share_sessions::{
+    Acknowledgements, Leaders, acknowledge, member_of,
+};
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 2);

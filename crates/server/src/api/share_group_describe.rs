@@ -8,9 +8,9 @@ use millrace_protocol::messages::share_group_describe_response::{
 };
 
 use super::Context;
-use crate::api::common::authorized;
 use crate::api::common::groups::ask_each;
 use crate::api::common::repeats::keep_first;
+use millrace_data_path::api::common::authorized;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 1);

@@ -17,11 +17,12 @@ use millrace_protocol::messages::share_group_heartbeat_response::ShareGroupHeart
 
 use super::Context;
 use crate::api::common::groups::ask;
-use crate::api::common::internal;
-use crate::api::common::share_groups::{check_enabled, wait_for_order};
+use crate::api::common::share_groups::wait_for_order;
 use crate::api::metadata::auto_creation;
-use crate::net::refusal::ClientRefusal;
-use crate::telemetry::metrics::RefusalReason;
+use millrace_data_path::api::common::internal;
+use millrace_data_path::api::common::share_sessions::check_enabled;
+use millrace_data_path::net::refusal::ClientRefusal;
+use millrace_data_path::telemetry::metrics::RefusalReason;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 1);

@@ -10,8 +10,8 @@ use millrace_protocol::messages::streams_group_describe_response::{
 };
 
 use super::Context;
-use crate::api::common::authorized;
 use crate::api::common::groups::ask_each;
+use millrace_data_path::api::common::authorized;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);

@@ -16,8 +16,8 @@ use millrace_protocol::messages::streams_group_heartbeat_response::StreamsGroupH
 use super::Context;
 use crate::api::common::groups::ask;
 use crate::api::metadata::auto_creation::create_as_caller;
-use crate::net::refusal::ClientRefusal;
-use crate::telemetry::metrics::RefusalReason;
+use millrace_data_path::net::refusal::ClientRefusal;
+use millrace_data_path::telemetry::metrics::RefusalReason;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 1);

@@ -16,8 +16,8 @@ use millrace_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResp
 
 use super::Context;
 use crate::api::common::groups;
-use crate::api::common::internal::GROUP_OFFSETS;
 use crate::api::common::transactions::{authorize_writer, connection_of, find_partition};
+use millrace_data_path::api::common::internal::GROUP_OFFSETS;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 6);

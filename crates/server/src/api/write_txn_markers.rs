@@ -18,8 +18,8 @@ use millrace_protocol::messages::write_txn_markers_response::{
 use millrace_storage::{Marker, MarkerSource};
 
 use super::Context;
-use crate::api::common::errors::{code_of_read, replica_of};
-use crate::api::common::mirrors;
+use millrace_data_path::api::common::errors::{code_of_read, replica_of};
+use millrace_data_path::api::common::mirrors;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (1, 2);

@@ -8,7 +8,7 @@ use millrace_model::{BrokerId, DirectoryId, ErrorCode, PartitionId};
 use millrace_quorum::Quorum;
 use tokio::sync::mpsc;
 
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 /// Most assignments in one request (Kafka's `MAX_ASSIGNMENTS_PER_REQUEST`).
 const MAX_ASSIGNMENTS: usize = 2250;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use millrace_metadata::{Delta, Image, Partition};
 use millrace_model::{BrokerId, set_of};
 
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 /// The changes within this time after a line share the next line.
 const INTERVAL: Duration = Duration::from_secs(1);

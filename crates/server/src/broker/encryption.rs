@@ -15,7 +15,7 @@ use millrace_partition::master_keys_in_use;
 use millrace_storage::{StorageError, encryption};
 
 use super::format::{self, Formatted};
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 /// Where the settings say that the master keys are.
 fn source(config: &Config) -> Result<Option<KeySource>, ConfigError> {

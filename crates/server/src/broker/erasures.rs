@@ -17,7 +17,7 @@ use millrace_metadata::{ErasedTopic, Erasure, Image};
 use millrace_model::{ErasureEnd, Uuid};
 use millrace_storage::{ErasureRule, ErasureStage};
 
-use crate::node::Node;
+use millrace_data_path::node::Node;
 use passed::PassedOrders;
 pub(super) use passed::begin_without_orders;
 

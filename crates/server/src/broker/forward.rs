@@ -7,8 +7,8 @@ use futures::future::BoxFuture;
 use millrace_model::ImageVersion;
 use millrace_quorum::{ForwardError, ForwardHandler, Forwarded};
 
-use crate::api::{Caller, Context, RequestError, answer_forwarded};
-use crate::node::Node;
+use crate::api::{API_TABLE, Caller, Context, RequestError, answer_forwarded};
+use millrace_data_path::node::Node;
 
 /// Answers through the same table of APIs as any client's request.
 #[derive(Default)]
@@ -27,7 +27,7 @@ impl ForwardHandler for ForwardedRequestHandler {
             let node = node.ok_or(ForwardError::NoController)?;
             let nameless = || ForwardError::Unsupported("the request names no caller".to_owned());
             let caller = Caller::of_forwarded(&request).ok_or_else(nameless)?;
-            let mut context = Context::new(node.clone(), caller);
+            let mut context = Context::new(node.clone(), API_TABLE, caller);
             context.api_version = request.api_version;
             let answer = answer_forwarded(context, request.api_key, request.body).await;
             let answer = answer.map_err(|error| match error {

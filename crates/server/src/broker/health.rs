@@ -11,8 +11,8 @@ use tokio::sync::watch;
 
 use super::may_stop;
 use crate::http::{Health, MetricsFormat};
-use crate::node::Node;
-use crate::telemetry::metrics::to_text_format;
+use millrace_data_path::node::Node;
+use millrace_data_path::telemetry::metrics::to_text_format;
 
 /// How often a broker that catches up looks at the ISRs. Looking at each change of the metadata
 /// would cost the square of its partitions.

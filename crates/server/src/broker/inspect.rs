@@ -12,11 +12,11 @@ use millrace_host::tls::{ALLOW_SHA1, Certificate, Tls, TlsError};
 pub use millrace_metadata::{Acl, Verdict};
 use millrace_model::Principal;
 
-pub use crate::access::audit::Action;
-use crate::access::audit::{Audit, Requester};
-use crate::access::authorize::Authorizer;
-pub use crate::access::authorize::Rule;
 pub use crate::listener::login::token_check::check_token;
+pub use millrace_data_path::access::audit::Action;
+use millrace_data_path::access::audit::{Audit, Requester};
+use millrace_data_path::access::authorize::Authorizer;
+pub use millrace_data_path::access::authorize::Rule;
 
 /// The beginnings of the names that a check needs. `config.providers` is not among them, so no
 /// answer of a broker makes the command read a file.

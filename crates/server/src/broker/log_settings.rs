@@ -13,7 +13,7 @@ use millrace_storage::{
     CleanerOptions, LogSettings, Store, StoreOptions, TimestampType, TopicCompression,
 };
 
-use crate::node::budgets::Budgets;
+use millrace_data_path::node::budgets::Budgets;
 
 /// The least memory for keys that a thread needs, as in Kafka.
 const MIN_DEDUPE_BYTES: u64 = 1 << 20;

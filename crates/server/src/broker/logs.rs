@@ -21,8 +21,8 @@ use super::controller_client::ControllerClient;
 use super::directory_failures::{fatal_failure, no_usable_directory};
 use super::start::NodeResources;
 use crate::broker::log_settings::store_options;
-use crate::node::fetch_sessions::FetchSessionCache;
-use crate::node::{BrokerServices, Node};
+use millrace_data_path::node::fetch_sessions::FetchSessionCache;
+use millrace_data_path::node::{BrokerServices, Node};
 use millrace_partition::tiers::Tiers;
 
 /// The files `.millrace-runs` witness the starts of the store.

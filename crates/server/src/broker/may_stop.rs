@@ -9,7 +9,7 @@ use millrace_metadata::Image;
 use millrace_model::BrokerId;
 use millrace_quorum::Outage;
 
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 /// The smallest quorum that can spare a voter.
 const SAFE_VOTERS: usize = 3;

@@ -13,7 +13,7 @@ use millrace_host::disk::OpenMode;
 use millrace_host::{Disk, log_limited};
 use millrace_quorum::ONLY_VOTER_FILE;
 
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 const NAME: &str = ".millrace-only-voter";
 

@@ -32,8 +32,8 @@ use tokio::sync::watch;
 use crate::broker::erasures::Erasures;
 use crate::broker::log_settings::{rate, reconfigure_store};
 use crate::broker::only_voter::OnlyVoterMark;
-use crate::node::Node;
 use changes::Comparison;
+use millrace_data_path::node::Node;
 use placement::{ImagePlacement, ResolvedSettings};
 use throttles::ThrottledTopics;
 

@@ -12,7 +12,7 @@ use millrace_model::PartitionId;
 use millrace_storage::{Coverage, Stray, StrayReason};
 
 use super::reconcile::reconciled_image;
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 /// The delay before a log that is not open is looked at again.
 const RETRY: Duration = Duration::from_secs(1);

@@ -15,19 +15,19 @@ use tokio::sync::watch;
 use super::forward::ForwardedRequestHandler;
 use super::health::{NodeHealth, follow_catch_up};
 use super::{Broker, StartError, encryption, logs, quorum, tiers, watchers};
-use crate::access::audit::Audit;
-use crate::access::authorize::Authorizer;
-use crate::access::quota::Quotas;
 use crate::api::API_TABLE;
 use crate::broker::format::Formatted;
 use crate::http;
 use crate::http::agent::Agent;
 use crate::listener::BoundListener;
 use crate::listener::login::Security;
-use crate::node::budgets::{Budgets, Reclaimed};
-use crate::node::{Lifecycle, Node};
-use crate::telemetry::client_metrics::ClientMetrics;
-use crate::telemetry::metrics::Metrics;
+use millrace_data_path::access::audit::Audit;
+use millrace_data_path::access::authorize::Authorizer;
+use millrace_data_path::access::quota::Quotas;
+use millrace_data_path::node::budgets::{Budgets, Reclaimed};
+use millrace_data_path::node::{Lifecycle, Node};
+use millrace_data_path::telemetry::client_metrics::ClientMetrics;
+use millrace_data_path::telemetry::metrics::Metrics;
 
 /// The resources that the parts of a starting node share.
 pub(super) struct NodeResources {

@@ -7,7 +7,7 @@ use millrace_partition::tier_tasks;
 use millrace_partition::tiers::Tiers;
 
 use super::StartError;
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 /// Starts the thread and opens the store, unless `given` takes its place.
 pub(super) async fn open(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use millrace_config::broker;
 use millrace_metadata::decide::remove_expired_tokens;
 
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 /// The time limit of one removal.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -15,7 +15,7 @@ use super::quorum::advertised;
 use super::start::NodeResources;
 use crate::broker::only_voter::OnlyVoterMark;
 use crate::broker::reconcile::{Reconciler, apply_dynamic_settings};
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 /// Ends the node when its metadata quorum fails.
 pub(super) async fn watch_quorum(node: Arc<Node>) {

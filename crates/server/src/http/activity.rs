@@ -22,7 +22,7 @@ use millrace_rpc::{ChannelPurpose, Routes, UnaryService};
 use tokio::time::timeout;
 
 use super::scrape::high_watermarks;
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 /// How long a broker may take for its report, and a caller for its request.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);

@@ -21,7 +21,7 @@ use millrace_host::tls::Tls;
 
 use super::connections::{LIMITS, PortTls};
 use crate::listener::BoundListener;
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 const PREFIX: &str = "millrace.http.agent.";
 const KEY: Key = broker::MILLRACE_HTTP_AGENT_SSL_KEYSTORE_KEY.untyped();

@@ -9,7 +9,7 @@ use millrace_host::tls::Tls;
 use millrace_host::{BoxStream, Tasks, log_limited};
 use millrace_model::limits::{LOGIN_TIMEOUT, MAX_HTTP_CONNECTIONS};
 
-use crate::net::tls::Handshakes;
+use millrace_data_path::net::tls::Handshakes;
 
 /// A scraper keeps its connection between its rounds, so connections have no time limit.
 pub(super) const LIMITS: HttpLimits = HttpLimits {

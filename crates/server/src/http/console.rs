@@ -16,8 +16,8 @@ use millrace_metadata::{Acl, Acls};
 use millrace_model::{Permission, Principal, Secret, set_of};
 use millrace_security::Mechanism;
 
-pub use crate::access::audit::GatewayVerdict;
-use crate::node::Node;
+pub use millrace_data_path::access::audit::GatewayVerdict;
+use millrace_data_path::node::Node;
 use sockets::{CountedListener, Files};
 
 /// The web console.

@@ -12,7 +12,7 @@ use millrace_rpc::tonic::{Code, Status};
 use millrace_rpc::{ChannelPurpose, Routes, UnaryService};
 use tokio::time::timeout;
 
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 /// How long a broker may take for its answer, and a caller for its request.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);

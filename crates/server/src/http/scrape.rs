@@ -16,10 +16,10 @@ use std::sync::Arc;
 
 use millrace_model::BrokerId;
 
-use crate::node::Node;
-use crate::telemetry::metrics::PartitionHealth;
 use coordinators::Coordinators;
 pub(crate) use coordinators::high_watermarks;
+use millrace_data_path::node::Node;
+use millrace_data_path::telemetry::metrics::PartitionHealth;
 use queues::Queues;
 
 /// All metrics in Prometheus' text format. `with_names` adds the series that name topics, groups,

@@ -16,7 +16,7 @@ use super::closing::RefusedRequest;
 use crate::listener::login::conversation::LoggedIn;
 use crate::listener::login::first_login::{self, read_exactly};
 use crate::listener::login::node_login::SECRET_HANDSHAKE;
-use crate::net::connection::{CloseReason, idle_timeout};
+use millrace_data_path::net::connection::{CloseReason, idle_timeout};
 
 /// A connection that has completed what its listener demands.
 pub(super) struct Admitted {

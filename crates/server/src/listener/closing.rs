@@ -14,9 +14,9 @@ use tokio::time::timeout;
 use super::Acceptor;
 use super::admission::Admitted;
 use super::places::ReachedLimit;
-use crate::net::connection::frames::FrameError;
-use crate::net::connection::{CloseReason, RequestError, RequestName};
-use crate::net::refusal::ClientRefusal;
+use millrace_data_path::net::connection::frames::FrameError;
+use millrace_data_path::net::connection::{CloseReason, RequestError, RequestName};
+use millrace_data_path::net::refusal::ClientRefusal;
 
 /// How long a stopping broker waits for its clients to close. Idle ones may never do so.
 const STOP_CLOSE_WAIT: std::time::Duration = std::time::Duration::from_millis(100);

@@ -33,11 +33,11 @@ use millrace_host::{Host, Random};
 use millrace_metadata::ScramUser;
 use millrace_rpc::PeerServer;
 
-use crate::net::tls::NodeTls;
-use crate::node::Node;
 pub use accounts::Authenticator;
 use accounts::Verifiers;
 use dial::NodeDialer;
+use millrace_data_path::net::tls::NodeTls;
+use millrace_data_path::node::Node;
 use node_secret::NodeSecret;
 use policy::ListenerPolicy;
 

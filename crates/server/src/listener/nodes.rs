@@ -12,10 +12,10 @@ use millrace_rpc::{PrefixedStream, is_peer_connection};
 use super::Acceptor;
 use super::admission::Admitted;
 use super::places::ConnectionPlace;
-use crate::access::session::{ListenerKind, Session};
 use crate::listener::login::node_secret::proven_node;
 use crate::listener::login::reverse;
-use crate::net::connection::{CloseReason, until};
+use millrace_data_path::access::session::{ListenerKind, Session};
+use millrace_data_path::net::connection::{CloseReason, until};
 
 impl Acceptor {
     /// Whether a connection that begins with these bytes asks to be served as a node.

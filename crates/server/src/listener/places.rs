@@ -15,10 +15,10 @@ use millrace_config::{Config, Limits, broker};
 use millrace_host::{Budget, Mutex, Reservation};
 use tokio_util::sync::CancellationToken;
 
-use crate::access::quota::is_for_nodes;
-use crate::net::refusal::ClientRefusal;
-use crate::node::budgets::Budgets;
-use crate::telemetry::metrics::RefusalReason;
+use millrace_data_path::access::quota::is_for_nodes;
+use millrace_data_path::net::refusal::ClientRefusal;
+use millrace_data_path::node::budgets::Budgets;
+use millrace_data_path::telemetry::metrics::RefusalReason;
 
 /// The connections of all listeners of a node.
 #[derive(Default)]

@@ -1,8 +1,8 @@
 //! What the matrix does not show: withdrawn rights, hidden names, and work on a client's behalf.
 
+use millrace_data_path::access::audit::{Audit, Requester};
+use millrace_data_path::access::authorize::Authorizer;
 use millrace_model::{Operation, Uuid};
-use millrace_server::access::audit::{Audit, Requester};
-use millrace_server::access::authorize::Authorizer;
 
 use super::bench::{Bench, until};
 use super::requests::{CONSUMERS, GROUP, TOPIC, batch, request};

@@ -11,8 +11,8 @@ use millrace_metadata::decide::ConfigRules;
 use millrace_metadata::{Decision, Image, Refusal, Resource, ResourceKind};
 use millrace_model::{ErrorCode, Operation, ResourceKind as AclKind};
 
-use crate::access::authorize::CLUSTER;
 use crate::api::{Context, decide, duplicates};
+use millrace_data_path::access::authorize::CLUSTER;
 
 /// How long the decision may take: requests that alter settings carry no timeout of their own.
 const TIMEOUT_MS: i32 = 30_000;

@@ -9,8 +9,8 @@ use millrace_coordinator_runtime::{CoordinatorKind, Groups};
 use millrace_metadata::Image;
 use millrace_model::{ErrorCode, Operation, ResourceKind};
 
-use crate::access::authorize::java_address;
 use crate::api::{Context, Remainder, RequestError};
+use millrace_data_path::access::authorize::java_address;
 
 const OWN_RESPONSE: &str = "a shard answers each request with its own response";
 

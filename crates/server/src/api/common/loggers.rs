@@ -17,7 +17,7 @@ use crate::api::incremental_alter_configs::{APPEND, DELETE, SET, SUBTRACT, read,
 use crate::api::{
     Context, ErrorResponder, ResponseBodyFuture, code_and_message, decode, duplicates, encode,
 };
-use crate::telemetry::logging::{self, LEVEL_NAMES, ROOT};
+use millrace_data_path::telemetry::logging::{self, LEVEL_NAMES, ROOT};
 
 /// `ConfigResource.Type.BROKER_LOGGER`.
 pub const BROKER_LOGGER: i8 = 8;

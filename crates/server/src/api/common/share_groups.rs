@@ -1,22 +1,12 @@
-//! Shared by the APIs of share groups: the feature level, and the wait for a group's order.
+//! Shared by the APIs of share groups: the wait for a group's order.
 
 use std::time::Duration;
 
 use millrace_coordinator::group::share::ListSharePartitions;
-use millrace_metadata::feature_names;
 use millrace_model::ErrorCode;
 
 use super::groups::ask;
 use crate::api::Context;
-
-/// Checks that `share.version` is at least 1.
-///
-/// # Errors
-/// UNSUPPORTED_VERSION.
-pub fn check_enabled(context: &Context) -> Result<(), ErrorCode> {
-    let is_enabled = context.node.image().feature(feature_names::SHARE) >= 1;
-    if is_enabled { Ok(()) } else { Err(ErrorCode::UnsupportedVersion) }
-}
 
 /// Waits until a group of this broker has no order for its state shard.
 ///

@@ -8,8 +8,8 @@ use millrace_coordinator::share_state::{Operation, Request, ShareState};
 use millrace_coordinator_runtime::{CoordinatorKind, ShareStates};
 use millrace_model::{ErrorCode, PartitionId, Uuid};
 
-use super::share_groups::check_enabled;
 use crate::api::Context;
+use millrace_data_path::api::common::share_sessions::check_enabled;
 
 /// The error of an operation, or the state if it reads one.
 pub type StateResult = Result<Option<ShareState>, ErrorCode>;

@@ -4,7 +4,7 @@ use millrace_model::Operation;
 use millrace_protocol::api::ApiKey;
 
 use super::{loggers, tls_settings};
-use crate::api::{Access, Api, Handler, ListenerKind, Listeners, decode};
+use crate::api::{Access, Api, Handler, Listeners, decode};
 
 /// The `refuse` of an API, over bytes.
 macro_rules! refuse {
@@ -67,13 +67,8 @@ macro_rules! serial {
 /// An API that the receiving broker answers, and whose answer may be made while it is sent.
 macro_rules! in_pieces {
     ($key:ident, $module:ident, ByResource) => {{
-        use crate::api::$module::{VERSIONS, handle};
-        let handler = Handler::InPieces(|context, body| {
-            Box::pin(async move {
-                let (request, _held) = context.decode_held(&body)?;
-                handle(&context, request).await
-            })
-        });
+        use crate::api::$module::{VERSIONS, begin};
+        let handler = Handler::InPieces(begin);
         let listeners = Listeners::Broker;
         let access = Access::ByResource;
         Api { key: ApiKey::$key, versions: VERSIONS, listeners, access, handler }
@@ -208,22 +203,6 @@ pub static API_TABLE: &[Api] = &[
     serial!(ManageStore, manage_store, Broker, Cluster(Alter)),
     serial!(CallRegistry, call_registry, Broker, ByResource),
 ];
-
-/// The APIs that a kind of listener serves.
-pub fn apis_served_on(kind: ListenerKind) -> impl Iterator<Item = &'static Api> {
-    API_TABLE.iter().filter(move |api| api.is_served_on(kind))
-}
-
-impl Api {
-    /// Whether a kind of listener serves this API.
-    pub fn is_served_on(&self, kind: ListenerKind) -> bool {
-        match self.listeners {
-            Listeners::Broker => kind == ListenerKind::Broker,
-            Listeners::Controller => kind == ListenerKind::Controller,
-            Listeners::Both => true,
-        }
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -7,7 +7,7 @@ use millrace_protocol::report::{self, DirectoryReport, FencingReport, KeysReport
 use millrace_protocol::report::{BudgetReport, OpenErasureReport, SetAsideReport, StrayReport};
 use millrace_storage::{DirectoryHealth, Store, Stray};
 
-use crate::node::Node;
+use millrace_data_path::node::Node;
 use millrace_partition::master_keys_in_use;
 
 /// The tagged fields with all that this node reports.

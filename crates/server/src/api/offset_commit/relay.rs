@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 use super::VERSIONS;
 use crate::api::common::groups::ask;
 use crate::api::{Context, RequestError, decode, encode};
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 /// The clients that speak later versions look for the coordinator, and commit again.
 const LAST_RELAYED_VERSION: i16 = 5;

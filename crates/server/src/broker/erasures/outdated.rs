@@ -9,7 +9,7 @@ use millrace_model::{BrokerId, PartitionId, TopicId};
 use millrace_storage::Presence;
 
 use super::passed::MissedTopics;
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 /// What becomes of such a log.
 #[derive(Clone, Copy, PartialEq, Eq)]

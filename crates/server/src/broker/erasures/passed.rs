@@ -17,7 +17,7 @@ use millrace_model::{DirectoryId, PartitionId, TopicId, Uuid, set_of};
 use millrace_storage::Store;
 use prost::Message;
 
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 const FILE: &str = ".millrace-erasures";
 /// Takes the place of [`FILE`] while the history lacks orders because it cannot be written. A rename needs no space.

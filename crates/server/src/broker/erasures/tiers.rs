@@ -14,7 +14,7 @@ use millrace_tier::{BatchFilter, Remote, RemoteSegment, TierError, TierRef};
 
 use super::{Erasures, rule};
 use crate::broker::reconcile::reconciled_image;
-use crate::node::Node;
+use millrace_data_path::node::Node;
 use millrace_partition::tiers::{Tiers, led_epoch, name_of};
 
 /// The shortest delay before unfinished work is tried again.

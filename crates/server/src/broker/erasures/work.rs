@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::Erasures;
 use crate::broker::reconcile::reconciled_image;
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 /// The delay before unfinished work is looked at again.
 const RETRY: Duration = Duration::from_millis(200);

@@ -7,7 +7,7 @@ use millrace_model::Secret;
 use millrace_model::limits::MAX_SECURITY_ENTRY_BYTES;
 
 use super::{ConfigError, refuse};
-use crate::access::scram::stored_user;
+use millrace_data_path::access::scram::stored_user;
 
 /// Reads the arguments of `--add-scram`, and derives the users' keys. Of two arguments for one user
 /// and mechanism, the later one counts.

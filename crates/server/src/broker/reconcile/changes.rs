@@ -13,7 +13,7 @@ use millrace_storage::Presence;
 
 use super::broker_configs_changed;
 use super::placement::ImagePlacement;
-use crate::node::BrokerServices;
+use millrace_data_path::node::BrokerServices;
 
 /// Up to so many changed partitions are looked up among the watched ones. With more, it is the other
 /// way round.

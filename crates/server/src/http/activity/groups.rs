@@ -12,7 +12,7 @@ use millrace_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use millrace_rpc::proto::activity::{ActivityRequest, Commit, Group};
 use tokio::time::{Instant, timeout_at};
 
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 /// How long a report waits for the shards. The groups of a late answer are left out.
 const SHARDS_TIMEOUT: Duration = Duration::from_secs(2);

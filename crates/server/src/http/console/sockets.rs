@@ -11,7 +11,7 @@ use millrace_host::network::{Listener, Stream};
 use millrace_host::{BoxListener, BoxStream, Reservation, log_limited};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 const USED_UP: &str = "the node's budget of connections is used up";
 

@@ -6,8 +6,8 @@ use millrace_metadata::{Image, feature_names};
 use millrace_model::BrokerId;
 use millrace_quorum::Quorum;
 
-use crate::node::Node;
-use crate::telemetry::metrics::{Page, PartitionHealth, catalog};
+use millrace_data_path::node::Node;
+use millrace_data_path::telemetry::metrics::{Page, PartitionHealth, catalog};
 
 pub(super) fn write(node: &Node, health: &PartitionHealth, page: &mut Page) {
     let image = &health.image;

@@ -14,8 +14,8 @@ use millrace_schemas::Size;
 use millrace_storage::StoreMetrics;
 use tokio::time::timeout;
 
-use crate::node::Node;
-use crate::telemetry::metrics::{Page, catalog};
+use millrace_data_path::node::Node;
+use millrace_data_path::telemetry::metrics::{Page, catalog};
 
 /// How long a scrape waits for shards and other brokers. The series of a late answer are left out.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);

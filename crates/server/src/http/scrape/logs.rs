@@ -2,8 +2,8 @@
 
 use millrace_storage::{DirectoryHealth, DirectoryState, StoreMetrics};
 
-use crate::node::Node;
-use crate::telemetry::metrics::{Page, catalog};
+use millrace_data_path::node::Node;
+use millrace_data_path::telemetry::metrics::{Page, catalog};
 
 pub(super) fn write(node: &Node, store: &StoreMetrics, page: &mut Page) {
     let StoreMetrics { total, scrubbed, cleaner, .. } = store;

@@ -9,8 +9,8 @@ use millrace_model::{BrokerId, PartitionId, set_of};
 use millrace_replication::{Replica, ReplicaState, Replicas};
 use millrace_storage::{Store, StoreMetrics};
 
-use crate::node::Node;
-use crate::telemetry::metrics::{Labels, Page, PartitionHealth, catalog};
+use millrace_data_path::node::Node;
+use millrace_data_path::telemetry::metrics::{Labels, Page, PartitionHealth, catalog};
 
 pub(super) fn write(
     node: &Node,

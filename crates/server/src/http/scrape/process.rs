@@ -5,9 +5,9 @@ use std::path::Path;
 use millrace_host::Host;
 use millrace_host::disk::OpenMode;
 
-use crate::node::Node;
-use crate::telemetry::metrics::Page;
-use crate::telemetry::metrics::catalog::{self, Metric};
+use millrace_data_path::node::Node;
+use millrace_data_path::telemetry::metrics::Page;
+use millrace_data_path::telemetry::metrics::catalog::{self, Metric};
 
 /// How much is read of a file of `/proc`, which reports no size. The needed lines come within these
 /// bytes.

@@ -11,8 +11,8 @@ use millrace_queue::Verdict;
 use tokio::time::timeout;
 
 use super::coordinators::{ANSWER_TIMEOUT, high_watermarks};
-use crate::node::Node;
-use crate::telemetry::metrics::{Page, catalog};
+use millrace_data_path::node::Node;
+use millrace_data_path::telemetry::metrics::{Page, catalog};
 
 /// What this broker's state shards have reported for one scrape.
 #[derive(Default)]

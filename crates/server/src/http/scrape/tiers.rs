@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 
 use millrace_metadata::Image;
 
-use crate::node::Node;
-use crate::telemetry::metrics::{Page, catalog};
+use millrace_data_path::node::Node;
+use millrace_data_path::telemetry::metrics::{Page, catalog};
 
 pub(super) fn write(node: &Node, image: &Image, page: &mut Page) {
     let Some(tiers) = node.broker.get().and_then(|broker| broker.partitions.tiers()) else {

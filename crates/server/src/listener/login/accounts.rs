@@ -25,7 +25,7 @@ use super::node_login::NodeCredential;
 use super::node_secret::NodeSecret;
 use super::policy::ListenerPolicy;
 use super::{jaas, random_bytes};
-use crate::node::Node;
+use millrace_data_path::node::Node;
 
 /// Blocking threads that the logins of one listener may use at a time.
 const BLOCKING_STEPS: usize = 2;

@@ -21,9 +21,11 @@ use tokio::time::Instant;
 
 use super::exchange::{Exchange, Progress};
 use super::{Authenticator, node_secret};
-use crate::access::session::{Caller, Session};
-use crate::api::{Context, RequestError, api_versions, decode, sasl_authenticate, sasl_handshake};
-use crate::telemetry::client_metrics::Software;
+use crate::api::{
+    API_TABLE, Context, RequestError, api_versions, decode, sasl_authenticate, sasl_handshake,
+};
+use millrace_data_path::access::session::{Caller, Session};
+use millrace_data_path::telemetry::client_metrics::Software;
 
 /// A login that has not ended.
 pub(super) struct Login {
@@ -166,7 +168,7 @@ impl Login {
             policy.protocol,
         );
         let caller = Caller { client_id: None, session: Arc::new(session) };
-        let mut context = Context::new(self.listener.node.clone(), caller);
+        let mut context = Context::new(self.listener.node.clone(), API_TABLE, caller);
         context.api_version = request.version;
         let response =
             api_versions::handle(&context, decode(&request.body, request.version)?).await;

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use super::node_login::NodeCredential;
 use super::node_secret::NodeSecret;
 use super::reverse::ReverseConnections;
-use crate::net::tls::NodeTls;
+use millrace_data_path::net::tls::NodeTls;
 
 /// Completes TLS and the login for each channel to another node.
 pub struct NodeDialer {

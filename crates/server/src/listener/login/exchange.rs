@@ -8,7 +8,7 @@ use millrace_model::{Principal, Timestamp};
 use millrace_security::{LoginError, Mechanism, ServerLogin, ServerStep};
 
 use super::{Authenticator, random_bytes};
-use crate::access::authorize::NODE_PRINCIPAL_KIND;
+use millrace_data_path::access::authorize::NODE_PRINCIPAL_KIND;
 
 /// The server's side of a mechanism.
 pub(super) enum Exchange {

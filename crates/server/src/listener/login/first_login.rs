@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::Authenticator;
 use crate::listener::login::conversation::{LoggedIn, Login, Outcome};
-use crate::net::connection::CloseReason;
+use millrace_data_path::net::connection::CloseReason;
 
 /// Answers frames until the client has logged in. The caller sets the time limit.
 ///

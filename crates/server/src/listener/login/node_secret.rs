@@ -6,7 +6,7 @@
 use millrace_config::{ConfigError, Key, Settings, broker, key, refuse};
 use millrace_model::{BrokerId, Principal, Secret};
 
-use crate::access::authorize::{NODE_PRINCIPAL_KIND, is_node_admin};
+use millrace_data_path::access::authorize::{NODE_PRINCIPAL_KIND, is_node_admin};
 
 const SECRET: Key<Option<key::Text>> = broker::MILLRACE_NODE_SECRET;
 const USE: Key<key::Text> = broker::MILLRACE_NODE_SECRET_USE;

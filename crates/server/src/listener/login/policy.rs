@@ -10,7 +10,7 @@ use millrace_config::{
 use millrace_security::{KerberosRules, Mechanism, PlainUsers, SslRules, TokenValidator};
 
 use super::{jaas, oauth};
-use crate::access::session::ListenerKind;
+use millrace_data_path::access::session::ListenerKind;
 
 const MECHANISMS: Key<key::List> = broker::SASL_ENABLED_MECHANISMS;
 pub(super) const SERVER_HANDLER: Key<Option<key::Text>> =

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::Authenticator;
 use crate::api::ClientService;
 use crate::listener::login::conversation::{LoggedIn, Login, Outcome};
-use crate::net::connection::{
+use millrace_data_path::net::connection::{
     CloseReason, DispatchedRequest, Reply, RequestError, RequestName, RequestService,
 };
 

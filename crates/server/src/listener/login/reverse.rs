@@ -28,8 +28,8 @@ use tokio::time::{sleep, timeout};
 
 use super::first_login::{read_exactly, send};
 use super::node_secret;
-use crate::node::Node;
 use lent_stream::LentStream;
+use millrace_data_path::node::Node;
 
 /// The first bytes of a reverse connection after its login. As the length of a Kafka frame they
 /// would be negative.

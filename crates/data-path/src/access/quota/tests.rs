@@ -1,0 +1,275 @@
+//! Quotas on a paused clock, where throttle times are exact.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_config::SecurityProtocol;
+use millrace_metadata::Batch;
+use millrace_metadata::decide::{QuotaChange, alter_quotas};
+use millrace_model::Principal;
+use millrace_model::limits::MAX_QUOTA_ACCOUNTS;
+use millrace_protocol::api::ApiKey;
+use tokio::time::advance;
+
+use super::*;
+use crate::access::session::{ListenerKind, Session};
+use crate::net::connection::{DispatchedRequest, Reply};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+struct Bench {
+    quotas: Quotas,
+    image: Image,
+}
+
+impl Bench {
+    fn new(properties: &str) -> Bench {
+        let text = format!(
+            "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.voters=1@localhost:1\n\
+             listeners=IN://:1,OUT://:2,CONTROLLER://:3\ncontroller.listener.names=CONTROLLER\n\
+             listener.security.protocol.map=IN:PLAINTEXT,OUT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
+             inter.broker.listener.name=IN\n{properties}"
+        );
+        let (_, config) = watch::channel(Arc::new(Config::parse(&text).unwrap()));
+        let metrics = Arc::new(Metrics::new(std::iter::empty()));
+        Bench { quotas: Quotas::new(config, Clock::real(), metrics), image: Image::default() }
+    }
+
+    /// `entity` has words such as `user=alice`, or `user` for the default.
+    fn set(mut self, entity: &str, kind: QuotaKind, value: Option<f64>) -> Bench {
+        let parts = entity.split(' ').map(|part| match part.split_once('=') {
+            Some((kind, name)) => (kind.into(), Some(name.into())),
+            None => (part.into(), None),
+        });
+        let change =
+            QuotaChange { entity: parts.collect(), values: vec![(kind.name().into(), value)] };
+        let records = alter_quotas(&self.image, &[], &[change], false).records;
+        let based_on = self.image.version();
+        self.image = self.image.apply(&Batch { based_on, records }, based_on.next()).unwrap();
+        self.quotas.load(&self.image);
+        self
+    }
+
+    fn connect(&self, user: &str, client_id: &str) -> Meter {
+        let mut meter = Meter::default();
+        self.quotas.refresh(&mut meter, &caller(user, client_id));
+        meter
+    }
+}
+
+fn caller(user: &str, client_id: &str) -> Caller {
+    let principal = Principal::user(user);
+    let address = ([127, 0, 0, 1], 1).into();
+    let session =
+        Session::new(principal, address, "OUT".into(), ListenerKind::Broker, SecurityProtocol::Ssl);
+    Caller { client_id: Some(client_id.into()), session: Arc::new(session) }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_throttle_time_follows_kafkas_formula() {
+    let meter = Bench::new("").set("user", QuotaKind::Produce, Some(1000.0)).connect("u", "c");
+    // The pause before a request, its size, and its throttle time.
+    for (pause_ms, bytes, throttle_ms) in [
+        (0, 10_000, 0),
+        (0, 2_000, 2_000),
+        (1_500, 1_000, 2_500),
+        (9_400, 0, 2_100),
+        (100, 9_600, 100),
+        (0, 1 << 30, 600_000),
+    ] {
+        advance(Duration::from_millis(pause_ms)).await;
+        assert_eq!(meter.produced(bytes), throttle_ms, "{bytes} bytes after {pause_ms} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_obeys_gets_its_quota() {
+    for (kind, bytes) in [(QuotaKind::Produce, 200), (QuotaKind::Fetch, 1 << 20)] {
+        let bench = Bench::new("").set("user", kind, Some(1000.0));
+        let meter = bench.connect("u", "c");
+        let clock = &bench.quotas.clock;
+        let bytes = meter.max_fetch_bytes().min(bytes);
+        let end = clock.now() + 600 * SECOND;
+        let mut total = 0;
+        while clock.now() < end {
+            let produced = meter.produced(bytes);
+            let fetched = meter.fetched(bytes);
+            total += if fetched == 0 { bytes } else { 0 };
+            advance(Duration::from_millis(produced.max(fetched).max(1) as u64)).await;
+        }
+        assert!((900..1100).contains(&(total / 600)), "{kind:?}: {total} bytes in 600 s");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_entity_says_which_clients_share_a_quota() {
+    // Whether the same client, another client id and another user find the quota used up.
+    for (entity, expected) in [
+        ("user=u", [true, true, false]),
+        ("user", [true, true, false]),
+        ("client-id=c", [true, false, true]),
+        ("client-id", [true, false, true]),
+        ("user=u client-id", [true, false, false]),
+        ("user client-id", [true, false, false]),
+    ] {
+        let bench = Bench::new("").set(entity, QuotaKind::Produce, Some(1.0));
+        bench.connect("u", "c").produced(10);
+        let clients = [("u", "c"), ("u", "other"), ("other", "c")];
+        assert_eq!(
+            clients.map(|(user, id)| bench.connect(user, id).produced(1) > 0),
+            expected,
+            "{entity}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_connection_follows_its_quota_and_its_client_id() {
+    let mut bench = Bench::new("");
+    let mut meter = Meter::default();
+    for (quota, client_id, throttle_ms) in [
+        (Some(1.0), "c", 10_000),
+        (Some(1.0), "d", 0),
+        (Some(1.0), "c", 30_000),
+        (Some(4.0), "c", 5_000),
+        (None, "c", 0),
+    ] {
+        bench = bench.set("client-id=c", QuotaKind::Produce, quota);
+        bench.quotas.refresh(&mut meter, &caller("u", client_id));
+        assert_eq!(meter.produced(20), throttle_ms);
+    }
+    assert_eq!(bench.quotas.version.load(Ordering::Relaxed), 0, "requests are free again");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_throttled_fetch_is_not_counted_and_a_large_batch_gets_through() {
+    let meter = Bench::new("").set("user", QuotaKind::Fetch, Some(100.0)).connect("u", "c");
+    assert_eq!(meter.max_fetch_bytes(), 100);
+    assert_eq!([600, 600, 600, 400].map(|bytes| meter.fetched(bytes)), [0, 2000, 2000, 0]);
+    advance(11 * SECOND).await;
+    assert_eq!([0, 5000, 5000].map(|bytes| meter.fetched(bytes)), [0, 0, 90_000]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_time_counts_work_but_not_waiting() {
+    let bench = Bench::new("").set("user", QuotaKind::Request, Some(1.0));
+    let meter = bench.connect("u", "c");
+    for (work_ms, throttle_ms) in [(103, 300_i32), (500, 1000)] {
+        let began = bench.quotas.clock.now();
+        advance(Duration::from_millis(work_ms)).await;
+        let waiting = DispatchedRequest::Barrier(Box::pin(async {
+            tokio::time::sleep(SECOND).await;
+            Ok(Reply::Nothing)
+        }));
+        let DispatchedRequest::Barrier(reply) = meter.timed(began, waiting) else {
+            panic!("a barrier stays one")
+        };
+        reply.await.unwrap();
+        let body = meter.throttle_response(ApiKey::Metadata, 3, Bytes::from_static(&[0; 4]));
+        assert_eq!(body[..], throttle_ms.to_be_bytes());
+        assert_eq!((meter.produced(1), meter.fetched(1)), (throttle_ms, throttle_ms));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn mutations_may_overdraw_a_bucket_of_eleven_seconds() {
+    let bench = Bench::new("").set("user", QuotaKind::Mutation, Some(2.0));
+    for (pause_s, partitions, throttle_ms) in
+        [(0, 22, 0), (0, 10, 5000), (3, 0, 2000), (99, 23, 500)]
+    {
+        advance(pause_s * SECOND).await;
+        let quota = bench.quotas.mutations(&caller("u", "c")).unwrap();
+        let now = bench.quotas.clock.now();
+        quota.charge(partitions, now);
+        assert_eq!(quota.throttle_time_ms(now), throttle_ms);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_address_has_its_own_connection_rate() {
+    let bench = Bench::new("").set("ip", QuotaKind::Connection, Some(1.0));
+    let Bench { quotas, .. } = bench.set("ip=127.0.0.3", QuotaKind::Connection, Some(2.0));
+    for (address, burst, held_ms) in
+        [("127.0.0.1", 10, 1000), ("::1", 10, 1000), ("::ffff:127.0.0.3", 20, 500)]
+    {
+        let address = address.parse().unwrap();
+        let began = quotas.clock.now();
+        for number in 0..=burst {
+            assert_eq!(quotas.admit("OUT", address).await, number < burst);
+            assert!(quotas.admit("CONTROLLER", address).await);
+        }
+        assert_eq!((quotas.clock.now() - began).as_millis(), held_ms);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_connection_rate_of_a_node_spares_the_listeners_for_nodes() {
+    for (prefix, listener, pause_ms) in [
+        ("", "OUT", 500),
+        ("", "IN", 0),
+        ("", "CONTROLLER", 0),
+        ("listener.name.in.", "IN", 500),
+        ("listener.name.in.", "OUT", 0),
+    ] {
+        let Bench { quotas, .. } = Bench::new(&format!("{prefix}max.connection.creation.rate=2"));
+        let began = quotas.clock.now();
+        for _ in 0..21 {
+            quotas.pace_accept(listener).await;
+        }
+        assert_eq!((quotas.clock.now() - began).as_millis(), pause_ms, "{prefix} {listener}");
+    }
+}
+
+#[test]
+fn accounts_beyond_the_limit_are_shared_until_idle_ones_are_dropped() {
+    let start = Clock::real().now();
+    let accounts = Accounts::<Rate>::new(Window { samples: 1, sample: SECOND }, start);
+    let open = |number: usize, now| {
+        let holder = Holder::Unnamed { user: None, client_id: Some(number.to_string()) };
+        accounts.open(QuotaKind::Produce, holder, now)
+    };
+    let held = open(0, start);
+    (1..MAX_QUOTA_ACCOUNTS).for_each(|number| drop(open(number, start)));
+    let is_shared = |now| Arc::ptr_eq(&open(usize::MAX, now), &open(usize::MAX - 1, now));
+    assert!(is_shared(start) && !is_shared(start + SECOND));
+    assert!(Arc::ptr_eq(&held, &open(0, start + SECOND)));
+}
+
+/// The position of the throttle time in a response of 100 bytes, from the protocol's schema.
+fn position_in_schema(key: ApiKey, version: i16) -> Option<usize> {
+    let has = |range: &str| {
+        let Some((from, to)) = range.split_once(['-', '+']) else {
+            return range == version.to_string();
+        };
+        (from.parse().unwrap()..=to.parse().unwrap_or(i16::MAX)).contains(&version)
+    };
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../protocol/schema/extensions");
+    let mut schema = include_str!("../../../../protocol/schema/responses.txt").to_owned();
+    for file in std::fs::read_dir(folder).unwrap() {
+        schema += &std::fs::read_to_string(file.unwrap().path()).unwrap();
+    }
+    let mut lines = schema.split_once(&format!("\n{}Response ", key.name())).unwrap().1.lines();
+    let is_flexible = has(lines.next().unwrap().split(' ').nth(3).unwrap());
+    let fields =
+        lines.map_while(|line| line.strip_prefix("  ")).map(|line| Vec::from_iter(line.split(' ')));
+    let fields: Vec<_> =
+        fields.filter(|words| !["", "struct"].contains(&words[0]) && has(words[2])).collect();
+    let at = fields.iter().position(|words| words[0] == "ThrottleTimeMs")?;
+    if fields[..at].iter().all(|words| words[1] == "int16") {
+        return Some(2 * at);
+    }
+    assert_eq!(at, fields.len() - 1, "{key:?} has no fixed position");
+    Some(96 - usize::from(is_flexible))
+}
+
+#[test]
+fn the_throttle_time_is_found_in_every_response() {
+    let is_encoded_whole = |key| matches!(key, ApiKey::Produce | ApiKey::ApiVersions);
+    for &key in ApiKey::ALL.iter().filter(|key| !is_encoded_whole(**key)) {
+        let Some((oldest, newest)) = key.stable_versions() else { continue };
+        for version in oldest..=newest {
+            let expected = position_in_schema(key, version);
+            assert_eq!(response::position(key, version, 100), expected, "{:?} {version}", key);
+        }
+    }
+}

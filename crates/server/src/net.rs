@@ -1,9 +1,0 @@
-//! From the bytes of a socket to requests and back.
-//!
-//! - `connection`: serves one client, with its frames, the order of its responses, and its memory;
-//! - `tls`: the keys and certificates of a node, their renewal, and the handshakes;
-//! - `refusal`: the log line and the metric of a client that is turned away.
-
-pub(crate) mod connection;
-pub(crate) mod refusal;
-pub(crate) mod tls;
