@@ -3,7 +3,7 @@ import io, os, re, signal, socket, struct, subprocess, time
 
 from processes import TOP, Late, begin, free_port, left, run
 
-BINARY = os.environ.get("MILLRACE_BIN", TOP + "/target/release/millrace")
+BINARY = os.environ.get("MILLRACE_BIN", TOP + "/target/debug/millrace")
 KIT = TOP + "/tests/compat/kit"
 TICK = os.sysconf("SC_CLK_TCK")
 

@@ -64,6 +64,7 @@ struct ReportArgs {
 
 /// Runs the command, on as many threads as there are processors.
 pub fn run(args: BenchArgs) -> Result<(), Failure> {
+    crate::development_build::mention();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let done = match args.command {
         BenchCommand::Disk(args) => disk::run(&args),

@@ -8,6 +8,7 @@ mod completion;
 mod config;
 mod console;
 mod dev;
+mod development_build;
 mod encryption;
 mod entrypoint;
 mod format;

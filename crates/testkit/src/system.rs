@@ -20,7 +20,7 @@ pub enum System {
 
 impl System {
     /// `MILLRACE_TEST_SYSTEM=stock` picks stock Kafka; otherwise the binary is `MILLRACE_BIN`, by
-    /// default `target/release/millrace` of this repository.
+    /// default `target/debug/millrace` of this repository.
     ///
     /// # Panics
     /// When there is no such binary.
@@ -37,7 +37,7 @@ impl System {
     /// # Panics
     /// When the binary is not there.
     pub fn millrace() -> System {
-        let default = || top().join("target/release/millrace");
+        let default = || top().join("target/debug/millrace");
         System::of_binary(std::env::var_os("MILLRACE_BIN").map_or_else(default, PathBuf::from))
     }
 
@@ -48,7 +48,7 @@ impl System {
     pub fn of_binary(binary: PathBuf) -> System {
         assert!(
             binary.is_file(),
-            "no binary at {}; `cargo build --release` or tests/run makes it",
+            "no binary at {}; `cargo build` or tests/run makes it",
             binary.display()
         );
         System::Millrace { binary }

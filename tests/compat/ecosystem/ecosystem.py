@@ -2,7 +2,7 @@
 
     tests/run ecosystem [--system kafka] [NAME ...]
 
-MILLRACE_BIN names the broker (default: target/release/millrace). Jars and Python packages go to MILLRACE_TEST_CACHE.
+MILLRACE_BIN names the broker (default: target/debug/millrace). Jars and Python packages go to MILLRACE_TEST_CACHE.
 Missing Debian packages are installed if the user is root. The folder of a failed case is kept, with all logs.
 `karapace` runs only if it is named. PyPI has no Karapace: install 3.16 as its makers describe, on the PATH.
 """
@@ -355,7 +355,7 @@ def main() -> bool:
     parser.add_argument("--system", default="millrace", choices=["millrace", "kafka"])
     args = parser.parse_args()
     if not (os.path.isabs(BINARY) and os.path.exists(BINARY)):
-        sys.exit(f"cannot use {BINARY}: run `cargo build --release`, or set MILLRACE_BIN to an absolute path")
+        sys.exit(f"cannot use {BINARY}: run `cargo build`, or set MILLRACE_BIN to an absolute path")
     os.environ["PATH"] += ":/usr/sbin"
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     names = args.names or [name for name in CASES if name != "karapace"]

@@ -41,7 +41,9 @@ pub fn print(cluster: &Cluster) {
         println!("  {millrace} dev status{data}");
         println!("  {millrace} dev revive 2{data}");
     }
-    println!("\nCtrl-C ends the cluster; the data stay.");
+    println!();
+    crate::development_build::mention();
+    println!("Ctrl-C ends the cluster; the data stay.");
 }
 
 fn print_gateway_commands(cluster: &Cluster) {

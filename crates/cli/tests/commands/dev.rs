@@ -1,5 +1,6 @@
 //! `millrace dev` owns its brokers, and other commands find them.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -7,6 +8,7 @@ use std::process::Command;
 
 use millrace_testkit::process::output_within;
 use millrace_testkit::{Process, ports, wait};
+use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::{MINUTE, shell};
@@ -150,6 +152,72 @@ fn brokers_are_killed_and_revived_and_end_with_dev() {
         if pids.into_iter().all(is_gone) { Ok(()) } else { Err(format!("{pids:?}")) }
     });
     assert_eq!([1, 2, 3].map(|id| user.pid(id)), [None; 3]);
+}
+
+/// The records that `verifiable-producer` has reported as acknowledged, as `consume` prints them.
+fn acknowledged(producer: &Process) -> Vec<String> {
+    let output = producer.output();
+    let events = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let records = events.filter(|event| event["name"] == "producer_send_success").map(|event| {
+        let value = event["value"].as_str().unwrap();
+        format!("Partition:{}\tOffset:{}\t{value}", event["partition"], event["offset"])
+    });
+    records.collect()
+}
+
+/// Waits until the producer has 500 more records acknowledged than now.
+fn wait_for_progress(producer: &Process) {
+    let wanted = acknowledged(producer).len() + 500;
+    wait::until("more acknowledged records", MINUTE, || {
+        let count = acknowledged(producer).len();
+        if count >= wanted { Ok(()) } else { Err(format!("{count} of {wanted}")) }
+    });
+}
+
+#[test]
+fn no_acknowledged_record_is_lost_when_each_leader_is_killed_under_load() {
+    let user = User::new();
+    let mut dev = user.start_dev("--no-console");
+    user.check("millrace topics create t --partitions 3 --replication-factor 3", 0, "Created");
+    user.check("printf '%s\\n' enable.idempotence=true retries=1000000 >retrying", 0, "");
+    let load = "millrace verifiable-producer --bootstrap-server $SERVER --topic t \
+                --throughput 1000 --repeating-keys 100 --command-config retrying";
+    let mut producer = user.start(load, "producer.log", "startup_complete");
+    for id in 1..=3 {
+        user.wait_printed("millrace dev status | grep -c 'leads 1 partition'", "3");
+        wait_for_progress(&producer);
+        user.check(&format!("millrace dev kill {id}"), 0, "The other brokers lead all partitions");
+        wait_for_progress(&producer);
+        user.check(&format!("millrace dev revive {id}"), 0, "leads its partitions again");
+    }
+    producer.terminate(MINUTE);
+    assert!(!producer.output().contains("producer_send_error"), "{}", producer.output());
+
+    let acknowledged = BTreeSet::from_iter(acknowledged(&producer));
+    let consume = format!(
+        "millrace consume t --from-beginning --max-messages {} --timeout-ms 30000 \
+         --property print.partition=true --property print.offset=true",
+        acknowledged.len()
+    );
+    let read = String::from_utf8(output_within(user.shell(&consume), MINUTE).stdout).unwrap();
+    let read = BTreeSet::from_iter(read.lines().map(str::to_owned));
+    let differing = Vec::from_iter(acknowledged.symmetric_difference(&read));
+    assert!(differing.is_empty(), "lost, doubled or moved: {differing:?}");
+    assert!(dev.terminate(MINUTE).success(), "{}", dev.output());
+}
+
+#[test]
+fn only_a_development_build_says_that_it_is_one() {
+    let user = User::new();
+    let dev = user.start_dev("--nodes 1 --no-console");
+    let bench = user.shell("millrace bench disk --directory . --megabytes 1 -o json");
+    let bench = output_within(bench, MINUTE);
+    assert!(serde_json::from_slice::<Value>(&bench.stdout).is_ok(), "{bench:?}");
+    for printed in [dev.output(), String::from_utf8(bench.stderr).unwrap()] {
+        let lines = printed.lines().filter(|line| line.contains("development build"));
+        let advice = lines.filter(|line| line.contains("cargo build --release"));
+        assert_eq!(advice.count(), usize::from(millrace_model::IS_DEVELOPMENT_BUILD), "{printed}");
+    }
 }
 
 #[test]
