@@ -69,7 +69,7 @@ impl Round {
         let cluster = Cluster::start(&options);
         assert!(
             cluster.node(1).output().contains(DELAY_NOTICE),
-            "this broker cannot delay its disk calls; set MILLRACE_BIN to what tests/build/brokers builds"
+            "this broker cannot delay its disk calls; set MILLRACE_BIN to a development build"
         );
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("the system grants a thread");

@@ -445,7 +445,7 @@ def helm() -> None:
 def cargo() -> None:
     options: list[Word] = ["--target-dir", os.environ.get("CARGO_TARGET_DIR", "target")]
     if "--debug" in sys.argv:
-        options += ["--debug", "--config", TOP / "tests/build/dependencies.toml", "--config", "profile.dev.debug=false"]
+        options += ["--debug", "--config", "profile.dev.debug=false"]
 
     def install(title: str, *command: Word) -> None:
         root = Path(tempfile.mkdtemp(dir=Path.cwd()))

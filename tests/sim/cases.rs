@@ -1,10 +1,14 @@
-//! What `tests/run sim` runs, reported as libtest does, since scripts read it.
+//! The cases of the simulation, reported as libtest does, since scripts read it.
+//!
+//! Each case has few seeds. `MILLRACE_TEST_SCALE` multiplies their number, as `tests/run soak` does.
 #![allow(clippy::print_stdout, reason = "this is the report")]
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use crate::plan::{Feature, Kind, Plan, Recipe};
+use millrace_testkit::cases::count;
+
+use crate::plan::{Feature, KINDS, Kind, Plan, Recipe};
 use crate::speed::Speed;
 use crate::workload::scenarios::{self, OF_GROUPS, Scenario};
 use crate::workload::transactions;
@@ -12,8 +16,12 @@ use crate::{child, planted, regressions, seal, soak};
 
 type Case = (&'static str, fn() -> Result<String, String>);
 
-const CASES: &[Case] = &[
-    ("the_seal_holds", the_seal_holds),
+/// What a plain `cargo test` runs.
+const QUICK_CASES: &[Case] =
+    &[("the_seal_holds", the_seal_holds), ("a_seed_of_each_kind", a_seed_of_each_kind)];
+
+/// What `MILLRACE_TEST_CASES=all` or the name of a case adds.
+const FURTHER_CASES: &[Case] = &[
     ("one_seed_gives_one_run", one_seed_gives_one_run),
     ("controller_receives_nothing", controller_receives_nothing),
     ("disk_is_slow", disk_is_slow),
@@ -26,15 +34,14 @@ const CASES: &[Case] = &[
     ("reconciler_stands_still", || alone(ORDINARY, DRILLED, "--slow-reconciler")),
     ("large_cluster", large_cluster),
     ("regressions", regressions::check),
-    ("fixed_seeds", fixed_seeds),
-    ("fresh_seeds", fresh_seeds),
+    ("ordinary_seeds", || sound(fixed(ORDINARY, 1).chain(fresh(Recipe::any(Kind::Ordinary), 1)))),
     ("planted_bugs", planted::check),
-    ("streams_seeds", || sound(Recipe::any(Kind::Ordinary).with(&[Feature::Streams]).plans(1, 2))),
+    ("streams_seeds", || sound(fixed(Recipe::any(Kind::Ordinary).with(&[Feature::Streams]), 1))),
     ("transaction_seeds", transaction_seeds),
     ("transaction_scenarios", || play(transactions::scenarios::ALL)),
     ("churn_seeds", churn_seeds),
     ("encrypted_seeds", encrypted_seeds),
-    ("dormant_seeds", || sound(ORDINARY.with(&[Feature::Dormancy]).plans(1, DORMANT))),
+    ("dormant_seeds", || sound(fixed(ORDINARY.with(&[Feature::Dormancy]), 1))),
     ("queue_seeds", queue_seeds),
     ("group_scenarios", || play(&OF_GROUPS.concat())),
     ("parallel_seeds", parallel_seeds),
@@ -51,68 +58,27 @@ const ORDINARY: Recipe = Recipe::basic(Kind::Ordinary);
 /// have to wait for a slow disk.
 const UNMOVED: Recipe = ORDINARY.without(&[Feature::Moves, Feature::BitsFlip]);
 
-/// The number of ordinary seeds that are the same every time.
-const FIXED: u64 = 20;
-/// Whether this is what `tests/run sim` builds. Other builds are not optimized, and only show that a
-/// seed gives the same run twice, and one case.
-pub const OPTIMIZED: bool = true;
-/// Seeds in which the controller stops receiving messages, each at another moment between
-/// heartbeats.
-const DEAF: std::ops::RangeInclusive<u64> = 1..=if OPTIMIZED { 8 } else { 2 };
-/// Seeds in which a disk is slow, one for each broker.
-const SLOW: std::ops::RangeInclusive<u64> = 4..=if OPTIMIZED { 6 } else { 4 };
-/// Seeds of the other cases with one fault.
-const STEADY: std::ops::RangeInclusive<u64> = 4..=5;
-/// Seeds of the small drills.
-const DRILLED: std::ops::RangeInclusive<u64> = 1..=4;
+/// The first seed of the cases with one fault. It and the next two make the disk of each broker slow.
+const STEADY: u64 = 4;
+/// The first seed of the small drills.
+const DRILLED: u64 = 1;
+/// The most seeds of a case with one fault or of a drill. These vary little.
+const MAX_ALONE: u32 = 8;
 /// The brokers and partitions of the large drill. Its full size is `--large 100 100000`.
 const LARGE: [&str; 3] = ["--large", "20", "2000"];
 /// The first new seed for `MILLRACE_TEST_SEED=0`.
 const FIRST_DRAWN_SEED: u64 = 1_800_000_000_000;
+/// The distance between the new seeds of two values of `MILLRACE_TEST_SEED`.
+const DRAWN_SEEDS_APART: u64 = 10_000;
 /// The first seed of the runs that all have one feature.
 const OF_FEATURES: u64 = 1_000;
-/// The number of short seeds.
-const SHORT: u64 = 10;
-/// The number of new seeds.
-const FRESH: u64 = 5;
-/// The number of lean seeds that are the same every time, and of new ones.
-const LEAN: u64 = 20;
-
-/// The number of lean seeds with churn that are the same every time.
-const FIXED_CHURN: u64 = 70;
-/// The number of new ones.
-const CHURN: u64 = 60;
-
-/// The number of fixed seeds of each kind with encryption.
-const ENCRYPTED: [u64; 3] = [1, 1, 30];
-
-/// The number of fixed seeds in which replicas become dormant within milliseconds.
-const DORMANT: u64 = 6;
-
-/// The number of fixed seeds of each kind with the settings of a machine with many cores.
-const PARALLEL: [u64; 3] = [3, 2, 10];
-
-/// The number of seeds with erasure that are the same every time.
-const ERASURE: u64 = 12;
-
-/// The number of tier seeds that are the same every time.
-const TIERS: u64 = 8;
-
-/// The number of seeds with a wrong node that are the same every time, and of new ones.
-const WRONG_NODE: [u64; 2] = [40, 20];
-
-/// The same for seeds with clones.
-const CLONES: [u64; 2] = [16, 8];
-/// The same for seeds with a mirror.
-const MIRRORS: [u64; 2] = [24, 12];
-
-/// The same for seeds with the schema registry.
-const SCHEMAS: [u64; 2] = [20, 20];
 
 /// Runs the cases whose names contain `filter`.
 pub fn run(filter: Option<&str>) -> ExitCode {
-    let cases = if OPTIMIZED { CASES } else { &CASES[..3] };
-    let wanted = cases.iter().filter(|(name, _)| filter.is_none_or(|part| name.contains(part)));
+    let wants_all = std::env::var("MILLRACE_TEST_CASES").is_ok_and(|wanted| wanted == "all");
+    let further = if wants_all || filter.is_some() { FURTHER_CASES } else { &[] };
+    let cases = QUICK_CASES.iter().chain(further);
+    let wanted = cases.filter(|(name, _)| filter.is_none_or(|part| name.contains(part)));
     let mut passed = 0;
     let mut failed = 0;
     for (name, case) in wanted {
@@ -159,14 +125,19 @@ fn the_seal_holds() -> Result<String, String> {
     Ok(String::new())
 }
 
+/// The first seed of each kind of run is sound.
+fn a_seed_of_each_kind() -> Result<String, String> {
+    sound(KINDS.into_iter().map(|(kind, _)| Recipe::basic(kind).plan(1)))
+}
+
 /// The same seed gives the same digest of all events, and another seed another one.
 fn one_seed_gives_one_run() -> Result<String, String> {
-    let runs = [1, 1, 2].map(|seed| child::run(ORDINARY.plan(seed), &[]));
+    let runs = child::on_all_cores(&[1, 1, 2], |seed| child::run(ORDINARY.plan(*seed), &[]));
     if let Some(unsound) = runs.iter().find(|run| !run.sound) {
         return Err(unsound.report.clone());
     }
-    let figures = |run: child::Outcome| run.report.lines().next().unwrap_or("").to_owned();
-    let [first, again, other] = runs.map(figures);
+    let figures = |run: usize| runs[run].report.lines().next().unwrap_or("").to_owned();
+    let [first, again, other] = [0, 1, 2].map(figures);
     if first != again {
         return Err(format!("one seed, two runs:\n{first}\n{again}"));
     }
@@ -178,119 +149,102 @@ fn one_seed_gives_one_run() -> Result<String, String> {
 
 /// A controller that can send but receives nothing is replaced within the time of a failover.
 fn controller_receives_nothing() -> Result<String, String> {
-    alone(ORDINARY, DEAF, "--deaf-controller")
+    alone(ORDINARY, 1, "--deaf-controller")
 }
 
 /// Producers do not wait for a slow disk as long as enough other replicas are healthy.
 fn disk_is_slow() -> Result<String, String> {
-    alone(UNMOVED, SLOW, "--slow-disk")
+    alone(UNMOVED, STEADY, "--slow-disk")
 }
 
-/// Checks that `seeds` are sound with the one fault that `flag` names.
-fn alone(
-    recipe: Recipe,
-    seeds: std::ops::RangeInclusive<u64>,
-    flag: &str,
-) -> Result<String, String> {
-    for seed in seeds.clone() {
-        let run = child::run(recipe.plan(seed), &[flag]);
-        if !run.sound {
-            return Err(run.report);
-        }
-    }
-    Ok(format!("{} seeds", seeds.count()))
+/// Checks that seeds from `first` on are sound with the one fault that `flag` names.
+fn alone(recipe: Recipe, first: u64, flag: &str) -> Result<String, String> {
+    let plans = Vec::from_iter(recipe.plans(first, count(1).min(MAX_ALONE).into()));
+    all_sound(&child::on_all_cores(&plans, |plan| child::run(*plan, &[flag])))?;
+    Ok(format!("{} seeds", plans.len()))
 }
 
 /// A large cluster loses a rack and is restarted, at no more than the stated costs.
 fn large_cluster() -> Result<String, String> {
-    let run = child::run(UNMOVED.plan(*STEADY.start()), &LARGE);
+    let run = child::run(UNMOVED.plan(STEADY), &LARGE);
     if run.sound { Ok(LARGE.join(" ")) } else { Err(run.report) }
 }
 
 /// The runs with a feature: ordinary ones, ones with dormant replicas, and lean ones with churn.
-fn with_feature(feature: Feature, counts: [u64; 3]) -> impl Iterator<Item = Plan> {
+fn with_feature(feature: Feature, counts: [u32; 3]) -> impl Iterator<Item = Plan> {
     let recipes = [ORDINARY, ORDINARY.with(&[Feature::Dormancy]), Recipe::any(Kind::Churn)];
     let runs = recipes.into_iter().zip(counts);
-    runs.flat_map(move |(recipe, count)| recipe.with(&[feature]).plans(OF_FEATURES, count))
+    runs.flat_map(move |(recipe, usual)| {
+        recipe.with(&[feature]).plans(OF_FEATURES, count(usual).into())
+    })
 }
 
 /// Seeds with the settings of a machine with many cores are sound.
 fn parallel_seeds() -> Result<String, String> {
-    sound(with_feature(Feature::ManyCores, PARALLEL))
+    sound(with_feature(Feature::ManyCores, [1, 1, 1]))
 }
 
 /// Seeds with encryption are sound, and repeat.
 fn encrypted_seeds() -> Result<String, String> {
     repeat(Recipe::any(Kind::Churn).with(&[Feature::Encryption]).plan(1))?;
-    sound(with_feature(Feature::Encryption, ENCRYPTED))
+    sound(with_feature(Feature::Encryption, [1, 1, 2]))
 }
 
-/// Seeds that are the same every time.
-fn fixed_seeds() -> Result<String, String> {
-    sound(ORDINARY.plans(1, FIXED))
-}
-
-/// Two ordinary seeds with share groups, and short ones.
+/// Ordinary seeds with share groups, and short ones.
 fn queue_seeds() -> Result<String, String> {
-    let ordinary = Recipe::any(Kind::Ordinary).with(&[Feature::Queues]).plans(3, 2);
-    sound(ordinary.chain(Recipe::any(Kind::Short).plans(1, SHORT)))
+    let ordinary = Recipe::any(Kind::Ordinary).with(&[Feature::Queues]).plans(3, count(1).into());
+    sound(ordinary.chain(fixed(Recipe::any(Kind::Short), 1)))
 }
 
-/// Two ordinary seeds with transactions, and lean ones. A lean seed gives the same run twice.
+/// Ordinary seeds with transactions, and lean ones. A lean seed gives the same run twice.
 fn transaction_seeds() -> Result<String, String> {
     let lean = Recipe::basic(Kind::Transactions);
     repeat(lean.plan(1))?;
-    let mixed = ORDINARY.with(&[Feature::Transactions]).plans(1, 2);
-    let fresh = Recipe::any(Kind::Transactions).plans(first_drawn_seed(), LEAN);
-    sound(mixed.chain(lean.plans(1, LEAN)).chain(fresh))
+    let mixed = fixed(ORDINARY.with(&[Feature::Transactions]), 1);
+    sound(mixed.chain(fixed(lean, 2)).chain(fresh(Recipe::any(Kind::Transactions), 1)))
 }
 
-/// Two ordinary seeds with churn, and lean ones. A lean seed gives the same run twice.
+/// Ordinary seeds with churn, and lean ones. A lean seed gives the same run twice.
 fn churn_seeds() -> Result<String, String> {
     let lean = Recipe::basic(Kind::Churn);
     repeat(lean.plan(1))?;
-    let ordinary = ORDINARY.with(&[Feature::Churn]);
-    let mixed = [ordinary.with(&[Feature::Transactions]).plan(1), ordinary.plan(2)];
-    let fresh = Recipe::any(Kind::Churn).plans(first_drawn_seed(), CHURN);
-    sound(mixed.into_iter().chain(lean.plans(1, FIXED_CHURN)).chain(fresh))
+    let mixed = fixed(ORDINARY.with(&[Feature::Churn, Feature::Transactions]), 1);
+    sound(mixed.chain(fixed(lean, 4)).chain(fresh(Recipe::any(Kind::Churn), 3)))
 }
 
 /// Seeds with erasure. One with tiers gives the same run twice, in which records are erased and looked for.
 fn erasure_seeds() -> Result<String, String> {
     let report = repeat(Recipe::only(Kind::Erasure, &[Feature::Tiers]).plan(1))?;
     expect_counts(&report, &["erased records", "objects", "fetches", "look-ups"], 3)?;
-    sound(Recipe::any(Kind::Erasure).plans(1, ERASURE))
+    sound(fixed(Recipe::any(Kind::Erasure), 1))
 }
 
 /// Tier seeds. One gives the same run twice, in which records are uploaded, trimmed and read cold.
 fn tier_seeds() -> Result<String, String> {
     let report = repeat(Recipe::only(Kind::Tiers, &[Feature::Encryption]).plan(1))?;
     expect_counts(&report, &["uploads", "trims", "cold reads"], 3)?;
-    sound(Recipe::any(Kind::Tiers).plans(1, TIERS))
+    sound(fixed(Recipe::any(Kind::Tiers), 1))
 }
 
 /// Seeds with a wrong node. One gives the same run twice, in which files are damaged and records read.
 fn wrong_node_seeds() -> Result<String, String> {
     let recipe = Recipe::any(Kind::WrongNode);
     expect_counts(&repeat(recipe.plan(1))?, &["damages", "stops", "fetches"], 1)?;
-    let [fixed, fresh] = WRONG_NODE;
-    sound(recipe.plans(1, fixed).chain(recipe.plans(first_drawn_seed(), fresh)))
+    sound(fixed(recipe, 2).chain(fresh(recipe, 1)))
 }
 
 /// Seeds with clones. One gives the same run twice, in which a clone takes records and the tier is read.
 fn clone_seeds() -> Result<String, String> {
     let recipe = Recipe::any(Kind::Clones);
     expect_counts(&repeat(recipe.plan(1))?, &["writes to a clone", "manifests", "fetches"], 1)?;
-    let [fixed, fresh] = CLONES;
-    sound(recipe.plans(1, fixed).chain(recipe.plans(first_drawn_seed(), fresh)))
+    sound(fixed(recipe, 2).chain(fresh(recipe, 1)))
 }
 
 /// Seeds with a mirror. One gives the same run twice.
 fn mirror_seeds() -> Result<String, String> {
     let recipe = Recipe::any(Kind::Mirrors);
     expect_counts(&repeat(recipe.plan(1))?, &["comparisons"], 1)?;
-    let [fixed, fresh] = MIRRORS;
-    sound(recipe.plans(1, fixed).chain(recipe.plans(first_drawn_seed(), fresh)))
+    sound(fixed(recipe, 2).chain(fresh(recipe, 1)))
 }
 
 /// Seeds with the schema registry. One gives the same run twice, in which records are taken and refused.
@@ -301,8 +255,7 @@ fn schema_seeds() -> Result<String, String> {
         &["registrations", "reads", "taken batches", "refused batches"],
         1,
     )?;
-    let [fixed, fresh] = SCHEMAS;
-    sound(recipe.plans(1, fixed).chain(recipe.plans(first_drawn_seed(), fresh)))
+    sound(fixed(recipe, 2).chain(fresh(recipe, 1)))
 }
 
 /// Checks that a plan gives the same run twice. Returns its report.
@@ -331,15 +284,22 @@ fn play(scenarios: &[Scenario]) -> Result<String, String> {
     Ok(format!("{} scenarios", scenarios.len()))
 }
 
-/// New seeds.
-fn fresh_seeds() -> Result<String, String> {
-    sound(Recipe::any(Kind::Ordinary).plans(first_drawn_seed(), FRESH))
+/// The runs of seeds that are the same every time.
+fn fixed(recipe: Recipe, usual: u32) -> impl Iterator<Item = Plan> {
+    recipe.plans(1, count(usual).into())
+}
+
+/// The runs of new seeds.
+fn fresh(recipe: Recipe, usual: u32) -> impl Iterator<Item = Plan> {
+    recipe.plans(first_drawn_seed(), count(usual).into())
 }
 
 /// The first of the new seeds. It follows from `MILLRACE_TEST_SEED`, or else from the time.
 fn first_drawn_seed() -> u64 {
     let given = std::env::var("MILLRACE_TEST_SEED").ok().and_then(|seed| seed.parse::<u32>().ok());
-    given.map_or_else(soak::fresh_seed, |seed| FIRST_DRAWN_SEED + u64::from(seed) * CHURN)
+    given.map_or_else(soak::fresh_seed, |seed| {
+        FIRST_DRAWN_SEED + u64::from(seed) * DRAWN_SEEDS_APART
+    })
 }
 
 fn sound(plans: impl Iterator<Item = Plan>) -> Result<String, String> {

@@ -9,9 +9,12 @@ use std::time::{Duration, Instant};
 use crate::plan::Plan;
 use crate::speed::Speed;
 
-/// How long a run may take by the real clock. One that takes longer goes round in circles without
-/// ever waiting, which is a failure like any other.
-const PATIENCE: Duration = Duration::from_secs(300);
+/// How many seconds of CPU a run may take. One that takes more goes round in circles without ever waiting,
+/// which is a failure like any other.
+const MAX_CPU_SECONDS: u32 = 300;
+/// How long a run may take by the real clock, if it is stuck in a wait. On a busy machine, a run at a low priority
+/// gets only a small part of a core.
+const PATIENCE: Duration = Duration::from_secs(1800);
 
 /// What came of a run.
 #[derive(Clone, Debug)]
@@ -28,7 +31,9 @@ pub struct Outcome {
 pub fn run(plan: Plan, arguments: &[&str]) -> Outcome {
     let began = Instant::now();
     let program = std::env::current_exe().expect("a process knows what it runs");
-    let mut child = Command::new(program)
+    let mut child = Command::new("sh")
+        .args(["-c", &format!("ulimit -t {MAX_CPU_SECONDS} && exec \"$@\""), "sim"])
+        .arg(program)
         .args(plan.to_string().split(' '))
         .args(arguments)
         .stdin(Stdio::null())
@@ -59,6 +64,8 @@ pub fn run(plan: Plan, arguments: &[&str]) -> Outcome {
     let mut report = reading.join().unwrap_or_default();
     if hung {
         report.push_str(&format!("{plan} did not end within {PATIENCE:?}\n"));
+    } else if status.code().is_none() {
+        report.push_str(&format!("{plan} crashed, or took {MAX_CPU_SECONDS} s of CPU: {status}\n"));
     }
     Outcome { sound: status.success() && !hung, speed: Speed::find(&report), report }
 }

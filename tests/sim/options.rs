@@ -105,6 +105,7 @@ impl Options {
                 "--seeds" => seeds = Some(number("--seeds")?),
                 "--faults" => most_faults = usize::try_from(number("--faults")?).ok(),
                 "--test-threads" => _ = number("--test-threads")?,
+                "--nocapture" | "--no-capture" | "--show-output" | "--quiet" | "--exact" => {}
                 "--aloud" => aloud = true,
                 "--kind" | "--only" | "--with" | "--without" => {
                     let changed = change(recipe, &word, &words.next().unwrap_or_default());

@@ -65,7 +65,8 @@ pub enum Feature {
     Resets,
 }
 
-const KINDS: [(Kind, &str); 10] = [
+/// Every kind, with its name on the command line.
+pub const KINDS: [(Kind, &str); 10] = [
     (Kind::Ordinary, "ordinary"),
     (Kind::Short, "short"),
     (Kind::Transactions, "transactions"),

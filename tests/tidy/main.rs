@@ -6,6 +6,7 @@ mod arrows;
 mod circles;
 mod layers;
 mod manual;
+mod one_build;
 mod places;
 mod reader;
 mod rules;
