@@ -36,7 +36,8 @@ const OUTSIDE_HOST: &[Ban] = &[
 ];
 
 /// Where the seams end: the host itself, the binary around the broker, and what only tests use.
-const BEYOND_THE_SEAMS: &[&str] = &["host", "tools", "offline", "backup", "cli", "testkit"];
+const BEYOND_THE_SEAMS: &[&str] =
+    &["host", "command-support", "tools", "offline", "backup", "cli", "testkit"];
 
 /// What tells a reader where records lie.
 const PLACES_OF_RECORDS: [&str; 12] = [

@@ -1,10 +1,10 @@
 //! Saves and restores ACLs and quotas, and names the credentials that a backup lacks.
 
 use millrace_client::{ClientError, ClusterClient};
+use millrace_command_support::failure::Failure;
 use millrace_model::ErrorCode;
 use millrace_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use millrace_protocol::messages::describe_delegation_token_request::DescribeDelegationTokenRequest;
-use millrace_tools::failure::Failure;
 
 use crate::limits::ACLS_PER_REQUEST;
 use crate::manifest::{Acl, Quota};

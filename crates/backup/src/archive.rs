@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
 
 use crate::manifest::{DataFile, Manifest};
 use crate::retry::concurrently;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use millrace_client::{ClientError, ClusterClient};
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
 
 use crate::manifest::Manifest;
 use crate::retry::{cannot, retry};

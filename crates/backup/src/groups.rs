@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 
 use millrace_client::{ClientError, ClusterClient};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::share_support;
 use millrace_model::{ErrorCode, Offset, set_of};
 use millrace_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -12,8 +14,6 @@ use millrace_protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup,
 };
 use millrace_protocol::report::Omissions;
-use millrace_tools::failure::Failure;
-use millrace_tools::share_support;
 
 use crate::manifest::{Manifest, Position};
 use crate::retry::{cannot, concurrently, retry};

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
+use millrace_command_support::table::Table;
 use millrace_model::Timestamp;
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
-use millrace_tools::progress::Progress;
-use millrace_tools::table::Table;
 use serde_json::json;
 
 use crate::archive::Archive;

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use millrace_command_support::failure::Failure;
 use millrace_objects::Listed;
-use millrace_tools::failure::Failure;
 
 use crate::archive::Archive;
 use crate::limits::REREAD_BYTES;

@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use millrace_command_support::failure::Failure;
 use millrace_model::set_of;
-use millrace_tools::failure::Failure;
 
 use crate::archive::Archive;
 use crate::limits::{KEEP_LOST_DAYS, MAX_NAMED_TOPICS};

@@ -14,13 +14,13 @@ use std::sync::Arc;
 
 use clap::Args;
 use millrace_client::ClusterClient;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
+use millrace_command_support::share_support::DEAD_LETTER_TOPIC;
 use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{Timestamp, set_of};
-use millrace_tools::connect::Bootstrap;
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
-use millrace_tools::progress::Progress;
-use millrace_tools::share_support::DEAD_LETTER_TOPIC;
 use serde_json::json;
 
 use crate::archive::Archive;
@@ -75,7 +75,7 @@ pub struct RestoreArgs {
 /// # Errors
 /// If the restore is refused or incomplete. Another run continues an incomplete one.
 pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
-    millrace_tools::block_on(Box::pin(restore(args)))
+    millrace_command_support::block_on(Box::pin(restore(args)))
 }
 
 async fn restore(args: &RestoreArgs) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use millrace_client::{ClientError, ClusterClient, Refresh, RetryLimit, RetryPolicy};
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
 use tokio::time::Instant;
 
 use crate::limits::{CONCURRENCY, RETRY_BACKOFF};

@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use clap::Args;
 use millrace_client::ClusterClient;
-use millrace_tools::connect::Bootstrap;
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
-use millrace_tools::progress::Progress;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
 use serde_json::json;
 
 use crate::archive::{Archive, run_prefix};
@@ -91,7 +91,7 @@ pub struct BackupArgs {
 /// # Errors
 /// If no snapshot was added, old ones could not be deleted, or a checked file is damaged.
 pub fn run(args: &BackupArgs) -> Result<(), Failure> {
-    millrace_tools::block_on(Box::pin(async {
+    millrace_command_support::block_on(Box::pin(async {
         let archive = Archive::open(&args.place)?;
         match args.snapshot {
             wanted if args.verify => inspect::verify(&archive, wanted, args.output).await,

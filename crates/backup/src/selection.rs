@@ -3,7 +3,7 @@
 use std::fmt;
 
 use clap::{Args, ValueEnum};
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use millrace_client::ClusterClient;
 use millrace_client::admin::configs::{ConfigEntry, ConfigKind};
 use millrace_client::admin::shared_configs::Derived;
+use millrace_command_support::failure::Failure;
 use millrace_model::{MirrorOf, map_of};
-use millrace_tools::failure::Failure;
 
 use crate::manifest::{Inherited, Manifest, Settings, Topic};
 use crate::retry::{cannot, retry};

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use millrace_command_support::failure::Failure;
 use millrace_host::{Clock, Host};
 use millrace_objects::{Credentials, Folder, Listing, ObjectError, Objects, StoreSettings};
-use millrace_tools::failure::Failure;
 
 use crate::limits::{STORE_PATIENCE, STORE_STALL_MS};
 use crate::retry::cannot;

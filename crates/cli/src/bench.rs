@@ -21,7 +21,7 @@ mod topic;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
 
 /// The exit code of a bench that has measured, but found failed or lost records.
 const RECORDS_LOST: u8 = 2;

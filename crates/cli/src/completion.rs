@@ -2,8 +2,8 @@
 //! it completes the same words after `millrace VERB`.
 
 use clap::{Args, Command, ValueEnum};
-use millrace_tools::arguments;
-use millrace_tools::failure::Failure;
+use millrace_command_support::arguments;
+use millrace_command_support::failure::Failure;
 
 use crate::short_forms;
 use crate::stock::StockTool;

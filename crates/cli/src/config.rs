@@ -8,14 +8,14 @@ mod cluster;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::explanation::{self, connection_options, paragraph, say};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
 use millrace_config::ConfigError;
 use millrace_config::explain::{Origin, Reading, Setting};
 use millrace_config::table::Scope;
 use millrace_model::BrokerId;
-use millrace_tools::connect::Bootstrap;
-use millrace_tools::explanation::{self, connection_options, paragraph, say};
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
 
 use self::change::Proposal;
 use crate::node_config;

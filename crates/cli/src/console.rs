@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use millrace_client::ClusterClient;
+use millrace_command_support::failure::Failure;
 use millrace_config::table::{Effect, Scope, Update, property};
 use millrace_config::{Config, Settings};
 use millrace_console::activity::{ActivityQuery, ClusterActivity};
@@ -16,7 +17,6 @@ use millrace_model::{BrokerId, Principal};
 use millrace_server::http::console::{CONSOLE, ClientListener};
 use millrace_server::{Broker, Host, Tasks};
 use millrace_tools::commands::doctor;
-use millrace_tools::failure::Failure;
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 

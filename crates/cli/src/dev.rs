@@ -20,7 +20,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 
 use clap::{Args, value_parser};
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::claim::Claim;

@@ -4,16 +4,16 @@ use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use millrace_command_support::block_on;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
 use millrace_config::{Config, broker};
 use millrace_host::encryption::MasterKeys;
 use millrace_host::{Host, Tasks};
 use millrace_offline::convert::{self, Form, StoppedNode};
 use millrace_offline::keys::NodeKeys;
 use millrace_server::broker::{encryption, format};
-use millrace_tools::block_on;
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
-use millrace_tools::progress::Progress;
 use serde_json::json;
 
 use crate::node_config;

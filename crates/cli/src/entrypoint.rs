@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
 
 /// The exit code of a shell that cannot find a command.
 const NOT_FOUND: u8 = 127;

@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
 use millrace_model::Secret;
 use millrace_server::broker::format::{FormatOptions, format};
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
 use serde_json::json;
 
 use crate::node_config;

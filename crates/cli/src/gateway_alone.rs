@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use clap::Args;
 use millrace_client::ClusterClient;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::properties::GivenProperties;
 use millrace_config::table::{Scope, property};
 use millrace_data_path::telemetry::logging;
 use millrace_gateway::{
@@ -17,8 +19,6 @@ use millrace_host::{Capacity, log_limited, tls};
 use millrace_model::limits::MAX_AUDIT_TEXT_BYTES;
 use millrace_model::{Principal, map_of};
 use millrace_security::Mechanism;
-use millrace_tools::failure::Failure;
-use millrace_tools::properties::GivenProperties;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// With these properties the gateway would log in as itself.
@@ -62,7 +62,7 @@ pub async fn run(args: GatewayArgs) -> Result<(), Failure> {
     }
     let bootstrap = args.bootstrap_server.or_else(|| given.take("bootstrap.servers"));
     let bootstrap = bootstrap
-        .or_else(|| std::env::var(millrace_tools::address::VARIABLE).ok())
+        .or_else(|| std::env::var(millrace_command_support::address::VARIABLE).ok())
         .or_else(crate::dev::running::bootstrap_servers)
         .unwrap_or_else(|| "localhost:9092".to_owned());
     let host = millrace_client::this_host();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
+use millrace_command_support::failure::Failure;
 use millrace_config::{Config, Settings};
 use millrace_data_path::node::Node;
 use millrace_data_path::telemetry::GatewayCounts;
@@ -17,7 +18,6 @@ use millrace_model::Principal;
 use millrace_server::http::console::{ClientListener, GATEWAYS, GatewayVerdict};
 use millrace_server::http::gateway_peers;
 use millrace_server::{Broker, Host};
-use millrace_tools::failure::Failure;
 
 use crate::console::{self, Threads};
 

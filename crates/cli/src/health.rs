@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
 use millrace_host::Backoff;
-use millrace_tools::connect::Bootstrap;
-use millrace_tools::failure::Failure;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;

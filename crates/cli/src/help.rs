@@ -5,11 +5,11 @@ use std::ffi::OsString;
 
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use millrace_command_support::address::VARIABLE;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::{arguments, dialect};
 use millrace_config::explain::Setting;
 use millrace_config::table::Scope;
-use millrace_tools::address::VARIABLE;
-use millrace_tools::failure::Failure;
-use millrace_tools::{arguments, dialect};
 
 /// The headings of `--help`, each with its verbs.
 const GROUPS: &[(&str, &str)] = &[

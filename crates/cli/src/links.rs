@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use clap::Args;
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
 use serde_json::json;
 
 use crate::stock::StockTool;

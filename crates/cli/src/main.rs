@@ -36,10 +36,11 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use millrace_command_support::failure::{self, Failure};
+use millrace_command_support::output::Output;
+use millrace_command_support::{address, arguments, block_on, connect, dialect};
 use millrace_offline::{dump_log, shell};
-use millrace_tools::failure::{self, Failure};
-use millrace_tools::output::Output;
-use millrace_tools::{Tool, address, arguments, block_on, connect, dialect};
+use millrace_tools::Tool;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -6,9 +6,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use millrace_command_support::failure::Failure;
 use millrace_config::{Config, ConfigError, Sources, environment};
 use millrace_host::properties::{self, Properties};
-use millrace_tools::failure::Failure;
 
 /// Confluent's image writes the environment to this file, so scripts name it to mean the
 /// container's settings. In Millrace's image it has only what a script has appended.

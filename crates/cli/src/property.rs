@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use millrace_tools::failure::Failure;
-use millrace_tools::properties::GivenProperties;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::properties::GivenProperties;
 
 /// Print the value that a file gives to a property, if it has one.
 #[derive(Args, Debug)]

@@ -1,7 +1,7 @@
 //! `millrace random-uuid`: an id for a new cluster or directory.
 
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
 use serde_json::json;
 
 /// Runs `millrace random-uuid`.

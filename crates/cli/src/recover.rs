@@ -1,11 +1,11 @@
 //! `millrace quorum recover`, which needs the settings and the keys of a node.
 
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::recover::RecoverArgs;
 use millrace_offline::keys::NodeKeys;
 use millrace_offline::recover;
 use millrace_server::broker::format;
-use millrace_tools::commands::quorum::RecoverArgs;
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
 
 use crate::encryption;
 

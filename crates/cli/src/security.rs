@@ -8,10 +8,10 @@ mod rights;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use millrace_tools::connect::Bootstrap;
-use millrace_tools::explanation;
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::explanation;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
 
 use self::broker::Broker;
 use self::identity::{Subject, SubjectArgs};

@@ -10,8 +10,8 @@ use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
+use millrace_command_support::arguments;
 use millrace_model::TopicName;
-use millrace_tools::arguments;
 
 /// The ids of the two words.
 const ACTION: &str = "action_word";

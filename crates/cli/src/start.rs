@@ -17,7 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::pool::Pool;
 use crate::{dev, encryption, memory, node_config, systemd};
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
 
 /// The pauses between the lines that say what a start waits for.
 const WAIT_NOTICES: Backoff = Backoff::doubling(Duration::from_secs(5), Duration::from_secs(60));

@@ -11,8 +11,8 @@ use std::process::{Command, Stdio};
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches};
-use millrace_tools::failure::Failure;
-use millrace_tools::{arguments, connect};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::{arguments, connect};
 
 use self::mistakes::Parser;
 

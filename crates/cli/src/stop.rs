@@ -5,9 +5,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use clap::Args;
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
-use millrace_tools::properties::GivenProperties;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::properties::GivenProperties;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use serde_json::json;
 

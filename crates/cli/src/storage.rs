@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
 use millrace_offline::convert::Form;
 use millrace_offline::directories;
 use millrace_tools::commands::features::releases;
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
 
 use crate::{encryption, format, node_config, random_uuid};
 

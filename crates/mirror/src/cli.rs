@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use millrace_client::ClusterClient;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::properties::GivenProperties;
+use millrace_command_support::stop::Stop;
 use millrace_model::map_of;
-use millrace_tools::connect::Bootstrap;
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
-use millrace_tools::properties::GivenProperties;
-use millrace_tools::stop::Stop;
 
 use crate::commands::{self, Order};
 use crate::limits::REQUEST_TIMEOUT_MS;
@@ -129,7 +129,7 @@ pub fn run(args: &MirrorArgs, begin_log: fn()) -> Result<(), Failure> {
     if matches!(args.verb, Verb::Run { .. }) {
         begin_log();
     }
-    millrace_tools::block_on(Box::pin(execute(&args.verb, args.output)))
+    millrace_command_support::block_on(Box::pin(execute(&args.verb, args.output)))
 }
 
 async fn execute(verb: &Verb, output: Output) -> Result<(), Failure> {

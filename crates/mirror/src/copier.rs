@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_client::BrokerNode;
+use millrace_command_support::mirror_notes::State;
 use millrace_host::{Backoff, Budget, Mutex, log_limited};
 use millrace_model::Offset;
 use millrace_protocol::batch::restored::{MAX_SPAN, MIRROR_ACKS, filler};
-use millrace_tools::mirror_notes::State;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use self::cursor::Cursor;

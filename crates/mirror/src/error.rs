@@ -3,9 +3,9 @@
 use std::fmt;
 
 use millrace_client::ClientError;
+use millrace_command_support::failure::Failure;
 use millrace_model::ErrorCode;
 use millrace_protocol::batch::BatchError;
-use millrace_tools::failure::Failure;
 
 /// The outcome of a step.
 pub type Result<T, E = Error> = std::result::Result<T, E>;

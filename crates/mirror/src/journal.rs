@@ -4,9 +4,9 @@
 use bytes::BytesMut;
 use futures::future::BoxFuture;
 use millrace_client::{Compression, NewTopic};
+use millrace_command_support::mirror_notes::{Notes, TOPIC_PREFIX};
 use millrace_model::{ErrorCode, Offset, Timestamp};
 use millrace_protocol::batch::{BatchBuilder, BatchError, BatchOptions, restored};
-use millrace_tools::mirror_notes::{Notes, TOPIC_PREFIX};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, MutexGuard};
 

@@ -3,9 +3,9 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+pub use millrace_command_support::mirror_notes::FAILOVER_GAP;
 use millrace_host::Backoff;
 use millrace_host::http::HttpLimits;
-pub use millrace_tools::mirror_notes::FAILOVER_GAP;
 
 /// The fetched bytes that a process holds. Each is also in a converted batch and in a request, so the
 /// buffers take three times as much. That leaves a quarter of 256 MiB for comparisons.

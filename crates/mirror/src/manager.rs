@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
+use millrace_command_support::mirror_notes::{Notes, PARTITIONS, PROBLEMS, PartitionNote};
 use millrace_host::{Mutex, log_limited};
 use millrace_model::map_of;
-use millrace_tools::mirror_notes::{Notes, PARTITIONS, PROBLEMS, PartitionNote};
 use tokio::sync::Notify;
 
 use self::agreement::Agreement;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use millrace_tools::mirror_notes::State;
+use millrace_command_support::mirror_notes::State;
 
 use crate::copier::Job;
 use crate::manager::Report;

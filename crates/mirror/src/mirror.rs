@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use millrace_client::{ClusterClient, NewTopic, TopicMetadata};
+use millrace_command_support::topic_filter::TopicFilter;
 use millrace_host::Host;
 use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{ErrorCode, MirrorOf, TopicId, map_of, set_of};
 use millrace_protocol::batch::restored::MIRROR_ACKS;
-use millrace_tools::topic_filter::TopicFilter;
 
 use crate::error::{Error, Result};
 use crate::journal::{Journal, TopicNote};

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use millrace_command_support::mirror_notes::{Notes, TOPIC_PREFIX};
 use millrace_model::{ErrorCode, MirrorOf, TopicId};
-use millrace_tools::mirror_notes::{Notes, TOPIC_PREFIX};
 
 use crate::error::Result;
 use crate::journal::{ACLS, Changes, QUOTAS, TOPICS, TopicNote};

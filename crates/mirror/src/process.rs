@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, join3};
+use millrace_command_support::mirror_notes::{Notes, PROCESSES, ProcessNote};
 use millrace_host::TaskHandle;
 use millrace_host::{Backoff, Mutex, log_limited};
 use millrace_model::{Timestamp, TopicId, map_of};
-use millrace_tools::mirror_notes::{Notes, PROCESSES, ProcessNote};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout, timeout_at};
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use millrace_command_support::mirror_notes::TOPIC_PREFIX;
+use millrace_command_support::topic_filter::TopicFilter;
 use millrace_model::topic_names::{CLUSTER_METADATA, INTERNAL};
 use millrace_model::{MirrorOf, TopicName};
 use millrace_protocol::hash::murmur2;
-use millrace_tools::mirror_notes::TOPIC_PREFIX;
-use millrace_tools::topic_filter::TopicFilter;
 
 use crate::core::topic_settings::LIMITS;
 use crate::error::{Error, Result};

@@ -12,13 +12,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use millrace_command_support::failure::Failure;
 use millrace_host::disk::OpenMode;
 use millrace_host::disk::encrypted::{EncryptedDisk, is_encrypted_name};
 use millrace_host::encryption::{DirectoryKeys, MasterKeys};
 use millrace_host::{Disk, Random};
 use millrace_quorum::METADATA_FOLDER;
 use millrace_storage::{MetaProperties, StorageError, encryption};
-use millrace_tools::failure::Failure;
 
 use crate::keys;
 

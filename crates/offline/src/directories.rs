@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
 use millrace_host::disk::RealDisk;
 use millrace_host::encryption::DirectoryKeys;
 use millrace_model::map_of;
 use millrace_storage::MetaProperties;
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
 use serde_json::json;
 
 /// Prints what the directories hold.

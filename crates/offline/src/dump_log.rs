@@ -14,9 +14,9 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
-use millrace_tools::progress::Progress;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
 
 use self::decoder::{Decoder, DecoderArgs};
 use self::findings::Findings;

@@ -7,11 +7,11 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
 use millrace_host::disk::{OpenMode, encrypted};
 use millrace_host::{Disk, DiskFile};
 use millrace_protocol::batch::RawBatch;
-use millrace_tools::failure::Failure;
-use millrace_tools::java;
 
 /// The offset and the size with which a batch begins.
 const PREFIX_BYTES: u64 = 12;

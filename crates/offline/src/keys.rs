@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use millrace_command_support::failure::Failure;
 use millrace_host::disk::RealDisk;
 use millrace_host::disk::encrypted::EncryptedDisk;
 use millrace_host::encryption::{DirectoryKeys, MasterKeys};
 use millrace_host::{Disk, Random};
 use millrace_storage::encryption;
-use millrace_tools::failure::Failure;
 
 /// The keys of a node, if the command was given any.
 pub struct NodeKeys {

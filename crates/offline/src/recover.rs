@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::recover::RecoverArgs;
 use millrace_host::Disk;
 use millrace_metadata::Image;
 use millrace_model::{BrokerId, Timestamp};
 use millrace_quorum::Survivor;
 use millrace_storage::{StorageError, encryption};
-use millrace_tools::commands::quorum::RecoverArgs;
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
 use serde_json::{Value, json};
 
 use crate::convert::in_use;

@@ -9,8 +9,8 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::Args;
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
 
 use self::commands::Session;
 use crate::keys::NodeKeys;

@@ -5,11 +5,12 @@ use std::fmt::Display;
 use std::path::Path;
 
 use millrace_client::{ClientError, TopicPartition};
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::java;
 use millrace_model::{BrokerId, Principal, set_of};
 use serde::de::DeserializeOwned;
 
-use crate::failure::Failure;
-use crate::{java, text_file};
+use crate::text_file;
 
 /// The name of an option, and whether it is given.
 pub type Given = (&'static str, bool);
@@ -49,11 +50,6 @@ impl From<ClientError> for AdminError {
 /// A failed call as most of Kafka's tools report it: the exception, on standard error.
 pub fn thrown(error: ClientError) -> Failure {
     Failure::new(java::exception(&error))
-}
-
-/// Fails with `message` if `is_wrong`.
-pub fn refuse_if(is_wrong: bool, message: impl Display) -> Result<(), Failure> {
-    if is_wrong { Err(Failure::new(message.to_string())) } else { Ok(()) }
 }
 
 /// Fails with `message` unless exactly one of some options is given.

@@ -9,10 +9,10 @@ use millrace_client::{
     Acks, Assignor, ClassicOptions, Compression, ConsumerOptions, GroupOptions, GroupProtocol,
     ProducerOptions, ShareOptions, StartPosition,
 };
+use millrace_command_support::failure::Failure;
+use millrace_command_support::properties::{GivenProperties, invalid};
 use millrace_model::Timestamp;
 
-use crate::failure::Failure;
-use crate::properties::{GivenProperties, invalid};
 use crate::time::duration_ms;
 
 const ACKS: &[(&str, Acks)] =

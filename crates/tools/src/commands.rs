@@ -1,4 +1,5 @@
-//! One module for each command. What several commands share lies at the top of the crate.
+//! One module for each command. What several commands share lies at the top of the crate,
+//! or in `command-support` if other crates need it too.
 
 pub(crate) mod acls;
 pub(crate) mod api_versions;
@@ -18,11 +19,11 @@ pub(crate) mod get_offsets;
 pub(crate) mod groups;
 pub(crate) mod leader_election;
 pub(crate) mod log_dirs;
-pub mod moves;
+pub(crate) mod moves;
 pub(crate) mod produce;
 pub(crate) mod producer_perf;
 pub(crate) mod queue;
-pub mod quorum;
+pub(crate) mod quorum;
 pub(crate) mod reassign_partitions;
 pub(crate) mod records;
 pub(crate) mod replica_verification;
@@ -32,5 +33,5 @@ pub(crate) mod streams_reset;
 pub(crate) mod tier;
 pub mod topics;
 pub(crate) mod transactions;
-pub mod txn;
+pub(crate) mod txn;
 pub(crate) mod verifiable;

@@ -1,8 +1,7 @@
 //! Times in a pattern of Java's `SimpleDateFormat`, in UTC and in English.
 
+use millrace_command_support::failure::Failure;
 use millrace_model::Timestamp;
-
-use crate::failure::Failure;
 
 const LETTERS: &str = "GyMLdDFEuaHkKhmsSzZX";
 /// The pattern letters of weeks, which are refused because their meaning depends on the locale.

@@ -1,41 +1,27 @@
 //! The commands that talk to a cluster as a client: one module in [`commands`] for each, with the
 //! options, the output and the exit codes of Kafka's tool of the same purpose.
 //!
-//! A verb is a struct of arguments, an async `run`, and a row of [`Tool`]. It connects with
-//! [`connect`], prints through [`output`], and words errors with [`failure`] and [`java`].
-//! Under the name `millrace` these follow another [`dialect`] than Kafka's.
+//! A verb is a struct of arguments, an async `run`, and a row of [`Tool`]. It connects, prints
+//! and words its errors with [`millrace_command_support`].
 
 #![allow(clippy::print_stdout, reason = "what a command prints is what it is for")]
 
-pub mod address;
 mod admin;
-pub mod arguments;
 mod client_options;
 pub mod commands;
-pub mod connect;
 pub mod date_format;
-pub mod dialect;
-pub mod explanation;
-pub mod failure;
-pub mod java;
 pub mod measure;
-pub mod mirror_notes;
-pub mod output;
 mod plan_file;
-pub mod progress;
-pub mod properties;
 mod share_reader;
-pub mod share_support;
-pub mod stop;
-pub mod table;
 pub mod text_file;
 mod time;
 mod topic_creation;
-pub mod topic_filter;
-mod wait_notice;
 mod workload;
 
-use futures::future::LocalBoxFuture;
+use millrace_command_support::block_on;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::recover::RecoverArgs;
 
 use crate::commands::{
     acls, api_versions, client_metrics, cluster, configs, consume, consumer_perf, cub,
@@ -44,7 +30,6 @@ use crate::commands::{
     records, replica_verification, replicas, schemas, streams_reset, tier, topics, transactions,
     txn, verifiable,
 };
-use crate::failure::Failure;
 
 macro_rules! verbs {
     ($($(#[$($attribute:tt)*])* $name:ident($arguments:ty) => $run:path,)*) => {
@@ -161,16 +146,7 @@ verbs! {
 
 impl Tool {
     /// The arguments of `quorum recover`, which the binary runs: it needs the code of a node.
-    pub fn recovery(&self) -> Option<(quorum::RecoverArgs, output::Output)> {
+    pub fn recovery(&self) -> Option<(RecoverArgs, Output)> {
         if let Tool::Quorum(args) = self { args.recovery() } else { None }
     }
-}
-
-/// Runs a command on a runtime of this thread.
-pub fn block_on(work: LocalBoxFuture<'_, Result<(), Failure>>) -> Result<(), Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let done = runtime.block_on(work);
-    // A read of standard input may never end; nothing that matters is left to do.
-    runtime.shutdown_background();
-    done
 }

@@ -9,10 +9,10 @@ use std::path::Path;
 
 use csv::{ReaderBuilder, StringRecord, WriterBuilder};
 use millrace_client::TopicPartition;
+use millrace_command_support::failure::Failure;
 use millrace_model::Offset;
 use serde_json::{Value, json};
 
-use crate::failure::Failure;
 use crate::text_file;
 
 /// The new offset of each partition.

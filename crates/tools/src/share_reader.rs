@@ -6,11 +6,11 @@ use std::time::Duration;
 use millrace_client::{
     Acknowledged, ClientError, ClusterClient, ConsumerRecord, ShareConsumer, ShareOptions,
 };
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::properties::GivenProperties;
 
 use crate::client_options::share_options;
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::properties::GivenProperties;
 use crate::workload::outlast;
 
 /// How long a consumer tries to acknowledge its last records and to leave, as Kafka's does.

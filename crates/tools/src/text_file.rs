@@ -2,10 +2,9 @@
 
 use std::path::Path;
 
+use millrace_command_support::failure::Failure;
 use millrace_host::properties::read_bytes;
 use millrace_model::limits::MAX_PLAN_FILE_BYTES;
-
-use crate::failure::Failure;
 
 /// The text of a file or pipe in UTF-8, or in UTF-16 with a byte-order mark. Errors name the file.
 pub fn read(path: &Path) -> Result<String, Failure> {

@@ -1,8 +1,7 @@
 //! Moments and spans as Kafka's tools take them.
 
+use millrace_command_support::failure::Failure;
 use millrace_model::Timestamp;
-
-use crate::failure::Failure;
 
 /// The timestamp that `--to-datetime` or `--by-duration` names. It is not negative, since ListOffsets
 /// gives negative numbers another meaning.

@@ -9,13 +9,13 @@ use millrace_client::{
     ClientError, ClusterClient, ConsumerRecord, GroupConsumer, Producer, ProducerOptions,
     ProducerRecord, SendResult, this_host,
 };
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::properties::GivenProperties;
 use millrace_model::ErrorCode;
 
 use crate::client_options::{boolean, consumer_options, group_options, producer_options};
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::output::Output;
-use crate::properties::GivenProperties;
 
 /// The pause after an error that the next call would meet again (Kafka's `retry.backoff.ms`).
 const BACKOFF: Duration = Duration::from_millis(100);

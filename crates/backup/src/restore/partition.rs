@@ -6,10 +6,10 @@
 
 use bytes::Bytes;
 use millrace_client::ClientError;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::progress::Progress;
 use millrace_model::{ErrorCode, Offset};
 use millrace_protocol::batch::{BatchHeader, restored};
-use millrace_tools::failure::Failure;
-use millrace_tools::progress::Progress;
 
 use super::layout::{self, Layout, LogEnd};
 use crate::archive::Archive;

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::ClusterClient;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::share_support::{
+    self, DEAD_LETTER_LEVEL, DEAD_LETTER_TOPIC, GROUP_LEVEL,
+};
 use millrace_model::set_of;
 use millrace_model::special_timestamps::LATEST;
-use millrace_tools::failure::Failure;
-use millrace_tools::share_support::{self, DEAD_LETTER_LEVEL, DEAD_LETTER_TOPIC, GROUP_LEVEL};
 
 use crate::groups::{self, Groups};
 use crate::manifest::Manifest;

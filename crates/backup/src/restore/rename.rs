@@ -1,9 +1,9 @@
 //! `--rename`: gives topics of a snapshot other names. Their settings and the positions in them go
 //! along. ACLs stay as they are, because one rule may cover many topics.
 
+use millrace_command_support::failure::Failure;
 use millrace_model::topic_names::{INTERNAL, REGISTRY_MARK};
 use millrace_model::{ResourceKind, map_of};
-use millrace_tools::failure::Failure;
 
 use crate::manifest::Manifest;
 

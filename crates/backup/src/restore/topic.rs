@@ -9,14 +9,14 @@ use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
 use millrace_client::admin::configs::{ConfigKind, TopicChanges};
 use millrace_client::admin::shared_configs::SharedConfigs;
 use millrace_client::{ClientError, ClusterClient, TopicMetadata, TopicPartition};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::progress::Progress;
 use millrace_model::special_timestamps::LATEST;
 use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
 use millrace_model::{ErrorCode, Timestamp, TopicId, Uuid, set_of};
 use millrace_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
-use millrace_tools::failure::Failure;
-use millrace_tools::progress::Progress;
 
 use super::layout::Layout;
 use super::partition::TargetLog;

@@ -9,7 +9,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::{Archive, snapshot_of};

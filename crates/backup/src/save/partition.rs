@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::progress::Progress;
 use millrace_protocol::batch::{self, BatchHeader, check_crc};
-use millrace_tools::failure::Failure;
-use millrace_tools::progress::Progress;
 use tokio::time::Instant;
 
 use super::journal::{Interrupted, Journal};

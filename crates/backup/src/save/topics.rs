@@ -7,9 +7,9 @@ use std::sync::Arc;
 use millrace_client::admin::pages::TopicChoice;
 use millrace_client::admin::{MAX_PARTITIONS_PER_REQUEST, MAX_TOPICS_PER_REQUEST};
 use millrace_client::{ClusterClient, TopicMetadata};
+use millrace_command_support::failure::Failure;
 use millrace_model::special_timestamps::LATEST;
 use millrace_model::{ErrorCode, TopicId};
-use millrace_tools::failure::Failure;
 
 use super::partition::{self, Cut, Run};
 use super::stages::{Stage, Stages};

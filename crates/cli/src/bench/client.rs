@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use millrace_client::{Acks, Compression, ProducerOptions};
 use serde_json::{Value, json};
 
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Codec {

@@ -13,9 +13,9 @@ use super::live::Live;
 use super::report::{ProcessorTime, Report, verdict};
 use super::schedule::Window;
 use super::stats::BenchStats;
-use millrace_tools::connect::Bootstrap;
-use millrace_tools::failure::Failure;
-use millrace_tools::stop::Stop;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::stop::Stop;
 
 /// Read a topic from its beginning, as fast as possible.
 ///

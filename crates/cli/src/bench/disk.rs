@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::report::{Report, rounded};
 use super::{Output, ReportArgs};
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
 use millrace_tools::measure::{Latencies, letters};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

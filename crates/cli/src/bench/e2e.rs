@@ -19,10 +19,10 @@ use super::produce::rate;
 use super::report::{ProcessorTime, Report, merge, verdict};
 use super::stats::BenchStats;
 use super::topic::TopicArgs;
-use millrace_tools::connect::Bootstrap;
-use millrace_tools::failure::Failure;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::stop::Stop;
 use millrace_tools::measure::Pool;
-use millrace_tools::stop::Stop;
 
 /// The size of the mark that begins each value: the run's id, the producer, the record's number at
 /// that producer, and its due time.

@@ -12,9 +12,9 @@ use tokio::runtime::Handle;
 
 use super::schedule::Window;
 use super::stats::BenchStats;
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::stop::Stop;
 use millrace_tools::measure::Pacer;
-use millrace_tools::stop::Stop;
 
 /// The largest `--record-size`.
 const MAX_RECORD_BYTES: usize = 1 << 20;

@@ -13,10 +13,10 @@ use super::load::{Load, LoadArgs};
 use super::report::{ProcessorTime, Report, merge, verdict};
 use super::stats::BenchStats;
 use super::topic::TopicArgs;
-use millrace_tools::connect::Bootstrap;
-use millrace_tools::failure::Failure;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::stop::Stop;
 use millrace_tools::measure::Pool;
-use millrace_tools::stop::Stop;
 
 /// Write records, as fast as possible or at a steady rate, and measure acknowledgements.
 ///

@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use super::stats::BenchStats;
 use super::{INTERRUPTED, Output, RECORDS_LOST, ReportArgs};
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::stop::Stop;
 use millrace_tools::measure::Latencies;
-use millrace_tools::stop::Stop;
 
 const PERCENTILES: [(&str, f64); 4] =
     [("p50", 50.0), ("p95", 95.0), ("p99", 99.0), ("p99.9", 99.9)];

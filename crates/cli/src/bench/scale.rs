@@ -10,10 +10,10 @@ mod topics;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::stop::Stop;
 use millrace_tools::commands::topics::parse_configs;
-use millrace_tools::connect::Bootstrap;
-use millrace_tools::failure::Failure;
-use millrace_tools::stop::Stop;
 use serde_json::{Value, json};
 
 use super::produce::rate;

@@ -4,8 +4,8 @@ use clap::Args;
 use millrace_client::{ClusterClient, NewTopic, TopicMetadata};
 use millrace_model::ErrorCode;
 
+use millrace_command_support::failure::Failure;
 use millrace_tools::commands::topics::parse_configs;
-use millrace_tools::failure::Failure;
 
 /// The topic, and what it shall be where it is not there yet.
 #[derive(Args, Clone, Debug)]

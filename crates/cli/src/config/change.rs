@@ -1,9 +1,9 @@
 //! Says when a change of a setting takes effect, the command for it, and its consequences.
 
+use millrace_command_support::explanation::{quoted, say};
 use millrace_config::explain::{Change, Setting};
 use millrace_config::table::Scope;
 use millrace_model::BrokerId;
-use millrace_tools::explanation::{quoted, say};
 
 /// A change that the user considers. Words in capitals stand in for what it leaves open.
 pub struct Proposal<'a> {

@@ -6,13 +6,13 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
 use millrace_config::{Config, Findings, Sources};
 use millrace_host::Capacity;
 use millrace_host::properties::{self, Entry};
 use millrace_model::map_of;
 use millrace_server::Broker;
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
 use serde_json::json;
 
 use crate::{console, gateways, node_config};

@@ -6,11 +6,11 @@
 use futures::future::join_all;
 use millrace_client::ClusterClient;
 use millrace_client::admin::configs::{ConfigEntry, ConfigKind};
+use millrace_command_support::failure::Failure;
 use millrace_config::explain::{Origin, Reading, Setting};
 use millrace_config::settings::Source;
 use millrace_config::table::Scope;
 use millrace_model::BrokerId;
-use millrace_tools::failure::Failure;
 
 type Places = [(Source, &'static str)];
 

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
 
 use super::folder::{self, BrokerFolder, at};
 use super::running::{self, Cluster, LOCK_FILE};

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use millrace_tools::explanation::quoted;
-use millrace_tools::failure::Failure;
+use millrace_command_support::explanation::quoted;
+use millrace_command_support::failure::Failure;
 
 use super::folder::{BrokerFolder, Request, at};
 use super::leaders::{self, View};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Instant;
 
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Command;
 

@@ -2,7 +2,7 @@
 
 use millrace_client::admin::partitions::ElectionType;
 use millrace_client::{ClientError, ClusterClient, this_host};
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
 
 use super::folder::BrokerFolder;
 use super::limits::{CALL_LIMIT, POLL_INTERVAL, SETTLE_LIMIT};

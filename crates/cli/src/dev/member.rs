@@ -4,8 +4,8 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+use millrace_command_support::failure::Failure;
 use millrace_model::BrokerId;
-use millrace_tools::failure::Failure;
 use rustix::process::{Signal, getpid, kill_process};
 
 use super::folder::{self, BrokerFolder, at};

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use millrace_tools::failure::Failure;
+use millrace_command_support::failure::Failure;
 use rustix::process::Signal;
 use tokio::process::Child;
 

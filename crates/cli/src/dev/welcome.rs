@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
-use millrace_tools::explanation::quoted;
+use millrace_command_support::explanation::quoted;
 
 use super::folder::BrokerFolder;
 use super::leaders::View;

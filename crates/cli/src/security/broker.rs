@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use millrace_client::{ClientError, ClusterClient};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::explanation::connection_options;
+use millrace_command_support::failure::Failure;
 use millrace_config::Config;
 use millrace_model::{ErrorCode, Operation, PatternKind, Permission, ResourceKind};
 use millrace_server::broker::inspect::{Acl, described_config};
-use millrace_tools::connect::Bootstrap;
-use millrace_tools::explanation::connection_options;
-use millrace_tools::failure::Failure;
 
 use crate::node_config;
 

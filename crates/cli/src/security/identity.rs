@@ -5,6 +5,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use millrace_client::{ClientError, ClusterClient, Sasl};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::explanation::say;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::properties::GivenProperties;
 use millrace_config::{Config, Endpoint, Key, SecurityProtocol, broker, key};
 use millrace_host::tls::Certificate;
 use millrace_host::{gssapi, properties};
@@ -14,10 +18,6 @@ use millrace_security::{
     ClientCredential, KerberosRules, Mechanism, SslRules, unverified_identity,
 };
 use millrace_server::broker::inspect;
-use millrace_tools::connect::Bootstrap;
-use millrace_tools::explanation::say;
-use millrace_tools::failure::Failure;
-use millrace_tools::properties::GivenProperties;
 
 use super::broker::Broker;
 

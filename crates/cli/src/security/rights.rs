@@ -3,13 +3,13 @@
 use std::net::IpAddr;
 
 use clap::Args;
+use millrace_command_support::explanation::{quoted, say};
+use millrace_command_support::failure::Failure;
 use millrace_config::{Key, broker, key};
 use millrace_model::{
     CLUSTER_RESOURCE, Operation, PatternKind, Permission, Principal, ResourceKind,
 };
 use millrace_server::broker::inspect::{Acl, Action, OfflineAuthorizer, Rule, Verdict};
-use millrace_tools::explanation::{quoted, say};
-use millrace_tools::failure::Failure;
 use tokio::net::{UdpSocket, lookup_host};
 
 use super::broker::Broker;

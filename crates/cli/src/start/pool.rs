@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use millrace_command_support::failure::Failure;
 use millrace_config::Config;
 use millrace_host::task::{BlockWatch, Turn, TurnWatch};
 use millrace_host::{Tasks, log_limited};
 use millrace_model::limits::MAX_CONTROL_BLOCKING_THREADS;
-use millrace_tools::failure::Failure;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::memory;

@@ -1,8 +1,8 @@
 //! Mistakes on a command line, in the words of the library that Kafka's tool reads it with.
 
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
-use millrace_tools::arguments;
-use millrace_tools::failure::Failure;
+use millrace_command_support::arguments;
+use millrace_command_support::failure::Failure;
 
 /// What reads the command line of a stock tool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

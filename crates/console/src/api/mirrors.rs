@@ -1,9 +1,9 @@
 //! Whether a topic is a mirror, and how far it is behind its source.
 
 use millrace_client::ClusterClient;
+use millrace_command_support::mirror_notes::{Notes, TOPIC_PREFIX};
 use millrace_model::{MirrorOf, Operation, TopicId};
 use millrace_protocol::messages::metadata_response::MetadataResponseTopic;
-use millrace_tools::mirror_notes::{Notes, TOPIC_PREFIX};
 use serde_json::{Value, json};
 
 use crate::limits::OPTIONAL_CALL_TIMEOUT;

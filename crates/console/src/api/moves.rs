@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use millrace_client::admin::partitions::Reassignment;
 use millrace_client::{ClusterClient, TopicPartition};
+use millrace_command_support::moves::layout::Move;
+use millrace_command_support::moves::survey;
 use millrace_model::{BrokerId, ErrorCode, set_of};
-use millrace_tools::commands::moves::layout::Move;
-use millrace_tools::commands::moves::survey;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use millrace_client::{ClusterClient, TopicPartition};
+use millrace_command_support::moves::layout::Layout;
+use millrace_command_support::moves::survey;
 use millrace_model::{BrokerId, map_of};
-use millrace_tools::commands::moves::layout::Layout;
-use millrace_tools::commands::moves::survey;
 use serde_json::{Value, json};
 
 use super::{Call, chosen_partitions};

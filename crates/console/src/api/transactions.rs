@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use millrace_client::admin::producers::TransactionFilter;
 use millrace_client::{BrokerNode, ClusterClient, TransactionDescription};
+use millrace_command_support::explanation::quoted;
+use millrace_command_support::txn_diagnosis::Diagnosis;
 use millrace_model::{BrokerId, Timestamp, map_of};
-use millrace_tools::commands::txn::diagnosis::Diagnosis;
-use millrace_tools::explanation::quoted;
 use serde_json::{Value, json};
 
 pub use self::holds::holds;

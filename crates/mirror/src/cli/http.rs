@@ -7,9 +7,9 @@ use axum::Router;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
+use millrace_command_support::failure::Failure;
 use millrace_host::http::HttpListener;
 use millrace_model::Secret;
-use millrace_tools::failure::Failure;
 
 use crate::limits::HTTP;
 use crate::mirror::Mirror;

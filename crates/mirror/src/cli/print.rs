@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use millrace_command_support::output::Output;
+use millrace_command_support::table::Table;
 use millrace_model::Timestamp;
-use millrace_tools::output::Output;
-use millrace_tools::table::Table;
 use serde_json::json;
 
 use crate::commands::{Cut, Description, Outlook, Returned};

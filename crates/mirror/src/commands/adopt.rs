@@ -2,10 +2,10 @@
 
 use futures::future::BoxFuture;
 use millrace_client::admin::producers::TransactionFilter;
+use millrace_command_support::mirror_notes::{Notes, PartitionNote};
 use millrace_host::Mutex;
 use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
 use millrace_model::{MirrorOf, set_of};
-use millrace_tools::mirror_notes::{Notes, PartitionNote};
 
 use super::check::check_clusters;
 use super::order::{self, Order};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use millrace_client::GroupListing;
-use millrace_tools::mirror_notes::State;
+use millrace_command_support::mirror_notes::State;
 use serde::Serialize;
 
 use super::order::Order;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 use millrace_client::admin::MAX_PARTITIONS_PER_REQUEST;
+use millrace_command_support::mirror_notes::Notes;
 use millrace_model::{Offset, Planted};
 use millrace_protocol::batch::restored::{MAX_SPAN, MIRROR_ACKS, filler};
-use millrace_tools::mirror_notes::Notes;
 
 use super::order::{self, Cut, Order};
 use crate::core::convert::failover_marker;

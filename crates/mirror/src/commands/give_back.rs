@@ -10,10 +10,10 @@ use bytes::Bytes;
 use millrace_client::{
     Compression, GroupListing, Producer, ProducerOptions, ProducerRecord, TopicPartition,
 };
+use millrace_command_support::mirror_notes::{Notes, State};
 use millrace_model::set_of;
 use millrace_protocol::batch::RecordSet;
 use millrace_protocol::compression::output_limit;
-use millrace_tools::mirror_notes::{Notes, State};
 use serde::Serialize;
 
 use super::check::check_write;

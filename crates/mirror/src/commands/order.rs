@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
 use millrace_client::admin::configs::ConfigKind;
+use millrace_command_support::mirror_notes::State;
+use millrace_command_support::topic_filter::TopicFilter;
 use millrace_host::{Backoff, Clock};
 use millrace_model::MirrorOf;
-use millrace_tools::mirror_notes::State;
-use millrace_tools::topic_filter::TopicFilter;
 use serde::Serialize;
 use tokio::time::Instant;
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use millrace_client::GroupListing;
+use millrace_command_support::mirror_notes::Notes;
 use millrace_model::Planted;
-use millrace_tools::mirror_notes::Notes;
 use tokio::time::Instant;
 
 use super::order::{self, Cut, Order, behind};

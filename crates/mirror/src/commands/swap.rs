@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use millrace_command_support::mirror_notes::{Notes, State};
 use millrace_host::Mutex;
 use millrace_model::{MirrorOf, TopicId, map_of, set_of};
-use millrace_tools::mirror_notes::{Notes, State};
 
 use super::order::{self, Order};
 use crate::error::{Error, Result};

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use millrace_command_support::mirror_notes::State;
 use millrace_model::{Offset, Planted, Timestamp};
 use millrace_protocol::batch::restored::filler;
 use millrace_protocol::messages::fetch_response::PartitionData;
-use millrace_tools::mirror_notes::State;
 
 use super::job::Job;
 use crate::core::convert::{Converted, convert};

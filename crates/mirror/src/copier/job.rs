@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicI32, AtomicU64};
 use std::sync::{Arc, MutexGuard};
 
+use millrace_command_support::mirror_notes::{Notes, PartitionNote, State};
 use millrace_host::{Mutex, log_limited};
 use millrace_model::Timestamp;
-use millrace_tools::mirror_notes::{Notes, PartitionNote, State};
 
 use crate::journal::Changes;
 use crate::limits::Times;

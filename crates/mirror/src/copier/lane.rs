@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_client::{BrokerNode, Connection, TopicPartition};
+use millrace_command_support::mirror_notes::State;
 use millrace_host::Budget;
 use millrace_host::TaskHandle;
 use millrace_model::{ErrorCode, Timestamp, Uuid};
 use millrace_protocol::batch::restored::MIRROR_ACKS;
 use millrace_protocol::messages::fetch_request::FetchRequest;
 use millrace_protocol::messages::fetch_response::FetchResponse;
-use millrace_tools::mirror_notes::State;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout, timeout_at};
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use millrace_command_support::mirror_notes::{PartitionNote, State};
 use millrace_model::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 use millrace_protocol::batch::restored::{MAX_SPAN, RestoredBatches, abort_marker};
 use millrace_protocol::batch::{BatchBuilder, BatchOptions, batches};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::messages::fetch_response::AbortedTransaction;
-use millrace_tools::mirror_notes::{PartitionNote, State};
 
 use super::compare::Tail;
 use super::convert::convert;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::admin::acls::{AclEntry, Acls, ResourcePattern};
 use millrace_client::admin::quotas::QuotaEntity;
+use millrace_command_support::mirror_notes::Notes;
 use millrace_model::Permission;
-use millrace_tools::mirror_notes::Notes;
 use serde_json::json;
 
 use crate::error::Result;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use millrace_command_support::mirror_notes::State;
 use millrace_model::TopicId;
-use millrace_tools::mirror_notes::State;
 
 use crate::mirror::{Mirror, Offer, Survey, Topic, partitions_of};
 use crate::side::{Bound, LedPartition, for_each};

@@ -1,8 +1,8 @@
 //! Copies the positions of groups, and then moves the log starts (MIRROR-7, MIRROR-13, MIRROR-14).
 
 use millrace_client::GroupListing;
+use millrace_command_support::mirror_notes::{Notes, State};
 use millrace_model::{Offset, Planted, set_of};
-use millrace_tools::mirror_notes::{Notes, State};
 
 use super::agreement::Agreement;
 use crate::core::positions::{GROUPS, GroupNote, Positions, differing};

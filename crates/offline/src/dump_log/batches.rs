@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use millrace_command_support::failure::Failure;
 use millrace_decode::coordinator::versioned;
 use millrace_model::Timestamp;
 use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
@@ -9,7 +10,6 @@ use millrace_protocol::Reader;
 use millrace_protocol::batch::{BatchError, ControlType, RawBatch, Record};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::values::Value;
-use millrace_tools::failure::Failure;
 
 use super::Dump;
 use super::findings::Finding;

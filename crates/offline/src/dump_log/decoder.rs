@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use clap::Args;
+use millrace_command_support::failure::Failure;
 use millrace_decode::coordinator::Coordinator;
 use millrace_protocol::batch::Record;
 use millrace_protocol::values::Value;
 use millrace_protocol::{DecodeError, Reader};
-use millrace_tools::failure::Failure;
 
 use crate::metadata_record::MetadataRecord;
 

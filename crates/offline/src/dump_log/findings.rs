@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use millrace_tools::java;
-use millrace_tools::output::Output;
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
 use serde_json::json;
 
 /// A kind of contradiction between two numbers, in the order of the report.

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use millrace_command_support::failure::Failure;
 use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
 use millrace_protocol::values::Value;
 use millrace_storage::inspect::{self, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES, TimeEntry};
-use millrace_tools::failure::Failure;
 
 use super::Dump;
 use super::findings::{Finding, absolute};

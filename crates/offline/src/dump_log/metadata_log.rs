@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
+use millrace_command_support::failure::Failure;
 use millrace_metadata::Record;
 use millrace_protocol::values::Value;
 use millrace_quorum::inspect::{self, Content, StoredEntry};
-use millrace_tools::failure::Failure;
 
 use super::Dump;
 use crate::files::cannot_read;

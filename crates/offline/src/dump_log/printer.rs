@@ -3,9 +3,9 @@
 use std::fmt::Display;
 use std::io::{self, BufWriter, Stdout, Write};
 
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
 use millrace_protocol::values::Value;
-use millrace_tools::failure::Failure;
-use millrace_tools::output::Output;
 
 const ENDED_BY_SIGPIPE: u8 = 128 + 13;
 

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use millrace_command_support::failure::Failure;
 use millrace_protocol::messages::producer_snapshot::ProducerSnapshot;
 use millrace_protocol::{Decode, DecodeError, Reader};
-use millrace_tools::failure::Failure;
 
 use super::Dump;
 use crate::files;

@@ -4,11 +4,11 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use millrace_command_support::failure::Failure;
 use millrace_model::ObjectName;
 use millrace_protocol::batch;
 use millrace_protocol::values::Value;
 use millrace_tier::{Manifest, Object, ObjectKind, SegmentIndex, TierError, object_key, parse_key};
-use millrace_tools::failure::Failure;
 
 use super::Dump;
 use crate::files::{self, cannot_read};

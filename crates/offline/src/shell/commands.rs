@@ -1,6 +1,6 @@
 //! The commands of the metadata shell.
 
-use millrace_tools::output::Output;
+use millrace_command_support::output::Output;
 use serde_json::json;
 
 use super::tree::{Node, join};

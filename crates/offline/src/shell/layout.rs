@@ -1,9 +1,9 @@
 //! Where the records of a snapshot stand in the tree, and how they read (Kafka package `image.node`).
 
+use millrace_command_support::java;
 use millrace_metadata::{ResourceKind as ConfigKind, ScramMechanism, feature_names};
 use millrace_model::{Operation, PatternKind, Permission, ResourceKind, release};
 use millrace_protocol::values::Value;
-use millrace_tools::java;
 
 use super::tree::Node;
 use crate::metadata_record::MetadataRecord;

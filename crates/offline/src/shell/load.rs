@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use millrace_command_support::failure::Failure;
 use millrace_host::Disk;
 use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
 use millrace_quorum::inspect;
-use millrace_tools::failure::Failure;
 
 use super::layout::Layout;
 use super::tree::Node;

@@ -6,15 +6,15 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use millrace_client::admin::acls::{AclEntry, Acls, ResourcePattern};
+use millrace_command_support::connect::AnyBootstrap;
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
 use millrace_model::set_of;
 use serde_json::{Value, json};
 
 use self::rules::{RuleArgs, pattern_name};
-use crate::admin::{AdminError, exactly_one, join, parse_principals, refuse_if};
-use crate::connect::AnyBootstrap;
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
+use crate::admin::{AdminError, exactly_one, join, parse_principals};
 
 /// List, add or remove ACLs.
 #[derive(Args, Debug)]

@@ -2,11 +2,10 @@
 
 use clap::Args;
 use millrace_client::{BrokerVersions, ClusterClient, known_apis};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
 use serde_json::{Value, json};
-
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::output::Output;
 
 /// Print which API versions each broker speaks.
 #[derive(Args, Debug)]

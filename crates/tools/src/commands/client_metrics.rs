@@ -3,13 +3,13 @@
 use clap::Args;
 use millrace_client::admin::configs::ConfigKind::ClientMetrics;
 use millrace_client::{ClientError, ClusterClient};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
 use serde_json::{Value, json};
 
-use crate::admin::{exactly_one, exclude, join, refuse_if};
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
+use crate::admin::{exactly_one, exclude, join};
 
 /// Manage subscriptions to the metrics of clients.
 #[derive(Args, Debug)]

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use millrace_client::admin::nodes::ClusterDescription;
 use millrace_client::{BrokerNode, ClientError, ClusterClient};
+use millrace_command_support::connect::{AnyBootstrap, Bootstrap};
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::output::Output;
 use millrace_model::{BrokerId, ErrorCode};
 use serde_json::json;
 
-use crate::admin::{refuse_if, thrown};
+use crate::admin::thrown;
 use crate::commands::api_versions;
-use crate::connect::{AnyBootstrap, Bootstrap};
-use crate::failure::Failure;
-use crate::output::Output;
 
 /// Show the id and the nodes of a cluster, or unregister a node.
 #[derive(Args, Debug)]

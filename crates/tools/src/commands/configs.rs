@@ -6,15 +6,15 @@ mod entity;
 mod resources;
 
 use clap::Args;
+use millrace_command_support::connect::AnyBootstrap;
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
 use serde_json::json;
 
 use self::changes::ChangeArgs;
 use self::entity::EntityArgs;
-use crate::admin::{AdminError, exactly_one, exclude, join, refuse_if};
-use crate::connect::AnyBootstrap;
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
+use crate::admin::{AdminError, exactly_one, exclude, join};
 
 /// Describe or alter settings, quotas and SCRAM credentials.
 #[derive(Args, Debug)]

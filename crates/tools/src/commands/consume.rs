@@ -14,13 +14,13 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use millrace_client::{ClusterClient, ConsumerRecord, Wait};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::dialect;
+use millrace_command_support::failure::{self, Failure};
+use millrace_command_support::output::Output;
+use millrace_command_support::properties::GivenProperties;
+use millrace_command_support::stop::Stop;
 
-use crate::connect::Bootstrap;
-use crate::dialect;
-use crate::failure::{self, Failure};
-use crate::output::Output;
-use crate::properties::GivenProperties;
-use crate::stop::Stop;
 use format::RecordFormat;
 use formatter::Formatter;
 use reader::Reader;

@@ -10,19 +10,19 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use millrace_client::{ClientError, Rebalance, this_host};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
+use millrace_command_support::properties::{GivenProperties, warn_of_options};
+use millrace_command_support::stop::Stop;
+use millrace_command_support::topic_filter::TopicFilter;
 use millrace_host::Mutex;
 use millrace_model::Timestamp;
 use tokio::time::timeout;
 
-use crate::connect::Bootstrap;
 use crate::date_format::DateFormat;
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
-use crate::progress::Progress;
-use crate::properties::{GivenProperties, warn_of_options};
-use crate::stop::Stop;
-use crate::topic_filter::TopicFilter;
 use crate::workload::{Reader, by_partition, impose};
 use report::{Report, Sample};
 pub use share::{SharePerfArgs, run_share};

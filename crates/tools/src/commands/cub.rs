@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use millrace_client::{ClientError, ClusterClient};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
+use millrace_command_support::properties::warn_of_options;
 use serde_json::json;
-
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::output::Output;
-use crate::progress::Progress;
-use crate::properties::warn_of_options;
 
 /// The pause between two requests for metadata.
 const INTERVAL: Duration = Duration::from_millis(100);

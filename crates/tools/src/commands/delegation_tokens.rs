@@ -5,14 +5,14 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use clap::Args;
 use millrace_client::ClusterClient;
 use millrace_client::admin::tokens::DelegationToken;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
 use millrace_model::{Principal, Timestamp};
 use serde_json::{Value, json};
 
 use crate::admin::{exactly_one, exclude, join, parse_principals, thrown};
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
 
 /// The header and the least width of each column.
 const COLUMNS: [(&str, usize); 8] = [

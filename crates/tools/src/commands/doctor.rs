@@ -16,16 +16,16 @@ mod wording;
 use std::time::Duration;
 
 use clap::Args;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::explanation::connection_options;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
 
 use self::facts::Facts;
 use self::finding::{Check, Finding, Severity};
 use self::gather::Restraint;
 pub use self::verdict::{Scope, examine};
 use self::wording::Commands;
-use crate::connect::Bootstrap;
-use crate::explanation::connection_options;
-use crate::failure::Failure;
-use crate::output::Output;
 
 const DEFAULT_MAX_DELAY_SECONDS: u32 = 300;
 

@@ -9,16 +9,16 @@ use millrace_client::{
     ClientError, ClusterClient, Consumer, ConsumerRecord, NewTopic, Producer, ProducerRecord,
     StartPosition, this_host,
 };
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
+use millrace_command_support::properties::GivenProperties;
 use serde_json::json;
 
 use crate::client_options::consumer_options;
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::java;
 use crate::measure::{Latencies, Pool};
-use crate::output::Output;
-use crate::progress::Progress;
-use crate::properties::GivenProperties;
 use crate::workload::{connect_producer, impose};
 
 /// How long an acknowledged record may take to reach the consumer.

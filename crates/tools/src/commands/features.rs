@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use millrace_client::ClusterClient;
 use millrace_client::admin::features::{Feature, UpgradeType};
+use millrace_command_support::connect::AnyBootstrap;
+use millrace_command_support::dialect;
+use millrace_command_support::failure::{self, Failure, refuse_if};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
 use millrace_model::{BrokerId, release};
 use serde_json::json;
 
 use self::releases::METADATA_VERSION;
-use crate::admin::{refuse_if, thrown};
-use crate::connect::AnyBootstrap;
-use crate::dialect;
-use crate::failure::{self, Failure};
-use crate::java;
-use crate::output::Output;
+use crate::admin::thrown;
 
 /// The feature that need not be finalized: a quorum with fixed voters stays at level 0 by choice.
 pub(crate) const OPTIONAL_FEATURE: &str = "kraft.version";

@@ -8,15 +8,15 @@ use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE_N
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use millrace_client::{ClientError, ClusterClient, ConsumerRecord, KeyQuery, KeySearch};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
 use millrace_model::ErrorCode;
 use millrace_protocol::hash::{partition_by_crc32, partition_for_key};
 use serde_json::{Value, json};
 
-use crate::connect::Bootstrap;
 use crate::date_format::DateFormat;
-use crate::failure::Failure;
-use crate::output::Output;
-use crate::progress::Progress;
 
 /// The status after a failure, which a script must not take for a missing key.
 const FAILED: u8 = 2;

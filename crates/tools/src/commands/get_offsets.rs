@@ -7,20 +7,19 @@ use clap::Args;
 use millrace_client::admin::MAX_PARTITIONS_PER_REQUEST;
 use millrace_client::admin::pages::partitions_of;
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{self, Failure};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
+use millrace_command_support::properties::warn_of_options;
+use millrace_command_support::topic_filter::TopicFilter;
 use millrace_model::special_timestamps::{
     EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
 };
 use millrace_model::{Offset, Timestamp, set_of};
 use regex::Regex;
 use serde_json::json;
-
-use crate::connect::Bootstrap;
-use crate::failure::{self, Failure};
-use crate::java;
-use crate::output::Output;
-use crate::progress::Progress;
-use crate::properties::warn_of_options;
-use crate::topic_filter::TopicFilter;
 
 /// Print the offsets of partitions.
 #[derive(Args, Debug)]

@@ -13,15 +13,15 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{self, Failure};
+use millrace_command_support::output::Output;
+use millrace_command_support::table::Table;
+use millrace_command_support::{dialect, java};
 use millrace_model::ErrorCode;
 use serde_json::{Value, json};
 
 use crate::admin::{Given, join};
-use crate::connect::Bootstrap;
-use crate::failure::{self, Failure};
-use crate::output::Output;
-use crate::table::Table;
-use crate::{dialect, java};
 
 pub use list::{AllGroupsArgs, run_all};
 pub use share::{ShareGroupsArgs, run_share};

@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use millrace_client::admin::partitions::{ElectionType, PartitionResults};
 use millrace_client::{ClientError, TopicPartition};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::dialect;
+use millrace_command_support::failure::{self, Failure, refuse_if};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
 use millrace_model::ErrorCode;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::admin::{duplicates, exactly_one, exclude, join, partition_name, read_json, refuse_if};
-use crate::connect::Bootstrap;
-use crate::dialect;
-use crate::failure::{self, Failure};
-use crate::java;
-use crate::output::Output;
+use crate::admin::{duplicates, exactly_one, exclude, join, partition_name, read_json};
 
 /// Elect leaders of partitions.
 #[derive(Args, Debug)]

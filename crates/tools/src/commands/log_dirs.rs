@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use clap::Args;
 use millrace_client::admin::log_dirs::LogDir;
 use millrace_client::{ClusterClient, TopicPartition};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
 use millrace_model::set_of;
 use serde::Serialize;
 
-use crate::admin::{join, parse_brokers, partition_name, refuse_if, thrown};
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
-use crate::progress::Progress;
+use crate::admin::{join, parse_brokers, partition_name, thrown};
 
 /// Print the log directories of brokers.
 #[derive(Args, Debug)]

@@ -13,15 +13,15 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use millrace_client::{ClientError, ClusterClient, Producer, ProducerOptions, RecordMetadata};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
+use millrace_command_support::properties::{GivenProperties, warn_of_options};
+use millrace_command_support::stop::Stop;
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::output::Output;
-use crate::progress::Progress;
-use crate::properties::{GivenProperties, warn_of_options};
-use crate::stop::Stop;
 use crate::topic_creation::wait_for_topic;
 use lines::LineReader;
 use schemas::{Encoder, SchemaArgs};

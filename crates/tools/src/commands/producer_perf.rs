@@ -13,17 +13,17 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use millrace_client::{ClientError, ClusterClient, Producer, this_host};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::dialect;
+use millrace_command_support::failure::{self, Failure};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::properties::GivenProperties;
+use millrace_command_support::stop::Stop;
 use millrace_host::Mutex;
 
 use crate::client_options::span;
-use crate::connect::Bootstrap;
-use crate::dialect;
-use crate::failure::{self, Failure};
-use crate::java;
 use crate::measure::Throttle;
-use crate::output::Output;
-use crate::properties::GivenProperties;
-use crate::stop::Stop;
 use crate::workload::{Writer, connect_producer, deprecation, read_config};
 use payloads::{PayloadArgs, Payloads};
 use stats::Stats;

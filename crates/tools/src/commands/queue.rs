@@ -11,20 +11,20 @@ use clap::{Args, Subcommand};
 use futures::future::join_all;
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{ClientError, ClusterClient, GroupListing, ShareProgress, TopicPartition};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{self, Failure};
+use millrace_command_support::output::Output;
+use millrace_command_support::share_support;
+use millrace_command_support::table::Table;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{ErrorCode, Offset, set_of};
 use serde_json::{Value, json};
 
 use crate::admin::join;
-use crate::connect::Bootstrap;
-use crate::failure::{self, Failure};
-use crate::output::Output;
-use crate::share_support;
-use crate::table::Table;
 
 /// The names of the settings of queues.
 pub(crate) mod keys {
-    pub use crate::share_support::DEAD_LETTER_TOPIC;
+    pub use millrace_command_support::share_support::DEAD_LETTER_TOPIC;
 
     pub const COPIES_RECORDS: &str = "errors.deadletterqueue.copy.record.enable";
     pub const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";

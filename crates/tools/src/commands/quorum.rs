@@ -3,18 +3,16 @@
 
 mod voters;
 
-use std::path::PathBuf;
-
 use clap::{Args, Subcommand};
 use millrace_client::{ClientError, QuorumInfo, QuorumReplica};
+use millrace_command_support::connect::AnyBootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::recover::RecoverArgs;
+use millrace_command_support::table::Table;
 use millrace_model::{BrokerId, ErrorCode};
 use serde_json::{Value, json};
-
-use crate::connect::AnyBootstrap;
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
-use crate::table::Table;
 
 /// Show the metadata quorum, add or remove controllers, or recover it.
 #[derive(Args, Debug)]
@@ -37,20 +35,6 @@ enum QuorumCommand {
     RemoveController(voters::RemoveArgs),
     /// Make a stopped controller the only voter, after a majority is lost for good
     Recover(RecoverArgs),
-}
-
-/// The arguments of `millrace quorum recover`.
-#[derive(Args, Clone, Debug)]
-pub struct RecoverArgs {
-    /// The properties of the stopped controller
-    #[arg(short, long, value_name = "FILE")]
-    pub config: PathBuf,
-    /// Show what the controller knows and what may be lost, and change nothing
-    #[arg(long)]
-    pub dry_run: bool,
-    /// Do not ask
-    #[arg(long, conflicts_with = "dry_run")]
-    pub yes: bool,
 }
 
 impl QuorumArgs {

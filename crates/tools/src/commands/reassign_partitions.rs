@@ -12,15 +12,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use millrace_command_support::connect::AnyBootstrap;
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
 use serde_json::Value;
 
 use self::execute::ExecuteArgs;
 use self::plan::Plan;
-use crate::admin::{AdminError, Given, refuse_if};
-use crate::connect::AnyBootstrap;
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
+use crate::admin::{AdminError, Given};
 
 /// Move replicas between brokers or log directories.
 #[derive(Args, Debug)]

@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{self, Failure};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
 use millrace_model::Offset;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::connect::Bootstrap;
-use crate::failure::{self, Failure};
-use crate::java;
-use crate::output::Output;
-use crate::progress::Progress;
 use crate::text_file;
 
 /// Delete records.

@@ -12,20 +12,20 @@ use futures::future::join_all;
 use millrace_client::{
     ClientError, ClusterClient, Consumer, ConsumerOptions, StartPosition, TopicPartition,
 };
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
+use millrace_command_support::stop::Stop;
+use millrace_command_support::topic_filter::TopicFilter;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{BrokerId, Offset, Timestamp, set_of};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use millrace_protocol::messages::fetch_response::FetchResponse;
 use serde_json::{Value, json};
 
-use crate::connect::Bootstrap;
 use crate::date_format::DateFormat;
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
-use crate::progress::Progress;
-use crate::stop::Stop;
-use crate::topic_filter::TopicFilter;
 use compare::{Batch, Fetched, compare};
 
 /// The replica id with which a client may read from followers.

@@ -24,17 +24,17 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use futures::{StreamExt, stream};
 use millrace_client::{ClusterClient, TopicPartition};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
+use millrace_command_support::stop::Stop;
+use millrace_command_support::topic_filter::TopicFilter;
 use millrace_model::{BrokerId, map_of};
 use serde_json::json;
 
-use crate::admin::{partition_name, refuse_if};
+use crate::admin::partition_name;
 use crate::commands::moves::journal::Journal;
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::output::Output;
-use crate::progress::Progress;
-use crate::stop::Stop;
-use crate::topic_filter::TopicFilter;
 use examine::{Examined, Examiner};
 use repair::Repair;
 

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use millrace_client::path_segment;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
 use serde_json::{Value, json};
 
 pub(crate) use self::adopt::is_adopted;
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::output::Output;
 use crate::text_file;
 
 /// Work with the schema registry.

@@ -9,14 +9,15 @@ use std::sync::LazyLock;
 
 use clap::Args;
 use millrace_client::ClusterClient;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{self, Failure};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
 use regex::Regex;
 use serde_json::json;
 
-use crate::connect::Bootstrap;
-use crate::failure::{self, Failure};
-use crate::output::Output;
-use crate::progress::Progress;
-use crate::{java, plan_file};
+use crate::plan_file;
 
 /// A regular expression for the endings of the names of the topics that Kafka Streams creates.
 const INTERNAL_ENDINGS: &str = "-(changelog|repartition|subscription-(registration|response)-topic|\

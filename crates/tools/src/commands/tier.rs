@@ -10,17 +10,17 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{self, Failure, refuse_if};
+use millrace_command_support::output::Output;
+use millrace_command_support::table::Table;
 use millrace_model::BrokerId;
 use millrace_protocol::messages::manage_store_request::ManageStoreRequest;
 use millrace_protocol::messages::manage_store_response::{ManageStoreResponse, SurveyedPartition};
 use millrace_protocol::store_steps::{StoreFinding, StoreStep};
 use serde_json::json;
 
-use crate::admin::{confirm, join, partition_name, refuse_if};
-use crate::connect::Bootstrap;
-use crate::failure::{self, Failure};
-use crate::output::Output;
-use crate::table::Table;
+use crate::admin::{confirm, join, partition_name};
 
 /// The longest pause between two looks at the claim of another cluster.
 const LOOK: Duration = Duration::from_secs(1);

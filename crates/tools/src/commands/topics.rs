@@ -9,17 +9,17 @@ use clap::{ArgAction, Args};
 use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
 use millrace_client::admin::pages::name_of;
 use millrace_client::{ClientError, ClusterClient, NewTopic};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
+use millrace_command_support::properties::warn_of_options;
+use millrace_command_support::topic_filter::TopicFilter;
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 use serde_json::json;
 
 use crate::admin::not_a_number;
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
-use crate::progress::Progress;
-use crate::properties::warn_of_options;
-use crate::topic_filter::TopicFilter;
 
 /// Create, list, describe, alter or delete topics.
 #[derive(Args, Debug)]

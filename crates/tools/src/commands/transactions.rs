@@ -7,6 +7,10 @@ mod report;
 use clap::{Args, Subcommand};
 use millrace_client::admin::producers::TransactionFilter;
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
 use millrace_model::{BrokerId, ErrorCode};
 use serde_json::json;
 
@@ -14,10 +18,6 @@ use self::abort::AbortArgs;
 use self::hanging::HangingArgs;
 use self::report::{call_failed, failed, print_rows, producers_error};
 use crate::admin::partition_name;
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
 
 /// List, describe or abort transactions.
 #[derive(Args, Debug)]

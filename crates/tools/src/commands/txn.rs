@@ -1,18 +1,15 @@
 //! `millrace txn explain`: which transaction holds a last stable offset, since when, what is
 //! missing, and what to do. It changes nothing.
 
-pub mod diagnosis;
-
 use clap::{Args, Subcommand};
 use millrace_client::{ClientError, ClusterClient, OpenTransaction, TransactionDescription};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::explanation::{self, connection_options, say};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::txn_diagnosis::{Diagnosis, moment};
 use millrace_model::special_timestamps::LATEST;
 use millrace_model::{Offset, Timestamp};
-
-use self::diagnosis::{Diagnosis, moment};
-use crate::connect::Bootstrap;
-use crate::explanation::{self, connection_options, say};
-use crate::failure::Failure;
-use crate::output::Output;
 
 /// The most open transactions of a partition that are looked up. The oldest ones matter.
 const MAX_EXPLAINED: usize = 10;

@@ -8,10 +8,11 @@ pub mod share_consumer;
 
 use std::path::PathBuf;
 
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::output::Output;
-use crate::properties::GivenProperties;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::properties::GivenProperties;
+
 use crate::workload::read_config;
 
 /// The properties of a `role`, which is `producer`, `consumer` or `share-consumer`.

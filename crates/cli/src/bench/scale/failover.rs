@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use millrace_client::ClientError;
+use millrace_command_support::failure::Failure;
 use millrace_model::BrokerId;
 use millrace_model::special_timestamps::LATEST;
 use millrace_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use millrace_tools::failure::Failure;
 
 use super::ScaleArgs;
 use super::records::{NO_LEADER, Records};

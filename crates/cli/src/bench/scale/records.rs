@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use millrace_client::ClientError;
 use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
+use millrace_command_support::failure::Failure;
 use millrace_model::limits::MAX_DECOMPRESSED_BATCH_BYTES;
 use millrace_model::{BrokerId, ErrorCode, map_of};
 use millrace_protocol::batch::{self, BatchBuilder, BatchOptions};
@@ -16,7 +17,6 @@ use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, F
 use millrace_protocol::messages::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
-use millrace_tools::failure::Failure;
 use millrace_tools::measure::Pool;
 
 use super::topics::{Led, Topics, temporary};

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
 use millrace_client::{ClientError, ClusterClient, KafkaRequest};
+use millrace_command_support::failure::Failure;
 use millrace_model::{BrokerId, ErrorCode, Uuid, set_of};
 use millrace_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
-use millrace_tools::failure::Failure;
 
 use super::Patience;
 

@@ -9,10 +9,10 @@ use millrace_client::admin::producers::TransactionFilter;
 use millrace_client::{
     ClientError, ClusterClient, OpenTransaction, TopicPartition, TransactionDescription,
 };
+use millrace_command_support::txn_diagnosis::Diagnosis;
 use millrace_model::special_timestamps::LATEST;
 use millrace_model::{ErrorCode, Operation, ProducerId, Timestamp, map_of};
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
-use millrace_tools::commands::txn::diagnosis::Diagnosis;
 use serde_json::{Value, json};
 
 use super::{advice, age, describe_all, open_since, tool};

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use millrace_client::admin::acls::{AclEntry, Acls, PatternType, ResourcePattern};
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::java;
 use millrace_model::Operation::{All, Create, Describe, IdempotentWrite, Read, Write};
 use millrace_model::{CLUSTER_RESOURCE, Operation, Permission, ResourceKind};
 
-use crate::admin::{exclude, refuse_if};
-use crate::failure::Failure;
-use crate::java;
+use crate::admin::exclude;
 
 /// The options that name resources and rules. Those with a name may be repeated.
 #[derive(Args, Debug)]
@@ -231,7 +231,8 @@ mod tests {
     #[test]
     fn a_role_leaves_out_the_resources_that_it_does_not_need() {
         let line = "--producer --allow-principal User:a --topic t --group g --cluster";
-        let acls = crate::arguments::parse_args::<RuleArgs>(line).acls().unwrap();
+        let acls =
+            millrace_command_support::arguments::parse_args::<RuleArgs>(line).acls().unwrap();
         let found =
             Vec::from_iter(acls.iter().map(|(resource, rules)| (resource.kind, rules.len())));
         assert_eq!(found, [(ResourceKind::Topic, 3)]);

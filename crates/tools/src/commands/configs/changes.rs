@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
+use millrace_command_support::failure::{Failure, refuse_if};
 use millrace_host::properties;
 
-use crate::admin::{Given, refuse_if};
-use crate::failure::Failure;
+use crate::admin::Given;
 
 /// The options of `--alter`.
 #[derive(Args, Debug)]

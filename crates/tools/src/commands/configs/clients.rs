@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use millrace_client::ClusterClient;
 use millrace_client::admin::quotas::QuotaEntity;
 use millrace_client::admin::users::NewCredential;
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
 use millrace_security::{SCRAM_ITERATIONS, ScramHash};
 use serde_json::{Value, json};
 
 use super::changes::Changes;
 use super::entity::{Entity, EntityType};
-use crate::admin::{AdminError, join, not_a_number, refuse_if};
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
+use crate::admin::{AdminError, join, not_a_number};
 
 const CLIENT_QUOTAS: [&str; 4] =
     ["producer_byte_rate", "consumer_byte_rate", "request_percentage", "controller_mutation_rate"];

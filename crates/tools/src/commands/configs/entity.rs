@@ -4,12 +4,12 @@ use std::fmt;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use millrace_client::admin::configs::ConfigKind;
+use millrace_command_support::failure::{Failure, refuse_if};
 
 use self::EntityType::{
     BrokerLoggers, Brokers, ClientMetrics, Clients, Groups, Ips, Topics, Users,
 };
-use crate::admin::{duplicates, join, refuse_if};
-use crate::failure::Failure;
+use crate::admin::{duplicates, join};
 
 const NAME_OPTION: &str = "entity-name";
 const DEFAULT_OPTION: &str = "entity-default";
@@ -274,7 +274,7 @@ mod tests {
             ("--entity-default --entity-default", ["", ""]),
         ] {
             let line = format!("--entity-type users --entity-type clients {names}");
-            let args = crate::arguments::parse_args::<EntityArgs>(&line);
+            let args = millrace_command_support::arguments::parse_args::<EntityArgs>(&line);
             assert_eq!(args.for_alter().unwrap().names, expected);
         }
     }

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
 use millrace_client::admin::configs::{ConfigEntry, ConfigKind};
 use millrace_client::{ClientError, ClusterClient};
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
 use millrace_model::{ErrorCode, TopicName};
 use serde_json::{Value, json};
 
 use super::changes::Changes;
 use super::entity::Entity;
-use crate::admin::{AdminError, join, refuse_if};
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
-use crate::progress::Progress;
+use crate::admin::{AdminError, join};
 
 /// `ConfigEntry.ConfigSource`, by the number on the wire.
 const SOURCES: [&str; 9] = [

@@ -3,13 +3,13 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use millrace_client::schemas::{RecordPart, SchemaCache, Schemas};
 use millrace_client::{ClusterClient, ConsumerRecord};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::properties::GivenProperties;
 use millrace_decode::Notation;
 use serde_json::{Value, json};
 
 use super::formatter::{Formatter, coordinator_record};
-use crate::failure::Failure;
-use crate::output::Output;
-use crate::properties::GivenProperties;
 
 /// The package of Kafka's own deserializers. Only the name of such a class counts; no class is run.
 const PACKAGE: &str = "org.apache.kafka.common.serialization.";

@@ -1,9 +1,8 @@
 //! The classes that `--formatter` may name.
 
 use millrace_client::ConsumerRecord;
+use millrace_command_support::failure::Failure;
 use millrace_protocol::{DecodeError, Reader, values};
-
-use crate::failure::Failure;
 
 /// The numbers that begin keys, each with the name of its schemas before `Key` and `Value`.
 type RecordTypes = &'static [(i16, &'static str)];

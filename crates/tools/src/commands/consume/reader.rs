@@ -1,10 +1,10 @@
 //! Reads the wanted topics, alone or in a group, and finds topics and partitions that appear later.
 
 use millrace_client::{ClientError, ClusterClient, Consumer, ConsumerRecord, GroupConsumer};
+use millrace_command_support::failure::Failure;
 use tokio::time::Instant;
 
 use super::settings::{Settings, Topics};
-use crate::failure::Failure;
 use crate::topic_creation::wait_for_topic;
 
 pub(super) struct Reader {

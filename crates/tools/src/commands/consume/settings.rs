@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use millrace_client::{ConsumerOptions, GroupOptions, StartPosition};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::properties::GivenProperties;
+use millrace_command_support::topic_filter::TopicFilter;
 use millrace_model::{Offset, Timestamp, set_of};
 
 use super::ConsumeArgs;
 use crate::client_options::{boolean, consumer_options, group_options, span};
-use crate::failure::Failure;
-use crate::properties::GivenProperties;
-use crate::topic_filter::TopicFilter;
 
 /// The longest wait of a broker for new records, so that `--timeout-ms` is kept.
 const MAX_WAIT: Duration = Duration::from_millis(500);
@@ -177,7 +177,7 @@ fn place(args: &ConsumeArgs) -> Result<StartPosition, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::arguments::parse_args;
+    use millrace_command_support::arguments::parse_args;
 
     /// The settings of a command line without `millrace consume --topic t`.
     fn settings(options: &str) -> Result<Settings, String> {

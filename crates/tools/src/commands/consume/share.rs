@@ -7,16 +7,15 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use millrace_client::{ConsumerRecord, Verdict};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::properties::GivenProperties;
+use millrace_command_support::stop::Stop;
 use tokio::time::Instant;
 
 use super::format::RecordFormat;
 use super::{FormatArgs, idle_for, report_wait, settings};
-use crate::admin::refuse_if;
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::properties::GivenProperties;
 use crate::share_reader::ShareReader;
-use crate::stop::Stop;
 
 const NAME: &str = "console-share-consumer";
 

@@ -1,11 +1,11 @@
 //! The lines of the consumer's perf test.
 
+use millrace_command_support::output::Output;
 use millrace_model::Timestamp;
 use serde_json::{Value, json};
 
 use crate::date_format::DateFormat;
 use crate::measure::{MEBIBYTE, Metrics, ratio};
-use crate::output::Output;
 
 /// The sums from the start of the run to one moment.
 pub(super) struct Sample {

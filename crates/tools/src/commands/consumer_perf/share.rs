@@ -8,22 +8,22 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use futures::future::{join_all, try_join_all};
 use millrace_client::Verdict;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
+use millrace_command_support::properties::{GivenProperties, warn_of_options};
+use millrace_command_support::stop::Stop;
 use millrace_model::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::caught;
 use super::report::Sample;
-use crate::admin::{exclude, refuse_if};
-use crate::connect::Bootstrap;
+use crate::admin::exclude;
 use crate::date_format::DateFormat;
-use crate::failure::Failure;
 use crate::measure::{MEBIBYTE, Metrics};
-use crate::output::Output;
-use crate::progress::Progress;
-use crate::properties::{GivenProperties, warn_of_options};
 use crate::share_reader::ShareReader;
-use crate::stop::Stop;
 
 const HEADER: &str = "start.time, end.time, data.consumed.in.MB, MB.sec, nMsg.sec, \
                       data.consumed.in.nMsg, fetch.time.ms";

@@ -75,7 +75,7 @@ pub struct Facts {
     pub registry: serde_json::Value,
     pub groups: BTreeMap<String, Group>,
     /// The topics that are mirrors.
-    pub mirrors: BTreeMap<String, crate::mirror_notes::TopicStatus>,
+    pub mirrors: BTreeMap<String, millrace_command_support::mirror_notes::TopicStatus>,
     /// The errors of each mirror's last round, by the mirror's name.
     pub mirror_problems: BTreeMap<String, Vec<String>>,
     /// The producers whose open records are older than `--max-delay`.

@@ -11,13 +11,13 @@ mod survey;
 mod transactions;
 
 use millrace_client::ClusterClient;
+use millrace_command_support::failure::Failure;
 use millrace_model::Timestamp;
 
 use self::offsets::Offsets;
 pub use self::survey::Restraint;
 use self::survey::Survey;
 use super::facts::Facts;
-use crate::failure::Failure;
 
 /// Gathers what the brokers tell this client, and notes the rest in [`Facts::unchecked`].
 ///

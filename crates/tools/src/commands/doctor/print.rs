@@ -1,5 +1,6 @@
 //! The findings as text and as JSON.
 
+use millrace_command_support::explanation::{paragraph, say};
 use millrace_model::set_of;
 use serde_json::{Value, json};
 
@@ -7,7 +8,6 @@ use super::facts::{Broker, Facts, keys};
 use super::finding::{Advice, Check, Finding, Severity};
 use super::wording::{counted, named};
 use crate::admin::join;
-use crate::explanation::{paragraph, say};
 
 /// The most findings of one check, and commands of one step, that the text shows. JSON has all.
 pub const MAX_SHOWN: usize = 5;

@@ -6,11 +6,11 @@ use futures::future::join_all;
 use millrace_client::{
     ClientError, ClusterClient, NewTopic, Producer, ProducerOptions, ProducerRecord,
 };
+use millrace_command_support::failure::Failure;
+use millrace_command_support::stop::Stop;
 use millrace_model::{BrokerId, ErrorCode};
 
 use super::facts::Facts;
-use crate::failure::Failure;
-use crate::stop::Stop;
 
 /// A step of the probe may take so many times `--timeout`: it waits for the controller, or for new logs.
 pub const ANSWERS_PER_STEP: u32 = 3;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::BoxFuture;
 use millrace_client::{BrokerNode, ClusterClient, TopicPartition};
+use millrace_command_support::explanation::quoted;
 use millrace_model::{BrokerId, set_of};
 use serde_json::{Value, json};
 
@@ -13,7 +14,6 @@ use super::finding::Finding;
 use super::gather::{self, Restraint};
 use super::wording::Commands;
 use super::{DEFAULT_MAX_DELAY_SECONDS, checks, print, status};
-use crate::explanation::quoted;
 
 /// How far an examination goes, and how much of it the verdict holds.
 #[derive(Clone, Copy)]

@@ -3,10 +3,10 @@
 use std::fmt::Display;
 
 use millrace_client::TopicPartition;
+use millrace_command_support::explanation::quoted;
 use serde_json::{Value, json};
 
 use crate::admin::{join, partition_name};
-use crate::explanation::quoted;
 
 /// The most names that a sentence lists.
 const MAX_NAMES: usize = 3;

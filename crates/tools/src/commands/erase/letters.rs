@@ -6,15 +6,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_client::admin::pages::name_of;
 use millrace_client::{ClientError, ClusterClient, ConsumerRecord};
+use millrace_command_support::failure::{self, Failure};
+use millrace_command_support::output::Output;
+use millrace_command_support::share_support::broker_setting;
 use millrace_model::{ErrorCode, Offset, Uuid, map_of};
 use serde_json::json;
 
 use super::search::{Places, places_of, read_topic};
 use crate::admin::join;
 use crate::commands::queue::keys::{DEAD_LETTER_PREFIX, TAKES_DEAD_LETTERS};
-use crate::failure::{self, Failure};
-use crate::output::Output;
-use crate::share_support::broker_setting;
 
 /// The header that names the topic of a dead letter's original. A letter of a letter has it twice.
 const SOURCE_HEADER: &str = "__dlq.errors.topic";

@@ -8,10 +8,9 @@ use millrace_client::{
     ClientError, ClusterClient, Consumer, ConsumerOptions, ConsumerRecord, KeyQuery, StartPosition,
     TopicPartition,
 };
+use millrace_command_support::failure::Failure;
 use millrace_model::special_timestamps::LATEST;
 use millrace_model::{ErrorCode, Offset};
-
-use crate::failure::Failure;
 
 /// The records of one key in one partition.
 pub struct KeyRecords {

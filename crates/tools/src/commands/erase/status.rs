@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use millrace_client::ClusterClient;
 use millrace_client::admin::erasures::{Awaited, Erasure, WaitReason};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
+use millrace_command_support::table::Table;
 use millrace_host::Backoff;
 use millrace_model::Uuid;
 use serde_json::{Value, json};
-
-use crate::failure::Failure;
-use crate::output::Output;
-use crate::table::Table;
 
 /// The pauses between two looks at an open erasure.
 const LOOKS: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_millis(500));

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use millrace_client::admin::erasures::ErasurePlan;
 use millrace_client::{ClusterClient, ConsumerRecord, StartPosition, TopicPartition};
+use millrace_command_support::failure::Failure;
 use millrace_model::Offset;
 use millrace_model::special_timestamps::LATEST;
 
 use super::search::{PartitionRange, places_of};
-use crate::failure::Failure;
 
 /// Last stable offsets from before the look-up, which therefore sees all records below them.
 pub struct StableOffsets(BTreeMap<TopicPartition, Offset>);

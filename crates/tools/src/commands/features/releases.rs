@@ -1,11 +1,9 @@
 //! The feature levels of each release of Kafka (class `Feature`). Looking them up needs no cluster.
 
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::output::Output;
 use millrace_model::release;
 use serde_json::{Value, json};
-
-use crate::admin::refuse_if;
-use crate::failure::Failure;
-use crate::output::Output;
 
 pub(super) const METADATA_VERSION: &str = "metadata.version";
 

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use millrace_client::{
     ClusterClient, CommittedOffset, GroupDescription, GroupMember, TopicPartition,
 };
+use millrace_command_support::failure::{self, Failure};
 use millrace_model::special_timestamps::LATEST;
 use serde_json::{Value, json};
 
 use super::{GroupsArgs, MISSING, java_failure, wanted};
-use crate::failure::{self, Failure};
 
 pub(super) async fn describe(cluster: &ClusterClient, args: &GroupsArgs) -> Result<(), Failure> {
     let mut documents = Vec::new();

@@ -2,14 +2,14 @@
 
 use clap::Args;
 use millrace_client::{ClusterClient, GroupListing};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::table::Table;
 use serde_json::{Value, json};
 
 use super::{GroupsArgs, java_failure};
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
-use crate::table::Table;
 
 /// Kafka's states of groups of consumers, in its order.
 const STATES: [&str; 7] = [

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use millrace_client::{ClientError, ClusterClient, CommittedOffset, TopicPartition};
+use millrace_command_support::dialect;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
 use millrace_model::Offset;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use serde_json::json;
 
 use super::{GroupsArgs, Reset, TOLD, java_failure, partitions_of, wanted};
-use crate::dialect;
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
 use crate::plan_file::{self, Plan};
 use crate::time;
 

@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use millrace_client::{ClusterClient, GroupListing};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
 use millrace_model::ErrorCode;
 
 use super::list::{parse_states, print_states};
 use super::{Reset, TOLD, java_failure, only_to_describe, report_deletions};
-use crate::admin::{exactly_one, exclude, refuse_if};
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
+use crate::admin::{exactly_one, exclude};
 
 /// Kafka's states of share groups.
 const STATES: [&str; 3] = ["Stable", "Dead", "Empty"];

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use millrace_client::{ClusterClient, GroupListing};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::output::Output;
 
 use super::list::{parse_states, print_states};
 use super::{Reset, TOLD, java_failure, only_to_describe};
-use crate::admin::{exactly_one, exclude, refuse_if};
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::output::Output;
+use crate::admin::{exactly_one, exclude};
 
 /// Kafka's states of streams groups.
 const STATES: [&str; 6] = ["Empty", "NotReady", "Stable", "Assigning", "Reconciling", "Dead"];

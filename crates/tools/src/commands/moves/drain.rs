@@ -4,14 +4,15 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use millrace_client::ClientError;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::moves::layout::{Layout, Move};
+use millrace_command_support::moves::survey;
 use millrace_model::{BrokerId, ErrorCode};
 
 use super::job::{Job, MoveArgs};
-use super::layout::{Layout, Move};
 use super::mover::ignore_gone;
-use super::{hosted, planner, survey};
+use super::{hosted, planner};
 use crate::admin::{join, partition_name};
-use crate::failure::Failure;
 
 /// How often the command looks whether a broker has stopped.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

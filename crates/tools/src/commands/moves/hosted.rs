@@ -1,14 +1,14 @@
 //! `millrace broker replicas`: tells a script whether brokers can be removed.
 
 use clap::Args;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::moves::survey;
+use millrace_command_support::output::Output;
 use millrace_model::set_of;
 use serde_json::json;
 
-use super::survey;
 use crate::admin::join;
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::output::Output;
 
 /// Count the replicas of brokers.
 #[derive(Args, Debug)]

@@ -6,20 +6,21 @@ use std::path::PathBuf;
 
 use clap::Args;
 use millrace_client::ClusterClient;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::moves::layout::{Layout, Move};
+use millrace_command_support::moves::survey;
+use millrace_command_support::output::Output;
+use millrace_command_support::stop::Stop;
 use millrace_model::BrokerId;
 use serde_json::json;
 use tokio::signal::unix::SignalKind;
 
 use super::journal::Journal;
-use super::layout::{Layout, Move};
 use super::mover::{self, Pace};
-use super::{report, survey};
-use crate::admin::{confirm, partition_name, refuse_if};
+use super::report;
+use crate::admin::{confirm, partition_name};
 use crate::commands::reassign_partitions::plan::{numbers, plural};
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::output::Output;
-use crate::stop::Stop;
 
 /// The options of a command that moves replicas.
 #[derive(Args, Debug)]

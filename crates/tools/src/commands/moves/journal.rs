@@ -8,12 +8,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use millrace_client::TopicPartition;
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::moves::layout::Move;
 use serde::{Deserialize, Serialize};
 
-use super::layout::Move;
-use crate::admin::{read_json, refuse_if};
+use crate::admin::read_json;
 use crate::commands::reassign_partitions::plan::numbers;
-use crate::failure::Failure;
 
 /// The state file of a command, and its content.
 pub struct Journal {

@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 
 use millrace_client::admin::partitions::ElectionType;
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::moves::layout::Move;
+use millrace_command_support::moves::survey;
+use millrace_command_support::stop::Stop;
 use millrace_host::Backoff;
 use millrace_model::{BrokerId, ErrorCode};
 
 use self::meter::Meter;
 pub use self::throttle::ignore_gone;
 use super::journal::{Journal, Resource};
-use super::layout::Move;
-use super::survey;
 use crate::admin::{join, partition_name};
-use crate::failure::Failure;
-use crate::stop::Stop;
 
 /// The pauses between two looks at the running moves.
 const LOOKS: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_millis(500));

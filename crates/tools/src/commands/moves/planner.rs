@@ -13,10 +13,10 @@ mod replicas;
 mod tests;
 
 use millrace_client::TopicPartition;
+use millrace_command_support::moves::layout::{Layout, Move};
 use millrace_model::BrokerId;
 
 use self::board::Board;
-use super::layout::{Layout, Move};
 
 /// Evens out the brokers that take new replicas. The other brokers keep what they have.
 pub fn rebalance(layout: &Layout) -> Vec<Move> {

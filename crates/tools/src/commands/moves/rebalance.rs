@@ -1,11 +1,11 @@
 //! `millrace rebalance`: evens out the replicas, leaders and bytes of the brokers.
 
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::moves::layout::{Layout, Move};
+
 use super::job::Job;
 pub use super::job::MoveArgs;
-use super::layout::{Layout, Move};
 use super::planner;
-use crate::admin::refuse_if;
-use crate::failure::Failure;
 
 /// Runs `millrace rebalance`.
 pub async fn run(args: MoveArgs) -> Result<(), Failure> {

@@ -1,13 +1,13 @@
 //! Shows a plan: each broker before and after it, and the moves.
 
 use indicatif::HumanBytes;
+use millrace_command_support::moves::layout::{Broker, Layout, Load, Move, State};
+use millrace_command_support::output::Output;
+use millrace_command_support::table::Table;
 use serde_json::json;
 
-use super::layout::{Broker, Layout, Load, Move, State};
 use crate::admin::{join, partition_name};
 use crate::commands::reassign_partitions::plan::{numbers, plural};
-use crate::output::Output;
-use crate::table::Table;
 
 /// The most moves that the text lists. JSON has them all.
 const MAX_LISTED: usize = 10;

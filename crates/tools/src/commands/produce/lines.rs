@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 use millrace_client::ProducerRecord;
-
-use crate::failure::Failure;
-use crate::properties::GivenProperties;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::properties::GivenProperties;
 
 pub(super) struct LineReader {
     parse_key: bool,

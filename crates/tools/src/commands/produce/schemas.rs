@@ -5,9 +5,8 @@ use std::sync::Arc;
 use clap::Args;
 use millrace_client::schemas::{RecordPart, RegisteredSchema, SchemaCache, SchemaChoice, Schemas};
 use millrace_client::{ClusterClient, ProducerRecord};
+use millrace_command_support::failure::Failure;
 use millrace_decode::{Notation, SchemaId};
-
-use crate::failure::Failure;
 
 #[derive(Args, Debug)]
 pub(super) struct SchemaArgs {

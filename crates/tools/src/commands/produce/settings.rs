@@ -2,11 +2,11 @@
 //! `ConsoleProducerOptions`). An option wins over a property.
 
 use millrace_client::ProducerOptions;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::properties::GivenProperties;
 
 use super::ProduceArgs;
 use crate::client_options;
-use crate::failure::Failure;
-use crate::properties::GivenProperties;
 
 /// Takes the producer properties that have an effect out of `given`, and returns the options.
 pub(super) fn producer_options(
@@ -35,7 +35,7 @@ mod tests {
     use millrace_client::{Acks, Compression};
 
     use super::*;
-    use crate::arguments::parse_args;
+    use millrace_command_support::arguments::parse_args;
 
     fn options(options: &str) -> Result<ProducerOptions, String> {
         let args: ProduceArgs = parse_args(&format!("--topic t {options}"));

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use millrace_client::ProducerRecord;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::output::Output;
 use millrace_host::Random;
 use regex::Regex;
 
-use crate::failure::Failure;
 use crate::measure::Pool;
-use crate::output::Output;
 use crate::text_file;
 
 #[derive(Args, Debug)]
@@ -157,8 +157,11 @@ mod tests {
             let line = format!(
                 "--record-size 9 --record-key-range 5 --key-distribution random --random-seed {seed}"
             );
-            let payloads =
-                Payloads::new(&crate::arguments::parse_args(&line), Output::default()).unwrap();
+            let payloads = Payloads::new(
+                &millrace_command_support::arguments::parse_args(&line),
+                Output::default(),
+            )
+            .unwrap();
             Vec::from_iter((0..20).map(|number| payloads.record(number)))
         };
         assert_eq!(records(1), records(1));

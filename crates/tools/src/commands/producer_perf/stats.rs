@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use millrace_client::{RequestTotals, SendResult};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
 use serde_json::{Value, json};
 
-use crate::java;
 use crate::measure::{Latencies, MEBIBYTE, Metrics, ratio};
-use crate::output::Output;
-use crate::progress::Progress;
 
 pub(super) struct Stats {
     total: Period,

@@ -4,15 +4,14 @@
 use clap::Args;
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{ClientError, ClusterClient, NewTopic};
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::output::Output;
+use millrace_command_support::share_support::{self, DEAD_LETTER_LEVEL};
 use millrace_model::ErrorCode;
 use millrace_model::special_timestamps::EARLIEST;
 use serde_json::json;
 
 use super::{Named, cannot, keys, offsets_at, own_settings, usual_letter_topic};
-use crate::admin::refuse_if;
-use crate::failure::Failure;
-use crate::output::Output;
-use crate::share_support::{self, DEAD_LETTER_LEVEL};
 
 /// `DescribeConfigsResponse.ConfigSource.DYNAMIC_TOPIC_CONFIG`.
 const OF_TOPIC: i8 = 1;

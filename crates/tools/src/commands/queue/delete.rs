@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use clap::Args;
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{ClientError, ClusterClient};
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::output::Output;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_model::{ErrorCode, Operation, set_of};
 use millrace_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -15,9 +17,7 @@ use super::{
     Named, Queue, REDRIVE_SUFFIX, cannot, keys, offsets_at, other_readers, own_settings,
     usual_letter_topic,
 };
-use crate::admin::{join, refuse_if};
-use crate::failure::Failure;
-use crate::output::Output;
+use crate::admin::join;
 
 #[derive(Args, Debug)]
 pub(super) struct DeleteArgs {

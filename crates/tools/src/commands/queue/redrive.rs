@@ -22,6 +22,9 @@ use millrace_client::{
     ClientError, Consumer, ConsumerOptions, ConsumerRecord, OnceRecord, ProducerRecord,
     StartPosition, TopicPartition,
 };
+use millrace_command_support::failure::{self, Failure, refuse_if};
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
 use millrace_model::special_timestamps::LATEST;
 use millrace_model::{ErrorCode, Offset, ProducerEpoch, ProducerId, Uuid};
 use millrace_protocol::compression::Compression;
@@ -29,10 +32,7 @@ use millrace_protocol::hash::key_fingerprint;
 use serde_json::json;
 
 use super::{Named, Queue, REDRIVE_SUFFIX, cannot, keys, other_readers};
-use crate::admin::{join, partition_name, refuse_if};
-use crate::failure::{self, Failure};
-use crate::output::Output;
-use crate::progress::Progress;
+use crate::admin::{join, partition_name};
 
 /// The start of the names of the headers that a broker adds to a dead letter.
 const HEADER_PREFIX: &str = "__dlq.errors.";

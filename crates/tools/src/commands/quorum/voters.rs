@@ -6,15 +6,14 @@ use std::time::Duration;
 
 use clap::Args;
 use millrace_client::{ClientError, ClusterClient};
+use millrace_command_support::connect::{AnyBootstrap, Bootstrap};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::properties::GivenProperties;
 use millrace_model::{BrokerId, Uuid};
 use millrace_protocol::messages::add_raft_voter_request::Listener;
 use serde_json::json;
-
-use crate::connect::{AnyBootstrap, Bootstrap};
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
-use crate::properties::GivenProperties;
 
 /// How long a controller that has just started may take to appear as an observer.
 const JOIN_LIMIT: Duration = Duration::from_secs(5);

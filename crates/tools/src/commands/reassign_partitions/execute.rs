@@ -6,6 +6,10 @@ use std::time::Duration;
 use clap::Args;
 use millrace_client::admin::partitions::PartitionResults;
 use millrace_client::{ClientError, ClusterClient};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
 use millrace_model::ErrorCode;
 use serde_json::{Value, json};
 
@@ -13,10 +17,6 @@ use super::placement;
 use super::plan::{Plan, Replica, plural};
 use super::throttle::{self, Transfers};
 use crate::admin::{AdminError, Given, join, partition_name};
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
-use crate::progress::Progress;
 
 /// The pause until a broker is asked again to move a replica that it did not have yet.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

@@ -4,14 +4,14 @@
 use std::path::Path;
 
 use millrace_client::{BrokerNode, ClusterClient};
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::output::Output;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::placement;
 use super::plan::{Assignment, Plan, check_version};
-use crate::admin::{AdminError, duplicates, join, parse_brokers, read_json, refuse_if};
-use crate::failure::Failure;
-use crate::output::Output;
+use crate::admin::{AdminError, duplicates, join, parse_brokers, read_json};
 
 #[derive(Deserialize)]
 struct TopicsFile {

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
+use millrace_command_support::progress::Progress;
 use millrace_model::{BrokerId, ErrorCode};
 
 use super::plan::{Assignment, Plan, Replica};
-use crate::progress::Progress;
 
 /// The log directories of replicas.
 #[derive(Default)]

@@ -5,12 +5,12 @@ use std::fmt;
 use std::path::Path;
 
 use millrace_client::TopicPartition;
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::java;
 use millrace_model::{BrokerId, set_of};
 use serde::{Deserialize, Serialize};
 
-use crate::admin::{duplicates, join, partition_name, read_json, refuse_if};
-use crate::failure::Failure;
-use crate::java;
+use crate::admin::{duplicates, join, partition_name, read_json};
 
 /// In place of a path: the broker chooses the directory.
 const ANY_LOG_DIR: &str = "any";

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::admin::partitions::Reassignment;
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
 use millrace_model::{BrokerId, ErrorCode};
 
 use super::plan::{Assignment, Plan, plural};
 use crate::admin::join;
-use crate::java;
-use crate::output::Output;
-use crate::progress::Progress;
 
 /// The setting for the bytes a second that a broker sends to throttled replicas.
 pub const LEADER_RATE: &str = "leader.replication.throttled.rate";

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use millrace_client::admin::partitions::Reassignment;
 use millrace_client::{ClientError, ClusterClient};
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
 use millrace_model::BrokerId;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -11,8 +13,6 @@ use serde_json::{Value, json};
 use super::placement::{self, Directories};
 use super::plan::{Plan, Replica, numbers};
 use crate::admin::{join, partition_name};
-use crate::output::Output;
-use crate::progress::Progress;
 
 /// How often `--wait` asks the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{ClientError, ClusterClient, PartitionMetadata, TopicPartition};
+use millrace_command_support::progress::Progress;
+use millrace_command_support::topic_filter::TopicFilter;
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 
 use super::compare::{Rules, compare};
@@ -11,8 +13,6 @@ use super::findings::Findings;
 use super::limits::{CLOCK_MARGIN_MS, MAX_REPLICAS, MAX_SUSPECTS};
 use super::merge::{Logs, Unreadable};
 use super::remote::Remote;
-use crate::progress::Progress;
-use crate::topic_filter::TopicFilter;
 
 /// What all comparisons of one run share.
 pub struct Examiner {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millrace_client::{ClientError, ClusterClient, Connection};
+use millrace_command_support::progress::Progress;
 use millrace_model::special_timestamps::{EARLIEST, EARLIEST_LOCAL, LATEST};
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 use millrace_protocol::batch::{self, BatchError};
@@ -15,7 +16,6 @@ use millrace_protocol::messages::list_offsets_request::{
 
 use super::limits::{EMPTY_ANSWERS, FETCH_BYTES, PAUSE};
 use super::merge::{Batch, Logs, Unreadable};
-use crate::progress::Progress;
 
 /// The replica id with which a client may read from followers.
 const DEBUGGING_CONSUMER_ID: i32 = -2;

@@ -14,6 +14,9 @@ use std::time::Instant;
 
 use millrace_client::admin::partitions::ElectionType;
 use millrace_client::{ClusterClient, PartitionMetadata, TopicPartition};
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::output::Output;
+use millrace_command_support::stop::Stop;
 use millrace_model::{BrokerId, set_of};
 use serde_json::json;
 
@@ -21,12 +24,9 @@ use super::examine::{Examined, Examiner};
 use super::findings::Cure;
 use super::limits::{COPY_PAUSE, MAX_COPIES, PAUSE, STALL_LIMIT};
 use super::merge::places;
-use crate::admin::{join, partition_name, refuse_if};
+use crate::admin::{join, partition_name};
 use crate::commands::moves::journal::{Journal, Origin};
 use crate::commands::reassign_partitions::plan::numbers;
-use crate::failure::Failure;
-use crate::output::Output;
-use crate::stop::Stop;
 
 /// The repair of one partition.
 pub struct Repair<'a> {

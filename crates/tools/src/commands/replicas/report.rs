@@ -1,12 +1,12 @@
 //! Puts the findings of a comparison into text and JSON.
 
+use millrace_command_support::output::Output;
 use serde_json::{Value, json};
 
 use super::examine::Examined;
 use super::findings::Findings;
 use super::offsets::Offsets;
 use crate::admin::partition_name;
-use crate::output::Output;
 
 /// Prints a line for each finding, or one document. Prints nothing if all replicas are whole.
 pub fn print(examined: &Examined, output: Output) {

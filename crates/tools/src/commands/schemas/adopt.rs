@@ -3,6 +3,10 @@
 use clap::Args;
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{ClientError, ClusterClient, Consumer, ConsumerOptions, StartPosition};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::mirror_notes::FAILOVER_GAP;
+use millrace_command_support::output::Output;
 use millrace_host::Backoff;
 use millrace_model::ErrorCode;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
@@ -10,11 +14,6 @@ use millrace_model::topic_names::{REGISTRY_MARK, SCHEMAS};
 use millrace_schemas::Survey;
 use millrace_schemas::limits::{FIRST_PAUSE, LONGEST_PAUSE, MAX_BATCH_BYTES, SEGMENT_BYTES};
 use serde_json::{Value, json};
-
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::mirror_notes::FAILOVER_GAP;
-use crate::output::Output;
 
 /// The protocol of the group in which the servers of another registry elect their leader.
 const REGISTRY_PROTOCOL: &str = "sr";

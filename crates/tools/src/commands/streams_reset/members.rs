@@ -1,12 +1,12 @@
 //! The group of an application must be empty before its offsets are moved.
 
 use millrace_client::{ClientError, ClusterClient, GroupKind, GroupMember};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
 use millrace_model::ErrorCode;
 use millrace_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 
 use super::StreamsResetArgs;
-use crate::failure::Failure;
-use crate::java;
 
 /// Fails if the group has members, or removes them with `--force` (KIP-571). Unlike in Kafka's tool,
 /// a dry run removes none.

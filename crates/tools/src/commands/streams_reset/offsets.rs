@@ -4,14 +4,15 @@ use std::path::PathBuf;
 
 use clap::Args;
 use millrace_client::{ClusterClient, TopicPartition};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
 use millrace_model::Offset;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 
 use super::StreamsResetArgs;
-use crate::failure::Failure;
-use crate::output::Output;
 use crate::plan_file::{self, Plan};
-use crate::{java, time};
+use crate::time;
 
 /// Where the offsets of input topics are moved to.
 #[derive(Args, Debug)]

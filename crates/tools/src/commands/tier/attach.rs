@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use clap::Args;
 use millrace_client::ClusterClient;
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{self, Failure, refuse_if};
+use millrace_command_support::output::Output;
+use millrace_command_support::table::Table;
 use millrace_model::{BrokerId, map_of};
 use millrace_protocol::messages::manage_store_request::{ManageStoreRequest, WantedSetting};
 use millrace_protocol::messages::manage_store_response::{FoundTopic, ManageStoreResponse};
@@ -12,11 +16,7 @@ use millrace_protocol::store_steps::StoreStep;
 use serde_json::json;
 
 use super::{LOOK, ask, first_broker, report_missing, request};
-use crate::admin::{confirm, join, refuse_if};
-use crate::connect::Bootstrap;
-use crate::failure::{self, Failure};
-use crate::output::Output;
-use crate::table::Table;
+use crate::admin::{confirm, join};
 
 /// The store may have the last copy, and the old cluster's defaults are unknown. So these settings begin as -1.
 const RETENTION: [&str; 2] = ["retention.ms", "retention.bytes"];

@@ -6,13 +6,13 @@ use std::time::Duration;
 use clap::Args;
 use millrace_client::admin::MAX_TOPICS_PER_REQUEST;
 use millrace_client::{ClientError, ClusterClient, PartitionDescription, TopicDescription};
+use millrace_command_support::java;
 use millrace_model::{BrokerId, map_of};
 use millrace_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use millrace_protocol::messages::list_partition_reassignments_response::OngoingPartitionReassignment;
 use serde_json::{Value, json};
 
 use super::TopicsArgs;
-use crate::java;
 
 /// Java's client keeps the settings of a topic, 25 to 48 of them, in a hash map of this size.
 const CONFIG_BUCKETS: usize = 64;

@@ -3,14 +3,14 @@
 use clap::Args;
 use millrace_client::admin::producers::AbortMarker;
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId};
 use serde_json::json;
 
 use super::report::{failed, producers_error};
 use crate::admin::partition_name;
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
 
 /// Which transaction to abort.
 #[derive(Args, Debug)]

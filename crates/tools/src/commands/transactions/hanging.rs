@@ -4,14 +4,13 @@
 use clap::Args;
 use millrace_client::admin::producers::ProducerState;
 use millrace_client::{ClientError, ClusterClient, TopicPartition};
+use millrace_command_support::failure::{Failure, refuse_if};
+use millrace_command_support::output::Output;
+use millrace_command_support::progress::Progress;
 use millrace_model::special_timestamps::LATEST;
 use millrace_model::{BrokerId, ProducerId};
 
 use super::report::{call_failed, print_rows};
-use crate::admin::refuse_if;
-use crate::failure::Failure;
-use crate::output::Output;
-use crate::progress::Progress;
 
 /// Partitions that are described at a time, as in Kafka's tool.
 const BATCH: usize = 500;

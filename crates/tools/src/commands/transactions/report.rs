@@ -1,14 +1,14 @@
 //! The tables and the errors of `millrace transactions`.
 
 use millrace_client::{ClientError, TopicPartition};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::table::Table;
 use millrace_model::{BrokerId, ErrorCode};
 use serde_json::Value;
 
 use crate::admin::{join, partition_name};
-use crate::failure::Failure;
-use crate::java;
-use crate::output::Output;
-use crate::table::Table;
 
 /// Prints a table, or a JSON object for each row with the headers in camel case as its keys.
 pub fn print_rows<const N: usize>(header: [&str; N], rows: Vec<[Value; N]>, output: Output) {

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use clap::Args;
 use millrace_client::{ClientError, ConsumerRecord, GroupConsumer, Rebalance, TopicPartition};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{self, Failure};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::properties::warn_of_options;
+use millrace_command_support::stop::Stop;
 use millrace_model::ErrorCode;
 
 use super::events::{Consumed, Event, Partition, Position, Record, progress, text};
-use crate::connect::Bootstrap;
-use crate::failure::{self, Failure};
-use crate::java;
-use crate::output::Output;
-use crate::properties::warn_of_options;
-use crate::stop::Stop;
 use crate::workload::{Reader, by_partition, impose};
 
 /// Read a topic in a group, and print each event as JSON.

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::fd::AsFd;
 
+use millrace_command_support::progress::Progress;
 use millrace_host::Clock;
 use serde::Serialize;
-
-use crate::progress::Progress;
 
 #[derive(Serialize)]
 #[serde(tag = "name", rename_all = "snake_case")]

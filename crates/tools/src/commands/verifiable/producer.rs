@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use millrace_client::{ClientError, Producer, ProducerRecord, SendResult};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::Failure;
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::stop::Stop;
 use millrace_model::{ErrorCode, Timestamp};
 
 use super::events::{Event, Position, Record, progress, text};
-use crate::connect::Bootstrap;
-use crate::failure::Failure;
-use crate::java;
 use crate::measure::{Throttle, ratio};
-use crate::output::Output;
-use crate::stop::Stop;
 use crate::workload::{Writer, connect_producer};
 
 /// Write rising numbers, and print the outcome of each as JSON.

@@ -7,16 +7,15 @@ use std::collections::BTreeMap;
 use clap::{Args, ValueEnum};
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{Acknowledged, ClientError, ConsumerRecord, Verdict};
+use millrace_command_support::connect::Bootstrap;
+use millrace_command_support::failure::{self, Failure, refuse_if};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
+use millrace_command_support::stop::Stop;
 
 use super::consumer::print_record;
 use super::events::{Event, Offsets};
-use crate::admin::refuse_if;
-use crate::connect::Bootstrap;
-use crate::failure::{self, Failure};
-use crate::java;
-use crate::output::Output;
 use crate::share_reader::ShareReader;
-use crate::stop::Stop;
 use crate::workload::by_partition;
 
 /// Take records from a queue, and print each event as JSON.

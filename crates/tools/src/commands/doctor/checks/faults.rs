@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use millrace_client::TopicPartition;
+use millrace_command_support::explanation::quoted;
 use millrace_model::{BrokerId, set_of};
 use serde_json::json;
 
@@ -11,7 +12,6 @@ use super::{addresses, quorum, settings};
 use crate::commands::doctor::facts::{Directory, Facts};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, counted, named, partitions, size};
-use crate::explanation::quoted;
 
 const WATCH: &str = "see which replicas are still missing";
 

@@ -2,15 +2,15 @@
 
 use std::cmp::Reverse;
 
+use millrace_command_support::explanation::quoted;
+use millrace_command_support::share_support::{DEAD_LETTER_LEVEL, FEATURE, GROUP_LEVEL};
+use millrace_command_support::txn_diagnosis::span;
 use millrace_protocol::report::RebalanceReport;
 
 use crate::commands::doctor::facts::{Facts, Group, Lag, Settings, keys};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, partitions};
 use crate::commands::queue::REDRIVE_SUFFIX;
-use crate::commands::txn::diagnosis::span;
-use crate::explanation::quoted;
-use crate::share_support::{DEAD_LETTER_LEVEL, FEATURE, GROUP_LEVEL};
 
 /// Offsets that may stay unread in a partition: many clients do not commit past transaction markers.
 const MARKER_ALLOWANCE: i64 = 10;

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use millrace_command_support::mirror_notes::State;
+
 use crate::commands::doctor::facts::Facts;
 use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, named};
-use crate::mirror_notes::State;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Trouble {

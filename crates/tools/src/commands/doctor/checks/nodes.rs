@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use millrace_command_support::explanation::quoted;
+use millrace_command_support::txn_diagnosis::{moment, span};
 use millrace_model::limits::RECENT_FENCINGS_WITHIN;
 use millrace_model::{BrokerId, Timestamp};
 use millrace_protocol::report::CertificateReport;
@@ -11,8 +13,6 @@ use crate::commands::doctor::facts::{Clock, Facts};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, named};
 use crate::commands::features::OPTIONAL_FEATURE;
-use crate::commands::txn::diagnosis::{moment, span};
-use crate::explanation::quoted;
 
 /// How far a clock may be from the median. Clocks under NTP differ by milliseconds.
 const MAX_CLOCK_DIFFERENCE_MS: i64 = 2_000;

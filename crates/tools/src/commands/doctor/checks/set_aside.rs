@@ -1,12 +1,12 @@
 //! Folders with records that brokers have set aside.
 
+use millrace_command_support::explanation::quoted;
 use millrace_model::BrokerId;
 use millrace_protocol::report::StrayReport;
 
 use crate::commands::doctor::facts::Facts;
 use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, counted};
-use crate::explanation::quoted;
 
 const HOUR_MS: i64 = 3_600_000;
 

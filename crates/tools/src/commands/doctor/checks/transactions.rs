@@ -1,12 +1,12 @@
 //! Transactions that hold `read_committed` consumers back. The advice is that of `txn explain`.
 
 use millrace_client::TopicPartition;
+use millrace_command_support::explanation::quoted;
+use millrace_command_support::txn_diagnosis::{Diagnosis, moment};
 
 use crate::commands::doctor::facts::{Facts, Transaction};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, partitions};
-use crate::commands::txn::diagnosis::{Diagnosis, moment};
-use crate::explanation::quoted;
 
 /// Finds transactions that no coordinator will end, and those that take long.
 pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {

@@ -1,12 +1,12 @@
 //! Writes that fail although each broker and partition may look sound.
 
+use millrace_command_support::explanation::quoted;
 use millrace_model::set_of;
 use millrace_model::topic_names::{GROUP_OFFSETS, TRANSACTION_STATE};
 
 use crate::commands::doctor::facts::{Facts, Settings, keys};
 use crate::commands::doctor::finding::{Check, Finding, Severity};
 use crate::commands::doctor::wording::{Commands, counted, named};
-use crate::explanation::quoted;
 
 /// Each replication factor, the one topic that needs it, and what fails if it is too high.
 const FACTORS: [(&str, Option<&str>, &str); 3] = [

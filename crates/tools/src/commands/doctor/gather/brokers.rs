@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use futures::future::{join_all, select_ok};
 use millrace_client::admin::configs::ConfigKind;
 use millrace_client::{BrokerNode, ClientError};
+use millrace_command_support::failure::Failure;
 use millrace_model::{BrokerId, ErrorCode, NodeAddress, Operation};
 use millrace_protocol::messages::api_versions_request::ApiVersionsRequest;
 use millrace_protocol::messages::api_versions_response::ApiVersionsResponse;
@@ -23,7 +24,6 @@ use millrace_protocol::report::{self, NodeReport};
 use super::survey::{BATCH, SETTINGS, Subject, Survey};
 use crate::commands::doctor::checks::causes::faults_of;
 use crate::commands::doctor::facts::{Broker, Clock, Directory, Facts, keys};
-use crate::failure::Failure;
 
 const REPORT: Subject = Subject::of_cluster("clocks, certificates, speed of disks, rebalances");
 const DISKS: Subject = Subject::of_cluster("disk space");

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use millrace_client::{ClientError, ClusterClient};
+use millrace_command_support::mirror_notes::{Notes, TOPIC_PREFIX, TopicStatus};
 use millrace_model::{MirrorOf, Timestamp, TopicId};
 
 use super::survey::{BATCH, Subject, Survey};
 use crate::commands::doctor::facts::{Facts, keys};
-use crate::mirror_notes::{Notes, TOPIC_PREFIX, TopicStatus};
 
 const SUBJECT: Subject = Subject { name: "mirrors", right: "Read on the topics _mirror-*" };
 

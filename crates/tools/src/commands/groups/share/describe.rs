@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use millrace_client::{
     ClusterClient, GroupDescription, GroupMember, ShareProgress, TopicPartition,
 };
+use millrace_command_support::failure::Failure;
+use millrace_command_support::table::Table;
 use serde_json::{Value, json};
 
 use super::super::list::print_table;
 use super::super::{MISSING, java_failure};
 use super::{ShareGroupsArgs, wanted};
 use crate::admin::join;
-use crate::failure::Failure;
-use crate::table::Table;
 
 type Progress = BTreeMap<TopicPartition, ShareProgress>;
 

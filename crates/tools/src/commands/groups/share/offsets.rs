@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use millrace_client::{ClusterClient, CommittedOffset};
+use millrace_command_support::failure::{self, Failure};
+use millrace_command_support::table::Table;
+use millrace_command_support::{dialect, java};
 use millrace_model::{ErrorCode, map_of, set_of};
 use serde_json::json;
 
 use super::super::list::print_table;
 use super::super::{java_failure, reset};
 use super::ShareGroupsArgs;
-use crate::failure::{self, Failure};
 use crate::plan_file::Plan;
-use crate::table::Table;
-use crate::{dialect, java};
 
 /// The least width of the columns of groups and topics.
 const NAME_WIDTH: usize = 15;

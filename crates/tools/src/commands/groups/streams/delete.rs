@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::{ClientError, ClusterClient, StreamsGroup};
+use millrace_command_support::failure::{self, Failure};
+use millrace_command_support::java;
+use millrace_command_support::output::Output;
 use millrace_model::{ErrorCode, set_of};
 use serde_json::json;
 
 use super::super::java_failure;
 use super::{StreamsGroupsArgs, listed, wanted};
 use crate::commands::streams_reset::is_internal;
-use crate::failure::{self, Failure};
-use crate::java;
-use crate::output::Output;
 
 /// What was deleted, and the reasons for the rest by group.
 #[derive(Default)]

@@ -3,6 +3,9 @@
 use std::collections::BTreeSet;
 
 use millrace_client::{ClusterClient, CommittedOffset, StreamsGroup, TopicPartition};
+use millrace_command_support::failure::{self, Failure};
+use millrace_command_support::table::Table;
+use millrace_command_support::{dialect, java};
 use millrace_model::set_of;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_protocol::messages::streams_group_describe_response::{Assignment, TaskIds};
@@ -12,9 +15,6 @@ use super::super::list::print_table;
 use super::super::{MISSING, java_failure};
 use super::{StreamsGroupsArgs, topology, wanted};
 use crate::admin::join;
-use crate::failure::{self, Failure};
-use crate::table::Table;
-use crate::{dialect, java};
 
 /// How far a group has come in one partition. Ends are `None` where no leader has answered.
 struct StreamsLag {

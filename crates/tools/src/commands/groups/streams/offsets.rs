@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use millrace_client::{ClusterClient, StreamsGroup, TopicPartition};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::{dialect, java};
 use millrace_model::{ErrorCode, set_of};
 
 use super::super::{delete_partitions, java_failure, reset};
 use super::delete::{delete_topics, internal_topics};
 use super::{StreamsGroupsArgs, wanted};
-use crate::failure::Failure;
 use crate::plan_file::Plan;
-use crate::{dialect, java};
 
 /// The least width of the columns of groups and topics.
 const NAME_WIDTH: usize = 30;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use millrace_command_support::java;
 use millrace_model::set_of;
 use millrace_protocol::messages::streams_group_describe_response::{
     TopologyDescription, TopologyDescriptionNode as Node,
 };
 
 use crate::admin::join;
-use crate::java;
 
 /// The values of `NodeType`; every other node is a processor.
 const SOURCE: i8 = 1;

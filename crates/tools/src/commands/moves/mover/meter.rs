@@ -5,10 +5,9 @@ use std::time::{Duration, Instant};
 
 use indicatif::HumanBytes;
 use millrace_client::ClusterClient;
+use millrace_command_support::moves::layout::Move;
+use millrace_command_support::progress::Progress;
 use millrace_model::set_of;
-
-use crate::commands::moves::layout::Move;
-use crate::progress::Progress;
 
 /// How often the brokers are asked for the sizes of the new replicas.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);

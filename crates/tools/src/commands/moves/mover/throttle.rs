@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::admin::configs::{ConfigEntry, ConfigKind};
 use millrace_client::{ClientError, ClusterClient};
+use millrace_command_support::failure::Failure;
+use millrace_command_support::moves::layout::Move;
 use millrace_model::{BrokerId, ErrorCode};
 
 use crate::commands::moves::journal::{Journal, Resource, Throttled};
-use crate::commands::moves::layout::Move;
 use crate::commands::reassign_partitions::throttle::{
     FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS,
 };
-use crate::failure::Failure;
 
 /// The values of `ConfigSource` for the own settings of a topic and of a broker.
 const OWN_SOURCES: [i8; 2] = [1, 2];

@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat_n;
 
 use millrace_client::TopicPartition;
+use millrace_command_support::moves::layout::{Layout, Load, Move, Partition, State};
 use millrace_model::{BrokerId, map_of, set_of};
-
-use crate::commands::moves::layout::{Layout, Load, Move, Partition, State};
 
 /// 2^64 divided by the golden ratio. Its multiples scatter neighbours evenly.
 const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use millrace_command_support::moves::layout::{Broker, Layout, Load, Move, Partition, State};
 use millrace_model::BrokerId;
 use millrace_testkit::cases;
 use proptest::prelude::*;
@@ -9,7 +10,18 @@ use proptest::sample::subsequence;
 use proptest::test_runner::RngSeed;
 
 use super::{drain, rebalance};
-use crate::commands::moves::layout::{Broker, Layout, Load, Move, Partition, State};
+
+/// The layout at the end of `moves`.
+fn layout_after(before: &Layout, moves: &[Move]) -> Layout {
+    let mut after = before.clone();
+    for Move { partition, to, .. } in moves {
+        if let Some(partition) = after.partitions.get_mut(partition) {
+            partition.replicas = to.clone();
+            partition.leader = to.first().copied();
+        }
+    }
+    after
+}
 
 /// Builds a layout. Each letter of `racks` is the rack of a broker, a capital that of a cordoned
 /// one. A partition is its brokers and its MiB; a topic has twelve partitions.
@@ -74,21 +86,21 @@ proptest! {
         let moves = rebalance(&before);
         check_valid(&moves, &open(&before));
         prop_assert!(moves.iter().all(|planned| before.racks(&planned.to) >= before.racks(&planned.from)));
-        prop_assert_eq!(rebalance(&before.after(&moves)), []);
-        prop_assert_eq!(before.loads_after(&moves), before.after(&moves).loads());
+        prop_assert_eq!(rebalance(&layout_after(&before, &moves)), []);
+        prop_assert_eq!(before.loads_after(&moves), layout_after(&before, &moves).loads());
     }
 
     #[test]
     fn a_rebalance_uses_all_racks(before in clusters("[a-d]{4,9}", [1, 4], 999)) {
         let racks = before.racks(&open(&before));
-        for Partition { replicas, .. } in before.after(&rebalance(&before)).partitions.values() {
+        for Partition { replicas, .. } in layout_after(&before, &rebalance(&before)).partitions.values() {
             prop_assert_eq!(before.racks(replicas), racks.min(replicas.len()));
         }
     }
 
     #[test]
     fn replicas_and_leaders_differ_by_one_at_most(before in clusters("a{4,9}", [3, 3], 999)) {
-        let after = before.after(&rebalance(&before));
+        let after = layout_after(&before, &rebalance(&before));
         prop_assert!(range(&after, |load| load.replicas) <= 1);
         prop_assert!(range(&after, |load| load.leaders) <= 1);
     }
@@ -116,7 +128,7 @@ proptest! {
             Ok(moves) => {
                 check_valid(&moves, &usable(&[]));
                 let held = |layout: &Layout| leaving.iter().map(|id| layout.loads()[id].replicas).sum::<u64>();
-                prop_assert_eq!((copies(&moves), held(&before.after(&moves))), (held(&before), 0));
+                prop_assert_eq!((copies(&moves), held(&layout_after(&before, &moves))), (held(&before), 0));
                 for planned @ Move { from, to, .. } in &moves {
                     let best = before.racks(&staying(from)) + planned.added().count();
                     prop_assert_eq!(before.racks(to), best.min(before.racks(&usable(from))));
@@ -131,7 +143,7 @@ proptest! {
 fn large_replicas_are_exchanged_for_small_ones() {
     let before = layout("aaa", (0..18).map(|at| (vec![at / 6], if at < 6 { 100 } else { 1 })));
     let moves = rebalance(&before);
-    assert_eq!((range(&before.after(&moves), |load| load.bytes), copies(&moves)), (0, 8));
+    assert_eq!((range(&layout_after(&before, &moves), |load| load.bytes), copies(&moves)), (0, 8));
 }
 
 #[test]
@@ -154,7 +166,7 @@ fn ten_thousand_partitions_are_spread_over_new_brokers() {
         let partition = |at| (vec![at % 9, (at + 1) % 9, (at + 5) % 9], size(at));
         let before = layout(&racks, (0..10_000).map(partition));
         let moves = rebalance(&before);
-        let after = before.after(&moves);
+        let after = layout_after(&before, &moves);
         assert_eq!(range(&after, |load| load.replicas), 0);
         assert_eq!(range(&after, |load| load.leaders), 1);
         let mean = after.loads().values().map(|load| load.bytes).sum::<u64>() / 12;

@@ -110,19 +110,6 @@ impl Layout {
         loads
     }
 
-    /// The layout at the end of `moves`.
-    #[cfg(test)]
-    pub fn after(&self, moves: &[Move]) -> Layout {
-        let mut after = self.clone();
-        for Move { partition, to, .. } in moves {
-            if let Some(partition) = after.partitions.get_mut(partition) {
-                partition.replicas = to.clone();
-                partition.leader = to.first().copied();
-            }
-        }
-        after
-    }
-
     /// Over how many racks these brokers are spread.
     pub fn racks(&self, brokers: &[BrokerId]) -> usize {
         let known = brokers.iter().filter_map(|id| self.brokers.get(id));

@@ -6,8 +6,7 @@ use millrace_client::{ClientError, ClusterClient};
 use millrace_model::ErrorCode;
 use millrace_model::topic_names::SHARE_GROUP_STATE;
 
-use crate::admin::refuse_if;
-use crate::failure::Failure;
+use crate::failure::{Failure, refuse_if};
 
 /// The feature that enables share groups.
 pub const FEATURE: &str = "share.version";
@@ -63,7 +62,7 @@ pub async fn check(cluster: &ClusterClient, needed: i16) -> Result<(), Failure> 
 }
 
 /// A setting of any broker; `None` if this client may not read it.
-pub(crate) async fn broker_setting(cluster: &ClusterClient, key: &str) -> Option<String> {
+pub async fn broker_setting(cluster: &ClusterClient, key: &str) -> Option<String> {
     let broker = cluster.nodes().first()?.id.to_string();
     let entries = cluster.describe_configs(ConfigKind::Broker, &broker).await.ok()?;
     entries.into_iter().find(|entry| entry.name == key)?.value

@@ -53,6 +53,11 @@ pub fn conclude(outcome: Result<(), Failure>) -> Result<(), Failure> {
     outcome.map_err(|failure| Failure { message: address::explained(failure.message), ..failure })
 }
 
+/// Fails with `message` if `is_wrong`.
+pub fn refuse_if(is_wrong: bool, message: impl fmt::Display) -> Result<(), Failure> {
+    if is_wrong { Err(Failure::new(message.to_string())) } else { Ok(()) }
+}
+
 impl Deferred {
     fn add(&mut self, reason: String) {
         if self.reasons.len() < MAX_NAMED_ERRORS {

@@ -1,0 +1,19 @@
+//! The command line of `millrace quorum recover`, which `tools` parses and `offline` runs.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+/// The arguments of `millrace quorum recover`.
+#[derive(Args, Clone, Debug)]
+pub struct RecoverArgs {
+    /// The properties of the stopped controller
+    #[arg(short, long, value_name = "FILE")]
+    pub config: PathBuf,
+    /// Show what the controller knows and what may be lost, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask
+    #[arg(long, conflicts_with = "dry_run")]
+    pub yes: bool,
+}
