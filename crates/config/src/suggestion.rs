@@ -34,27 +34,12 @@ pub(super) fn similar(name: &str, scopes: &[Scope]) -> Vec<String> {
 fn nearest_in(name: &str, scopes: &[Scope]) -> Option<String> {
     let rest = split_prefix(name).map_or(name, |(_, rest)| rest);
     let prefix = name.strip_suffix(rest)?;
-    let rest = rest.to_ascii_lowercase().replace(['_', '-'], ".");
+    let rest = rest.to_ascii_lowercase().replace(['_', '-'], ".").into_bytes();
     let allowed = MAX_EDITS.min(rest.len() / 5);
     let rows = scopes.iter().copied().flat_map(table::properties);
     let (edits, known) = rows
         .filter(|row| row.name.len().abs_diff(rest.len()) <= allowed)
-        .map(|row| (edit_distance(row.name.as_bytes(), rest.as_bytes()), row.name))
+        .map(|row| (strsim::generic_levenshtein(&row.name.as_bytes().to_vec(), &rest), row.name))
         .min()?;
     (edits <= allowed).then(|| format!("{prefix}{known}"))
-}
-
-/// Levenshtein's distance, computed one row at a time.
-fn edit_distance(from: &[u8], to: &[u8]) -> usize {
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for old in from {
-        let mut diagonal = row[0];
-        row[0] += 1;
-        for (at, new) in to.iter().enumerate() {
-            let replaced = diagonal + usize::from(old != new);
-            diagonal = row[at + 1];
-            row[at + 1] = replaced.min(diagonal + 1).min(row[at] + 1);
-        }
-    }
-    row[to.len()]
 }
