@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use millrace_protocol::messages::call_registry_request::CallRegistryRequest;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::cluster::ClusterClient;
 use crate::cluster::lanes::CallKind;
@@ -61,12 +62,7 @@ impl ClusterClient {
 
 /// Percent-encodes a subject for a path, or for a value of a query.
 pub fn path_segment(text: &str) -> String {
-    let encoded = text.bytes().map(|byte| {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            char::from(byte).to_string()
-        } else {
-            format!("%{byte:02X}")
-        }
-    });
-    encoded.collect()
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }

@@ -21,18 +21,7 @@ pub fn parse(query: &str) -> Result<BTreeMap<String, String>> {
 
 /// The bytes that a text with `%XX` stands for. Any other percent sign stands for itself.
 pub fn unescape(text: &str) -> Vec<u8> {
-    let mut parts = text.split('%').map(str::as_bytes);
-    let mut bytes = parts.next().unwrap_or_default().to_vec();
-    for part in parts {
-        let digit = |place: usize| char::from(*part.get(place)?).to_digit(16);
-        let (byte, rest) = match digit(0).zip(digit(1)) {
-            Some((high, low)) => ((high * 16 + low) as u8, &part[2..]),
-            None => (b'%', part),
-        };
-        bytes.push(byte);
-        bytes.extend_from_slice(rest);
-    }
-    bytes
+    percent_encoding::percent_decode_str(text).collect()
 }
 
 fn text(escaped: &str) -> Result<String> {
