@@ -1,5 +1,6 @@
 //! Moments and spans as Kafka's tools take them.
 
+use chrono::NaiveDate;
 use millrace_command_support::failure::Failure;
 use millrace_model::Timestamp;
 
@@ -32,8 +33,7 @@ pub fn datetime(text: &str) -> Result<i64, Failure> {
         return Err(refuse());
     };
     let ms: i64 = format!("{fraction:0<3}")[..3].parse().map_err(|_| refuse())?;
-    let in_range = (1..=12).contains(&month)
-        && (1..=31).contains(&day)
+    let in_range = (1..=31).contains(&day)
         && (0..24).contains(&hour)
         && (0..60).contains(&minute)
         && (0..61).contains(&second);
@@ -41,18 +41,16 @@ pub fn datetime(text: &str) -> Result<i64, Failure> {
         return Err(refuse());
     }
     let clock_ms = ((hour * 60 + minute) * 60 + second) * 1000 + ms;
-    Ok(days(year, month, day) * DAY_MS + clock_ms - offset_ms(zone).ok_or_else(refuse)?)
+    let days = days_until(year, month).ok_or_else(refuse)? + day - 1;
+    Ok(days * DAY_MS + clock_ms - offset_ms(zone).ok_or_else(refuse)?)
 }
 
-/// Days from 1970-01-01 to a date of the Gregorian calendar. Years are counted from March on, so
-/// that a leap day is the last day of its year.
-fn days(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let era = year.div_euclid(400);
-    let year_of_era = year.rem_euclid(400);
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    era * 146_097 + day_of_era - 719_468
+/// Days from 1970-01-01 to the first day of a month. The calendar repeats after 400 years, so years
+/// beyond chrono's range work too.
+fn days_until(year: i64, month: i64) -> Option<i64> {
+    const DAYS_IN_400_YEARS: i64 = 146_097;
+    let first = NaiveDate::from_ymd_opt(year.rem_euclid(400) as i32, month.try_into().ok()?, 1)?;
+    Some(year.div_euclid(400) * DAYS_IN_400_YEARS + i64::from(first.to_epoch_days()))
 }
 
 fn offset_ms(zone: &str) -> Option<i64> {
@@ -114,6 +112,7 @@ mod tests {
             ("2026-11-21T20:21:09.123+01:00", 1_795_288_869_123),
             ("2026-11-21T14:21:09.123-0500", 1_795_288_869_123),
             ("1969-12-31T23:59:59.000", -1000),
+            ("1970-02-30T00:00:00.000", 60 * DAY_MS),
         ] {
             assert_eq!(datetime(text).unwrap(), expected, "{text}");
         }

@@ -1,5 +1,6 @@
 //! Times in the REST proxy's messages.
 
+use chrono::NaiveDateTime;
 use millrace_model::Timestamp;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
@@ -24,14 +25,8 @@ fn parse(text: &str) -> Option<Timestamp> {
     let text = text.to_ascii_uppercase();
     let (local, rest) = text.split_at_checked(19)?;
     let (fraction, zone) = rest.split_at(rest.find(['Z', '+', '-'])?);
-    let field = |from: usize, to: usize| number(local.get(from..to)?);
-    // With years that begin in March, a leap day is the last day of its year.
-    let months = field(0, 4)? * 12 + field(5, 7)? - 3;
-    let year = months / 12;
-    let day_of_year = (153 * (months % 12) + 2) / 5 + field(8, 10)? - 1;
-    let days = year * 365 + year / 4 - year / 100 + year / 400 + day_of_year - 719_468;
-    let seconds = ((days * 24 + field(11, 13)?) * 60 + field(14, 16)?) * 60 + field(17, 19)?;
-    // This refuses wrong separators, and days that do not exist.
+    let seconds = local.parse::<NaiveDateTime>().ok()?.and_utc().timestamp();
+    // This refuses what chrono tolerates: spaces, short fields and leap seconds.
     if !Timestamp(seconds * 1000).to_utc().starts_with(local) {
         return None;
     }
@@ -66,6 +61,8 @@ mod tests {
             ("2000-02-29t01:30:00.5+01:30", Some(951_782_400_500)),
             ("2023-11-14T17:13:20.999999-05:00", Some(1_700_000_000_999)),
             ("2023-02-29T00:00:00Z", None),
+            ("2016-12-31T23:59:60Z", None),
+            ("2023-01- 1T00:00:00Z", None),
             ("2023-01-01T00:00:00", None),
             ("1969-12-31T23:59:59Z", None),
         ] {
