@@ -63,6 +63,13 @@ pub fn exclude((option, is_given): Given, others: &[Given]) -> Result<(), Failur
     other.map_or(Ok(()), |(other, _)| Err(Failure::conflict(option, other)))
 }
 
+/// The bytes of a text that has two hexadecimal digits for each byte, and nothing else.
+pub fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let digits: Vec<u32> = text.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
+    let (pairs, []) = digits.as_chunks::<2>() else { return None };
+    Some(pairs.iter().map(|[high, low]| (high * 16 + low) as u8).collect())
+}
+
 /// Items with a separator between them.
 pub fn join(items: impl IntoIterator<Item: Display>, separator: &str) -> String {
     Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(separator)

@@ -25,7 +25,7 @@ use millrace_model::topic_names::SCHEMAS;
 use millrace_model::{TopicName, Uuid, set_of};
 use serde_json::json;
 
-use crate::admin::confirm;
+use crate::admin::{self, confirm};
 use crate::commands::schemas::is_adopted;
 use letters::DeadLetters;
 use search::{Findings, KeyRecords};
@@ -186,10 +186,7 @@ async fn cancel(args: &EraseArgs, id: Uuid) -> Result<(), Failure> {
 }
 
 fn from_hex(text: &str) -> Result<Bytes, String> {
-    let digits: Option<Vec<u32>> = text.chars().map(|digit| digit.to_digit(16)).collect();
-    let digits = digits.filter(|digits| digits.len() % 2 == 0);
-    let digits = digits.ok_or("give two hexadecimal digits for each byte")?;
-    Ok(digits.chunks(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect())
+    Ok(admin::from_hex(text).ok_or("give two hexadecimal digits for each byte")?.into())
 }
 
 /// The names in a pattern that is only a list of names.

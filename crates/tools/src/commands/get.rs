@@ -16,6 +16,7 @@ use millrace_model::ErrorCode;
 use millrace_protocol::hash::{partition_by_crc32, partition_for_key};
 use serde_json::{Value, json};
 
+use crate::admin;
 use crate::date_format::DateFormat;
 
 /// The status after a failure, which a script must not take for a missing key.
@@ -173,11 +174,8 @@ fn from_base64(text: &str) -> Option<Vec<u8>> {
 /// The bytes of hex digits, which may begin with `0x` and have spaces or dashes between them.
 fn from_hex(text: &str) -> Option<Vec<u8>> {
     let text = text.trim();
-    let digits = text.strip_prefix("0x").unwrap_or(text).chars();
-    let digits = digits.filter(|c| !c.is_whitespace() && *c != '-').map(|c| c.to_digit(16));
-    let digits: Vec<u32> = digits.collect::<Option<_>>()?;
-    let (pairs, []) = digits.as_chunks::<2>() else { return None };
-    Some(pairs.iter().map(|[high, low]| (high * 16 + low) as u8).collect())
+    let digits = text.strip_prefix("0x").unwrap_or(text);
+    admin::from_hex(&digits.replace(|c: char| c.is_whitespace() || c == '-', ""))
 }
 
 /// Prints a record. As text, the newest one is only its value, so that a script can use it.
