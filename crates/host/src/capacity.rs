@@ -4,6 +4,10 @@ use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
 
+/// macOS reports no hard limit of open files, but may refuse a soft limit above its `OPEN_MAX`.
+const MAX_OPEN_FILES: usize =
+    if cfg!(target_os = "macos") { 10_240 } else { Capacity::AMPLE.open_files };
+
 /// The limits from which a node derives its budgets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capacity {
@@ -19,6 +23,7 @@ impl Capacity {
 
     /// The memory is the least of the machine's, the limits of the process's cgroups, and `ulimit -d`.
     /// The files are the hard `ulimit -n`, to which a node raises its limit. Blocks.
+    /// Without `/proc`, as on macOS, the memory of the machine is unknown and sets no limit.
     pub fn of_this_process() -> Capacity {
         let read = |path: &Path| std::fs::read_to_string(path).ok();
         let size = |number: u64| usize::try_from(number).ok();
@@ -27,7 +32,7 @@ impl Capacity {
         let files = getrlimit(Resource::Nofile).maximum.and_then(size);
         Capacity {
             memory_bytes: limits.fold(Capacity::AMPLE.memory_bytes, usize::min),
-            open_files: files.into_iter().fold(Capacity::AMPLE.open_files, usize::min),
+            open_files: files.into_iter().fold(MAX_OPEN_FILES, usize::min),
         }
     }
 }

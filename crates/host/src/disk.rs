@@ -5,15 +5,14 @@
 //! power cut: a write nothing until [`DiskFile::sync_data`]; a create, rename or remove nothing
 //! until [`DiskDirectory::sync`] of the directory that holds the name.
 
-mod cached_read;
-mod cached_send;
 pub mod encrypted;
 pub mod paced;
 pub mod sim;
-mod writeback;
+mod system;
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io::{self, IoSlice};
+use std::marker::PhantomData;
 use std::os::fd::BorrowedFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -24,8 +23,9 @@ use bytes::Bytes;
 use millrace_model::Timestamp;
 use millrace_model::limits::FILE_SHORTAGE_PAUSE;
 use rustix::buffer::spare_capacity;
-use rustix::io::{Errno, ReadWriteFlags};
+use rustix::io::Errno;
 
+use self::system::{Native, SystemCalls};
 use crate::keys::DirectoryKeys;
 
 /// How a file is opened.
@@ -151,11 +151,11 @@ pub trait DiskFile: Send + Sync + 'static {
     fn takes_appends(&self) -> io::Result<bool> {
         Ok(true)
     }
-    /// Makes all writes survive a power cut (fdatasync). After an error the state of the data is
-    /// unknown, and a later success does not change that.
+    /// Makes all writes survive a power cut (fdatasync; `F_FULLFSYNC` on macOS). After an error the
+    /// state of the data is unknown, and a later success does not change that.
     fn sync_data(&self) -> io::Result<()>;
     /// Drops the clean pages of the file from the cache, so that the next read comes from the disk.
-    /// After a failed sync the cache may hold bytes that never reached the disk.
+    /// After a failed sync the cache may hold bytes that never reached the disk. Only Linux drops them.
     fn drop_cache(&self) -> io::Result<()> {
         Ok(())
     }
@@ -211,7 +211,8 @@ pub trait DiskDirectory: Send + Sync + 'static {
     /// Makes the names in it survive a power cut.
     fn sync(&self) -> io::Result<()>;
     /// Makes the whole file system survive a power cut (syncfs). From Linux 5.8 on it reports write
-    /// errors since the directory was opened.
+    /// errors since the directory was opened. Other systems return `Unsupported`, so ask
+    /// [`DiskDirectory::syncfs_reports_errors`] first.
     fn sync_filesystem(&self) -> io::Result<()>;
     /// Whether [`DiskDirectory::sync_filesystem`] reports write errors reliably, so that one call can
     /// replace syncs of many files.
@@ -273,11 +274,11 @@ impl Disk for RealDisk {
                 options.create_new(true);
             }
         }
-        Ok(Arc::new(RealFile(outlasting_shortage(|| options.open(path))?)))
+        Ok(Arc::new(RealFile::<Native>::new(outlasting_shortage(|| options.open(path))?)))
     }
 
     fn open_directory(&self, path: &Path) -> io::Result<Arc<dyn DiskDirectory>> {
-        Ok(Arc::new(RealDirectory(outlasting_shortage(|| File::open(path))?)))
+        Ok(Arc::new(RealDirectory::<Native>::new(outlasting_shortage(|| File::open(path))?)))
     }
 
     fn create_directories(&self, path: &Path) -> io::Result<()> {
@@ -378,12 +379,18 @@ fn outlasting_shortage<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result
     }
 }
 
-struct RealFile(File);
+struct RealFile<S>(File, PhantomData<S>);
+
+impl<S> RealFile<S> {
+    fn new(file: File) -> Self {
+        RealFile(file, PhantomData)
+    }
+}
 
 /// Buffers of one vectored write; the kernel takes no more (IOV_MAX).
 const MAX_VECTORED_BUFFERS: usize = 1024;
 
-impl DiskFile for RealFile {
+impl<S: SystemCalls> DiskFile for RealFile<S> {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut done = 0;
         while done < buf.len() {
@@ -413,12 +420,11 @@ impl DiskFile for RealFile {
     }
 
     fn read_at_nowait(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        let mut slices = [IoSliceMut::new(buf)];
-        Ok(rustix::io::preadv2(&self.0, &mut slices, offset, ReadWriteFlags::NOWAIT)?)
+        S::read_at_nowait(&self.0, buf, offset)
     }
 
     fn read_cached(&self, len: usize, offset: u64) -> io::Result<Vec<u8>> {
-        cached_read::read(&self.0, len, offset)
+        S::read_cached(&self.0, len, offset)
     }
 
     fn write_at(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {
@@ -447,21 +453,19 @@ impl DiskFile for RealFile {
     }
 
     fn drop_cache(&self) -> io::Result<()> {
-        Ok(rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed)?)
+        S::drop_cache_range(&self.0, 0, 0)
     }
 
     fn drop_cache_range(&self, offset: u64, len: u64) -> io::Result<()> {
-        let len = std::num::NonZero::new(len);
-        let advice = rustix::fs::Advice::DontNeed;
-        Ok(rustix::fs::fadvise(&self.0, offset, len, advice)?)
+        S::drop_cache_range(&self.0, offset, len)
     }
 
     fn begin_writeback(&self, offset: u64, len: u64) {
-        writeback::begin(&self.0, offset, len);
+        S::begin_writeback(&self.0, offset, len);
     }
 
     fn wait_for_writeback(&self, offset: u64, len: u64) -> io::Result<()> {
-        writeback::wait(&self.0, offset, len)
+        S::wait_for_writeback(&self.0, offset, len)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -469,8 +473,7 @@ impl DiskFile for RealFile {
     }
 
     fn reserve(&self, len: u64) -> io::Result<()> {
-        let flags = rustix::fs::FallocateFlags::KEEP_SIZE;
-        Ok(rustix::fs::fallocate(&self.0, flags, 0, len)?)
+        S::reserve(&self.0, len)
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -485,7 +488,7 @@ impl DiskFile for RealFile {
     }
 
     fn can_send_from(&self, offset: u64) -> bool {
-        cached_send::is_cached(&self.0, offset)
+        S::can_send_from(&self.0, offset)
     }
 
     fn send_cached(
@@ -494,42 +497,30 @@ impl DiskFile for RealFile {
         offset: u64,
         len: usize,
     ) -> io::Result<Option<usize>> {
-        cached_send::send(&self.0, socket, offset, len)
+        S::send_cached(&self.0, socket, offset, len)
     }
 }
 
-struct RealDirectory(File);
+struct RealDirectory<S>(File, PhantomData<S>);
 
-impl DiskDirectory for RealDirectory {
+impl<S> RealDirectory<S> {
+    fn new(file: File) -> Self {
+        RealDirectory(file, PhantomData)
+    }
+}
+
+impl<S: SystemCalls> DiskDirectory for RealDirectory<S> {
     fn sync(&self) -> io::Result<()> {
         self.0.sync_all()
     }
 
     fn sync_filesystem(&self) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(&self.0)?)
+        S::sync_filesystem(&self.0)
     }
 
     fn syncfs_reports_errors(&self) -> bool {
-        kernel_is_at_least(5, 8)
-            && rustix::fs::fstatfs(&self.0).is_ok_and(|stat| {
-                let kind = u32::try_from(stat.f_type & 0xffff_ffff).unwrap_or(0);
-                FILESYSTEMS_REPORTING_SYNCFS_ERRORS.contains(&kind)
-            })
+        S::syncfs_reports_errors(&self.0)
     }
-}
-
-/// File systems whose syncfs writes everything and reports errors: ext4, XFS, btrfs, tmpfs. Stacked
-/// and network file systems are not among them.
-const FILESYSTEMS_REPORTING_SYNCFS_ERRORS: [u32; 4] =
-    [0xef53, 0x5846_5342, 0x9123_683e, 0x0102_1994];
-
-fn kernel_is_at_least(major: u32, minor: u32) -> bool {
-    let uname = rustix::system::uname();
-    let release = uname.release().to_string_lossy();
-    let mut numbers = release.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
-    let found_major = numbers.next();
-    let found_minor = numbers.next();
-    (found_major, found_minor) >= (Some(major), Some(minor))
 }
 
 #[cfg(test)]

@@ -277,6 +277,7 @@ mod tests {
     }
 
     /// The kernel has a timer for each idle connection that it keeps alive.
+    #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn connections_are_kept_alive() {
         let mut listener = RealNetwork.listen("127.0.0.1", 0).await.unwrap();

@@ -11,7 +11,7 @@ pub(super) fn begin(file: &File, offset: u64, len: u64) {
     let _ = sync_file_range(file, offset, len, libc::SYNC_FILE_RANGE_WRITE);
 }
 
-/// See [`super::DiskFile::wait_for_writeback`].
+/// See [`crate::disk::DiskFile::wait_for_writeback`].
 pub(super) fn wait(file: &File, offset: u64, len: u64) -> io::Result<()> {
     // The kernel reports a failed write once to each opening of a file. A wait on `file` itself would
     // take that report from its next sync. Without /proc or a free descriptor there is no wait.

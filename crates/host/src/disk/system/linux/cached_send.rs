@@ -18,7 +18,7 @@ pub(super) fn is_cached(file: &File, offset: u64) -> bool {
     rustix::io::preadv2(file, targets, offset, ReadWriteFlags::NOWAIT) == Ok(1)
 }
 
-/// See [`super::DiskFile::send_cached`].
+/// See [`crate::disk::DiskFile::send_cached`].
 pub(super) fn send(
     file: &File,
     socket: BorrowedFd<'_>,

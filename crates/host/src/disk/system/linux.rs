@@ -1,0 +1,85 @@
+//! The disk calls that only Linux has: `preadv2`, `sendfile`, `sync_file_range`, `fadvise`, `fallocate`
+//! and `syncfs`.
+
+mod cached_read;
+mod cached_send;
+mod writeback;
+
+use std::fs::File;
+use std::io::{self, IoSliceMut};
+use std::num::NonZero;
+use std::os::fd::BorrowedFd;
+
+use rustix::fs::{Advice, FallocateFlags};
+use rustix::io::ReadWriteFlags;
+
+use super::SystemCalls;
+
+/// Uses every shortcut that Linux offers.
+pub(in crate::disk) struct Linux;
+
+impl SystemCalls for Linux {
+    fn read_at_nowait(file: &File, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        let mut slices = [IoSliceMut::new(buf)];
+        Ok(rustix::io::preadv2(file, &mut slices, offset, ReadWriteFlags::NOWAIT)?)
+    }
+
+    fn read_cached(file: &File, len: usize, offset: u64) -> io::Result<Vec<u8>> {
+        cached_read::read(file, len, offset)
+    }
+
+    fn drop_cache_range(file: &File, offset: u64, len: u64) -> io::Result<()> {
+        Ok(rustix::fs::fadvise(file, offset, NonZero::new(len), Advice::DontNeed)?)
+    }
+
+    fn begin_writeback(file: &File, offset: u64, len: u64) {
+        writeback::begin(file, offset, len);
+    }
+
+    fn wait_for_writeback(file: &File, offset: u64, len: u64) -> io::Result<()> {
+        writeback::wait(file, offset, len)
+    }
+
+    fn reserve(file: &File, len: u64) -> io::Result<()> {
+        Ok(rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, 0, len)?)
+    }
+
+    fn can_send_from(file: &File, offset: u64) -> bool {
+        cached_send::is_cached(file, offset)
+    }
+
+    fn send_cached(
+        file: &File,
+        socket: BorrowedFd<'_>,
+        offset: u64,
+        len: usize,
+    ) -> io::Result<Option<usize>> {
+        cached_send::send(file, socket, offset, len)
+    }
+
+    fn sync_filesystem(directory: &File) -> io::Result<()> {
+        Ok(rustix::fs::syncfs(directory)?)
+    }
+
+    fn syncfs_reports_errors(directory: &File) -> bool {
+        kernel_is_at_least(5, 8)
+            && rustix::fs::fstatfs(directory).is_ok_and(|stat| {
+                let kind = u32::try_from(stat.f_type & 0xffff_ffff).unwrap_or(0);
+                FILESYSTEMS_REPORTING_SYNCFS_ERRORS.contains(&kind)
+            })
+    }
+}
+
+/// File systems whose syncfs writes everything and reports errors: ext4, XFS, btrfs, tmpfs. Stacked
+/// and network file systems are not among them.
+const FILESYSTEMS_REPORTING_SYNCFS_ERRORS: [u32; 4] =
+    [0xef53, 0x5846_5342, 0x9123_683e, 0x0102_1994];
+
+fn kernel_is_at_least(major: u32, minor: u32) -> bool {
+    let uname = rustix::system::uname();
+    let release = uname.release().to_string_lossy();
+    let mut numbers = release.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
+    let found_major = numbers.next();
+    let found_minor = numbers.next();
+    (found_major, found_minor) >= (Some(major), Some(minor))
+}

@@ -1,0 +1,94 @@
+//! The conformance checks of [`SystemCalls`]. They use files and directories as callers do.
+
+use std::io::{ErrorKind, Read};
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+
+use bytes::Bytes;
+
+use super::portable::Portable;
+use super::*;
+use crate::disk::{DiskDirectory, DiskFile, RealDirectory, RealFile};
+
+const CONTENT: &[u8] = b"0123456789";
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_linux_calls_conform() {
+    check::<linux::Linux>();
+}
+
+#[test]
+fn the_portable_calls_conform() {
+    check::<Portable>();
+}
+
+#[test]
+fn the_portable_calls_never_claim_to_have_synced_a_file_system() {
+    let folder = tempfile::tempdir().unwrap();
+    let directory = RealDirectory::<Portable>::new(File::open(folder.path()).unwrap());
+    assert!(!directory.syncfs_reports_errors());
+    assert_eq!(directory.sync_filesystem().unwrap_err().kind(), ErrorKind::Unsupported);
+}
+
+fn check<S: SystemCalls>() {
+    let checks: [fn(&dyn DiskFile); 4] = [
+        cached_reads_return_the_content_or_refuse,
+        hints_lose_no_write,
+        a_reservation_keeps_the_length,
+        a_send_delivers_as_many_bytes_as_it_reports,
+    ];
+    for check in checks {
+        let file = RealFile::<S>::new(tempfile::tempfile().unwrap());
+        file.write_at(&[Bytes::from_static(CONTENT)], 0).unwrap();
+        check(&file);
+        file.sync_data().unwrap();
+        assert_eq!(file.read_new(100, 0).unwrap(), CONTENT);
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let directory = RealDirectory::<S>::new(File::open(folder.path()).unwrap());
+    directory.sync().unwrap();
+    if directory.syncfs_reports_errors() {
+        directory.sync_filesystem().unwrap();
+    }
+}
+
+fn cached_reads_return_the_content_or_refuse(file: &dyn DiskFile) {
+    for (len, offset) in [(4, 3), (100, 6), (5, 10)] {
+        let expected = file.read_new(len, offset).unwrap();
+        let mut buffer = vec![0; len];
+        let count = file.read_at_nowait(&mut buffer, offset);
+        let reads = [count.map(|count| buffer[..count].to_vec()), file.read_cached(len, offset)];
+        for read in reads.into_iter().flatten() {
+            assert!(expected.starts_with(&read), "{len} bytes at {offset}");
+            assert_eq!(read.is_empty(), expected.is_empty(), "no bytes means the end of the file");
+        }
+    }
+}
+
+fn hints_lose_no_write(file: &dyn DiskFile) {
+    file.drop_cache_range(2, 4).unwrap();
+    file.begin_writeback(0, 10);
+    file.wait_for_writeback(0, 10).unwrap();
+    file.drop_cache().unwrap();
+}
+
+fn a_reservation_keeps_the_length(file: &dyn DiskFile) {
+    if let Err(error) = file.reserve(1 << 20) {
+        assert_eq!(error.kind(), ErrorKind::Unsupported);
+    }
+    assert_eq!(file.len().unwrap(), 10);
+}
+
+fn a_send_delivers_as_many_bytes_as_it_reports(file: &dyn DiskFile) {
+    let (socket, mut peer) = UnixStream::pair().unwrap();
+    let can_send = file.can_send_from(3);
+    let sent = file.send_cached(socket.as_fd(), 3, 4).unwrap();
+    assert_eq!(sent, can_send.then_some(4));
+    assert!(!file.can_send_from(10));
+    assert_eq!(file.send_cached(socket.as_fd(), 10, 4).unwrap(), None);
+    drop(socket);
+    let mut received = Vec::new();
+    peer.read_to_end(&mut received).unwrap();
+    assert_eq!(received, &CONTENT[3..3 + sent.unwrap_or(0)]);
+}
