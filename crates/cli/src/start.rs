@@ -162,7 +162,13 @@ fn announce(node: BrokerId, is_broker: bool) {
 pub fn raise_open_files() {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
+    limit.current = if cfg!(target_os = "macos") {
+        // The hard limit is usually "unlimited" there, which the soft limit may not be.
+        let needed = Capacity::of_this_process().open_files as u64;
+        limit.current.map(|current| current.max(needed))
+    } else {
+        limit.maximum
+    };
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
         tracing::warn!(%error, "cannot raise the limit of open files");
     }

@@ -26,6 +26,10 @@ pub struct StopArgs {
 
 /// Runs the command. It does not wait for the nodes to end.
 pub fn run(args: &StopArgs) -> Result<(), Failure> {
+    if !cfg!(target_os = "linux") {
+        let why = "this command finds nodes only on Linux; send SIGTERM to the node's process";
+        return Err(args.output.fail("", why));
+    }
     let mut stopped = Vec::new();
     for process in fs::read_dir("/proc")?.flatten() {
         let pid = process.file_name().to_str().and_then(|name| Pid::from_raw(name.parse().ok()?));

@@ -45,7 +45,12 @@ pub fn free() -> u16 {
 /// Binds without listening. A child that another thread starts meanwhile holds the socket for a
 /// moment, and a listening one would then keep the node from its port.
 fn can_listen(address: SocketAddr) -> bool {
-    let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None);
+    #[cfg(target_os = "linux")]
+    let flags = SocketFlags::CLOEXEC;
+    // macOS cannot set that flag when it creates a socket.
+    #[cfg(not(target_os = "linux"))]
+    let flags = SocketFlags::empty();
+    let socket = socket_with(AddressFamily::INET, SocketType::STREAM, flags, None);
     socket.is_ok_and(|socket| {
         sockopt::set_socket_reuseaddr(&socket, true).is_ok() && bind(&socket, &address).is_ok()
     })
