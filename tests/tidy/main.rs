@@ -3,6 +3,7 @@
 //! failure says why the rule exists. Build scripts, tests and generated code are exempt.
 
 mod arrows;
+mod checkout;
 mod circles;
 mod layers;
 mod manual;

@@ -31,6 +31,7 @@ const MOUNTED_FILES: [&str; 6] = [
     "/etc/kafka/docker/server.properties",
 ];
 
+/// A copy of `deploy/config/server.properties`, since a packed crate has only its own files.
 const DEFAULT_NODE: &str = include_str!("default.properties");
 
 /// The cluster id that Apache's image takes where none is given.
