@@ -3,13 +3,13 @@
 //! Each look-up is made with the caller's login. Callers may share a [`SchemaCache`], in which each
 //! finds only what the registry has shown to that caller.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_decode::{DecodeError, Definition, Misfit, Notation, SchemaId, SchemaType, Sources};
 use millrace_host::Mutex;
+use millrace_model::BoundedCache;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -18,7 +18,7 @@ use crate::consumer::ConsumerRecord;
 use crate::error::ClientError;
 use crate::registry::path_segment;
 
-/// The memory of a cache. A cache that would exceed it begins anew.
+/// The memory of a cache.
 const CACHE_BYTES: usize = 16 << 20;
 /// How long a withdrawn right or a deletion goes unnoticed.
 const LIFETIME: Duration = Duration::from_secs(10);
@@ -131,19 +131,20 @@ impl RegisteredSchema {
 type Question = (String, String, SchemaChoice);
 
 /// Schemas that were fetched lately.
-#[derive(Default)]
 pub struct SchemaCache {
-    kept: Mutex<Kept>,
+    /// With the times at which they expire.
+    kept: Mutex<BoundedCache<Question, (Instant, Arc<RegisteredSchema>)>>,
     /// Parsing takes many times the memory of a schema, so one is parsed at a time.
     parser: Arc<tokio::sync::Mutex<()>>,
 }
 
-#[derive(Default)]
-struct Kept {
-    /// With the times at which they expire.
-    answers: BTreeMap<Question, (Instant, Arc<RegisteredSchema>)>,
-    /// Of all that was added since the cache was empty.
-    bytes: usize,
+impl Default for SchemaCache {
+    fn default() -> SchemaCache {
+        SchemaCache {
+            kept: Mutex::new(BoundedCache::new(usize::MAX, CACHE_BYTES)),
+            parser: Arc::default(),
+        }
+    }
 }
 
 /// The registry as one caller sees it.
@@ -168,7 +169,7 @@ impl Schemas<'_> {
     ) -> Result<Arc<RegisteredSchema>, SchemaFailure> {
         let clock = &self.client.host().clock;
         let question = (self.caller.to_owned(), subject.to_owned(), choice);
-        let cached = self.cache.kept.lock().answers.get(&question).cloned();
+        let cached = self.cache.kept.lock().get(&question).cloned();
         let known = match cached {
             Some((expiry, schema)) if clock.now() < expiry => return Ok(schema),
             cached => cached.map(|(_, schema)| schema),
@@ -182,16 +183,8 @@ impl Schemas<'_> {
             SchemaChoice::Text(_, text) => (LIFETIME, text.len()),
             _ => (LIFETIME, 0),
         };
-        let mut kept = self.cache.kept.lock();
-        if !kept.answers.get(&question).is_some_and(|(_, old)| Arc::ptr_eq(old, &schema)) {
-            let bytes =
-                schema.definition.weight() + schema.answer.len() + text_bytes + subject.len();
-            if kept.bytes + bytes > CACHE_BYTES {
-                *kept = Kept::default();
-            }
-            kept.bytes += bytes;
-        }
-        kept.answers.insert(question, (clock.now() + lifetime, schema.clone()));
+        let bytes = schema.definition.weight() + schema.answer.len() + text_bytes + subject.len();
+        self.cache.kept.lock().insert(question, (clock.now() + lifetime, schema.clone()), bytes);
         Ok(schema)
     }
 

@@ -1,6 +1,5 @@
 //! Fetches and caches the schemas of the brokers' own registry, or of the one that the settings name.
 
-use std::collections::VecDeque;
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,7 +13,7 @@ use millrace_decode::{Schema, SchemaId, Sources};
 use millrace_edge::Stores;
 use millrace_host::http::{HttpClient, HttpError};
 use millrace_host::{Host, Mutex};
-use millrace_model::{Principal, Secret};
+use millrace_model::{BoundedCache, Principal, Secret};
 use tokio::time::Instant;
 
 use crate::limits::{MAX_SCHEMA_BYTES, MAX_SCHEMAS, REGISTRY_TIMEOUT, SCHEMA_RETRY};
@@ -43,8 +42,8 @@ pub struct Registry {
     preferred: AtomicUsize,
     authorization: Option<Secret>,
     trust: Option<Arc<Stores>>,
-    /// The cached schemas with their names and the times of their fetches, the oldest first.
-    cache: Mutex<VecDeque<(Lookup, Instant, Fetched)>>,
+    /// The cached schemas with the times of their fetches.
+    cache: Mutex<BoundedCache<Lookup, (Instant, Fetched)>>,
 }
 
 impl Registry {
@@ -65,7 +64,7 @@ impl Registry {
             preferred: AtomicUsize::new(0),
             authorization: settings.registry_login.as_ref().map(basic).map(Secret::new),
             trust: trust.transpose()?,
-            cache: Mutex::default(),
+            cache: Mutex::new(BoundedCache::new(MAX_SCHEMAS, MAX_SCHEMA_BYTES)),
         })
     }
 
@@ -77,7 +76,7 @@ impl Registry {
     /// The outcome of [`Registry::load`] for a schema, while it is kept.
     pub fn cached(&self, lookup: &Lookup) -> Option<Fetched> {
         let cache = self.cache.lock();
-        let (_, at, fetched) = cache.iter().rfind(|(known, ..)| known == lookup)?;
+        let (at, fetched) = cache.get(lookup)?;
         let is_lasting = fetched.is_ok() && self.is_external();
         (is_lasting || self.host.clock.now() - *at < SCHEMA_RETRY).then(|| fetched.clone())
     }
@@ -89,17 +88,8 @@ impl Registry {
                 Ok(fetched) => fetched.map_err(|why| why.to_string()),
                 Err(_) => Err("the schema registry did not answer in time".to_owned()),
             };
-        let size = |fetched: &Fetched| {
-            if let Ok(Some(schema)) = fetched { schema.source_bytes() } else { 0 }
-        };
-        let mut cache = self.cache.lock();
-        cache.retain(|(known, ..)| *known != lookup);
-        while cache.len() >= MAX_SCHEMAS
-            || cache.iter().map(|(.., kept)| size(kept)).sum::<usize>() > MAX_SCHEMA_BYTES
-        {
-            cache.pop_front();
-        }
-        cache.push_back((lookup, self.host.clock.now(), fetched));
+        let bytes = if let Ok(Some(schema)) = &fetched { schema.source_bytes() } else { 0 };
+        self.cache.lock().insert(lookup, (self.host.clock.now(), fetched), bytes);
     }
 
     async fn fetch(

@@ -5,6 +5,7 @@
 //! reads a clock, a disk or a network, and nothing here depends on another crate.
 
 mod acl;
+mod bounded_cache;
 mod damage;
 mod durability;
 mod erasure;
@@ -30,6 +31,7 @@ mod uuid;
 mod voter;
 
 pub use acl::{CLUSTER_RESOURCE, Operation, PatternKind, Permission, ResourceKind};
+pub use bounded_cache::BoundedCache;
 pub use damage::DamageKind;
 pub use durability::Durability;
 pub use erasure::{ErasedKeys, ErasureEnd};

@@ -1,8 +1,8 @@
 //! The verdicts of the policy service. When the cache is full, the oldest answer leaves.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use millrace_model::BoundedCache;
 use millrace_model::limits::MAX_POLICY_CACHE_BYTES;
 use tokio::time::Instant;
 
@@ -21,11 +21,7 @@ const MIN_SIZE: usize = 10_000;
 
 pub(super) struct Cache {
     life: Duration,
-    size: usize,
-    verdicts: BTreeMap<Key, Cached>,
-    /// The keys by [`Cached::number`].
-    order: BTreeMap<u64, Key>,
-    name_bytes: usize,
+    verdicts: BoundedCache<Key, Cached>,
 }
 
 #[derive(Clone)]
@@ -33,8 +29,6 @@ pub(super) struct Cached {
     pub(super) rule: Rule,
     pub(super) renew_at: Instant,
     ends_at: Instant,
-    /// The verdict's place in the order of all stored answers.
-    number: u64,
 }
 
 impl Cache {
@@ -42,10 +36,7 @@ impl Cache {
     pub(super) fn new(life: Duration, size: usize) -> Cache {
         Cache {
             life: if size == 0 { Duration::ZERO } else { life },
-            size: size.max(MIN_SIZE),
-            verdicts: BTreeMap::new(),
-            order: BTreeMap::new(),
-            name_bytes: 0,
+            verdicts: BoundedCache::new(size.max(MIN_SIZE), MAX_POLICY_CACHE_BYTES),
         }
     }
 
@@ -69,18 +60,13 @@ impl Cache {
                 return living.rule.clone();
             }
         };
-        let number = self.order.last_key_value().map_or(0, |(last, _)| last + 1);
-        let cached = Cached { rule: rule.clone(), renew_at, ends_at, number };
-        self.order.insert(number, key.clone());
-        match self.verdicts.insert(key.clone(), cached) {
-            Some(replaced) => drop(self.order.remove(&replaced.number)),
-            None => self.name_bytes += name_bytes(key),
-        }
-        while (self.order.len() > self.size || self.name_bytes > MAX_POLICY_CACHE_BYTES)
-            && let Some((_, oldest)) = self.order.pop_first()
-        {
-            self.verdicts.remove(&oldest);
-            self.name_bytes -= name_bytes(&oldest);
+        let bytes = name_bytes(key);
+        if bytes <= MAX_POLICY_CACHE_BYTES {
+            self.verdicts.insert(
+                key.clone(),
+                Cached { rule: rule.clone(), renew_at, ends_at },
+                bytes,
+            );
         }
         rule
     }
@@ -130,9 +116,10 @@ mod tests {
         for number in (0..MIN_SIZE).chain([0, MIN_SIZE]) {
             cache.store(&key(&number.to_string()), Some(true), now);
         }
-        assert_eq!(cache.verdicts.len(), MIN_SIZE);
+        let kept = (0..=MIN_SIZE).filter_map(|number| cache.living(&key(&number.to_string()), now));
+        assert_eq!(kept.count(), MIN_SIZE);
         assert!(cache.living(&key("0"), now).is_some() && cache.living(&key("1"), now).is_none());
         cache.store(&key(&"x".repeat(MAX_POLICY_CACHE_BYTES)), Some(false), now);
-        assert!(cache.name_bytes <= MAX_POLICY_CACHE_BYTES);
+        assert!(cache.verdicts.bytes() <= MAX_POLICY_CACHE_BYTES);
     }
 }
