@@ -45,6 +45,12 @@ impl TokenBucket {
         self.balance = self.balance.saturating_sub(cost);
     }
 
+    /// Gives back `bytes` that were spent and not used.
+    pub fn refund(&mut self, bytes: u64) {
+        let refund = i128::from(bytes).min(LARGEST_COUNT) * NANOS_PER_SECOND;
+        self.balance = self.balance.saturating_add(refund).min(self.worth(self.burst));
+    }
+
     /// Takes out the bytes that the rate allows in `time`.
     pub fn spend_time(&mut self, time: Duration, now: Instant) {
         self.refill(now);
@@ -79,7 +85,7 @@ impl TokenBucket {
     fn refill(&mut self, now: Instant) {
         let earned = self.worth(now.saturating_duration_since(self.refilled_at));
         self.balance = self.balance.saturating_add(earned).min(self.worth(self.burst));
-        self.refilled_at = now;
+        self.refilled_at = self.refilled_at.max(now);
     }
 
     /// What the rate allows in `time`, in the unit of the balance.

@@ -32,7 +32,7 @@ pub use connections::is_for_nodes;
 pub use meter::Meter;
 use meter::{ClientMeter, RateQuota};
 pub use mutations::MutationQuota;
-use mutations::TokenBucket;
+use mutations::Mutations;
 use rate::{Rate, Window};
 
 /// The quotas of the cluster, and what the clients of this node have used of them.
@@ -42,7 +42,7 @@ pub struct Quotas {
     clients: RwLock<Arc<ClientQuotas>>,
     addresses: RwLock<AddressQuotas>,
     rates: Accounts<Rate>,
-    buckets: Accounts<TokenBucket>,
+    buckets: Accounts<Mutations>,
     config: watch::Receiver<Arc<Config>>,
     clock: Clock,
     metrics: Arc<Metrics>,

@@ -175,7 +175,7 @@ async fn request_time_counts_work_but_not_waiting() {
 async fn mutations_may_overdraw_a_bucket_of_eleven_seconds() {
     let bench = Bench::new("").set("user", QuotaKind::Mutation, Some(2.0));
     for (pause_s, partitions, throttle_ms) in
-        [(0, 22, 0), (0, 10, 5000), (3, 0, 2000), (99, 23, 500)]
+        [(0, 22, 0), (0, 10, 5000), (3, 0, 2000), (99, 23, 500), (0, -1, 0)]
     {
         advance(pause_s * SECOND).await;
         let quota = bench.quotas.mutations(&caller("u", "c")).unwrap();
