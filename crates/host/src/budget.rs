@@ -3,7 +3,7 @@
 //! A budget may be a part of another one. What is taken of the part is also taken of the whole.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use millrace_model::limits::OTHERS_KEEP_ONE_IN;
@@ -23,6 +23,10 @@ pub struct Budget {
     freed: Notify,
     wanted: Notify,
     shares: Mutex<Shares>,
+    /// Held by the first of the callers that wait in order. The others queue for this lock.
+    turn: tokio::sync::Mutex<()>,
+    /// Set for good when a caller first waits in order. From then on, every release signals `freed`.
+    has_queue: AtomicBool,
 }
 
 #[derive(Default)]
@@ -50,6 +54,11 @@ impl Budget {
 
     /// The part that all holders with this name share. It leaves room for other owners.
     pub fn share_of(self: &Arc<Self>, owner: &str) -> Arc<Budget> {
+        self.share_up_to(owner, self.limit - self.limit / OTHERS_KEEP_ONE_IN)
+    }
+
+    /// As [`Budget::share_of`], with the `limit` of a share that is new.
+    pub fn share_up_to(self: &Arc<Self>, owner: &str, limit: usize) -> Arc<Budget> {
         let mut shares = self.shares.lock();
         if let Some(share) = shares.by_owner.get(owner).and_then(Weak::upgrade) {
             return share;
@@ -58,7 +67,7 @@ impl Budget {
             shares.by_owner.retain(|_, share| share.strong_count() > 0);
             shares.sweep_at = 2 * shares.by_owner.len() + 1;
         }
-        let share = self.part(self.limit - self.limit / OTHERS_KEEP_ONE_IN);
+        let share = self.part(limit);
         shares.by_owner.insert(owner.to_owned(), Arc::downgrade(&share));
         share
     }
@@ -146,7 +155,8 @@ impl Budget {
     fn give_back(&self, amount: usize, levels: usize) {
         let mut was_short = false;
         for level in self.levels().take(levels) {
-            was_short |= level.used.fetch_sub(amount, Ordering::Relaxed) >= level.limit / 2;
+            was_short |= level.used.fetch_sub(amount, Ordering::SeqCst) >= level.limit / 2;
+            was_short |= level.has_queue.load(Ordering::SeqCst);
         }
         if was_short {
             self.outermost().freed.notify_waiters();
@@ -211,6 +221,33 @@ impl Reservation {
         }
         self.amount = amount;
         true
+    }
+
+    /// As [`Reservation::try_grow_to`], but it does not overtake a caller of [`Reservation::grow_in_order`].
+    pub fn try_grow_in_order(&mut self, amount: usize) -> bool {
+        amount <= self.amount
+            || self.budget.levels().all(|level| level.turn.try_lock().is_ok())
+                && self.try_grow_to(amount)
+    }
+
+    /// Waits until `amount` fits, after those who waited before. A caller whose own part is used up does not hold
+    /// up the other parts. Cancelling takes nothing.
+    pub async fn grow_in_order(&mut self, amount: usize) {
+        let budget = self.budget.clone();
+        let more = amount.saturating_sub(self.amount);
+        let mut turns = Vec::new();
+        for level in Vec::from_iter(budget.levels().filter(|_| more > 0)) {
+            turns.push(level.turn.lock().await);
+            level.has_queue.store(true, Ordering::SeqCst);
+            loop {
+                let freed = budget.until_freed();
+                if level.used.load(Ordering::SeqCst).saturating_add(more) <= level.limit {
+                    break;
+                }
+                freed.await;
+            }
+        }
+        self.grow_to(amount);
     }
 
     /// Grows to `amount` if that much is free, or if all other holders together leave the budget half free.
@@ -310,5 +347,28 @@ mod tests {
         drop(reservation);
         waiting.await.unwrap();
         assert_eq!(memory.used(), 0);
+    }
+
+    #[test]
+    fn waiters_are_served_in_order_and_a_full_share_holds_up_no_other() {
+        use futures::FutureExt;
+
+        let whole = Budget::new(100);
+        let open = |owner| Reservation::empty(&whole.share_up_to(owner, 90));
+        let held = whole.share_up_to("ann", 90).try_take(20);
+        let mut over_its_share = open("ann");
+        let mut over_its_share = Box::pin(over_its_share.grow_in_order(80));
+        assert!((&mut over_its_share).now_or_never().is_none());
+        assert!(!open("ann").try_grow_in_order(1) && open("bob").try_grow_in_order(1));
+        drop(over_its_share);
+        assert!(open("ann").try_grow_in_order(1));
+
+        let mut large = open("bob");
+        let mut waiting = Box::pin(large.grow_in_order(90));
+        assert!((&mut waiting).now_or_never().is_none());
+        assert!(!open("cy").try_grow_in_order(1));
+        drop(held);
+        assert!(waiting.now_or_never().is_some());
+        assert_eq!(whole.used(), 90);
     }
 }
