@@ -31,12 +31,8 @@ pub fn split(address: &str) -> (&str, &str) {
 
 /// The name that a part of a JSON pointer in a fragment stands for.
 pub fn unescape(part: &str) -> String {
-    let mut pieces = part.split('%');
-    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
-    for piece in pieces {
-        let byte = piece.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        bytes.push(byte.unwrap_or(b'%'));
-        bytes.extend(&piece.as_bytes()[if byte.is_some() { 2 } else { 0 }..]);
-    }
-    String::from_utf8_lossy(&bytes).replace("~1", "/").replace("~0", "~")
+    percent_encoding::percent_decode_str(part)
+        .decode_utf8_lossy()
+        .replace("~1", "/")
+        .replace("~0", "~")
 }
