@@ -33,7 +33,7 @@ use crate::plan::{Feature, Kind, Plan};
 use crate::trace::event;
 use crate::workload::tiers::TierClient;
 use crate::workload::{self, Client, GROUPS, Stage, TOPICS};
-use crate::{cases, clones, planted, rot, schemas, seal, trace, wrong_node};
+use crate::{clones, planted, rot, schemas, seal, trace, wrong_node};
 
 /// What the command line asks of one run.
 #[derive(Clone, Debug)]
@@ -103,7 +103,7 @@ impl fmt::Display for Figures {
 /// How long a cluster may take to form and to have its topics.
 const FORMATION: Duration = Duration::from_secs(20);
 /// How long a cluster is under load and faults; an unoptimized build shows only that it can.
-const TROUBLE: Duration = Duration::from_secs(if cases::OPTIMIZED { 20 } else { 3 });
+const TROUBLE: Duration = Duration::from_secs(20);
 /// How long the cluster of a lean seed is under load and faults.
 const LEAN_TROUBLE: Duration = Duration::from_secs(4);
 /// The same for a tier seed.
