@@ -74,12 +74,15 @@ fn double_single_dashes(mut command: &Command, arguments: &mut [OsString]) {
     }
 }
 
-/// Parses the arguments of one verb from a line in which blanks separate them.
-#[cfg(test)]
+/// Parses the arguments of one verb from a line in which blanks separate them. For tests.
+///
+/// # Panics
+/// If the line is not valid.
 pub fn parse_args<T: clap::Args>(line: &str) -> T {
     let arguments = ["verb"].into_iter().chain(line.split_whitespace()).map(OsString::from);
     let matches = parse(T::augment_args(Command::new("verb")), arguments.collect());
-    T::from_arg_matches(&matches.unwrap_or_else(|error| panic!("{line}: {error}"))).unwrap()
+    let matches = matches.unwrap_or_else(|error| panic!("{line}: {error}"));
+    T::from_arg_matches(&matches).expect("the matches are of these arguments")
 }
 
 #[cfg(test)]
