@@ -34,6 +34,7 @@ mod share_groups;
 mod starts_and_stops;
 mod streams_groups;
 mod support;
+mod throttle_times;
 mod tiers;
 mod topics;
 mod transaction_coordinator;

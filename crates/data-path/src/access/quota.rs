@@ -34,6 +34,7 @@ use meter::{ClientMeter, RateQuota};
 pub use mutations::MutationQuota;
 use mutations::Mutations;
 use rate::{Rate, Window};
+pub use response::throttle_time_position;
 
 /// The quotas of the cluster, and what the clients of this node have used of them.
 pub struct Quotas {

@@ -22,7 +22,7 @@ pub(super) fn raise_throttle_time(
         let response = ApiVersionsResponse::decode(&mut Reader::new(body), version).ok()?;
         *body = ApiVersionsResponse { throttle_time_ms, ..response }.to_bytes(version).ok()?;
     }
-    let at = position(key, version, body.len())?;
+    let at = throttle_time_position(key, version, body.len())?;
     let found = i32::from_be_bytes(*body.get(at..)?.first_chunk()?);
     if throttle_time_ms > found {
         let mut bytes = BytesMut::from(std::mem::take(body));
@@ -33,7 +33,7 @@ pub(super) fn raise_throttle_time(
 }
 
 /// Where the throttle time begins in a body of `length` bytes; `None` if it has no fixed position.
-pub(super) fn position(key: ApiKey, version: i16, length: usize) -> Option<usize> {
+pub fn throttle_time_position(key: ApiKey, version: i16, length: usize) -> Option<usize> {
     use ApiKey::*;
     let first_since = |since| (version >= since).then_some(0);
     match key {
