@@ -41,7 +41,7 @@ impl StoreEvents for Watch {
 
 /// Where a log ends after a power cut now that loses all unsynced bytes, read from its files;
 /// `None` if it has no file.
-fn kept_end(sim: &SimDisk, index: usize) -> Option<i64> {
+pub fn kept_end(sim: &SimDisk, index: usize) -> Option<i64> {
     let sim = sim.synced_copy();
     let disk = sim.mount();
     let path = format!("/data/t-{index}");

@@ -29,6 +29,7 @@ mod namesakes;
 mod other_batches;
 mod overlap;
 mod pausing;
+mod planted_bugs;
 mod races;
 mod retention;
 mod seal;

@@ -100,7 +100,8 @@ pub fn of(bug: Planted) -> Finder {
         WatermarkFalls => Case(Ordinary, "high watermarks rise"),
         CommitRemovesOffset => Case(Ordinary, "groups keep their place"),
         SnapshotForgetsEpoch => Case(Snapshots, "images agree"),
-        RestartTrusted => Case(WrongNode, "no acknowledged record is lost"),
+        // `cargo test` finds it in `replication/src/core/model.rs`.
+        RestartTrusted => Soak(WrongNode, "no acknowledged record is lost"),
         NoDivergenceCheck => Soak(Ordinary, "replicas are identical"),
         ReadsUncommitted => Soak(Ordinary, HISTORY),
         NoEpochCheck => Soak(Transactions, "whole or not at all"),
@@ -113,8 +114,11 @@ pub fn of(bug: Planted) -> Finder {
         FreshBeforeReconciled => Case(Drill("--slow-reconciler"), "the replaced leader"),
 
         // The files of logs.
-        NamesNotSynced | NamedBeforeRename => Case(Churn, DAMAGE),
-        OldPositionInNewFile | ReadSkipsDeleted => Case(Churn, SKIPPED),
+        NamedBeforeRename => Case(Churn, DAMAGE),
+        ReadSkipsDeleted => Case(Churn, SKIPPED),
+        // `cargo test` finds these two in `storage/tests/planted_bugs.rs`.
+        NamesNotSynced => Soak(Churn, DAMAGE),
+        OldPositionInNewFile => Soak(Churn, SKIPPED),
         FirstBatchRefused | TornTailKept => Case(Churn, NOT_WHOLE),
         CleansUnwritten => Soak(Churn, "a sound broker"),
         MoveForgetsEpoch => Soak(Churn, "the file of leader epochs is wrong"),
