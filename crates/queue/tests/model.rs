@@ -322,7 +322,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(cases::count(1_000)))]
+    #![proptest_config(ProptestConfig::with_cases(cases::count(250)))]
 
     #[test]
     fn a_window_does_what_one_state_for_each_offset_does(

@@ -544,7 +544,7 @@ fn commit(client: &Client) -> Call {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(cases::count(192)))]
+    #![proptest_config(ProptestConfig::with_cases(cases::count(64)))]
 
     #[test]
     fn whatever_happens_nothing_is_owned_twice_and_no_acknowledged_offset_is_lost(

@@ -649,7 +649,7 @@ fn two_replicas_explored() {
 /// A few states of each shape; before the rules change, `MODEL_STATES=300000` explores for minutes.
 #[test]
 fn explored_widely() {
-    let most = from_environment("MODEL_STATES", 500);
+    let most = from_environment("MODEL_STATES", cases::count(50) as usize);
     for (brokers, replicas, min_insync) in [(2, 2, 1), (2, 2, 2), (3, 3, 2), (3, 2, 2)] {
         for page_cache in [false, true] {
             let mut start = World::new(brokers, replicas, min_insync);

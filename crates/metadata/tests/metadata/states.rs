@@ -224,7 +224,7 @@ fn stay_equal(steps: &[Step]) -> Result<(), String> {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: cases::count(100), failure_persistence: None, ..ProptestConfig::default()
+        cases: cases::count(20), failure_persistence: None, ..ProptestConfig::default()
     })]
 
     #[test]

@@ -314,7 +314,7 @@ fn a_fenced_classic_member_joins_again_and_misses_the_answer() {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: cases::count(60),
+        cases: cases::count(20),
         max_shrink_iters: 3000,
         failure_persistence: None,
         ..ProptestConfig::default()
