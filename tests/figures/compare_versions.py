@@ -9,6 +9,7 @@ the rounds, and twice its standard error. With one binary as both, it shows what
 import argparse, json, math, tempfile, time
 from concurrent.futures import ThreadPoolExecutor
 from statistics import mean, stdev
+from typing import Any
 
 from harness.cluster import SYSTEMS, Cluster, Node
 from harness.cost import process_seconds
@@ -20,6 +21,7 @@ LOADS = {
     "end-to-end": "e2e --throughput 1000",
     "flood-100b": f"{FLOOD} --record-size 100",
     "flood-1k": FLOOD,
+    "read": "consume",
 }
 
 
@@ -27,13 +29,18 @@ def cpu(brokers: list[Node]) -> float:
     return sum(process_seconds(broker.process.pid) for broker in brokers)
 
 
+def bench(client: str, brokers: list[Node], load: str) -> dict[str, Any]:
+    warm_up = "" if load.startswith(LOADS["read"]) else "--warm-up 0"
+    options = f"{load} {warm_up} -o json --quiet --bootstrap-server 127.0.0.1:{brokers[0].port}"
+    return json.loads(run([client, "bench", *options.split()]))
+
+
 def measure(client: str, brokers: list[Node], load: str, seconds: float) -> dict[str, float]:
     before = cpu(brokers)
-    options = f"{load} --duration {seconds} --warm-up 0 -o json --quiet --bootstrap-server 127.0.0.1:{brokers[0].port}"
-    result = json.loads(run([client, "bench", *options.split()]))
-    return {"records": result["records"], "p50": result["latency_ms"]["p50"],
-            "cpu_per_record": (cpu(brokers) - before) / result["records"],
-            "memory": sum(broker.memory()[0] for broker in brokers)}
+    result = bench(client, brokers, f"{load} --duration {seconds}")
+    figures = {"records": result["records"], "cpu_per_record": (cpu(brokers) - before) / result["records"],
+               "memory": sum(broker.memory()[0] for broker in brokers)}
+    return figures if load == LOADS["read"] else figures | {"p50": result["latency_ms"]["p50"]}
 
 
 def one_round(args: argparse.Namespace, load: str, order: int) -> dict[str, float]:
@@ -43,6 +50,8 @@ def one_round(args: argparse.Namespace, load: str, order: int) -> dict[str, floa
         try:
             clusters = [Cluster(SYSTEMS["millrace"], f"{folder}/{index}", binary).brokers
                         for index, binary in enumerate([args.old, args.new][::order])]
+            for brokers in clusters if load == LOADS["read"] else []:
+                bench(args.old, brokers, f"{FLOOD} --records 100000")
             # The first pass creates the topic and warms up.
             for seconds in (0.5, args.seconds):
                 old, new = list(pool.map(lambda brokers: measure(args.old, brokers, load, seconds), clusters))[::order]
