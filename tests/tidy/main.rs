@@ -27,17 +27,17 @@ fn expect_none(findings: Vec<String>) {
 
 #[test]
 fn crates_use_only_what_the_architecture_allows() {
-    expect_none(arrows::forbidden_arrows(&Tree::of_this_workspace()));
+    expect_none(arrows::forbidden_arrows(Tree::of_this_workspace()));
 }
 
 #[test]
 fn each_layer_of_the_server_uses_only_those_below() {
-    expect_none(layers::broken(&Tree::of_this_workspace()));
+    expect_none(layers::broken(Tree::of_this_workspace()));
 }
 
 #[test]
 fn pure_crates_list_no_runtime_and_no_randomness() {
-    expect_none(arrows::impure_dependencies(&Tree::of_this_workspace()));
+    expect_none(arrows::impure_dependencies(Tree::of_this_workspace()));
 }
 
 #[test]
@@ -47,108 +47,113 @@ fn one_tls_provider_and_one_http_stack_are_linked() {
 
 #[test]
 fn only_host_names_rustls() {
-    expect_none(arrows::tls_outside_host(&Tree::of_this_workspace()));
+    expect_none(arrows::tls_outside_host(Tree::of_this_workspace()));
 }
 
 #[test]
 fn secrets_are_compared_in_constant_time() {
-    expect_none(secrets::compared_openly(&Tree::of_this_workspace()));
+    expect_none(secrets::compared_openly(Tree::of_this_workspace()));
 }
 
 #[test]
 fn pure_crates_name_no_clock_and_do_no_io() {
-    expect_none(seams::impure_sources(&Tree::of_this_workspace()));
+    expect_none(seams::impure_sources(Tree::of_this_workspace()));
 }
 
 #[test]
 fn only_host_touches_clock_network_disk_threads_and_chance() {
-    expect_none(seams::unseamed_sources(&Tree::of_this_workspace()));
+    expect_none(seams::unseamed_sources(Tree::of_this_workspace()));
 }
 
 #[test]
 fn handlers_and_queues_do_not_know_where_records_lie() {
-    expect_none(seams::places_of_records(&Tree::of_this_workspace()));
+    expect_none(seams::places_of_records(Tree::of_this_workspace()));
+}
+
+#[test]
+fn every_assertion_is_checked_by_some_build() {
+    expect_none(seams::idle_assertions(Tree::of_this_workspace()));
 }
 
 #[test]
 fn every_select_is_biased() {
-    expect_none(seams::unbiased_selects(&Tree::of_this_workspace()));
+    expect_none(seams::unbiased_selects(Tree::of_this_workspace()));
 }
 
 #[test]
 fn every_file_says_what_it_is_for() {
-    expect_none(sizes::files_without_purpose(&Tree::of_this_workspace()));
+    expect_none(sizes::files_without_purpose(Tree::of_this_workspace()));
 }
 
 #[test]
 fn a_function_fits_on_a_screen() {
-    expect_none(sizes::long_functions(&Tree::of_this_workspace()));
+    expect_none(sizes::long_functions(Tree::of_this_workspace()));
 }
 
 #[test]
 fn a_file_can_be_read_in_one_go() {
-    expect_none(sizes::long_files(&Tree::of_this_workspace()));
+    expect_none(sizes::long_files(Tree::of_this_workspace()));
 }
 
 #[test]
 fn modules_are_files_beside_their_folder() {
-    expect_none(sizes::mod_files(&Tree::of_this_workspace()));
+    expect_none(sizes::mod_files(Tree::of_this_workspace()));
 }
 
 #[test]
 fn circles_of_modules_only_shrink() {
-    expect_none(circles::too_many(&Tree::of_this_workspace()));
+    expect_none(circles::too_many(Tree::of_this_workspace()));
 }
 
 #[test]
 fn vague_words_only_become_fewer() {
-    expect_none(words::too_many(&Tree::of_this_workspace()));
+    expect_none(words::too_many(Tree::of_this_workspace()));
 }
 
 #[test]
 fn the_effect_of_each_setting_is_what_the_code_does() {
-    expect_none(settings::misstated(&Tree::of_this_workspace(), settings::TABLE));
+    expect_none(settings::misstated(Tree::of_this_workspace(), settings::TABLE));
 }
 
 #[test]
 fn commands_of_the_manual_are_run_or_say_why_not() {
-    expect_none(manual::unmarked_blocks(&Tree::of_this_workspace()));
+    expect_none(manual::unmarked_blocks(Tree::of_this_workspace()));
 }
 
 #[test]
 fn links_lead_somewhere_and_the_index_has_every_page() {
     let exists = |path: &std::path::Path| source::top().join(path).exists();
-    expect_none(manual::broken_links(&Tree::of_this_workspace(), exists));
+    expect_none(manual::broken_links(Tree::of_this_workspace(), exists));
 }
 
 #[test]
 fn cited_rules_are_defined() {
-    expect_none(rules::undefined(&Tree::of_this_workspace()));
+    expect_none(rules::undefined(Tree::of_this_workspace()));
 }
 
 #[test]
 fn each_place_of_records_names_its_tests() {
-    expect_none(places::unproven(&Tree::of_this_workspace()));
+    expect_none(places::unproven(Tree::of_this_workspace()));
 }
 
 #[test]
 fn closure_arguments_say_what_they_are() {
-    expect_none(reader::unnamed_arguments(&Tree::of_this_workspace()));
+    expect_none(reader::unnamed_arguments(Tree::of_this_workspace()));
 }
 
 #[test]
 fn each_value_has_its_own_let() {
-    expect_none(reader::packed_lets(&Tree::of_this_workspace()));
+    expect_none(reader::packed_lets(Tree::of_this_workspace()));
 }
 
 #[test]
 fn each_value_has_its_own_argument() {
-    expect_none(reader::packed_arguments(&Tree::of_this_workspace()));
+    expect_none(reader::packed_arguments(Tree::of_this_workspace()));
 }
 
 #[test]
 fn a_planted_bug_is_no_term_of_a_real_condition() {
-    expect_none(reader::planted_terms(&Tree::of_this_workspace()));
+    expect_none(reader::planted_terms(Tree::of_this_workspace()));
 }
 
 mod the_rules_themselves {
@@ -216,6 +221,13 @@ mod the_rules_themselves {
         let found = |path| seams::places_of_records(&tree(path, code)).len();
         assert_eq!(found("crates/server/src/api/fetch.rs"), 2);
         assert_eq!(found("crates/partition/src/partition.rs"), 0);
+    }
+
+    #[test]
+    fn a_debug_assertion_is_found() {
+        let found = |code| seams::idle_assertions(&tree("crates/storage/src/a.rs", code)).len();
+        assert_eq!(found("debug_assert!(a);\ndebug_assert_eq!(a, b);"), 2);
+        assert_eq!(found("dev_assert!(a); assert_eq!(a, b);"), 0);
     }
 
     #[test]

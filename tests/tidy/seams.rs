@@ -73,6 +73,13 @@ pub fn places_of_records(tree: &Tree) -> Vec<String> {
     findings.collect()
 }
 
+/// Assertions that no build would check.
+pub fn idle_assertions(tree: &Tree) -> Vec<String> {
+    let why = "the development build turns it off; use millrace_model::dev_assert!";
+    let bans = ["debug_assert!", "debug_assert_eq!", "debug_assert_ne!"].map(|name| (name, why));
+    tree.production_sources().iter().flat_map(|source| banned(source, &bans)).collect()
+}
+
 /// Clocks, I/O and chance in pure crates.
 pub fn impure_sources(tree: &Tree) -> Vec<String> {
     let sources = tree.production_sources();

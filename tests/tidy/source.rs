@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::{LazyLock, OnceLock};
 
 /// The files of the workspace that a rule may speak about.
 pub struct Tree {
     files: BTreeMap<PathBuf, String>,
+    sources: OnceLock<Vec<Source>>,
 }
 
 /// One Rust file.
+#[derive(Clone)]
 pub struct Source {
     /// Path below the top of the repository.
     pub path: PathBuf,
@@ -23,7 +26,13 @@ pub struct Source {
 
 impl Tree {
     /// The README, and everything below `crates/`, `docs/` and `tests/` of this repository.
-    pub fn of_this_workspace() -> Tree {
+    /// All rules share it, since blanking the sources takes most of their time.
+    pub fn of_this_workspace() -> &'static Tree {
+        static TREE: LazyLock<Tree> = LazyLock::new(Tree::read);
+        &TREE
+    }
+
+    fn read() -> Tree {
         let top = top();
         let mut files = BTreeMap::new();
         for folder in ["crates", "docs", "tests"] {
@@ -33,14 +42,14 @@ impl Tree {
             let text = std::fs::read_to_string(top.join(name)).expect("the file is kept");
             files.insert(PathBuf::from(name), text);
         }
-        Tree { files }
+        Tree { files, sources: OnceLock::new() }
     }
 
     /// A small tree for the tests of the rules.
     pub fn of_texts(texts: &[(&str, &str)]) -> Tree {
         let files =
             texts.iter().map(|(path, text)| (PathBuf::from(path), (*text).to_owned())).collect();
-        Tree { files }
+        Tree { files, sources: OnceLock::new() }
     }
 
     /// The text of one file.
@@ -71,11 +80,10 @@ impl Tree {
 
     /// Every Rust file of the crates, `tests/` included.
     pub fn sources(&self) -> Vec<Source> {
-        self.files
-            .iter()
-            .filter(|(path, _)| path.extension().is_some_and(|is| is == "rs"))
-            .map(|(path, text)| Source::new(path.clone(), text.clone()))
-            .collect()
+        let rust =
+            self.files.iter().filter(|(path, _)| path.extension().is_some_and(|is| is == "rs"));
+        let blanked = rust.map(|(path, text)| Source::new(path.clone(), text.clone()));
+        self.sources.get_or_init(|| blanked.collect()).clone()
     }
 
     /// The Rust files that end up in a binary: below a crate's `src/`.

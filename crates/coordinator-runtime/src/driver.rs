@@ -8,7 +8,7 @@ use std::time::Duration;
 use millrace_coordinator::{Delivery, Input, Now, RecordOrigin, ReplyTo, Shard, TransactionMarker};
 use millrace_host::{Budget, Clock, Histogram, log_limited};
 use millrace_model::limits::MAX_LOGGED_CLIENT_ID_CHARS;
-use millrace_model::{ErrorCode, Offset, Timestamp};
+use millrace_model::{ErrorCode, Offset, Timestamp, dev_assert};
 use millrace_replication::AppendFailure;
 use millrace_storage::Marker;
 use tokio::sync::oneshot;
@@ -156,7 +156,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
         {
             return InlineResult::Answered(Err(ErrorCode::NotCoordinator));
         }
-        debug_assert!(self.pending.is_empty(), "earlier decisions have been appended");
+        dev_assert!(self.pending.is_empty(), "earlier decisions have been appended");
         let reply_to = self.next_caller();
         self.inline_caller = Some((reply_to, None));
         let conflict_key = self.kind.conflict_key(&request);
@@ -234,7 +234,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
 
     /// Appends a transaction's marker and applies it. Returns the offset that must be committed.
     pub(super) fn append_marker(&mut self, marker: Marker) -> Result<Offset, AppendFailure> {
-        debug_assert!(self.pending.is_empty(), "earlier decisions have been appended");
+        dev_assert!(self.pending.is_empty(), "earlier decisions have been appended");
         if let Some(offset) = self.log.end_transaction(marker)? {
             let producer = marker.producer;
             let committed = marker.commit;

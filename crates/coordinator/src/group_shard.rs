@@ -1,7 +1,7 @@
 //! The shard of all groups of one partition of `__consumer_offsets`: dispatches inputs and applies
 //! records.
 
-use millrace_model::Timestamp;
+use millrace_model::{Timestamp, dev_assert};
 
 use crate::consumer;
 use crate::group::classic::{ClassicGroupState, RecordedGroup};
@@ -212,7 +212,7 @@ fn resume_groups(shard: &mut Decision<'_>) {
             Group::Classic(recorded) if recorded.0.members.is_empty() => {}
             Group::Classic(_) => {
                 let mut active = shard.activate_classic(id);
-                debug_assert_eq!(active.group.state, ClassicGroupState::Stable);
+                dev_assert!(active.group.state == ClassicGroupState::Stable);
                 active.group.renew_all_sessions(active.timers, active.context.now);
                 if active.group.members.len() > active.context.settings.max_size {
                     active.prepare_rebalance();

@@ -57,3 +57,16 @@ pub use voter::{NodeAddress, Voter};
 /// Whether this is the build of `cargo run` and `cargo test`. It optimizes only the data path, checks its own
 /// invariants, and contains what tests need, such as [planted bugs](Planted).
 pub const IS_DEVELOPMENT_BUILD: bool = cfg!(debug_assertions);
+
+/// Like `assert!`, in a development build only.
+///
+/// It takes the place of `debug_assert!`, which that build turns off. Debug assertions would bring along the standard
+/// library's checks of unsafe code, and those slow down both the compiler and the broker.
+#[macro_export]
+macro_rules! dev_assert {
+    ($($arguments:tt)+) => {
+        if $crate::IS_DEVELOPMENT_BUILD {
+            assert!($($arguments)+);
+        }
+    };
+}

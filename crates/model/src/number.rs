@@ -15,7 +15,7 @@ macro_rules! number {
             /// The number that follows.
             ///
             /// # Panics
-            /// In debug builds, where there is none.
+            /// In a development build, where there is none.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0 + 1)

@@ -36,7 +36,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_model::{
-    BrokerEpoch, BrokerId, LeaderEpoch, Matched, Offset, PartitionEpoch, PartitionId, Tier,
+    BrokerEpoch, BrokerId, IS_DEVELOPMENT_BUILD, LeaderEpoch, Matched, Offset, PartitionEpoch,
+    PartitionId, Tier,
 };
 
 pub use dormancy::{CarriedOver, Comparison, DormantLog, FollowerRow, PendingAdditions};
@@ -493,9 +494,9 @@ impl Core {
         self.state.epochs().0
     }
 
-    /// Checks what must always hold, in debug builds and simulation.
+    /// Checks what must always hold, in a development build.
     pub fn validate(&self) {
-        if !cfg!(debug_assertions) || matches!(self.job, Some(Job::Open)) {
+        if !IS_DEVELOPMENT_BUILD || matches!(self.job, Some(Job::Open)) {
             return;
         }
         let LogBounds { log_start, log_end, durable_end } = self.bounds;

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use millrace_host::disk::OpenMode;
 use millrace_host::{DiskFile, Mutex};
-use millrace_model::Offset;
+use millrace_model::{Offset, dev_assert};
 
 use crate::error::{IoContext, StorageError};
 use crate::files::{Folder, NamedFile};
@@ -179,7 +179,7 @@ impl SegmentFiles {
 
     /// Closes the cached handles of a retired segment; may wait for the disk.
     pub(crate) fn close(&self) {
-        debug_assert!(self.check().is_err(), "a reader would open the files again");
+        dev_assert!(self.check().is_err(), "a reader would open the files again");
         self.cache.close(self.number);
         let key_index = self.key_index.lock().take();
         drop(key_index);

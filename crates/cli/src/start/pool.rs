@@ -6,6 +6,7 @@ use millrace_command_support::failure::Failure;
 use millrace_config::Config;
 use millrace_host::task::{BlockWatch, Turn, TurnWatch};
 use millrace_host::{Tasks, log_limited};
+use millrace_model::IS_DEVELOPMENT_BUILD;
 use millrace_model::limits::MAX_CONTROL_BLOCKING_THREADS;
 use tokio::runtime::{Builder, Runtime};
 
@@ -27,7 +28,7 @@ impl Pool {
             builder("data", config.data_threads(cores), config.blocking_threads(cores));
         let runtime = build(builder.on_thread_park(memory::at_park))?;
         let mut tasks = Tasks::on(runtime.handle().clone());
-        if cfg!(debug_assertions) {
+        if IS_DEVELOPMENT_BUILD {
             tasks = tasks.with_turn_watch(TurnWatch::new(log_long_turn));
         }
         Ok(Pool { tasks, runtime })
@@ -50,7 +51,7 @@ impl Pool {
 }
 
 fn log_long_turn(turn: Turn) {
-    log_limited!(info, turn.origin, "a data thread has computed without a pause for {turn}");
+    log_limited!(debug, turn.origin, "a data thread has computed without a pause for {turn}");
 }
 
 fn builder(name: &str, workers: usize, blocking: usize) -> Builder {

@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use millrace_model::limits::REMEMBERED_BATCHES;
-use millrace_model::{ErrorCode, Offset, ProducerEpoch, ProducerId, Sequence};
+use millrace_model::{ErrorCode, Offset, ProducerEpoch, ProducerId, Sequence, dev_assert};
 use tokio::time::Instant;
 
 use crate::ClientError;
@@ -167,7 +167,7 @@ impl<B> InFlightBatches<B> {
 
     /// Takes a new batch of `count` records that is about to be sent with the next sequence.
     pub(super) fn start_new(&mut self, batch: B, count: i32, deadline: Instant) -> SendId {
-        debug_assert_eq!(self.next_send(), NextSend::New);
+        dev_assert!(self.next_send() == NextSend::New);
         if let Some(next) = &mut self.next_sequence {
             next.base = next.base.plus(count);
         }
@@ -181,7 +181,7 @@ impl<B> InFlightBatches<B> {
 
     /// The oldest batch, which is about to be sent again.
     pub(super) fn start_retry(&mut self) -> (SendId, &B) {
-        debug_assert_eq!(self.next_send(), NextSend::Retry);
+        dev_assert!(self.next_send() == NextSend::Retry);
         self.last_send_id += 1;
         let head = self.unsettled.front_mut().expect("a batch has failed");
         head.retries = head.retries.saturating_add(1);

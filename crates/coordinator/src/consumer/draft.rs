@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, dev_assert};
 
 use super::consumer_group::ConsumerGroup;
 use super::records;
@@ -59,7 +59,7 @@ impl<'a> GroupDraft<'a> {
 
     /// Makes the records part of the decision's effects.
     pub fn finish(self) {
-        debug_assert!(self.effects.records.is_empty(), "the draft has not seen earlier records");
+        dev_assert!(self.effects.records.is_empty(), "the draft has not seen earlier records");
         self.effects.records = self.records;
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use millrace_model::limits::MAX_TRANSACTION_WAITERS;
-use millrace_model::{ErrorCode, Timestamp};
+use millrace_model::{ErrorCode, Timestamp, dev_assert};
 
 use super::{Change, Record, Response, Settings, State, TopicPartition, Transaction, Work};
 use crate::shard::{Effects, Now, ReplyTo};
@@ -81,7 +81,7 @@ impl Decision<'_> {
     /// Writes the next state of the transactional id.
     pub fn write(&mut self, next: Transaction) {
         let before = self.current.as_ref().map_or(State::Empty, |current| current.state);
-        debug_assert!(before.may_become(next.state), "{before:?} cannot become {:?}", next.state);
+        dev_assert!(before.may_become(next.state), "{before:?} cannot become {:?}", next.state);
         if before == State::Ongoing {
             // If this decision has added partitions, the next record has them too.
             self.effects.records.pop_if(|last| last.transaction.is_some());

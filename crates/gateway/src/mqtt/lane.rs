@@ -9,6 +9,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use millrace_model::dev_assert;
 use mqtt_proto::QoS;
 use tokio::time::Instant;
 
@@ -213,7 +214,7 @@ impl Lane {
         let gives_way = entry.message.qos == QoS::Level0
             && !entry.message.is_will
             && entry.arrived_at + patience <= now;
-        debug_assert!(entry.state == State::Sent);
+        dev_assert!(entry.state == State::Sent);
         self.sent -= 1;
         entry.state = match outcome {
             Outcome::Written => State::Written,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::digest::{Context, SHA256};
-use millrace_model::Secret;
 use millrace_model::limits::MAX_TLS_STORE_BYTES;
+use millrace_model::{Secret, dev_assert};
 use zeroize::Zeroizing;
 
 use super::certificate::{ALLOW_SHA1, Strength};
@@ -134,7 +134,7 @@ impl TlsSettings {
 
     /// The value, unless it is missing or empty.
     pub(super) fn value(&self, name: &str) -> Option<&str> {
-        debug_assert!(SETTINGS.contains(&name), "{name} is not looked up");
+        dev_assert!(SETTINGS.contains(&name), "{name} is not looked up");
         self.values.get(name).map(Secret::expose).filter(|value| !value.is_empty())
     }
 

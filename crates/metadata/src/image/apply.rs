@@ -5,7 +5,7 @@ mod partitions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, PartitionId};
+use millrace_model::{BrokerEpoch, BrokerId, IS_DEVELOPMENT_BUILD, ImageVersion, PartitionId};
 
 use super::{Image, Topic};
 use crate::broker::Broker;
@@ -13,7 +13,7 @@ use crate::config::{Resource, ResourceKind};
 use crate::feature::{FeatureRange, RECORDS_FEATURE, SHARED_STATES, supports};
 use crate::record::{Batch, PartitionChange, Record, TierRecord};
 
-/// Debug builds check a whole image after each batch only up to this size, since that reads all rows.
+/// Development builds check a whole image after each batch only up to this size, since that reads all rows.
 const MAX_VALIDATED_PARTITIONS: usize = 2_000;
 
 const NOT_ANNOUNCED: &str = "no feature level announces this type of record";
@@ -77,7 +77,7 @@ impl Image {
         }
         let mut next = self.with_records(&batch.records, version)?;
         next.version = version;
-        if cfg!(debug_assertions) && next.partition_count() <= MAX_VALIDATED_PARTITIONS {
+        if IS_DEVELOPMENT_BUILD && next.partition_count() <= MAX_VALIDATED_PARTITIONS {
             next.validate().map_err(ApplyError::Broken)?;
         }
         Ok(next)

@@ -1,6 +1,6 @@
 //! The invariants of an image, all in one place.
 //!
-//! Every build checks a partition or broker when a batch changes it. Debug builds also check the
+//! Every build checks a partition or broker when a batch changes it. Development builds also check the
 //! whole image after every batch, if it is small.
 
 use std::collections::BTreeMap;

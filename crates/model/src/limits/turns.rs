@@ -5,7 +5,7 @@ use std::time::Duration;
 /// A connection that has spent this long on beginning requests lets other tasks run.
 pub const CONNECTION_TURN: Duration = Duration::from_millis(1);
 
-/// A debug build and the simulation report a task that computes for longer without a pause. Both are
+/// A development build and the simulation report a task that computes for longer without a pause. Both are
 /// slower than a release.
 pub const REPORTED_TURN: Duration = Duration::from_millis(10);
 

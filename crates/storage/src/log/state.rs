@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::Host;
-use millrace_model::{LeaderEpoch, Matched, Offset, PartitionId, Planted, Timestamp};
+use millrace_model::{LeaderEpoch, Matched, Offset, PartitionId, Planted, Timestamp, dev_assert};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -458,7 +458,7 @@ impl LogState {
         let jitter_ms = self.settings.jitter_ms(&host.random);
         let first_open = self.producers.unstable.first_open();
         let closed = self.active_mut();
-        debug_assert!(closed.base < base, "a new segment begins behind the old one");
+        dev_assert!(closed.base < base, "a new segment begins behind the old one");
         closed.add_time();
         closed.txn_index.first_open = first_open;
         closed.txn_index.is_used |= first_open.is_some();
@@ -525,12 +525,12 @@ impl LogState {
 
     /// The invariants, checked after every change.
     pub(crate) fn validate(&self) {
-        debug_assert!(self.log_start <= self.log_end);
-        debug_assert!(self.synced_end <= self.durable_end);
-        debug_assert!(self.durable_end <= self.written_end);
-        debug_assert!(self.written_end <= self.log_end);
-        debug_assert!(self.segments.is_sorted_by(|a, b| a.base < b.base));
-        debug_assert!(
+        dev_assert!(self.log_start <= self.log_end);
+        dev_assert!(self.synced_end <= self.durable_end);
+        dev_assert!(self.durable_end <= self.written_end);
+        dev_assert!(self.written_end <= self.log_end);
+        dev_assert!(self.segments.is_sorted_by(|a, b| a.base < b.base));
+        dev_assert!(
             self.written_end == self.log_end
                 || self.tail.start().is_some_and(|start| start <= self.written_end),
             "what is not written is in the tail"

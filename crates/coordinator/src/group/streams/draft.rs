@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use millrace_model::dev_assert;
+
 use super::plan::Plan;
 use super::records;
 use super::settings::StreamsGroupSettings;
@@ -47,7 +49,7 @@ impl<'a> Draft<'a> {
 
     /// Makes the records part of the decision's effects.
     pub fn finish(self) {
-        debug_assert!(self.effects.records.is_empty(), "the draft has not seen earlier records");
+        dev_assert!(self.effects.records.is_empty(), "the draft has not seen earlier records");
         self.effects.records = self.records;
         self.effects.atomic = self.is_atomic;
     }
