@@ -4,7 +4,7 @@ on:
   push:
     branches: [main]
   pull_request:
-  # Advisories appear without a commit.
+  # For the soak, and for advisories, which appear without a commit.
   schedule:
     - cron: "17 4 * * 1"
 
@@ -26,15 +26,13 @@ jobs:
       fail-fast: false
       matrix:
         parts:
-          - unit docs fuzz
+          - unit
+          - lint docs fuzz
           - sim
           - bench cluster chaos
           - deploy stores console gateways schemas
           - compat
           - matrix
-    env:
-      CARGO_INCREMENTAL: 0
-      CARGO_PROFILE_DEV_DEBUG: false
     # The tests install Debian packages, mount small file systems and enter namespaces.
     container:
       image: rust:1.95-bookworm
@@ -70,15 +68,29 @@ jobs:
       - uses: actions/checkout@v4
       - run: cargo build --locked --profile dist --package millrace-cli
 
-  # Some planted bugs need more seeds than the part `sim` has time for.
-  planted:
+  # The repetitions for which a run of .ci/run has no time. Together, the parts are `tests/run soak`.
+  soak:
     if: github.event_name == 'schedule'
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    container: rust:1.95-bookworm
+    timeout-minutes: 360
+    name: soak ${{ matrix.part }}
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [properties, repeat, seeds, endurance]
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
     steps:
       - uses: actions/checkout@v4
-      - run: tests/run sim --planted
+      - run: tests/run ${{ matrix.part }}
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: soak-logs-${{ matrix.part }}
+          path: |
+            target/test-logs
+            !target/test-logs/millrace
 
   advisories:
     runs-on: ubuntu-24.04

@@ -25,7 +25,7 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup toolchain install
       - uses: Swatinem/rust-cache@v2
-      - run: cargo build --locked --package millrace-cli
+      - run: cargo build --locked --bin millrace
       - name: Write and read with millrace dev, also while a broker is down
         timeout-minutes: 10
         run: |
