@@ -115,10 +115,9 @@ pub fn of(bug: Planted) -> Finder {
 
         // The files of logs.
         NamedBeforeRename => Case(Churn, DAMAGE),
-        ReadSkipsDeleted => Case(Churn, SKIPPED),
-        // `cargo test` finds these two in `storage/tests/planted_bugs.rs`.
+        // `cargo test` finds these three in `storage/tests/planted_bugs.rs`.
         NamesNotSynced => Soak(Churn, DAMAGE),
-        OldPositionInNewFile => Soak(Churn, SKIPPED),
+        OldPositionInNewFile | ReadSkipsDeleted => Soak(Churn, SKIPPED),
         FirstBatchRefused | TornTailKept => Case(Churn, NOT_WHOLE),
         CleansUnwritten => Soak(Churn, "a sound broker"),
         MoveForgetsEpoch => Soak(Churn, "the file of leader epochs is wrong"),
