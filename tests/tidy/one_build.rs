@@ -31,7 +31,10 @@ fn compiled_again(first: &str, second: &str) -> Vec<String> {
 
 #[test]
 fn tests_compile_no_library_a_second_time() {
-    let for_tests = compiled("--edges normal,build,dev --all-features");
+    // The suites of `tests/run` need crates that a plain `cargo test` has not downloaded.
+    let suites =
+        if std::env::var_os("MILLRACE_TEST_CACHE").is_some() { " --all-features" } else { "" };
+    let for_tests = compiled(&format!("--edges normal,build,dev{suites}"));
     crate::expect_none(compiled_again(&compiled("--edges normal,build"), &for_tests));
 }
 

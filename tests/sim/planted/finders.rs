@@ -100,7 +100,7 @@ pub fn of(bug: Planted) -> Finder {
         WatermarkFalls => Case(Ordinary, "high watermarks rise"),
         CommitRemovesOffset => Case(Ordinary, "groups keep their place"),
         SnapshotForgetsEpoch => Case(Snapshots, "images agree"),
-        // `cargo test` finds it in `replication/src/core/model.rs`.
+        // `cargo test` finds it in `metadata/tests/metadata/verification.rs`.
         RestartTrusted => Soak(WrongNode, "no acknowledged record is lost"),
         NoDivergenceCheck => Soak(Ordinary, "replicas are identical"),
         ReadsUncommitted => Soak(Ordinary, HISTORY),

@@ -27,6 +27,15 @@ fn an_unverified_replica_waits_for_another_member() {
 }
 
 #[test]
+fn trusting_a_restarted_replica_is_noticed() {
+    // With the bug, the replica leads alone after a crash, which the test above forbids.
+    Planted::during(Some(Planted::RestartTrusted), || {
+        check(STOPPED, "crash 3; beat 3", "1,2,3 isr 3 elr 2 leader 3 epoch 1");
+    });
+    check(STOPPED, "crash 3; beat 3", "1,2,3 isr 3 elr 2 epoch 0 unverified 3");
+}
+
+#[test]
 fn a_verified_member_is_elected_before_an_unverified_one() {
     let events = "crash 3; beat 3; restart 2; beat 2";
     check(STOPPED, events, "1,2,3 isr 2 elr 3 leader 2 epoch 1 unverified 3");

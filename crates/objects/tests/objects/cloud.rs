@@ -115,8 +115,8 @@ async fn a_silent_or_failing_store_is_given_up() {
 async fn a_server_without_proper_tls_is_not_asked_again() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let line = format!("s3://b endpoint=https://{} {KEYS}", listener.local_addr().unwrap());
-    let authority = millrace_testkit::certificates::Authority::new("store");
-    let line = format!("{line} ca_bundle={}", authority.certificate().display());
+    let authority = concat!(env!("CARGO_MANIFEST_DIR"), "/../host/src/tls/stores/ca.pem");
+    let line = format!("{line} ca_bundle={authority}");
     let server = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
         std::io::Write::write_all(&mut stream, b"HTTP/1.1 400 -\r\n\r\n").unwrap();

@@ -589,8 +589,29 @@ pub fn trace() {
     let _ = subscriber.with_writer(|| LogWriter).try_init();
 }
 
+/// Set in a process that runs a single test.
+const ALONE_VARIABLE: &str = "MILLRACE_TEST_ALONE";
+
+/// Runs the calling test in a new process, and returns true. In that process, it returns false.
+///
+/// A test that reads the log begins with it. All nodes of a process share the log and the limit on repeated lines,
+/// so another test could write or suppress the line that it waits for.
+pub fn passed_in_own_process() -> bool {
+    if std::env::var_os(ALONE_VARIABLE).is_some() {
+        return false;
+    }
+    let test = std::thread::current();
+    let mut program = std::process::Command::new(std::env::current_exe().unwrap());
+    program.args(["--exact", test.name().unwrap()]).env(ALONE_VARIABLE, "1");
+    let output = program.output().unwrap();
+    let report = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success() && report.contains("1 passed"), "{report}");
+    true
+}
+
 /// The lines logged so far that contain all of these texts.
 pub fn logged(texts: &[&str]) -> Vec<String> {
+    assert!(std::env::var_os(ALONE_VARIABLE).is_some(), "begin with passed_in_own_process");
     let log = LOG.lock().unwrap();
     let lines = log.lines().filter(|line| texts.iter().all(|text| line.contains(text)));
     lines.map(str::to_owned).collect()

@@ -238,6 +238,9 @@ fn a_controller_that_no_majority_answers_refuses_requests() {
 
 #[test]
 fn every_node_knows_and_logs_that_no_majority_answers() {
+    if crate::cluster::passed_in_own_process() {
+        return;
+    }
     trace();
     let mut cluster = Cluster::started(5, 6);
     // A broker, too, that has no vote.
@@ -302,6 +305,9 @@ fn a_node_catches_up_that_missed_more_than_fits_one_message() {
 
 #[test]
 fn a_panic_of_the_controller_ends_its_node() {
+    if crate::cluster::passed_in_own_process() {
+        return;
+    }
     trace();
     let cluster = Cluster::started(1, 1);
     cluster.wait_for_controller();
@@ -318,6 +324,9 @@ fn a_panic_of_the_controller_ends_its_node() {
 
 #[test]
 fn a_voter_whose_disk_lost_what_it_acknowledged_says_so_and_catches_up() {
+    if crate::cluster::passed_in_own_process() {
+        return;
+    }
     trace();
     let mut cluster = Cluster::started(3, 3);
     cluster.confirm("early", "1");

@@ -286,6 +286,9 @@ fn no_quorum_is_formed_with_another_directory_than_the_initial_one() {
 
 #[test]
 fn a_node_of_another_cluster_says_why_it_cannot_join() {
+    if crate::cluster::passed_in_own_process() {
+        return;
+    }
     trace();
     let mut cluster = Cluster::new(3, 4);
     cluster.impostors.insert(4, (4, "cluster-of-strangers"));
@@ -305,6 +308,9 @@ fn a_node_of_another_cluster_says_why_it_cannot_join() {
 
 #[test]
 fn a_node_id_that_is_in_use_is_refused_and_both_nodes_are_named() {
+    if crate::cluster::passed_in_own_process() {
+        return;
+    }
     trace();
     let mut cluster = Cluster::new(3, 4);
     cluster.impostors.insert(4, (2, CLUSTER));

@@ -334,6 +334,9 @@ fn a_controller_joins_by_itself_once_in_a_run() {
 
 #[test]
 fn a_controller_that_formed_a_second_quorum_on_a_new_disk_yields_to_the_first() {
+    if crate::cluster::passed_in_own_process() {
+        return;
+    }
     let mut cluster = dynamic(Knowing::BootstrapServers, 1, 3, 3);
     let others = [2, 3].map(|id| cluster.place(id));
     cluster.adjust(move |options| {
@@ -360,6 +363,9 @@ fn a_controller_that_formed_a_second_quorum_on_a_new_disk_yields_to_the_first() 
 
 #[test]
 fn a_forgotten_observer_joins_its_quorum_again_but_no_other() {
+    if crate::cluster::passed_in_own_process() {
+        return;
+    }
     let mut cluster = dynamic(Knowing::BootstrapServers, 1, 1, 2);
     cluster.timing.observer_timeout = Duration::from_millis(400);
     cluster.start_all();
@@ -380,6 +386,9 @@ fn a_forgotten_observer_joins_its_quorum_again_but_no_other() {
 
 #[test]
 fn a_voter_from_before_the_third_was_added_waits_for_the_third() {
+    if crate::cluster::passed_in_own_process() {
+        return;
+    }
     let mut cluster = dynamic(Knowing::BootstrapServers, 2, 3, 3);
     cluster.timing.start_wait = Duration::MAX;
     cluster.start_all();
@@ -442,6 +451,9 @@ fn what_a_voter_from_when_it_was_alone_has_applied_keeps_no_other_voter_waiting(
 
 #[test]
 fn a_broker_that_followed_a_voter_from_when_it_was_alone_is_repaired() {
+    if crate::cluster::passed_in_own_process() {
+        return;
+    }
     let mut cluster = dynamic(Knowing::BootstrapServers, 1, 3, 4);
     let places = Vec::from_iter((1..=3).map(|id| cluster.place(id)));
     cluster.adjust(move |options| options.bootstrap_servers = places.clone());
@@ -473,6 +485,9 @@ fn a_broker_that_followed_a_voter_from_when_it_was_alone_is_repaired() {
 
 #[test]
 fn the_first_voter_forms_no_second_quorum_when_its_metadata_is_gone() {
+    if crate::cluster::passed_in_own_process() {
+        return;
+    }
     let mut cluster = dynamic(Knowing::BootstrapServers, 1, 3, 3);
     let places = Vec::from_iter((1..=3).map(|id| cluster.place(id)));
     cluster.adjust(move |options| options.bootstrap_servers = places.clone());

@@ -98,6 +98,9 @@ fn a_voter_with_wrong_files_is_repaired_and_votes_again() {
 
 #[test]
 fn damaged_files_are_kept_and_their_voter_waits_for_both_others() {
+    if crate::cluster::passed_in_own_process() {
+        return;
+    }
     let mut cluster = three();
     (1..=3).for_each(|id| cluster.kill(id));
     let damaged = folder(&cluster, 1);
@@ -157,6 +160,9 @@ fn voters_that_start_together_elect_the_newest_log() {
 
 #[test]
 fn voters_that_wait_for_all_lose_nothing_to_a_late_one() {
+    if crate::cluster::passed_in_own_process() {
+        return;
+    }
     let mut cluster = only_the_third_has_a_change();
     cluster.timing.start_wait = std::time::Duration::MAX;
     cluster.start(1).unwrap();
@@ -196,6 +202,9 @@ fn a_leader_that_was_frozen_does_not_go_on_in_its_old_term_with_a_restarted_vote
 
 #[test]
 fn a_voter_without_files_gives_no_leader_a_majority_while_another_voter_is_silent() {
+    if crate::cluster::passed_in_own_process() {
+        return;
+    }
     let mut cluster = three();
     let leader = cluster.wait_for_controller();
     let emptied = cluster.another(leader);
@@ -220,6 +229,9 @@ fn a_voter_without_files_gives_no_leader_a_majority_while_another_voter_is_silen
 
 #[test]
 fn voters_wait_for_a_silent_one_if_a_broker_has_applied_what_they_lack() {
+    if crate::cluster::passed_in_own_process() {
+        return;
+    }
     trace();
     let mut cluster = Cluster::new(3, 4);
     // A broker searches once a second.
@@ -249,6 +261,9 @@ fn voters_wait_for_a_silent_one_if_a_broker_has_applied_what_they_lack() {
 
 #[test]
 fn a_voter_whose_checkpoint_the_others_have_lost_does_not_end() {
+    if crate::cluster::passed_in_own_process() {
+        return;
+    }
     trace();
     let mut cluster = Cluster::new(3, 3);
     cluster.timing.entries_per_checkpoint = 10;

@@ -10,6 +10,8 @@ use crate::records::batch;
 
 /// Whether a broker logs an offline replica when a job finds the store closed.
 async fn reports_closed_store(is_stopping: bool) -> bool {
+    // With only one subscriber, the first thread to reach a log line decides for all whether it is written.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
     let lines = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_writer(lines.reopen().unwrap()).finish();
     let _listening = tracing::subscriber::set_default(subscriber);
