@@ -183,7 +183,9 @@ impl Schemas<'_> {
             SchemaChoice::Text(_, text) => (LIFETIME, text.len()),
             _ => (LIFETIME, 0),
         };
-        let bytes = schema.definition.weight() + schema.answer.len() + text_bytes + subject.len();
+        // The cache holds two copies of a key.
+        let bytes =
+            schema.definition.weight() + schema.answer.len() + 2 * (text_bytes + subject.len());
         self.cache.kept.lock().insert(question, (clock.now() + lifetime, schema.clone()), bytes);
         Ok(schema)
     }

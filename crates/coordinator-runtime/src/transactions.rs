@@ -4,7 +4,7 @@
 //! - `join`: before a transaction's first batch, the leader asks the coordinator;
 //! - `end`: after its outcome is committed, the coordinator has the leaders write markers;
 //! - `peers`: carries both requests to other brokers;
-//! - `wire`: their form in `proto/transactions.proto`.
+//! - `wire`: their form in `rpc/proto/transactions.proto`.
 
 mod end;
 mod join;

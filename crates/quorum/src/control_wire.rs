@@ -1,4 +1,4 @@
-//! Conversions between requests to the controller and the messages of `proto/control.proto`.
+//! Conversions between requests to the controller and the messages of `rpc/proto/control.proto`.
 
 use bytes::Bytes;
 use millrace_metadata::decide::{

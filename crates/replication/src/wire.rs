@@ -1,4 +1,4 @@
-//! Conversions between the core's messages and those of `proto/replication.proto`.
+//! Conversions between the core's messages and those of `rpc/proto/replication.proto`.
 
 mod pieces;
 

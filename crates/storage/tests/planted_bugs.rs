@@ -95,7 +95,12 @@ fn a_read_after_a_compaction_shows_a_position_of_the_old_file() {
         assert_eq!(first_offset(plan_two_batches(&log, 1), &host).await.unwrap(), 1);
         log.reconfigure(LogSettings { compact: true, ..settings() });
         tokio::time::sleep(Duration::from_secs(10)).await;
-        first_offset(plan_two_batches(&log, 3), &host).await.unwrap() == 3
+        // Only a read from the page cache trusts its position, and the disk allows few of those.
+        let mut firsts = Vec::new();
+        for _ in 0..50 {
+            firsts.push(first_offset(plan_two_batches(&log, 3), &host).await.unwrap());
+        }
+        firsts.iter().all(|first| *first == 3)
     });
 }
 

@@ -13,8 +13,9 @@ use crate::config::{Resource, ResourceKind};
 use crate::feature::{FeatureRange, RECORDS_FEATURE, SHARED_STATES, supports};
 use crate::record::{Batch, PartitionChange, Record, TierRecord};
 
-/// Development builds check a whole image after each batch only up to this size, since that reads all rows.
-const MAX_VALIDATED_PARTITIONS: usize = 2_000;
+/// Development builds check a whole image after each batch only up to this size, since that reads all rows
+/// with code that is not optimized.
+const MAX_VALIDATED_PARTITIONS: usize = 500;
 
 const NOT_ANNOUNCED: &str = "no feature level announces this type of record";
 

@@ -183,7 +183,8 @@ async fn read_by_id(context: &Context, call: Call, peeks: bool) -> Result<Arc<An
     }
     match ask(context, call, if known.is_some() { REFRESH_WAIT } else { LEADER_WAIT }).await {
         Ok(answer) => {
-            let bytes = key.0.len() + key.1.len() + answer.body.capacity();
+            // The cache holds two copies of a key.
+            let bytes = 2 * (key.0.len() + key.1.len()) + answer.body.capacity();
             let answer = Arc::new(answer);
             cache.lock().insert(key, answer.clone(), bytes, schemas.now());
             Ok(answer)

@@ -54,7 +54,7 @@ impl PartitionHealth {
         }
     }
 
-    /// Whether a led partition has a [`Trouble`].
+    /// Whether a led partition has a `Trouble`.
     pub fn has_trouble(&self) -> bool {
         self.under_min_isr + self.under_replicated + self.reassigning > 0
     }
