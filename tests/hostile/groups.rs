@@ -12,7 +12,7 @@ use millrace_testkit::{Cluster, Options, Wire, resources, wait};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const JOINS: usize = 30_000;
-const SUBSCRIBERS: usize = 1_000;
+const SUBSCRIBERS: usize = 100;
 
 /// Requests sent before the first of their answers is read.
 const AT_ONCE: usize = 500;
@@ -101,12 +101,12 @@ fn join_and_vanish(wire: &mut Wire, witness: &mut Witness) -> Vec<i16> {
     codes
 }
 
-/// Members of a consumer group with subscriptions to two hundred topics each that do not exist.
+/// Members of a consumer group with subscriptions to two thousand topics each that do not exist.
 fn subscribe_to_anything(wire: &mut Wire, witness: &mut Witness) -> Vec<i16> {
     let mut codes = Vec::with_capacity(SUBSCRIBERS);
     for member in 0..SUBSCRIBERS {
         let topics =
-            (0..200).map(|topic| TopicName(text(&format!("{member:0>120}-{topic:0>100}"))));
+            (0..2_000).map(|topic| TopicName(text(&format!("{member:0>120}-{topic:0>100}"))));
         let request = ConsumerGroupHeartbeatRequest::default()
             .with_group_id(GroupId(text("bad-consumers")))
             .with_member_id(text(&format!("member-{member}")))
@@ -114,7 +114,7 @@ fn subscribe_to_anything(wire: &mut Wire, witness: &mut Witness) -> Vec<i16> {
             .with_subscribed_topic_names(Some(topics.collect()))
             .with_topic_partitions(Some(Vec::new()));
         codes.push(wire.call(&request, 1).expect("an answer").error_code);
-        if member % 100 == 0 {
+        if member % 10 == 0 {
             witness.expect_undisturbed();
         }
     }
@@ -123,8 +123,10 @@ fn subscribe_to_anything(wire: &mut Wire, witness: &mut Witness) -> Vec<i16> {
 
 #[test]
 fn ten_thousands_of_joins_fill_a_group_and_not_its_broker() {
-    // The longest allowed timeout: the first members are still there when the last one joins.
-    let options = Options::three().with("group.consumer.session.timeout.ms", "60000");
+    // On any machine, the first members are still there when the last one joins.
+    let options = Options::three()
+        .with("group.consumer.max.session.timeout.ms", "1800000")
+        .with("group.consumer.session.timeout.ms", "1800000");
     let cluster = Cluster::start(&options.nodes(1));
     let mut witness = Witness::join(&cluster);
     let mut wire = connect(&cluster);
@@ -138,8 +140,8 @@ fn ten_thousands_of_joins_fill_a_group_and_not_its_broker() {
     let joined = count(&codes, 0);
     let refused = count(&codes, GROUP_MAX_SIZE_REACHED);
     assert_eq!(joined + refused, SUBSCRIBERS, "{codes:?}");
-    // Sixteen MiB by a bit more than 44 KiB each.
-    assert!((200..400).contains(&joined), "{joined} have joined");
+    // Sixteen MiB by a bit more than 440 KiB each.
+    assert!((20..40).contains(&joined), "{joined} have joined");
     let grown = resources::resident_bytes(pid).saturating_sub(before) >> 20;
     millrace_tests::report::line(format!(
         "{JOINS} joins of clients that vanish, {SUBSCRIBERS} of greedy ones: {grown} MiB more"
