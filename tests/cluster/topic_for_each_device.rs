@@ -1,4 +1,4 @@
-//! The run of `millrace bench scale` with 20,000 topics, and the commands beside it. It asserts counts
+//! The run of `millrace bench scale` with thousands of topics, and the commands beside it. It asserts counts
 //! and memory, not times. `tests/run figures scale` measures the same run at any size.
 
 use std::fs;
@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use kafka_protocol::messages::MetadataRequest;
 use millrace_testkit::resources::anonymous_bytes;
-use millrace_testkit::{Cluster, Options, wait};
+use millrace_testkit::{Cluster, Options, cases, wait};
 use serde_json::Value;
 
 const LIMIT: Duration = Duration::from_secs(120);
-const TOPICS: u64 = 20_000;
 const WINDOW: u64 = 1_000;
 
 /// The bench writes the window twice, moves it by a tenth between, and writes 200 more in a failover.
@@ -22,15 +21,21 @@ const WORK_BYTES: u64 = 32 << 20;
 const PARTITION_BYTES: u64 = 1 << 10;
 const AWAKE_BYTES: u64 = 4 << 10;
 
+/// `MILLRACE_TEST_SCALE` raises their number, for an optimized build.
+fn topic_count() -> u64 {
+    cases::count(5_000).min(20_000).into()
+}
+
 #[test]
 fn topic_for_each_device() {
+    let topics = topic_count();
     let mut cluster = Cluster::start(&Options::three().default_times());
     let memory = |id| anonymous_bytes(cluster.node(id).pid());
     let empty_bytes = cluster.ids().into_iter().map(memory).max().expect("three brokers");
     let created = results(&run(&cluster, &bench("create,in-sync")));
-    assert_eq!([&created[0]["topics"], &created[1]["topics"]], [TOPICS; 2]);
+    assert_eq!([&created[0]["topics"], &created[1]["topics"]], [topics; 2]);
     // The bench has asked one broker, and the commands may ask any.
-    cluster.wait_in_sync(&format!("device-{:07}", TOPICS - 1), LIMIT);
+    cluster.wait_in_sync(&format!("device-{:07}", topics - 1), LIMIT);
     within_budget(&cluster, "after the creation", empty_bytes, 0);
     commands_see_all_topics(&cluster);
     within_budget(&cluster, "after the commands", empty_bytes, 0);
@@ -53,7 +58,7 @@ fn topic_for_each_device() {
     let [write, _, failover, in_sync, read] = &results(&writing.output())[..] else {
         panic!("five results: {}", writing.output());
     };
-    assert_eq!([&failover["topics"], &in_sync["topics"]], [TOPICS; 2]);
+    assert_eq!([&failover["topics"], &in_sync["topics"]], [topics; 2]);
     assert_eq!(write["records"], 2 * WINDOW);
     assert!(read["records"].as_u64() >= Some(records), "{read}");
     assert!(reading.wait(LIMIT).is_some_and(|status| status.success()), "{}", reading.output());
@@ -63,14 +68,15 @@ fn topic_for_each_device() {
     let in_group = run(&cluster, &format!("{consume} --group devices"));
     assert_eq!(in_group.matches("Offset:").count() as u64, records);
 
-    run(&cluster, "topics --delete --topic device-000.*");
-    assert_eq!(results(&run(&cluster, &bench("delete")))[0]["topics"], TOPICS - 10_000);
+    run(&cluster, "topics --delete --topic device-0000.*");
+    assert_eq!(results(&run(&cluster, &bench("delete")))[0]["topics"], topics - 1_000);
 }
 
 fn bench(steps: &str) -> String {
+    let topics = topic_count();
     let records = 2 * WINDOW;
     format!(
-        "bench scale --topics {TOPICS} --prefix device- --replication-factor 3 --window {WINDOW} \
+        "bench scale --topics {topics} --prefix device- --replication-factor 3 --window {WINDOW} \
          --records {records} --throughput -1 --steps {steps} --output json"
     )
 }
@@ -85,27 +91,29 @@ fn results(printed: &str) -> Vec<Value> {
 
 /// None of these reads a record, so none may give a replica a directory.
 fn commands_see_all_topics(cluster: &Cluster) {
+    let topics = topic_count();
     let all = cluster.admin().ask(&MetadataRequest::default().with_topics(None), 12);
-    assert_eq!(all.expect("an answer in pieces").topics.len() as u64, TOPICS);
+    assert_eq!(all.expect("an answer in pieces").topics.len() as u64, topics);
     for (line, text, count) in [
-        ("topics --list", "device-", TOPICS),
-        ("topics --list --topic device-00123.*", "device-", 100),
-        ("topics --describe", "\tPartition: 0", TOPICS),
-        ("get-offsets", ":0:0\n", TOPICS),
-        ("log-dirs --describe --broker-list 1", "device-", TOPICS),
-        ("log-dirs --describe --topic-list device-0012345", "device-", 3),
+        ("topics --list", "device-", topics),
+        ("topics --list --topic device-00023.*", "device-", 100),
+        ("topics --describe", "\tPartition: 0", topics),
+        ("get-offsets", ":0:0\n", topics),
+        ("log-dirs --describe --broker-list 1", "device-", topics),
+        ("log-dirs --describe --topic-list device-0002345", "device-", 3),
     ] {
         assert_eq!(run(cluster, line).matches(text).count() as u64, count, "{line}");
     }
     // Doctor may warn of the test machine's disk.
     let verdict = cluster.tool_output("doctor").unwrap_or_else(|printed| printed);
-    assert!(verdict.contains(&format!("{TOPICS} partitions")), "{verdict}");
+    assert!(verdict.contains(&format!("{topics} partitions")), "{verdict}");
     run(cluster, "rebalance --dry-run");
 }
 
 /// Checks the memory and the directories of the brokers, if `written` topics have records.
 fn within_budget(cluster: &Cluster, when: &str, empty_bytes: u64, written: u64) {
-    let budget = empty_bytes + WORK_BYTES + TOPICS * PARTITION_BYTES + written * AWAKE_BYTES;
+    let topics = topic_count();
+    let budget = empty_bytes + WORK_BYTES + topics * PARTITION_BYTES + written * AWAKE_BYTES;
     for id in cluster.ids() {
         let node = cluster.node(id);
         // The allocator returns freed memory a little later.
