@@ -24,6 +24,9 @@ static NEXT: Mutex<Option<u16>> = Mutex::new(None);
 /// When none is free.
 pub fn free() -> u16 {
     let mut next = NEXT.lock().expect("nothing panics while a port is picked");
+    if next.is_none() {
+        raise_open_files();
+    }
     // Test processes that run side by side begin at different places.
     let spread = (std::process::id() % 89) as u16 * 100;
     for _ in FIRST..LAST {
@@ -40,6 +43,15 @@ pub fn free() -> u16 {
         }
     }
     panic!("no free port between {FIRST} and {LAST}");
+}
+
+/// The nodes and ports of tests that share a process need more than the usual soft limit of 1,024 files.
+fn raise_open_files() {
+    use rustix::process::{Resource, getrlimit, setrlimit};
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    // If the system refuses, the old limit stays, and most tests fit into it.
+    let _ = setrlimit(Resource::Nofile, limit);
 }
 
 /// Binds without listening. A child that another thread starts meanwhile holds the socket for a
