@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// The topic of a mirror's notes has this before the mirror's name.
-pub const TOPIC_PREFIX: &str = "_mirror-";
+pub const TOPIC_PREFIX: &str = millrace_model::topic_names::MIRROR_NOTES_PREFIX;
 /// The key of a [`ProcessNote`] has this before the id of the process.
 pub const PROCESSES: &str = "process/";
 /// The key of a [`PartitionNote`] has this before `TOPIC-ID/INDEX`.

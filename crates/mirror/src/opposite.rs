@@ -3,8 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use millrace_client::ClientError;
 use millrace_command_support::mirror_notes::{Notes, TOPIC_PREFIX};
 use millrace_model::{ErrorCode, MirrorOf, TopicId};
+use millrace_protocol::messages::call_registry_request::CallRegistryRequest;
 
 use crate::error::Result;
 use crate::journal::{ACLS, Changes, QUOTAS, TOPICS, TopicNote};
@@ -90,6 +92,16 @@ pub async fn cut(
 /// The notes of a mirror at the source, if this client may read them.
 pub async fn notes_at_source(mirror: &Mirror, name: &str) -> Result<Option<Notes>> {
     let source = &mirror.source;
+    // Mirrors came in the same release as this request. In Kafka, any writer could have made such a topic.
+    let can_mirror = async {
+        match source.client.version_of::<CallRegistryRequest>().await {
+            Err(ClientError::NeedsMillrace { .. }) => Ok(false),
+            version => version.map(|_| true),
+        }
+    };
+    if !source.ask("ask for the versions of requests", can_mirror).await? {
+        return Ok(None);
+    }
     let mut notes = Notes::new(name);
     let doing = format!("read {TOPIC_PREFIX}{name}");
     let read = source.ask(&doing, notes.catch_up(&source.client)).await;

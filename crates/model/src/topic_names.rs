@@ -21,3 +21,6 @@ pub const REGISTRY_MARK: &str = "millrace.registry";
 
 /// The name of Kafka's metadata log, which is not a topic.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
+
+/// The topic with the notes of a mirror has this before the mirror's name.
+pub const MIRROR_NOTES_PREFIX: &str = "_mirror-";

@@ -40,6 +40,9 @@ pub fn check_topic_name(settings: &Settings, name: &str) -> Result<(), String> {
     if name.starts_with("__") || !name.starts_with(prefix) {
         return Err(format!("the topic's name must begin with {prefix:?}, and not with \"__\""));
     }
+    if name.starts_with(millrace_model::topic_names::MIRROR_NOTES_PREFIX) {
+        return Err("the topic holds the notes of a mirror".to_owned());
+    }
     Ok(())
 }
 

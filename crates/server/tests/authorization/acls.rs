@@ -54,6 +54,62 @@ async fn rights_on_a_topic_make_neither_a_follower_nor_a_transaction() {
     assert_eq!(request("Produce", "", 12, id).by(alice).await.numbers("base_offset"), [1]);
 }
 
+#[tokio::test]
+async fn only_an_administrator_changes_the_records_on_which_mirrors_and_coordinators_act() {
+    let mut bench = Bench::start("").await;
+    let rules = ["Allow * All Topic *", "Allow bob Alter Cluster kafka-cluster"];
+    bench.add(&rules).await;
+    bench
+        .add(&["Allow carol Alter Cluster kafka-cluster", "Deny carol Write Topic _mirror-"])
+        .await;
+    let records = batch(false);
+    let write = |topic: &'static str| {
+        call!(Produce 12; acks: -1, timeout_ms: 10_000,
+            topic_data[name: topic, partition_data[records: Some(&records)]])
+    };
+    let alice = &mut bench.login("alice").await;
+    let bob = &mut bench.login("bob").await;
+    create(bob, "_mirror-old", 1).await;
+    create(alice, "_mirrored", 1).await;
+    create(&mut bench.admin, "__consumer_offsets", 1).await;
+
+    write("_mirror-old").by(alice).await.fails(29);
+    call!(CreateTopics 4; topics[name = "_mirror-new", num_partitions: 1, replication_factor: 1])
+        .by(alice)
+        .await
+        .fails(29);
+    call!(DeleteTopics 5; topic_names = "_mirror-old").by(alice).await.fails(29);
+    call!(IncrementalAlterConfigs 1; resources[resource_type: 2, resource_name = "_mirror-old"])
+        .by(alice)
+        .await
+        .fails(29);
+    write("_mirror-old").by(&mut bench.login("carol").await).await.fails(29);
+    bench.audit_until("this topic also needs Alter on the cluster").await;
+
+    // Create and Delete on the cluster stand for the same rights on all topics, and for no more.
+    bench
+        .add(&["Allow * Create Cluster kafka-cluster", "Allow * Delete Cluster kafka-cluster"])
+        .await;
+    call!(CreateTopics 4; topics[name = "_mirror-new", num_partitions: 1, replication_factor: 1])
+        .by(alice)
+        .await
+        .fails(29);
+    call!(DeleteTopics 5; topic_names = "_mirror-old").by(alice).await.fails(29);
+    create(alice, "ordinary", 1).await;
+    create(bob, "_mirror-new", 1).await;
+
+    until(&[], write("_mirrored"), alice).await;
+    until(&[], write("_mirror-old"), bob).await;
+    call!(Fetch 12; topics[topic: "_mirror-old", partitions[partition_max_bytes: 1_000]])
+        .by(alice)
+        .await
+        .succeeds();
+
+    // An administrator gets as far as the check of the client's id, which gives INVALID_TOPIC_EXCEPTION.
+    write("__consumer_offsets").by(alice).await.fails(29);
+    until(&[17], write("__consumer_offsets"), bob).await;
+}
+
 /// CVE-2024-27309: after the removal of one rule, Kafka took a DENY of the resource for an ALLOW.
 #[tokio::test]
 async fn a_deny_outlasts_removals_snapshots_and_a_restart() {

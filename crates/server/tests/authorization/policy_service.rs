@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use super::bench::{Bench, pause, until};
-use super::requests::{CONSUMERS, TOPIC, request};
+use super::requests::{CONSUMERS, TOPIC, batch, request};
 use crate::support::wire::Wire;
 use crate::topics::create;
 
@@ -91,6 +91,19 @@ async fn the_service_gets_the_input_of_its_plug_in_once_for_each_verdict() {
     request("InitProducerId", "", 4, id).by(alice).await.succeeds();
     assert!(!request("Produce", "transactional", 11, id).by(alice).await.is_denied());
     request("CreateAcls", "", 3, id).by(alice).await.fails(54);
+}
+
+#[tokio::test]
+async fn a_write_to_the_notes_of_a_mirror_needs_two_verdicts() {
+    let (mut bench, agent, _) = start("millrace.opa.timeout.ms=20000").await;
+    create(&mut bench.admin, "_mirror-old", 1).await;
+    let records = batch(false);
+    let write = call!(Produce 12; acks: -1, timeout_ms: 10_000,
+        topic_data[name: "_mirror-old", partition_data[records: Some(&records)]]);
+    until(&[], write, &mut bench.login("alice").await).await;
+    let inputs = agent.lock().unwrap().inputs.clone();
+    let operations = Vec::from_iter(inputs.iter().map(|input| &input["action"]["operation"]));
+    assert_eq!(operations, ["WRITE", "ALTER"]);
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use futures::future::{BoxFuture, Either, Ready, ready};
 use futures::{StreamExt, stream};
 use millrace_metadata::{Acls, Rights};
 use millrace_model::limits::MAX_POLICY_QUESTIONS;
-use millrace_model::topic_names::SCHEMAS;
+use millrace_model::topic_names::{INTERNAL, MIRROR_NOTES_PREFIX, SCHEMAS};
 use millrace_model::{ErrorCode, Operation, ResourceKind, set_of};
 use tokio::time::Instant;
 
@@ -116,10 +116,17 @@ impl Checks {
         on_topic: Operation,
         names: &[&str],
     ) -> Grants {
-        if self.one(Action::on_cluster(on_cluster), Denials::Silent).await.is_ok() {
-            return Grants { kind: ResourceKind::Topic, allowed: None };
+        let kind = ResourceKind::Topic;
+        if self.one(Action::on_cluster(on_cluster), Denials::Silent).await.is_err() {
+            return self.each(on_topic, kind, names.iter().copied(), Denials::Audited).await;
         }
-        self.each(on_topic, ResourceKind::Topic, names.iter().copied(), Denials::Audited).await
+        let is_ordinary = |name: &&str| {
+            !needs_administrator(AccessRequest { operation: on_topic, kind, name: Some(*name) })
+        };
+        let allows_all = names.iter().all(is_ordinary)
+            || self.one(Action::on_cluster(Operation::Alter), Denials::Audited).await.is_ok();
+        let ordinary = names.iter().copied().filter(is_ordinary).map(str::to_owned);
+        Grants { kind, allowed: (!allows_all).then(|| set_of(ordinary)) }
     }
 
     /// Whether the operation is allowed on at least one resource of a type (KIP-679).
@@ -171,6 +178,21 @@ impl Checks {
 impl Subject {
     /// The deciding rule, or the request that the policy service must answer first.
     fn decide(&self, request: AccessRequest<&str>) -> Result<Rule, Pending> {
+        let on_resource = self.decide_alone(request);
+        if !needs_administrator(request) || on_resource.as_ref().is_ok_and(|rule| !rule.allows()) {
+            return on_resource;
+        }
+        match (on_resource, self.decide_alone(Action::on_cluster(Operation::Alter).into())) {
+            (on_resource, Ok(rule)) if rule.allows() => on_resource,
+            (_, Ok(Rule::NoAnswer)) => Ok(Rule::NoAnswer),
+            (_, Ok(_)) => Ok(Rule::NoAdministrator),
+            (Ok(_), Err(on_cluster)) => Err(on_cluster),
+            (Err(on_resource), Err(on_cluster)) => Err(on_resource.and(on_cluster)),
+        }
+    }
+
+    /// Like [`Subject::decide`], by the rules of the resource itself.
+    fn decide_alone(&self, request: AccessRequest<&str>) -> Result<Rule, Pending> {
         let AccessRequest { operation, kind, name } = request;
         let principal = &self.requester.principal;
         if is_node_admin(principal) {
@@ -262,6 +284,20 @@ impl Subject {
             }
         }
         if rule.allows() { Ok(Granted(action.name)) } else { Err(error_of(action.kind)) }
+    }
+}
+
+/// Whether a request also needs Alter on the cluster, because it changes records on which a coordinator or a mirror
+/// acts with its own rights. A forged note makes a mirror delete an ACL, and a deleted note lets it copy rights again.
+/// The controller already refuses settings and deletions that would harm an internal topic.
+fn needs_administrator(request: AccessRequest<&str>) -> bool {
+    let (ResourceKind::Topic, Some(name)) = (request.kind, request.name) else { return false };
+    match request.operation {
+        Operation::Write => name.starts_with(MIRROR_NOTES_PREFIX) || INTERNAL.contains(&name),
+        Operation::Create | Operation::Delete | Operation::AlterConfigs => {
+            name.starts_with(MIRROR_NOTES_PREFIX)
+        }
+        _ => false,
     }
 }
 

@@ -65,8 +65,8 @@ struct Key {
     listener: Arc<str>,
 }
 
-/// A request to the policy service. It is sent when it is awaited.
-pub struct Pending(Box<Inquiry>);
+/// Requests to the policy service, all of which must be allowed. They are sent when they are awaited.
+pub struct Pending(Vec<Inquiry>);
 
 struct Inquiry {
     service: Arc<PolicyService>,
@@ -122,7 +122,7 @@ impl PolicyService {
             request_began: request_began.unwrap_or(now),
         };
         let living = self.state.lock().cache.living(&key, now).cloned();
-        let Some(verdict) = living else { return Err(Pending(Box::new(inquiry(key)))) };
+        let Some(verdict) = living else { return Err(Pending(vec![inquiry(key)])) };
         if now >= verdict.renew_at {
             inquiry(key).send_in_background();
         }
@@ -136,37 +136,62 @@ impl Pending {
         self.answer().await;
     }
 
-    pub(super) async fn answer(self) -> Rule {
-        let service = self.0.service.clone();
-        let response = {
-            let mut state = service.state.lock();
-            let now = service.host.clock.now();
-            if let Some(verdict) = state.cache.living(&self.0.key, now) {
-                return verdict.rule.clone();
-            }
-            // A client's request that needs many verdicts waits for a silent service only once.
-            if state.failed_at.is_some_and(|failed_at| failed_at > self.0.request_began) {
-                return state.cache.store(&self.0.key, None, now);
-            }
-            self.0.send(&mut state)
-        };
-        response.await
+    /// Adds the requests of `other`.
+    pub(super) fn and(mut self, other: Pending) -> Pending {
+        self.0.extend(other.0);
+        self
     }
 
-    /// The verdict that a request found or awaited earlier, even if it has just expired.
+    /// The first denial, or else the last permission.
+    pub(super) async fn answer(self) -> Rule {
+        let mut rule = Rule::NoAnswer;
+        for inquiry in self.0 {
+            rule = inquiry.answer().await;
+            if !rule.allows() {
+                break;
+            }
+        }
+        rule
+    }
+
+    /// The verdict that requests found or awaited earlier, even if it has just expired.
     pub(super) fn recent(&self) -> Option<Rule> {
-        self.0.service.state.lock().cache.recent(&self.0.key, self.0.made_at)
+        let mut rule = None;
+        for inquiry in &self.0 {
+            rule = inquiry.service.state.lock().cache.recent(&inquiry.key, inquiry.made_at);
+            if !rule.as_ref().is_some_and(Rule::allows) {
+                break;
+            }
+        }
+        rule
     }
 
     /// Returns the verdict of [`Pending::recent`], and asks the policy service in the background.
     pub(super) fn recent_or_fetch(self) -> Option<Rule> {
         let recent = self.recent();
-        self.0.send_in_background();
+        self.0.into_iter().for_each(Inquiry::send_in_background);
         recent
     }
 }
 
 impl Inquiry {
+    async fn answer(self) -> Rule {
+        let service = self.service.clone();
+        let response = {
+            let mut state = service.state.lock();
+            let now = service.host.clock.now();
+            if let Some(verdict) = state.cache.living(&self.key, now) {
+                return verdict.rule.clone();
+            }
+            // A client's request that needs many verdicts waits for a silent service only once.
+            if state.failed_at.is_some_and(|failed_at| failed_at > self.request_began) {
+                return state.cache.store(&self.key, None, now);
+            }
+            self.send(&mut state)
+        };
+        response.await
+    }
+
     fn send_in_background(self) {
         let service = self.service.clone();
         let mut state = service.state.lock();

@@ -30,6 +30,8 @@ pub enum Rule {
         /// Whether the action is allowed.
         allows: bool,
     },
+    /// The principal has the right on the topic, but only an administrator of the cluster may change that topic.
+    NoAdministrator,
     /// The policy service gave no verdict in time.
     NoAnswer,
 }
@@ -39,7 +41,7 @@ impl Rule {
     pub fn allows(&self) -> bool {
         match self {
             Rule::NoAuthorizer | Rule::SuperUser => true,
-            Rule::NotLoaded | Rule::NoAnswer => false,
+            Rule::NotLoaded | Rule::NoAdministrator | Rule::NoAnswer => false,
             Rule::Node { allows } | Rule::Policy { allows } => *allows,
             Rule::Acls { verdict, allow_if_no_acl } => verdict.allows(*allow_if_no_acl),
         }
@@ -62,6 +64,7 @@ impl fmt::Display for Rule {
                 "the resource has no ACL, and allow.everyone.if.no.acl.found={allow_if_no_acl}"
             ),
             Rule::Policy { .. } => f.write_str("the policy service"),
+            Rule::NoAdministrator => f.write_str("this topic also needs Alter on the cluster"),
             Rule::NoAnswer => f.write_str("the policy service did not answer"),
         }
     }
