@@ -4,18 +4,20 @@
 //! asked at once, in one request to each leader. A broker reads only so much for one request, so a
 //! search without an index takes several rounds.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp};
+use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp, set_of};
 use millrace_protocol::messages::look_up_key_request::{LookUpKeyRequest, LookUpPartition};
 use millrace_protocol::messages::look_up_key_response::{
     FoundRecord, LookUpKeyResponse, LookUpResult,
 };
 
 use crate::admin::MAX_PARTITIONS_PER_REQUEST;
+use crate::schemas::RecordPart;
 use crate::{ClientError, ClusterClient, ConsumerRecord, Refresh, RetryPolicy};
 
 /// Records that one request for a history asks of a partition.
@@ -28,14 +30,40 @@ pub struct KeyQuery {
     pub topic: String,
     /// The key.
     pub key: Bytes,
+    /// Other bytes that stand for the same key.
+    pub encodings: Vec<EncodedKey>,
     /// The partitions to ask; `None` asks all.
     pub partitions: Option<Vec<i32>>,
+}
+
+/// A key as a serializer writes it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EncodedKey {
+    /// The key of the record.
+    pub bytes: Bytes,
+    /// The bytes lack the id of their schema, so they stand for the key only in a record that has it in a header.
+    pub needs_header: bool,
 }
 
 impl KeyQuery {
     /// A key in all partitions of a topic.
     pub fn new(topic: impl Into<String>, key: impl Into<Bytes>) -> KeyQuery {
-        KeyQuery { topic: topic.into(), key: key.into(), partitions: None }
+        KeyQuery { topic: topic.into(), key: key.into(), encodings: Vec::new(), partitions: None }
+    }
+
+    /// The key and its encodings, each once.
+    pub fn all_bytes(&self) -> Vec<Bytes> {
+        let encoded = self.encodings.iter().map(|key| &key.bytes);
+        set_of(encoded.chain([&self.key])).into_iter().cloned().collect()
+    }
+
+    /// Whether a record with one of [`KeyQuery::all_bytes`] has this key.
+    fn matches(&self, record: &ConsumerRecord) -> bool {
+        let has_header = RecordPart::Key.schema_header(record).is_some();
+        let is_encoding = |key: &EncodedKey| {
+            record.key.as_ref() == Some(&key.bytes) && (has_header || !key.needs_header)
+        };
+        record.key.as_ref() == Some(&self.key) || self.encodings.iter().any(is_encoding)
     }
 }
 
@@ -85,7 +113,10 @@ pub struct KeySearch {
     cluster: ClusterClient,
     query: KeyQuery,
     is_history: bool,
-    partitions: BTreeMap<i32, Searched>,
+    /// [`KeyQuery::all_bytes`].
+    keys: Vec<Bytes>,
+    /// By the place in `keys`, and the partition. Brokers search for one key at a time.
+    partitions: BTreeMap<(usize, i32), Searched>,
     read_bytes: u64,
     throttle: Duration,
 }
@@ -130,7 +161,7 @@ impl ClusterClient {
     }
 
     /// Asks for at most `max_records` of each of these partitions, from their cursors on. It repeats
-    /// the round while a leader changes. The partitions of `query` are not used.
+    /// the round while a leader changes. The partitions and encodings of `query` are not used.
     pub async fn look_up_key(
         &self,
         query: &KeyQuery,
@@ -238,43 +269,55 @@ impl KeySearch {
         }
         let all = || topic.partitions.iter().map(|partition| partition.index).collect();
         let indexes: Vec<i32> = query.partitions.clone().unwrap_or_else(all);
-        Ok(KeySearch {
+        let mut search = KeySearch {
             cluster: cluster.clone(),
             query: query.clone(),
             is_history,
-            partitions: indexes.into_iter().map(|index| (index, Searched::default())).collect(),
+            keys: query.all_bytes(),
+            partitions: BTreeMap::new(),
             read_bytes: 0,
             throttle: Duration::ZERO,
-        })
+        };
+        indexes.into_iter().for_each(|index| search.add_partition(index));
+        Ok(search)
+    }
+
+    fn add_partition(&mut self, index: i32) {
+        for place in 0..self.keys.len() {
+            self.partitions.entry((place, index)).or_default();
+        }
     }
 
     /// Asks the brokers once more. The page may be empty; `None` follows the last one.
     pub async fn next_page(&mut self) -> Result<Option<Vec<ConsumerRecord>>, ClientError> {
         let open = self.partitions.iter().filter(|(_, partition)| partition.must_be_asked());
-        let open = open.map(|(index, partition)| (*index, partition.cursor));
-        let cursors = Vec::from_iter(open.take(MAX_PARTITIONS_PER_REQUEST));
-        if cursors.is_empty() {
+        let Some(place) = open.clone().next().map(|((place, _), _)| *place) else {
             return Ok(None);
-        }
+        };
+        let open = open.take_while(|((of_key, _), _)| *of_key == place);
+        let open = open.map(|((_, index), partition)| (*index, partition.cursor));
+        let cursors = Vec::from_iter(open.take(MAX_PARTITIONS_PER_REQUEST));
         if !self.throttle.is_zero() {
             tokio::time::sleep(self.throttle).await;
         }
         let max_records = if self.is_history { PAGE_RECORDS } else { 1 };
-        let round = self.cluster.look_up_key(&self.query, self.is_history, max_records, &cursors);
-        let round = round.await?;
+        let query = KeyQuery::new(self.query.topic.as_str(), self.keys[place].clone());
+        let round =
+            self.cluster.look_up_key(&query, self.is_history, max_records, &cursors).await?;
         self.throttle = round.throttle;
         for page in round.pages {
             self.read_bytes += page.read_bytes;
-            match self.partitions.get_mut(&page.partition) {
+            match self.partitions.get_mut(&(place, page.partition)) {
                 Some(partition) if self.is_history => partition.go_forward(page),
                 Some(partition) => partition.go_back(page),
                 None => {}
             }
         }
-        let has_grown = usize::try_from(round.partition_count).unwrap_or(0) > self.partitions.len();
+        let known = self.partitions.len() / self.keys.len();
+        let has_grown = usize::try_from(round.partition_count).unwrap_or(0) > known;
         if has_grown && self.query.partitions.is_none() {
             for partition in self.cluster.fetch_topic(&self.query.topic, false).await?.partitions {
-                self.partitions.entry(partition.index).or_default();
+                self.add_partition(partition.index);
             }
         }
         Ok(Some(if self.is_history { self.take_oldest() } else { self.take_newest() }))
@@ -306,9 +349,11 @@ impl KeySearch {
         if !self.is_complete() {
             return Vec::new();
         }
-        let found =
-            self.partitions.values_mut().filter_map(|partition| partition.found.pop_front());
-        Vec::from_iter(found.max_by_key(|record| record.timestamp))
+        let found = self.partitions.values_mut().filter_map(|one| one.found.pop_front());
+        let mut found = Vec::from_iter(found.filter(|record| self.query.matches(record)));
+        found.sort_by_key(|record| (record.partition, Reverse(record.offset)));
+        found.dedup_by_key(|record| record.partition);
+        Vec::from_iter(found.into_iter().max_by_key(|record| record.timestamp))
     }
 
     /// Hands out records for as long as no partition can bring an older one.
@@ -319,12 +364,14 @@ impl KeySearch {
         }
         let with_records = self.partitions.values_mut().filter(|one| !one.found.is_empty());
         let mut with_records: Vec<&mut Searched> = with_records.collect();
-        let next_time = |one: &Searched| one.found.front().map(|record| record.timestamp);
+        let next_time = |one: &Searched| {
+            one.found.front().map(|record| (record.timestamp, record.partition, record.offset))
+        };
         while let Some(oldest) = (with_records.iter_mut())
             .filter(|one| !one.found.is_empty())
             .min_by_key(|one| next_time(one))
         {
-            page.extend(oldest.found.pop_front());
+            page.extend(oldest.found.pop_front().filter(|record| self.query.matches(record)));
             if oldest.must_be_asked() {
                 break;
             }

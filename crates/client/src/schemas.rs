@@ -3,6 +3,8 @@
 //! Each look-up is made with the caller's login. Callers may share a [`SchemaCache`], in which each
 //! finds only what the registry has shown to that caller.
 
+mod keys;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +15,7 @@ use millrace_model::BoundedCache;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+pub use self::keys::KeySchemas;
 use crate::cluster::ClusterClient;
 use crate::consumer::ConsumerRecord;
 use crate::error::ClientError;
@@ -20,6 +23,8 @@ use crate::registry::path_segment;
 
 /// The memory of a cache.
 const CACHE_BYTES: usize = 16 << 20;
+/// The memory of its lists of versions.
+const VERSIONS_BYTES: usize = 1 << 20;
 /// How long a withdrawn right or a deletion goes unnoticed.
 const LIFETIME: Duration = Duration::from_secs(10);
 /// How long a subject's new version goes unnoticed.
@@ -91,6 +96,8 @@ pub enum SchemaChoice {
     Id(SchemaId),
     /// A version of the subject.
     Version(u32),
+    /// A version of the subject, also if it is deleted. Old records may still have it.
+    AnyVersion(u32),
     /// The subject's newest version.
     Latest,
     /// This text, which is registered if the subject lacks it.
@@ -130,10 +137,14 @@ impl RegisteredSchema {
 /// The caller, the subject, and the schema that was asked for.
 type Question = (String, String, SchemaChoice);
 
+/// The versions of each caller and subject, with the time at which they expire.
+type Versions = BoundedCache<(String, String), (Instant, Vec<u32>)>;
+
 /// Schemas that were fetched lately.
 pub struct SchemaCache {
     /// With the times at which they expire.
     kept: Mutex<BoundedCache<Question, (Instant, Arc<RegisteredSchema>)>>,
+    versions: Mutex<Versions>,
     /// Parsing takes many times the memory of a schema, so one is parsed at a time.
     parser: Arc<tokio::sync::Mutex<()>>,
 }
@@ -142,6 +153,7 @@ impl Default for SchemaCache {
     fn default() -> SchemaCache {
         SchemaCache {
             kept: Mutex::new(BoundedCache::new(usize::MAX, CACHE_BYTES)),
+            versions: Mutex::new(BoundedCache::new(usize::MAX, VERSIONS_BYTES)),
             parser: Arc::default(),
         }
     }
@@ -271,6 +283,9 @@ async fn schema_answer(
         SchemaChoice::Id(id) => by_id(client, subject, *id).await,
         SchemaChoice::Version(version) => {
             ask(client, "GET", &format!("{versions}/{version}"), "").await
+        }
+        SchemaChoice::AnyVersion(version) => {
+            ask(client, "GET", &format!("{versions}/{version}?deleted=true"), "").await
         }
         SchemaChoice::Latest => ask(client, "GET", &format!("{versions}/latest"), "").await,
         SchemaChoice::Text(kind, text) => {

@@ -15,9 +15,8 @@ mod scan;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::future::join_all;
-use millrace_client::{ClientError, ClusterClient};
+use millrace_client::{ClientError, ClusterClient, KeyQuery};
 use millrace_model::special_timestamps::EARLIEST;
 use millrace_model::{ErrorCode, Offset};
 use serde_json::Value;
@@ -43,7 +42,7 @@ pub struct Search<'a> {
     /// The search's turn. Its scans hold the turn too, since they go on if the browser hangs up.
     pub turn: Arc<OwnedSemaphorePermit>,
     /// The key that brokers look up. `None` if the search must compare every record.
-    pub exact_key: Option<Bytes>,
+    pub exact_key: Option<KeyQuery>,
     pub found: SearchResult,
 }
 
@@ -129,7 +128,7 @@ impl Search<'_> {
         wanted: usize,
     ) -> std::result::Result<VecDeque<Match>, ClientError> {
         if let Some(key) = self.exact_key.clone() {
-            match Box::pin(self.read_key(key, unread, order, wanted)).await {
+            match Box::pin(self.read_key(&key, unread, order, wanted)).await {
                 Err(ClientError::NeedsMillrace { .. }) => self.exact_key = None,
                 read => return read,
             }

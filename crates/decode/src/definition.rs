@@ -232,6 +232,12 @@ impl Definition {
         schema.unchecked()
     }
 
+    /// The messages at the top of a Protobuf file; none for other schemas.
+    pub fn message_names(&self) -> Vec<&str> {
+        let Types::Protobuf(schema) = &self.types else { return Vec::new() };
+        protobuf::message_names(schema)
+    }
+
     /// The first bytes of each key or value of this schema, if its id is `id`. In Protobuf they name
     /// `message`, or else the first message of the file.
     ///

@@ -65,6 +65,11 @@ pub fn skip_indexes(body: &[u8]) -> Option<&[u8]> {
     Some(input.0)
 }
 
+/// The full names of the messages at the top of the file.
+pub fn message_names(schema: &Schema) -> Vec<&str> {
+    schema.top_level.iter().map(|id| schema.messages[*id].full_name.as_str()).collect()
+}
+
 /// Appends the indexes of the message `name`, with or without its package, or of the first message.
 pub fn write_indexes(
     schema: &Schema,

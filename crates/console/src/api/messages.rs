@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use millrace_client::schemas::{SchemaCache, Schemas};
 use millrace_client::{ClusterClient, Compression, Producer, ProducerOptions, ProducerRecord};
 use millrace_model::ErrorCode;
 use serde_json::{Value, json};
@@ -34,13 +35,25 @@ pub async fn search(Call { state, client, principal, params }: Call) -> Result<V
     let start = start(&params)?;
     let limit = params.limit()?;
     let refuse = |mistake: Mistake| Kind::Invalid.because(mistake.to_string());
+    let key = params.optional_text("key")?;
+    let key_view = params.choice("key_format", &VIEWS)?;
+    let mut found = SearchResult::default();
+    let mut encoded_keys = Vec::new();
+    if let Some(key) = key.filter(|_| key_view == View::Auto && !state.registry.is_external()) {
+        let registry = Schemas { client: &client, cache: &SchemaCache::default(), caller: "" };
+        match registry.of_keys_soon(params.text("topic")?).await {
+            Ok(schemas) => encoded_keys = schemas.encode(key),
+            Err(why) => found.warnings.push(format!("Keys with a schema may be missing: {why}.")),
+        }
+    }
     let filter = Arc::new(Filter {
-        key: params.optional_text("key")?.map(str::to_owned),
+        key: key.map(str::to_owned),
+        encoded_keys,
         text: params.optional_text("text")?.filter(|text| !text.is_empty()).map(str::to_lowercase),
         query: Query::parse(params.optional_text("query")?.unwrap_or_default()).map_err(refuse)?,
         columns: Path::parse_list(params.optional_text("columns")?.unwrap_or_default())
             .map_err(refuse)?,
-        key_view: params.choice("key_format", &VIEWS)?,
+        key_view,
         value_view: params.choice("value_format", &VIEWS)?,
         shown_bytes: if params.flag("full")? { FULL_BYTES } else { PREVIEW_BYTES },
         topic: params.text("topic")?.to_owned(),
@@ -55,7 +68,7 @@ pub async fn search(Call { state, client, principal, params }: Call) -> Result<V
         filter: filter.clone(),
         turn,
         exact_key: filter.exact_key(),
-        found: SearchResult::default(),
+        found,
     };
     let mut position = match params.optional_text("cursor")? {
         None => search.begin(topic.id, &chosen_partitions(&topic, &params)?, order, start).await,

@@ -16,7 +16,7 @@ use crate::limits::SEARCH_TIME;
 impl Filter {
     /// The bytes that a record's key must have; `None` if the text may also be how other bytes are
     /// shown: as a number, a UUID, hex, or the JSON of a schema.
-    pub fn exact_key(&self) -> Option<Bytes> {
+    pub fn exact_key(&self) -> Option<KeyQuery> {
         let key = self.key.as_deref().filter(|key| !key.contains(char::REPLACEMENT_CHARACTER))?;
         let may_be_decoded = || {
             self.topic.starts_with("__")
@@ -26,15 +26,16 @@ impl Filter {
         };
         let is_exact =
             self.key_view == View::Text || self.key_view == View::Auto && !may_be_decoded();
-        is_exact.then(|| Bytes::copy_from_slice(key.as_bytes()))
+        let query = KeyQuery::new(self.topic.as_str(), key.to_owned());
+        is_exact.then(|| KeyQuery { encodings: self.encoded_keys.clone(), ..query })
     }
 }
 
 impl Search<'_> {
-    /// Asks a partition's leader once for the records of a key, and returns up to `wanted` matches.
+    /// Asks a partition's leader once for the records of a key and of each encoding, and returns up to `wanted` matches.
     pub(super) async fn read_key(
         &mut self,
-        key: Bytes,
+        key: &KeyQuery,
         unread: &mut Unread,
         order: Order,
         wanted: usize,
@@ -42,25 +43,29 @@ impl Search<'_> {
         let left = unread.offsets.clone();
         let is_forward = order == Order::Oldest;
         let cursor = if is_forward { left.start } else { left.end };
-        let query = KeyQuery::new(self.topic, key);
         let cursors = [(unread.partition, Some(Offset(cursor)))];
-        let mut round = self.client.look_up_key(&query, is_forward, wanted, &cursors).await?;
-        if !round.throttle.is_zero() {
-            self.found.warn("A quota slows this search.".to_owned());
-            tokio::time::sleep(round.throttle.min(SEARCH_TIME)).await;
+        // The offsets that all look-ups have covered.
+        let mut offsets = left.clone();
+        let mut records = Vec::new();
+        for bytes in key.all_bytes() {
+            let query = KeyQuery::new(self.topic, bytes);
+            let mut round = self.client.look_up_key(&query, is_forward, wanted, &cursors).await?;
+            if !round.throttle.is_zero() {
+                self.found.warn("A quota slows this search.".to_owned());
+                tokio::time::sleep(round.throttle.min(SEARCH_TIME)).await;
+            }
+            let Some(page) = round.pages.pop() else { return Ok(VecDeque::new()) };
+            self.found.fetched_bytes += usize::try_from(page.read_bytes).unwrap_or(0);
+            let reached = page.cursor.map_or(cursor, Offset::get).clamp(left.start, left.end);
+            match order {
+                _ if page.is_complete => {}
+                Order::Oldest => offsets.end = offsets.end.min(reached),
+                Order::Newest => offsets.start = offsets.start.max(reached),
+            }
+            records.extend(page.records);
         }
-        let Some(page) = round.pages.pop() else { return Ok(VecDeque::new()) };
-        self.found.fetched_bytes += usize::try_from(page.read_bytes).unwrap_or(0);
-        let reached = page.cursor.map_or(cursor, Offset::get).clamp(left.start, left.end);
-        let offsets = match order {
-            _ if page.is_complete => left,
-            Order::Oldest => left.start..reached,
-            Order::Newest => reached..left.end,
-        };
-        let mut runs = Vec::from_iter(page.records.iter().filter_map(as_batch));
-        if !is_forward {
-            runs.reverse();
-        }
+        records.sort_by_key(|record| record.offset);
+        let runs = Vec::from_iter(records.iter().filter_map(as_batch));
         let scan = Scan { partition: unread.partition, runs, offsets, order, wanted };
         Ok(self.scan(unread, Arc::new(scan)).await)
     }

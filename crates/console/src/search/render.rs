@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use millrace_client::EncodedKey;
 use millrace_decode::coordinator::Coordinator;
 use millrace_decode::limits::MAX_OUTPUT_BYTES;
 use millrace_decode::{self as decode, DecodeError, Decoded, Format, SchemaId};
@@ -36,6 +37,8 @@ pub enum View {
 pub struct Filter {
     /// The whole key, as it is or as it is shown.
     pub key: Option<String>,
+    /// What serializers make of `key` with the schemas of the topic's keys.
+    pub encoded_keys: Vec<EncodedKey>,
     /// A part of the key, the value or a header, in lower case.
     pub text: Option<String>,
     pub query: Option<Query>,
@@ -99,7 +102,12 @@ impl Filter {
     fn has_key(&self, record: &Record<'_>, key: &str, notes: &mut Notes) -> bool {
         let bytes = record.key.filter(|_| self.key_view == View::Auto);
         let fixed = bytes.and_then(|bytes| decode::possible_fixed(bytes, MAX_OUTPUT_BYTES));
+        let is_encoding = |encoded: &EncodedKey| {
+            bytes == Some(encoded.bytes.as_ref())
+                && (!encoded.needs_header || last_header(record, b"__key_schema_id").is_some())
+        };
         fixed.is_some_and(|fixed| fixed.text.eq_ignore_ascii_case(key))
+            || self.encoded_keys.iter().any(is_encoding)
             || self.any_text(self.key_of(record), notes, &|text| text == key)
     }
 

@@ -2,6 +2,7 @@
 //!
 //! No output repeats a key, since it may end in a log. Keys are named by their place among the options.
 
+mod keys;
 mod letters;
 mod search;
 mod status;
@@ -27,6 +28,7 @@ use serde_json::json;
 
 use crate::admin::{self, confirm};
 use crate::commands::schemas::is_adopted;
+use keys::{Encoded, Keys};
 use letters::DeadLetters;
 use search::{Findings, KeyRecords};
 use unstable::StableOffsets;
@@ -40,7 +42,7 @@ pub struct EraseArgs {
     /// The topics, as names between `|`, or else as a regular expression over whole names; may be repeated
     #[arg(long, value_name = "REGEX", required_unless_present_any = ["status", "cancel"])]
     topic: Vec<String>,
-    /// A key to erase; may be repeated
+    /// A key to erase; may be repeated. If a topic's keys have a schema, as `consume --decode` prints it
     #[arg(long, allow_hyphen_values = true)]
     key: Vec<String>,
     /// A key that is no text, in hexadecimal digits; may be repeated
@@ -89,7 +91,7 @@ pub async fn run(args: EraseArgs) -> Result<(), Failure> {
     }
     let cluster = args.bootstrap.cluster("erase")?;
     match args.status {
-        Some(Some(id)) => return status::show(&cluster, id, seconds(0), output).await,
+        Some(Some(id)) => return status::show(&cluster, id, seconds(0), output).await.map(drop),
         Some(None) => return status::list(&cluster, output).await,
         None => {}
     }
@@ -98,52 +100,131 @@ pub async fn run(args: EraseArgs) -> Result<(), Failure> {
         topics.extend(matching_topics(&cluster, pattern).await?);
     }
     let topics = Vec::from_iter(topics);
-    if topics.len() > MAX_ERASURE_TOPICS || topics.len() * keys.len() > MAX_ERASURE_KEYS {
+    check_size(topics.len(), keys.len())?;
+    let encoded = Box::pin(keys::encode(&cluster, &topics, &args.key, &keys)).await?;
+    for (keys, topics) in &encoded.groups {
+        check_size(topics.len(), keys.bytes.len())?;
+    }
+    Box::pin(erase(&cluster, &args, encoded, seconds(DEFAULT_WAIT_SECONDS))).await
+}
+
+fn check_size(topics: usize, keys: usize) -> Result<(), Failure> {
+    if topics > MAX_ERASURE_TOPICS || topics * keys > MAX_ERASURE_KEYS {
         return Err(Failure::new(format!(
             "One erasure takes {MAX_ERASURE_TOPICS} topics, and {MAX_ERASURE_KEYS} keys times topics; \
-             this one has {} topics and {} keys. Split it.",
-            topics.len(),
-            keys.len()
+             this one has {topics} topics and {keys} keys. A key with a schema counts for each \
+             version. Split it."
         )));
     }
-    Box::pin(erase(&cluster, &args, &topics, &keys, seconds(DEFAULT_WAIT_SECONDS))).await
+    Ok(())
+}
+
+/// The topics of one order, after the search in them.
+struct Searched<'a> {
+    topics: &'a [String],
+    keys: Keys,
+    stable: StableOffsets,
+    findings: Findings<'a>,
+    /// Whether all its topics were searched.
+    is_complete: bool,
+}
+
+impl<'a> Searched<'a> {
+    async fn of(
+        cluster: &ClusterClient,
+        args: &EraseArgs,
+        topics: &'a [String],
+        mut keys: Keys,
+    ) -> Result<Searched<'a>, Failure> {
+        let stable = Box::pin(StableOffsets::read(cluster, topics)).await?;
+        let (mut findings, is_complete) = match args.no_search {
+            true => (Findings::new(), false),
+            false => Box::pin(search::find(cluster, topics, &keys.bytes, args.tombstone)).await?,
+        };
+        keys.drop_unproven(&mut findings);
+        if !args.no_search {
+            print_findings(topics, &keys, &findings, args.output);
+        }
+        Ok(Searched { topics, keys, stable, findings, is_complete })
+    }
+
+    /// Orders the erasure, also of the dead letters that are known so far, and writes the tombstones.
+    async fn order(
+        &self,
+        cluster: &ClusterClient,
+        args: &EraseArgs,
+        letters: &mut DeadLetters<'_>,
+    ) -> Result<Uuid, Failure> {
+        let keys = &self.keys.bytes;
+        let plan = cluster.plan_erasure(self.topics, keys).await?;
+        let mut holders = set_of(self.findings.keys().copied());
+        if args.tombstone {
+            holders.extend(self.stable.keys_behind(cluster, &plan, keys).await?);
+        }
+        order(cluster, &plan, "", args.output).await?;
+        Box::pin(letters.order(args.output)).await;
+        if args.tombstone {
+            write_tombstones(cluster, keys, &holders, args.output).await?;
+        }
+        Ok(plan.id)
+    }
 }
 
 async fn erase(
     cluster: &ClusterClient,
     args: &EraseArgs,
-    topics: &[String],
-    keys: &[Bytes],
+    Encoded { groups, mut misfits }: Encoded,
     wait: Duration,
 ) -> Result<(), Failure> {
     let output = args.output;
-    let stable = Box::pin(StableOffsets::read(cluster, topics)).await?;
-    let mut letters = Box::pin(DeadLetters::of(cluster, topics, keys)).await?;
-    let mut findings = Findings::new();
-    if !args.no_search {
-        findings = Box::pin(search::find(cluster, topics, keys, args.tombstone)).await?;
-        print_findings(topics, &findings, output);
+    let mut searched = Vec::new();
+    for (keys, topics) in &groups {
+        let one = Box::pin(Searched::of(cluster, args, topics, keys.clone())).await?;
+        for (_, place, _) in one.findings.keys() {
+            misfits.remove(&one.keys.options[*place]);
+        }
+        searched.push(one);
     }
-    Box::pin(letters.search()).await;
-    letters.print(output);
+    let has_searched_all = searched.iter().all(|one| one.is_complete);
+    let has_found = searched.iter().any(|one| !one.findings.is_empty());
+    if let Some(failure) = keys::misfit_failure(&misfits).filter(|_| has_searched_all && !has_found)
+    {
+        return Err(failure);
+    }
+    let mut letters = Vec::new();
+    for one in &searched {
+        let mut own = Box::pin(DeadLetters::of(cluster, one.topics, &one.keys)).await?;
+        Box::pin(own.search()).await;
+        own.print(output);
+        letters.push(own);
+    }
     if !args.yes {
         confirm("Erase the keys from all replicas? This cannot be undone.", "Nothing was erased")?;
     }
-    let plan = cluster.plan_erasure(topics, keys).await?;
-    let mut holders = set_of(findings.into_keys());
-    if args.tombstone {
-        holders.extend(stable.keys_behind(cluster, &plan, keys).await?);
+    let mut orders = Vec::new();
+    for (one, letters) in searched.iter().zip(&mut letters) {
+        orders.push(Box::pin(one.order(cluster, args, letters)).await?);
     }
-    order(cluster, &plan, "", output).await?;
-    Box::pin(letters.order(output)).await;
-    if args.tombstone {
-        write_tombstones(cluster, keys, &holders, output).await?;
+    let mut outcome: Result<i64, Failure> = Ok(0);
+    for (id, letters) in orders.into_iter().zip(&mut letters) {
+        let removed = wait_for(cluster, id, wait, output).await;
+        // No further dead letter can copy the records now.
+        Box::pin(letters.search()).await;
+        Box::pin(letters.order(output)).await;
+        let removed = Box::pin(letters.finish(wait, output)).await.and(removed);
+        outcome = outcome.and_then(|before| Ok(before + removed?));
     }
-    let outcome = wait_for(cluster, plan.id, wait, output).await;
-    // No further dead letter can copy the records now.
-    Box::pin(letters.search()).await;
-    Box::pin(letters.order(output)).await;
-    Box::pin(letters.finish(wait, output)).await.and(outcome)
+    let has_matched = outcome? > 0 || has_found;
+    if let Some(failure) =
+        keys::misfit_failure(&misfits).filter(|_| has_searched_all || !has_matched)
+    {
+        return Err(failure);
+    }
+    if !has_matched && (has_searched_all || !wait.is_zero()) {
+        let hint = "Nothing matched. If the keys are binary, or have schemas of another registry, use --key-hex.";
+        if output.is_json() { eprintln!("{hint}") } else { println!("{hint}") }
+    }
+    Ok(())
 }
 
 /// Gives an order, and prints its id and its `purpose`.
@@ -164,13 +245,14 @@ async fn order(
     Ok(())
 }
 
+/// Returns how many copies of records the erasure has removed; 0 if it is not waited for.
 async fn wait_for(
     cluster: &ClusterClient,
     id: Uuid,
     wait: Duration,
     output: Output,
-) -> Result<(), Failure> {
-    if wait.is_zero() { Ok(()) } else { status::show(cluster, id, wait, output).await }
+) -> Result<i64, Failure> {
+    if wait.is_zero() { Ok(0) } else { status::show(cluster, id, wait, output).await }
 }
 
 async fn cancel(args: &EraseArgs, id: Uuid) -> Result<(), Failure> {
@@ -234,10 +316,10 @@ async fn matching_topics(cluster: &ClusterClient, pattern: &str) -> Result<Vec<S
     }
 }
 
-fn print_findings(topics: &[String], findings: &Findings<'_>, output: Output) {
+fn print_findings(topics: &[String], keys: &Keys, findings: &Findings<'_>, output: Output) {
     let mut table = Table::new(&["TOPIC", "KEY", "PARTITION", "RECORDS", "OFFSETS"]);
-    for ((topic, place, partition), KeyRecords { records, first, last }) in findings {
-        let key = place + 1;
+    for ((topic, place, partition), KeyRecords { records, first, last, .. }) in findings {
+        let key = keys.options[*place] + 1;
         table.row([
             (*topic).to_owned(),
             format!("#{key}"),

@@ -7,6 +7,7 @@ use std::io::{ErrorKind, Write};
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use millrace_client::schemas::{SchemaCache, Schemas};
 use millrace_client::{ClientError, ClusterClient, ConsumerRecord, KeyQuery, KeySearch};
 use millrace_command_support::connect::Bootstrap;
 use millrace_command_support::failure::Failure;
@@ -33,7 +34,7 @@ pub struct GetArgs {
     /// The topic
     #[arg(long)]
     topic: String,
-    /// The key
+    /// The key. If the topic's keys have a schema, as `consume --decode` prints it
     #[arg(long, allow_hyphen_values = true)]
     key: String,
     /// How --key is written
@@ -77,9 +78,13 @@ enum Partitioner {
 
 /// Runs `millrace get`.
 pub async fn run(args: GetArgs) -> Result<(), Failure> {
-    let last = print_records(&args).await.map_err(|failure| failure.with_exit_code(FAILED))?;
-    match last {
-        None => Err(Failure::new("no record with this key")),
+    let failed = |failure: Failure| failure.with_exit_code(FAILED);
+    let key = key_bytes(&args.key, args.key_format).map_err(failed)?;
+    let cluster = args.bootstrap.cluster("get").map_err(failed)?;
+    let mut query = KeyQuery::new(args.topic.as_str(), key);
+    let if_missing = Box::pin(add_encodings(&cluster, &args, &mut query)).await;
+    match print_records(&cluster, &args, query).await.map_err(failed)? {
+        None => Err(if_missing),
         Some(ConsumerRecord { value: None, partition, offset, .. }) if !args.all => {
             Err(Failure::new(format!(
                 "deleted: the newest record with this key is a tombstone, at offset {offset} of \
@@ -90,12 +95,36 @@ pub async fn run(args: GetArgs) -> Result<(), Failure> {
     }
 }
 
+/// Adds what serializers make of a key that is given as text. Returns the failure for a search that finds nothing.
+async fn add_encodings(cluster: &ClusterClient, args: &GetArgs, query: &mut KeyQuery) -> Failure {
+    const MISSING: &str = "no record with this key";
+    if !matches!(args.key_format, KeyFormat::Text) {
+        return Failure::new(MISSING);
+    }
+    let topic = &args.topic;
+    let registry = Schemas { client: cluster, cache: &SchemaCache::default(), caller: "" };
+    let schemas = match registry.of_keys_soon(topic).await {
+        Ok(schemas) => schemas,
+        Err(why) => {
+            let message = format!("Cannot look the key up by the schemas of topic {topic}: {why}.");
+            return Failure::new(message).with_exit_code(FAILED);
+        }
+    };
+    query.encodings = schemas.encode(&args.key);
+    if schemas.is_empty() || !query.encodings.is_empty() {
+        return Failure::new(MISSING);
+    }
+    Failure::new(format!("{MISSING}, which fits no schema of the subject {topic}-key"))
+}
+
 /// Prints what the search finds, and returns the last record.
-async fn print_records(args: &GetArgs) -> Result<Option<ConsumerRecord>, Failure> {
-    let key = key_bytes(&args.key, args.key_format)?;
-    let cluster = args.bootstrap.cluster("get")?;
+async fn print_records(
+    cluster: &ClusterClient,
+    args: &GetArgs,
+    query: KeyQuery,
+) -> Result<Option<ConsumerRecord>, Failure> {
     let explain = |error| explain(&args.topic, error);
-    let mut search = begin(&cluster, args, key).await.map_err(explain)?;
+    let mut search = begin(cluster, args, query).await.map_err(explain)?;
     let time = DateFormat::new("yyyy-MM-dd'T'HH:mm:ss.SSS'Z'")?;
     let mut progress: Option<Progress> = None;
     let mut last = None;
@@ -129,17 +158,17 @@ async fn print_records(args: &GetArgs) -> Result<Option<ConsumerRecord>, Failure
 async fn begin(
     cluster: &ClusterClient,
     args: &GetArgs,
-    key: Bytes,
+    mut query: KeyQuery,
 ) -> Result<KeySearch, ClientError> {
-    let mut query = KeyQuery::new(args.topic.as_str(), key);
     query.partitions = Some(args.partition.clone()).filter(|chosen| !chosen.is_empty());
     if let Some(partitioner) = args.partitioner {
         let count = cluster.topic(&args.topic).await?.partitions.len();
         let count = i32::try_from(count).unwrap_or(i32::MAX).max(1);
-        query.partitions = Some(vec![match partitioner {
-            Partitioner::Murmur2 => partition_for_key(&query.key, count),
-            Partitioner::Crc32 => partition_by_crc32(&query.key, count),
-        }]);
+        let choose = |key: Bytes| match partitioner {
+            Partitioner::Murmur2 => partition_for_key(&key, count),
+            Partitioner::Crc32 => partition_by_crc32(&key, count),
+        };
+        query.partitions = Some(query.all_bytes().into_iter().map(choose).collect());
     }
     if args.all { cluster.key_history(&query).await } else { cluster.search_newest(&query).await }
 }

@@ -10,6 +10,7 @@ use crate::http::error::{Error, Problem, Result};
 use crate::http::fields::from_base64;
 use crate::http::limits::{LOOK_UP_TIME, MAX_LOOK_UP_BYTES};
 use crate::http::query::unescape;
+use crate::http::schemas::registry;
 
 /// Look a key up.
 ///
@@ -19,7 +20,7 @@ use crate::http::query::unescape;
 #[utoipa::path(get, path = "/v1/topics/{topic}/keys/{*key}",
     params(
         ("topic" = String, Path),
-        ("key" = String, Path, description = "The key, which may have slashes"),
+        ("key" = String, Path, description = "The key, which may have slashes. If the topic's keys have a schema, its JSON"),
         ("key_encoding" = Option<String>, Query, description = "How the path has the key: text (default) or base64, of either alphabet"),
         ("partition" = Option<i32>, Query, description = "Ask only this partition"),
         ("encoding" = Option<String>, Query, description = "text or base64"),
@@ -35,10 +36,19 @@ pub async fn look_up(call: Call) -> Result<Response> {
     let mut query = KeyQuery::new(call.name("topic")?, key_of(&call)?);
     query.partitions = call.number::<i32>("partition")?.map(|index| vec![index]);
     let _place = call.state.admit_reader(&call.caller)?;
+    // The key's own bytes can be found without the registry.
+    let mut registry_failure = None;
+    if !is_base64(&call)? {
+        match registry(&call).of_keys_soon(&query.topic).await {
+            Ok(schemas) => query.encodings = schemas.encode(call.part("key").unwrap_or_default()),
+            Err(failure) => registry_failure = Some(Error::from(failure)),
+        }
+    }
     let found = tokio::time::timeout(LOOK_UP_TIME, Box::pin(newest(&call, &query))).await;
     let late = |_| Error::new(504, "The look-up takes too long; a broker or a quota slows it.");
     match found.map_err(late)?? {
-        None => Err(Error::new(404, "There is no record with this key.")),
+        None => Err(registry_failure
+            .unwrap_or_else(|| Error::new(404, "There is no record with this key."))),
         Some(ConsumerRecord { value: None, partition, offset, .. }) => Err(Error::new(
             410,
             format!(

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
 use millrace_client::admin::pages::name_of;
 use millrace_client::{ClientError, ClusterClient, ConsumerRecord};
 use millrace_command_support::failure::{self, Failure};
 use millrace_command_support::output::Output;
 use millrace_command_support::share_support::broker_setting;
-use millrace_model::{ErrorCode, Offset, Uuid, map_of};
+use millrace_model::{ErrorCode, Offset, Uuid, map_of, set_of};
 use serde_json::json;
 
+use super::keys::Keys;
 use super::search::{Places, places_of, read_topic};
 use crate::admin::join;
 use crate::commands::queue::keys::{DEAD_LETTER_PREFIX, TAKES_DEAD_LETTERS};
@@ -37,7 +37,7 @@ pub struct DeadLetters<'a> {
 struct Wanted<'a> {
     cluster: &'a ClusterClient,
     sources: &'a [String],
-    keys: &'a [Bytes],
+    keys: &'a Keys,
     places: Places<'a>,
 }
 
@@ -58,7 +58,7 @@ impl<'a> DeadLetters<'a> {
     pub async fn of(
         cluster: &'a ClusterClient,
         sources: &'a [String],
-        keys: &'a [Bytes],
+        keys: &'a Keys,
     ) -> Result<DeadLetters<'a>, Failure> {
         let prefix = broker_setting(cluster, DEAD_LETTER_PREFIX).await;
         let mut pages = cluster.topic_pages(prefix.as_deref().unwrap_or_default());
@@ -77,7 +77,7 @@ impl<'a> DeadLetters<'a> {
             });
             topics.extend(names.into_iter().map(|name| (name, Letters::default())));
         }
-        let wanted = Wanted { cluster, sources, keys, places: places_of(keys) };
+        let wanted = Wanted { cluster, sources, keys, places: places_of(&keys.bytes) };
         Ok(DeadLetters { wanted, topics, orders: Vec::new() })
     }
 
@@ -124,8 +124,9 @@ impl<'a> DeadLetters<'a> {
                 if is_denied(error) { eprintln!("WARN: {why}") } else { failure::defer(why, || {}) }
             }
             if !letters.copies.is_empty() && letters.failure.is_none() {
-                let places =
-                    join(letters.copies.keys().map(|place| format!("#{}", place + 1)), ", ");
+                let options = letters.copies.keys().map(|place| self.wanted.keys.options[*place]);
+                let places = set_of(options).into_iter().map(|option| format!("#{}", option + 1));
+                let places = join(places, ", ");
                 let why = format!(
                     "the dead letters of key {places} stay in {topic}, since records of other topics \
                      have that key there too, or further letters keep coming; --topic {topic} erases all of them"
@@ -172,7 +173,7 @@ impl Wanted<'_> {
         if own.is_empty() {
             return Ok(None);
         }
-        let keys = Vec::from_iter(own.keys().map(|place| self.keys[*place].clone()));
+        let keys = Vec::from_iter(own.keys().map(|place| self.keys.bytes[*place].clone()));
         let plan = self.cluster.plan_erasure(&[topic.to_owned()], &keys).await?;
         // Another record with such a key may have come since the last search.
         Box::pin(self.search(topic, letters)).await;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use millrace_client::admin::configs::ConfigKind;
+use millrace_client::schemas::RecordPart;
 use millrace_client::{
     ClientError, ClusterClient, Consumer, ConsumerOptions, ConsumerRecord, KeyQuery, StartPosition,
     TopicPartition,
@@ -17,6 +18,8 @@ pub struct KeyRecords {
     pub records: u64,
     pub first: Offset,
     pub last: Offset,
+    /// Whether one of them names the schema of its key in a header.
+    pub has_schema_header: bool,
 }
 
 /// By topic, place of the key, and partition.
@@ -30,21 +33,25 @@ pub fn places_of(keys: &[Bytes]) -> Places<'_> {
 }
 
 /// Finds the committed records of the keys. Unless it `needs_all`, it passes over topics that it may not read.
+/// Also returns whether it has read all.
 pub async fn find<'a>(
     cluster: &ClusterClient,
     topics: &'a [String],
     keys: &[Bytes],
     needs_all: bool,
-) -> Result<Findings<'a>, Failure> {
+) -> Result<(Findings<'a>, bool), Failure> {
     let places = places_of(keys);
     let mut findings = Findings::new();
+    let mut has_read_all = true;
     for topic in topics {
         let mut note = |record: &ConsumerRecord| {
             let Some(place) = record.key.as_deref().and_then(|key| places.get(key)) else { return };
-            let new = KeyRecords { records: 0, first: record.offset, last: record.offset };
+            let first = record.offset;
+            let new = KeyRecords { records: 0, first, last: first, has_schema_header: false };
             let found = findings.entry((topic, *place, record.partition)).or_insert(new);
             found.records += 1;
             found.last = record.offset;
+            found.has_schema_header |= RecordPart::Key.schema_header(record).is_some();
         };
         // Without an index, each look-up reads the whole topic.
         let searched = if places.len() == 1 || Box::pin(has_index(cluster, topic)).await {
@@ -57,6 +64,7 @@ pub async fn find<'a>(
             Err(error)
                 if error.code() == Some(ErrorCode::TopicAuthorizationFailed) && !needs_all =>
             {
+                has_read_all = false;
                 eprintln!(
                     "WARN: the records of {topic} are not shown, since that needs Read on it."
                 );
@@ -69,7 +77,7 @@ pub async fn find<'a>(
             }
         }
     }
-    Ok(findings)
+    Ok((findings, has_read_all))
 }
 
 async fn has_index(cluster: &ClusterClient, topic: &str) -> bool {

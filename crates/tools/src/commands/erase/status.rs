@@ -18,13 +18,14 @@ const LOOKS: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::fr
 pub const AFTER_CANCELLING: &str = "What it has removed stays removed. Replicas and tiers that it \
                                     has not reached serve the records again, until you erase the keys anew.";
 
-/// Prints an erasure once it has ended or `wait` has passed. Fails unless it is complete.
+/// Prints an erasure once it has ended or `wait` has passed. Fails unless it is complete. Returns how many copies of
+/// records it has removed.
 pub async fn show(
     cluster: &ClusterClient,
     id: Uuid,
     wait: Duration,
     output: Output,
-) -> Result<(), Failure> {
+) -> Result<i64, Failure> {
     let clock = &cluster.host().clock;
     let deadline = clock.now() + wait;
     let mut backoff = LOOKS;
@@ -35,7 +36,7 @@ pub async fn show(
         let is_complete = erasure.completed_at.is_some();
         if is_complete || erasure.cancelled_at.is_some() || clock.now() >= deadline {
             output.print(text(&erasure), &document(&erasure));
-            return if is_complete { Ok(()) } else { Err(Failure::silent(1)) };
+            return if is_complete { Ok(erasure.records) } else { Err(Failure::silent(1)) };
         }
         backoff.pause().await;
     }
