@@ -48,6 +48,7 @@ mod min_insync_replicas_changed_under_faults;
 mod moved_to_tls;
 mod node_secret_brought_in;
 mod nodes_log_in;
+mod older_metadata_of_the_only_controller;
 mod one_wrong_node;
 mod operator_errs_on_one_node;
 mod partitions_reassigned;

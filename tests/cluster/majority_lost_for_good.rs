@@ -176,7 +176,7 @@ fn expect_end(cluster: &mut Cluster, cause: &str) {
 }
 
 /// Runs the command on node 1. Returns its output, or its errors if it fails.
-fn recover(cluster: &Cluster, option: &str) -> Result<String, String> {
+pub fn recover(cluster: &Cluster, option: &str) -> Result<String, String> {
     let mut command = Command::new(cluster.tool("quorum").get_program());
     command.args(["quorum", "recover", option, "--config"]).arg(cluster.node(1).properties_file());
     let ended = command.output().expect("the binary runs");

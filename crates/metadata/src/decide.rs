@@ -64,7 +64,7 @@ pub use elect::{ElectionKind, ElectionOutcome, elect};
 pub use epoch_jump::jump_epochs;
 pub use erasures::{cancel_erasure, order_erasure, report_erasure};
 pub use features::{FeatureUpdate, UpgradeKind, update_features};
-pub use fence::fence;
+pub use fence::{doubt_all_replicas, fence};
 pub use heartbeat::{Heartbeat, HeartbeatReply, heartbeat};
 pub use producer_ids::allocate_producer_ids;
 pub use quotas::{QuotaChange, alter_quotas};

@@ -1,4 +1,5 @@
 //! `millrace quorum recover`: makes a stopped controller the only voter, after a majority is lost for good.
+//! A controller that was the only voter needs it after its metadata was put back from a copy.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -17,6 +18,14 @@ use crate::convert::in_use;
 
 /// How many partitions a line of text names. JSON has all.
 const MAX_NAMED: usize = 10;
+
+/// What a controller that was the only voter is told before its recovery.
+const RISKS_OF_A_COPY: &str = "This controller is the only voter. If its metadata is from a copy, the \
+    brokers' logs may have\nleader epochs that it lacks. The command raises all epochs, so that those logs \
+    stay valid.\n\nWhat may be lost:\n\
+    - Changes since the copy: topics, partitions, reassignments, settings, ACLs, users.\n\
+    - The brokers set aside the logs that the copy does not assign to them.\n\n\
+    Stop all brokers first. Run the command once more for each recovery since the copy was made.\n";
 
 /// The partitions that cannot go on by themselves if the other voters have lost their records too.
 #[derive(Default)]
@@ -53,22 +62,31 @@ pub fn run(
     let survivor = Survivor::read(disk, directory).map_err(|error| unusable(error.to_string()))?;
     let id = survivor.id();
     let stranded = Stranded::find(&survivor.state.image, &survivor.lost);
+    let was_alone = survivor.lost.is_empty();
     let mut document = document(&survivor, &stranded);
     output.line(knowledge(&survivor));
-    if survivor.is_only_voter() {
+    if survivor.is_just_recovered() {
         output.line(format!("Controller {id} is the only voter already; nothing was changed."));
     } else {
-        output.line(risks(&survivor, &stranded));
+        output.line(if was_alone {
+            RISKS_OF_A_COPY.to_owned()
+        } else {
+            risks(&survivor, &stranded)
+        });
         if args.dry_run {
             output.line("Nothing was changed.");
         } else {
             if !args.yes {
-                confirm(id)?;
+                confirm(id, was_alone)?;
             }
             let copy = survivor.recover(disk, now).map_err(|error| {
-                Failure::new(format!("Cannot write to {path}: {error}; mend that, and try again."))
+                Failure::new(format!("Cannot write to {path}: {error}; fix that, and try again."))
             })?;
-            output.line(next_steps(id, &copy));
+            output.line(if was_alone {
+                steps_after_a_copy(id, &copy)
+            } else {
+                next_steps(id, &copy)
+            });
             document["recovered"] = true.into();
         }
     }
@@ -79,6 +97,9 @@ pub fn run(
 impl Stranded {
     fn find(image: &Image, lost: &BTreeSet<BrokerId>) -> Stranded {
         let mut stranded = Stranded::default();
+        if lost.is_empty() {
+            return stranded;
+        }
         for topic in image.topics() {
             for (index, (_, partition)) in image.partitions_of(topic.id).enumerate() {
                 let name = || format!("{}-{index}", topic.name);
@@ -137,6 +158,15 @@ fn next_steps(id: BrokerId, copy: &Path) -> String {
     )
 }
 
+fn steps_after_a_copy(id: BrokerId, copy: &Path) -> String {
+    format!(
+        "Controller {id} has raised all epochs. Its former metadata is in {}.\n\
+         1. Start it, and all brokers. A partition gets its leader when two of its replicas run.\n\
+         2. Run `millrace doctor`. It names the logs that were set aside, and a store to take over.",
+        copy.display()
+    )
+}
+
 fn listed(names: &[String]) -> String {
     match names.len() {
         0 => "none".to_owned(),
@@ -162,8 +192,12 @@ fn document(survivor: &Survivor, stranded: &Stranded) -> Value {
     })
 }
 
-fn confirm(id: BrokerId) -> Result<(), Failure> {
-    eprint!("Make controller {id} the only voter? This cannot be undone. [y/N] ");
+fn confirm(id: BrokerId, was_alone: bool) -> Result<(), Failure> {
+    if was_alone {
+        eprint!("Raise all epochs of controller {id}? [y/N] ");
+    } else {
+        eprint!("Make controller {id} the only voter? This cannot be undone. [y/N] ");
+    }
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;
     if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {

@@ -37,7 +37,7 @@ pub(crate) async fn open(options: &QuorumOptions, me: RaftId) -> io::Result<Open
     if !has_other_voters(options, me, &membership) {
         return Err(invalid_data(format!(
             "{damage}; this node is the only voter, so no other node can repair its metadata: put \
-             {} back from a copy, or see what `millrace quorum recover` can save",
+             {} back from a copy if you have one, and run `millrace quorum recover`",
             folder.display()
         )));
     }

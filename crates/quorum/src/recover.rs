@@ -1,4 +1,5 @@
-//! Makes a stopped controller the only voter, for `millrace quorum recover`. All functions wait for the disk.
+//! Lets a stopped controller go on alone from metadata that may lack changes, for `millrace quorum recover`. It has
+//! survived a majority, or was the only voter and has its metadata from a copy. All functions wait for the disk.
 //!
 //! The result is one new checkpoint, far beyond the end of the log. A start drops the log before it, and
 //! every other member gets it as a snapshot, whatever its own log holds. The steps before that checkpoint
@@ -68,9 +69,11 @@ impl Survivor {
         self.quorum_state.id().node
     }
 
-    /// Whether the node is the only voter already.
-    pub fn is_only_voter(&self) -> bool {
-        self.membership.voter_ids().eq([self.quorum_state.id()]) && !self.is_behind
+    /// Whether a recovery has removed the other voters, and the node has not run since.
+    pub fn is_just_recovered(&self) -> bool {
+        let has_vacancy = self.membership.nodes().any(|(id, _)| *id == RaftId::vacancy(id.node));
+        let is_last = self.membership.log_id().is_some_and(|id| id.index + 1 == self.state.end);
+        self.lost.is_empty() && has_vacancy && is_last && !self.is_behind
     }
 
     /// Makes the node the only voter. Returns the folder with a copy of the files from before.
@@ -94,13 +97,18 @@ impl Survivor {
     }
 
     /// The lost brokers leave the ISRs first. Otherwise the survivor would leave them at its start, and
-    /// only lost replicas would be eligible to lead.
+    /// only lost replicas would be eligible to lead. If no node is lost, all replicas are compared.
     fn fenced_image(&self) -> io::Result<Image> {
-        let mut image = self.state.image.clone();
-        for node in &self.lost {
-            let records = decide::fence(&image, &[*node]).records;
+        let apply = |image: &Image, records| {
             let batch = Batch { based_on: image.version(), records };
-            image = image.apply(&batch, image.version().next()).map_err(invalid_data)?;
+            image.apply(&batch, image.version().next()).map_err(invalid_data)
+        };
+        let mut image = self.state.image.clone();
+        if self.lost.is_empty() {
+            return apply(&image, decide::doubt_all_replicas(&image).records);
+        }
+        for node in &self.lost {
+            image = apply(&image, decide::fence(&image, &[*node]).records)?;
         }
         Ok(image)
     }

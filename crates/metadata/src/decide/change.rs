@@ -33,6 +33,8 @@ pub(super) struct Change<'a> {
     pub next: SharedState,
     /// A broker that must not be in the ELR, because its data may be gone.
     pub distrusted: Option<BrokerId>,
+    /// ISR and ELR may be outdated, so every replica with records is eligible.
+    admits_all: bool,
     /// A replica that restarts empty, and its new directory.
     moved: Option<(BrokerId, DirectoryId)>,
     pub election: Election,
@@ -55,6 +57,7 @@ impl<'a> Change<'a> {
             settings: image.settings_of(before),
             next: SharedState::clone(before),
             distrusted: None,
+            admits_all: false,
             moved: None,
             election: Election::IfNeeded,
             new_epoch: false,
@@ -102,6 +105,12 @@ impl<'a> Change<'a> {
         if !is_proved && self.image.verifies_replicas() {
             self.next.doubts.unverified.push(broker);
         }
+    }
+
+    /// Any replica may have the newest records, so each is eligible and unverified (REPL-34).
+    pub fn doubt_all(&mut self) {
+        self.admits_all = true;
+        self.next.doubts.unverified.clone_from(&self.next.replicas);
     }
 
     /// The broker's replica lies in `directory`.
@@ -211,8 +220,13 @@ impl<'a> Change<'a> {
     fn settle_elr(&mut self) {
         let min_insync = self.min_insync(&self.next);
         let can_commit = self.next.has_verified_isr();
+        let is_admitted = |broker: &BrokerId| {
+            self.admits_all
+                && !self.next.adding.contains(broker)
+                && !self.next.doubts.damaged.contains(broker)
+        };
         let eligible = |broker: &BrokerId| {
-            (self.before.elr.contains(broker) || self.before.isr.contains(broker))
+            (self.before.is_in_isr_or_elr(*broker) || is_admitted(broker))
                 && !self.next.isr.contains(broker)
                 && self.distrusted != Some(*broker)
         };

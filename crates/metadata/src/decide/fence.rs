@@ -40,6 +40,17 @@ pub fn fence(image: &Image, brokers: &[BrokerId]) -> Decision<Vec<BrokerId>> {
     draft.finish(fenced)
 }
 
+/// For an image that was put back from a copy, whose ISRs may have changed since. Fences all brokers, and lets no
+/// replica lead before it has been compared with a second one (REPL-34).
+pub fn doubt_all_replicas(image: &Image) -> Decision<()> {
+    let mut draft = Draft::of(image);
+    draft.fence_together(&Vec::from_iter(image.brokers().map(|broker| broker.id)));
+    if image.verifies_replicas() {
+        draft.change_states(|_, state| state.replicas.len() > 1, |change| change.doubt_all());
+    }
+    draft.finish(())
+}
+
 impl Draft {
     /// Fences a registered broker.
     pub(super) fn fence(&mut self, id: BrokerId) {

@@ -202,6 +202,18 @@ fn a_controller_that_has_heard_no_broker_fences_all_or_none() {
 }
 
 #[test]
+fn in_metadata_from_a_copy_every_replica_is_compared_with_a_second_one() {
+    let doubted = |state: &str| {
+        let image = world(state);
+        told(&after(&image, doubt_all_replicas(&image).records))
+    };
+    assert_eq!(doubted(FULL), "1,2,3 isr 3 elr 1,2 epoch 1 unverified 1,2,3");
+    assert_eq!(doubted(STOPPED), "1,2,3 isr 3 elr 1,2 epoch 0 unverified 1,2,3");
+    assert_eq!(doubted("1,2 isr 1 leader 1 verifying"), "1,2 isr 1 elr 2 epoch 1 unverified 1,2");
+    assert_eq!(doubted("1 isr 1 leader 1 verifying"), "1 isr 1 epoch 1");
+}
+
+#[test]
 fn epochs_and_producer_ids_jump_from_level_7_on() {
     let image = world(FULL);
     assert_eq!(jump_epochs(&image, |range| range.start), Decision::unchanged(false));

@@ -350,11 +350,11 @@ fn a_power_cut_during_a_recovery_leaves_the_old_quorum_or_the_new_one() {
         sim.crash();
         let disk = sim.mount();
         let after = Survivor::read(&*disk, root).unwrap();
-        assert_eq!(after.is_only_voter(), after.state.end != end);
+        assert_eq!(after.is_just_recovered(), after.state.end != end);
         assert_eq!(after.state.image.configs().count(), settings);
-        assert!(after.is_only_voter() || !is_done);
+        assert!(after.is_just_recovered() || !is_done);
         after.recover(&*disk, Timestamp(2)).unwrap();
-        assert!(Survivor::read(&*disk, root).unwrap().is_only_voter());
+        assert!(Survivor::read(&*disk, root).unwrap().is_just_recovered());
     }
 }
 

@@ -53,7 +53,8 @@ impl Log {
         drop(state);
         tracing::error!(
             partition = %self.id, topic = %self.topic, %start, epoch = %newest, %current,
-            "a batch has a leader epoch that the partition has not reached, so the log is damaged; check the disk"
+            "a batch has a leader epoch that the partition has not reached, so the log is damaged; check the disk. \
+             If the only controller has its metadata from a copy, stop all nodes, and run `millrace quorum recover`"
         );
         let log = self.arc();
         let tasks = self.context.host.tasks.clone();

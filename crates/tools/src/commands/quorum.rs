@@ -33,7 +33,7 @@ enum QuorumCommand {
     AddController(voters::AddArgs),
     /// Make a voter an observer
     RemoveController(voters::RemoveArgs),
-    /// Make a stopped controller the only voter, after a majority is lost for good
+    /// Let a stopped controller go on alone: after a majority is lost, or with its metadata from a copy
     Recover(RecoverArgs),
 }
 

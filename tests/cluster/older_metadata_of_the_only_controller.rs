@@ -1,0 +1,92 @@
+//! The procedure "The only controller" of `docs/operate/lost-majority.md`: the metadata is put back from a copy, and
+//! the logs have records of later leader epochs.
+
+use std::fs;
+use std::time::Duration;
+
+use millrace_testkit::{Cluster, Options};
+
+use crate::majority_lost_for_good::{produce, recover};
+use crate::one_wrong_node::damage::copy;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const METADATA: &str = "__millrace_metadata";
+
+/// Starts a cluster whose only controller is node 1, and copies its metadata while it is stopped.
+fn start_and_copy(options: &Options, replicas: &str) -> Cluster {
+    let mut cluster = Cluster::start(options);
+    cluster.tool_output(&format!("topics create orders --replica-assignment {replicas}")).unwrap();
+    cluster.wait_in_sync("orders", MINUTE);
+    produce(&cluster, 0..10);
+    stop_all(&mut cluster);
+    copy(&cluster.node(1).data().join(METADATA), &cluster.folder().join("copy"));
+    cluster.start_all();
+    cluster.wait_in_sync("orders", MINUTE);
+    cluster
+}
+
+fn stop_all(cluster: &mut Cluster) {
+    for id in cluster.ids().into_iter().rev() {
+        if cluster.node_mut(id).is_running() {
+            cluster.stop(id);
+        }
+    }
+}
+
+/// Follows the manual. It has the command run once more for each recovery since the copy.
+fn put_back(cluster: &mut Cluster, earlier_recoveries: usize) {
+    stop_all(cluster);
+    let metadata = cluster.node(1).data().join(METADATA);
+    fs::remove_dir_all(&metadata).unwrap();
+    copy(&cluster.folder().join("copy"), &metadata);
+    for _ in 0..=earlier_recoveries {
+        let said = recover(cluster, "--yes").unwrap();
+        assert!(said.contains("Controller 1 has raised all epochs"), "{said}");
+    }
+    cluster.start_all();
+    cluster.wait_in_sync("orders", MINUTE);
+}
+
+/// Consumers get the numbers below `end`, and no replica was called damaged or has set records aside.
+fn expect_whole(cluster: &Cluster, end: u32) {
+    let line = format!("consume orders --from-beginning --max-messages {end} --timeout-ms 60000");
+    let read = cluster.tool_output(&line).unwrap();
+    assert_eq!(Vec::from_iter(read.lines()), Vec::from_iter((0..end).map(|n| n.to_string())));
+    for node in cluster.ids().into_iter().map(|id| cluster.node(id)) {
+        assert!(!node.output().contains("is damaged"), "{}", node.output());
+        let mut names = fs::read_dir(node.data()).unwrap().map(|entry| entry.unwrap().file_name());
+        assert!(names.all(|name| !name.to_string_lossy().ends_with("-stray")));
+    }
+}
+
+#[test]
+fn the_replica_that_the_copy_calls_in_sync_has_fallen_behind() {
+    let options = Options::three().controllers(1).with("min.insync.replicas", "1");
+    if !options.system.is_millrace() {
+        return;
+    }
+    // Broker 2 stops after broker 3, so the copy has it alone in the ISR.
+    let mut cluster = start_and_copy(&options, "2:3");
+    produce(&cluster, 10..20);
+    cluster.stop(2);
+    produce(&cluster, 20..30);
+    put_back(&mut cluster, 0);
+    produce(&cluster, 30..40);
+    expect_whole(&cluster, 40);
+}
+
+#[test]
+fn a_single_node_goes_back_to_the_same_copy_twice() {
+    let options = Options::three().nodes(1);
+    if !options.system.is_millrace() {
+        return;
+    }
+    let mut cluster = start_and_copy(&options, "1");
+    for (recoveries, first) in [(0, 10), (1, 20)] {
+        cluster.stop(1);
+        cluster.restart(1);
+        produce(&cluster, first..first + 10);
+        put_back(&mut cluster, recoveries);
+        expect_whole(&cluster, first + 10);
+    }
+}
