@@ -62,6 +62,7 @@ mod snapshot_of_the_only_voter;
 mod snapshot_while_a_voter_is_away;
 mod stopped_while_acks_one;
 mod stopped_while_metadata_disks_stall;
+mod store_changed;
 mod store_has_one_owner;
 mod thirty_brokers_restarted;
 mod tiers_operated;

@@ -23,11 +23,11 @@ struct Site {
     place: TempDir,
 }
 
-fn url(folder: &Path) -> String {
+pub fn url(folder: &Path) -> String {
     format!("file://{}", folder.display())
 }
 
-fn options(nodes: usize, store: &Path) -> Options {
+pub fn options(nodes: usize, store: &Path) -> Options {
     Options::three()
         .nodes(nodes)
         .with("remote.log.storage.system.enable", "true")
@@ -39,7 +39,7 @@ fn options(nodes: usize, store: &Path) -> Options {
         .with("log.retention.check.interval.ms", "100")
 }
 
-fn create(cluster: &Cluster, replicas: &str) {
+pub fn create(cluster: &Cluster, replicas: &str) {
     let settings = "--config remote.storage.enable=true --config local.retention.ms=1";
     let create = format!("topics create orders --replica-assignment {replicas} {settings}");
     cluster.tool_output(&create).expect("the topic is new");
@@ -47,7 +47,7 @@ fn create(cluster: &Cluster, replicas: &str) {
 }
 
 /// Waits until a command prints these words, whatever its status.
-fn wait_said(cluster: &Cluster, line: &str, words: &str) {
+pub fn wait_said(cluster: &Cluster, line: &str, words: &str) {
     wait::until(words, MINUTE, || {
         let (Ok(text) | Err(text)) = cluster.tool_output(line);
         if text.contains(words) { Ok(()) } else { Err(text) }
@@ -55,13 +55,13 @@ fn wait_said(cluster: &Cluster, line: &str, words: &str) {
 }
 
 /// Writes records, and waits until the leader's log begins at `end`.
-fn upload(cluster: &Cluster, numbers: Range<u32>, end: u32) {
+pub fn upload(cluster: &Cluster, numbers: Range<u32>, end: u32) {
     produce(cluster, numbers);
     let line = "get-offsets --topic orders --time earliest-local";
     wait_said(cluster, line, &format!("orders:0:{end}\n"));
 }
 
-fn expect_numbers(cluster: &Cluster, numbers: impl Iterator<Item = u32>) {
+pub fn expect_numbers(cluster: &Cluster, numbers: impl Iterator<Item = u32>) {
     let expected = Vec::from_iter(numbers.map(|number| number.to_string()));
     let count = expected.len();
     let line = format!("consume orders --partition 0 --offset 0 --max-messages {count}");
@@ -70,7 +70,7 @@ fn expect_numbers(cluster: &Cluster, numbers: impl Iterator<Item = u32>) {
 }
 
 /// The content of the files below a folder, but for the claims.
-fn objects(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub fn objects(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
         if !path.is_dir() {
@@ -197,7 +197,7 @@ fn records_that_were_written_after_the_disks_went_back_are_never_replaced() {
 }
 
 #[test]
-fn followers_that_cannot_find_the_store_keep_their_records() {
+fn brokers_that_cannot_find_the_store_keep_their_records() {
     if !Options::three().system.is_millrace() {
         return;
     }
@@ -206,10 +206,9 @@ fn followers_that_cannot_find_the_store_keep_their_records() {
     cluster.node_mut(1).set_property("millrace.remote.url", &url(&place.path().join("own")));
     cluster.start_all();
     create(&cluster, "1:2:3");
-    upload(&cluster, 0..10, 10);
-    // The followers have had a round of local retention since the first upload.
-    upload(&cluster, 10..20, 20);
-    wait_said(&cluster, "doctor", "the store of brokers 2, 3");
+    produce(&cluster, 0..20);
+    // The store of broker 1 has the identity, but no other broker confirms it.
+    wait_said(&cluster, "doctor", "the store of brokers 1, 2, 3");
     cluster.kill(1);
     expect_numbers(&cluster, 0..20);
 }

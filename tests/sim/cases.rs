@@ -50,6 +50,7 @@ const FURTHER_CASES: &[Case] = &[
     ("tier_seeds", tier_seeds),
     ("wrong_node_seeds", wrong_node_seeds),
     ("clone_seeds", clone_seeds),
+    ("misconfigured_seeds", || sound(fresh(Recipe::any(Kind::Misconfigured), 2))),
     ("mirror_seeds", mirror_seeds),
 ];
 

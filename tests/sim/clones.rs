@@ -1,9 +1,10 @@
 //! Short runs in which copies of a cluster share one store. A clone runs beside the original. Then the original
 //! restarts, is put back from the same snapshots, or is replaced by an empty cluster.
 //!
-//! This file chooses the steps.
+//! This file chooses the steps. The runs of `misconfigured` use the same clients and checks, and have no clone.
 
 mod clients;
+mod misconfigured;
 mod operator;
 mod watch;
 
@@ -23,7 +24,7 @@ use rand::{Rng, SeedableRng};
 pub use self::clients::{fetch, produce};
 use self::watch::Watch;
 use crate::cluster::{BROKERS, Cluster, Size};
-use crate::plan::Plan;
+use crate::plan::{Kind, Plan};
 use crate::run::Figures;
 use crate::soak::COUNTS;
 use crate::trace::{self, event};
@@ -40,6 +41,9 @@ mod invariant {
     pub const WRITTEN_ONCE: &str = "no object is written twice";
     pub const KEEPS_RECORDS: &str = "a broker without the store keeps its records";
     pub const NOT_HIDDEN: &str = "no acknowledged record is hidden";
+    pub const NOTHING_EXPIRES: &str = "one node lets no record expire";
+    pub const STORE_UNCHANGED: &str = "a former store does not change";
+    pub const RETENTION_WORKS: &str = "retention works while one node is down";
     pub const GOES_ON: &str = "the owner goes on";
 }
 
@@ -74,6 +78,8 @@ struct Run {
     owner: Site,
     clone: Site,
     tiers: Arc<Tiers>,
+    /// The settings of the topic.
+    settings: BTreeMap<String, String>,
     watch: Watch,
     /// The number of each record that the owner must serve, by offset.
     acked: BTreeMap<i64, u32>,
@@ -90,13 +96,15 @@ struct Run {
 /// The invariant that did not hold.
 pub fn run(plan: Plan, most_faults: usize) -> Result<Figures, String> {
     let mut rng = StdRng::seed_from_u64(plan.seed ^ 0xc10e_5eed);
-    let brokers = if rng.random() { BROKERS } else { 1 };
+    let is_misconfigured = plan.kind == Kind::Misconfigured;
+    let brokers = if rng.random() || is_misconfigured { BROKERS } else { 1 };
     let tiers = Arc::new(Tiers::new(plan));
     let mut of_clone = plan;
     of_clone.seed = rng.random();
     let mut run = Run {
         owner: Site::new(plan, brokers, &tiers),
         clone: Site::new(of_clone, brokers, &tiers),
+        settings: tiers.plan.topics[0].settings(),
         watch: Watch::new(&tiers),
         tiers,
         acked: BTreeMap::new(),
@@ -106,7 +114,11 @@ pub fn run(plan: Plan, most_faults: usize) -> Result<Figures, String> {
         most_faults,
         rng,
     };
-    run.play()?;
+    if is_misconfigured {
+        run.play_misconfigured()?
+    } else {
+        run.play()?
+    }
     run.counts.insert("manifests", run.watch.manifests);
     let counts = Vec::from_iter(run.counts.iter().map(|(what, count)| format!("{count} {what}")));
     let cluster = &run.owner.cluster;

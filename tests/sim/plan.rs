@@ -25,6 +25,8 @@ pub enum Kind {
     WrongNode,
     /// Copies of a cluster share its store.
     Clones,
+    /// One node has a wrong clock or wrong properties.
+    Misconfigured,
     /// A mirror follows a second cluster.
     Mirrors,
     /// The schema registry, and a topic with validation.
@@ -66,7 +68,7 @@ pub enum Feature {
 }
 
 /// Every kind, with its name on the command line.
-pub const KINDS: [(Kind, &str); 10] = [
+pub const KINDS: [(Kind, &str); 11] = [
     (Kind::Ordinary, "ordinary"),
     (Kind::Short, "short"),
     (Kind::Transactions, "transactions"),
@@ -75,6 +77,7 @@ pub const KINDS: [(Kind, &str); 10] = [
     (Kind::Erasure, "erasure"),
     (Kind::WrongNode, "wrong-node"),
     (Kind::Clones, "clones"),
+    (Kind::Misconfigured, "misconfigured"),
     (Kind::Mirrors, "mirrors"),
     (Kind::Schemas, "schemas"),
 ];
@@ -131,9 +134,9 @@ impl Kind {
             | (Feature::Tiers, Kind::Tiers)
             | (Feature::Streams | Feature::Queues, Kind::Short) => ALWAYS,
             (Feature::Dormancy | Feature::ManyCores | Feature::SmallFilesRot, Kind::Clones) => 33,
-            (Feature::Dormancy | Feature::ManyCores, Kind::Mirrors) => 25,
+            (Feature::Dormancy | Feature::ManyCores, Kind::Mirrors | Kind::Misconfigured) => 25,
             (Feature::Dormancy | Feature::ManyCores | Feature::RecordCost, Kind::Schemas) => 25,
-            (_, Kind::Clones | Kind::Mirrors | Kind::Schemas) => NEVER,
+            (_, Kind::Clones | Kind::Misconfigured | Kind::Mirrors | Kind::Schemas) => NEVER,
             (Feature::Pipelines, _) => 40,
             (Feature::Moves, Kind::Ordinary | Kind::Short) => 30,
             (Feature::BitsFlip, Kind::Tiers) => NEVER,

@@ -178,7 +178,7 @@ pub fn run(request: &Request) -> Result<Figures, String> {
     match plan.kind {
         Kind::WrongNode => wrong_node::run(plan, most_faults),
         Kind::Schemas => schemas::run(plan, most_faults),
-        Kind::Clones => clones::run(plan, most_faults),
+        Kind::Clones | Kind::Misconfigured => clones::run(plan, most_faults),
         Kind::Mirrors => crate::mirrors::run(plan, most_faults),
         _ => run_with_weather(request),
     }

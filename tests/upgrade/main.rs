@@ -8,6 +8,8 @@
 //! `MILLRACE_UPGRADE_TOPICS` adds so many topics of one partition. The older version writes a record
 //! to each. They must all be in sync after each restart, and the records must be there at the end.
 
+mod retention_and_tier;
+
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Lines};
 use std::path::PathBuf;

@@ -86,6 +86,9 @@ pub(crate) const STORE_OWNERS: i16 = 8;
 /// topic, and check no record. The first use raises it, but only from [`STORE_OWNERS`].
 pub(crate) const SCHEMA_REGISTRY: i16 = 9;
 
+/// The name of [`FeatureRange::witness`].
+pub(crate) const WITNESS: &str = "millrace.witness";
+
 /// `metadata.version` 4.3-IV0, the highest of the releases without [`KAFKA_4_4_RECORDS`].
 pub(crate) const LEVEL_OF_KAFKA_4_3: i16 = 30;
 
@@ -114,6 +117,12 @@ impl FeatureRange {
     /// finalized.
     pub fn tier_store() -> FeatureRange {
         FeatureRange { name: "millrace.tier.store".to_owned(), min: 0, max: 1 }
+    }
+
+    /// The further range in the registration of a broker that confirms the clocks and stores of other
+    /// brokers. It is never finalized.
+    pub fn witness() -> FeatureRange {
+        FeatureRange { name: WITNESS.to_owned(), min: 0, max: 1 }
     }
 
     /// Whether `level` lies in the range.

@@ -216,6 +216,16 @@ impl Image {
         self.index.loads.get(&broker).copied().unwrap_or_default()
     }
 
+    /// The other brokers that can confirm the clock and the store of `broker` (REPL-33, TIER-23). A broker that
+    /// is down counts while it has replicas. Brokers of release 0.4.0 confirm nothing.
+    pub fn witnesses_of(&self, broker: BrokerId) -> impl Iterator<Item = &Arc<Broker>> {
+        self.brokers().filter(move |other| {
+            other.id != broker
+                && other.supports(crate::feature::WITNESS, 1)
+                && (!other.fenced || self.load(other.id).replicas > 0)
+        })
+    }
+
     /// One dynamic setting of exactly this resource.
     pub fn config(&self, resource: &Resource, name: &str) -> Option<&str> {
         self.configs.get(resource)?.get(name).map(String::as_str)

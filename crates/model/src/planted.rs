@@ -103,6 +103,10 @@ planted! {
     CountedTwice,
     /// A leader deletes unnamed objects that are newer than its manifest.
     SweepsNewer,
+    /// A broker deletes by its own clock, which no second node has confirmed.
+    OwnClockTrusted,
+    /// A broker uses any store that has the cluster's identity, also a copy that no other broker uses.
+    StoreNotConfirmed,
     /// A broker uploads and deletes whether or not its cluster owns the store.
     OwnerNotChecked,
     /// An attached topic counts its objects anew, in the last leader epoch of the cluster that is gone.

@@ -6,6 +6,7 @@ pub(crate) mod agenda;
 mod attaching;
 pub(crate) mod attachment;
 mod change;
+pub(crate) mod confirmation;
 pub(crate) mod ownership;
 mod report;
 mod rewrite;
@@ -46,6 +47,7 @@ pub struct Tiers {
     /// The partitions whose prefix is to be listed.
     pub(crate) sweeps: Mutex<Agenda<(PartitionId, Arc<str>)>>,
     pub(crate) ownership: Ownership,
+    confirmation: Mutex<confirmation::Search>,
     clock: Clock,
     /// The partitions that have a change under way (TIER-3).
     changing: Mutex<BTreeSet<PartitionId>>,
@@ -101,6 +103,7 @@ impl Tiers {
             garbage: Mutex::default(),
             sweeps: Mutex::default(),
             ownership: Ownership::default(),
+            confirmation: Mutex::default(),
             clock,
             changing: Mutex::default(),
             change_ended: Notify::new(),

@@ -130,9 +130,14 @@ pub(crate) fn decode_directories(directories: &[Bytes]) -> Result<Vec<DirectoryI
     directories.iter().map(|id| decode_uuid(id).map(DirectoryId)).collect()
 }
 
-pub(crate) fn encode_state(reply: HeartbeatReply, version: ImageVersion) -> wire::BrokerState {
+pub(crate) fn encode_state(
+    reply: HeartbeatReply,
+    version: ImageVersion,
+    second_clock_ms: Option<i64>,
+) -> wire::BrokerState {
     let HeartbeatReply { fenced, should_stop, shutting_down, caught_up } = reply;
-    wire::BrokerState { version: version.0, fenced, should_stop, shutting_down, caught_up }
+    let version = version.0;
+    wire::BrokerState { version, fenced, should_stop, shutting_down, caught_up, second_clock_ms }
 }
 
 pub(crate) fn encode_isr_request(request: &IsrRequest) -> wire::AlterPartitionsRequest {

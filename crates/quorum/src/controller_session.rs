@@ -27,7 +27,7 @@ use crate::member::Member;
 use crate::session_server::{self, Messages, STREAM_DEPTH};
 use crate::types::RaftId;
 use crate::wire::decode_millis;
-use crate::{Quorum, QuorumInner};
+use crate::{Quorum, QuorumInner, clocks};
 
 /// Least time between two heartbeats.
 const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(15);
@@ -76,7 +76,8 @@ impl Quorum {
         let (heartbeat, next) = watch::channel(Heartbeat { interval_ms, ..Heartbeat::default() });
         let (status, state) = watch::channel(BrokerStatus { fenced: true, ..Default::default() });
         let (_ends_task, dropped) = oneshot::channel();
-        let task = SessionTask { inner, reconciled, registration, heartbeat: next, status };
+        let began = member.host.clock.now();
+        let task = SessionTask { inner, reconciled, registration, heartbeat: next, status, began };
         member.spawn("broker session", async move {
             tokio::select! {
                 biased;
@@ -216,6 +217,7 @@ struct SessionTask {
     registration: Registration,
     heartbeat: watch::Receiver<Heartbeat>,
     status: watch::Sender<BrokerStatus>,
+    began: Instant,
 }
 
 impl SessionTask {
@@ -313,7 +315,8 @@ impl SessionTask {
             }
             if is_due {
                 let version = self.reconciled.borrow_and_update().unwrap_or_default().get();
-                let heartbeat = Heartbeat { version, ..self.heartbeat.borrow_and_update().clone() };
+                let mut heartbeat = self.heartbeat.borrow_and_update().clone();
+                (heartbeat.version, heartbeat.wall_clock_ms) = (version, clock.wall().get());
                 sent_at = clock.now();
                 timer.note_sent(sent_at);
                 if heartbeat.wants_shutdown {
@@ -343,6 +346,7 @@ impl SessionTask {
                 Ok(ImageVersion(registered.version))
             }
             Down::State(state) => {
+                clocks::note_answer(&self.inner.member, state.second_clock_ms, self.began);
                 self.status.send_if_modified(|status| {
                     let before = status.clone();
                     status.fenced = state.fenced;

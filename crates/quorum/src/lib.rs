@@ -9,6 +9,7 @@
 //!   it from harming an election. A majority that is lost for good: `controller_loss`, `recover`.
 //! - A node with the disk of a clone of the cluster: `runs`, `clone_check`, `runs_watch`.
 //! - Whether the leader and the controller are alive: `liveness`; probes: `hello`.
+//! - The clock of a second node, which confirms that records have expired: `clocks`.
 //! - The active controller, one task on the leader that decides: `controller`; what brokers ask of
 //!   it: `controller_session` and `session_server`, `controller_requests` and `control_service`.
 //!
@@ -19,6 +20,7 @@
 
 mod checkpoint;
 mod checkpoint_trigger;
+mod clocks;
 mod clone_check;
 mod control_service;
 mod control_wire;
@@ -72,9 +74,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_host::Mutex;
+use millrace_host::{Mutex, SecondClock};
 use millrace_metadata::{Decision, Image, Sessions};
-use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, NodeAddress, limits, set_of};
+use millrace_model::{BrokerEpoch, BrokerId, ImageVersion, NodeAddress, Timestamp, limits, set_of};
 use millrace_rpc::proto::control::control_server::ControlServer;
 use millrace_rpc::proto::raft::raft_server::RaftServer;
 use millrace_rpc::{PeerIdentity, Routes};
@@ -255,6 +257,18 @@ impl Quorum {
     /// [`limits::CONTROLLER_LOST_AFTER`].
     pub fn has_controller(&self) -> bool {
         self.time_since_controller() < limits::CONTROLLER_LOST_AFTER
+    }
+
+    /// The clock that confirms this broker's time. Its session with the controller keeps it current.
+    pub fn second_clock(&self) -> SecondClock {
+        self.0.member.peers.clocks.second.clone()
+    }
+
+    /// The active controller's own time, as far as the clock of a broker on another node confirms it.
+    pub fn confirmed_time(&self) -> Timestamp {
+        let member = &self.0.member;
+        let clock = &member.host.clock;
+        clocks::second_time(member, member.peers.me.node).confirm(clock.wall(), clock.now())
     }
 
     /// Asks the voters why no controller is active.

@@ -12,6 +12,7 @@ use millrace_model::{BrokerId, NodeAddress, map_of, set_of};
 use millrace_rpc::{PeerChannels, PeerListener};
 use tokio::sync::watch;
 
+use crate::clocks::Clocks;
 use crate::liveness::Liveness;
 use crate::options::QuorumOptions;
 use crate::sole_voter::OwnVoterCount;
@@ -24,6 +25,7 @@ pub(crate) struct Peers {
     pub(crate) channels: PeerChannels,
     pub(crate) times: QuorumTimes,
     pub(crate) liveness: Arc<Liveness>,
+    pub(crate) clocks: Arc<Clocks>,
     /// The address of each node that votes, as far as this node knows.
     pub(crate) voters: watch::Sender<BTreeMap<BrokerId, NodeAddress>>,
     /// New addresses that voters have announced, until `discovery` tries them.
@@ -56,6 +58,7 @@ impl Peers {
             channels,
             times: options.times,
             liveness: Arc::new(Liveness::new(options.host.clock.clone(), options.times, timeouts)),
+            clocks: Arc::default(),
             voters: watch::Sender::default(),
             announced: watch::Sender::default(),
             voter_count: OwnVoterCount::default(),

@@ -15,13 +15,13 @@ use millrace_rpc::tonic::Status;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::QuorumInner;
 use crate::control_wire::{self, decode_directories};
 use crate::controller::{ControllerEvent, ControllerHandle, SessionRequest};
 use crate::hello::{self, Hello};
 use crate::liveness::{longest_heartbeat_gap, may_have_timed_out};
 use crate::member::Member;
 use crate::wire::encode_millis;
+use crate::{QuorumInner, clocks};
 
 /// Messages that may wait in each direction of a stream.
 pub(crate) const STREAM_DEPTH: usize = 16;
@@ -101,6 +101,7 @@ impl SessionStream {
             let Some(Up::Heartbeat(beat)) = request.message else {
                 return Err(Status::invalid_argument("a session registers once"));
             };
+            clocks::note_heartbeat(&self.member, self.broker.node, beat.wall_clock_ms);
             let beat = Heartbeat {
                 id: self.broker.node,
                 epoch,
@@ -118,7 +119,8 @@ impl SessionStream {
             let (sender, answer) = oneshot::channel();
             let event = ControllerEvent::Session(SessionRequest::Heartbeat(beat, sender));
             let (reply, version) = self.controller.ask(event, answer).await?;
-            match reply.map(|reply| control_wire::encode_state(reply, version)) {
+            let second_clock = clocks::encode(clocks::second_time(&self.member, self.broker.node));
+            match reply.map(|reply| control_wire::encode_state(reply, version, second_clock)) {
                 Ok(state) => self.reply(Down::State(state)).await,
                 Err(refusal) => return self.refuse(&refusal).await,
             }

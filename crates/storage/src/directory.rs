@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use millrace_host::{DiskDirectory, Histogram, Host, Mutex};
 use millrace_model::limits::SLOW_SYNC;
-use millrace_model::{DirectoryId, PartitionId, Timestamp};
+use millrace_model::{DirectoryId, PartitionId, Planted, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -74,10 +74,19 @@ impl StoreContext {
         Folder::new(self.host.disk.clone(), path.into())
     }
 
-    /// The time by which retention decides.
-    pub(crate) fn trusted_now(&self) -> Timestamp {
+    /// This node's wall clock, without a recent jump ahead.
+    pub(crate) fn own_now(&self) -> Timestamp {
         let clock = &self.host.clock;
         self.trusted_clock.lock().read(clock.wall(), clock.now())
+    }
+
+    /// The time by which retention decides. It is 0 until a second node has confirmed the clock (REPL-33).
+    pub(crate) fn trusted_now(&self) -> Timestamp {
+        let own = self.own_now();
+        if Planted::OwnClockTrusted.is_here() {
+            return own;
+        }
+        self.options.second_clock.get().confirm(own, self.host.clock.now())
     }
 }
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_host::{Budget, Host, Random};
+use millrace_host::{Budget, Host, Random, SecondClock};
 use millrace_model::{
     DirectoryId, Durability, Offset, PartitionId, Planted, SchemaChecks, Tier, Timestamp,
 };
@@ -268,6 +268,8 @@ pub struct StoreOptions {
     pub events: Arc<dyn StoreEvents>,
     /// Without a witness, the store believes its own list of starts.
     pub start_witness: Option<Arc<dyn StartWitness>>,
+    /// Records expire only as far as this clock confirms the time. By default the store needs none.
+    pub second_clock: SecondClock,
     /// Bytes of the newest batches that stay in memory, for all logs together. Batches that are not
     /// written yet stay in any case.
     pub tail_budget_bytes: usize,
@@ -331,6 +333,7 @@ impl StoreOptions {
             host,
             events,
             start_witness: None,
+            second_clock: SecondClock::default(),
             tail_budget_bytes: 64 << 20,
             followed_cache_bytes: 128 << 20,
             key_cache_bytes: 64 << 20,

@@ -1,5 +1,6 @@
 //! The decisions of a tier. They get what they need as arguments, and touch neither store nor clock.
 
+pub mod confirmation;
 pub mod epochs;
 pub mod garbage;
 pub mod owner;

@@ -25,6 +25,7 @@ pub(crate) enum Sort {
     ListClaims,
     WriteClaim,
     Owner,
+    Confirmation,
 }
 
 /// A failure that no later request has shown to be over.
@@ -72,6 +73,11 @@ impl Health {
         let mut problems = self.of_store.lock();
         problems.retain(|_, problem| now - problem.at <= memory);
         problems.values().cloned().collect()
+    }
+
+    /// The latest error of this sort, unless a later request has succeeded.
+    pub(crate) fn error_of(&self, sort: Sort) -> Option<TierError> {
+        self.of_store.lock().get(&sort).map(|problem| problem.error.clone())
     }
 
     /// Forgets the problems of a store that the cluster has given up.

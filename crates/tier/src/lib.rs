@@ -7,7 +7,7 @@
 //! - [`Remote`] reads through one cache in memory.
 //! - A [`Draft`] writes the objects of one change. Its caller asks the controller to move the pointer.
 //!
-//! **No object is ever changed**, and **no byte of an object reaches a reader unchecked**.
+//! **No object of a tier is ever changed**, and **no byte of an object reaches a reader unchecked**.
 //! **This crate knows neither the metadata nor the replicas**: callers hand it pointers and logs.
 
 mod attachment;

@@ -75,6 +75,16 @@ pub const MAX_RENEWAL: Duration = Duration::from_secs(30);
 /// renews fails, the next claim comes after two.
 pub const SILENT_RENEWALS: u32 = 3;
 
+/// Another broker's confirmation holds while it names one of so many newest claims.
+pub const CONFIRMED_CLAIMS: u64 = 3;
+
+/// A broker reports its store as wrong when so many claims have passed without a confirmation. After a restart, the
+/// next claim, its confirmation and the search for that may each take one renewal.
+pub const UNCONFIRMED_CLAIMS: u64 = 4;
+
+/// The least time between two searches for a confirmation.
+pub const CONFIRMATION_PAUSE: Duration = Duration::from_millis(100);
+
 /// How long a broker waits for fresh metadata, before it leaves an unknown claim to its next look.
 pub const FRESHNESS_WAIT: Duration = Duration::from_secs(5);
 

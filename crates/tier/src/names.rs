@@ -1,4 +1,5 @@
-//! The keys of objects: `HOME/identity`, `HOME/owner/GENERATION-TOKEN`, and `HOME/TOPIC-ID/PARTITION/E-N.KIND`.
+//! The keys of objects: `HOME/identity`, `HOME/owner/GENERATION-TOKEN`, `HOME/owner/broker-ID`, and
+//! `HOME/TOPIC-ID/PARTITION/E-N.KIND`.
 
 use std::sync::Arc;
 
@@ -85,6 +86,11 @@ pub fn parse_unfinished(key: &str) -> Option<Object> {
 /// The folder of the claims. No tier has this name, since each ends with an id.
 pub(crate) fn claims_prefix(home: &str) -> String {
     format!("{home}/owner/")
+}
+
+/// The key of a broker's confirmation. Release 0.4.0 ignores it, since it is no claim's.
+pub(crate) fn confirmation_key(home: &str, broker: BrokerId) -> String {
+    format!("{}broker-{broker}", claims_prefix(home))
 }
 
 /// The last part of a claim's key.

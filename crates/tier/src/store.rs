@@ -8,17 +8,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::{Clock, Mutex, TokenBucket};
-use millrace_model::{Planted, StoreClaim};
+use millrace_model::{BrokerId, Incarnation, Planted, StoreClaim};
 use millrace_objects::{Listing, ObjectError, Objects};
 
+use crate::core::confirmation::Confirmation;
 use crate::error::TierError;
 use crate::health::{Health, Sort};
-use crate::names::{claim_name, claims_prefix, parse_claim};
+use crate::names::{claim_name, claims_prefix, confirmation_key, parse_claim};
 
 /// A rate may be exceeded by the bytes of this time.
 const BURST: Duration = Duration::from_secs(1);
 
-/// More of an `identity` or of a claim is not read.
+/// More of an `identity`, a claim or a confirmation is not read.
 const MAX_IDENTITY_BYTES: u64 = 1024;
 
 /// Begins the line of a claim that says after how many milliseconds the next one comes.
@@ -38,7 +39,7 @@ pub struct Store {
     pub(crate) fetch_rate: Rate,
 }
 
-/// Counts since the start of the broker. Requests for `identity` and for claims are left out.
+/// Counts since the start of the broker. Requests for `identity`, claims and confirmations are left out.
 #[derive(Default)]
 pub struct Counters {
     /// Objects that the broker has tried to write.
@@ -215,6 +216,39 @@ impl Store {
         Ok(millis.map(Duration::from_millis))
     }
 
+    /// Replaces the confirmation of `broker` (TIER-23).
+    pub async fn write_confirmation(
+        &self,
+        home: &str,
+        broker: BrokerId,
+        Confirmation { incarnation, claim }: Confirmation,
+    ) -> Result<(), TierError> {
+        let claim = claim_name(claim);
+        let content = format!("version=1\nincarnation={}\nclaim={claim}\n", incarnation.0);
+        let written = self.objects.put(&confirmation_key(home, broker), content.into()).await;
+        self.noted(Sort::WriteClaim, written)
+    }
+
+    /// The confirmation of `broker`; `None` if it is missing or damaged.
+    pub async fn confirmation_of(
+        &self,
+        home: &str,
+        broker: BrokerId,
+    ) -> Result<Option<Confirmation>, TierError> {
+        let key = confirmation_key(home, broker);
+        let content = self.try_read(&key, 0..MAX_IDENTITY_BYTES).await?.unwrap_or_default();
+        let text = String::from_utf8_lossy(&content);
+        let value = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
+        let incarnation = value("incarnation=").and_then(|id| id.parse().ok()).map(Incarnation);
+        let parts = incarnation.zip(value("claim=").and_then(parse_claim));
+        Ok(parts.map(|(incarnation, claim)| Confirmation { incarnation, claim }))
+    }
+
+    /// Notes why no other broker has confirmed this store for too long, or that nothing is wrong.
+    pub fn note_confirmation(&self, problem: Option<TierError>) {
+        self.health.note(Sort::Confirmation, problem.as_ref());
+    }
+
     /// Whether `home` is the folder of some cluster. Unlike a failed check, a `false` is no problem of the store.
     pub async fn has_identity(&self, home: &str) -> Result<bool, TierError> {
         let (key, content) = identity_of(home);
@@ -261,12 +295,17 @@ impl Store {
         written
     }
 
-    /// Some bytes of an object. It counts as missing only in a store that has the `identity`.
+    /// Some bytes of an object. It counts as missing only in a store that has the `identity`, and is not
+    /// known to be another one than the other brokers use.
     pub(crate) async fn read(&self, key: &str, range: Range<u64>) -> Result<Bytes, TierError> {
         count(&self.counters.fetch_requests, 1);
         let read = match self.try_read(key, range).await {
             Ok(Some(bytes)) => Ok(bytes),
-            Ok(None) => self.check_identity(key).await.and_then(|()| Err(TierError::missing(key))),
+            Ok(None) => self.check_identity(key).await.and_then(|()| {
+                let wrong_store = self.health.error_of(Sort::Confirmation);
+                let wrong_store = wrong_store.filter(|error| matches!(error, TierError::Store(_)));
+                Err(wrong_store.unwrap_or_else(|| TierError::missing(key)))
+            }),
             Err(error) => Err(error),
         };
         match &read {

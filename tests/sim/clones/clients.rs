@@ -84,7 +84,7 @@ impl Run {
         let new = NewTopic {
             name: KEPT.to_owned(),
             assignment: vec![self.owner.ids().into_iter().map(BrokerId).collect()],
-            configs: self.tiers.plan.topics[0].settings(),
+            configs: self.settings.clone(),
             ..NewTopic::default()
         };
         let begun = self.begin(Side::Owner, 1, async move |client| client.create_topic(&new).await);

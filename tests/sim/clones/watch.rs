@@ -136,6 +136,10 @@ impl Watch {
 
     fn check_misled_broker(&self, owner: &Cluster) -> Result<(), String> {
         let Some(misled) = self.tiers.ledger().misled else { return Ok(()) };
+        if !self.tiers.wrong_bucket.content().is_empty() {
+            // The broker has a copy of the store, and dropped records while it had the right one.
+            return Ok(());
+        }
         let node = owner.nodes().into_iter().find(|(id, _)| *id == misled);
         let log = node.and_then(|(_, node)| node.broker().store.log(partition_in(&node.image())?));
         match log.map(|log| log.bounds().log_start).filter(|start| *start > Offset::ZERO) {

@@ -33,7 +33,8 @@ pub fn leftovers(tiers: &Tiers) -> Vec<String> {
     // The newest claim and its predecessor stay, and a renewal may be under way.
     let generation = |key: &String| key.rsplit(['/', '-']).nth(1)?.parse::<u64>().ok();
     let newest = image.store_owner().map_or(0, |owner| owner.claim.generation);
-    named.extend(claims.filter(|key| generation(key).is_some_and(|own| own + 2 >= newest)));
+    let is_recent = |key: &String| generation(key).is_some_and(|own| own + 2 >= newest);
+    named.extend(claims.filter(|key| is_recent(key) || key.contains("/owner/broker-")));
     let orphans = tiers.bucket.content().into_keys().filter(|key| !named.contains(key));
     let removed = image.removed_tiers().map(|prefix| format!("{prefix} is still to be emptied"));
     orphans.map(|key| format!("no pointer names {key}")).chain(removed).collect()

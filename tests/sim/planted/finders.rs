@@ -43,6 +43,8 @@ pub enum Place {
     Schemas,
     /// Seeds with clones.
     Clones,
+    /// Seeds with a misconfigured node.
+    Misconfigured,
     /// Seeds with a mirror.
     Mirrors,
     /// Ordinary seeds in which the metadata has snapshots.
@@ -66,6 +68,7 @@ impl Place {
             Place::WrongNode => (Recipe::any(Kind::WrongNode), 400),
             Place::Schemas => (Recipe::any(Kind::Schemas), 200),
             Place::Clones => (Recipe::any(Kind::Clones), 200),
+            Place::Misconfigured => (Recipe::any(Kind::Misconfigured), 60),
             Place::Mirrors => (Recipe::any(Kind::Mirrors), 400),
             Place::Snapshots => (Recipe::basic(Kind::Ordinary).with(&[Feature::SmallFilesRot]), 40),
         };
@@ -84,8 +87,8 @@ const SKIPPED: &str = "a fetch skipped a live record";
 pub fn of(bug: Planted) -> Finder {
     use Finder::{Case, Soak, UnitTest};
     use Place::{
-        Churn, Clones, Dormant, Drill, Encrypted, Erasure, Mirrors, Ordinary, Scenario, Schemas,
-        Snapshots, Tiers, Transactions, WrongNode,
+        Churn, Clones, Dormant, Drill, Encrypted, Erasure, Mirrors, Misconfigured, Ordinary,
+        Scenario, Schemas, Snapshots, Tiers, Transactions, WrongNode,
     };
     #[allow(clippy::enum_glob_use, reason = "the table names every variant")]
     use Planted::*;
@@ -132,6 +135,9 @@ pub fn of(bug: Planted) -> Finder {
         TierDoesNotWin => Case(Tiers, "a later leader replaced"),
         RestartWithoutSnapshot => Case(Tiers, "a replica has forgotten a producer"),
         GarbageKept => Case(Tiers, "nothing leaks"),
+        OwnClockTrusted => Case(Misconfigured, "one node lets no record expire"),
+        // The leader commits a manifest that the cluster's store lacks.
+        StoreNotConfirmed => Case(Misconfigured, "is missing"),
         OwnerNotChecked => Case(Clones, "only the owner changes the store"),
         NamesRepeat => Case(Clones, "no object is written twice"),
         SpareNotRead => Case(Clones, "no acknowledged record is hidden"),

@@ -1,5 +1,6 @@
-//! Renews the cluster's claim to its store, and notices a rival's (TIER-17 and TIER-18). It also tries the store, so
-//! that the log and `doctor` name a fault before an upload is due, and lets local retention run (TIER-6).
+//! Renews the cluster's claim to its store, and notices a rival's (TIER-17 and TIER-18). It confirms the store to
+//! the other brokers (TIER-23). It also tries the store, so that the log and `doctor` name a fault before an upload is
+//! due, and lets local retention run (TIER-6).
 
 use std::sync::Arc;
 
@@ -9,10 +10,12 @@ use millrace_model::{StoreClaim, StoreOwner};
 use millrace_objects::ObjectError;
 use millrace_tier::TierError;
 use millrace_tier::core::owner::{self, Standing};
+use millrace_tier::limits::UNCONFIRMED_CLAIMS;
 
 use crate::broker::LocalBroker;
 use crate::tiers::Tiers;
 use crate::tiers::agenda::Agenda;
+use crate::tiers::confirmation::live_witnesses;
 use crate::tiers::ownership::Claims;
 
 const UNFINISHED: &str =
@@ -23,13 +26,23 @@ struct Holder {
     tiers: Arc<Tiers>,
     /// The owner in the metadata at the end of the last round.
     seen: Option<StoreOwner>,
+    /// While the store is not confirmed: whether other brokers run, and the generation since which that is so.
+    unconfirmed: Option<(bool, u64)>,
+    /// The claim in this broker's last confirmation.
+    confirmed: Option<StoreClaim>,
 }
 
 /// Works in rounds. Each broker renews a claim that it finds unchanged, so one of them does it as long as it runs.
 pub(super) async fn hold(node: Arc<LocalBroker>, tiers: Arc<Tiers>) {
     let mut images = node.quorum.images();
     let seen = *tiers.ownership.at_start.get_or_init(|| node.image().store_owner());
-    let mut holder = Holder { node: node.clone(), tiers: tiers.clone(), seen };
+    let mut holder = Holder {
+        node: node.clone(),
+        tiers: tiers.clone(),
+        seen,
+        unconfirmed: None,
+        confirmed: None,
+    };
     let mut former_home = None;
     loop {
         let before = situation(&node.image());
@@ -41,17 +54,32 @@ pub(super) async fn hold(node: Arc<LocalBroker>, tiers: Arc<Tiers>) {
         // The store's health keeps the failures.
         let outcome = match home {
             Some(home) => holder.round(home).await,
-            None => tiers.remote.store().probe().await,
+            None => tiers.remote.store().probe().await.map(|()| false),
         };
         if matches!(outcome, Err(TierError::Store(ObjectError::WrongBucket(_)))) {
             node.store.keep_tiered_records(true);
             tiers.remote.store().forget_failed_claim();
         }
-        let changed = images.wait_for(|image| situation(image) != before);
-        if matches!(tokio::time::timeout(tiers.times.renewal, changed).await, Ok(Err(_))) {
-            return;
+        // Each new claim is confirmed at once, because another broker may have shorter rounds.
+        let next_round = node.host.clock.now() + tiers.times.renewal;
+        while situation(&node.image()) == before {
+            let claim = claim_in(&node.image());
+            if let (Some(home), Ok(true)) = (home, &outcome) {
+                holder.confirm(home, claim).await;
+            }
+            let changed =
+                images.wait_for(|image| situation(image) != before || claim_in(image) != claim);
+            match tokio::time::timeout_at(next_round, changed).await {
+                Ok(Ok(_)) => {}
+                Ok(Err(_)) => return,
+                Err(_) => break,
+            }
         }
     }
+}
+
+fn claim_in(image: &Image) -> Option<StoreClaim> {
+    image.store_owner().map(|owner| owner.claim)
 }
 
 /// What calls for a round at once when it changes: the home, the level, and whether an adoption runs.
@@ -61,16 +89,20 @@ fn situation(image: &Image) -> (Option<String>, bool, bool) {
 }
 
 impl Holder {
-    async fn round(&mut self, home: &str) -> Result<(), TierError> {
-        let store = self.tiers.remote.store();
+    /// Returns whether the store is this cluster's and has no rival, so that this broker may confirm it.
+    async fn round(&mut self, home: &str) -> Result<bool, TierError> {
+        let tiers = self.tiers.clone();
+        let store = tiers.remote.store();
         store.check_identity(home).await?;
         let claims = self.tiers.claims(&self.node, home).await?;
         if let Standing::Rival(rival) = claims.standing {
             self.yield_to(rival).await;
-            return Ok(());
+            return Ok(false);
         }
         let is_adopting = claims.owner.is_some_and(|owner| owner.is_adopting);
-        self.node.store.keep_tiered_records(is_adopting);
+        let is_confirmed = tiers.is_confirmed(&self.node, home).await?;
+        self.node.store.keep_tiered_records(is_adopting || !is_confirmed);
+        store.note_confirmation(self.missing_confirmation(is_confirmed, &claims));
         store.note_ownership(is_adopting.then(|| UNFINISHED.to_owned()));
         let next = self.next_claim(&claims);
         self.seen = claims.owner;
@@ -88,7 +120,39 @@ impl Holder {
             self.tiers.make_claim(&self.node, home, renewal, claim).await?;
             self.seen = Some(StoreOwner { claim, renewal_ms, is_adopting: false });
         }
-        Ok(())
+        Ok(true)
+    }
+
+    /// Confirms the store once for each claim. The store's health keeps a failure.
+    async fn confirm(&mut self, home: &str, claim: Option<StoreClaim>) {
+        if self.confirmed != claim && self.tiers.confirm(&self.node, home).await.is_ok() {
+            self.confirmed = claim;
+        }
+    }
+
+    /// The problem to report, if the confirmation is overdue. Time counts in claims, since the other brokers write
+    /// none while the cluster waits for its store.
+    fn missing_confirmation(&mut self, is_confirmed: bool, claims: &Claims) -> Option<TierError> {
+        let before = self.unconfirmed.take();
+        let generation = claims.owner.filter(|_| !is_confirmed)?.claim.generation;
+        let others_run = !live_witnesses(&self.node.image(), self.node.id).is_empty();
+        let since = before.filter(|(ran, _)| *ran == others_run).map_or(generation, |(_, at)| at);
+        self.unconfirmed = Some((others_run, since));
+        if generation.saturating_sub(since) < UNCONFIRMED_CLAIMS {
+            return None;
+        }
+        let url = self.tiers.remote.store().url();
+        Some(if others_run {
+            TierError::Store(ObjectError::WrongBucket(format!(
+                "no other broker writes to {url}, so it may be a copy or a former store; this broker \
+                 uploads nothing there. Give all brokers the same store in millrace.remote.url"
+            )))
+        } else {
+            TierError::Local(format!(
+                "no other broker runs that could confirm {url}, so this broker uploads nothing; \
+                 start another broker, or unregister those that are gone"
+            ))
+        })
     }
 
     /// The claim that this broker should make now.

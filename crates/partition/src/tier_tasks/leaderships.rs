@@ -29,6 +29,9 @@ use crate::tiers::{Tiers, led_epoch, name_of, tier_of};
 /// An idle partition is looked at after this part of the time for which it has been idle.
 const IDLE_SHARE: u32 = 8;
 
+/// The trusted time has jumped if it has gained this much beyond one interval.
+const TIME_JUMP: Duration = Duration::from_secs(60);
+
 /// A tiered partition that this broker leads.
 struct Led {
     epoch: LeaderEpoch,
@@ -72,6 +75,8 @@ struct Leaderships {
     image: Arc<Image>,
     config: Arc<Config>,
     key: u64,
+    /// The trusted time at the last round.
+    time: Timestamp,
     led: BTreeMap<PartitionId, Led>,
     watcher: PartitionWatcher,
     looks: Agenda<PartitionId>,
@@ -88,6 +93,7 @@ pub(super) async fn run(node: Arc<LocalBroker>, tiers: Arc<Tiers>) {
         image: Arc::default(),
         config: node.config(),
         key: 0,
+        time: Timestamp(0),
         led: BTreeMap::new(),
         watcher: node.replicas.watchers().watcher(),
         looks: Agenda::default(),
@@ -189,11 +195,14 @@ impl Leaderships {
         }
     }
 
-    /// Looks at the partitions that have moved; at all, if the settings or the master key have changed.
+    /// Looks at the partitions that have moved; at all, if the settings or the master key have changed, or the
+    /// trusted time has jumped. It does so when a second node first confirms the clock.
     fn note_moves(&mut self, now: Instant) {
         let config = self.node.config();
         let key = self.node.host.keys.as_ref().map_or(0, |keys| key_tag(&keys.current_id()));
-        if key != self.key || !Arc::ptr_eq(&config, &self.config) {
+        let before = std::mem::replace(&mut self.time, self.node.store.trusted_time());
+        let has_jumped = self.time > before.after(self.tiers.times.interval + TIME_JUMP);
+        if has_jumped || key != self.key || !Arc::ptr_eq(&config, &self.config) {
             (self.key, self.config) = (key, config);
             self.led.keys().for_each(|id| self.looks.add(*id, now));
         }

@@ -1,4 +1,4 @@
-//! Whether this broker may write to the store and delete from it (TIER-17 and TIER-18).
+//! Whether this broker may write to the store and delete from it (TIER-17, TIER-18 and TIER-23).
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -78,7 +78,11 @@ impl Tiers {
         if image.has_store_owners() && !may_change(image.store_owner()) {
             return Err(TierError::Changed);
         }
-        let claims = self.claims(node, image.tier_home().ok_or(TierError::Changed)?).await?;
+        let home = image.tier_home().ok_or(TierError::Changed)?;
+        if !self.is_confirmed(node, home).await? {
+            return Err(TierError::Changed);
+        }
+        let claims = self.claims(node, home).await?;
         match claims.standing {
             Standing::Owner if may_change(claims.owner) => Ok(()),
             // Before its upgrade is finalized, a cluster makes no claim.

@@ -53,6 +53,7 @@ pub(super) async fn open(
         StoreOptions::new(directories.log_directories.clone(), host.clone(), events.clone());
     options.unusable = directories.unusable.clone();
     options.start_witness = Some(Arc::new(StartsInRunsFiles(node.quorum.clone())));
+    options.second_clock = node.quorum.second_clock();
     let opened = Store::open(store_options(config, &node.budgets, options)).await;
     let (store, report) = opened.map_err(|error| match error {
         StorageError::NoDirectory(why) => StartError(no_usable_directory(config, &why)),

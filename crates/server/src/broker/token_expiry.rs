@@ -16,7 +16,7 @@ pub(crate) async fn run(node: Arc<Node>) {
     let interval = node.config().settings.get(broker::DELEGATION_TOKEN_EXPIRY_CHECK_INTERVAL_MS);
     loop {
         tokio::time::sleep(interval).await;
-        let now = node.host.clock.wall();
+        let now = node.quorum.confirmed_time();
         let has_expired = || node.image().delegation_tokens().any(|token| token.is_expired(now));
         while node.quorum.is_active() && has_expired() {
             let deadline = node.host.clock.now() + TIMEOUT;

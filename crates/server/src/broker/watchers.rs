@@ -34,6 +34,7 @@ pub(super) async fn register(resources: &NodeResources, node: &Arc<Node>, report
         store.directories().into_iter().partition(|directory| directory.offline().is_none());
     let has_store: bool = resources.config.settings.get(broker::REMOTE_LOG_STORAGE_SYSTEM_ENABLE);
     let mut features = FeatureRange::supported();
+    features.push(FeatureRange::witness());
     features.extend(has_store.then(FeatureRange::tier_store));
     let registration = Registration {
         id: node.id,

@@ -1,7 +1,7 @@
 //! Writes a compacted segment. Its files end in `.cleaned` until it replaces the old segments.
 
 use bytes::{Bytes, BytesMut};
-use millrace_model::{Offset, Timestamp};
+use millrace_model::Offset;
 
 use crate::batch::{self, Header};
 use crate::error::StorageError;
@@ -45,16 +45,12 @@ pub(crate) struct CleanedSegment {
 
 impl CleanedSegment {
     /// An empty segment that will take the name of `first`.
-    pub(crate) fn create(
-        log: &Log,
-        first: &SegmentFiles,
-        now: Timestamp,
-    ) -> Result<Self, StorageError> {
+    pub(crate) fn create(log: &Log, first: &SegmentFiles) -> Result<Self, StorageError> {
         let name = names::suffixed(first.base, FileKind::Log, CLEANED_SUFFIX);
         Ok(CleanedSegment {
             file: first.folder.write(&name, Bytes::new())?,
             interval_bytes: log.settings().index_interval_bytes,
-            segment: Segment::new(first.sibling(first.base), now, 0),
+            segment: Segment::new(first.sibling(first.base), log.context.host.clock.wall(), 0),
             buffer: BytesMut::new(),
             unsynced: 0,
             handed_over: 0,

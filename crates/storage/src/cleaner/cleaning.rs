@@ -373,10 +373,12 @@ impl Cleaning {
         let groups = group(sources(&self.log, Offset::ZERO, end), &settings)?;
         self.transactions =
             self.outcomes.as_ref().map(CleanedTransactions::new).unwrap_or_default();
+        // The trusted time may lag, and a horizon that counted from it would come too early.
+        let own_now = self.log.context.own_now();
         let rules = Rules {
             keeps_expired: settings.keeps_expired,
             now: self.now,
-            delete_retention_ms: settings.delete_retention_ms,
+            new_horizon: Timestamp(own_now.get().saturating_add(settings.delete_retention_ms)),
             upper: self.range.upper,
             last_records: self.log.state().producers.last_batches(),
         };
@@ -403,7 +405,7 @@ impl Cleaning {
         };
         let output = match work.output.take() {
             Some(output) => output,
-            None => CleanedSegment::create(&self.log, &group[0].files, self.now)?,
+            None => CleanedSegment::create(&self.log, &group[0].files)?,
         };
         let Some(source) = group.get(work.done) else {
             let replaced = work.groups.pop_front().unwrap_or_default();

@@ -16,9 +16,10 @@ pub(crate) type LastProducerBatches = BTreeMap<ProducerId, (Option<Offset>, Prod
 
 /// The rules of one compaction.
 pub(crate) struct Rules {
+    /// The trusted time, by which tombstones expire.
     pub(crate) now: Timestamp,
-    /// `delete.retention.ms`.
-    pub(crate) delete_retention_ms: i64,
+    /// The delete horizon of tombstones that have none yet.
+    pub(crate) new_horizon: Timestamp,
     /// The end of the range. The batch before it is kept, at least empty.
     pub(crate) upper: Offset,
     pub(crate) last_records: LastProducerBatches,
@@ -90,8 +91,7 @@ pub(crate) fn filter(
     if all && !sets_horizon {
         return Ok(FilterResult::Whole);
     }
-    let new_horizon = Timestamp(rules.now.get().saturating_add(rules.delete_retention_ms));
-    let horizon = if sets_horizon { Some(new_horizon) } else { header.delete_horizon() };
+    let horizon = if sets_horizon { Some(rules.new_horizon) } else { header.delete_horizon() };
     let left = retained(header, &kept, horizon).map_err(|error| error.to_string())?;
     Ok(FilterResult::Part(left.freeze()))
 }

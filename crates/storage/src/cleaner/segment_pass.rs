@@ -103,8 +103,7 @@ impl SegmentPass {
         }
         self.log.check_unchanged(&self.source)?;
         if self.at == 0 && self.copies {
-            let now = self.log.context.host.clock.wall();
-            self.output = Some(CleanedSegment::create(&self.log, &files, now)?);
+            self.output = Some(CleanedSegment::create(&self.log, &files)?);
         }
         let file = files.open(FileKind::Log)?;
         if files.checked(FileKind::Log, self.source.is_foreign(&*file))? {

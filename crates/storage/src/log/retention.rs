@@ -37,7 +37,8 @@ enum RetentionScan {
 type ReadTimes = Vec<(SegmentNumber, Timestamp)>;
 
 impl Log {
-    /// The time by which records expire: the wall clock, but for a recent jump ahead.
+    /// The time by which records expire: the wall clock without a recent jump ahead, as far as a second
+    /// node confirms it.
     pub fn trusted_time(&self) -> Timestamp {
         self.context.trusted_now()
     }

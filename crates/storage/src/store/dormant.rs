@@ -118,7 +118,8 @@ impl Store {
         page
     }
 
-    /// The time by which records expire: the wall clock, but for a recent jump ahead.
+    /// The time by which records expire: the wall clock without a recent jump ahead, as far as a second
+    /// node confirms it.
     pub fn trusted_time(&self) -> Timestamp {
         self.0.context.trusted_now()
     }

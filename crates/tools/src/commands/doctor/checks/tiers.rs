@@ -21,7 +21,11 @@ type Reported<'a> = Vec<(BrokerId, &'a TierProblemReport)>;
 pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let mut by_kind: BTreeMap<TierProblem, Reported<'_>> = BTreeMap::new();
     for (id, tier) in reports(facts) {
-        for problem in &tier.problems {
+        // A broker with the wrong store misses objects that the cluster's store has.
+        let is_wrong = tier.problems.iter().any(|one| one.problem() == TierProblem::WrongBucket);
+        let counts =
+            |one: &&TierProblemReport| !is_wrong || one.problem() != TierProblem::MissingObject;
+        for problem in tier.problems.iter().filter(counts) {
             by_kind.entry(problem.problem()).or_default().push((id, problem));
         }
     }
