@@ -17,7 +17,7 @@ use millrace_protocol::messages::look_up_key_response::{
 };
 
 use crate::admin::MAX_PARTITIONS_PER_REQUEST;
-use crate::schemas::RecordPart;
+use crate::schemas::{EncodedKey, RecordPart};
 use crate::{ClientError, ClusterClient, ConsumerRecord, Refresh, RetryPolicy};
 
 /// Records that one request for a history asks of a partition.
@@ -34,15 +34,6 @@ pub struct KeyQuery {
     pub encodings: Vec<EncodedKey>,
     /// The partitions to ask; `None` asks all.
     pub partitions: Option<Vec<i32>>,
-}
-
-/// A key as a serializer writes it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct EncodedKey {
-    /// The key of the record.
-    pub bytes: Bytes,
-    /// The bytes lack the id of their schema, so they stand for the key only in a record that has it in a header.
-    pub needs_header: bool,
 }
 
 impl KeyQuery {
@@ -63,7 +54,10 @@ impl KeyQuery {
         let is_encoding = |key: &EncodedKey| {
             record.key.as_ref() == Some(&key.bytes) && (has_header || !key.needs_header)
         };
-        record.key.as_ref() == Some(&self.key) || self.encodings.iter().any(is_encoding)
+        // Beside a header the bytes are an encoding: Avro writes the number 25 as the text `2`.
+        let may_be_text = !has_header || self.encodings.is_empty();
+        may_be_text && record.key.as_ref() == Some(&self.key)
+            || self.encodings.iter().any(is_encoding)
     }
 }
 

@@ -47,7 +47,7 @@ pub use groups::{
     TopicPartition,
 };
 pub use host::this_host;
-pub use keys::{EncodedKey, KeyPage, KeyProgress, KeyQuery, KeyRound, KeySearch};
+pub use keys::{KeyPage, KeyProgress, KeyQuery, KeyRound, KeySearch};
 pub use memory::{ReadMemory, charged_bytes};
 pub use millrace_protocol::compression::Compression;
 pub use producer::{

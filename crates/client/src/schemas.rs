@@ -15,7 +15,7 @@ use millrace_model::BoundedCache;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-pub use self::keys::KeySchemas;
+pub use self::keys::{EncodedKey, KeySchemas};
 use crate::cluster::ClusterClient;
 use crate::consumer::ConsumerRecord;
 use crate::error::ClientError;

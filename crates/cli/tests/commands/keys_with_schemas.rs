@@ -116,14 +116,22 @@ async fn bytes_without_an_id_are_the_key_only_beside_a_header_that_has_it() {
     let cluster = ClusterClient::new(&this_host(), &server, "test", MINUTE).unwrap();
     let producer = Producer::new(&cluster, ProducerOptions::default());
     let header = ("__key_schema_id".to_owned(), Some(Bytes::from_static(&[0, 0, 0, 0, 1])));
-    // Avro writes the numbers 24 and 25 as the texts 0 and 2.
-    for (key, headers) in [("0", vec![header]), ("2", Vec::new())] {
+    // Avro writes the numbers 24, 25 and 26 as the texts 0, 2 and 4.
+    let with_header = |key| (key, vec![header.clone()]);
+    let plain = |key| (key, Vec::new());
+    for (key, headers) in [with_header("0"), plain("2"), with_header("4"), plain("4")] {
         let key = Some(Bytes::from(key));
         let record = ProducerRecord { key, value: Some("v".into()), headers, ..Default::default() };
         producer.send_and_wait("numbers", record).await.unwrap();
     }
     check(&node, "millrace get --topic numbers --key 24", 0, &["v"]);
     check(&node, "millrace get --topic numbers --key 25", 1, &[]);
+    check(&node, "millrace get --topic numbers --key 0", 1, &[]);
+    check(&node, "millrace erase --topic numbers --key 0 --yes", 0, &["Nothing matched."]);
+    for key in [4, 26] {
+        let erase = format!("millrace erase --topic numbers --key {key} --yes");
+        check(&node, &erase, 1, &["also stand for another key", "--key-hex"]);
+    }
     let erase = "millrace erase --topic numbers --key 24 --key 25 --yes";
     check(&node, erase, 0, &["Found 1 record", "complete: 1 copies"]);
     check(&node, "millrace get --topic numbers --key 2", 0, &["v"]);

@@ -14,7 +14,6 @@ use serde_json::Value;
 
 use super::{LATEST_LIFETIME, RecordPart, RegisteredSchema, SchemaChoice, SchemaFailure, Schemas};
 use crate::error::ClientError;
-use crate::keys::EncodedKey;
 use crate::registry::path_segment;
 
 /// The most versions of a subject with which a key is encoded.
@@ -22,6 +21,15 @@ const MAX_VERSIONS: usize = 1_000;
 
 /// How long a look-up waits for the registry. Keys without a schema must be found while it is down.
 const LOOK_UP_PATIENCE: Duration = Duration::from_secs(5);
+
+/// A key as a serializer writes it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EncodedKey {
+    /// The key of the record.
+    pub bytes: Bytes,
+    /// The bytes lack the id of their schema, so they stand for the key only in a record that has it in a header.
+    pub needs_header: bool,
+}
 
 /// All versions of the subject of a topic's keys, also the deleted ones. A topic without that subject has none.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use millrace_client::EncodedKey;
+use millrace_client::schemas::EncodedKey;
 use millrace_decode::coordinator::Coordinator;
 use millrace_decode::limits::MAX_OUTPUT_BYTES;
 use millrace_decode::{self as decode, DecodeError, Decoded, Format, SchemaId};

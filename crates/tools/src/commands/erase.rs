@@ -141,7 +141,7 @@ impl<'a> Searched<'a> {
             true => (Findings::new(), false),
             false => Box::pin(search::find(cluster, topics, &keys.bytes, args.tombstone)).await?,
         };
-        keys.drop_unproven(&mut findings);
+        keys.drop_other_keys(&mut findings)?;
         if !args.no_search {
             print_findings(topics, &keys, &findings, args.output);
         }
@@ -191,6 +191,7 @@ async fn erase(
     {
         return Err(failure);
     }
+    searched.retain(|one| !one.keys.bytes.is_empty());
     let mut letters = Vec::new();
     for one in &searched {
         let mut own = Box::pin(DeadLetters::of(cluster, one.topics, &one.keys)).await?;

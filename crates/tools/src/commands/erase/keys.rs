@@ -17,8 +17,18 @@ pub struct Keys {
     pub bytes: Vec<Bytes>,
     /// For each of `bytes`, the place of its option.
     pub options: Vec<usize>,
-    /// The places in `bytes` of encodings without the id of their schema. A record has that id in a header.
-    needs_header: BTreeSet<usize>,
+    /// For each of `bytes`, the records in which they stand for the key.
+    scopes: Vec<Scope>,
+}
+
+/// The same bytes can be two keys. Avro writes the number 25 as the text `2`, if the schema's id is in a header.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Scope {
+    AllRecords,
+    /// An encoding without the id of its schema.
+    WithSchemaHeader,
+    /// The text of an option, in a topic whose keys have a schema.
+    WithoutSchemaHeader,
 }
 
 /// What the schemas of the topics make of the keys.
@@ -41,7 +51,8 @@ pub async fn encode(
     let mut fitting = BTreeSet::new();
     for topic in topics {
         let options = Vec::from_iter(0..given.len());
-        let mut keys = Keys { bytes: given.to_vec(), options, needs_header: BTreeSet::new() };
+        let scopes = vec![Scope::AllRecords; given.len()];
+        let mut keys = Keys { bytes: given.to_vec(), options, scopes };
         let schemas = match texts {
             [] => Default::default(),
             _ => registry.of_keys(topic).await.map_err(|why| {
@@ -53,13 +64,21 @@ pub async fn encode(
         };
         for (option, text) in texts.iter().enumerate().filter(|_| !schemas.is_empty()) {
             encoded.misfits.entry(option).or_insert_with(|| topic.clone());
+            keys.scopes[option] = Scope::WithoutSchemaHeader;
             for key in schemas.encode(text) {
                 fitting.insert(option);
-                keys.needs_header.extend(key.needs_header.then_some(keys.bytes.len()));
+                keys.scopes.push(if key.needs_header {
+                    Scope::WithSchemaHeader
+                } else {
+                    Scope::AllRecords
+                });
                 keys.bytes.push(key.bytes);
                 keys.options.push(option);
             }
-            warn_of_misfit(topic, option, &schemas.misfit_versions(text));
+            // For a single topic, the failure of the command says that no version fits.
+            if topics.len() > 1 || fitting.contains(&option) {
+                warn_of_misfit(topic, option, &schemas.misfit_versions(text));
+            }
         }
         encoded.groups.entry(keys).or_default().push(topic.clone());
     }
@@ -80,16 +99,47 @@ fn warn_of_misfit(topic: &str, option: usize, versions: &[u32]) {
 }
 
 impl Keys {
-    /// Drops each encoding without an id, unless a record with those bytes has its schema in a header. The bytes
-    /// could be another key: Avro writes the number 24 as the text `0`. The key of the option takes the place of a
-    /// dropped one, so that the places in `findings` stay valid.
-    pub fn drop_unproven(&mut self, findings: &mut Findings<'_>) {
-        for place in std::mem::take(&mut self.needs_header) {
-            if !findings.iter().any(|((_, at, _), found)| *at == place && found.has_schema_header) {
-                self.bytes[place] = self.bytes[self.options[place]].clone();
-                findings.retain(|(_, at, _), _| *at != place);
-            }
+    /// Keeps the bytes that stand for a key of the options, by the records that the search has found. An erasure removes
+    /// every record with these bytes, whatever its headers are.
+    ///
+    /// # Errors
+    /// If some records with the same bytes have the key, and others have another key.
+    pub fn drop_other_keys(&mut self, findings: &mut Findings<'_>) -> Result<(), Failure> {
+        let mut scopes: BTreeMap<&Bytes, BTreeSet<Scope>> = BTreeMap::new();
+        for (bytes, scope) in self.bytes.iter().zip(&self.scopes) {
+            scopes.entry(bytes).or_default().insert(*scope);
         }
+        let mut dropped = BTreeSet::new();
+        for (bytes, scopes) in scopes.into_iter().filter(|(_, scopes)| scopes.len() == 1) {
+            let found = findings.iter().filter(|((_, place, _), _)| self.bytes[*place] == bytes);
+            let all: u64 = found.clone().map(|(_, found)| found.records).sum();
+            let with_header: u64 = found.clone().map(|(_, found)| found.with_schema_header).sum();
+            let (own, is_kept) = match scopes.first() {
+                Some(Scope::WithSchemaHeader) => (with_header, with_header > 0),
+                Some(Scope::WithoutSchemaHeader) => (all - with_header, with_header == 0),
+                _ => (all, true),
+            };
+            if let Some(((topic, place, _), _)) = found.last().filter(|_| 0 < own && own < all) {
+                return Err(Failure::new(format!(
+                    "Nothing was erased. In {topic}, the bytes of key #{} also stand for another key, since only \
+                     some records with these bytes have a schema id in a header. To erase both, use --key-hex.",
+                    self.options[*place] + 1
+                )));
+            }
+            dropped.extend((!is_kept).then(|| bytes.clone()));
+        }
+        let kept =
+            Vec::from_iter((0..self.bytes.len()).filter(|at| !dropped.contains(&self.bytes[*at])));
+        let renumber = |((topic, place, partition), found)| {
+            Some(((topic, kept.binary_search(&place).ok()?, partition), found))
+        };
+        *findings = std::mem::take(findings).into_iter().filter_map(renumber).collect();
+        *self = Keys {
+            bytes: kept.iter().map(|at| self.bytes[*at].clone()).collect(),
+            options: kept.iter().map(|at| self.options[*at]).collect(),
+            scopes: kept.iter().map(|at| self.scopes[*at]).collect(),
+        };
+        Ok(())
     }
 }
 

@@ -18,8 +18,8 @@ pub struct KeyRecords {
     pub records: u64,
     pub first: Offset,
     pub last: Offset,
-    /// Whether one of them names the schema of its key in a header.
-    pub has_schema_header: bool,
+    /// How many of them name the schema of their key in a header.
+    pub with_schema_header: u64,
 }
 
 /// By topic, place of the key, and partition.
@@ -47,11 +47,11 @@ pub async fn find<'a>(
         let mut note = |record: &ConsumerRecord| {
             let Some(place) = record.key.as_deref().and_then(|key| places.get(key)) else { return };
             let first = record.offset;
-            let new = KeyRecords { records: 0, first, last: first, has_schema_header: false };
+            let new = KeyRecords { records: 0, first, last: first, with_schema_header: 0 };
             let found = findings.entry((topic, *place, record.partition)).or_insert(new);
             found.records += 1;
             found.last = record.offset;
-            found.has_schema_header |= RecordPart::Key.schema_header(record).is_some();
+            found.with_schema_header += u64::from(RecordPart::Key.schema_header(record).is_some());
         };
         // Without an index, each look-up reads the whole topic.
         let searched = if places.len() == 1 || Box::pin(has_index(cluster, topic)).await {
