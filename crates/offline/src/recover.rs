@@ -161,8 +161,11 @@ fn next_steps(id: BrokerId, copy: &Path) -> String {
 fn steps_after_a_copy(id: BrokerId, copy: &Path) -> String {
     format!(
         "Controller {id} has raised all epochs. Its former metadata is in {}.\n\
-         1. Start it, and all brokers. A partition gets its leader when two of its replicas run.\n\
-         2. Run `millrace doctor`. It names the logs that were set aside, and a store to take over.",
+         1. The copy may have a shorter retention, so turn deletion off: add log.initial.task.delay.ms=31536000000\n   \
+         and log.cleaner.enable=false to the properties of all brokers.\n\
+         2. Start the controller and all brokers. A partition gets its leader when two of its replicas run.\n\
+         3. Repeat the changes of settings since the copy. Then remove the two lines, and restart the brokers.\n\
+         4. Run `millrace doctor`. It names the logs that were set aside, and a store to take over.",
         copy.display()
     )
 }
