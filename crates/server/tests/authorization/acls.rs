@@ -67,6 +67,9 @@ async fn only_an_administrator_changes_the_records_on_which_mirrors_and_coordina
         call!(Produce 12; acks: -1, timeout_ms: 10_000,
             topic_data[name: topic, partition_data[records: Some(&records)]])
     };
+    let create_new = call!(CreateTopics 4; timeout_ms: 10_000,
+        topics[name = "_mirror-new", num_partitions: 1, replication_factor: 1]);
+    let delete = call!(DeleteTopics 5; timeout_ms: 10_000, topic_names = "_mirror-old");
     let alice = &mut bench.login("alice").await;
     let bob = &mut bench.login("bob").await;
     create(bob, "_mirror-old", 1).await;
@@ -74,11 +77,8 @@ async fn only_an_administrator_changes_the_records_on_which_mirrors_and_coordina
     create(&mut bench.admin, "__consumer_offsets", 1).await;
 
     write("_mirror-old").by(alice).await.fails(29);
-    call!(CreateTopics 4; topics[name = "_mirror-new", num_partitions: 1, replication_factor: 1])
-        .by(alice)
-        .await
-        .fails(29);
-    call!(DeleteTopics 5; topic_names = "_mirror-old").by(alice).await.fails(29);
+    create_new.by(alice).await.fails(29);
+    delete.by(alice).await.fails(29);
     call!(IncrementalAlterConfigs 1; resources[resource_type: 2, resource_name = "_mirror-old"])
         .by(alice)
         .await
@@ -90,11 +90,8 @@ async fn only_an_administrator_changes_the_records_on_which_mirrors_and_coordina
     bench
         .add(&["Allow * Create Cluster kafka-cluster", "Allow * Delete Cluster kafka-cluster"])
         .await;
-    call!(CreateTopics 4; topics[name = "_mirror-new", num_partitions: 1, replication_factor: 1])
-        .by(alice)
-        .await
-        .fails(29);
-    call!(DeleteTopics 5; topic_names = "_mirror-old").by(alice).await.fails(29);
+    create_new.by(alice).await.fails(29);
+    delete.by(alice).await.fails(29);
     create(alice, "ordinary", 1).await;
     create(bob, "_mirror-new", 1).await;
 

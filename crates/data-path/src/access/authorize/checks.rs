@@ -294,7 +294,7 @@ fn needs_administrator(request: AccessRequest<&str>) -> bool {
     let (ResourceKind::Topic, Some(name)) = (request.kind, request.name) else { return false };
     match request.operation {
         Operation::Write => name.starts_with(MIRROR_NOTES_PREFIX) || INTERNAL.contains(&name),
-        Operation::Create | Operation::Delete | Operation::AlterConfigs => {
+        Operation::Create | Operation::Delete | Operation::Alter | Operation::AlterConfigs => {
             name.starts_with(MIRROR_NOTES_PREFIX)
         }
         _ => false,
