@@ -27,7 +27,7 @@ use crate::member::Member;
 use crate::session_server::{self, Messages, STREAM_DEPTH};
 use crate::types::RaftId;
 use crate::wire::decode_millis;
-use crate::{Quorum, QuorumInner, clocks};
+use crate::{Quorum, QuorumInner};
 
 /// Least time between two heartbeats.
 const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(15);
@@ -346,7 +346,7 @@ impl SessionTask {
                 Ok(ImageVersion(registered.version))
             }
             Down::State(state) => {
-                clocks::note_answer(&self.inner.member, state.second_clock_ms, self.began);
+                self.inner.member.peers.clocks.note_answer(state.second_clock_ms, self.began);
                 self.status.send_if_modified(|status| {
                     let before = status.clone();
                     status.fenced = state.fenced;

@@ -268,7 +268,8 @@ impl Quorum {
     pub fn confirmed_time(&self) -> Timestamp {
         let member = &self.0.member;
         let clock = &member.host.clock;
-        clocks::second_time(member, member.peers.me.node).confirm(clock.wall(), clock.now())
+        let second = member.peers.clocks.second_time(member.peers.me.node, &member.images.borrow());
+        second.confirm(clock.wall(), clock.now())
     }
 
     /// Asks the voters why no controller is active.

@@ -58,7 +58,7 @@ impl Peers {
             channels,
             times: options.times,
             liveness: Arc::new(Liveness::new(options.host.clock.clone(), options.times, timeouts)),
-            clocks: Arc::default(),
+            clocks: Arc::new(Clocks::new(identity.node, options.host.clock.clone())),
             voters: watch::Sender::default(),
             announced: watch::Sender::default(),
             voter_count: OwnVoterCount::default(),

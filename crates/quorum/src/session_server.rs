@@ -101,7 +101,7 @@ impl SessionStream {
             let Some(Up::Heartbeat(beat)) = request.message else {
                 return Err(Status::invalid_argument("a session registers once"));
             };
-            clocks::note_heartbeat(&self.member, self.broker.node, beat.wall_clock_ms);
+            self.member.peers.clocks.note_heartbeat(self.broker.node, beat.wall_clock_ms);
             let beat = Heartbeat {
                 id: self.broker.node,
                 epoch,
@@ -119,7 +119,9 @@ impl SessionStream {
             let (sender, answer) = oneshot::channel();
             let event = ControllerEvent::Session(SessionRequest::Heartbeat(beat, sender));
             let (reply, version) = self.controller.ask(event, answer).await?;
-            let second_clock = clocks::encode(clocks::second_time(&self.member, self.broker.node));
+            let Member { peers, images, .. } = &self.member;
+            let second_clock =
+                clocks::encode(peers.clocks.second_time(self.broker.node, &images.borrow()));
             match reply.map(|reply| control_wire::encode_state(reply, version, second_clock)) {
                 Ok(state) => self.reply(Down::State(state)).await,
                 Err(refusal) => return self.refuse(&refusal).await,
