@@ -222,7 +222,7 @@ fn erasure_seeds() -> Result<String, String> {
 
 /// Tier seeds. One gives the same run twice, in which records are uploaded, trimmed and read cold.
 fn tier_seeds() -> Result<String, String> {
-    let report = repeat(Recipe::only(Kind::Tiers, &[Feature::Encryption]).plan(1))?;
+    let report = repeat(Recipe::only(Kind::Tiers, &[Feature::Encryption]).plan(2))?;
     expect_counts(&report, &["uploads", "trims", "cold reads"], 3)?;
     sound(fixed(Recipe::any(Kind::Tiers), 1))
 }

@@ -67,7 +67,8 @@ sim --scenario NAME [--seed N]  one scenario of transactions or of groups
 sim --planted [NAME]            all planted bugs, or one; with --seed N: that seed with that bug
 
 A seed draws the features of its run. With --seed or --soak, these flags choose instead:
---kind KIND                     ordinary, short, transactions, churn, tiers, erasure, wrong-node, clones, mirrors or schemas
+--kind KIND                     ordinary, short, transactions, churn, tiers, erasure, wrong-node, clones,
+                                misconfigured, mirrors or schemas
 --with A,B  --without A,B       features that every run has, or none
 --only A,B                      all its features; `none` for a run without any";
 

@@ -17,17 +17,20 @@ fn write_and_expire(cluster: &Cluster, count: u32) {
     cluster.wait_in_sync("tiered", MINUTE);
     cluster
         .tool_output("leader-election --election-type preferred --all-topic-partitions")
-        .unwrap();
+        .expect("an election");
     let input = cluster.folder().join("input");
     let key_of = |partition| {
         let mut keys = (0..).map(|number: u32| number.to_string());
-        keys.find(|key| partition_for_key(key.as_bytes(), 3) == partition).unwrap()
+        keys.find(|key| partition_for_key(key.as_bytes(), 3) == partition).expect("a key")
     };
     let lines = (0..3).map(|partition| format!("{}\trecord\n", key_of(partition)));
-    fs::write(&input, String::from_iter(lines)).unwrap();
+    fs::write(&input, String::from_iter(lines)).expect("the input is written");
     for (topic, time) in [("aged", "earliest"), ("tiered", "earliest-local")] {
         let mut produce = cluster.tool(&format!("produce {topic} --property parse.key=true"));
-        let ended = produce.stdin(File::open(&input).unwrap()).output().unwrap();
+        let ended = produce
+            .stdin(File::open(&input).expect("the input opens"))
+            .output()
+            .expect("the command runs");
         assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
         let expected = String::from_iter((0..3).map(|index| format!("{topic}:{index}:{count}\n")));
         wait::until("the records to leave the disks", MINUTE, || {
@@ -37,7 +40,10 @@ fn write_and_expire(cluster: &Cluster, count: u32) {
         });
     }
     let read = format!("consume tiered --from-beginning --max-messages {}", 3 * count);
-    assert_eq!(cluster.tool_output(&read).unwrap().lines().count(), 3 * count as usize);
+    assert_eq!(
+        cluster.tool_output(&read).expect("the records").lines().count(),
+        3 * count as usize
+    );
 }
 
 #[test]

@@ -75,11 +75,6 @@ impl Health {
         problems.values().cloned().collect()
     }
 
-    /// The latest error of this sort, unless a later request has succeeded.
-    pub(crate) fn error_of(&self, sort: Sort) -> Option<TierError> {
-        self.of_store.lock().get(&sort).map(|problem| problem.error.clone())
-    }
-
     /// Forgets the problems of a store that the cluster has given up.
     pub fn clear(&self) {
         self.of_store.lock().clear();

@@ -79,8 +79,11 @@ pub const SILENT_RENEWALS: u32 = 3;
 pub const CONFIRMED_CLAIMS: u64 = 3;
 
 /// A broker reports its store as wrong when so many claims have passed without a confirmation. After a restart, the
-/// next claim, its confirmation and the search for that may each take one renewal.
+/// next claim, the exchange of confirmations and the search for one may each take a renewal.
 pub const UNCONFIRMED_CLAIMS: u64 = 4;
+
+/// While a running broker's confirmation is missing, the others look for it so many times in each renewal.
+pub const LOOKS_FOR_NEWCOMERS: u32 = 8;
 
 /// The least time between two searches for a confirmation.
 pub const CONFIRMATION_PAUSE: Duration = Duration::from_millis(100);

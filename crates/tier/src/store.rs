@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,8 +19,11 @@ use crate::names::{claim_name, claims_prefix, confirmation_key, parse_claim};
 /// A rate may be exceeded by the bytes of this time.
 const BURST: Duration = Duration::from_secs(1);
 
-/// More of an `identity`, a claim or a confirmation is not read.
+/// More of an `identity` or of a claim is not read.
 const MAX_IDENTITY_BYTES: u64 = 1024;
+
+/// More of a confirmation is not read. It has 23 bytes for each broker.
+const MAX_CONFIRMATION_BYTES: u64 = 256 * 1024;
 
 /// Begins the line of a claim that says after how many milliseconds the next one comes.
 const RENEWAL_LINE: &str = "renewal.ms=";
@@ -37,6 +40,8 @@ pub struct Store {
     objects: Arc<dyn Objects>,
     pub(crate) copy_rate: Rate,
     pub(crate) fetch_rate: Rate,
+    /// Whether this may be another store than the other brokers use.
+    is_unconfirmed: AtomicBool,
 }
 
 /// Counts since the start of the broker. Requests for `identity`, claims and confirmations are left out.
@@ -118,6 +123,7 @@ impl Store {
             objects,
             copy_rate: rate(),
             fetch_rate: rate(),
+            is_unconfirmed: AtomicBool::new(false),
         }
     }
 
@@ -221,10 +227,12 @@ impl Store {
         &self,
         home: &str,
         broker: BrokerId,
-        Confirmation { incarnation, claim }: Confirmation,
+        Confirmation { incarnation, claim, seen }: &Confirmation,
     ) -> Result<(), TierError> {
-        let claim = claim_name(claim);
-        let content = format!("version=1\nincarnation={}\nclaim={claim}\n", incarnation.0);
+        let claim = claim_name(*claim);
+        let seen = Vec::from_iter(seen.iter().map(|run| run.0.to_string())).join(",");
+        let content =
+            format!("version=1\nincarnation={}\nclaim={claim}\nseen={seen}\n", incarnation.0);
         let written = self.objects.put(&confirmation_key(home, broker), content.into()).await;
         self.noted(Sort::WriteClaim, written)
     }
@@ -236,16 +244,18 @@ impl Store {
         broker: BrokerId,
     ) -> Result<Option<Confirmation>, TierError> {
         let key = confirmation_key(home, broker);
-        let content = self.try_read(&key, 0..MAX_IDENTITY_BYTES).await?.unwrap_or_default();
+        let content = self.try_read(&key, 0..MAX_CONFIRMATION_BYTES).await?.unwrap_or_default();
         let text = String::from_utf8_lossy(&content);
         let value = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
-        let incarnation = value("incarnation=").and_then(|id| id.parse().ok()).map(Incarnation);
-        let parts = incarnation.zip(value("claim=").and_then(parse_claim));
-        Ok(parts.map(|(incarnation, claim)| Confirmation { incarnation, claim }))
+        let run = |id: &str| id.parse().ok().map(Incarnation);
+        let seen = value("seen=").unwrap_or_default().split(',').filter_map(run).collect();
+        let parts = value("incarnation=").and_then(run).zip(value("claim=").and_then(parse_claim));
+        Ok(parts.map(|(incarnation, claim)| Confirmation { incarnation, claim, seen }))
     }
 
-    /// Notes why no other broker has confirmed this store for too long, or that nothing is wrong.
-    pub fn note_confirmation(&self, problem: Option<TierError>) {
+    /// Notes whether another broker has confirmed this store, and the `problem` if that is overdue.
+    pub fn note_confirmation(&self, is_confirmed: bool, problem: Option<TierError>) {
+        self.is_unconfirmed.store(!is_confirmed, Ordering::Relaxed);
         self.health.note(Sort::Confirmation, problem.as_ref());
     }
 
@@ -295,17 +305,18 @@ impl Store {
         written
     }
 
-    /// Some bytes of an object. It counts as missing only in a store that has the `identity`, and is not
-    /// known to be another one than the other brokers use.
+    /// Some bytes of an object. It counts as missing only in a store that has the `identity`, and is confirmed.
     pub(crate) async fn read(&self, key: &str, range: Range<u64>) -> Result<Bytes, TierError> {
         count(&self.counters.fetch_requests, 1);
         let read = match self.try_read(key, range).await {
             Ok(Some(bytes)) => Ok(bytes),
-            Ok(None) => self.check_identity(key).await.and_then(|()| {
-                let wrong_store = self.health.error_of(Sort::Confirmation);
-                let wrong_store = wrong_store.filter(|error| matches!(error, TierError::Store(_)));
-                Err(wrong_store.unwrap_or_else(|| TierError::missing(key)))
-            }),
+            Ok(None) if self.is_unconfirmed.load(Ordering::Relaxed) => {
+                Err(TierError::Store(ObjectError::WrongBucket(format!(
+                    "{} lacks {key}, and no other broker has confirmed this store; check millrace.remote.url",
+                    self.url()
+                ))))
+            }
+            Ok(None) => self.check_identity(key).await.and_then(|()| Err(TierError::missing(key))),
             Err(error) => Err(error),
         };
         match &read {

@@ -59,10 +59,8 @@ impl Run {
 
     /// Runs the faulty node with these mistakes for a while, and corrects them.
     fn run_with(&mut self, faulty: i32, mistakes: Mistakes) -> Result<(), String> {
-        for (key, content) in self.tiers.bucket.content() {
-            self.tiers.wrong_bucket.set_object(&key, Some(content));
-        }
-        let copied = self.objects_of_former_store();
+        let mut copied = self.copy_store();
+        let is_replicated = self.rng.random_ratio(1, 2);
         let age = self.rng.random_range(0..3) * 400;
         self.pass(Duration::from_millis(age))?;
         let with_others = self.rng.random_ratio(1, 3);
@@ -78,6 +76,9 @@ impl Run {
             self.check_nothing_expired()?;
             if let Some(key) = self.objects_of_former_store().symmetric_difference(&copied).next() {
                 return Err(format!("{STORE_UNCHANGED}: {key}"));
+            }
+            if is_replicated {
+                copied = self.copy_store();
             }
         }
         self.tiers.bucket.set_faults(self.tiers.plan.usual_store());
@@ -114,6 +115,14 @@ impl Run {
             elect(&client, (KEPT, 0), replicas).await
         });
         self.finish(begun).map(drop)
+    }
+
+    /// Copies all objects to the former store, as the replication of a bucket does. Returns the keys of its tiers.
+    fn copy_store(&self) -> BTreeSet<String> {
+        for (key, content) in self.tiers.bucket.content() {
+            self.tiers.wrong_bucket.set_object(&key, Some(content));
+        }
+        self.objects_of_former_store()
     }
 
     /// The keys of its tiers. A broker may write claims and confirmations anywhere.

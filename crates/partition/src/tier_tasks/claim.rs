@@ -10,7 +10,7 @@ use millrace_model::{StoreClaim, StoreOwner};
 use millrace_objects::ObjectError;
 use millrace_tier::TierError;
 use millrace_tier::core::owner::{self, Standing};
-use millrace_tier::limits::UNCONFIRMED_CLAIMS;
+use millrace_tier::limits::{LOOKS_FOR_NEWCOMERS, UNCONFIRMED_CLAIMS};
 
 use crate::broker::LocalBroker;
 use crate::tiers::Tiers;
@@ -28,22 +28,15 @@ struct Holder {
     seen: Option<StoreOwner>,
     /// While the store is not confirmed: whether other brokers run, and the generation since which that is so.
     unconfirmed: Option<(bool, u64)>,
-    /// The claim in this broker's last confirmation.
-    confirmed: Option<StoreClaim>,
 }
 
 /// Works in rounds. Each broker renews a claim that it finds unchanged, so one of them does it as long as it runs.
 pub(super) async fn hold(node: Arc<LocalBroker>, tiers: Arc<Tiers>) {
     let mut images = node.quorum.images();
     let seen = *tiers.ownership.at_start.get_or_init(|| node.image().store_owner());
-    let mut holder = Holder {
-        node: node.clone(),
-        tiers: tiers.clone(),
-        seen,
-        unconfirmed: None,
-        confirmed: None,
-    };
+    let mut holder = Holder { node: node.clone(), tiers: tiers.clone(), seen, unconfirmed: None };
     let mut former_home = None;
+    let mut confirmation = None;
     loop {
         let before = situation(&node.image());
         let home = &before.0;
@@ -64,15 +57,19 @@ pub(super) async fn hold(node: Arc<LocalBroker>, tiers: Arc<Tiers>) {
         let next_round = node.host.clock.now() + tiers.times.renewal;
         while situation(&node.image()) == before {
             let claim = claim_in(&node.image());
-            if let (Some(home), Ok(true)) = (home, &outcome) {
-                holder.confirm(home, claim).await;
+            let mut next_look = next_round;
+            if let (Some(home), Ok(true)) = (home, &outcome)
+                && let Ok(true) = tiers.confirm(&node, home, &mut confirmation).await
+            {
+                let pause = tiers.times.renewal / LOOKS_FOR_NEWCOMERS;
+                next_look = next_round.min(node.host.clock.now() + pause);
             }
             let changed =
                 images.wait_for(|image| situation(image) != before || claim_in(image) != claim);
-            match tokio::time::timeout_at(next_round, changed).await {
-                Ok(Ok(_)) => {}
+            match tokio::time::timeout_at(next_look, changed).await {
                 Ok(Err(_)) => return,
-                Err(_) => break,
+                Err(_) if next_look == next_round => break,
+                _ => {}
             }
         }
     }
@@ -102,7 +99,7 @@ impl Holder {
         let is_adopting = claims.owner.is_some_and(|owner| owner.is_adopting);
         let is_confirmed = tiers.is_confirmed(&self.node, home).await?;
         self.node.store.keep_tiered_records(is_adopting || !is_confirmed);
-        store.note_confirmation(self.missing_confirmation(is_confirmed, &claims));
+        store.note_confirmation(is_confirmed, self.missing_confirmation(is_confirmed, &claims));
         store.note_ownership(is_adopting.then(|| UNFINISHED.to_owned()));
         let next = self.next_claim(&claims);
         self.seen = claims.owner;
@@ -121,13 +118,6 @@ impl Holder {
             self.seen = Some(StoreOwner { claim, renewal_ms, is_adopting: false });
         }
         Ok(true)
-    }
-
-    /// Confirms the store once for each claim. The store's health keeps a failure.
-    async fn confirm(&mut self, home: &str, claim: Option<StoreClaim>) {
-        if self.confirmed != claim && self.tiers.confirm(&self.node, home).await.is_ok() {
-            self.confirmed = claim;
-        }
     }
 
     /// The problem to report, if the confirmation is overdue. Time counts in claims, since the other brokers write
