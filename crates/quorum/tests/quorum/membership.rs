@@ -98,6 +98,18 @@ fn a_lagging_node_gets_a_checkpoint() {
     for value in 0..200 {
         cluster.confirm(&format!("a{}", value % 7), &value.to_string());
     }
+    // A node purges its log only after later checkpoints, and writes those in the background.
+    for node in cluster.running() {
+        for _ in 0..3 {
+            let newest = || cluster.quorum(node.id).metrics().checkpoint_end;
+            let before = newest();
+            until("a further checkpoint", || {
+                cluster.confirm("filler", "1");
+                cluster.confirm("filler", "2");
+                (newest() > before).then_some(())
+            });
+        }
+    }
     cluster.confirm("last", "1");
     cluster.start(lagging).unwrap();
     cluster.wait_for_setting("last", "1");
