@@ -57,6 +57,11 @@ fn memory_limits(read: &dyn Fn(&Path) -> Option<String>) -> Vec<usize> {
         } else {
             continue;
         };
+        // In version 1, this is the only trace of a parent that the container cannot see, as on ECS.
+        let statistics = read(&Path::new(root).join("memory.stat")).unwrap_or_default();
+        let inherited =
+            statistics.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+        limits.extend(inherited.and_then(|bytes| bytes.trim().parse::<usize>().ok()));
         // A container may see its own group at the root, whatever its path is.
         for folder in Path::new(group.trim_start_matches('/')).ancestors() {
             let texts =
@@ -97,5 +102,9 @@ mod tests {
             ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "7000\n"),
         ];
         assert_eq!(least(&container), Some(7_000));
+        let statistics = "cache 0\nhierarchical_memory_limit 6000\nhierarchical_memsw_limit 1\n";
+        let task =
+            [container.as_slice(), &[("/sys/fs/cgroup/memory/memory.stat", statistics)]].concat();
+        assert_eq!(least(&task), Some(6_000));
     }
 }
