@@ -12,6 +12,32 @@ use crate::{Key, Settings, broker, unless_negative};
 /// metadata, the allocator, and what one request takes for a moment.
 const PARTS: usize = 64;
 
+/// The parts of each use of memory. They add up to 68, because the cleaner and the caches are never all full
+/// while clients fill everything else.
+mod parts {
+    pub const REQUESTS: usize = 8;
+    pub const RECORDS: usize = 4;
+    pub const TAIL: usize = 4;
+    pub const KEY_CACHE: usize = 1;
+    pub const CLEANER: usize = 4;
+    // The parts of a feature that is turned off go to the pool.
+    pub const REMOTE_CACHE: usize = 4;
+    pub const GATEWAY_READERS: usize = 6;
+    pub const WRITERS_OF_A_GATEWAY: usize = 4;
+    // What each member of the pool is guaranteed.
+    pub const WAITING: usize = 4;
+    pub const SESSIONS: usize = 1;
+    pub const SHARE_SESSIONS: usize = 1;
+    pub const COORDINATORS: usize = 2;
+    pub const TRANSACTIONS: usize = 1;
+    pub const PRODUCERS: usize = 2;
+    pub const CONNECTIONS: usize = 2;
+    /// What the members of the pool may borrow.
+    pub const SPARE: usize = 16;
+    /// The schema registry counts in `COORDINATORS`, up to this.
+    pub const REGISTRY: usize = 10;
+}
+
 /// Below this, the budgets are too small for ordinary clients.
 const LEAST_MEMORY_BYTES: usize = 256 << 20;
 /// Below this, a node cannot keep its reserve of files.
@@ -24,25 +50,34 @@ const MOST_RESERVED_FILES: usize = 4096;
 /// The most connections in each of the states that last only a moment.
 const MOST_PASSING_CONNECTIONS: usize = 256;
 
-/// The size of each budget of a node. It does not change while the node runs.
+/// The size of each budget of a node; for a member of the pool, what it is guaranteed. It does not change while the
+/// node runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BudgetPlan {
     /// What the plan divides.
     pub capacity: Capacity,
     /// Requests as they were received: `queued.max.request.bytes`.
     pub request_bytes: usize,
+    /// What the next seven budgets may borrow beyond their own sizes.
+    pub spare_bytes: usize,
     /// What waiting requests have made, and answers that clients have not taken.
     pub waiting_bytes: usize,
-    /// Records in the answers to fetches.
-    pub records_bytes: usize,
     /// Fetch sessions, and the order of batches on producers' connections.
     pub session_bytes: usize,
     /// Share sessions.
     pub share_session_bytes: usize,
-    /// Groups, offsets, transactional ids and the states of queues.
+    /// Groups, offsets, the states of queues, and schemas.
     pub coordinator_bytes: usize,
+    /// Transactional ids.
+    pub transaction_bytes: usize,
     /// The idempotent producers of all logs.
     pub producer_bytes: usize,
+    /// The buffers and tasks of connections.
+    pub connection_bytes: usize,
+    /// The most that the schema registry takes of the coordinators' budget.
+    pub registry_bytes: usize,
+    /// Records in the answers to fetches.
+    pub records_bytes: usize,
     /// Records that the gateways' readers have fetched and decoded.
     pub gateway_reader_bytes: usize,
     /// Records that each gateway has received and not written.
@@ -79,7 +114,7 @@ impl BudgetPlan {
     pub fn new(settings: &Settings, mut capacity: Capacity) -> BudgetPlan {
         let given = unless_negative(settings.get::<i64>(broker::MILLRACE_MEMORY_BYTES));
         capacity.memory_bytes = given.filter(|bytes| *bytes > 0).unwrap_or(capacity.memory_bytes);
-        let parts = |count: usize| (capacity.memory_bytes / 4 * 3 / PARTS * count).max(1 << 20);
+        let bytes = |count: usize| (capacity.memory_bytes / 4 * 3 / PARTS * count).max(1 << 20);
         let requests = unless_negative(settings.get::<i64>(broker::QUEUED_MAX_REQUEST_BYTES));
         let requests = requests.filter(|bytes: &usize| *bytes > 0);
         let files = capacity.open_files;
@@ -92,22 +127,37 @@ impl BudgetPlan {
         let reserved = (LEAST_RESERVED_FILES + files / 10).min(MOST_RESERVED_FILES);
         // One round is written while another one waits for its sync, and a third is synced.
         let for_clients = files.saturating_sub(log_files + 3 * dirty_files + reserved);
+        let spare_bytes = bytes(parts::SPARE + unused_parts(settings));
+        let most_connections = (bytes(parts::CONNECTIONS) + spare_bytes) / CONNECTION_BYTES;
         let mut plan = BudgetPlan {
             capacity,
-            request_bytes: requests.unwrap_or_else(|| parts(8).min(MAX_REQUEST_BYTES_IN_FLIGHT)),
-            waiting_bytes: parts(4),
-            records_bytes: parts(4).min(MAX_RECORDS_BYTES_IN_FLIGHT),
-            session_bytes: parts(2),
-            share_session_bytes: parts(1),
-            coordinator_bytes: parts(10),
-            producer_bytes: parts(6),
-            gateway_reader_bytes: parts(6),
-            gateway_writer_bytes: parts(4),
-            tail_bytes: fitted(settings, broker::MILLRACE_TAIL_BYTES, parts(4)),
-            remote_cache_bytes: fitted(settings, broker::MILLRACE_REMOTE_CACHE_BYTES, parts(4)),
-            key_cache_bytes: fitted(settings, broker::MILLRACE_KEY_INDEX_CACHE_BYTES, parts(1)),
-            cleaner_bytes: parts(4),
-            client_connections: for_clients.max(files / 4).min(parts(6) / CONNECTION_BYTES),
+            request_bytes: requests
+                .unwrap_or_else(|| bytes(parts::REQUESTS).min(MAX_REQUEST_BYTES_IN_FLIGHT)),
+            spare_bytes,
+            waiting_bytes: bytes(parts::WAITING),
+            session_bytes: bytes(parts::SESSIONS),
+            share_session_bytes: bytes(parts::SHARE_SESSIONS),
+            coordinator_bytes: bytes(parts::COORDINATORS),
+            transaction_bytes: bytes(parts::TRANSACTIONS),
+            producer_bytes: bytes(parts::PRODUCERS),
+            connection_bytes: bytes(parts::CONNECTIONS),
+            registry_bytes: bytes(parts::REGISTRY),
+            records_bytes: bytes(parts::RECORDS).min(MAX_RECORDS_BYTES_IN_FLIGHT),
+            gateway_reader_bytes: bytes(parts::GATEWAY_READERS),
+            gateway_writer_bytes: bytes(parts::WRITERS_OF_A_GATEWAY),
+            tail_bytes: fitted(settings, broker::MILLRACE_TAIL_BYTES, bytes(parts::TAIL)),
+            remote_cache_bytes: fitted(
+                settings,
+                broker::MILLRACE_REMOTE_CACHE_BYTES,
+                bytes(parts::REMOTE_CACHE),
+            ),
+            key_cache_bytes: fitted(
+                settings,
+                broker::MILLRACE_KEY_INDEX_CACHE_BYTES,
+                bytes(parts::KEY_CACHE),
+            ),
+            cleaner_bytes: bytes(parts::CLEANER),
+            client_connections: for_clients.max(files / 4).min(most_connections),
             node_connections: (reserved / 4).max(reserved.saturating_sub(1024) / 2),
             unproven_connections: (reserved / 10).min(MOST_PASSING_CONNECTIONS),
             closing_connections: (reserved / 20).min(MOST_PASSING_CONNECTIONS / 2),
@@ -116,7 +166,7 @@ impl BudgetPlan {
             answer_files: reserved / 8,
             warnings: Vec::new(),
         };
-        plan.warnings = plan.memory_warnings(settings, parts(1));
+        plan.warnings = plan.memory_warnings(settings, bytes(1));
         plan.warnings.extend(plan.file_warnings(settings));
         plan
     }
@@ -142,13 +192,17 @@ impl BudgetPlan {
         }
         let dedupe = usize::try_from(self.dedupe_bytes(settings)).unwrap_or(usize::MAX);
         let set = [
-            (broker::QUEUED_MAX_REQUEST_BYTES.name, self.request_bytes, 8),
-            (broker::MILLRACE_TAIL_BYTES.name, self.tail_bytes, 4),
-            (broker::MILLRACE_REMOTE_CACHE_BYTES.name, self.remote_cache_bytes, 4),
-            (broker::MILLRACE_KEY_INDEX_CACHE_BYTES.name, self.key_cache_bytes, 1),
-            (broker::LOG_CLEANER_DEDUPE_BUFFER_SIZE.name, dedupe, 4),
+            (broker::QUEUED_MAX_REQUEST_BYTES.name, self.request_bytes, parts::REQUESTS),
+            (broker::MILLRACE_TAIL_BYTES.name, self.tail_bytes, parts::TAIL),
+            (
+                broker::MILLRACE_REMOTE_CACHE_BYTES.name,
+                self.remote_cache_bytes,
+                parts::REMOTE_CACHE,
+            ),
+            (broker::MILLRACE_KEY_INDEX_CACHE_BYTES.name, self.key_cache_bytes, parts::KEY_CACHE),
+            (broker::LOG_CLEANER_DEDUPE_BUFFER_SIZE.name, dedupe, parts::CLEANER),
         ];
-        let excess = set.map(|(name, bytes, parts)| (name, bytes.saturating_sub(parts * part)));
+        let excess = set.map(|(name, bytes, count)| (name, bytes.saturating_sub(count * part)));
         if excess.iter().map(|(_, bytes)| *bytes).fold(0, usize::saturating_add) > memory / 8 {
             let names = excess.iter().filter(|(_, bytes)| *bytes > 0).map(|(name, _)| *name);
             warnings.push(format!(
@@ -190,6 +244,22 @@ impl BudgetPlan {
     }
 }
 
+/// The parts of the features that the settings leave off.
+fn unused_parts(settings: &Settings) -> usize {
+    let has_http =
+        [broker::MILLRACE_GATEWAY_HTTP_LISTENER, broker::MILLRACE_GATEWAY_SCHEMAS_LISTENER]
+            .into_iter()
+            .any(|key| !settings.text(key).is_empty());
+    let has_mqtt = !settings.text(broker::MILLRACE_GATEWAY_MQTT_LISTENER).is_empty();
+    let features = [
+        (!settings.text(broker::MILLRACE_REMOTE_URL).is_empty(), parts::REMOTE_CACHE),
+        (has_http || has_mqtt, parts::GATEWAY_READERS),
+        (has_http, parts::WRITERS_OF_A_GATEWAY),
+        (has_mqtt, parts::WRITERS_OF_A_GATEWAY),
+    ];
+    features.into_iter().filter(|(is_on, _)| !is_on).map(|(_, count)| count).sum()
+}
+
 /// The size that the settings give, or else the default as far as it fits into `room`.
 fn fitted(settings: &Settings, key: Key<LongCount>, room: usize) -> usize {
     let bytes: usize = settings.get(key);
@@ -218,10 +288,17 @@ mod tests {
                 [plan.request_bytes, plan.records_bytes, plan.tail_bytes].map(|size| size >> 20);
             (mib, plan.log_files, plan.client_connections)
         };
-        assert_eq!(sizes(plan("", 16_384, 524_288)), ([1024, 128, 128], 4096, 73_728));
+        assert_eq!(sizes(plan("", 16_384, 524_288)), ([1024, 128, 128], 4096, 442_368));
         assert_eq!(sizes(plan("", 512, 1024)), ([48, 24, 24], 170, 304));
         assert_eq!(sizes(plan("millrace.memory.bytes=536870912", 16_384, 1024)).0, [48, 24, 24]);
         assert_eq!(sizes(plan("millrace.tail.bytes=50331648", 512, 1024)).0, [48, 24, 48]);
+    }
+
+    #[test]
+    fn the_pool_gets_the_memory_of_features_that_are_off() {
+        let spare_mib = |properties| plan(properties, 512, 1024).spare_bytes >> 20;
+        assert_eq!(spare_mib(""), 204);
+        assert_eq!(spare_mib("millrace.gateway.http.listener=http://localhost:8082"), 144);
     }
 
     #[test]

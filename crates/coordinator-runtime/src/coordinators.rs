@@ -33,21 +33,31 @@ pub struct Coordinators {
     pub schemas: Arc<Schemas>,
 }
 
+/// The budgets in which the shards count.
+pub struct CoordinatorBudgets {
+    /// Groups, their offsets, and the states of queues.
+    pub groups: Arc<Budget>,
+    /// Transactional ids.
+    pub transactions: Arc<Budget>,
+    /// The schema registry.
+    pub registry: Arc<Budget>,
+}
+
 impl Coordinators {
-    /// Starts all coordinators, without partitions. Their shards count in `memory`.
+    /// Starts all coordinators, without partitions.
     pub fn start(
         config: Arc<Config>,
         host: Host,
         quorum: Quorum,
         partitions: Arc<Partitions>,
         channels: PeerChannels,
-        memory: &Arc<Budget>,
+        memory: CoordinatorBudgets,
     ) -> Coordinators {
         let replicas = partitions.broker().replicas.clone();
         let (order_sender, orders) = mpsc::unbounded_channel();
         let groups = Groups::new(config.clone(), order_sender);
         let groups =
-            Arc::new(Coordinator::new(groups, host.clone(), replicas.clone(), memory.clone()));
+            Arc::new(Coordinator::new(groups, host.clone(), replicas.clone(), memory.groups));
         let queues = Queues::start(
             config.clone(),
             host.clone(),
@@ -63,10 +73,17 @@ impl Coordinators {
             quorum.clone(),
             replicas.clone(),
             channels.clone(),
-            memory,
+            &memory.registry,
         );
-        let transactions =
-            Transactions::start(config, host, quorum, replicas, groups.clone(), channels);
+        let transactions = Transactions::start(
+            config,
+            host,
+            quorum,
+            replicas,
+            groups.clone(),
+            channels,
+            memory.transactions,
+        );
         Coordinators { groups, transactions, queues, schemas }
     }
 

@@ -27,6 +27,12 @@ const MAX_SLEEP: Duration = Duration::from_secs(60);
 /// How often a driver that is cut off checks whether its followers have answered.
 const CUT_OFF_RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
+/// While memory is short, a request that adds state first removes so many finished subjects.
+const FORGOTTEN_FOR_A_REQUEST: usize = 16;
+
+/// The same for each tick, so that an idle shard gives memory back to the other budgets of the pool.
+const FORGOTTEN_IN_A_TICK: usize = 1024;
+
 /// The answer to a caller; errors are those of the log, and NOT_COORDINATOR.
 pub(super) type ResponseResult<K> = Result<<K as CoordinatorKind>::Response, ErrorCode>;
 
@@ -107,7 +113,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             shard: K::Shard::default(),
             options: kind.options(),
             times: Arc::default(),
-            ledger: Ledger::new(&Budget::unlimited()),
+            ledger: Ledger::new(&Budget::unlimited(), K::SUBJECT_BYTES),
             kind,
             started_at: clock.now(),
             wakes_at: clock.now(),
@@ -230,6 +236,31 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             }
             self.decide_exclusively(Input::Tick);
         }
+        self.forget_finished(FORGOTTEN_IN_A_TICK);
+    }
+
+    /// Removes up to `most` finished subjects if memory is short. Returns whether it has removed any.
+    fn forget_finished(&mut self, most: usize) -> bool {
+        if !self.ledger.is_short() {
+            return false;
+        }
+        // A pending record may begin a transaction of an id that still looks idle.
+        self.flush();
+        let tombstones = self.kind.finished(&self.shard, self.now(), most);
+        let encode = |record| self.kind.encode(&record).ok().map(|encoded| (record, encoded));
+        let records = Vec::from_iter(tombstones.into_iter().filter_map(encode));
+        if records.is_empty() {
+            return false;
+        }
+        log_limited!(
+            warn,
+            K::NAME,
+            coordinator = K::NAME,
+            "memory is short, so the ids that have been idle longest expire early; their producers must \
+             start again. Give the node more memory, or lower transactional.id.expiration.ms"
+        );
+        self.add_divisible(None, records.into_iter(), Vec::new());
+        self.append_pending().is_ok()
     }
 
     /// Appends a transaction's marker and applies it. Returns the offset that must be committed.
@@ -258,7 +289,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
         if let Input::Request { reply_to, request } = &input
             && let Some(growth) = self.kind.growth(request)
         {
-            if !self.ledger.admits(growth) {
+            if !self.ledger.admits(growth) && !self.forget_finished(FORGOTTEN_FOR_A_REQUEST) {
                 report_no_room::<K>(growth.subject);
                 return self.answer(*reply_to, Err(ErrorCode::CoordinatorNotAvailable));
             }
@@ -456,8 +487,8 @@ fn report_no_room<K: CoordinatorKind>(subject: &str) {
         K::NAME,
         coordinator = K::NAME,
         ?subject,
-        "refused a request, because the node's budget `coordinators` has no room; stop clients that invent \
-         ids, delete unused groups, lower transactional.id.expiration.ms, or give the node more memory"
+        "refused a request, because the node has no memory for further groups or transactional ids; stop \
+         clients that invent ids, delete unused groups, or give the node more memory"
     );
 }
 

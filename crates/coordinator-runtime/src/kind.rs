@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_config::Config;
-use millrace_coordinator::{Delivery, Shard};
+use millrace_coordinator::{Delivery, Now, Shard};
 use millrace_metadata::{Delta, Image};
+use millrace_model::limits::COORDINATOR_SUBJECT_BYTES;
 use millrace_model::{LeaderEpoch, PartitionId};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::partition_for_group;
@@ -47,6 +48,9 @@ pub trait CoordinatorKind: Send + Sync + 'static {
 
     /// The internal topic.
     const TOPIC: &'static str;
+
+    /// The memory of a group, or of whatever else the keys name, beside its records.
+    const SUBJECT_BYTES: usize = COORDINATOR_SUBJECT_BYTES;
 
     /// How many ticks may follow each other before requests have their turn.
     const TICKS_AT_ONCE: usize = 1;
@@ -101,6 +105,11 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     /// How the request may add to the shard's memory; `None` if no shortage may hold it up.
     fn growth<'a>(&self, _request: &'a Self::Request) -> Option<Growth<'a>> {
         None
+    }
+
+    /// Up to `most` tombstones of finished state, the oldest first. The driver writes them when memory is short.
+    fn finished(&self, _shard: &Self::Shard, _now: Now, _most: usize) -> Vec<Self::Record> {
+        Vec::new()
     }
 
     /// The bytes that the shard holds beside what its records say.

@@ -10,9 +10,7 @@ use std::sync::Arc;
 use millrace_coordinator::TransactionMarker;
 use millrace_host::{Budget, Reservation};
 use millrace_model::ProducerId;
-use millrace_model::limits::{
-    COORDINATOR_RECORD_BYTES, COORDINATOR_SUBJECT_BYTES, SHARD_ALLOWANCE_BYTES,
-};
+use millrace_model::limits::{COORDINATOR_RECORD_BYTES, SHARD_ALLOWANCE_BYTES};
 use millrace_protocol::Reader;
 
 use crate::kind::{EncodedRecord, Growth};
@@ -20,11 +18,13 @@ use crate::kind::{EncodedRecord, Growth};
 /// The hashes of a record's subject and of its key.
 type Key = (u64, u64);
 
-/// What one shard takes of the budget `coordinators`.
+/// What one shard takes of its budget.
 pub(super) struct Ledger {
     sizes: BTreeMap<Key, u32>,
     /// The records of open transactions.
     pending: BTreeMap<ProducerId, BTreeMap<Key, u32>>,
+    /// What each subject takes beside its records.
+    subject_bytes: usize,
     recorded_bytes: usize,
     memory: Reservation,
     /// While the budget is used up, the size to which this shard may still grow.
@@ -55,10 +55,11 @@ fn size_of(key: &[u8], value: Option<&[u8]>) -> u32 {
 
 impl Ledger {
     /// The ledger of an empty shard.
-    pub fn new(memory: &Arc<Budget>) -> Ledger {
+    pub fn new(memory: &Arc<Budget>, subject_bytes: usize) -> Ledger {
         Ledger {
             sizes: BTreeMap::new(),
             pending: BTreeMap::new(),
+            subject_bytes,
             recorded_bytes: 0,
             memory: Reservation::empty(memory),
             ceiling: None,
@@ -91,10 +92,12 @@ impl Ledger {
 
     /// Whether a request may be decided. The last quarter of the budget is for the subjects that exist.
     pub fn admits(&mut self, growth: Growth<'_>) -> bool {
-        if !self.memory.budget().is_nearly_used_up() {
-            return true;
-        }
-        self.has(hash(growth.subject)) && (!growth.joins || self.may_grow())
+        !self.is_short() || self.has(hash(growth.subject)) && (!growth.joins || self.may_grow())
+    }
+
+    /// Whether new subjects are refused, unless finished ones make room for them.
+    pub fn is_short(&self) -> bool {
+        self.memory.budget().is_nearly_used_up()
     }
 
     /// Whether the records of an admitted request may be appended. Those that take no further memory always may.
@@ -126,11 +129,11 @@ impl Ledger {
             self.recorded_bytes = self.recorded_bytes + size as usize - *known as usize;
             *known = size;
         } else if size > 0 {
-            let of_subject = if self.has(key.0) { 0 } else { COORDINATOR_SUBJECT_BYTES };
+            let of_subject = if self.has(key.0) { 0 } else { self.subject_bytes };
             self.recorded_bytes += size as usize + of_subject;
             self.sizes.insert(key, size);
         } else if let Some(before) = self.sizes.remove(&key) {
-            let of_subject = if self.has(key.0) { 0 } else { COORDINATOR_SUBJECT_BYTES };
+            let of_subject = if self.has(key.0) { 0 } else { self.subject_bytes };
             self.recorded_bytes -= before as usize + of_subject;
         }
     }
@@ -153,7 +156,7 @@ mod tests {
     #[test]
     fn tombstones_and_aborts_give_everything_back() {
         let memory = Budget::unlimited();
-        let mut ledger = Ledger::new(&memory);
+        let mut ledger = Ledger::new(&memory, 1_536);
         note(&mut ledger, &record(b'g', 0, 10), None);
         let one = memory.used();
         note(&mut ledger, &record(b'g', 0, 10), None);
@@ -172,7 +175,7 @@ mod tests {
 
     #[test]
     fn new_groups_are_refused_first_and_a_known_offset_is_always_taken() {
-        let mut ledger = Ledger::new(&Budget::new(10_000));
+        let mut ledger = Ledger::new(&Budget::new(10_000), 1_536);
         let admits = |ledger: &mut Ledger, subject, joins| ledger.admits(Growth { subject, joins });
         note(&mut ledger, &record(b'g', 0, 3_000), None);
         assert!(admits(&mut ledger, "g", true) && !admits(&mut ledger, "h", false));

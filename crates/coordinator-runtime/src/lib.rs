@@ -60,7 +60,7 @@ pub mod transactions;
 mod tests;
 
 pub use connections::ProducerConnection;
-pub use coordinators::Coordinators;
+pub use coordinators::{CoordinatorBudgets, Coordinators};
 pub use groups::{GroupShardMetrics, Groups};
 pub use kind::{CoordinatorKind, Growth, ShardId};
 pub use service::{Conditions, DriverMetrics};

@@ -8,10 +8,11 @@ use millrace_coordinator::txn::{
     Change, Confirmed, Markers, Record, Request, Response, Settings, TransactionCounts,
     TransactionShard, Work,
 };
-use millrace_coordinator::{Delivery, Shard};
+use millrace_coordinator::{Delivery, Now, Shard};
 use millrace_host::{RwLock, log_limited};
 use millrace_metadata::{Delta, Image, Resource, ResourceKind};
 use millrace_model::Planted;
+use millrace_model::limits::TRANSACTIONAL_ID_BYTES;
 use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::java_string_hash;
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
@@ -65,6 +66,7 @@ impl CoordinatorKind for TransactionalIds {
 
     const NAME: &str = "transaction";
     const TOPIC: &str = millrace_model::topic_names::TRANSACTION_STATE;
+    const SUBJECT_BYTES: usize = TRANSACTIONAL_ID_BYTES;
     const TICKS_AT_ONCE: usize = 128;
 
     fn new_topic(config: &Config) -> CreatableTopic {
@@ -122,6 +124,10 @@ impl CoordinatorKind for TransactionalIds {
             }
             _ => None,
         }
+    }
+
+    fn finished(&self, shard: &TransactionShard, now: Now, most: usize) -> Vec<Record> {
+        shard.oldest_idle(now).take(most).collect()
     }
 
     fn after_commit(&self, shard: ShardId, work: Work) {

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use millrace_config::{Config, broker};
-use millrace_host::{Host, log_limited};
+use millrace_host::{Budget, Host, log_limited};
 use millrace_metadata::{Delta, Image, feature_names};
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, PartitionId};
 use millrace_quorum::Quorum;
@@ -65,11 +65,12 @@ impl Transactions {
         replicas: Replicas,
         groups: Arc<Coordinator<Groups>>,
         channels: PeerChannels,
+        memory: Arc<Budget>,
     ) -> Arc<Transactions> {
         let (sender, mut decided) = mpsc::unbounded_channel();
         let kind = TransactionalIds::new(&config, sender);
         let transactions = Arc::new(Transactions {
-            coordinator: Coordinator::new(kind, host.clone(), replicas.clone(), groups.memory()),
+            coordinator: Coordinator::new(kind, host.clone(), replicas.clone(), memory),
             joins: AtomicU64::new(0),
             failed_joins: AtomicU64::new(0),
             node: config.node_id,

@@ -2,6 +2,8 @@
 //!
 //! A budget may be a part of another one. What is taken of the part is also taken of the whole.
 
+mod pool;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -9,16 +11,17 @@ use std::sync::{Arc, Weak};
 use millrace_model::limits::OTHERS_KEEP_ONE_IN;
 use tokio::sync::Notify;
 
+pub use self::pool::{Pool, PoolMember};
 use crate::Mutex;
 
 /// An amount of one resource, and how much of it is in use.
 #[derive(Default)]
 pub struct Budget {
     used: AtomicUsize,
-    limit: usize,
+    limit: Limit,
     whole: Option<Arc<Budget>>,
-    /// Counts how often something was given back.
-    releases: AtomicUsize,
+    /// Counts how often something was given back, or its holder made progress.
+    progress: AtomicUsize,
     /// Only the outermost budget uses its signals.
     freed: Notify,
     wanted: Notify,
@@ -27,6 +30,16 @@ pub struct Budget {
     turn: tokio::sync::Mutex<()>,
     /// Set for good when a caller first waits in order. From then on, every release signals `freed`.
     has_queue: AtomicBool,
+}
+
+/// Where the limit of a budget comes from.
+#[derive(Default)]
+enum Limit {
+    Fixed(usize),
+    /// The limit of the whole, less what the other owners keep.
+    #[default]
+    Share,
+    Pooled(PoolMember),
 }
 
 #[derive(Default)]
@@ -39,7 +52,12 @@ struct Shares {
 impl Budget {
     /// A budget of `limit`. [`Reservation::grow_to`] may overrun it.
     pub fn new(limit: usize) -> Arc<Budget> {
-        Arc::new(Budget { limit, ..Budget::default() })
+        Arc::new(Budget { limit: Limit::Fixed(limit), ..Budget::default() })
+    }
+
+    /// A budget whose limit follows what the other members of its pool hold.
+    pub fn in_pool(member: PoolMember) -> Arc<Budget> {
+        Arc::new(Budget { limit: Limit::Pooled(member), ..Budget::default() })
     }
 
     /// A budget that is never used up.
@@ -49,16 +67,24 @@ impl Budget {
 
     /// A new part of this budget, of which at most `limit` can be taken.
     pub fn part(self: &Arc<Self>, limit: usize) -> Arc<Budget> {
+        self.part_with(Limit::Fixed(limit))
+    }
+
+    fn part_with(self: &Arc<Self>, limit: Limit) -> Arc<Budget> {
         Arc::new(Budget { limit, whole: Some(self.clone()), ..Budget::default() })
     }
 
     /// The part that all holders with this name share. It leaves room for other owners.
     pub fn share_of(self: &Arc<Self>, owner: &str) -> Arc<Budget> {
-        self.share_up_to(owner, self.limit - self.limit / OTHERS_KEEP_ONE_IN)
+        self.share_with(owner, Limit::Share)
     }
 
     /// As [`Budget::share_of`], with the `limit` of a share that is new.
     pub fn share_up_to(self: &Arc<Self>, owner: &str, limit: usize) -> Arc<Budget> {
+        self.share_with(owner, Limit::Fixed(limit))
+    }
+
+    fn share_with(self: &Arc<Self>, owner: &str, limit: Limit) -> Arc<Budget> {
         let mut shares = self.shares.lock();
         if let Some(share) = shares.by_owner.get(owner).and_then(Weak::upgrade) {
             return share;
@@ -67,14 +93,21 @@ impl Budget {
             shares.by_owner.retain(|_, share| share.strong_count() > 0);
             shares.sweep_at = 2 * shares.by_owner.len() + 1;
         }
-        let share = self.part(limit);
+        let share = self.part_with(limit);
         shares.by_owner.insert(owner.to_owned(), Arc::downgrade(&share));
         share
     }
 
-    /// The limit of this budget itself.
+    /// The limit of this budget itself. In a pool it changes with the use of the other members.
     pub fn limit(&self) -> usize {
-        self.limit
+        match &self.limit {
+            Limit::Fixed(limit) => *limit,
+            Limit::Share => {
+                let whole = self.whole.as_ref().map_or(0, |whole| whole.limit());
+                whole - whole / OTHERS_KEEP_ONE_IN
+            }
+            Limit::Pooled(member) => member.limit(self.used()),
+        }
     }
 
     /// How much of this budget itself is in use.
@@ -84,27 +117,32 @@ impl Budget {
 
     /// How much can still be taken, here and in each budget that this one is a part of.
     pub fn free(&self) -> usize {
-        self.levels().map(|level| level.limit.saturating_sub(level.used())).min().unwrap_or(0)
+        self.levels().map(|level| level.limit().saturating_sub(level.used())).min().unwrap_or(0)
     }
 
     /// Whether half is in use, of this budget or of one that it is a part of.
     pub fn is_short(&self) -> bool {
-        self.levels().any(|level| level.used() >= level.limit / 2)
+        self.levels().any(|level| level.used() >= level.limit() / 2)
     }
 
     /// Whether three quarters are in use, of this budget or of one that it is a part of.
     pub fn is_nearly_used_up(&self) -> bool {
-        self.levels().any(|level| level.used() >= level.limit - level.limit / 4)
+        self.levels().any(|level| level.used() >= level.limit() - level.limit() / 4)
     }
 
     /// Whether more than the limit is in use, of this budget or of one that it is a part of.
     pub fn is_overrun(&self) -> bool {
-        self.levels().any(|level| level.used() > level.limit)
+        self.levels().any(|level| level.used() > level.limit())
     }
 
-    /// A number that changes whenever something is given back.
-    pub fn releases(&self) -> usize {
-        self.releases.load(Ordering::Relaxed)
+    /// A number that changes whenever something is given back, and with each [`Budget::note_progress`].
+    pub fn progress(&self) -> usize {
+        self.progress.load(Ordering::Relaxed)
+    }
+
+    /// Shows that the holder of this budget works, though it cannot give anything back yet.
+    pub fn note_progress(&self) {
+        self.progress.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Takes `amount`, if that much is free.
@@ -151,11 +189,19 @@ impl Budget {
         self.levels().last().unwrap_or(self)
     }
 
+    fn note_change(&self, before: usize, after: usize) {
+        if let Limit::Pooled(member) = &self.limit {
+            member.note(before, after);
+        }
+    }
+
     /// Gives `amount` back to so many levels, from this one on.
     fn give_back(&self, amount: usize, levels: usize) {
         let mut was_short = false;
         for level in self.levels().take(levels) {
-            was_short |= level.used.fetch_sub(amount, Ordering::SeqCst) >= level.limit / 2;
+            let before = level.used.fetch_sub(amount, Ordering::SeqCst);
+            level.note_change(before, before - amount);
+            was_short |= before >= level.limit() / 2;
             was_short |= level.has_queue.load(Ordering::SeqCst);
         }
         if was_short {
@@ -195,7 +241,8 @@ impl Reservation {
     pub fn grow_to(&mut self, amount: usize) {
         if amount > self.amount {
             for level in self.budget.levels() {
-                level.used.fetch_add(amount - self.amount, Ordering::Relaxed);
+                let before = level.used.fetch_add(amount - self.amount, Ordering::Relaxed);
+                level.note_change(before, before + (amount - self.amount));
             }
             self.amount = amount;
         }
@@ -213,11 +260,14 @@ impl Reservation {
             return false;
         }
         for (taken, level) in self.budget.levels().enumerate() {
-            let take = |used: usize| used.checked_add(more).filter(|after| *after <= level.limit);
-            if level.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
+            let limit = level.limit();
+            let take = |used: usize| used.checked_add(more).filter(|after| *after <= limit);
+            let Ok(before) = level.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
+            else {
                 self.budget.give_back(more, taken);
                 return false;
-            }
+            };
+            level.note_change(before, before + more);
         }
         self.amount = amount;
         true
@@ -241,7 +291,7 @@ impl Reservation {
             level.has_queue.store(true, Ordering::SeqCst);
             loop {
                 let freed = budget.until_freed();
-                if level.used.load(Ordering::SeqCst).saturating_add(more) <= level.limit {
+                if level.used.load(Ordering::SeqCst).saturating_add(more) <= level.limit() {
                     break;
                 }
                 freed.await;
@@ -254,7 +304,7 @@ impl Reservation {
     /// Says whether it did.
     pub fn admit_to(&mut self, amount: usize) -> bool {
         let own = self.amount;
-        if self.budget.levels().all(|level| level.used().saturating_sub(own) < level.limit / 2) {
+        if self.budget.levels().all(|level| level.used().saturating_sub(own) < level.limit() / 2) {
             self.grow_to(amount);
         }
         let is_admitted = self.try_grow_to(amount);
@@ -267,7 +317,7 @@ impl Reservation {
     /// Gives back what is taken beyond `amount`.
     pub fn shrink_to(&mut self, amount: usize) {
         if amount < self.amount {
-            self.budget.releases.fetch_add(1, Ordering::Relaxed);
+            self.budget.note_progress();
             self.budget.give_back(self.amount - amount, usize::MAX);
             self.amount = amount;
         }

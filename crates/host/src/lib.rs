@@ -37,7 +37,7 @@ use std::sync::Arc;
 
 pub use active_clock::ActiveClock;
 pub use backoff::Backoff;
-pub use budget::{Budget, Reservation};
+pub use budget::{Budget, Pool, PoolMember, Reservation};
 pub use capacity::Capacity;
 pub use connection_handle::ConnectionHandle;
 pub use disk::{Disk, DiskDirectory, DiskFile};

@@ -199,7 +199,7 @@ pub const MAX_REQUEST_BYTES_IN_FLIGHT: usize = 1024 * 1024 * 1024;
 /// that arrive.
 pub const FRAME_RESERVE_BYTES: usize = 256 * 1024;
 
-/// How long a connection waits for memory, for its request or its answer, before it is closed.
+/// How long a connection waits for memory, for its login or its answer, before it is closed.
 /// Closing resolves connections that wait for each other.
 pub const MEMORY_WAIT: std::time::Duration = std::time::Duration::from_secs(10);
 

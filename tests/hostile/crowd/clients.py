@@ -10,7 +10,7 @@ from wire import Wire
 
 WIDE_PARTITIONS, MANY_PARTITIONS = 2000, 50
 # A crowd of size 1. It uses up each budget.
-GROUPS, PRODUCERS, IDLE = 3000, 1600, 350
+GROUPS, PRODUCERS, IDLE = 5500, 3000, 350
 AT_ONCE = 100
 
 

@@ -1,16 +1,18 @@
 //! What the driver does for the transaction coordinator: TXN-1 and TXN-8.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use millrace_config::Config;
 use millrace_coordinator::txn::{
-    AddPartitions, Change, End, InitProducerId, Outcome, Producer, Request,
+    AddPartitions, Change, End, InitProducerId, Outcome, Producer, Request, Response,
 };
-use millrace_host::{Clock, ConnectionHandle};
+use millrace_host::{Budget, Clock, ConnectionHandle};
 use millrace_model::{ErrorCode, Timestamp};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Driver, FakeLog, QueuedRequest, ShardHandle, settle};
+use crate::ledger::Ledger;
 use crate::{ProducerConnection, TransactionalIds};
 
 const PROPERTIES: &str = "process.roles=broker,controller\nnode.id=1\n\
@@ -52,4 +54,48 @@ async fn markers_wait_for_a_late_commit_and_connections_end_with_the_shard() {
     drop(running);
     task.await.unwrap();
     assert!(client.is_closed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_oldest_idle_ids_make_room_but_no_recent_or_open_one() {
+    let (sender, _decided) = mpsc::unbounded_channel();
+    let kind = Arc::new(TransactionalIds::new(&Config::parse(PROPERTIES).unwrap(), sender));
+    let wall_ms = Arc::new(AtomicI64::new(0));
+    let wall = wall_ms.clone();
+    let clock = Clock::with_wall_clock(move || Timestamp(wall.load(Ordering::Relaxed)));
+    let mut driver = Driver::new(kind, 0, FakeLog::leading(), clock);
+    driver.ledger = Ledger::new(&Budget::new(40_000), 224);
+    let (handle, task, _running) = ShardHandle::new(driver);
+    tokio::spawn(task);
+    let ask = async |request| {
+        let (reply, answer) = oneshot::channel();
+        assert!(
+            handle.requests.try_send(QueuedRequest { request, connection: None, reply }).is_ok()
+        );
+        answer.await.unwrap()
+    };
+    let init = |number: i64| {
+        let fresh_id = Some(Producer::new(number, 0).id);
+        let init = InitProducerId { timeout_ms: 900_000, producer: None, fresh_id };
+        Request::Change(format!("{number:03}").into(), Change::InitProducerId(init))
+    };
+    let is_known = async |number: i64| {
+        let described = ask(Request::Describe(format!("{number:03}").into())).await;
+        matches!(described, Ok(Response::Described(_)))
+    };
+
+    let mut count = 0;
+    while ask(init(count)).await.is_ok() {
+        count += 1;
+    }
+    let partitions = vec![("a".into(), 0)];
+    let open = AddPartitions { producer: Producer::new(0, 0), partitions, verify_only: false };
+    let added = ask(Request::Change("000".into(), Change::AddPartitions(open))).await;
+    assert!(matches!(added, Ok(Response::Added(_))), "{added:?}");
+    wall_ms.store(299_999, Ordering::Relaxed);
+    assert_eq!(ask(init(count)).await, Err(ErrorCode::CoordinatorNotAvailable));
+
+    wall_ms.store(300_000, Ordering::Relaxed);
+    assert_eq!(ask(init(count)).await, Ok(Response::Producer(Producer::new(count, 0))));
+    assert!(is_known(0).await && !is_known(1).await && is_known(count - 1).await);
 }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use millrace_model::limits::SHORT_TRANSACTIONAL_ID_EXPIRATION_MS;
 use millrace_model::{ErrorCode, Timestamp};
 
 use super::decision::{Decision, SoftState};
@@ -106,6 +107,16 @@ impl TransactionShard {
     pub fn counts(&self) -> TransactionCounts {
         let transactions = self.entries.values().map(|entry| &*entry.transaction);
         transactions.fold(TransactionCounts::default(), TransactionCounts::add)
+    }
+
+    /// Tombstones for the ids that may expire early when memory is short, the oldest first (TXN-10).
+    pub fn oldest_idle(&self, now: Now) -> impl Iterator<Item = Record> {
+        let newest = now.trusted.get().saturating_sub(SHORT_TRANSACTIONAL_ID_EXPIRATION_MS);
+        let by_deadline = self.timers.iter().filter_map(|(_, id)| self.entries.get_key_value(id));
+        by_deadline
+            .filter(|(_, entry)| !entry.transaction.state.is_open())
+            .take_while(move |(_, entry)| entry.transaction.updated.get() <= newest)
+            .map(|(id, _)| Record { id: id.clone(), transaction: None })
     }
 
     /// After the log was loaded: sets the deadlines, and sends the markers of all decided

@@ -27,7 +27,6 @@ use futures::future::BoxFuture;
 use millrace_host::{BoxStream, Budget, Clock, ConnectionHandle, Mutex, Reservation, Tasks};
 use millrace_model::limits::{
     CLOSE_WAIT, CONNECTION_TURN, MAX_REQUEST_BYTES_OF_A_CONNECTION, MAX_REQUESTS_IN_FLIGHT,
-    MEMORY_WAIT,
 };
 use millrace_protocol::{DecodeError, EncodeError};
 use tokio::time::Instant;
@@ -144,7 +143,7 @@ pub enum CloseReason {
     /// The broker stops.
     #[error("the broker stops")]
     Stopping,
-    /// A request waited too long for memory.
+    /// A login waited too long for memory.
     #[error("no memory for its request")]
     NoMemory,
     /// The connection held memory without progress, while others lacked it.
@@ -524,11 +523,7 @@ async fn read_when_memory_allows(
     if !reader.make_room() {
         if reader.is_within_frame() {
             *limits.reading.lock() = Reading::Blocked;
-            let room = Box::pin(tokio::time::timeout(
-                MEMORY_WAIT,
-                wait_within_frame(reader, &limits.memory),
-            ));
-            room.await.map_err(|_| CloseReason::NoMemory)?;
+            Box::pin(wait_within_frame(reader, &limits.memory)).await;
         } else {
             limits.memory.wait_for_room().await;
         }

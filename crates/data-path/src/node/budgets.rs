@@ -5,9 +5,12 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
 use millrace_config::BudgetPlan;
-use millrace_host::{Budget, Mutex};
+use millrace_host::{Budget, Mutex, Pool};
 use millrace_model::Principal;
-use millrace_model::limits::{OTHERS_KEEP_ONE_IN, STALLED_HOLDER_AFTER};
+use millrace_model::limits::{
+    CONNECTION_BYTES, MIN_CLIENT_BYTES_PER_SECOND, OTHERS_KEEP_ONE_IN, OWN_BYTES,
+    STALLED_HOLDER_AFTER,
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::net::connection::frames::Reading;
@@ -27,8 +30,10 @@ pub struct Budgets {
     pub sessions: Arc<Budget>,
     /// Bytes of share sessions.
     pub share_sessions: Arc<Budget>,
-    /// Bytes of the coordinators' state.
+    /// Bytes of groups, offsets, the states of queues, and schemas.
     pub coordinators: Arc<Budget>,
+    /// Bytes of transactional ids.
+    pub transactions: Arc<Budget>,
     /// Bytes of the logs' producers.
     pub producers: Arc<Budget>,
     /// Bytes of the gateways' readers.
@@ -63,22 +68,31 @@ pub struct Account {
 }
 
 /// What a connection had done at one moment.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 struct Progress {
-    releases: usize,
+    steps: usize,
+    bytes: usize,
     reading: Reading,
 }
 
 impl Progress {
-    /// Small requests that end meanwhile do not excuse a large frame that does not.
+    /// A large frame must arrive at the minimum rate. Small requests that end meanwhile do not excuse it.
     fn has_stalled_since(self, then: Progress) -> bool {
-        match self.reading {
-            Reading::Blocked => false,
-            Reading::LargeFrame(_) => self.reading == then.reading,
-            Reading::Little => self.releases == then.releases,
+        match (then.reading, self.reading) {
+            (Reading::LargeFrame(earlier, before), Reading::LargeFrame(frame, received)) => {
+                let seconds = usize::try_from(STALLED_HOLDER_AFTER.as_secs()).unwrap_or(0);
+                // Bytes arrive in bursts, so one interval may bring less than the average.
+                let least = MIN_CLIENT_BYTES_PER_SECOND * seconds / 2;
+                frame == earlier && received < before + least
+            }
+            (_, Reading::Blocked | Reading::LargeFrame(..)) => false,
+            (_, Reading::Little) => self.steps == then.steps,
         }
     }
 }
+
+/// The connections that hold a part of a budget, by their numbers.
+type Holders = BTreeMap<u64, (Weak<Account>, Progress)>;
 
 /// A budget of which connections can lose their part.
 #[derive(Clone, Copy)]
@@ -93,16 +107,23 @@ impl Budgets {
     /// Budgets of which nothing is taken.
     pub fn new(plan: BudgetPlan) -> Budgets {
         let connections = plan.client_connections;
+        let pool = Pool::new(plan.spare_bytes);
+        let pooled = |guaranteed_bytes| Budget::in_pool(pool.member(guaranteed_bytes));
         Budgets {
             requests: Budget::new(plan.request_bytes),
-            waiting: Budget::new(plan.waiting_bytes),
+            waiting: pooled(plan.waiting_bytes),
             records: Budget::new(plan.records_bytes),
-            sessions: Budget::new(plan.session_bytes),
-            share_sessions: Budget::new(plan.share_session_bytes),
-            coordinators: Budget::new(plan.coordinator_bytes),
-            producers: Budget::new(plan.producer_bytes),
+            sessions: pooled(plan.session_bytes),
+            share_sessions: pooled(plan.share_session_bytes),
+            coordinators: pooled(plan.coordinator_bytes),
+            transactions: pooled(plan.transaction_bytes),
+            producers: pooled(plan.producer_bytes),
             gateway_readers: Budget::new(plan.gateway_reader_bytes),
-            connections: Budget::new(connections),
+            connections: Budget::in_pool(pool.member_of_items(
+                plan.connection_bytes,
+                CONNECTION_BYTES,
+                connections,
+            )),
             logged_in: Budget::new(connections),
             services: Budget::new(connections - connections / OTHERS_KEEP_ONE_IN),
             nodes: Budget::new(plan.node_connections),
@@ -113,7 +134,7 @@ impl Budgets {
     }
 
     /// The budgets of memory, by their names in metrics and in doctor's findings.
-    pub fn of_memory(&self) -> [(&'static str, &Budget); 8] {
+    pub fn of_memory(&self) -> [(&'static str, &Budget); 9] {
         [
             ("requests", &self.requests),
             ("waiting", &self.waiting),
@@ -121,6 +142,7 @@ impl Budgets {
             ("sessions", &self.sessions),
             ("share_sessions", &self.share_sessions),
             ("coordinators", &self.coordinators),
+            ("transactions", &self.transactions),
             ("producers", &self.producers),
             ("gateway_readers", &self.gateway_readers),
         ]
@@ -156,7 +178,7 @@ impl Budgets {
         Enrolled { budgets: self, number }
     }
 
-    /// Whenever clients lack room in a budget, ends the connections that have given nothing back for a while,
+    /// Whenever clients lack room in a budget, ends the connections that have made no progress for a while,
     /// the largest first. Else a few stalled ones could keep all others out for as long as they like.
     pub async fn reclaim(&self, which: Reclaimed) {
         let whole = match which {
@@ -171,20 +193,25 @@ impl Budgets {
                     break;
                 }
                 tokio::time::sleep(STALLED_HOLDER_AFTER).await;
-                let mut stalled = self.holders(which);
-                stalled.retain(|number, (_, now)| {
-                    before.get(number).is_some_and(|(_, then)| now.has_stalled_since(*then))
-                });
-                let stalled = stalled.into_values().filter_map(|(account, _)| account.upgrade());
-                if !evict_largest(stalled.collect(), which, whole.limit() / 4) {
+                let now = self.holders(which);
+                let is_wanted = self.has_blocked_reader(which);
+                if !evict_largest(stalled(&before, &now), which, whole.limit() / 4) && !is_wanted {
                     break;
                 }
             }
         }
     }
 
+    /// Whether a request waits for room. It asks for that only once.
+    fn has_blocked_reader(&self, which: Reclaimed) -> bool {
+        let accounts = self.accounts.lock();
+        let mut accounts = accounts.values().filter_map(Weak::upgrade);
+        matches!(which, Reclaimed::Requests)
+            && accounts.any(|account| *account.reading.lock() == Reading::Blocked)
+    }
+
     /// The connections that hold a part of a budget which lacks room, each with its progress.
-    fn holders(&self, which: Reclaimed) -> BTreeMap<u64, (Weak<Account>, Progress)> {
+    fn holders(&self, which: Reclaimed) -> Holders {
         let mut holders = BTreeMap::new();
         for (number, known) in self.accounts.lock().iter() {
             let Some(account) = known.upgrade() else { continue };
@@ -196,12 +223,31 @@ impl Budgets {
                 };
                 holders.insert(
                     *number,
-                    (known.clone(), Progress { releases: part.releases(), reading }),
+                    (
+                        known.clone(),
+                        Progress { steps: part.progress(), bytes: part.used(), reading },
+                    ),
                 );
             }
         }
         holders
     }
+}
+
+/// The holders that have made no progress between two looks. If all large holders wait for more room, they wait for
+/// each other, and so have stalled too.
+fn stalled(before: &Holders, now: &Holders) -> Vec<Arc<Account>> {
+    let earlier = |number: &u64| before.get(number).map(|(_, then)| *then);
+    let is_blocked = |number: &u64, now: &Progress| {
+        now.reading == Reading::Blocked && earlier(number).is_some_and(|then| then == *now)
+    };
+    let is_deadlock =
+        now.iter().all(|(number, (_, now))| now.bytes <= OWN_BYTES || is_blocked(number, now));
+    let stalled = now.iter().filter(|(number, (_, now))| {
+        is_deadlock && is_blocked(number, now)
+            || earlier(number).is_some_and(|then| now.has_stalled_since(then))
+    });
+    stalled.filter_map(|(_, (account, _))| account.upgrade()).collect()
 }
 
 /// Ends the largest of these connections that hold `bytes` together. Returns whether there was one.
@@ -237,5 +283,47 @@ pub struct Enrolled<'a> {
 impl Drop for Enrolled<'_> {
     fn drop(&mut self) {
         self.budgets.accounts.lock().remove(&self.number);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_config::Config;
+
+    use super::*;
+
+    /// Which of the connections count as stalled, if each holds a megabyte and goes from one state to the other.
+    fn stalled_of(changes: &[(Reading, Reading)]) -> Vec<bool> {
+        let properties = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:0,CONTROLLER://:0\n\
+            controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@localhost:1\n";
+        let budgets = Budgets::new(Config::parse(properties).unwrap().budget_plan());
+        let account = |_| budgets.account(&Principal::anonymous(), [127, 0, 0, 1].into());
+        let accounts = Vec::from_iter(changes.iter().map(account));
+        let look = |pick: fn(&(Reading, Reading)) -> Reading| -> Holders {
+            let holder = |(account, change)| {
+                (
+                    Arc::downgrade(account),
+                    Progress { steps: 0, bytes: 1 << 20, reading: pick(change) },
+                )
+            };
+            (0..).zip(accounts.iter().zip(changes).map(holder)).collect()
+        };
+        let stalled = stalled(&look(|change| change.0), &look(|change| change.1));
+        accounts.iter().map(|one| stalled.iter().any(|other| Arc::ptr_eq(one, other))).collect()
+    }
+
+    #[test]
+    fn a_slow_sender_is_kept_and_one_that_drips_is_not() {
+        let sends =
+            |bytes: usize| (Reading::LargeFrame(1, 50_000), Reading::LargeFrame(1, 50_000 + bytes));
+        assert_eq!(stalled_of(&[sends(5 * 4096), sends(500), sends(0)]), [false, true, true]);
+    }
+
+    #[test]
+    fn requests_wait_behind_a_slow_sender_but_not_for_each_other() {
+        let waits = (Reading::Blocked, Reading::Blocked);
+        let sends = (Reading::LargeFrame(1, 0), Reading::LargeFrame(1, 50_000));
+        assert_eq!(stalled_of(&[waits, sends]), [false, false]);
+        assert_eq!(stalled_of(&[waits, waits]), [true, true]);
     }
 }

@@ -26,8 +26,15 @@ pub const DECODED_ELEMENT_BYTES: usize = 128;
 /// What a coordinator takes for a record that is in force, beside twice the record's bytes.
 pub const COORDINATOR_RECORD_BYTES: usize = 200;
 
-/// What a group or a transactional id takes beside its records.
+/// What a group takes beside its records.
 pub const COORDINATOR_SUBJECT_BYTES: usize = 1536;
+
+/// What a transactional id takes beside its record.
+pub const TRANSACTIONAL_ID_BYTES: usize = 224;
+
+/// While memory is short, a transactional id is forgotten if its last transaction ended this long ago. Until then its
+/// producer may still repeat a request.
+pub const SHORT_TRANSACTIONAL_ID_EXPIRATION_MS: i64 = 300_000;
 
 /// Once the coordinators' budget is used up, each shard may still grow by this and a quarter of its size.
 pub const SHARD_ALLOWANCE_BYTES: usize = 64 * 1024;
@@ -42,8 +49,10 @@ pub const PRODUCER_STATE_BYTES: usize = 400;
 /// batch. That is twice the longest default time for which a client repeats a batch (librdkafka's).
 pub const SHORT_PRODUCER_EXPIRATION: std::time::Duration = std::time::Duration::from_secs(600);
 
-/// While others lack room in a budget, a connection that has given nothing back for this long is ended.
-/// It is below [`MEMORY_WAIT`](super::MEMORY_WAIT), so that those who wait outlast it.
+/// A client that moves at least so many bytes a second is never disconnected for being slow. That is 32 kbit/s.
+pub const MIN_CLIENT_BYTES_PER_SECOND: usize = 4096;
+
+/// While others lack room in a budget, a connection that has made no progress for this long is ended.
 pub const STALLED_HOLDER_AFTER: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// How long an answer for which the budget has no room may take to be sent.

@@ -216,9 +216,7 @@ fn budget_plan(config: &Config) -> BudgetPlan {
         connections = plan.client_connections,
         log_files = plan.log_files,
         requests_mib = plan.request_bytes >> 20,
-        waiting_mib = plan.waiting_bytes >> 20,
-        coordinators_mib = plan.coordinator_bytes >> 20,
-        producers_mib = plan.producer_bytes >> 20,
+        spare_mib = plan.spare_bytes >> 20,
         "derived the budgets from the memory and the limit of open files"
     );
     plan.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));

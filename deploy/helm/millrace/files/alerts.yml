@@ -59,7 +59,7 @@ groups:
       - alert: MillraceMemoryBudgetShort
         # The coordinators of a lost broker move to the others, so they need more room.
         expr: >-
-          millrace_budget_used_bytes{budget!~"requests|records"} / millrace_budget_limit_bytes > 0.7
+          millrace_budget_used_bytes{budget!~"requests|records|transactions"} / millrace_budget_limit_bytes > 0.7
           or millrace_budget_used_bytes{budget="coordinators"} / millrace_budget_limit_bytes > 0.5
         for: 10m
         labels: {severity: warning}

@@ -51,7 +51,7 @@ impl Context {
         if waiting.is_short() {
             waiting.free().max(LEAST_ANSWER_BYTES)
         } else {
-            2 * self.node.budgets.waiting.limit()
+            2 * self.node.budgets.plan.waiting_bytes
         }
     }
 

@@ -64,8 +64,8 @@ pub enum Reading {
     /// Nothing, or a frame that needs no room.
     #[default]
     Little,
-    /// The large frame with this number.
-    LargeFrame(u64),
+    /// The large frame with this number, of which so many bytes have arrived.
+    LargeFrame(u64, usize),
     /// A frame that waits for room.
     Blocked,
 }
@@ -206,10 +206,11 @@ impl FrameReader {
 
     /// What the reader does, unless it waits for room.
     pub fn reading(&self) -> Reading {
-        if self.expected_bytes() > OWN_BYTES {
-            Reading::LargeFrame(self.begun_frames)
-        } else {
-            Reading::Little
+        match &self.body {
+            Some(body) if body.expected > OWN_BYTES => {
+                Reading::LargeFrame(self.begun_frames, body.frame.bytes.len())
+            }
+            _ => Reading::Little,
         }
     }
 

@@ -138,6 +138,8 @@ async fn write_segments(
             sent = send_some(stream, &mut segments, left_in_turn, limits) => {
                 left_in_turn -= sent?;
                 has_progress = true;
+                limits.memory.note_progress();
+                limits.waiting_memory.note_progress();
                 if interval > hold_limit {
                     next_check.set(sleep(interval));
                 }

@@ -22,11 +22,7 @@ const LASTING: [(&str, &str, &str); 9] = [
     ),
     ("sessions", "fetch sessions", "new consumers send full fetches"),
     ("share_sessions", "share sessions", "new workers of queues are refused"),
-    (
-        "coordinators",
-        "groups, offsets and transactional ids",
-        "new groups and transactional ids are refused",
-    ),
+    ("coordinators", "groups and offsets", "new groups are refused"),
     ("producers", "idempotent producers", "new producers are refused"),
     (
         "gateway_readers",
@@ -77,9 +73,10 @@ fn finding(
         ))
         .effect(&format!("when it runs short, {effect}"));
     let found = match &**name {
-        "coordinators" => found
-            .step("delete the groups that are not in use", [commands.line("groups", "list")])
-            .step("if transactional ids are many, restart the brokers with a lower transactional.id.expiration.ms", [commands.line("transactions", "list")]),
+        "coordinators" => found.step(
+            "delete those of the groups without members that are abandoned",
+            [commands.line("groups", "--list --state Empty")],
+        ),
         "producers" => found.step("find the application that makes a producer for each record", []),
         _ => found.step(
             "find the clients that hold them; the broker's log names those that it refuses",
