@@ -36,7 +36,9 @@ pub use id::{GroupId, InstanceId, MemberId};
 pub use metrics::{GroupCounters, GroupStateCounts};
 pub use offsets::CommittedOffset;
 pub use record::{Record, RecordError};
-pub use request::{Call, CallVariant, ClientInfo, Event, GroupRequest, Request, Response};
+pub use request::{
+    Call, CallVariant, ClientInfo, Event, GroupRequest, Request, Response, append_error_code,
+};
 pub use settings::{GroupSettings, MigrationPolicy, Settings};
 pub use streams::{
     DescribeStreamsGroups, StreamsGroupSettings, StreamsHeartbeatAnswer, StreamsSettings,

@@ -82,8 +82,12 @@ pub trait CallVariant: GroupRequest + Into<Call> {
     fn from_response(response: Response) -> Option<Self::Response>;
 }
 
-/// Kafka methods `handleOperationException` and `appendGroupMetadataErrorToResponseError`.
-pub(crate) fn append_error_code(reason: ErrorCode) -> ErrorCode {
+/// The client's error if a shard of groups or transactions did not decide, or its records were not
+/// committed. An error that needs no translation is passed on, so a retriable one stays retriable.
+///
+/// Kafka methods `handleOperationException`, `appendGroupMetadataErrorToResponseError` and
+/// `TransactionStateManager.appendTransactionToLog`.
+pub fn append_error_code(reason: ErrorCode) -> ErrorCode {
     match reason {
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::NotEnoughReplicas
@@ -207,4 +211,24 @@ impl Call {
 pub enum Event {
     /// These topics were deleted: their offsets are deleted too.
     TopicsDeleted(Vec<(TopicName, TopicId)>),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_records_that_are_too_large_give_an_unknown_server_error() {
+        let codes = (0..=i16::MAX).filter_map(ErrorCode::from_code);
+        let unknown =
+            codes.filter(|code| append_error_code(*code) == ErrorCode::UnknownServerError);
+        assert_eq!(
+            Vec::from_iter(unknown),
+            [
+                ErrorCode::MessageTooLarge,
+                ErrorCode::RecordListTooLarge,
+                ErrorCode::InvalidFetchSize
+            ]
+        );
+    }
 }

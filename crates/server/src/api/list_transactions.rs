@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
+use millrace_coordinator::group::append_error_code;
 use millrace_coordinator::txn::{Filter, Request, Response, State};
 use millrace_model::{ErrorCode, Operation, ResourceKind};
 use millrace_protocol::messages::list_transactions_request::ListTransactionsRequest;
@@ -16,7 +17,6 @@ use millrace_protocol::messages::list_transactions_response::{
 };
 
 use super::Context;
-use crate::api::common::transactions::undecided;
 
 /// The versions that are served.
 pub const VERSIONS: (i16, i16) = (0, 2);
@@ -50,7 +50,7 @@ async fn list(
             Ok(other) => unreachable!("a shard answered List with {other:?}"),
             // The partition has moved; its new coordinator lists its ids.
             Err(ErrorCode::NotCoordinator) => {}
-            Err(error) => return Err(undecided(error)),
+            Err(error) => return Err(append_error_code(error)),
         }
     }
     let ids = listed.iter().map(|one| one.transactional_id.as_str());

@@ -1,5 +1,6 @@
 //! Shared by the transaction APIs: sends a request to the coordinator of its transactional id.
 
+use millrace_coordinator::group::append_error_code;
 use millrace_coordinator::txn::{AddPartitions, Added, Change, Producer, Request, Response};
 use millrace_coordinator_runtime::transactions::check_brokers;
 use millrace_coordinator_runtime::{
@@ -40,22 +41,9 @@ pub async fn ask(
     let epoch = image.partition(shard).map(|partition| partition.leader_epoch);
     let coordinator = &context.node.broker().coordinators.transactions.coordinator;
     let response = coordinator.call_if(shard.index, Conditions { epoch, connection }, request);
-    match response.await.map_err(undecided)? {
+    match response.await.map_err(append_error_code)? {
         Response::Refused(error) => Err(error),
         response => Ok(response),
-    }
-}
-
-/// The client's error if a shard did not decide, or its records were not committed (Kafka method
-/// `TransactionStateManager.appendTransactionToLog`).
-pub fn undecided(reason: ErrorCode) -> ErrorCode {
-    match reason {
-        ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress => reason,
-        ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
-        ErrorCode::UnknownTopicOrPartition
-        | ErrorCode::NotEnoughReplicas
-        | ErrorCode::RequestTimedOut => ErrorCode::CoordinatorNotAvailable,
-        _ => ErrorCode::UnknownServerError,
     }
 }
 
