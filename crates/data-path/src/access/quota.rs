@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use millrace_config::{Config, broker};
-use millrace_host::{Clock, RwLock};
+use millrace_host::{Clock, Mutex, RwLock};
 use millrace_metadata::{ClientQuotas, Image, QuotaKind};
 use tokio::sync::watch;
 
@@ -124,6 +124,7 @@ impl Quotas {
             produce: quota(QuotaKind::Produce),
             fetch: quota(QuotaKind::Fetch),
             request: quota(QuotaKind::Request),
+            fetch_refused_since: Mutex::new(None),
             clock: self.clock.clone(),
             metrics: self.metrics.clone(),
         })

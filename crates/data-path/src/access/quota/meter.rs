@@ -11,7 +11,7 @@ use millrace_metadata::QuotaKind;
 use millrace_protocol::api::ApiKey;
 use tokio::time::Instant;
 
-use super::rate::{Rate, Usage, millis};
+use super::rate::{Rate, Waiter, millis};
 use super::response::raise_throttle_time;
 use crate::access::session::Caller;
 use crate::net::connection::DispatchedRequest;
@@ -30,6 +30,8 @@ pub(super) struct ClientMeter {
     pub produce: Option<RateQuota>,
     pub fetch: Option<RateQuota>,
     pub request: Option<RateQuota>,
+    /// When the fetch quota first refused the response that this connection still waits for.
+    pub fetch_refused_since: Mutex<Option<Instant>>,
     pub clock: Clock,
     pub metrics: Arc<Metrics>,
 }
@@ -74,7 +76,11 @@ impl Meter {
         let now = meter.clock.now();
         match (meter.mute_for_request_time(now), &meter.fetch) {
             (0, Some(quota)) => {
-                meter.mute(QuotaKind::Fetch, quota.try_charge(bytes as f64, now).err(), now)
+                let refused_since = &mut *meter.fetch_refused_since.lock();
+                let since = refused_since.unwrap_or(now);
+                let throttle = quota.try_charge_in_turn(bytes as f64, since, now).err();
+                *refused_since = throttle.map(|_| since);
+                meter.mute(QuotaKind::Fetch, throttle, now)
             }
             (throttle_time_ms, _) => throttle_time_ms,
         }
@@ -175,16 +181,32 @@ impl RateQuota {
         rate.throttle_with(0.0, self.limit, now)
     }
 
-    /// Counts `amount` if it fits the quota, or else returns the throttle time. An idle account takes
-    /// any amount, so that a batch larger than a whole window's quota does not stop its consumer.
+    /// Counts `amount` if it fits the quota, or else returns the throttle time.
     pub fn try_charge(&self, amount: f64, now: Instant) -> Result<(), Duration> {
+        self.rate.lock().try_record(amount, 0.0, self.limit, now)
+    }
+
+    /// As [`RateQuota::try_charge`], for a client that has asked for `amount` since `since`. It must
+    /// leave room for the client that has waited longest. Otherwise small responses would take the
+    /// quota as soon as it is free, and a large batch would never fit.
+    fn try_charge_in_turn(
+        &self,
+        amount: f64,
+        since: Instant,
+        now: Instant,
+    ) -> Result<(), Duration> {
         let mut rate = self.rate.lock();
-        let throttle = rate.throttle_with(amount, self.limit, now);
-        if !throttle.is_zero() && !rate.is_idle(now) {
-            return Err(throttle);
+        let ahead =
+            rate.first_in_line.filter(|first| first.since < since && now < first.expires_at);
+        if let Some(first) = ahead {
+            let reserved = if amount > 0.0 { first.amount } else { 0.0 };
+            return rate.try_record(amount, reserved, self.limit, now);
         }
-        rate.record(amount, now);
-        Ok(())
+        let charged = rate.try_record(amount, 0.0, self.limit, now);
+        let gone_after = |throttle| now + throttle + rate.window.span();
+        let waiter = |throttle| Waiter { since, amount, expires_at: gone_after(throttle) };
+        rate.first_in_line = charged.err().map(waiter);
+        charged
     }
 
     /// `throttle`, but at most one sample, so that a stall of the node does not mute for long.

@@ -57,13 +57,25 @@ pub(super) struct Rate {
     pub window: Window,
     /// The sum of the throttle times of its clients.
     pub throttled: Duration,
+    /// The refused Fetch response that has waited longest.
+    pub first_in_line: Option<Waiter>,
     /// The start and the sum of each sample, the oldest first.
     samples: VecDeque<(Instant, f64)>,
 }
 
+/// A response that did not fit the quota, and that its client will ask for again.
+#[derive(Clone, Copy)]
+pub(super) struct Waiter {
+    /// When it was first refused.
+    pub since: Instant,
+    pub amount: f64,
+    /// After this time its client is taken to be gone.
+    pub expires_at: Instant,
+}
+
 impl Usage for Rate {
     fn new(window: Window, _: Instant) -> Rate {
-        Rate { window, throttled: Duration::ZERO, samples: VecDeque::new() }
+        Rate { window, throttled: Duration::ZERO, first_in_line: None, samples: VecDeque::new() }
     }
 
     fn is_idle(&mut self, now: Instant) -> bool {
@@ -85,6 +97,25 @@ impl Rate {
             _ if amount > 0.0 => self.samples.push_back((now, amount)),
             _ => {}
         }
+    }
+
+    /// Records `amount` if it fits `limit` beside `reserved`, or else returns the throttle time. An idle
+    /// account with nothing reserved takes any amount, so that a batch larger than a whole window's
+    /// quota does not stop its consumer.
+    pub fn try_record(
+        &mut self,
+        amount: f64,
+        reserved: f64,
+        limit: f64,
+        now: Instant,
+    ) -> Result<(), Duration> {
+        let throttle = self.throttle_with(amount + reserved, limit, now);
+        let takes_any_amount = reserved == 0.0 && self.is_idle(now);
+        if !throttle.is_zero() && !takes_any_amount {
+            return Err(throttle);
+        }
+        self.record(amount, now);
+        Ok(())
     }
 
     /// The pause that brings the rate down to `limit` a second, if `amount` were recorded now.

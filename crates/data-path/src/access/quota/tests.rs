@@ -151,6 +151,47 @@ async fn a_throttled_fetch_is_not_counted_and_a_large_batch_gets_through() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn consumers_of_large_and_small_batches_share_a_quota() {
+    // The bytes of each consumer's responses. If two are due at once, the earlier one asks first.
+    let cases: [&[usize]; 5] = [
+        &[10_000, 300_000],
+        &[100_000, 300_000],
+        &[100_000, 100_000, 100_000, 300_000],
+        &[10_000, 90_000],
+        &[10_000, 2_000_000],
+    ];
+    for sizes in cases {
+        let bench = Bench::new("").set("user", QuotaKind::Fetch, Some(100_000.0));
+        let clock = &bench.quotas.clock;
+        let end = clock.now() + 600 * SECOND;
+        let meters = Vec::from_iter(sizes.iter().map(|_| bench.connect("u", "c")));
+        let mut due = vec![clock.now(); sizes.len()];
+        let mut received = vec![0; sizes.len()];
+        while clock.now() < end {
+            let next = (0..sizes.len()).min_by_key(|consumer| due[*consumer]).unwrap();
+            advance(due[next] - clock.now()).await;
+            let throttle_ms = meters[next].fetched(sizes[next]);
+            received[next] += if throttle_ms == 0 { sizes[next] } else { 0 };
+            due[next] = clock.now() + Duration::from_millis(throttle_ms.max(1) as u64);
+        }
+        let rates = Vec::from_iter(received.iter().map(|bytes| bytes / 600));
+        assert!(rates.iter().all(|rate| *rate >= 5_000), "{sizes:?}: {rates:?}");
+        assert!((70_000..110_000).contains(&rates.iter().sum::<usize>()), "{sizes:?}: {rates:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn room_is_kept_for_a_refused_fetch_until_its_client_is_gone() {
+    let bench = Bench::new("").set("user", QuotaKind::Fetch, Some(100.0));
+    let [small, large] = [(); 2].map(|()| bench.connect("u", "c"));
+    assert_eq!([small.fetched(200), large.fetched(1000)], [0, 2000]);
+    advance(12 * SECOND).await;
+    assert_eq!([0, 100].map(|bytes| small.fetched(bytes)), [0, 1000]);
+    advance(SECOND).await;
+    assert_eq!(small.fetched(1000), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn request_time_counts_work_but_not_waiting() {
     let bench = Bench::new("").set("user", QuotaKind::Request, Some(1.0));
     let meter = bench.connect("u", "c");
