@@ -182,6 +182,39 @@ def test_an_answer_that_waits_through_a_rebalance_has_each_record_once(one: Call
         one.ok("DELETE", own)
 
 
+@pytest.mark.parametrize("commit", ["all", "named", "automatic"])
+def test_committed_records_do_not_come_again_when_a_consumer_joins(one: Caller, commit: str) -> None:
+    name = f"worked-{commit}"
+    for index in range(3):
+        one.ok("POST", f"/v1/topics/{name}?partition={index}", b"old")
+    first = join(one, name, "a", name, EARLIEST | {"auto.commit.enable": commit == "automatic", "fetch.min.bytes": 9})
+    records = one.ok("GET", f"{first}/records?timeout=30000")
+    assert len(records) == 3
+    second = f"/consumers/{name}/instances/b"
+    one.ok("POST", f"/consumers/{name}", {"name": "b", **EARLIEST})
+    one.ok("POST", f"{second}/subscription", {"topics": [name]})
+    # The newcomer is answered while the group waits, and the wait outlasts the first consumer's session timeout.
+    assert one.ok("GET", f"{second}/records?timeout=3000") == []
+    assert len(one.ok("GET", f"{first}/assignments")["partitions"]) == 3
+    if commit == "automatic":
+        assert one.ok("GET", f"{first}/records?timeout=100") == []
+    else:
+        one.ok("POST", f"{first}/offsets", {"offsets": records} if commit == "named" else None)
+    until("the newcomer has partitions", lambda: one.ok("GET", f"{second}/assignments")["partitions"], 30)
+    for index in range(3):
+        one.ok("POST", f"/v1/topics/{name}?partition={index}", b"new")
+    offsets: list[int] = []
+
+    def has_read_all() -> bool:
+        offsets.extend(record["offset"] for own in (first, second) for record in one.ok("GET", f"{own}/records?timeout=100"))
+        return len(offsets) >= 3
+
+    until("the new records are read", has_read_all)
+    assert offsets == [1, 1, 1]
+    for own in first, second:
+        one.ok("DELETE", own)
+
+
 def test_a_commit_takes_polled_records_and_an_empty_list_commits_nothing(one: Caller) -> None:
     one.ok("POST", "/v1/topics/echo?partition=0&lines", b"1\n2")
     own = join(one, "echo", "a", "echo", EARLIEST | {"auto.commit.enable": False, "fetch.min.bytes": 2})

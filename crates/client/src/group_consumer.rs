@@ -164,12 +164,25 @@ impl GroupConsumer {
             match self.options.protocol.clone() {
                 GroupProtocol::Consumer { assignor } => self.heartbeat(assignor).await?,
                 GroupProtocol::Classic(options) => {
-                    Box::pin(self.keep_classic_membership(&options)).await?;
+                    Box::pin(self.keep_classic_membership(&options, self.classic.must_join))
+                        .await?;
                     return Ok(!self.classic.must_join);
                 }
             }
         }
         Ok(true)
+    }
+
+    /// Sends a heartbeat if one is due, but lets the rebalance of a classic group wait. The member keeps
+    /// its partitions and can commit, until the group removes it after the rebalance timeout.
+    pub async fn keep_assignment(&mut self) -> Result<(), ClientError> {
+        match self.options.protocol.clone() {
+            GroupProtocol::Classic(options) if self.now() >= self.next_heartbeat_at => {
+                Box::pin(self.keep_classic_membership(&options, false)).await
+            }
+            GroupProtocol::Classic(_) => Ok(()),
+            GroupProtocol::Consumer { .. } => Box::pin(self.keep_membership()).await.map(drop),
+        }
     }
 
     /// See [`Consumer::yield_memory`].

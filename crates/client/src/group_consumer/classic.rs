@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use millrace_model::ErrorCode;
 use millrace_protocol::messages::heartbeat_request::HeartbeatRequest;
 use millrace_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
@@ -22,9 +23,14 @@ const PROTOCOL_TYPE: &str = "consumer";
 /// The pause after a join that failed (Kafka's `retry.backoff.ms`).
 const JOIN_BACKOFF: Duration = Duration::from_millis(100);
 
+/// The answer to a JoinGroup request, with the connection that has carried it.
+type Joined = (JoinGroupResponse, Connection);
+
 /// What a member of a classic group remembers between rebalances.
 pub(super) struct ClassicState {
     pub(super) must_join: bool,
+    /// A JoinGroup request that waits for the other members. It outlasts a poll.
+    joining: Option<BoxFuture<'static, Result<Joined, ClientError>>>,
     subscription: Subscription,
     /// For the leader, the topics as it assigned them. A change starts a rebalance.
     assigned_topics: PartitionCounts,
@@ -34,22 +40,31 @@ impl ClassicState {
     pub(super) fn new(topics: &[String]) -> ClassicState {
         let topics = topics.iter().cloned().collect();
         let subscription = Subscription { topics, owned: Vec::new(), generation: -1 };
-        ClassicState { must_join: true, subscription, assigned_topics: PartitionCounts::new() }
+        ClassicState {
+            must_join: true,
+            joining: None,
+            subscription,
+            assigned_topics: PartitionCounts::new(),
+        }
     }
 
     pub(super) fn subscribe(&mut self, topics: &[String]) {
         self.subscription.topics = topics.iter().cloned().collect();
         self.must_join = true;
+        self.joining = None;
     }
 }
 
 impl GroupConsumer {
-    /// Sends a heartbeat, or takes part in a rebalance.
+    /// Takes part in a rebalance if the member `joins`, and else sends a heartbeat.
     pub(super) async fn keep_classic_membership(
         &mut self,
         options: &ClassicOptions,
+        joins: bool,
     ) -> Result<(), ClientError> {
-        let Err(error) = self.heartbeat_or_join(options).await else {
+        let outcome =
+            if joins { self.rebalance(options).await } else { self.classic_heartbeat().await };
+        let Err(error) = outcome else {
             let pause =
                 if self.classic.must_join { Duration::ZERO } else { options.heartbeat_interval };
             self.next_heartbeat_at = self.now() + pause;
@@ -71,10 +86,7 @@ impl GroupConsumer {
         Ok(())
     }
 
-    async fn heartbeat_or_join(&mut self, options: &ClassicOptions) -> Result<(), ClientError> {
-        if self.classic.must_join {
-            return self.rebalance(options).await;
-        }
+    async fn classic_heartbeat(&mut self) -> Result<(), ClientError> {
         let request = HeartbeatRequest {
             group_id: self.options.group.clone(),
             generation_id: self.epoch,
@@ -88,19 +100,12 @@ impl GroupConsumer {
             .await?;
         let assigned = &self.classic.assigned_topics;
         let counts = partition_counts(&self.cluster, assigned.keys().collect()).await;
-        self.classic.must_join = counts.is_ok_and(|counts| counts != *assigned);
+        self.classic.must_join |= counts.is_ok_and(|counts| counts != *assigned);
         Ok(())
     }
 
     async fn rebalance(&mut self, options: &ClassicOptions) -> Result<(), ClientError> {
-        self.commit_automatically().await?;
-        if options.assignors.iter().any(|assignor| *assignor != Assignor::CooperativeSticky) {
-            self.revoke_all_but(&[]);
-        }
-        // The answers wait for the other members, and would hold up a shared connection.
-        let (node, _) = self.cluster.coordinator(&self.options.group).await?;
-        let connection = self.cluster.open_dedicated(&node).await?;
-        let mut joined = self.join(options, &connection).await?;
+        let Some((mut joined, connection)) = self.join(options).await? else { return Ok(()) };
         let assignments = self.assign_as_leader(options, &mut joined).await?;
         let request = SyncGroupRequest {
             group_id: self.options.group.clone(),
@@ -129,11 +134,44 @@ impl GroupConsumer {
         self.options.rebalance_timeout + self.cluster.request_timeout()
     }
 
-    async fn join(
+    /// Joins the group, or goes on joining. `None` if the other members have not joined yet.
+    async fn join(&mut self, options: &ClassicOptions) -> Result<Option<Joined>, ClientError> {
+        if self.classic.joining.is_none() {
+            self.commit_automatically().await?;
+            if options.assignors.iter().any(|assignor| *assignor != Assignor::CooperativeSticky) {
+                self.revoke_all_but(&[]);
+            }
+            // The answers wait for the other members, and would hold up a shared connection.
+            let (node, _) = self.cluster.coordinator(&self.options.group).await?;
+            let connection = self.cluster.open_dedicated(&node).await?;
+            self.begin_join(options, connection)?;
+        }
+        while let Some(joining) = &mut self.classic.joining
+            && let Ok(answer) = tokio::time::timeout(self.options.max_join_wait, joining).await
+        {
+            self.classic.joining = None;
+            let (joined, connection) = answer?;
+            if joined.error_code == ErrorCode::MemberIdRequired.code()
+                && self.id.is_empty()
+                && !joined.member_id.is_empty()
+            {
+                self.id = joined.member_id;
+                self.begin_join(options, connection)?;
+                continue;
+            }
+            ClientError::check(joined.error_code, None)?;
+            self.id.clone_from(&joined.member_id);
+            self.epoch = joined.generation_id;
+            return Ok(Some((joined, connection)));
+        }
+        Ok(None)
+    }
+
+    fn begin_join(
         &mut self,
         options: &ClassicOptions,
-        connection: &Connection,
-    ) -> Result<JoinGroupResponse, ClientError> {
+        connection: Connection,
+    ) -> Result<(), ClientError> {
         let mut request = JoinGroupRequest {
             group_id: self.options.group.clone(),
             session_timeout_ms: wire_ms(options.session_timeout),
@@ -157,16 +195,9 @@ impl GroupConsumer {
             });
         }
         let limit = self.rebalance_limit();
-        let mut joined = connection.call(&request, limit).await?;
-        if joined.error_code == ErrorCode::MemberIdRequired.code() {
-            self.id.clone_from(&joined.member_id);
-            request.member_id = joined.member_id;
-            joined = connection.call(&request, limit).await?;
-        }
-        ClientError::check(joined.error_code, None)?;
-        self.id.clone_from(&joined.member_id);
-        self.epoch = joined.generation_id;
-        Ok(joined)
+        let joining = async move { Ok((connection.call(&request, limit).await?, connection)) };
+        self.classic.joining = Some(Box::pin(joining));
+        Ok(())
     }
 
     /// The partitions of all members. Only the leader is told the members, so the others send none.

@@ -56,6 +56,9 @@ pub struct GroupOptions {
     pub instance_id: Option<String>,
     /// How long the group waits for this member in a rebalance.
     pub rebalance_timeout: Duration,
+    /// How long one poll waits for the other members of a classic group to join. The next poll goes on
+    /// waiting for the same answer.
+    pub max_join_wait: Duration,
     /// How often processed records are committed; they also are before partitions are revoked.
     /// `None` leaves all commits to the caller.
     pub commit_interval: Option<Duration>,
@@ -78,6 +81,7 @@ impl GroupOptions {
             may_fall_back: false,
             instance_id: None,
             rebalance_timeout: Duration::from_secs(60),
+            max_join_wait: Duration::MAX,
             commit_interval: Some(Duration::from_secs(5)),
             max_poll_records: usize::MAX,
         }

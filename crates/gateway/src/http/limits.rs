@@ -6,9 +6,9 @@ use std::time::Duration;
 pub const MAX_HEAD_BYTES: usize = 32 << 10;
 /// The time for the head of the next request. An idle connection ends after it.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time for a body.
+/// How far a body may fall behind the minimum rate. It is also the longest pause within a body.
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// The time until an answer begins.
+/// The time until an answer begins, from the last bytes of the request.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
 /// A body, unless the settings name a number.
 pub const DEFAULT_BODY_BYTES: usize = 4 << 20;
@@ -25,13 +25,14 @@ pub const MAX_REPEATED_BODIES: usize = 4;
 /// Records that are sent again one by one, because their batch was too large for the topic.
 pub const MAX_SINGLE_RECORDS: usize = 1000;
 /// How long after its start a write sends rejected records again. It is what `REQUEST_TIMEOUT` leaves
-/// beside the body, the creation of the topic and the delivery timeout of the last round.
+/// beside the login, the creation of the topic and the delivery timeout of the last round.
 pub const REWRITE_TIME: Duration = Duration::from_secs(25);
 /// How often a write without an outcome checks that its topic still exists.
 pub const TOPIC_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A compressed body is unpacked and charged in steps of this size.
 pub const UNPACK_STEP_BYTES: usize = 64 << 10;
-/// A stream of records ends after this long without a whole record.
+/// A stream of records ends after this long without a whole record, unless its bytes keep arriving
+/// at the minimum rate.
 pub const STREAM_IDLE: Duration = Duration::from_secs(60);
 /// How long a record of a stream waits for others, to be written with them.
 pub const STREAM_LINGER: Duration = Duration::from_millis(5);
@@ -39,7 +40,7 @@ pub const STREAM_LINGER: Duration = Duration::from_millis(5);
 pub const STREAM_BATCH_RECORDS: usize = 1000;
 /// A stream writes its records when their text has this size.
 pub const STREAM_BATCH_BYTES: usize = 1 << 20;
-/// How long a body is read and dropped after its request was refused.
+/// How long a body above the size limit is read and dropped after its request was refused.
 pub const DRAIN_TIME: Duration = Duration::from_secs(2);
 /// A line that becomes a record. With its batch it fits a topic's default `max.message.bytes`.
 pub const MAX_LINE_BYTES: usize = 1_000_000;
@@ -113,6 +114,9 @@ pub const MAX_INSTANCES_PER_PRINCIPAL: usize = 64;
 pub const INSTANCE_IDLE: Duration = Duration::from_secs(300);
 /// How often an instance without requests sees to its membership.
 pub const INSTANCE_PULSE: Duration = Duration::from_secs(1);
+/// How long a request for records waits for a rebalance, before its own wait begins. It covers the
+/// default `group.initial.rebalance.delay.ms`, so the first request of a new group gets records.
+pub const INSTANCE_JOIN_WAIT: Duration = Duration::from_secs(5);
 /// How long a broker holds the fetch of an instance.
 pub const INSTANCE_FETCH_WAIT: Duration = Duration::from_millis(100);
 /// How often a subscription's pattern is compared with the topics.

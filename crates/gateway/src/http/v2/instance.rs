@@ -1,5 +1,6 @@
 //! One consumer instance: a member of a group, or a reader of the partitions that it was given.
 
+mod membership;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +20,12 @@ use tokio::time::Instant;
 
 use super::format::Format;
 use crate::http::error::{Error, Result};
-use crate::http::limits::{FETCH_BYTES, INSTANCE_FETCH_WAIT, MAX_PAGE_RECORDS, PATTERN_REFRESH};
+use crate::http::limits::{
+    FETCH_BYTES, INSTANCE_FETCH_WAIT, INSTANCE_JOIN_WAIT, MAX_PAGE_RECORDS, MAX_WAIT,
+    PATTERN_REFRESH,
+};
 use crate::http::write::no_partition;
+use membership::PendingRebalance;
 use topics::KnownTopic;
 
 /// What an instance was created with.
@@ -78,6 +83,8 @@ struct Subscription {
     member: GroupConsumer,
     /// The partitions that the member has given up since the last look, even if it has them again.
     revoked: Arc<Mutex<BTreeSet<TopicPartition>>>,
+    /// Whether the group has removed the member while its owner worked on records (GATE-23).
+    is_removed: bool,
     topics: Vec<String>,
     /// The pattern that chooses the topics, and when they are chosen again.
     pattern: Option<(Regex, Instant)>,
@@ -115,6 +122,7 @@ impl Instance {
                 let options = GroupOptions {
                     protocol: GroupProtocol::Classic(classic),
                     commit_interval: None,
+                    max_join_wait: INSTANCE_FETCH_WAIT,
                     max_poll_records: 1,
                     ..GroupOptions::new(&self.options.group, topics.clone(), self.options.reset)
                 };
@@ -126,8 +134,8 @@ impl Instance {
                         noted.lock().extend(partitions);
                     }
                 });
-                self.source =
-                    Source::Subscribed(Box::new(Subscription { member, revoked, topics, pattern }));
+                let own = Subscription { member, revoked, is_removed: false, topics, pattern };
+                self.source = Source::Subscribed(Box::new(own));
             }
         }
         self.match_pattern().await
@@ -195,7 +203,8 @@ impl Instance {
 
     /// Moves partitions; none, if one of them is not assigned.
     pub async fn seek(&mut self, targets: &[(TopicPartition, StartPosition)]) -> Result<()> {
-        self.keep_membership().await?;
+        let pending = self.pending_rebalance();
+        self.settle_membership(pending, MAX_WAIT).await?;
         let topics = set_of(targets.iter().map(|((topic, _), _)| topic.clone()));
         self.refresh_topics(topics).await?;
         let owned = self.assignment();
@@ -232,7 +241,7 @@ impl Instance {
         max_bytes: usize,
     ) -> Result<Vec<ConsumerRecord>> {
         self.commit_automatically().await?;
-        self.keep_membership().await?;
+        self.settle_membership(PendingRebalance::Join, INSTANCE_JOIN_WAIT).await?;
         let waits_until = self.now() + wait;
         let mut deadline = waits_until;
         let mut bytes = self.ready.iter().map(size).sum::<usize>();
@@ -296,9 +305,9 @@ impl Instance {
         given: Option<BTreeMap<TopicPartition, Offset>>,
         notes: &OffsetNotes,
     ) -> Result<()> {
+        self.check_membership()?;
         self.forget_revoked();
-        let is_all = given.is_none();
-        if is_all {
+        if given.is_none() {
             self.note_starts();
         }
         let name = |(topic, _): &TopicPartition| topic.clone();
@@ -321,23 +330,10 @@ impl Instance {
             _ => self.client.commit_noted_offsets(&self.options.group, &offsets, notes).await?,
         }
         self.starts.retain(|partition, _| !offsets.contains_key(partition));
-        if is_all {
-            self.uncommitted.clear();
-        }
+        self.uncommitted.retain(|partition, next| {
+            offsets.get(partition).is_none_or(|committed| committed < next)
+        });
         Ok(())
-    }
-
-    /// Sends a heartbeat if one is due, and takes part in a rebalance.
-    pub async fn keep_membership(&mut self) -> Result<()> {
-        self.match_pattern().await?;
-        self.note_starts();
-        let committed = self.commit_starts().await;
-        if let Source::Subscribed(subscription) = &mut self.source {
-            Box::pin(subscription.member.keep_membership()).await?;
-        }
-        self.forget_revoked();
-        self.follow_topics().await?;
-        committed
     }
 
     /// Drops what was fetched ahead, if other readers need the memory.
@@ -378,14 +374,15 @@ impl Instance {
         )
     }
 
-    /// A partition that comes back is read from its committed offset, so its records would be in `ready`
-    /// twice. Returns whether any partition was revoked.
+    /// A partition that comes back is read from its committed offset, so what was read of it is
+    /// dropped. Returns whether any partition was revoked.
     fn drop_ready_of_revoked(&mut self) -> bool {
         let Source::Subscribed(own) = &self.source else { return false };
         let revoked = std::mem::take(&mut *own.revoked.lock());
         if revoked.is_empty() {
             return false;
         }
+        self.uncommitted.retain(|partition, _| !revoked.contains(partition));
         self.ready.retain(|record| !revoked.contains(&(record.topic.clone(), record.partition)));
         true
     }
