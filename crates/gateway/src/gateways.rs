@@ -94,13 +94,8 @@ impl Opener {
             Logins::start(host, upstream.clone(), brokers.clone(), room, client_id, tls.is_some());
         let counters = logins.counters.clone();
         let refusal = if tls.is_some() { b"" } else { refusal };
-        let socket = Socket::new(
-            listener,
-            max_connections,
-            refusal,
-            counters.clone(),
-            logins.reader_memory.clone(),
-        );
+        let socket =
+            Socket::new(listener, max_connections, refusal, counters.clone(), host.clock.clone());
         Ok((Frame { socket, tls, logins }, Serving { url: port.url(address), counters }))
     }
 }

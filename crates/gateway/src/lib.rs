@@ -15,6 +15,7 @@ mod http;
 mod limits;
 mod logins;
 mod mqtt;
+mod pace;
 mod room;
 mod session;
 mod settings;

@@ -7,10 +7,11 @@ use std::time::Duration;
 pub const DEFAULT_HTTP_CONNECTIONS: usize = 1024;
 /// Open connections of the MQTT gateway, unless the settings name a number.
 pub const DEFAULT_MQTT_CONNECTIONS: usize = 20_000;
-/// A connection ends when its peer has taken no byte for this long, though there are some to send.
+/// A connection may end when its peer is this far behind the minimum rate of reading.
 pub const WRITE_STALL: Duration = Duration::from_secs(60);
-/// The same while the memory of the gateway's readers is short.
-pub const SHORT_WRITE_STALL: Duration = Duration::from_secs(3);
+/// A connection ends when its socket has taken no byte for this long. Linux wakes a writer when a
+/// third of its send buffer is free. With 4 MiB, that takes six minutes at the minimum rate.
+pub const MAX_WRITE_STALL: Duration = Duration::from_secs(600);
 /// The pause after a failed accept, as when the process has too many open files.
 pub const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 

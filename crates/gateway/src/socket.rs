@@ -1,5 +1,8 @@
 //! A gateway's port. It refuses connections above its limit at once, and ends those whose peer has
 //! stopped reading.
+//!
+//! The kernels at both ends buffer megabytes, so a peer that reads slowly can look silent for
+//! minutes. A write therefore waits until a peer at the minimum rate would have read all earlier bytes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,13 +14,13 @@ use std::task::{Context, Poll, ready};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_host::network::{Listener, Stream};
-use millrace_host::{BoxListener, BoxStream, log_limited};
+use millrace_host::{BoxListener, BoxStream, Clock, log_limited};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::time::sleep;
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use crate::counters::{Counters, count};
-use crate::limits::{ACCEPT_RETRY, SHORT_WRITE_STALL, WRITE_STALL};
-use crate::room::ReaderMemory;
+use crate::limits::{ACCEPT_RETRY, MAX_WRITE_STALL, WRITE_STALL};
+use crate::pace::postponed;
 
 /// A bound port. Its connections are not encrypted yet.
 pub struct Socket {
@@ -26,33 +29,18 @@ pub struct Socket {
     /// What a connection above the limit is sent before it is closed.
     refusal: &'static [u8],
     counters: Arc<Counters>,
-    memory: ReaderMemory,
+    clock: Clock,
 }
 
 /// A connection that counts as open until it is dropped.
 struct Counted {
     stream: BoxStream,
     counters: Arc<Counters>,
-    memory: ReaderMemory,
-    /// Runs while a write makes no progress, and ends with the connection's time.
-    stall: Option<BoxedStall>,
-}
-
-type BoxedStall = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
-
-/// Returns when a caller that takes nothing has had its time.
-async fn stall(memory: ReaderMemory) {
-    for _ in 0..WRITE_STALL.as_secs() / SHORT_WRITE_STALL.as_secs() {
-        sleep(SHORT_WRITE_STALL).await;
-        if memory.is_short() {
-            log_limited!(
-                warn,
-                "",
-                "a gateway closes callers that do not read, because its readers' memory is short"
-            );
-            return;
-        }
-    }
+    clock: Clock,
+    /// When a write that makes no progress fails.
+    write_deadline: Instant,
+    /// Runs while a write makes no progress.
+    stall: Option<Pin<Box<Sleep>>>,
 }
 
 impl Socket {
@@ -62,9 +50,9 @@ impl Socket {
         max_connections: usize,
         refusal: &'static [u8],
         counters: Arc<Counters>,
-        memory: ReaderMemory,
+        clock: Clock,
     ) -> Socket {
-        Socket { listener, max_connections, refusal, counters, memory }
+        Socket { listener, max_connections, refusal, counters, clock }
     }
 
     /// The next connection within the limit. Cancelling loses none.
@@ -76,13 +64,7 @@ impl Socket {
             };
             let limit = self.max_connections;
             if self.counters.connections.load(Ordering::Relaxed) < limit as u64 {
-                count(&self.counters.connections);
-                return Box::new(Counted {
-                    stream,
-                    counters: self.counters.clone(),
-                    memory: self.memory.clone(),
-                    stall: None,
-                });
+                return Box::new(Counted::new(stream, self.counters.clone(), self.clock.clone()));
             }
             count(&self.counters.refused_connections);
             log_limited!(
@@ -104,6 +86,13 @@ impl Listener for Socket {
 
     fn local_address(&self) -> io::Result<SocketAddr> {
         self.listener.local_address()
+    }
+}
+
+impl Counted {
+    fn new(stream: BoxStream, counters: Arc<Counters>, clock: Clock) -> Counted {
+        count(&counters.connections);
+        Counted { stream, counters, write_deadline: clock.now() + WRITE_STALL, clock, stall: None }
     }
 }
 
@@ -140,13 +129,18 @@ impl AsyncWrite for Counted {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        if written.is_ready() {
-            self.stall = None;
-            return written;
+        let Counted { clock, write_deadline, stall, .. } = &mut *self;
+        if let Poll::Ready(written) = written {
+            let now = clock.now();
+            let earlier = (*write_deadline).max(now + WRITE_STALL);
+            *write_deadline =
+                postponed(earlier, *written.as_ref().unwrap_or(&0), now + MAX_WRITE_STALL);
+            *stall = None;
+            return Poll::Ready(written);
         }
-        let Counted { stall: running, memory, .. } = &mut *self;
-        ready!(running.get_or_insert_with(|| Box::pin(stall(memory.clone()))).poll_unpin(context));
-        *running = None;
+        ready!(
+            stall.get_or_insert_with(|| Box::pin(sleep_until(*write_deadline))).poll_unpin(context)
+        );
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 
@@ -156,5 +150,91 @@ impl AsyncWrite for Counted {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// A socket as Linux has it: once its buffer is full, it takes bytes again when a third is free.
+    struct Buffered {
+        capacity: usize,
+        free: usize,
+        /// The rate at which the peer reads.
+        bytes_per_second: usize,
+        draining: Option<Pin<Box<Sleep>>>,
+    }
+
+    impl Stream for Buffered {
+        fn peer_address(&self) -> io::Result<SocketAddr> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+
+        fn local_address(&self) -> io::Result<SocketAddr> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+    }
+
+    impl AsyncRead for Buffered {
+        fn poll_read(
+            self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            _: &mut ReadBuf<'_>,
+        ) -> Poll<io::Result<()>> {
+            Poll::Pending
+        }
+    }
+
+    impl AsyncWrite for Buffered {
+        fn poll_write(
+            mut self: Pin<&mut Self>,
+            context: &mut Context<'_>,
+            bytes: &[u8],
+        ) -> Poll<io::Result<usize>> {
+            if self.free == 0 {
+                let third = self.capacity / 3;
+                let Some(millis) = (1000 * third).checked_div(self.bytes_per_second) else {
+                    return Poll::Pending;
+                };
+                let draining = || Box::pin(sleep(Duration::from_millis(millis as u64)));
+                ready!(self.draining.get_or_insert_with(draining).poll_unpin(context));
+                self.draining = None;
+                self.free = third;
+            }
+            let taken = bytes.len().min(self.free);
+            self.free -= taken;
+            Poll::Ready(Ok(taken))
+        }
+
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_reader_gets_everything_and_a_stalled_one_is_disconnected() {
+        // The socket's buffer, the reader's rate, and the seconds after which it is disconnected.
+        for (capacity, bytes_per_second, expected) in [
+            (64 << 10, 4096, None),
+            (4 << 20, 4096, None),
+            (64 << 10, 0, Some(76)),
+            (64 << 10, 100, Some(76)),
+            (4 << 20, 0, Some(600)),
+        ] {
+            let clock = Clock::real();
+            let began = clock.now();
+            let socket = Buffered { capacity, free: capacity, bytes_per_second, draining: None };
+            let mut stream = Counted::new(Box::new(socket), Arc::default(), clock.clone());
+            let failure = stream.write_all(&vec![0; 16 << 20]).await.err();
+            let seconds = failure.map(|_| (clock.now() - began).as_secs());
+            assert_eq!(seconds, expected, "{capacity} bytes, read at {bytes_per_second} a second");
+        }
     }
 }

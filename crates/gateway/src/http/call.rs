@@ -18,15 +18,18 @@ use flate2::bufread::MultiGzDecoder;
 use futures::StreamExt;
 use millrace_client::charged_bytes;
 use millrace_edge::guard::{caller_address, header};
-use millrace_host::{Mutex, Reservation, Tasks};
+use millrace_host::{Mutex, Reservation};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::error::{Error, Result};
-use super::limits::{BODY_TIMEOUT, DRAIN_TIME, MAX_NAME_BYTES, MAX_WAIT, UNPACK_STEP_BYTES};
+use super::limits::{
+    BODY_TIMEOUT, DRAIN_TIME, MAX_NAME_BYTES, MAX_WAIT, REQUEST_TIMEOUT, UNPACK_STEP_BYTES,
+};
 use super::query;
 use super::state::State;
 use crate::logins::{Caller, Credential, LoginError};
+use crate::pace::postponed;
 use crate::session::Session;
 
 /// The media type of server-sent events.
@@ -40,6 +43,10 @@ pub struct Parameters(pub &'static str);
 
 /// In the extensions of a request: its caller, once that has logged in.
 pub type KnownCaller = Arc<OnceLock<Arc<Caller>>>;
+
+/// In the extensions of a request: when its answer must begin. Each part of the body postpones it.
+#[derive(Clone)]
+pub struct AnswerDeadline(pub Arc<Mutex<Instant>>);
 
 /// A request after its login.
 pub struct Call {
@@ -55,19 +62,31 @@ pub struct Call {
 }
 
 /// What is left of a body. Many clients read an answer only when they have sent everything, so the
-/// rest is read and dropped for a moment.
+/// rest is read and dropped.
 struct Unread {
     chunks: Option<BodyDataStream>,
     /// `None` if the client waits for permission to send.
-    tasks: Option<Tasks>,
+    state: Option<Arc<State>>,
 }
 
 impl Drop for Unread {
     fn drop(&mut self) {
-        if let (Some(chunks), Some(tasks)) = (self.chunks.take(), &self.tasks) {
-            let rest = chunks.take_while(|chunk| std::future::ready(chunk.is_ok())).count();
-            tasks.spawn(tokio::time::timeout(DRAIN_TIME, rest));
+        if let (Some(chunks), Some(state)) = (self.chunks.take(), &self.state) {
+            state.logins.host.tasks.spawn(drain(chunks, state.clone()));
         }
+    }
+}
+
+/// Drops a body, for as long as it would have been read if its request had been accepted.
+async fn drain(mut chunks: BodyDataStream, state: Arc<State>) {
+    let began = state.now();
+    let mut deadline = began + BODY_TIMEOUT;
+    let mut bytes = 0;
+    while (bytes <= state.settings.max_body_bytes || state.now() < began + DRAIN_TIME)
+        && let Ok(Some(Ok(chunk))) = tokio::time::timeout_at(deadline, chunks.next()).await
+    {
+        bytes += chunk.len();
+        deadline = postponed(deadline, chunk.len(), state.now() + BODY_TIMEOUT);
     }
 }
 
@@ -79,7 +98,7 @@ impl FromRequest<()> for Call {
         let state: Arc<State> = head.extensions.remove().expect("a layer adds the state");
         let body = Unread {
             chunks: (!body.is_end_stream()).then(|| body.into_data_stream()),
-            tasks: (!head.headers.contains_key("expect")).then(|| state.logins.host.tasks.clone()),
+            state: (!head.headers.contains_key("expect")).then(|| state.clone()),
         };
         let ConnectInfo::<SocketAddr>(peer) =
             head.extensions.remove().expect("the listener adds the peer");
@@ -249,11 +268,12 @@ impl Call {
         let length = self.header("content-length").and_then(|length| length.parse().ok());
         self.check_size("body", length.unwrap_or(0))?;
         let is_packed = self.is_packed()?;
-        let deadline = self.state.now() + BODY_TIMEOUT;
+        let mut deadline = self.state.now() + BODY_TIMEOUT;
         let mut body = Vec::new();
         while let Some(chunk) = self.next_chunk(deadline).await? {
             self.check_size("body", body.len() + chunk.len())?;
             body.extend_from_slice(&chunk);
+            deadline = postponed(deadline, chunk.len(), self.state.now() + BODY_TIMEOUT);
         }
         if is_packed && !body.is_empty() {
             Box::pin(self.unpack(&body)).await
@@ -277,9 +297,13 @@ impl Call {
         let next = tokio::time::timeout_at(deadline, chunks.next()).await;
         let Some(next) = next.transpose() else { return Ok(None) };
         self.body.lock().chunks = Some(chunks);
-        let chunk = next.map_err(|_| Error::new(408, "The body did not arrive in time."))?;
+        let chunk =
+            next.map_err(|_| Error::new(408, "The body has stalled, or arrives too slowly."))?;
         let chunk = chunk.map_err(|why| Error::invalid(format!("The body is broken: {why}.")))?;
         self.charge(chunk.len())?;
+        if let Some(AnswerDeadline(due)) = self.head.extensions.get() {
+            *due.lock() = self.state.now() + REQUEST_TIMEOUT;
+        }
         Ok(Some(chunk))
     }
 

@@ -1,6 +1,7 @@
 //! The layer before all routes. It keeps other web sites from using a visitor's browser, limits the
 //! time of a request, and gives errors the form of their interface.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use axum::extract::{self, Request};
@@ -9,8 +10,9 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use millrace_edge::guard::{header, unknown_host};
+use millrace_host::Mutex;
 
-use super::call::{EVENT_STREAM, KnownCaller, PROXY_JSON};
+use super::call::{AnswerDeadline, EVENT_STREAM, KnownCaller, PROXY_JSON};
 use super::error::{Error, Result};
 use super::limits::REQUEST_TIMEOUT;
 use super::state::State;
@@ -40,11 +42,7 @@ pub async fn respond(
         Ok(()) if request.method() == Method::OPTIONS && origin.is_some() => {
             preflight(headers, state.settings.is_registry)
         }
-        Ok(()) => {
-            let answered = tokio::time::timeout(REQUEST_TIMEOUT, next.run(request)).await;
-            let late = "The cluster did not answer in time; a write may still happen.";
-            answered.unwrap_or_else(|_| Error::new(504, late).into_response())
-        }
+        Ok(()) => run_in_time(&state, request, next).await,
     };
     if let Some(caller) = caller.get().filter(|_| response.status() == StatusCode::FORBIDDEN) {
         state.logins.audit_denial(caller, &format_args!("{method} {}", uri.path()));
@@ -61,6 +59,23 @@ pub async fn respond(
         headers.insert("access-control-allow-credentials", HeaderValue::from_static("true"));
     }
     response
+}
+
+/// Limits the time of a handler. The time in which the body arrives does not count.
+async fn run_in_time(state: &State, mut request: Request, next: Next) -> Response {
+    let deadline = AnswerDeadline(Arc::new(Mutex::new(state.now() + REQUEST_TIMEOUT)));
+    request.extensions_mut().insert(deadline.clone());
+    let mut running = pin!(next.run(request));
+    loop {
+        let due = *deadline.0.lock();
+        if state.now() >= due {
+            let late = "The cluster did not answer in time; a write may still happen.";
+            return Error::new(504, late).into_response();
+        }
+        if let Ok(response) = tokio::time::timeout_at(due, &mut running).await {
+            return response;
+        }
+    }
 }
 
 /// With logins any name will do: a browser sends no credential to a name that another site has chosen.

@@ -19,6 +19,7 @@ use crate::http::limits::{
     RECORD_OVERHEAD_BYTES, STREAM_BATCH_BYTES, STREAM_BATCH_RECORDS, STREAM_IDLE, STREAM_LINGER,
 };
 use crate::http::write::{check_target, no_partition, write};
+use crate::pace::postponed;
 
 struct RecordStream {
     call: Call,
@@ -128,7 +129,13 @@ impl RecordStream {
             self.splitter.trim();
             self.call.discharge_to(self.splitter.held_bytes() + bytes);
             match self.call.next_chunk(deadline).await {
-                Ok(Some(chunk)) => self.splitter.push(&chunk),
+                Ok(Some(chunk)) => {
+                    self.splitter.push(&chunk);
+                    if batch.is_empty() {
+                        deadline =
+                            postponed(deadline, chunk.len(), self.call.state.now() + STREAM_IDLE);
+                    }
+                }
                 Err(error) if error.status == 408 && !batch.is_empty() => return Ok(()),
                 Err(error) => return Err(error),
                 Ok(None) if self.splitter.is_in_object() => {
