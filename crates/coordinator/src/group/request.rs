@@ -225,9 +225,9 @@ mod tests {
         assert_eq!(
             Vec::from_iter(unknown),
             [
+                ErrorCode::InvalidFetchSize,
                 ErrorCode::MessageTooLarge,
-                ErrorCode::RecordListTooLarge,
-                ErrorCode::InvalidFetchSize
+                ErrorCode::RecordListTooLarge
             ]
         );
     }
