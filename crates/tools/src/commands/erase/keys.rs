@@ -111,7 +111,8 @@ impl Keys {
         }
         let mut dropped = BTreeSet::new();
         for (bytes, scopes) in scopes.into_iter().filter(|(_, scopes)| scopes.len() == 1) {
-            let mut found = findings.iter().filter(|((_, place, _), _)| self.bytes[*place] == bytes);
+            let mut found =
+                findings.iter().filter(|((_, place, _), _)| self.bytes[*place] == bytes);
             let all: u64 = found.clone().map(|(_, found)| found.records).sum();
             let with_header: u64 = found.clone().map(|(_, found)| found.with_schema_header).sum();
             let (own, is_kept) = match scopes.first() {
@@ -119,7 +120,8 @@ impl Keys {
                 Some(Scope::WithoutSchemaHeader) => (all - with_header, with_header == 0),
                 _ => (all, true),
             };
-            if let Some(((topic, place, _), _)) = found.next_back().filter(|_| 0 < own && own < all) {
+            if let Some(((topic, place, _), _)) = found.next_back().filter(|_| 0 < own && own < all)
+            {
                 return Err(Failure::new(format!(
                     "Nothing was erased. In {topic}, the bytes of key #{} also stand for another key, since only \
                      some records with these bytes have a schema id in a header. To erase both, use --key-hex.",
