@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
+use millrace_model::limits::MIN_CLIENT_BYTES_PER_SECOND;
 use tokio::time::Instant;
-
-/// A caller that sends or reads at least this fast is never disconnected.
-const MIN_CLIENT_BYTES_PER_SECOND: usize = 4096;
 
 /// Postpones `deadline` by the time that `bytes` take at the minimum rate, but not beyond `latest`.
 /// Without that bound, a caller could move much at once and then stall for hours.

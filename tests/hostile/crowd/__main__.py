@@ -94,7 +94,7 @@ class Scene:
     def replace_controller(self) -> None:
         killed = self.cluster.nodes[self.controller]
         assert self.cluster.controller() == self.controller, "the crowd has caused an election"
-        assert self.producer.failures <= len(NODES), f"{self.producer.failures} orders have failed"
+        assert len(self.producer.failures) <= len(NODES), self.producer.failures[:10]
         killed.end(signal.SIGKILL)
         until("another controller", self.cluster.controller)
         self.wait_for_orders()

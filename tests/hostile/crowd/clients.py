@@ -147,16 +147,20 @@ class GoodProducer(threading.Thread):
         super().__init__(daemon=True)
         self.wires = [Wire(node.port, "good") for node in cluster.nodes.values()]
         self.acknowledged: list[int] = []
-        self.failures = 0
+        self.failures: list[str] = []
         self.must_end = threading.Event()
 
     def run(self) -> None:
         while not self.must_end.wait(0.02):
             number = len(self.acknowledged)
             request = wire.produce_request("orders", [0], wire.batch(wire.record(0, b"%d" % number), 1))
-            with suppress(OSError):
-                if not wire.first_error(self.wires[0].call(request)):
-                    self.acknowledged.append(number)
-                    continue
-            self.failures += 1
+            began = time.monotonic()
+            try:
+                error: object = wire.first_error(self.wires[0].call(request))
+            except OSError as failure:
+                error = failure
+            if not error:
+                self.acknowledged.append(number)
+                continue
+            self.failures.append(f"order {number}: {error!r} after {time.monotonic() - began:.1f} s")
             self.wires.append(self.wires.pop(0))

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
 use millrace_config::BudgetPlan;
+use millrace_coordinator_runtime::CoordinatorBudgets;
 use millrace_host::{Budget, Mutex, Pool};
 use millrace_model::Principal;
 use millrace_model::limits::{
@@ -146,6 +147,15 @@ impl Budgets {
             ("producers", &self.producers),
             ("gateway_readers", &self.gateway_readers),
         ]
+    }
+
+    /// The budgets in which the shards of the coordinators count.
+    pub fn of_coordinators(&self) -> CoordinatorBudgets {
+        CoordinatorBudgets {
+            groups: self.coordinators.clone(),
+            transactions: self.transactions.clone(),
+            registry: self.coordinators.part(self.plan.registry_bytes),
+        }
     }
 
     /// The budgets of open files, by their names.

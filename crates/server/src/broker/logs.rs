@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use millrace_config::{Config, broker, millis_or_zero, unless_negative};
+use millrace_coordinator_runtime::Coordinators;
 use millrace_coordinator_runtime::producer_ids::ProducerIds;
-use millrace_coordinator_runtime::{CoordinatorBudgets, Coordinators};
 use millrace_host::{Budget, Host};
 use millrace_model::limits::CHECKS_FOR_A_DATA_THREAD;
 use millrace_partition::{LocalBroker, Partitions};
@@ -99,11 +99,7 @@ pub(super) async fn open(
             node.quorum.clone(),
             partitions.clone(),
             resources.channels.clone(),
-            CoordinatorBudgets {
-                groups: node.budgets.coordinators.clone(),
-                transactions: node.budgets.transactions.clone(),
-                registry: node.budgets.coordinators.part(node.budgets.plan.registry_bytes),
-            },
+            node.budgets.of_coordinators(),
         ),
         channels: resources.channels.clone(),
         internal_topic_creation: tokio::sync::Mutex::default(),
