@@ -69,16 +69,23 @@ def test_an_erased_key_is_no_longer_retained(mqtt: MqttCluster) -> None:
         assert device.publish(f"kept/pupil/{name}", name, retain=True) == 0
         device.hear(name)
     assert len(retained(mqtt, "kept/pupil/#")) == 2
-    behind, one_at_a_time = Device(mqtt, "behind", user="admin"), Properties(PacketTypes.CONNECT)
+    behind, waiting = (Device(mqtt, name, user="admin") for name in ("behind", "waiting"))
+    one_at_a_time = Properties(PacketTypes.CONNECT)
     one_at_a_time.ReceiveMaximum = 1
-    behind.client.manual_ack_set(True)
-    behind.connect(one_at_a_time)
-    assert [behind.subscribe(f"kept/pupil/{name}") for name in ("18", "17")] == [1, 1]
+    for slow, second in [(behind, "kept/bell"), (waiting, "kept/pupil/17")]:
+        slow.client.manual_ack_set(True)
+        slow.connect(one_at_a_time)
+        assert [slow.subscribe(wanted) for wanted in ("kept/pupil/18", second)] == [1, 1]
+        slow.hear("18")
+    assert device.publish("kept/bell", "ring") == 0
     mqtt.command("erase --topic kept --key kept/pupil/17 --yes")
     until("the subscriber that is behind is ended", lambda: behind.farewells and "may have been erased" in mqtt.log(1))
     assert behind.hear("18") == ["18"]
     until("the key is gone", lambda: retained(mqtt, "kept/pupil/#") == [("kept/pupil/18", "18")])
+    waiting.client.ack(waiting.messages[0].mid, 1)
     device.publish("kept/pupil/18", "later")
+    assert waiting.hear("later") == ["18", "later"]
+    waiting.leave()
     assert device.hear("later") == ["17", "18", "later"]
     device.leave()
 

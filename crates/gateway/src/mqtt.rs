@@ -6,6 +6,7 @@
 //!
 //! In the other direction, one `feed` reads each topic. Its `audience` puts each `publication` into the
 //! `mailbox` of each connection that wants it, whose `subscriber` checks the `rights` and sends it.
+//! `history` loads the `retained` messages beside the feed.
 //! The rules and limits are in `docs/reference/mqtt.md`.
 
 mod absences;
@@ -21,6 +22,7 @@ mod feed;
 mod filter;
 mod gateway;
 mod greeting;
+mod history;
 mod hub;
 mod inbox;
 mod job;
@@ -29,6 +31,8 @@ mod lenders;
 mod limits;
 mod mailbox;
 mod message;
+mod pace;
+mod page;
 mod place;
 mod publication;
 mod reason;
@@ -107,6 +111,7 @@ impl Settings {
 /// Serves the port for ever.
 pub async fn serve(frame: Frame, settings: Settings) {
     let Frame { mut socket, tls, logins } = frame;
+    settings.routes.log();
     let tasks = logins.host.tasks.clone();
     let budget = Budget::new(logins.room.writer_bytes, settings.max_packet_bytes);
     let client_ids = ClientIds::new(logins.brokers.clone());

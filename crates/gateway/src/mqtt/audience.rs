@@ -4,7 +4,7 @@
 //!
 //! 1. It is *started* when its first offset in each partition is fixed. Only then may it be granted.
 //!    Until then it gets only records whose timestamps are not before its SUBSCRIBE.
-//! 2. It is *admitted* when the feed has read the earlier records. Then it gets the retained messages.
+//! 2. It is *admitted* when the feed has passed the earlier records. Then it gets the retained messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::filter::{Options, matching};
-use super::mailbox::Mailbox;
+use super::mailbox::{Mailbox, Series};
 use super::publication::{Delivery, Publication};
 use super::reason::Reason;
-use super::retained::Cursor;
+use super::retained::{Admission, Cursor, Request, Retained};
 use crate::logins::Caller;
 
 /// A connection that has subscribed.
@@ -238,13 +238,23 @@ impl Audience {
 
 impl Member {
     /// Queues the retained messages of a new subscription.
-    pub fn greet(self: &Arc<Self>, cursor: Cursor, options: Options, now: Instant) {
+    pub fn greet(
+        self: &Arc<Self>,
+        (topic, retained): (&Arc<str>, &Arc<Mutex<Retained>>),
+        (filter, options): (Arc<str>, Options),
+        admission: Arc<Admission>,
+        came_at: Instant,
+    ) {
+        let owner = self.caller.principal.as_str().into();
+        let wakeup = self.mailbox.changed.clone();
+        let request = Request { filter: filter.clone(), admission, owner, wakeup };
+        let cursor = Cursor::new(retained, request);
         let member = Arc::downgrade(self);
-        let series = cursor.filter_map(move |publication| {
-            let delivery = member.upgrade()?.delivery(&publication, [options].into_iter())?;
+        let prepare = Box::new(move |publication: &Arc<Publication>| {
+            let delivery = member.upgrade()?.delivery(publication, [options].into_iter())?;
             Some(Delivery { retain: true, ..delivery })
         });
-        self.mailbox.push_series(Box::new(series), now);
+        self.mailbox.push_series(Series { topic: topic.clone(), filter, came_at, cursor, prepare });
     }
 
     /// One delivery for all of the member's subscriptions that match.

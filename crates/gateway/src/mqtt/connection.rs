@@ -1,6 +1,7 @@
 //! The task of one connection: it moves bytes, outcomes and time into the [`Device`], and carries out
 //! what that decides. After the connection's end it writes the remaining messages, and then the will.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use millrace_host::{BoxStream, log_limited};
+use tokio::io::AsyncWriteExt;
 use tokio::time::{timeout, timeout_at};
 
 use super::client_ids::{Claim, Claimant};
@@ -16,9 +18,10 @@ use super::gateway::Gateway;
 use super::greeting::Greeted;
 use super::inbox::{Inbox, Need};
 use super::job::until;
-use super::limits::{DRAIN_LIMIT, MAILBOX_AGE, STALL};
+use super::limits::{DRAIN_LIMIT, LAST_PACKET_PAUSE, REPLY_TIMEOUT, STALL};
+use super::pace::Pace;
 use super::reason::Reason;
-use super::stream::{hang_up, send};
+use super::stream::hang_up;
 use super::subscriber::Subscriber;
 use super::wire;
 use super::writing::Writing;
@@ -35,6 +38,7 @@ pub struct Connection {
     writing: Writing,
     /// `None` until the device changes a subscription.
     subscriber: Option<Box<Subscriber>>,
+    pace: Pace,
     claim: Claim,
     /// Once a newer connection has taken the client id: whether it has a clean start.
     successor: Option<bool>,
@@ -74,6 +78,7 @@ impl Connection {
             ),
             will_delay: connect.will_delay,
             subscriber: None,
+            pace: Pace::new(gateway.now()),
             successor: None,
             gateway,
             peer,
@@ -98,27 +103,35 @@ impl Connection {
             if !was_read {
                 self.device.excuse_silence(self.gateway.now());
             }
+            if self.successor.is_some() {
+                Box::pin(self.read_last_packets(stream)).await;
+            }
             let need = self.handle_packets();
             was_read = need == Need::Bytes;
             self.dispatch();
-            self.send_output(stream).await;
+            if !self.send_output(stream).await {
+                Box::pin(self.read_last_packets(stream)).await;
+                self.device.close();
+            }
             if !self.device.is_open() {
                 return;
             }
+            let can_receive = self.device.can_receive();
+            let subscriber = self.subscriber.as_ref();
+            let blocked_since =
+                subscriber.and_then(|subscriber| subscriber.blocked_since(can_receive));
             let deadlines = [
                 self.device.deadline(was_read),
                 self.inbox.deadline(),
-                self.subscriber.as_deref().and_then(Subscriber::deadline),
+                blocked_since.map(|since| (self.pace.deadline(since), Reason::TooSlow)),
             ];
             let deadline = deadlines.into_iter().flatten().min_by_key(|(due, _)| *due);
-            let can_receive = self.device.can_receive();
             let subscriber =
                 self.subscriber.as_mut().map(|subscriber| subscriber.next(can_receive));
             tokio::select! {
                 biased;
                 clean_start = &mut self.claim.successor => {
                     self.successor = Some(clean_start.unwrap_or(true));
-                    self.device.refuse(Reason::TakenOver);
                 }
                 () = self.writing.progress(&mut self.device) => {}
                 is_connected = self.inbox.wait(need, stream) => {
@@ -142,7 +155,10 @@ impl Connection {
     fn handle_packets(&mut self) -> Need {
         loop {
             let need = self.inbox.deliver(&mut self.device, self.gateway.now());
-            let Some(change) = self.device.change.take() else { return need };
+            let changes = self.device.begin_changes();
+            if changes.is_empty() {
+                return need;
+            }
             let subscriber = self.subscriber.get_or_insert_with(|| {
                 Box::new(Subscriber::new(
                     self.gateway.clone(),
@@ -150,35 +166,82 @@ impl Connection {
                     self.client_id.clone(),
                 ))
             });
-            subscriber.change(change, &mut self.device);
+            subscriber.change(changes, &mut self.device);
         }
     }
 
-    /// Sends the replies, and some of the messages that wait.
-    async fn send_output(&mut self, stream: &mut BoxStream) {
+    /// Sends the replies, and some of the messages that wait. Returns false if that fails. A packet may
+    /// then be cut short, so nothing more can be sent.
+    async fn send_output(&mut self, stream: &mut BoxStream) -> bool {
         let large =
             self.subscriber.as_mut().and_then(|subscriber| subscriber.fill(&mut self.device));
         self.report_refusals();
         let output = std::mem::take(&mut self.device.output);
         let tail = large.as_ref().map_or(&[][..], |large| large.tail(self.device.version));
         let mailbox = self.subscriber.as_ref().map(|subscriber| &subscriber.member.mailbox);
+        let mut is_sent = true;
         if !output.is_empty() {
-            let sending = async { send(stream, &output).await && send(stream, tail).await };
-            let is_sent = tokio::select! {
-                biased;
-                sent = Box::pin(timeout(MAILBOX_AGE, sending)) => sent == Ok(true),
-                Some(()) = OptionFuture::from(mailbox.map(|mailbox| mailbox.until_ended())) => false,
+            let now = self.gateway.now();
+            self.pace.note(output.len() + tail.len(), now);
+            let is_open = self.device.is_open();
+            let deadline = if is_open { self.pace.deadline(now) } else { now + REPLY_TIMEOUT };
+            let sending = async {
+                stream.write_all(&output).await?;
+                stream.write_all(tail).await?;
+                stream.flush().await
             };
-            if !is_sent {
-                // A packet may be cut short, so the reason is only logged.
-                let reason = mailbox.and_then(|mailbox| {
-                    mailbox.ended().or_else(|| mailbox.peek().map(|_| Reason::TooSlow))
-                });
-                reason.into_iter().for_each(|reason| self.device.refuse(reason));
-                self.device.close();
+            let mut is_late = false;
+            is_sent = tokio::select! {
+                biased;
+                sent = Box::pin(timeout_at(deadline, sending)) => {
+                    let error = sent.map_or(Some(ErrorKind::TimedOut), |sent| Some(sent.err()?.kind()));
+                    is_late = error == Some(ErrorKind::TimedOut);
+                    error.is_none()
+                }
+                Some(()) = OptionFuture::from(mailbox.map(|mailbox| mailbox.until_ended())) => false,
+                clean_start = &mut self.claim.successor, if self.successor.is_none() => {
+                    self.successor = Some(clean_start.unwrap_or(true));
+                    false
+                }
+            };
+            let reason =
+                mailbox.and_then(|mailbox| mailbox.ended().or(is_late.then_some(Reason::TooSlow)));
+            if let Some(reason) = reason.filter(|_| !is_sent) {
+                self.device.refuse(reason);
             }
         }
         mailbox.inspect(|mailbox| mailbox.note_sent());
+        is_sent
+    }
+
+    /// Handles the packets that have arrived on a connection that is lost or taken over, without answers.
+    /// A device may have sent messages and a DISCONNECT after a SUBSCRIBE, and have left at once.
+    async fn read_last_packets(&mut self, stream: &mut BoxStream) {
+        self.subscriber = None;
+        let limit = if self.successor.is_some() { STALL } else { DRAIN_LIMIT };
+        let reading = timeout(limit, async {
+            while self.device.is_open() {
+                self.device.drop_changes();
+                let need = self.inbox.deliver(&mut self.device, self.gateway.now());
+                self.dispatch();
+                self.device.output.clear();
+                if self.device.is_holding() || !self.device.is_open() {
+                    continue;
+                }
+                let quiet_at =
+                    (need == Need::Bytes).then(|| self.gateway.now() + LAST_PACKET_PAUSE);
+                tokio::select! {
+                    biased;
+                    () = self.writing.progress(&mut self.device) => {}
+                    is_connected = self.inbox.wait(need, stream) => if !is_connected { break },
+                    () = until(quiet_at) => break,
+                }
+            }
+        });
+        drop(reading.await);
+        if self.successor.is_some() {
+            self.device.refuse(Reason::TakenOver);
+        }
     }
 
     async fn finish(&mut self, mut stream: BoxStream) {

@@ -13,9 +13,7 @@ use mqtt_proto::QoS;
 use tokio::time::Instant;
 
 use super::lane::{Outcome, Settled};
-use super::limits::{
-    DELIVERY_LIMIT, MAX_UNRELEASED, OUTPUT_BYTES, QUEUED_CHANGE_BYTES, QUEUED_FILTER_BYTES,
-};
+use super::limits::{DELIVERY_LIMIT, MAX_UNRELEASED, OUTPUT_BYTES, QUEUED_CHANGE_BYTES};
 use super::message::Message;
 use super::publication::Delivery;
 use super::reason::Reason;
@@ -34,7 +32,8 @@ enum Unreleased {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Changing {
     Finished,
-    /// Later packets wait, so that a device hears the answer to its next message.
+    /// Later packets wait, so that a device hears the answer to its next message. Further changes are
+    /// read meanwhile, and then carried out together.
     Holding,
     /// The change takes long, so only later changes wait.
     Overdue,
@@ -66,15 +65,16 @@ pub struct Device {
     pub refusals: Vec<Refusal>,
     /// What is to be written after the connection's end.
     pub will: Option<Box<Message>>,
-    /// A change of subscriptions for the caller to carry out.
-    pub change: Option<Change>,
     pub reception: Reception,
     pub version: Version,
     /// Whether a newer connection with the same client id waits for this one.
     pub has_successor: bool,
     changing: Changing,
-    /// The changes behind an overdue one, each with its memory.
+    /// The changes that have not begun, each with its memory.
     queued_changes: VecDeque<(Change, usize)>,
+    queued_bytes: usize,
+    /// The memory of the changes that have begun.
+    changing_bytes: usize,
     /// The packet identifiers of the messages that the device has not acknowledged, oldest first.
     in_flight: VecDeque<u16>,
     routes: Arc<Routes>,
@@ -97,11 +97,12 @@ impl Device {
             output: Vec::new(),
             refusals: Vec::new(),
             will: None,
-            change: None,
             reception: Reception::default(),
             has_successor: false,
             changing: Changing::Finished,
             queued_changes: VecDeque::new(),
+            queued_bytes: 0,
+            changing_bytes: 0,
             in_flight: VecDeque::new(),
             version,
             routes,
@@ -117,18 +118,26 @@ impl Device {
         self.is_open
     }
 
-    /// Whether the next packet may be handled.
-    pub fn has_room(&self) -> bool {
-        self.is_open && self.changing != Changing::Holding && self.window.has_room()
+    /// Whether the next packet may be handled. `may_be_change` is false once it is known to be neither a
+    /// SUBSCRIBE nor an UNSUBSCRIBE.
+    pub fn has_room(&self, may_be_change: bool) -> bool {
+        let is_held =
+            self.is_holding() && !(may_be_change && self.queued_bytes < QUEUED_CHANGE_BYTES);
+        self.is_open && !is_held && self.window.has_room()
+    }
+
+    /// Whether later packets wait for a change of subscriptions.
+    pub fn is_holding(&self) -> bool {
+        match self.changing {
+            Changing::Finished => !self.queued_changes.is_empty(),
+            Changing::Holding => true,
+            Changing::Overdue => false,
+        }
     }
 
     /// The memory of the packets that have no answer yet.
     pub fn bytes(&self) -> usize {
-        self.window.bytes() + self.queued_bytes()
-    }
-
-    fn queued_bytes(&self) -> usize {
-        self.queued_changes.iter().map(|(_, bytes)| bytes).sum()
+        self.window.bytes() + self.queued_bytes + self.changing_bytes
     }
 
     /// Handles a packet, for which `bytes` of memory are reserved.
@@ -152,10 +161,7 @@ impl Device {
                     self.in_flight.remove(index);
                 }
             }
-            Request::Change(change) if self.changing == Changing::Overdue => {
-                self.queue_change(change, bytes)
-            }
-            Request::Change(change) => self.begin_change(change),
+            Request::Change(change) => self.queue_change(change, bytes),
             Request::Ping => self.reply(Reply::Pong),
             Request::Disconnect { keeps_will } => {
                 self.will.take_if(|_| !keeps_will);
@@ -164,27 +170,45 @@ impl Device {
         }
     }
 
-    fn queue_change(&mut self, change: Change, packet_bytes: usize) {
-        let filters = match &change {
-            Change::Subscribe { subscriptions, .. } => subscriptions.len(),
-            Change::Unsubscribe { filters, .. } => filters.len(),
-        };
-        let bytes = packet_bytes + filters * QUEUED_FILTER_BYTES;
-        if self.queued_bytes() + bytes > QUEUED_CHANGE_BYTES {
+    fn queue_change(&mut self, mut change: Change, bytes: usize) {
+        if self.queued_bytes >= QUEUED_CHANGE_BYTES {
             return self.refuse(Reason::Unavailable);
         }
-        self.queued_changes.push_back((change, bytes));
-    }
-
-    fn begin_change(&mut self, mut change: Change) {
         if let Change::Subscribe { subscriptions, .. } = &mut change {
             for subscription in subscriptions {
                 subscription.options.no_local |= self.reception.is_bridge;
                 subscription.options.keeps_retain |= self.reception.is_bridge;
             }
         }
-        self.change = Some(change);
+        self.queued_bytes += bytes;
+        self.queued_changes.push_back((change, bytes));
+    }
+
+    /// The next changes for the caller to carry out together: one UNSUBSCRIBE, or a run of SUBSCRIBEs.
+    /// Unless there is none, they end with [`Device::finish_changes`].
+    pub fn begin_changes(&mut self) -> Vec<Change> {
+        if self.changing != Changing::Finished || self.queued_changes.is_empty() || !self.is_open {
+            return Vec::new();
+        }
+        let queued = self.queued_changes.iter();
+        let run =
+            queued.take_while(|(change, _)| matches!(change, Change::Subscribe { .. })).count();
+        let (changes, bytes): (Vec<_>, Vec<usize>) =
+            self.queued_changes.drain(..run.max(1)).unzip();
+        if self.queued_changes.is_empty() {
+            self.queued_changes.shrink_to_fit();
+        }
         self.changing = Changing::Holding;
+        self.changing_bytes = bytes.iter().sum();
+        self.queued_bytes -= self.changing_bytes;
+        changes
+    }
+
+    /// Forgets the changes of subscriptions, whose answers the device can no longer get.
+    pub fn drop_changes(&mut self) {
+        self.queued_changes.clear();
+        self.queued_bytes = 0;
+        self.finish_changes(Vec::new());
     }
 
     /// Goes on with later packets, although the change of subscriptions has no answer yet.
@@ -192,13 +216,11 @@ impl Device {
         self.changing = Changing::Overdue;
     }
 
-    /// Answers the change of subscriptions, and goes on with later packets.
-    pub fn finish_change(&mut self, reply: Reply) {
+    /// Answers the changes of subscriptions, and goes on with later packets.
+    pub fn finish_changes(&mut self, replies: Vec<Reply>) {
         self.changing = Changing::Finished;
-        self.reply(reply);
-        if let Some((change, _)) = self.queued_changes.pop_front() {
-            self.begin_change(change);
-        }
+        self.changing_bytes = 0;
+        replies.into_iter().for_each(|reply| self.reply(reply));
     }
 
     /// Whether the device takes another message of QoS 1.

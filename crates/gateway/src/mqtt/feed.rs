@@ -1,5 +1,7 @@
 //! The task that reads one topic for all its subscribers at this gateway.
 //!
+//! The feed reads only new records. `history` reads the earlier ones for their retained messages.
+//!
 //! A gateway has no rights of its own, so the feed reads with the login of one subscriber. When that one
 //! leaves, loses its right or is throttled, the feed goes on at the same offsets with another login.
 
@@ -8,9 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use millrace_client::{
-    ClientError, ClusterClient, Consumer, ConsumerOptions, ConsumerRecord, StartPosition,
-};
+use millrace_client::{ClientError, ClusterClient, Consumer, ConsumerRecord, StartPosition};
 use millrace_host::{Mutex, log_limited};
 use millrace_model::{ErrorCode, Offset, TopicId};
 use tokio::time::{Instant, sleep, timeout};
@@ -18,16 +18,17 @@ use tokio::time::{Instant, sleep, timeout};
 use super::allowance::Allowance;
 use super::audience::{Audience, Member, Reach};
 use super::gateway::{Gateway, short};
+use super::history::{Found, History, new_consumer};
 use super::job::Job;
 use super::lenders::Lenders;
 use super::limits::{
-    BURST_PAUSE, BURST_PAUSE_ONE_IN, CURSOR_BYTES, ERASURE_GRACE, FEED_FETCH_BYTES, FEED_STEP,
-    MEMORY_PAUSE, RETAINED_IDLE, RETRY_PAUSE, SURVEY_INTERVAL,
+    BURST_PAUSE, BURST_PAUSE_ONE_IN, ERASURE_GRACE, FEED_STEP, MEMORY_PAUSE, RETAINED_IDLE,
+    RETRY_PAUSE, SURVEY_INTERVAL,
 };
 use super::place::ReadPosition;
 use super::publication::{Publication, has_retain_flag, name_of};
 use super::reason::Reason;
-use super::retained::{Cursor, Erasures, Retained};
+use super::retained::{Erasures, Retained};
 use super::survey::{ReadFailure, Survey};
 use crate::counters::count;
 
@@ -46,6 +47,8 @@ pub struct Feed {
 #[derive(Default)]
 struct Progress {
     topic_id: Option<TopicId>,
+    /// Whether the last survey has found the topic.
+    exists: bool,
     /// The number of partitions at the first survey. All records of later partitions are new.
     old_partitions: Option<i32>,
     erasures: Option<Erasures>,
@@ -63,9 +66,14 @@ impl Feed {
     pub fn new(gateway: Arc<Gateway>, topic: Arc<str>, retains: bool) -> Feed {
         let hub = &gateway.hub;
         let audience = hub.audiences[&topic].clone();
-        let retained =
-            retains.then(|| Retained::new(topic.clone(), hub.retained_memory.share_of(&topic)));
-        let retained = retained.map(|retained| Arc::new(Mutex::new(retained)));
+        let retained = retains.then(|| {
+            let cache_memory = hub.retained_memory.share_of(&topic);
+            Arc::new(Mutex::new(Retained::new(
+                topic.clone(),
+                cache_memory,
+                hub.page_memory.clone(),
+            )))
+        });
         let pauses = Allowance::new(BURST_PAUSE, BURST_PAUSE_ONE_IN, gateway.now());
         Feed {
             gateway,
@@ -124,8 +132,11 @@ impl Feed {
     async fn read_as(&mut self, lender: &Arc<Member>) -> Result<(), ReadFailure> {
         let client =
             self.gateway.logins.session(&lender.caller).await?.client.with_own_connections();
-        let mut consumer = new_consumer(&client);
-        let outcome = Box::pin(self.read(lender, &client, &mut consumer)).await;
+        let mut consumer = new_consumer(&client, None);
+        let history = History { gateway: self.gateway.clone(), topic: self.topic.clone(), client };
+        let serve = |retained| self.gateway.spawn(history.clone().serve(retained));
+        let _scanning = self.retained.clone().map(serve);
+        let outcome = Box::pin(self.read(lender, &history, &mut consumer)).await;
         for (index, place) in &mut self.progress.places {
             place.next = consumer.next_to_return(&self.topic, *index).unwrap_or(place.next);
         }
@@ -135,9 +146,10 @@ impl Feed {
     async fn read(
         &mut self,
         lender: &Arc<Member>,
-        client: &ClusterClient,
+        history: &History,
         consumer: &mut Consumer,
     ) -> Result<(), ReadFailure> {
+        let client = &history.client;
         let mut surveying = self.survey(lender, client, Duration::ZERO);
         while self.audience.has(lender.number) {
             tokio::select! {
@@ -149,9 +161,10 @@ impl Feed {
                     surveying = self.survey(lender, client, pause);
                     self.end_holders_of_erased(&survey);
                     if self.starts_over(&survey) {
-                        *consumer = new_consumer(client);
+                        *consumer = new_consumer(client, None);
                     }
                     Box::pin(self.assign(&survey, consumer)).await?;
+                    self.note_positions(consumer);
                     self.start_subscriptions(ticket, &survey);
                     if self.has_better_lender(lender, &survey, consumer) {
                         break;
@@ -160,8 +173,8 @@ impl Feed {
                 polled = Box::pin(consumer.poll_up_to(FEED_STEP)) => match polled {
                     // The next survey begins the new topic at its start.
                     Ok(_) if self.is_replaced(client) => {}
-                    Ok(records) => self.distribute(&records).await,
-                    Err(error) => Box::pin(self.recover(error, consumer)).await?,
+                    Ok(records) => self.distribute(&records, history).await,
+                    Err(error) => Box::pin(self.recover(error, history, consumer)).await?,
                 },
             }
             let reached = self.progress.goal.take_if(|(_, ends)| {
@@ -169,22 +182,22 @@ impl Feed {
                     .all(|(index, end)| consumer.next_to_return(&self.topic, *index) >= Some(*end))
             });
             if let Some((ticket, _)) = reached {
-                self.admit(ticket).await;
+                self.admit(ticket);
             }
         }
         Ok(())
     }
 
     /// Gives the subscriptions up to `ticket` their retained messages.
-    async fn admit(&self, ticket: u64) {
+    fn admit(&self, ticket: u64) {
         let admitted = self.audience.admit(ticket);
-        let Some(retained) = &self.retained else { return };
-        retained.lock().forget_cleared();
+        let Some(retained) = self.retained.as_ref().filter(|_| self.progress.exists) else {
+            return;
+        };
+        let admission = retained.lock().admit(&self.gateway.hub.filter_memory);
+        let now = self.gateway.now();
         for (member, filter, options) in admitted {
-            // This makes room, which the mailbox then takes.
-            drop(self.gateway.hub.reserve(CURSOR_BYTES).await);
-            member.greet(Cursor::new(retained, filter), options, self.gateway.now());
-            tokio::task::yield_now().await;
+            member.greet((&self.topic, retained), (filter, options), admission.clone(), now);
         }
     }
 
@@ -280,11 +293,12 @@ impl Feed {
             *progress = Progress { old_partitions: Some(0), ..Progress::default() };
         }
         progress.topic_id = survey.id.or(progress.topic_id);
+        progress.exists = survey.id.is_some();
         let mut is_cut = false;
         if std::mem::take(&mut progress.is_out_of_range) {
             for (index, place) in &mut progress.places {
                 if let Some(end) = survey.ends.get(index).filter(|end| **end < place.next) {
-                    *place = ReadPosition::new(*end, *end);
+                    *place = ReadPosition::new(*end);
                     is_cut = true;
                 }
             }
@@ -292,16 +306,13 @@ impl Feed {
         }
         // A broker that lags may not know the topic, so the places outlast its absence.
         let Some(retained) = &self.retained else { return is_replaced };
-        retained.lock().note_log_starts(&survey.starts);
-        let is_erased = retained.lock().note_erasures(survey.erasures.clone().unwrap_or_default());
-        let is_outdated = is_erased || is_replaced || is_cut || survey.id.is_none();
-        if is_outdated {
-            // A cursor would end early, and its subscriber would not know.
-            self.gateway.hub.end_outdated(|mailbox| mailbox.has_series(&self.topic));
-            retained.lock().clear();
-            progress.places.values_mut().for_each(|place| place.next = Offset(0));
+        let mut retained = retained.lock();
+        let is_erased = retained.note_erasures(survey.erasures.clone().unwrap_or_default());
+        if is_erased || is_replaced || is_cut || survey.id.is_none() {
+            retained.clear();
         }
-        is_outdated
+        retained.forget_before(&survey.starts);
+        is_replaced
     }
 
     /// Has the consumer read each partition whose offsets are known.
@@ -314,24 +325,31 @@ impl Feed {
         for (index, end) in &survey.ends {
             let start = survey.starts[index];
             let live_from = if *index < old_partitions { *end } else { start };
-            let next = if self.retained.is_some() { start } else { live_from };
-            let place = self
-                .progress
-                .places
-                .entry(*index)
-                .or_insert_with(|| ReadPosition::new(next, live_from));
+            let places = self.progress.places.entry(*index);
+            let place = places.or_insert_with(|| ReadPosition::new(live_from));
             let position = consumer.next_to_return(&self.topic, *index);
             // Markers and aborted records that the consumer has passed are no gap.
             place.skip_to(position.unwrap_or(place.next));
+            let next = position.unwrap_or(place.next.max(start));
             if position.is_none() {
-                let from = StartPosition::At(place.next.max(start));
                 if let Some((offsets, late_from)) = place.skip_to(start) {
                     self.note_gap(*index, offsets, late_from);
                 }
-                consumer.assign(&self.topic, *index, from).await?;
+                consumer.assign(&self.topic, *index, StartPosition::At(next)).await?;
             }
         }
         Ok(())
+    }
+
+    /// Tells the retained messages where their history ends.
+    fn note_positions(&self, consumer: &Consumer) {
+        let Some(retained) = self.retained.as_ref().filter(|_| self.progress.exists) else {
+            return;
+        };
+        let positions = self.progress.places.iter().map(|(index, place)| {
+            (*index, consumer.next_to_return(&self.topic, *index).unwrap_or(place.next))
+        });
+        retained.lock().note_positions(positions.collect());
     }
 
     /// The keys of deleted records are unknown, so each subscriber that came before them is ended.
@@ -369,27 +387,20 @@ impl Feed {
         }
     }
 
-    async fn distribute(&mut self, records: &[ConsumerRecord]) {
+    async fn distribute(&mut self, records: &[ConsumerRecord], history: &History) {
         let topic = &self.topic.clone();
         let mut deliveries = 0;
         self.lenders.records += records.len();
         for record in records {
             let Some(place) = self.progress.places.get_mut(&record.partition) else { continue };
             let late_from = place.pass(record.offset);
-            // Otherwise a writer of this topic could pose as one of another route.
-            let is_routed_here =
-                |name: &&str| self.gateway.routes.target_of(name).topic() == Some(topic);
-            let Some(name) = name_of(record).filter(is_routed_here) else {
+            let Some(name) = history.routed_name(record) else {
                 if late_from.is_some() {
                     self.note_stray(record);
                 }
                 continue;
             };
-            if self.retained.as_ref().is_some_and(|retained| !retained.lock().note(name, record)) {
-                log_limited!(warn, topic, %topic,
-                    "the MQTT gateway lacks the memory to retain a message; clear retained messages, \
-                     or give this process more memory");
-            }
+            self.retained.as_ref().inspect(|retained| retained.lock().note_live(name, record));
             if let Some(late_from) = late_from
                 && self.audience.wants(name)
             {
@@ -443,32 +454,50 @@ impl Feed {
             "MQTT subscribers do not get a record, because no route leads from its key to this topic");
     }
 
-    /// Steps over a record that is too large for this process. Any other error ends the consumer.
+    /// Reads a record that is too large for the consumer on its own. Any other error ends the consumer.
     async fn recover(
         &mut self,
         error: ClientError,
+        history: &History,
         consumer: &mut Consumer,
     ) -> Result<(), ClientError> {
-        let topic = &*self.topic;
-        if let ClientError::RecordTooLarge { partition, .. } = error
-            && let Some(offset) = consumer.next_to_return(topic, partition)
-        {
-            count(&self.gateway.logins.counters.dropped_messages);
-            log_limited!(warn, topic, %error, "MQTT subscribers do not get a record");
-            consumer.seek(topic, partition, StartPosition::At(Offset(offset.get() + 1))).await?;
-            return Ok(());
-        }
+        let topic = &*history.topic;
         self.progress.is_out_of_range |= error.code() == Some(ErrorCode::OffsetOutOfRange);
-        Err(error)
+        let ClientError::RecordTooLarge { partition, .. } = error else { return Err(error) };
+        let Some(offset) = consumer.next_to_return(topic, partition) else { return Err(error) };
+        // This frees the consumer's copy of the batch.
+        *consumer = self.copy_of(consumer, &history.client).await?;
+        let Some(found) = history.read_one(partition, offset).await? else { return Err(error) };
+        history.note_unsent(partition, &found, self.retained.as_deref());
+        let next = match &found {
+            Found::Whole(record) | Found::TooLarge(record) => record.offset.next(),
+            Found::Unreadable(end) => *end,
+        };
+        if let Found::TooLarge(record) = &found
+            && let Some((retained, name)) = self.retained.as_ref().zip(history.routed_name(record))
+        {
+            retained.lock().note_live(name, record);
+        }
+        match found {
+            Found::Whole(record) => self.distribute(&[record], history).await,
+            _ => count(&self.gateway.logins.counters.dropped_messages),
+        }
+        consumer.seek(topic, partition, StartPosition::At(next)).await?;
+        Ok(())
     }
-}
 
-fn new_consumer(client: &ClusterClient) -> Consumer {
-    let options = ConsumerOptions {
-        max_bytes: FEED_FETCH_BYTES,
-        max_partition_bytes: FEED_FETCH_BYTES / 4,
-        read_committed: true,
-        ..ConsumerOptions::default()
-    };
-    Consumer::new(client, options)
+    /// A consumer at the same offsets that has fetched nothing.
+    async fn copy_of(
+        &self,
+        old: &mut Consumer,
+        client: &ClusterClient,
+    ) -> Result<Consumer, ClientError> {
+        let mut consumer = new_consumer(client, None);
+        for index in self.progress.places.keys() {
+            if let Some(next) = old.next_to_return(&self.topic, *index) {
+                consumer.assign(&self.topic, *index, StartPosition::At(next)).await?;
+            }
+        }
+        Ok(consumer)
+    }
 }

@@ -55,6 +55,22 @@ pub fn overlap(left: &str, right: &str) -> bool {
     }
 }
 
+/// Whether `filter` can match more than one MQTT topic.
+pub fn has_wildcard(filter: &str) -> bool {
+    filter.ends_with('#') || filter.contains('+')
+}
+
+/// The text with which each MQTT topic begins that `filter` matches.
+pub fn stem(filter: &str) -> &str {
+    filter.find(['+', '#']).map_or(filter, |at| filter[..at].trim_end_matches('/'))
+}
+
+/// Whether `name` sorts after each MQTT topic that `filter` matches.
+pub fn is_past(filter: &str, name: &str) -> bool {
+    let stem = stem(filter);
+    name > stem && (stem.len() == filter.len() || !name.starts_with(stem))
+}
+
 /// A wildcard in the first level does not match a name that begins with `$`.
 fn hides(filter: &str, name: &str) -> bool {
     name.starts_with('$') && filter.starts_with(['+', '#'])
@@ -122,6 +138,9 @@ mod tests {
         }
         for narrow in &filters {
             let own = Vec::from_iter(names.iter().filter(|name| matches(narrow, name)));
+            assert!(
+                own.iter().all(|name| name.starts_with(stem(narrow)) && !is_past(narrow, name))
+            );
             for wide in &filters {
                 let shared = own.iter().filter(|name| matches(wide, name)).count();
                 assert_eq!(overlap(wide, narrow), shared > 0, "{wide} {narrow}");

@@ -15,7 +15,7 @@ use super::client_ids::ClientIds;
 use super::device::{Refusal, Subject};
 use super::hub::Hub;
 use super::job::Job;
-use super::limits::LOGGED_CHARACTERS;
+use super::limits::{LOGGED_CHARACTERS, RECORD_HEADER_BYTES};
 use super::reason::Reason;
 use super::rights::Rights;
 use super::routes::Routes;
@@ -44,6 +44,11 @@ impl Gateway {
     /// The monotonic time.
     pub fn now(&self) -> Instant {
         self.logins.host.clock.now()
+    }
+
+    /// The largest record that subscribers get. Each message that a device may publish is below it.
+    pub fn max_record_bytes(&self) -> usize {
+        (self.max_packet_bytes + RECORD_HEADER_BYTES).max(self.logins.room.readers.limit() / 15)
     }
 
     /// Runs `work` beside its caller, which may be busy with a slow device.

@@ -19,7 +19,10 @@ pub struct Hub {
     /// One for each routed topic.
     pub audiences: BTreeMap<Arc<str>, Arc<Audience>>,
     pub filter_memory: Arc<Budget>,
+    /// The caches of retained messages.
     pub retained_memory: Arc<Budget>,
+    /// The retained messages beyond the caches that are on their way to subscribers.
+    pub page_memory: Arc<Budget>,
     mailbox_memory: Arc<Budget>,
     members: Mutex<BTreeMap<u64, Arc<Member>>>,
     next_number: AtomicU64,
@@ -35,6 +38,7 @@ impl Hub {
             audiences: routes.topics().map(|topic| (topic.clone(), Arc::default())).collect(),
             filter_memory: readers.part(readers.limit() / 8),
             retained_memory: readers.part(readers.limit() / 4),
+            page_memory: readers.part(readers.limit() / 8),
             mailbox_memory: logins.reader_memory.answers.clone(),
             members: Mutex::default(),
             next_number: AtomicU64::new(0),

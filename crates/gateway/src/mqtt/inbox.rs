@@ -8,9 +8,10 @@ use tokio::time::Instant;
 use super::budget::Account;
 use super::device::Device;
 use super::limits::{
-    BUSY_READ_BYTES, IDLE_READ_BYTES, MAX_USER_PROPERTIES, MESSAGE_OVERHEAD_BYTES, PACKET_TIMEOUT,
-    PROPERTY_OVERHEAD_BYTES,
+    BUSY_READ_BYTES, IDLE_READ_BYTES, MAX_FILTERS_PER_PACKET, MAX_USER_PROPERTIES,
+    MESSAGE_OVERHEAD_BYTES, PROPERTY_OVERHEAD_BYTES, QUEUED_FILTER_BYTES, SLOW_GRACE,
 };
+use super::pace::time_for;
 use super::reason::Reason;
 use super::wire::{self, Version};
 
@@ -54,10 +55,11 @@ impl Inbox {
         let mut start = 0;
         let mut incomplete = None;
         let need = loop {
-            if !device.has_room() {
+            let input = &self.input[start..];
+            let may_be_change = input.first().is_none_or(|first| wire::is_change(*first));
+            if !device.has_room(may_be_change) {
                 break Need::Room;
             }
-            let input = &self.input[start..];
             let (extent, surplus) = match wire::kept_extent(input, self.max_packet_bytes) {
                 Ok(Some(found)) => found,
                 Ok(None) => break Need::Bytes,
@@ -66,7 +68,7 @@ impl Inbox {
                     continue;
                 }
             };
-            let cost = self.cost(extent.bytes);
+            let cost = self.cost(may_be_change, extent.bytes);
             let bytes = device.bytes() + cost;
             // A whole packet of two bytes is a ping or a farewell, which must not wait for memory.
             if extent.bytes > 2 && !self.account.try_cover(bytes) {
@@ -96,7 +98,7 @@ impl Inbox {
         self.begun_at = incomplete.map(|_| self.begun_at.unwrap_or(now));
         let (reserved, packet_bytes) = incomplete.unwrap_or_default();
         self.keep(device.bytes() + reserved);
-        let is_idle = device.window.oldest().is_none();
+        let is_idle = device.window.oldest().is_none() && !device.is_holding();
         let read_bytes = if is_idle { IDLE_READ_BYTES } else { BUSY_READ_BYTES };
         let capacity = read_bytes.max(packet_bytes).max(self.input.len());
         self.input.shrink_to(capacity);
@@ -117,8 +119,13 @@ impl Inbox {
     }
 
     /// The most memory that a packet can take once it is decoded.
-    fn cost(&self, packet_bytes: usize) -> usize {
+    fn cost(&self, is_change: bool, packet_bytes: usize) -> usize {
+        const SHORTEST_FILTER_BYTES: usize = 3;
         const SHORTEST_PROPERTY_BYTES: usize = 5;
+        if is_change {
+            let filters = (packet_bytes / SHORTEST_FILTER_BYTES).min(MAX_FILTERS_PER_PACKET);
+            return packet_bytes + filters * QUEUED_FILTER_BYTES;
+        }
         let properties = match self.version {
             Version::V3 => 0,
             Version::V5 => (packet_bytes / SHORTEST_PROPERTY_BYTES).min(MAX_USER_PROPERTIES),
@@ -136,9 +143,10 @@ impl Inbox {
         self.input = Vec::new();
     }
 
-    /// When the incomplete packet has taken too long.
+    /// When the incomplete packet has taken too long, unless more of it comes.
     pub fn deadline(&self) -> Option<(Instant, Reason)> {
-        self.begun_at.map(|since| (since + PACKET_TIMEOUT, Reason::Silent))
+        let allowed = SLOW_GRACE + time_for(self.input.len() + self.skipped);
+        self.begun_at.map(|since| (since + allowed, Reason::Silent))
     }
 
     /// Waits for what [`Inbox::deliver`] needs. Returns false if the connection is lost. Cancelling

@@ -14,10 +14,16 @@ pub const MAX_USER_PROPERTIES: usize = 64;
 
 /// A new connection must have sent its CONNECT after this long.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A packet that has begun must be whole after this long, since memory is reserved for it.
-pub const PACKET_TIMEOUT: Duration = Duration::from_secs(60);
-/// A device must take some of the bytes that wait for it within this time.
+/// A device that moves this many bytes a second is never disconnected for its speed.
+pub const MIN_CLIENT_BYTES_PER_SECOND: usize = 4096;
+/// A device is disconnected when it is this far behind that rate.
+pub const SLOW_GRACE: Duration = Duration::from_secs(60);
+/// The most bytes that the sockets at both ends hold for a device.
+pub const BUFFERED_BYTES: usize = 10 << 20;
+/// A device must take a reply within this time, before its login and at the end of its connection.
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// A connection that is lost or taken over has no more packets if none comes for this long.
+pub const LAST_PACKET_PAUSE: Duration = Duration::from_millis(10);
 
 /// How long the gateway waits for a device to close its side of a connection that has ended.
 pub const LINGER: Duration = Duration::from_millis(500);
@@ -83,8 +89,9 @@ pub const TURN_LIMIT: Duration = Duration::from_secs(60);
 
 /// The longest filter.
 pub const MAX_FILTER_BYTES: usize = 1024;
-/// Filters in one SUBSCRIBE or UNSUBSCRIBE. Home Assistant sends 500.
-pub const MAX_FILTERS_PER_PACKET: usize = 512;
+/// Filters in one SUBSCRIBE or UNSUBSCRIBE. A client may send all its filters in one packet, so this
+/// is about what the default packet size holds. Their memory fits into twice [`CONNECTION_BYTES`].
+pub const MAX_FILTERS_PER_PACKET: usize = 60_000;
 /// The memory of a filter beside its bytes, for each topic that it reaches.
 pub const FILTER_OVERHEAD_BYTES: usize = 512;
 /// The filters that each connection may hold without a part of the budget.
@@ -95,9 +102,8 @@ pub const PUBLICATION_OVERHEAD_BYTES: usize = 384;
 pub const DELIVERY_OVERHEAD_BYTES: usize = 128;
 /// A subscriber with more bytes waiting is disconnected. The limit is lower on a small node.
 pub const MAILBOX_BYTES: usize = 32 << 20;
-/// A subscriber is disconnected when a message has waited for it this long.
-pub const MAILBOX_AGE: Duration = Duration::from_secs(60);
-/// The same while the memory of all mailboxes is used up.
+/// While the memory of all mailboxes is used up, a subscriber may be disconnected when a message has
+/// waited for it this long.
 pub const SHORT_MAILBOX_AGE: Duration = Duration::from_secs(1);
 /// The pause of a feed that lacks memory.
 pub const MEMORY_PAUSE: Duration = Duration::from_millis(20);
@@ -112,14 +118,32 @@ pub const RIGHT_LIFETIME: Duration = Duration::from_secs(1);
 pub const RIGHT_TIMEOUT: Duration = Duration::from_secs(45);
 /// The packets behind SUBSCRIBEs wait this long in all for feeds that lag. Time without a wait restores it.
 pub const SUBSCRIBE_PATIENCE: Duration = Duration::from_secs(5);
-/// The memory of the changes of subscriptions behind a pending SUBACK. With more, the connection ends.
+/// The memory of the changes of subscriptions behind a pending SUBACK. With more, the connection is not
+/// read, or ends if the SUBACK is overdue.
 pub const QUEUED_CHANGE_BYTES: usize = 128 << 10;
-/// The memory of a filter in a queued change beside its bytes.
+/// The memory of a filter in a change of subscriptions beside its bytes.
 pub const QUEUED_FILTER_BYTES: usize = 64;
 /// The starts of subscriptions that a lagging feed keeps for a partition. Further ones share the last.
 pub const MAX_STARTS: usize = 1024;
-/// The memory of a cursor over retained messages, with its filter.
-pub const CURSOR_BYTES: usize = MAX_FILTER_BYTES + 256;
+/// Live messages wait this long for the first retained message of a new filter with a wildcard. So they
+/// come after the retained ones, as clients expect, unless the log is long.
+pub const FIRST_PAGE_PATIENCE: Duration = Duration::from_secs(2);
+/// The same between two retained messages of such a filter.
+pub const NEXT_PAGE_PATIENCE: Duration = Duration::from_secs(10);
+/// The memory of a page of retained messages for a filter without a wildcard, or before its turn.
+pub const SMALL_PAGE_BYTES: usize = 2 << 10;
+/// The pages that one scan of the log loads.
+pub const MAX_PAGES_PER_SCAN: usize = 4096;
+/// Those of them that have the same filter. This bounds the work for one record.
+pub const MAX_PAGES_PER_FILTER: usize = 16;
+/// After so many records a scan lets the connections run.
+pub const SCAN_STEP: usize = 128;
+/// The least that a scan decompresses at a time.
+pub const SCAN_WINDOW_BYTES: usize = 1 << 20;
+/// What a record has beside the packet that it was made of: the gateway's headers, and their memory.
+pub const RECORD_HEADER_BYTES: usize = 16 << 10;
+/// The largest record that is decompressed to learn its key.
+pub const MAX_UNPACKED_BYTES: usize = MAX_PACKET_BYTES + RECORD_HEADER_BYTES;
 /// A feed pauses this long in all for subscribers that are working off a burst.
 pub const BURST_PAUSE: Duration = Duration::from_secs(3);
 /// A feed regains that pause at one part in so many of the time, whatever subscribers do.

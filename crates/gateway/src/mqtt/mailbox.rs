@@ -1,47 +1,80 @@
 //! The messages that wait for one subscriber. A mailbox that overflows is emptied, and its connection ends.
+//!
+//! Live messages wait in a queue. The retained messages of a subscription are a *series*, which is looked
+//! up as the subscriber takes it. Both leave in the order of their arrival. But later live messages pass
+//! a series that waits for the log, and any series while memory is short.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::task::Poll;
 
 use millrace_host::{Budget, Mutex, Reservation};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::limits::{CURSOR_BYTES, DELIVERY_OVERHEAD_BYTES, DRAINING_GAP, MAILBOX_BYTES};
-use super::publication::Delivery;
+use super::filter::has_wildcard;
+use super::limits::{
+    DELIVERY_OVERHEAD_BYTES, DRAINING_GAP, FIRST_PAGE_PATIENCE, MAILBOX_BYTES, NEXT_PAGE_PATIENCE,
+};
+use super::publication::{Delivery, Publication};
 use super::reason::Reason;
+use super::retained::Cursor;
 
 /// See the module.
 pub struct Mailbox {
-    /// Signalled when the first message comes, and at the end. Only the connection waits here.
-    pub changed: Notify,
+    /// Signalled when a message may have become ready, and at the end. Only the connection waits here.
+    pub changed: Arc<Notify>,
     state: Mutex<State>,
 }
 
 struct State {
     queue: VecDeque<Queued>,
+    /// By their turns. A subscription has at most one for each topic, so its memory covers them.
+    series: BTreeMap<u64, Series>,
+    /// The turn of each series, by its filter and topic.
+    turns: BTreeMap<(Arc<str>, Arc<str>), u64>,
+    last_turn: u64,
+    /// Until then, live messages do not pass a series that waits for the log.
+    held_until: Option<Instant>,
     /// The weight of the queue.
     bytes: usize,
     /// Covers the entries. Their publications have reservations of their own.
     memory: Reservation,
-    /// When the message came that the connection is sending.
+    /// When the live message came that the connection is sending.
     sending_since: Option<Instant>,
     /// When the connection last took a message, or the queue ceased to be empty.
     moved_at: Option<Instant>,
     end: Option<Reason>,
 }
 
-/// Retained messages that are looked up when their turn comes.
-type Series = Box<dyn Iterator<Item = Delivery> + Send>;
+/// The retained messages of one subscription in one topic.
+pub struct Series {
+    pub topic: Arc<str>,
+    pub filter: Arc<str>,
+    pub came_at: Instant,
+    pub cursor: Cursor,
+    pub prepare: Prepare,
+}
+
+/// Returns `None` for a message that the subscription leaves out.
+type Prepare = Box<dyn Fn(&Arc<Publication>) -> Option<Delivery> + Send>;
 
 struct Queued {
     delivery: Delivery,
-    rest: Option<Series>,
+    /// The last series that came before it.
+    turn: u64,
     came_at: Instant,
     shared_bytes: usize,
 }
 
+/// What goes next.
+enum Head {
+    Live,
+    Retained(Delivery),
+}
+
 /// The first message of a mailbox.
+#[derive(PartialEq, Eq)]
 pub struct Next {
     pub topic: Arc<str>,
     pub came_at: Instant,
@@ -51,42 +84,61 @@ pub struct Next {
 impl Mailbox {
     /// An empty mailbox, which may fill a part of `budget`.
     pub fn new(budget: &Arc<Budget>) -> Mailbox {
-        let memory = Reservation::empty(budget);
         let state = State {
             queue: VecDeque::new(),
+            series: BTreeMap::new(),
+            turns: BTreeMap::new(),
+            last_turn: 0,
+            held_until: None,
             bytes: 0,
-            memory,
+            memory: Reservation::empty(budget),
             sending_since: None,
             moved_at: None,
             end: None,
         };
-        Mailbox { changed: Notify::new(), state: Mutex::new(state) }
+        Mailbox { changed: Arc::default(), state: Mutex::new(state) }
     }
 
     /// Adds a message that keeps `shared_bytes` alive.
     pub fn push(&self, delivery: Delivery, shared_bytes: usize, now: Instant) {
-        self.add(Queued { delivery, rest: None, came_at: now, shared_bytes });
-    }
-
-    /// Adds messages that take one entry together.
-    pub fn push_series(&self, mut series: Series, now: Instant) {
-        if let Some(delivery) = series.next() {
-            self.add(Queued { delivery, rest: Some(series), came_at: now, shared_bytes: 0 });
-        }
-    }
-
-    fn add(&self, queued: Queued) {
         let mut state = self.state.lock();
         if state.bytes > state.limit() || state.end.is_some() {
             drop(state);
             return self.end(Reason::TooSlow);
         }
         if state.queue.is_empty() {
-            state.moved_at = Some(queued.came_at);
+            state.moved_at = Some(now);
+        }
+        if state.queue.is_empty() || !state.series.is_empty() {
             self.changed.notify_one();
         }
-        state.charge(&queued);
+        let queued = Queued { delivery, turn: state.last_turn, came_at: now, shared_bytes };
+        // The entries of one message may overrun the budget, since the feeds then wait and make room.
+        let reserved = state.memory.amount() + queued.own_bytes();
+        state.memory.grow_to(reserved);
+        state.bytes += queued.own_bytes() + shared_bytes;
         state.queue.push_back(queued);
+    }
+
+    /// Adds a series, in place of an unfinished one of the same filter and topic.
+    pub fn push_series(&self, series: Series) {
+        let state = &mut *self.state.lock();
+        if state.end.is_some() {
+            return;
+        }
+        state.remove_series(&series.filter, &series.topic);
+        if has_wildcard(&series.filter) {
+            state.held_until = state.held_until.max(Some(series.came_at + FIRST_PAGE_PATIENCE));
+        }
+        state.last_turn += 1;
+        state.turns.insert((series.filter.clone(), series.topic.clone()), state.last_turn);
+        state.series.insert(state.last_turn, series);
+        self.changed.notify_one();
+    }
+
+    /// Drops the series of a subscription that has ended.
+    pub fn remove_series(&self, filter: &Arc<str>, topic: &Arc<str>) {
+        self.state.lock().remove_series(filter, topic);
     }
 
     /// Whether the mailbox is nearly full although its subscriber is taking messages.
@@ -96,50 +148,47 @@ impl Mailbox {
             && state.moved_at.is_some_and(|time| now < time + DRAINING_GAP)
     }
 
-    /// Whether a series of `topic` is unfinished.
-    pub fn has_series(&self, topic: &str) -> bool {
-        self.state.lock().queue.iter().any(|queued| queued.rest.is_some() && queued.is_of(topic))
-    }
-
-    /// When the oldest queued message of `topic` came.
+    /// When the oldest queued live message of `topic` came.
     pub fn oldest_of(&self, topic: &str) -> Option<Instant> {
-        self.state
-            .lock()
-            .queue
-            .iter()
-            .find(|queued| queued.is_of(topic))
-            .map(|queued| queued.came_at)
+        let state = self.state.lock();
+        let mut queue = state.queue.iter();
+        queue.find(|queued| *queued.delivery.publication.topic == *topic).map(|found| found.came_at)
     }
 
-    /// What [`Mailbox::pop`] would return.
-    pub fn peek(&self) -> Option<Next> {
-        self.state.lock().queue.front().map(|first| Next {
-            topic: first.delivery.publication.topic.clone(),
-            came_at: first.came_at,
-            is_acknowledged: first.delivery.is_acknowledged,
-        })
+    /// The message that may be sent now.
+    pub fn peek(&self, now: Instant) -> Option<Next> {
+        self.state.lock().head(now).map(|(_, next)| next)
     }
 
-    /// Takes the first message. It counts as waiting until [`Mailbox::note_sent`].
-    pub fn pop(&self, now: Instant) -> Option<Delivery> {
-        let mut state = self.state.lock();
-        let first = state.queue.pop_front()?;
-        let reserved = state.memory.amount() - first.own_bytes();
-        state.memory.shrink_to(reserved);
-        state.bytes -= first.own_bytes() + first.shared_bytes;
-        let Queued { delivery, mut rest, came_at, shared_bytes } = first;
-        if let Some(delivery) = rest.as_mut().and_then(Iterator::next) {
-            let next = Queued { delivery, rest, came_at, shared_bytes };
-            state.charge(&next);
-            state.queue.push_front(next);
-        }
+    /// When the live messages that a series holds back will pass it.
+    pub fn held_until(&self, now: Instant) -> Option<Instant> {
+        let state = self.state.lock();
+        state.held_until.filter(|until| now < *until && !state.queue.is_empty())
+    }
+
+    /// Takes the first message, if `next` still describes it. A live message counts as waiting until
+    /// [`Mailbox::note_sent`].
+    pub fn pop(&self, next: &Next, now: Instant) -> Option<Delivery> {
+        let state = &mut *self.state.lock();
+        let (head, _) = state.head(now).filter(|(_, first)| first == next)?;
         state.moved_at = Some(now);
-        state.sending_since = Some(came_at);
+        if let Head::Retained(delivery) = head {
+            let series = state.series.values().next()?;
+            series.cursor.pass(&delivery.publication.name);
+            if has_wildcard(&series.filter) {
+                state.held_until = Some(now + NEXT_PAGE_PATIENCE);
+            }
+            return Some(delivery);
+        }
+        let first = state.queue.pop_front()?;
+        state.memory.shrink_to(state.memory.amount() - first.own_bytes());
+        state.bytes -= first.own_bytes() + first.shared_bytes;
+        state.sending_since = Some(first.came_at);
         let length = state.queue.len();
         if length < state.queue.capacity() / 3 {
             state.queue.shrink_to(2 * length + 4);
         }
-        Some(delivery)
+        Some(first.delivery)
     }
 
     /// Notes that the connection holds no message.
@@ -147,7 +196,7 @@ impl Mailbox {
         self.state.lock().sending_since = None;
     }
 
-    /// When the oldest message came that is not sent.
+    /// When the oldest live message came that is not sent.
     pub fn oldest(&self) -> Option<Instant> {
         let state = self.state.lock();
         state.sending_since.or_else(|| Some(state.queue.front()?.came_at))
@@ -158,6 +207,8 @@ impl Mailbox {
         let mut state = self.state.lock();
         state.end.get_or_insert(reason);
         state.queue = VecDeque::new();
+        state.series.clear();
+        state.turns.clear();
         state.bytes = 0;
         state.sending_since = None;
         state.memory.shrink_to(0);
@@ -182,22 +233,47 @@ impl State {
         MAILBOX_BYTES.min(self.memory.budget().limit() / 3)
     }
 
-    /// The entries of one message may overrun the budget, since the feeds then wait and make room.
-    fn charge(&mut self, queued: &Queued) {
-        self.memory.grow_to(self.memory.amount() + queued.own_bytes());
-        self.bytes += queued.own_bytes() + queued.shared_bytes;
+    fn head(&mut self, now: Instant) -> Option<(Head, Next)> {
+        while let Some((turn, series)) = self.series.first_key_value() {
+            let is_short = || self.bytes > self.limit() / 2 || self.memory.budget().is_short();
+            if self.queue.front().is_some_and(|live| live.turn < *turn || is_short()) {
+                break;
+            }
+            match series.cursor.peek() {
+                Poll::Ready(Some(publication)) => match (series.prepare)(&publication) {
+                    Some(delivery) => {
+                        let next = Next::of(&delivery, series.came_at);
+                        return Some((Head::Retained(delivery), next));
+                    }
+                    None => series.cursor.pass(&publication.name),
+                },
+                Poll::Ready(None) => {
+                    self.remove_series(&series.filter.clone(), &series.topic.clone())
+                }
+                Poll::Pending if self.held_until > Some(now) => return None,
+                Poll::Pending => break,
+            }
+        }
+        self.queue.front().map(|live| (Head::Live, Next::of(&live.delivery, live.came_at)))
+    }
+
+    fn remove_series(&mut self, filter: &Arc<str>, topic: &Arc<str>) {
+        if let Some(turn) = self.turns.remove(&(filter.clone(), topic.clone())) {
+            self.series.remove(&turn);
+        }
+        self.held_until.take_if(|_| self.series.is_empty());
+    }
+}
+
+impl Next {
+    fn of(delivery: &Delivery, came_at: Instant) -> Next {
+        let topic = delivery.publication.topic.clone();
+        Next { topic, came_at, is_acknowledged: delivery.is_acknowledged }
     }
 }
 
 impl Queued {
     fn own_bytes(&self) -> usize {
-        let cursor_bytes = if self.rest.is_some() { CURSOR_BYTES } else { 0 };
-        DELIVERY_OVERHEAD_BYTES
-            + cursor_bytes
-            + self.delivery.subscription_ids.capacity() * size_of::<u32>()
-    }
-
-    fn is_of(&self, topic: &str) -> bool {
-        *self.delivery.publication.topic == *topic
+        DELIVERY_OVERHEAD_BYTES + self.delivery.subscription_ids.capacity() * size_of::<u32>()
     }
 }

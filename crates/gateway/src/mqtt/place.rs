@@ -10,16 +10,16 @@ use super::limits::MAX_STARTS;
 pub struct ReadPosition {
     /// Where a new consumer goes on.
     pub next: Offset,
-    /// Earlier records are read only for their retained messages.
+    /// The feed has passed the earlier records, or began after them.
     live_from: Offset,
     /// The subscriptions from each ticket on get no record before its offset. Both numbers ascend.
     starts: VecDeque<(u64, Offset)>,
 }
 
 impl ReadPosition {
-    /// All subscriptions get the records from `live_from` on.
-    pub fn new(next: Offset, live_from: Offset) -> ReadPosition {
-        ReadPosition { next, live_from, starts: VecDeque::new() }
+    /// All subscriptions get the records from `next` on.
+    pub fn new(next: Offset) -> ReadPosition {
+        ReadPosition { next, live_from: next, starts: VecDeque::new() }
     }
 
     /// Keeps the records before `offset` from the subscriptions from `ticket` on.

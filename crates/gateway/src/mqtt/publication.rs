@@ -91,7 +91,9 @@ impl Publication {
             is_acknowledged: header(record, "mqtt.qos") != Some("0"),
             timestamp: record.timestamp,
             retain: has_retain_flag(record),
+            // An interval of 0 would expire before any delivery. Mosquitto takes it for no interval.
             expires_at_ms: expiry
+                .filter(|seconds| *seconds > 0)
                 .map(|seconds| written_at_ms.saturating_add(i64::from(seconds) * 1000)),
             body: [&properties, payload].concat().into(),
             property_bytes: properties.len(),

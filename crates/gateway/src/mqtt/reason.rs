@@ -31,7 +31,7 @@ pub enum Reason {
     TopicAlias,
     #[error(
         "the packet is above millrace.gateway.mqtt.max.packet.bytes, is a CONNECT above 8 KiB, or \
-         has more than 512 filters or a will with more than 64 user properties"
+         has more than 60,000 filters or a will with more than 64 user properties"
     )]
     TooLarge,
     #[error("the topic does not take this record; check its max.message.bytes")]

@@ -53,6 +53,23 @@ impl Routes {
         Ok(Routes(routes))
     }
 
+    /// Logs how the setting was read, and warns of each route that an earlier one hides.
+    pub fn log(&self) {
+        for (index, (filter, target)) in self.0.iter().enumerate() {
+            let topic = target.topic().map_or(DROP, |topic| &**topic);
+            match self.0[..index].iter().find(|(earlier, _)| covers(earlier, filter)) {
+                None => tracing::info!(filter, topic, "the MQTT gateway has a route"),
+                Some((earlier, _)) => tracing::warn!(
+                    filter,
+                    topic,
+                    earlier,
+                    "an earlier MQTT route matches all messages of this one, which gets them only while \
+                     the earlier route's topic is missing; if that is not intended, put it first"
+                ),
+            }
+        }
+    }
+
     /// Where the messages of the MQTT topic `name` go.
     pub fn target_of(&self, name: &str) -> &Target {
         let route = self.0.iter().find(|(filter, _)| matches(filter, name));
@@ -87,6 +104,9 @@ fn parse_route(entry: &str) -> Result<(String, Target), &'static str> {
     let (filter, topic) = entry.rsplit_once(':').ok_or("write FILTER:TOPIC")?;
     let filter = filter.trim();
     let topic = topic.trim();
+    if hides_route(filter) {
+        return Err("put a comma between two routes, or write + for a level that has this colon");
+    }
     let last = filter.matches('/').count();
     let is_level = |(index, level): (usize, &str)| {
         level == "+" || (level == "#" && index == last) || !level.contains(['+', '#', '\0'])
@@ -97,11 +117,31 @@ fn parse_route(entry: &str) -> Result<(String, Target), &'static str> {
     if topic == DROP {
         return Ok((filter.to_owned(), Target::Dropped));
     }
-    let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
     if matches!(topic, "" | "." | "..") || topic.len() > 249 || !topic.chars().all(is_legal) {
         return Err("name a topic of up to 249 letters, digits, dots, underscores and hyphens");
     }
     Ok((filter.to_owned(), Target::Topic(topic.into())))
+}
+
+/// Whether a colon in `filter` seems to end another route. One sign is a topic and a wrong separator
+/// after it, as in `a:one;b`. The other is a level like `power:readingslamps` after a wildcard and
+/// before further levels, which is what two lines without a comma become. A MAC address or a URN has
+/// several colons in its level.
+fn hides_route(filter: &str) -> bool {
+    let has_separator = filter.split(':').skip(1).any(|rest| {
+        let topic = rest.trim_start().trim_start_matches('!');
+        let after = topic.trim_start_matches(is_legal);
+        after.len() < topic.len()
+            && after.starts_with(|letter: char| letter.is_whitespace() || ";|".contains(letter))
+    });
+    let (inner, _) = filter.rsplit_once('/').unwrap_or_default();
+    let mut after_wildcard = inner.split('/').skip_while(|level| !level.starts_with(['+', '#']));
+    has_separator || after_wildcard.any(|level| level.matches(':').count() == 1)
+}
+
+/// Whether the name of a topic may have this letter.
+fn is_legal(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || "._-".contains(letter)
 }
 
 #[cfg(test)]
@@ -123,6 +163,20 @@ mod tests {
             ("b/", None),
         ] {
             assert_eq!(routes.target_of(name).topic().map(|topic| &**topic), topic, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_separator_is_refused_and_an_ordinary_colon_is_not() {
+        for first in ["meters/+/power:readings", "meters/#:readings", "meters/+/noise:!drop"] {
+            for separator in [";", "; ", " ", "\t", "|", ""] {
+                let error = Routes::parse(&format!("{first}{separator}lamps/+/state:devices"));
+                assert!(error.unwrap_err().contains("put a comma"), "{first}{separator}");
+            }
+        }
+        for filter in ["+/aa:bb:cc/#", "urn:dev:7/+/state", "site:7/#", "+/in:1", "room: hall/a b"]
+        {
+            assert_eq!(Routes::parse(&format!("{filter} : t")).unwrap().0[0].0, filter);
         }
     }
 

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use super::limits::{LINGER, REPLY_TIMEOUT};
 
-/// Returns whether the device took the bytes without a long pause.
+/// Sends a reply before the login. Returns whether the device took the bytes without a long pause.
 pub async fn send(stream: &mut BoxStream, mut bytes: &[u8]) -> bool {
     while !bytes.is_empty() {
         let Ok(Ok(sent @ 1..)) = timeout(REPLY_TIMEOUT, stream.write(bytes)).await else {

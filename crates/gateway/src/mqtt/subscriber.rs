@@ -14,10 +14,10 @@ use super::allowance::Allowance;
 use super::audience::Member;
 use super::device::{Device, Refusal, Subject};
 use super::gateway::Gateway;
-use super::job::Job;
+use super::job::{Job, until};
 use super::limits::{
-    FILTER_OVERHEAD_BYTES, MAILBOX_AGE, MAX_FILTER_BYTES, OUTPUT_BYTES, OWN_FILTER_BYTES,
-    RETRY_PAUSE, RIGHT_TIMEOUT, SUBSCRIBE_PATIENCE,
+    FILTER_OVERHEAD_BYTES, MAX_FILTER_BYTES, OUTPUT_BYTES, OWN_FILTER_BYTES, RETRY_PAUSE,
+    RIGHT_TIMEOUT, SUBSCRIBE_PATIENCE,
 };
 use super::mailbox::Next;
 use super::publication::Publication;
@@ -39,28 +39,30 @@ pub struct Subscriber {
     patience: Allowance,
     /// No message is sent while it runs.
     job: Option<Job<Event>>,
-    /// Yields an overdue SUBACK when its subscriptions have started. Messages are sent meanwhile.
-    overdue: Option<Job<Reply>>,
+    /// Yields overdue SUBACKs when their subscriptions have started. Messages are sent meanwhile.
+    overdue: Option<Job<Vec<Reply>>>,
 }
 
 /// The result of a subscriber's job.
 pub enum Event {
-    /// The rights for the SUBSCRIBE `id` are known.
+    /// The rights for a run of SUBSCRIBEs are known.
     Checked {
-        id: u16,
-        wishes: Vec<Result<Wish, Reason>>,
+        packets: Vec<Wishes>,
         verdicts: Vec<(Arc<str>, Verdict)>,
     },
     /// The feeds have started the subscriptions.
-    Admitted(Reply),
+    Admitted(Vec<Reply>),
     /// The patience is over, and the feeds of these topics have not started these tickets.
-    Overdue(BTreeMap<Arc<str>, u64>, Reply),
+    Overdue(BTreeMap<Arc<str>, u64>, Vec<Reply>),
     /// The feeds have started the overdue subscriptions.
-    Started(Reply),
+    Started(Vec<Reply>),
     /// The right to the next message is known.
     Renewed(Arc<str>, Verdict),
     Failed,
 }
+
+/// The packet identifier and the filters of one SUBSCRIBE.
+type Wishes = (u16, Vec<Result<Wish, Reason>>);
 
 /// A subscription that has its memory.
 pub struct Wish {
@@ -86,22 +88,26 @@ impl Subscriber {
         }
     }
 
-    /// Begins a change. It ends with [`Device::finish_change`].
-    pub fn change(&mut self, change: Change, device: &mut Device) {
-        match change {
-            Change::Unsubscribe { id, filters } => {
-                let existed = filters.iter().map(|filter| self.remove(filter)).collect();
-                device.finish_change(Reply::Unsuback { id, existed });
-            }
-            Change::Subscribe { id, subscriptions } => {
-                let wishes = subscriptions.into_iter().map(|subscription| {
-                    let filter = subscription.filter.clone();
-                    self.reserve(subscription).inspect_err(|reason| refuse(device, filter, *reason))
-                });
-                let wishes = wishes.collect();
-                self.start(check(self.gateway.clone(), self.member.clone(), id, wishes));
+    /// Carries out the result of [`Device::begin_changes`]. The SUBSCRIBEs share their requests to brokers.
+    pub fn change(&mut self, changes: Vec<Change>, device: &mut Device) {
+        let mut packets = Vec::new();
+        for change in changes {
+            match change {
+                Change::Unsubscribe { id, filters } => {
+                    let existed = filters.iter().map(|filter| self.remove(filter)).collect();
+                    return device.finish_changes(vec![Reply::Unsuback { id, existed }]);
+                }
+                Change::Subscribe { id, subscriptions } => {
+                    let wishes = subscriptions.into_iter().map(|subscription| {
+                        let filter = subscription.filter.clone();
+                        self.reserve(subscription)
+                            .inspect_err(|reason| refuse(device, filter, *reason))
+                    });
+                    packets.push((id, wishes.collect()));
+                }
             }
         }
+        self.start(check(self.gateway.clone(), self.member.clone(), packets));
     }
 
     /// Moves messages to the device's output. If the last one is large, only its head is there, and
@@ -111,19 +117,20 @@ impl Subscriber {
             device.refuse(reason);
         }
         while self.job.is_none() && device.is_open() && device.output.len() < OUTPUT_BYTES {
-            let next = self.member.mailbox.peek()?;
+            let now = self.gateway.now();
+            let next = self.member.mailbox.peek(now)?;
             match self.verdicts.get(&next.topic) {
                 Some(verdict) if verdict.allows(next.came_at) => {
                     if next.is_acknowledged && !device.can_receive() {
                         break;
                     }
-                    let delivery = self.member.mailbox.pop(self.gateway.now())?;
+                    let Some(delivery) = self.member.mailbox.pop(&next, now) else { continue };
                     if device.deliver(&delivery, self.gateway.logins.host.clock.wall()) {
                         return Some(delivery.publication);
                     }
                 }
                 Some(verdict) if is_deleted(verdict, &next) => {
-                    drop(self.member.mailbox.pop(self.gateway.now()))
+                    drop(self.member.mailbox.pop(&next, now))
                 }
                 _ => self.start(renew(self.gateway.clone(), self.member.clone(), next)),
             }
@@ -131,9 +138,10 @@ impl Subscriber {
         None
     }
 
-    /// When the oldest message has waited too long.
-    pub fn deadline(&self) -> Option<(Instant, Reason)> {
-        self.member.mailbox.oldest().map(|since| (since + MAILBOX_AGE, Reason::TooSlow))
+    /// Since when the next message has waited for the device to acknowledge an earlier one.
+    pub fn blocked_since(&self, can_receive: bool) -> Option<Instant> {
+        let next = (!can_receive).then(|| self.member.mailbox.peek(self.gateway.now()))??;
+        next.is_acknowledged.then_some(next.came_at)
     }
 
     /// Waits for the job's result, or until [`Subscriber::fill`] has work. Cancelling loses nothing.
@@ -144,14 +152,16 @@ impl Subscriber {
             return Some(event);
         }
         let mailbox = &self.member.mailbox;
-        let has_work = mailbox.peek().is_some_and(|next| can_receive || !next.is_acknowledged);
+        let now = self.gateway.now();
+        let has_work = mailbox.peek(now).is_some_and(|next| can_receive || !next.is_acknowledged);
         let is_idle = !has_work && mailbox.ended().is_none();
         tokio::select! {
             biased;
-            Some(reply) = OptionFuture::from(self.overdue.as_mut()) => {
+            Some(replies) = OptionFuture::from(self.overdue.as_mut()) => {
                 self.overdue = None;
-                Some(reply.map_or(Event::Failed, Event::Started))
+                Some(replies.map_or(Event::Failed, Event::Started))
             }
+            () = until(mailbox.held_until(now)) => None,
             _ = OptionFuture::from(is_idle.then(|| mailbox.changed.notified())) => None,
         }
     }
@@ -159,25 +169,29 @@ impl Subscriber {
     /// Takes in the result of the job.
     pub fn handle(&mut self, event: Event, device: &mut Device) {
         match event {
-            Event::Checked { id, wishes, verdicts } => {
+            Event::Checked { packets, verdicts } => {
                 self.verdicts.extend(verdicts);
                 let mut tickets = BTreeMap::new();
-                let grants = wishes.into_iter().map(|wish| self.join(wish?, &mut tickets, device));
-                let reply = Reply::Suback { id, grants: grants.collect() };
+                let answers = packets.into_iter().map(|(id, wishes)| {
+                    let grants =
+                        wishes.into_iter().map(|wish| self.join(wish?, &mut tickets, device));
+                    Reply::Suback { id, grants: grants.collect() }
+                });
+                let replies = answers.collect();
                 let deadline = self.patience.begin(self.gateway.now());
-                self.start(admission(self.gateway.clone(), deadline, tickets, reply));
+                self.start(admission(self.gateway.clone(), deadline, tickets, replies));
             }
-            Event::Admitted(reply) => {
+            Event::Admitted(replies) => {
                 self.patience.end(self.gateway.now());
-                device.finish_change(reply);
+                device.finish_changes(replies);
             }
-            Event::Overdue(tickets, reply) => {
+            Event::Overdue(tickets, replies) => {
                 self.patience.end(self.gateway.now());
                 self.overdue =
-                    Some(self.gateway.spawn(late_start(self.gateway.clone(), tickets, reply)));
+                    Some(self.gateway.spawn(late_start(self.gateway.clone(), tickets, replies)));
                 device.pass_change();
             }
-            Event::Started(reply) => device.finish_change(reply),
+            Event::Started(replies) => device.finish_changes(replies),
             Event::Renewed(_, Verdict { right: Right::Denied, .. }) => {
                 device.refuse(Reason::NotAuthorized)
             }
@@ -257,6 +271,7 @@ impl Subscriber {
         }
         for topic in self.gateway.routes.topics_under(filter) {
             self.gateway.hub.audiences[&topic].leave(self.member.number, filter);
+            self.member.mailbox.remove_series(filter, &topic);
         }
         self.filter_bytes -= self.cost(filter);
         self.memory.shrink_to(self.filter_bytes.saturating_sub(OWN_FILTER_BYTES));
@@ -283,15 +298,10 @@ fn is_deleted(verdict: &Verdict, next: &Next) -> bool {
 }
 
 /// Asks anew for the rights to all topics that the filters reach.
-async fn check(
-    gateway: Arc<Gateway>,
-    member: Arc<Member>,
-    id: u16,
-    wishes: Vec<Result<Wish, Reason>>,
-) -> Event {
+async fn check(gateway: Arc<Gateway>, member: Arc<Member>, packets: Vec<Wishes>) -> Event {
     let began = gateway.now();
     let mut topics = BTreeSet::new();
-    for wish in wishes.iter().flatten() {
+    for wish in packets.iter().flat_map(|(_, wishes)| wishes).flatten() {
         topics.extend(gateway.routes.topics_under(&wish.subscription.filter));
     }
     let mut verdicts = Vec::new();
@@ -300,7 +310,7 @@ async fn check(
         let verdict = gateway.rights.check(&gateway.logins, &member.caller, &topic, is_new).await;
         verdicts.push((topic, verdict));
     }
-    Event::Checked { id, wishes, verdicts }
+    Event::Checked { packets, verdicts }
 }
 
 /// Waits for the feeds until `deadline`. A subscription that has no start is never granted.
@@ -308,7 +318,7 @@ async fn admission(
     gateway: Arc<Gateway>,
     deadline: Instant,
     tickets: BTreeMap<Arc<str>, u64>,
-    reply: Reply,
+    replies: Vec<Reply>,
 ) -> Event {
     let mut overdue = BTreeMap::new();
     for (topic, ticket) in tickets {
@@ -321,19 +331,19 @@ async fn admission(
             overdue.insert(topic, ticket);
         }
     }
-    if overdue.is_empty() { Event::Admitted(reply) } else { Event::Overdue(overdue, reply) }
+    if overdue.is_empty() { Event::Admitted(replies) } else { Event::Overdue(overdue, replies) }
 }
 
-/// Returns `reply` when the feeds have started all tickets, however long that takes.
+/// Returns `replies` when the feeds have started all tickets, however long that takes.
 async fn late_start(
     gateway: Arc<Gateway>,
     tickets: BTreeMap<Arc<str>, u64>,
-    reply: Reply,
-) -> Reply {
+    replies: Vec<Reply>,
+) -> Vec<Reply> {
     for (topic, ticket) in tickets {
         gateway.hub.audiences[&topic].hurry(ticket).await;
     }
-    reply
+    replies
 }
 
 async fn renew(gateway: Arc<Gateway>, member: Arc<Member>, next: Next) -> Event {

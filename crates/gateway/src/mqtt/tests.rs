@@ -2,6 +2,7 @@
 
 mod delivering;
 mod feeding;
+mod retaining;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,10 @@ use super::budget::Budget;
 use super::device::Device;
 use super::inbox::{Inbox, Need};
 use super::lane::{Outcome, Write};
-use super::limits::{DELIVERY_LIMIT, OWN_BYTES, RECEIVE_MAXIMUM, RETRY_PAUSE, STALL, USER_BYTES};
+use super::limits::{
+    DELIVERY_LIMIT, MAX_FILTERS_PER_PACKET, MIN_CLIENT_BYTES_PER_SECOND, OWN_BYTES,
+    RECEIVE_MAXIMUM, RETRY_PAUSE, STALL, USER_BYTES,
+};
 use super::reason::Reason;
 use super::routes::Routes;
 use super::wire::{self, Reply, Version};
@@ -247,8 +251,8 @@ fn packets_behind_a_change_of_subscriptions_wait_for_its_answer() {
         let mut bench = Bench::new(version);
         bench.feed(packet);
         bench.publish(1, 1, "s/a");
-        assert!(bench.device.change.is_some() && bench.serials().is_empty());
-        bench.device.finish_change(reply);
+        assert!(bench.device.begin_changes().len() == 1 && bench.serials().is_empty());
+        bench.device.finish_changes(vec![reply]);
         bench.feed(&[]);
         assert_eq!(bench.replies(), bytes);
         assert_eq!(bench.serials(), [0]);
@@ -260,20 +264,68 @@ fn only_a_bounded_number_of_changes_wait_behind_an_overdue_one() {
     let subscribe = [0x82, 6, 0, 5, 0, 1, b'#', 1];
     let mut bench = Bench::new(Version::V3);
     bench.feed(&[&subscribe[..], &[0xA2, 5, 0, 6, 0, 1, b'#'], &PING].concat());
-    assert!(bench.device.change.take().is_some());
+    assert_eq!(bench.device.begin_changes().len(), 1);
     bench.device.pass_change();
     bench.publish(1, 1, "s/a");
     assert_eq!(bench.serials(), [0]);
     assert_eq!(bench.note(0, Outcome::Written), [0xD0, 0, 0x40, 2, 0, 1]);
-    assert!(bench.device.change.is_none());
-    bench.device.finish_change(Reply::Suback { id: 5, grants: vec![Ok(true)] });
-    assert!(matches!(bench.device.change.take(), Some(wire::Change::Unsubscribe { id: 6, .. })));
+    assert!(bench.device.begin_changes().is_empty());
+    bench.device.finish_changes(vec![Reply::Suback { id: 5, grants: vec![Ok(true)] }]);
+    assert!(matches!(bench.device.begin_changes()[..], [wire::Change::Unsubscribe { id: 6, .. }]));
 
     bench.device.pass_change();
-    bench.feed(&subscribe.repeat(200));
+    bench.feed(&subscribe.repeat(900));
     assert!(bench.device.is_open() && bench.budget.taken() > 0);
     bench.feed(&subscribe.repeat(100));
     assert!(!bench.device.is_open());
+}
+
+#[test]
+fn a_run_of_subscribes_is_one_change_and_a_longer_run_waits_unread() {
+    let mut bench = Bench::new(Version::V3);
+    let mut need = bench.feed(&[&[0x82, 6, 0, 5, 0, 1, b'#', 1].repeat(2000)[..], &PING].concat());
+    let mut runs = Vec::new();
+    while need == Need::Room {
+        assert!(bench.replies().is_empty());
+        runs.push(bench.device.begin_changes().len());
+        bench.device.finish_changes(Vec::new());
+        need = bench.feed(&[]);
+    }
+    assert_eq!((runs, bench.replies()), (vec![964, 964, 72], vec![0xD0, 0]));
+}
+
+#[test]
+fn the_filters_of_a_packet_have_a_limit_and_their_memory_is_counted() {
+    for (filters, is_taken) in [(MAX_FILTERS_PER_PACKET, true), (MAX_FILTERS_PER_PACKET + 1, false)]
+    {
+        let mut bench = Bench::new(Version::V3);
+        bench.budget = Arc::new(Budget::new(0, 300_000));
+        let account = bench.budget.open(&Principal::anonymous());
+        bench.inbox = Inbox::new(Version::V3, 300_000, Vec::new(), account);
+        let mut packet = vec![0x82];
+        wire::put_number(&mut packet, 2 + 4 * filters);
+        bench.feed(&[&packet[..], &[0, 5], &[0, 1, b'a', 1].repeat(filters)].concat());
+        assert_eq!(bench.device.begin_changes().len(), usize::from(is_taken));
+        bench.feed(&[]);
+        assert_eq!(
+            (bench.device.is_open(), bench.budget.taken() > 64 * filters),
+            (is_taken, is_taken)
+        );
+    }
+}
+
+#[test]
+fn a_packet_may_come_at_the_minimum_rate_but_may_not_drip() {
+    for (bytes_per_second, is_whole) in [(MIN_CLIENT_BYTES_PER_SECOND, true), (100, false)] {
+        let mut bench = Bench::new(Version::V3);
+        let packet = [&b"\x30\x80\x80\x40\0\x03s/a"[..], &vec![0; (1 << 20) - 5]].concat();
+        let is_in_time = packet.chunks(bytes_per_second).all(|piece| {
+            bench.feed(piece);
+            bench.now += Duration::from_secs(1);
+            bench.inbox.deadline().is_none_or(|(due, _)| bench.now < due)
+        });
+        assert_eq!(is_in_time, is_whole);
+    }
 }
 
 #[test]

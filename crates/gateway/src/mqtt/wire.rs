@@ -142,6 +142,11 @@ pub enum Reply {
     Disconnect(Reason),
 }
 
+/// Whether the packet with this first byte is a SUBSCRIBE or an UNSUBSCRIBE.
+pub fn is_change(first: u8) -> bool {
+    matches!(first >> 4, 8 | 10)
+}
+
 /// The extent of the packet at the start of `input`; `None` until its fixed header is there.
 ///
 /// # Errors

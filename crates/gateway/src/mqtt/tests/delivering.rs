@@ -1,20 +1,18 @@
-//! Records on their way to subscribers: packets, mailboxes and retained messages.
-
-use std::collections::BTreeMap;
+//! Records on their way to subscribers: packets and mailboxes.
 
 use millrace_client::ConsumerRecord;
-use millrace_host::{Budget, Mutex, Reservation};
-use millrace_model::{LeaderEpoch, Offset, Timestamp, Uuid};
+use millrace_host::{Budget, Reservation};
+use millrace_model::{LeaderEpoch, Offset, Timestamp};
 
 use super::*;
-use crate::mqtt::limits::DRAINING_GAP;
+use crate::mqtt::limits::{BUFFERED_BYTES, DRAINING_GAP, SLOW_GRACE};
 use crate::mqtt::mailbox::Mailbox;
 use crate::mqtt::message::origin;
+use crate::mqtt::pace::{Pace, time_for};
 use crate::mqtt::publication::{Delivery, Publication, name_of};
-use crate::mqtt::retained::{Cursor, Retained};
 
 /// A retained record whose timestamp is its offset.
-fn record(key: &'static str, value: &'static str, offset: i64) -> ConsumerRecord {
+pub fn record(key: &str, value: &str, offset: i64) -> ConsumerRecord {
     ConsumerRecord {
         topic: "t".to_owned(),
         partition: 0,
@@ -23,24 +21,20 @@ fn record(key: &'static str, value: &'static str, offset: i64) -> ConsumerRecord
         is_append_time: false,
         leader_epoch: LeaderEpoch::NONE,
         delivery_count: None,
-        key: Some(key.into()),
-        value: Some(value.into()),
+        key: Some(key.to_owned().into()),
+        value: Some(value.to_owned().into()),
         headers: vec![("mqtt.retain".to_owned(), Some("true".into()))],
     }
 }
 
-fn delivery(record: &ConsumerRecord) -> Delivery {
+pub fn delivery(record: &ConsumerRecord) -> Delivery {
     let memory = Reservation::empty(&Budget::unlimited());
     let publication = Arc::new(Publication::new(&"t".into(), "a", record, memory));
     Delivery { publication, is_acknowledged: true, retain: false, subscription_ids: Vec::new() }
 }
 
-fn keep(retained: &mut Retained, record: ConsumerRecord) -> bool {
-    retained.note(name_of(&record).unwrap(), &record)
-}
-
-fn payloads(retained: &Retained) -> Vec<&[u8]> {
-    retained.matching("#", None).map(|(_, message)| message.tail(Version::V3)).collect()
+pub fn pop(mailbox: &Mailbox, now: Instant) -> Option<Delivery> {
+    mailbox.pop(&mailbox.peek(now)?, now)
 }
 
 #[test]
@@ -84,40 +78,9 @@ fn a_mailbox_that_overflows_gives_its_memory_back() {
         for mailbox in [&slow, &quick] {
             mailbox.push(delivery(&record("a", "1", 0)), 1000, Instant::now());
         }
-        assert!(quick.pop(Instant::now()).is_some());
+        assert!(pop(&quick, Instant::now()).is_some());
     }
     assert_eq!((slow.ended(), quick.ended(), budget.used()), (Some(Reason::TooSlow), None, 0));
-}
-
-#[test]
-fn retained_messages_stay_within_their_budget_and_none_is_stale() {
-    let budget = Budget::new(2 * Publication::cost(&record("a", "1", 0)));
-    let mut retained = Retained::new("t".into(), budget);
-    let records =
-        [record("a", "1", 0), record("b", "2", 1), record("c", "3", 2), record("a", "44", 3)];
-    assert_eq!(records.map(|record| keep(&mut retained, record)), [true, true, false, false]);
-    assert_eq!(payloads(&retained), [b"2"]);
-}
-
-#[test]
-fn retained_messages_go_with_their_records() {
-    let budget = Budget::unlimited();
-    let mut retained = Retained::new("t".into(), budget.clone());
-    for record in [
-        record("a", "1", 0),
-        record("b", "2", 1),
-        record("c", "3", 2),
-        ConsumerRecord { value: None, headers: Vec::new(), ..record("c", "", 3) },
-        ConsumerRecord { partition: 1, ..record("c", "older", 0) },
-    ] {
-        keep(&mut retained, record);
-    }
-    retained.note_log_starts(&BTreeMap::from([(0, Offset(1))]));
-    assert!(!retained.note_erasures(Vec::new()));
-    assert_eq!(payloads(&retained), [b"2"]);
-    assert!(retained.note_erasures(vec![(Uuid::ZERO, true)]));
-    retained.clear();
-    assert_eq!(budget.used(), 0);
 }
 
 #[test]
@@ -129,44 +92,36 @@ fn a_crowded_mailbox_needs_a_pause_only_while_it_drains() {
     }
     let later = start + DRAINING_GAP;
     assert!(!mailbox.needs_pause(later));
-    mailbox.pop(later);
+    pop(&mailbox, later);
     assert!(mailbox.needs_pause(later));
-    mailbox.pop(later);
+    pop(&mailbox, later);
     assert!(!mailbox.needs_pause(later));
 }
 
 #[test]
-fn a_series_takes_the_memory_of_one_entry_and_keeps_its_turn() {
-    let budget = Budget::new(30_000);
-    let mailbox = Mailbox::new(&budget);
-    let now = Instant::now();
-    mailbox.push_series(Box::new((0..1000).map(|_| delivery(&record("a", "1", 0)))), now);
-    mailbox.push(delivery(&record("a", "2", 0)), 0, now);
-    assert!(budget.used() < 2000);
-    let sent = std::iter::from_fn(|| Some(mailbox.pop(now)?.publication.tail(Version::V3)[0]));
-    assert_eq!(Vec::from_iter(sent), [&[b'1'; 1000][..], b"2"].concat());
-    assert_eq!(budget.used(), 0);
+fn an_expiry_of_zero_is_no_expiry() {
+    let mut record = record("a", "1", 0);
+    record.headers.push(("mqtt.message.expiry".to_owned(), Some("0".into())));
+    let mut bench = Bench::new(Version::V5);
+    bench.device.deliver(&delivery(&record), Timestamp(5000));
+    assert_eq!(bench.replies(), b"\x32\x07\0\x01a\0\x01\x001");
 }
 
 #[test]
-fn a_cursor_leaves_out_what_comes_live() {
-    let retained = Arc::new(Mutex::new(Retained::new("t".into(), Budget::unlimited())));
-    for name in ["a", "b/1", "b/2", "b/3", "c"] {
-        keep(&mut retained.lock(), record(name, "old", 0));
+fn a_device_at_the_minimum_rate_is_never_late_and_a_stalled_one_is() {
+    let start = Instant::now();
+    let mut pace = Pace::new(start);
+    assert_eq!(pace.deadline(start), start + SLOW_GRACE);
+    // The sockets take the first messages at once, and then one whenever the device has read one.
+    let bytes = 1 << 20;
+    for sent in 1..=100usize {
+        let now = start + time_for((sent * bytes).saturating_sub(BUFFERED_BYTES));
+        pace.note(bytes, now);
+        assert_eq!(pace.deadline(start), start + time_for(sent * bytes) + SLOW_GRACE);
     }
-    let cursor = Cursor::new(&retained, "b/+".into());
-    keep(&mut retained.lock(), record("b/2", "new", 1));
-    assert_eq!(Vec::from_iter(cursor.map(|message| message.name.to_string())), ["b/1", "b/3"]);
-}
-
-#[test]
-fn cleared_messages_give_way_to_retained_ones() {
-    let budget = Budget::new(2 * Publication::cost(&record("a", "1", 0)));
-    let mut retained = Retained::new("t".into(), budget);
-    for (name, value) in [("a", ""), ("b", ""), ("a", "1"), ("c", "2"), ("d", "")] {
-        assert!(keep(&mut retained, record(name, value, 0)));
-    }
-    assert_eq!(payloads(&retained), [b"1", b"2"]);
+    let mut quick = Pace::new(start);
+    (0..1000).for_each(|_| quick.note(bytes, start));
+    assert_eq!(quick.deadline(start), start + time_for(BUFFERED_BYTES + bytes) + SLOW_GRACE);
 }
 
 #[test]

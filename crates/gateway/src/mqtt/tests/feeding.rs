@@ -25,7 +25,7 @@ fn no_subscription_starts_before_the_feed_has_all_ends() {
 
 #[test]
 fn a_feed_that_lags_gives_no_subscription_an_earlier_record() {
-    let mut place = ReadPosition::new(Offset(0), Offset(1));
+    let mut place = ReadPosition::new(Offset(1));
     for (ticket, offset) in [(2, 2), (2, 3), (3, 3), (5, 4)] {
         place.start_at(ticket, Offset(offset));
     }
@@ -35,7 +35,7 @@ fn a_feed_that_lags_gives_no_subscription_an_earlier_record() {
 
 #[test]
 fn a_gap_concerns_only_the_subscriptions_that_started_before_its_end() {
-    let mut place = ReadPosition::new(Offset(0), Offset(3));
+    let mut place = ReadPosition::new(Offset(3));
     place.start_at(2, Offset(6));
     place.start_at(3, Offset(7));
     let gaps = [0, 3, 7, 7].map(|start| place.skip_to(Offset(start)));
