@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from confluent_kafka import Producer
 
 from processes import free_port, until
 from single_broker import Broker
@@ -61,19 +62,24 @@ def subscribe(*filters: str) -> bytes:
 
 
 @pytest.fixture(scope="module")
-def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
-    """The gateway of a node with 512 MiB, whose cache holds 7 MiB."""
-    port, topics = free_port(), ("many", "large", "plain")
+def port() -> int:
+    return free_port()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def broker(port: int, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
+    """A node with 512 MiB, whose gateway caches 7 MiB of a topic."""
+    topics = ("many", "large", "plain", "cold", "warm")
     broker = Broker("millrace", f"{tmp_path_factory.mktemp('limits')}/1", {
         "millrace.memory.bytes": 512 << 20, "message.max.bytes": 8 << 20, "millrace.gateway.mqtt.max.packet.bytes": 5_000_000,
-        "millrace.gateway.mqtt.listener": f"mqtt://127.0.0.1:{port}", "millrace.gateway.mqtt.retained.topics": "many,large",
+        "millrace.gateway.mqtt.listener": f"mqtt://127.0.0.1:{port}", "millrace.gateway.mqtt.retained.topics": "many,large,cold,warm",
         "millrace.gateway.mqtt.routes": ",".join(f"{topic}/#:{topic}" for topic in topics)})
     broker.start()
     broker.wait_serving()
     until("the gateway listens", lambda: "the MQTT gateway is at" in Path(broker.folder, "output").read_text())
     for topic in topics:
-        broker.create(topic, 1 if topic == "plain" else 3)
-    yield port
+        broker.create(topic, 3 if topic in ("many", "large") else 1)
+    yield broker
     broker.end()
 
 
@@ -87,6 +93,25 @@ def test_a_large_retained_message_replaces_the_older_one(port: int) -> None:
     late = Wire(port).subscribe("large/#")
     assert late.message() == ("large/map", large)
     for device in (writer, early, late):
+        device.close()
+
+
+@pytest.mark.parametrize("topic", ["cold", "warm"])
+def test_a_record_that_is_too_large_to_send_leaves_no_older_message(broker: Broker, port: int, topic: str) -> None:
+    """A scan reads the records of `cold`, and the feed those of `warm`."""
+    producer = Producer({"bootstrap.servers": f"127.0.0.1:{broker.port}", "message.max.bytes": 30_000_000, "compression.type": "zstd"})
+    early = Wire(port).subscribe(f"{topic}/end") if topic == "warm" else None
+    fits = b"x" * 4_000_000
+    records = [("unpackable", b"old"), ("unpackable", b"x" * 20_000_000), ("above", b"old"), ("above", b"x" * 6_000_000),
+               ("below", b"old"), ("below", fits), ("end", b"1")]
+    for name, value in records:
+        producer.produce(topic, value, f"{topic}/{name}", headers=[("mqtt.retain", b"true")])
+        assert producer.flush(60) == 0
+    assert early is None or early.message() == (f"{topic}/end", b"1")
+    reader = Wire(port).subscribe(f"{topic}/#")
+    assert [reader.message(), reader.message()] == [(f"{topic}/below", fits), (f"{topic}/end", b"1")]
+    assert reader.subscribe(f"{topic}/unpackable", f"{topic}/above").subscribe(f"{topic}/end").message() == (f"{topic}/end", b"1")
+    for device in filter(None, (early, reader)):
         device.close()
 
 

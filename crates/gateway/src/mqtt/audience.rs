@@ -240,8 +240,10 @@ impl Member {
     /// Queues the retained messages of a new subscription.
     pub fn greet(
         self: &Arc<Self>,
-        (topic, retained): (&Arc<str>, &Arc<Mutex<Retained>>),
-        (filter, options): (Arc<str>, Options),
+        topic: &Arc<str>,
+        retained: &Arc<Mutex<Retained>>,
+        filter: Arc<str>,
+        options: Options,
         admission: Arc<Admission>,
         came_at: Instant,
     ) {

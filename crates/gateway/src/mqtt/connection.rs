@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::OptionFuture;
 use millrace_host::{BoxStream, log_limited};
 use tokio::io::AsyncWriteExt;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::client_ids::{Claim, Claimant};
 use super::device::{Device, Refusal, Subject};
@@ -117,13 +117,10 @@ impl Connection {
                 return;
             }
             let can_receive = self.device.can_receive();
-            let subscriber = self.subscriber.as_ref();
-            let blocked_since =
-                subscriber.and_then(|subscriber| subscriber.blocked_since(can_receive));
             let deadlines = [
                 self.device.deadline(was_read),
                 self.inbox.deadline(),
-                blocked_since.map(|since| (self.pace.deadline(since), Reason::TooSlow)),
+                self.blocked_since().map(|since| (self.pace.deadline(since), Reason::TooSlow)),
             ];
             let deadline = deadlines.into_iter().flatten().min_by_key(|(due, _)| *due);
             let subscriber =
@@ -152,6 +149,10 @@ impl Connection {
         }
     }
 
+    fn blocked_since(&self) -> Option<Instant> {
+        self.subscriber.as_ref()?.blocked_since(self.device.can_receive())
+    }
+
     fn handle_packets(&mut self) -> Need {
         loop {
             let need = self.inbox.deliver(&mut self.device, self.gateway.now());
@@ -173,6 +174,7 @@ impl Connection {
     /// Sends the replies, and some of the messages that wait. Returns false if that fails. A packet may
     /// then be cut short, so nothing more can be sent.
     async fn send_output(&mut self, stream: &mut BoxStream) -> bool {
+        let is_blocked = self.blocked_since().is_some();
         let large =
             self.subscriber.as_mut().and_then(|subscriber| subscriber.fill(&mut self.device));
         self.report_refusals();
@@ -182,7 +184,10 @@ impl Connection {
         let mut is_sent = true;
         if !output.is_empty() {
             let now = self.gateway.now();
-            self.pace.note(output.len() + tail.len(), now);
+            // Answers to pings must not excuse a device that acknowledges nothing.
+            if !is_blocked {
+                self.pace.note(output.len() + tail.len(), now);
+            }
             let is_open = self.device.is_open();
             let deadline = if is_open { self.pace.deadline(now) } else { now + REPLY_TIMEOUT };
             let sending = async {
@@ -204,8 +209,8 @@ impl Connection {
                     false
                 }
             };
-            let reason =
-                mailbox.and_then(|mailbox| mailbox.ended().or(is_late.then_some(Reason::TooSlow)));
+            let reason = mailbox
+                .and_then(|mailbox| mailbox.ended().or_else(|| is_late.then_some(Reason::TooSlow)));
             if let Some(reason) = reason.filter(|_| !is_sent) {
                 self.device.refuse(reason);
             }

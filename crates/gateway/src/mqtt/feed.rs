@@ -197,7 +197,7 @@ impl Feed {
         let admission = retained.lock().admit(&self.gateway.hub.filter_memory);
         let now = self.gateway.now();
         for (member, filter, options) in admitted {
-            member.greet((&self.topic, retained), (filter, options), admission.clone(), now);
+            member.greet(&self.topic, retained, filter, options, admission.clone(), now);
         }
     }
 
@@ -330,7 +330,7 @@ impl Feed {
             let position = consumer.next_to_return(&self.topic, *index);
             // Markers and aborted records that the consumer has passed are no gap.
             place.skip_to(position.unwrap_or(place.next));
-            let next = position.unwrap_or(place.next.max(start));
+            let next = position.unwrap_or_else(|| place.next.max(start));
             if position.is_none() {
                 if let Some((offsets, late_from)) = place.skip_to(start) {
                     self.note_gap(*index, offsets, late_from);

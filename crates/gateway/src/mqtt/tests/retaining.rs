@@ -117,6 +117,19 @@ fn messages_that_fit_into_the_cache_need_one_scan_for_all_subscriptions() {
 }
 
 #[test]
+fn retained_messages_stay_within_their_budget_and_none_is_stale() {
+    let names = numbered(500);
+    let mut site = site_of(20, &names);
+    site.publish("a/499", "2");
+    site.subscribe("a/#");
+    for name in &names {
+        assert_eq!(site.next(), Some(format!("{name}={}", if name == "a/499" { 2 } else { 1 })));
+        assert!(site.memory.used() <= 3 * 20 * Publication::cost(&record("a/100", "100", 0)));
+    }
+    assert_eq!(site.next(), None);
+}
+
+#[test]
 fn one_further_scan_serves_many_filters_beyond_the_cache() {
     let names = numbered(130);
     let mut site = site_of(100, &names);
