@@ -28,6 +28,8 @@ pub struct Page {
     memory: Reservation,
     limit: usize,
     bytes: usize,
+    /// The bytes when the load ended, or the range last got shorter.
+    full_bytes: usize,
     messages: BTreeMap<Arc<str>, Kept>,
     /// The names of the messages without a payload. They hide older ones that are read later.
     cleared: BTreeSet<Arc<str>>,
@@ -51,6 +53,7 @@ impl Page {
             memory: Reservation::empty(budget),
             limit,
             bytes: 0,
+            full_bytes: 0,
             messages: BTreeMap::new(),
             cleared: BTreeSet::new(),
         }
@@ -122,6 +125,18 @@ impl Page {
         }
     }
 
+    /// Notes that the page has seen all earlier records.
+    pub fn finish_load(&mut self) {
+        self.is_loaded = true;
+        self.forget_cleared();
+        self.full_bytes = self.bytes;
+    }
+
+    /// Whether the page has lost half of its bytes since it was full, so that a new one would reach further.
+    pub fn has_emptied(&self) -> bool {
+        self.is_loaded && self.until.is_some() && self.bytes < self.full_bytes / 2
+    }
+
     /// Frees the messages without a payload, unless the page still needs them for its load.
     pub fn forget_cleared(&mut self) {
         while self.is_loaded
@@ -154,6 +169,7 @@ impl Page {
         self.remove(&name);
         self.memory.resize(name.len());
         self.until = Some(name);
+        self.full_bytes = self.bytes;
     }
 
     fn remove(&mut self, name: &str) {

@@ -100,7 +100,7 @@ impl Retained {
         Retained {
             wanted: Arc::default(),
             topic,
-            cache: Page::new("".into(), &cache_memory, usize::MAX / 2),
+            cache: new_cache(&cache_memory),
             cache_memory,
             page_memory,
             readers: BTreeMap::new(),
@@ -179,7 +179,7 @@ impl Retained {
 
     /// Drops all messages and offsets. Cursors go on when the log has been scanned again.
     pub fn clear(&mut self) {
-        self.cache = Page::new("".into(), &self.cache_memory, usize::MAX / 2);
+        self.cache = new_cache(&self.cache_memory);
         self.readers.values_mut().for_each(|reader| reader.page = None);
         self.paged.clear();
         self.starts.clear();
@@ -199,6 +199,9 @@ impl Retained {
     pub fn scan(&mut self) -> Option<Scan> {
         let is_wanted = || self.readers.values().any(|reader| reader.demand == Demand::Blocked);
         if self.scan.is_none() && !self.live.is_empty() && is_wanted() {
+            if self.cache.has_emptied() {
+                self.cache = new_cache(&self.cache_memory);
+            }
             let from = if self.cache.is_loaded { self.open_pages() } else { Some("".into()) };
             let start = |index| self.starts.get(index).copied().unwrap_or(Offset(0));
             let left = self.live.iter().map(|(index, end)| (*index, (start(index), *end)));
@@ -225,8 +228,7 @@ impl Retained {
         }
         let pages = self.readers.values_mut().filter_map(|reader| reader.page.as_mut());
         for page in pages.chain([&mut self.cache]).filter(|page| !page.is_loaded) {
-            page.is_loaded = true;
-            page.forget_cleared();
+            page.finish_load();
         }
         for reader in self.readers.values_mut().filter(|reader| reader.demand == Demand::Blocked) {
             reader.demand = Demand::Reading;
@@ -346,6 +348,10 @@ impl Drop for Cursor {
             remove_from(&mut retained.paged, &reader.request.filter, self.number);
         }
     }
+}
+
+fn new_cache(memory: &Arc<Budget>) -> Page {
+    Page::new("".into(), memory, memory.limit())
 }
 
 fn remove_from(paged: &mut BTreeMap<Arc<str>, BTreeSet<u64>>, filter: &str, number: u64) {

@@ -130,6 +130,21 @@ fn retained_messages_stay_within_their_budget_and_none_is_stale() {
 }
 
 #[test]
+fn a_cache_that_was_too_small_serves_all_again_when_messages_are_cleared() {
+    let names = numbered(130);
+    let mut site = site_of(100, &names);
+    site.subscribe("#");
+    assert_eq!((site.rest().len(), site.scans), (130, 2));
+    names[..80].iter().for_each(|name| site.publish(name, ""));
+    // Compaction removes the cleared messages.
+    site.log.retain(|record| name_of(record) >= Some("a/080"));
+    for _ in 0..3 {
+        site.subscribe("#");
+        assert_eq!((site.rest().len(), site.scans), (50, 3));
+    }
+}
+
+#[test]
 fn one_further_scan_serves_many_filters_beyond_the_cache() {
     let names = numbered(130);
     let mut site = site_of(100, &names);
