@@ -14,9 +14,7 @@ pub const MAX_USER_PROPERTIES: usize = 64;
 
 /// A new connection must have sent its CONNECT after this long.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A device that moves this many bytes a second is never disconnected for its speed.
-pub const MIN_CLIENT_BYTES_PER_SECOND: usize = 4096;
-/// A device is disconnected when it is this far behind that rate.
+/// A device is disconnected when it is this far behind the minimum rate of clients.
 pub const SLOW_GRACE: Duration = Duration::from_secs(60);
 /// The most bytes that the sockets at both ends hold for a device.
 pub const BUFFERED_BYTES: usize = 10 << 20;

@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
+use millrace_model::limits::MIN_CLIENT_BYTES_PER_SECOND;
 use tokio::time::Instant;
 
-use super::limits::{BUFFERED_BYTES, MIN_CLIENT_BYTES_PER_SECOND, SLOW_GRACE};
+use super::limits::{BUFFERED_BYTES, SLOW_GRACE};
 
 /// See the module.
 pub struct Pace {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_model::Principal;
+use millrace_model::limits::MIN_CLIENT_BYTES_PER_SECOND;
 use millrace_testkit::cases;
 use mqtt_proto::{Pid, QosPid, TopicName, v3, v5};
 use proptest::collection::vec;
@@ -21,8 +22,8 @@ use super::device::Device;
 use super::inbox::{Inbox, Need};
 use super::lane::{Outcome, Write};
 use super::limits::{
-    DELIVERY_LIMIT, MAX_FILTERS_PER_PACKET, MIN_CLIENT_BYTES_PER_SECOND, OWN_BYTES,
-    RECEIVE_MAXIMUM, RETRY_PAUSE, STALL, USER_BYTES,
+    DELIVERY_LIMIT, MAX_FILTERS_PER_PACKET, OWN_BYTES, RECEIVE_MAXIMUM, RETRY_PAUSE, STALL,
+    USER_BYTES,
 };
 use super::reason::Reason;
 use super::routes::Routes;
