@@ -31,9 +31,9 @@ mod parts {
     pub const COORDINATORS: usize = 2;
     pub const TRANSACTIONS: usize = 1;
     pub const PRODUCERS: usize = 2;
-    pub const CONNECTIONS: usize = 2;
+    pub const CONNECTIONS: usize = 6;
     /// What the members of the pool may borrow.
-    pub const SPARE: usize = 16;
+    pub const SPARE: usize = 12;
     /// The schema registry counts in `COORDINATORS`, up to this.
     pub const REGISTRY: usize = 10;
 }
@@ -297,8 +297,8 @@ mod tests {
     #[test]
     fn the_pool_gets_the_memory_of_features_that_are_off() {
         let spare_mib = |properties| plan(properties, 512, 1024).spare_bytes >> 20;
-        assert_eq!(spare_mib(""), 204);
-        assert_eq!(spare_mib("millrace.gateway.http.listener=http://localhost:8082"), 144);
+        assert_eq!(spare_mib(""), 180);
+        assert_eq!(spare_mib("millrace.gateway.http.listener=http://localhost:8082"), 120);
     }
 
     #[test]

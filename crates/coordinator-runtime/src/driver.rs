@@ -21,8 +21,11 @@ use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord};
 use crate::ledger::{Ledger, subject_of};
 use crate::log::{CoordinatorLog, LeadershipLost, LogOffsets};
 
-/// An idle driver wakes up at least this often.
-const MAX_SLEEP: Duration = Duration::from_secs(60);
+/// How often a driver checks whether it must remove finished subjects, because memory is short.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The pause between two sweeps while they find something to remove.
+const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 
 /// How often a driver that is cut off checks whether its followers have answered.
 const CUT_OFF_RECHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -30,8 +33,8 @@ const CUT_OFF_RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// While memory is short, a request that adds state first removes so many finished subjects.
 const FORGOTTEN_FOR_A_REQUEST: usize = 16;
 
-/// The same for each tick, so that an idle shard gives memory back to the other budgets of the pool.
-const FORGOTTEN_IN_A_TICK: usize = 1024;
+/// The same for each sweep, so that an idle shard gives memory back to the other budgets of the pool.
+const FORGOTTEN_IN_A_SWEEP: usize = 1024;
 
 /// The answer to a caller; errors are those of the log, and NOT_COORDINATOR.
 pub(super) type ResponseResult<K> = Result<<K as CoordinatorKind>::Response, ErrorCode>;
@@ -93,6 +96,8 @@ pub(super) struct Driver<K: CoordinatorKind, L> {
     in_doubt_at: Option<Instant>,
     /// When the driver's task wakes up if nothing happens.
     wakes_at: Instant,
+    /// The first sweep follows the load, since the shards of a lost broker can fill the memory at once.
+    sweeps_at: Instant,
     /// Whether this broker no longer leads the partition.
     is_closed: bool,
 }
@@ -117,6 +122,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             kind,
             started_at: clock.now(),
             wakes_at: clock.now(),
+            sweeps_at: clock.now(),
             partition,
             log: Arc::new(log),
             clock,
@@ -186,7 +192,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
     /// When the driver must act without a request.
     fn next_due(&self) -> Instant {
         let now = self.clock.now();
-        let longest = now + MAX_SLEEP;
+        let longest = self.sweeps_at;
         let shard = self.shard.next_deadline().map_or(longest, |deadline| {
             let wait = deadline.get().saturating_sub(self.now().steady.get());
             now + Duration::from_millis(u64::try_from(wait).unwrap_or(0))
@@ -236,7 +242,11 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             }
             self.decide_exclusively(Input::Tick);
         }
-        self.forget_finished(FORGOTTEN_IN_A_TICK);
+        if self.sweeps_at <= self.clock.now() {
+            let has_removed = self.forget_finished(FORGOTTEN_IN_A_SWEEP);
+            self.sweeps_at =
+                self.clock.now() + if has_removed { SWEEP_PAUSE } else { SWEEP_INTERVAL };
+        }
     }
 
     /// Removes up to `most` finished subjects if memory is short. Returns whether it has removed any.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
 use millrace_config::Config;
 use millrace_coordinator::txn::{
@@ -63,8 +64,9 @@ async fn the_oldest_idle_ids_make_room_but_no_recent_or_open_one() {
     let wall_ms = Arc::new(AtomicI64::new(0));
     let wall = wall_ms.clone();
     let clock = Clock::with_wall_clock(move || Timestamp(wall.load(Ordering::Relaxed)));
+    let memory = Budget::new(40_000);
     let mut driver = Driver::new(kind, 0, FakeLog::leading(), clock);
-    driver.ledger = Ledger::new(&Budget::new(40_000), 224);
+    driver.ledger = Ledger::new(&memory, 224);
     let (handle, task, _running) = ShardHandle::new(driver);
     tokio::spawn(task);
     let ask = async |request| {
@@ -98,4 +100,12 @@ async fn the_oldest_idle_ids_make_room_but_no_recent_or_open_one() {
     wall_ms.store(300_000, Ordering::Relaxed);
     assert_eq!(ask(init(count)).await, Ok(Response::Producer(Producer::new(count, 0))));
     assert!(is_known(0).await && !is_known(1).await && is_known(count - 1).await);
+
+    // Another shard fills the budget. This one gives memory back, although only queries keep it awake.
+    let _other = memory.try_take(memory.free());
+    for _ in 0..7 {
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert!(is_known(0).await && is_known(count).await);
+    }
+    assert!(!is_known(count - 1).await);
 }

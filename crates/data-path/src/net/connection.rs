@@ -26,7 +26,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_host::{BoxStream, Budget, Clock, ConnectionHandle, Mutex, Reservation, Tasks};
 use millrace_model::limits::{
-    CLOSE_WAIT, CONNECTION_TURN, MAX_REQUEST_BYTES_OF_A_CONNECTION, MAX_REQUESTS_IN_FLIGHT,
+    BLOCKED_REQUEST_WAIT, CLOSE_WAIT, CONNECTION_TURN, MAX_REQUEST_BYTES_OF_A_CONNECTION,
+    MAX_REQUESTS_IN_FLIGHT,
 };
 use millrace_protocol::{DecodeError, EncodeError};
 use tokio::time::Instant;
@@ -143,7 +144,7 @@ pub enum CloseReason {
     /// The broker stops.
     #[error("the broker stops")]
     Stopping,
-    /// A login waited too long for memory.
+    /// A request waited too long for memory.
     #[error("no memory for its request")]
     NoMemory,
     /// The connection held memory without progress, while others lacked it.
@@ -523,7 +524,9 @@ async fn read_when_memory_allows(
     if !reader.make_room() {
         if reader.is_within_frame() {
             *limits.reading.lock() = Reading::Blocked;
-            Box::pin(wait_within_frame(reader, &limits.memory)).await;
+            let room = wait_within_frame(reader, &limits.memory);
+            let room = Box::pin(tokio::time::timeout(BLOCKED_REQUEST_WAIT, room));
+            room.await.map_err(|_| CloseReason::NoMemory)?;
         } else {
             limits.memory.wait_for_room().await;
         }

@@ -110,6 +110,8 @@ impl Budgets {
         let connections = plan.client_connections;
         let pool = Pool::new(plan.spare_bytes);
         let pooled = |guaranteed_bytes| Budget::in_pool(pool.member(guaranteed_bytes));
+        // Ids fill their budget in ordinary use, and one of three brokers may have to load those of all.
+        let most_id_bytes = plan.transaction_bytes + plan.spare_bytes / 2;
         Budgets {
             requests: Budget::new(plan.request_bytes),
             waiting: pooled(plan.waiting_bytes),
@@ -117,7 +119,11 @@ impl Budgets {
             sessions: pooled(plan.session_bytes),
             share_sessions: pooled(plan.share_session_bytes),
             coordinators: pooled(plan.coordinator_bytes),
-            transactions: pooled(plan.transaction_bytes),
+            transactions: Budget::in_pool(pool.member_of_items(
+                plan.transaction_bytes,
+                1,
+                most_id_bytes,
+            )),
             producers: pooled(plan.producer_bytes),
             gateway_readers: Budget::new(plan.gateway_reader_bytes),
             connections: Budget::in_pool(pool.member_of_items(

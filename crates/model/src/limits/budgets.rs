@@ -55,6 +55,10 @@ pub const MIN_CLIENT_BYTES_PER_SECOND: usize = 4096;
 /// While others lack room in a budget, a connection that has made no progress for this long is ended.
 pub const STALLED_HOLDER_AFTER: std::time::Duration = std::time::Duration::from_secs(5);
 
+/// How long a request that has begun waits for memory. Its client has given up by then, and a connection that is not
+/// read would not notice that.
+pub const BLOCKED_REQUEST_WAIT: std::time::Duration = std::time::Duration::from_secs(120);
+
 /// How long an answer for which the budget has no room may take to be sent.
 pub const UNCOUNTED_ANSWER_WAIT: std::time::Duration = std::time::Duration::from_millis(100);
 

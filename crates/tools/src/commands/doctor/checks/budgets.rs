@@ -76,7 +76,7 @@ fn finding(
         "coordinators" => found.step(
             "delete those of the groups without members that are abandoned",
             [commands.line("groups", "--list --state Empty")],
-        ),
+        ).step("on a broker of release 0.4.0, transactional ids count too; if they are many, lower transactional.id.expiration.ms", [commands.line("transactions", "list")]),
         "producers" => found.step("find the application that makes a producer for each record", []),
         _ => found.step(
             "find the clients that hold them; the broker's log names those that it refuses",
