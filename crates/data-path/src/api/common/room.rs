@@ -47,12 +47,8 @@ impl Context {
 
     /// The most memory for an answer that is built in one go, and whose size the request does not bound.
     pub fn max_answer_bytes(&self) -> usize {
-        let waiting = &self.account.waiting;
-        if waiting.is_short() {
-            waiting.free().max(LEAST_ANSWER_BYTES)
-        } else {
-            2 * self.node.budgets.plan.waiting_bytes
-        }
+        let most = 2 * self.node.budgets.plan.waiting_bytes;
+        self.account.waiting.free().min(most).max(LEAST_ANSWER_BYTES)
     }
 
     /// Has the connection pause in place of a wait of `wanted` for which there was no room. Returns the
