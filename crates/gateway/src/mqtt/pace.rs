@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::limits::{BUFFERED_BYTES, SLOW_GRACE};
 
-/// See the module.
+/// When a device at the minimum rate would have read all that was sent to it.
 pub struct Pace {
     read_at: Instant,
 }
