@@ -1,0 +1,3 @@
+from small_node import Case
+
+CASES: list[Case] = []
