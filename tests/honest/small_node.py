@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from processes import free_port
-from single_broker import Broker
+from processes import free_port, output_of
+from single_broker import BINARY, Broker
 
 IS_STOCK = os.environ.get("MILLRACE_TEST_SYSTEM") == "stock"
 MEMORY_MIB = 512
@@ -29,6 +29,11 @@ class SmallNode(Broker):
                   "share.coordinator.state.topic.replication.factor": 1, "share.coordinator.state.topic.min.isr": 1,
                   "group.initial.rebalance.delay.ms": 0}
         super().__init__("kafka" if is_stock else "millrace", f"{folder}/node", {**common, **({} if is_stock else own), **settings})
+
+    def tool(self, words: str, stdin: str = "") -> str:
+        """Runs a command of `millrace`, on Kafka too."""
+        verb, *options = words.split()
+        return output_of(BINARY, verb, "--bootstrap-server", f"127.0.0.1:{self.port}", *options, stdin=stdin)
 
     def metric(self, series: str) -> float:
         """A series of Millrace, without the prefix `millrace_`."""

@@ -1,5 +1,6 @@
 """One broker, Millrace or stock Kafka, for the Python scripts of the tests."""
 import io, os, re, signal, socket, struct, subprocess, time
+from collections.abc import Sequence
 
 from processes import TOP, Late, begin, free_port, left, run
 
@@ -15,6 +16,8 @@ class Broker:
     cluster_id = "AAAAAAAAAAAAAAAAAAAAAQ"
     # The options of Kafka's JVM.
     jvm = {"KAFKA_HEAP_OPTS": "-Xms1g -Xmx4g", "KAFKA_JVM_PERFORMANCE_OPTS": "-XX:+UseG1GC"}
+    # A command that runs the broker's command, such as `prlimit`.
+    launcher: Sequence[str] = ()
 
     def __init__(self, system, folder, extra, binary=BINARY):
         self.system, self.folder, self.binary = system, folder, binary
@@ -49,7 +52,7 @@ class Broker:
             log4j = f"-Dlog4j2.configurationFile={KIT}/server-log4j2.yaml"
             env = dict(os.environ, KAFKA_LOG4J_OPTS=log4j, **self.jvm)
         with open(self.folder + "/output", "a") as out:
-            self.process = begin(command, stdout=out, stderr=out, env=env)
+            self.process = begin([*self.launcher, *command], stdout=out, stderr=out, env=env)
 
     def wait_serving(self, partitions=0):
         """Seconds until all partitions have a leader that answers where their logs end."""

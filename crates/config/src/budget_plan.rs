@@ -2,7 +2,8 @@
 
 use millrace_host::Capacity;
 use millrace_model::limits::{
-    CONNECTION_BYTES, MAX_DIRTY_FILES, MAX_RECORDS_BYTES_IN_FLIGHT, MAX_REQUEST_BYTES_IN_FLIGHT,
+    BORROWED_CONNECTION_BYTES, MAX_DIRTY_FILES, MAX_RECORDS_BYTES_IN_FLIGHT,
+    MAX_REQUEST_BYTES_IN_FLIGHT, OWN_BYTES,
 };
 
 use crate::key::LongCount;
@@ -11,6 +12,10 @@ use crate::{Key, Settings, broker, unless_negative};
 /// Three quarters of the memory are divided into so many parts. The rest is for the program, the
 /// metadata, the allocator, and what one request takes for a moment.
 const PARTS: usize = 64;
+
+/// That rest is at least this much, and an eighth of the memory. On a larger node, the pool gets what the fourth
+/// quarter has beyond it.
+const LEAST_UNPLANNED_BYTES: usize = 128 << 20;
 
 /// The parts of each use of memory. They add up to 68, because the cleaner and the caches are never all full
 /// while clients fill everything else.
@@ -72,8 +77,8 @@ pub struct BudgetPlan {
     pub transaction_bytes: usize,
     /// The idempotent producers of all logs.
     pub producer_bytes: usize,
-    /// The buffers and tasks of connections.
-    pub connection_bytes: usize,
+    /// The connections that borrow nothing.
+    pub guaranteed_connections: usize,
     /// The most that the schema registry takes of the coordinators' budget.
     pub registry_bytes: usize,
     /// Records in the answers to fetches.
@@ -127,8 +132,11 @@ impl BudgetPlan {
         let reserved = (LEAST_RESERVED_FILES + files / 10).min(MOST_RESERVED_FILES);
         // One round is written while another one waits for its sync, and a third is synced.
         let for_clients = files.saturating_sub(log_files + 3 * dirty_files + reserved);
-        let spare_bytes = bytes(parts::SPARE + unused_parts(settings));
-        let most_connections = (bytes(parts::CONNECTIONS) + spare_bytes) / CONNECTION_BYTES;
+        let unplanned_bytes = LEAST_UNPLANNED_BYTES.max(capacity.memory_bytes / 8);
+        let spare_bytes = bytes(parts::SPARE + unused_parts(settings))
+            + (capacity.memory_bytes / 4).saturating_sub(unplanned_bytes);
+        let guaranteed_connections = bytes(parts::CONNECTIONS) / OWN_BYTES;
+        let most_connections = guaranteed_connections + spare_bytes / BORROWED_CONNECTION_BYTES;
         let mut plan = BudgetPlan {
             capacity,
             request_bytes: requests
@@ -140,7 +148,7 @@ impl BudgetPlan {
             coordinator_bytes: bytes(parts::COORDINATORS),
             transaction_bytes: bytes(parts::TRANSACTIONS),
             producer_bytes: bytes(parts::PRODUCERS),
-            connection_bytes: bytes(parts::CONNECTIONS),
+            guaranteed_connections,
             registry_bytes: bytes(parts::REGISTRY),
             records_bytes: bytes(parts::RECORDS).min(MAX_RECORDS_BYTES_IN_FLIGHT),
             gateway_reader_bytes: bytes(parts::GATEWAY_READERS),
@@ -288,7 +296,7 @@ mod tests {
                 [plan.request_bytes, plan.records_bytes, plan.tail_bytes].map(|size| size >> 20);
             (mib, plan.log_files, plan.client_connections)
         };
-        assert_eq!(sizes(plan("", 16_384, 524_288)), ([1024, 128, 128], 4096, 442_368));
+        assert_eq!(sizes(plan("", 16_384, 524_288)), ([1024, 128, 128], 4096, 513_024));
         assert_eq!(sizes(plan("", 512, 1024)), ([48, 24, 24], 170, 304));
         assert_eq!(sizes(plan("millrace.memory.bytes=536870912", 16_384, 1024)).0, [48, 24, 24]);
         assert_eq!(sizes(plan("millrace.tail.bytes=50331648", 512, 1024)).0, [48, 24, 48]);
@@ -298,6 +306,7 @@ mod tests {
     fn the_pool_gets_the_memory_of_features_that_are_off() {
         let spare_mib = |properties| plan(properties, 512, 1024).spare_bytes >> 20;
         assert_eq!(spare_mib(""), 180);
+        assert_eq!(plan("", 2048, 1024).spare_bytes >> 20, 4 * 180 + 256);
         assert_eq!(spare_mib("millrace.gateway.http.listener=http://localhost:8082"), 120);
     }
 

@@ -22,7 +22,7 @@ use crate::ledger::{Ledger, subject_of};
 use crate::log::{CoordinatorLog, LeadershipLost, LogOffsets};
 
 /// How often a driver checks whether it must remove finished subjects, because memory is short.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The pause between two sweeps while they find something to remove.
 const SWEEP_PAUSE: Duration = Duration::from_millis(100);
@@ -118,7 +118,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             shard: K::Shard::default(),
             options: kind.options(),
             times: Arc::default(),
-            ledger: Ledger::new(&Budget::unlimited(), K::SUBJECT_BYTES),
+            ledger: Ledger::new(&Budget::unlimited(), K::CHARGES),
             kind,
             started_at: clock.now(),
             wakes_at: clock.now(),
@@ -269,6 +269,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
             "memory is short, so the ids that have been idle longest expire early; their producers must \
              start again. Give the node more memory, or lower transactional.id.expiration.ms"
         );
+        self.ledger.budget().note_early_expiry(records.len());
         self.add_divisible(None, records.into_iter(), Vec::new());
         self.append_pending().is_ok()
     }

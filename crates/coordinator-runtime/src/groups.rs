@@ -11,6 +11,7 @@ use millrace_coordinator::group::{
 use millrace_coordinator::{GroupShard, Shard};
 use millrace_host::{RwLock, log_limited};
 use millrace_metadata::{Broker, Delta, Image, Resource, ResourceKind};
+use millrace_model::limits::{GROUP_BYTES, OFFSET_BYTES};
 use millrace_model::{PartitionId, TopicId, TopicName};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::java_string_hash;
@@ -19,6 +20,7 @@ use tokio::sync::mpsc;
 
 use crate::group_settings::group_settings;
 use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, Growth, ShardId};
+use crate::ledger::Charges;
 use crate::new_topics::NewTopics;
 use crate::topics;
 
@@ -113,6 +115,19 @@ fn topic_view(topic: &millrace_metadata::Topic) -> Topic {
     Topic { id: topic.id, partitions: topic.partitions }
 }
 
+/// The memory of a record. An offset takes far less than its record suggests, since its key is not kept.
+fn record_bytes(key: &[u8], value: &[u8]) -> usize {
+    /// The bytes of an offset's value without metadata.
+    const PLAIN_VALUE_BYTES: usize = 42;
+    /// What metadata takes beside its text.
+    const METADATA_BYTES: usize = 48;
+    match (key, value.len().saturating_sub(PLAIN_VALUE_BYTES)) {
+        ([0, 0 | 1, ..], 0) => OFFSET_BYTES,
+        ([0, 0 | 1, ..], metadata) => OFFSET_BYTES + METADATA_BYTES + metadata,
+        _ => (Charges::USUAL.record_bytes)(key, value),
+    }
+}
+
 impl CoordinatorKind for Groups {
     type Shard = GroupShard;
     type Request = Request;
@@ -125,6 +140,7 @@ impl CoordinatorKind for Groups {
 
     const NAME: &str = "group";
     const TOPIC: &str = OffsetsTopic::NAME;
+    const CHARGES: Charges = Charges { subject_bytes: GROUP_BYTES, record_bytes };
 
     fn new_topic(config: &Config) -> CreatableTopic {
         topics::group_offsets(config)
@@ -198,7 +214,7 @@ impl CoordinatorKind for Groups {
     }
 
     fn unrecorded_bytes(&self, shard: &GroupShard) -> usize {
-        shard.soft_bytes()
+        shard.unrecorded_bytes()
     }
 
     fn after_commit(&self, shard: ShardId, order: Order) {

@@ -7,11 +7,12 @@ use bytes::Bytes;
 use millrace_config::Config;
 use millrace_coordinator::{Delivery, Now, Shard};
 use millrace_metadata::{Delta, Image};
-use millrace_model::limits::COORDINATOR_SUBJECT_BYTES;
 use millrace_model::{LeaderEpoch, PartitionId};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::partition_for_group;
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
+
+use crate::ledger::Charges;
 
 /// A partition of an internal topic, and the leader epoch in which its shard was loaded.
 pub type ShardId = (i32, LeaderEpoch);
@@ -49,8 +50,8 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     /// The internal topic.
     const TOPIC: &'static str;
 
-    /// The memory of a group, or of whatever else the keys name, beside its records.
-    const SUBJECT_BYTES: usize = COORDINATOR_SUBJECT_BYTES;
+    /// The memory that a shard takes for its records.
+    const CHARGES: Charges = Charges::USUAL;
 
     /// How many ticks may follow each other before requests have their turn.
     const TICKS_AT_ONCE: usize = 1;

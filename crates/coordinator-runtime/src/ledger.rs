@@ -10,21 +10,41 @@ use std::sync::Arc;
 use millrace_coordinator::TransactionMarker;
 use millrace_host::{Budget, Reservation};
 use millrace_model::ProducerId;
-use millrace_model::limits::{COORDINATOR_RECORD_BYTES, SHARD_ALLOWANCE_BYTES};
+use millrace_model::limits::{ACTIVE_GROUP_BYTES, COORDINATOR_RECORD_BYTES, SHARD_ALLOWANCE_BYTES};
 use millrace_protocol::Reader;
 
 use crate::kind::{EncodedRecord, Growth};
 
-/// The hashes of a record's subject and of its key.
-type Key = (u64, u64);
+/// The hashes of a record's subject and of its key. They are short to save memory: a rare collision only makes the
+/// estimate a little too small.
+type Key = (u32, u32);
+
+/// See [`hash_of_subject`].
+const LENGTH_BITS: u32 = 0b1111;
+
+/// The memory that a shard takes for what its records say.
+#[derive(Clone, Copy)]
+pub struct Charges {
+    /// For each subject, beside its name.
+    pub subject_bytes: usize,
+    /// For the record with this key and value. It is never 0.
+    pub record_bytes: fn(&[u8], &[u8]) -> usize,
+}
+
+impl Charges {
+    /// For a shard that keeps the whole content of its records.
+    pub const USUAL: Charges = Charges {
+        subject_bytes: ACTIVE_GROUP_BYTES,
+        record_bytes: |key, value| COORDINATOR_RECORD_BYTES + 2 * (key.len() + value.len()),
+    };
+}
 
 /// What one shard takes of its budget.
 pub(super) struct Ledger {
     sizes: BTreeMap<Key, u32>,
     /// The records of open transactions.
     pending: BTreeMap<ProducerId, BTreeMap<Key, u32>>,
-    /// What each subject takes beside its records.
-    subject_bytes: usize,
+    charges: Charges,
     recorded_bytes: usize,
     memory: Reservation,
     /// While the budget is used up, the size to which this shard may still grow.
@@ -37,29 +57,28 @@ pub(super) fn subject_of(key: &[u8]) -> &str {
     reader.text(false).ok().flatten().unwrap_or_default()
 }
 
-fn hash(value: impl Hash) -> u64 {
+fn hash(value: impl Hash) -> u32 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
-    hasher.finish()
+    u32::try_from(hasher.finish() >> 32).unwrap_or(0)
+}
+
+/// The hash of a subject. Its last bits tell the length of the name, so that subjects with one hash have one charge.
+fn hash_of_subject(subject: &str) -> u32 {
+    hash(subject) & !LENGTH_BITS | subject.len().next_power_of_two().ilog2() & LENGTH_BITS
 }
 
 fn key_of(key: &[u8]) -> Key {
-    (hash(subject_of(key)), hash(key))
-}
-
-/// The memory of a record; 0 for a tombstone.
-fn size_of(key: &[u8], value: Option<&[u8]>) -> u32 {
-    let bytes = value.map_or(0, |value| COORDINATOR_RECORD_BYTES + 2 * (key.len() + value.len()));
-    u32::try_from(bytes).unwrap_or(u32::MAX)
+    (hash_of_subject(subject_of(key)), hash(key))
 }
 
 impl Ledger {
     /// The ledger of an empty shard.
-    pub fn new(memory: &Arc<Budget>, subject_bytes: usize) -> Ledger {
+    pub fn new(memory: &Arc<Budget>, charges: Charges) -> Ledger {
         Ledger {
             sizes: BTreeMap::new(),
             pending: BTreeMap::new(),
-            subject_bytes,
+            charges,
             recorded_bytes: 0,
             memory: Reservation::empty(memory),
             ceiling: None,
@@ -68,7 +87,7 @@ impl Ledger {
 
     /// Notes a record that the shard applies, in the transaction of `producer` if it has one.
     pub fn note(&mut self, key: &[u8], value: Option<&[u8]>, producer: Option<ProducerId>) {
-        let size = size_of(key, value);
+        let size = self.size_of(key, value);
         let Some(producer) = producer else { return self.set(key_of(key), size) };
         let before = self.pending.entry(producer).or_default().insert(key_of(key), size);
         self.recorded_bytes = self.recorded_bytes + size as usize - before.unwrap_or(0) as usize;
@@ -90,9 +109,15 @@ impl Ledger {
         self.ceiling.take_if(|_| self.memory.budget().free() > 0);
     }
 
-    /// Whether a request may be decided. The last quarter of the budget is for the subjects that exist.
+    /// Whether a request may be decided. The last eighth of the budget is for the subjects that exist.
     pub fn admits(&mut self, growth: Growth<'_>) -> bool {
-        !self.is_short() || self.has(hash(growth.subject)) && (!growth.joins || self.may_grow())
+        !self.is_short()
+            || self.has(hash_of_subject(growth.subject)) && (!growth.joins || self.may_grow())
+    }
+
+    /// The budget in which the shard counts.
+    pub fn budget(&self) -> &Budget {
+        self.memory.budget()
     }
 
     /// Whether new subjects are refused, unless finished ones make room for them.
@@ -107,7 +132,7 @@ impl Ledger {
         }
         let growth = records.iter().map(|EncodedRecord { key, value }| {
             let before = self.sizes.get(&key_of(key)).copied().unwrap_or(0);
-            i64::from(size_of(key, value.as_deref())) - i64::from(before)
+            i64::from(self.size_of(key, value.as_deref())) - i64::from(before)
         });
         growth.sum::<i64>() <= 0
     }
@@ -120,20 +145,27 @@ impl Ledger {
         self.memory.budget().free() > 0 || size < *self.ceiling.get_or_insert(ceiling)
     }
 
-    fn has(&self, subject: u64) -> bool {
-        self.sizes.range((subject, 0)..=(subject, u64::MAX)).next().is_some()
+    fn has(&self, subject: u32) -> bool {
+        self.sizes.range((subject, 0)..=(subject, u32::MAX)).next().is_some()
+    }
+
+    /// The memory of a record; 0 for a tombstone.
+    fn size_of(&self, key: &[u8], value: Option<&[u8]>) -> u32 {
+        let bytes = value.map_or(0, |value| (self.charges.record_bytes)(key, value));
+        u32::try_from(bytes).unwrap_or(u32::MAX)
     }
 
     fn set(&mut self, key: Key, size: u32) {
+        let subject = self.charges.subject_bytes + (1 << (key.0 & LENGTH_BITS));
         if let Some(known) = self.sizes.get_mut(&key).filter(|_| size > 0) {
             self.recorded_bytes = self.recorded_bytes + size as usize - *known as usize;
             *known = size;
         } else if size > 0 {
-            let of_subject = if self.has(key.0) { 0 } else { self.subject_bytes };
+            let of_subject = if self.has(key.0) { 0 } else { subject };
             self.recorded_bytes += size as usize + of_subject;
             self.sizes.insert(key, size);
         } else if let Some(before) = self.sizes.remove(&key) {
-            let of_subject = if self.has(key.0) { 0 } else { self.subject_bytes };
+            let of_subject = if self.has(key.0) { 0 } else { subject };
             self.recorded_bytes -= before as usize + of_subject;
         }
     }
@@ -156,7 +188,7 @@ mod tests {
     #[test]
     fn tombstones_and_aborts_give_everything_back() {
         let memory = Budget::unlimited();
-        let mut ledger = Ledger::new(&memory, 1_536);
+        let mut ledger = Ledger::new(&memory, Charges::USUAL);
         note(&mut ledger, &record(b'g', 0, 10), None);
         let one = memory.used();
         note(&mut ledger, &record(b'g', 0, 10), None);
@@ -175,9 +207,9 @@ mod tests {
 
     #[test]
     fn new_groups_are_refused_first_and_a_known_offset_is_always_taken() {
-        let mut ledger = Ledger::new(&Budget::new(10_000), 1_536);
+        let mut ledger = Ledger::new(&Budget::new(10_000), Charges::USUAL);
         let admits = |ledger: &mut Ledger, subject, joins| ledger.admits(Growth { subject, joins });
-        note(&mut ledger, &record(b'g', 0, 3_000), None);
+        note(&mut ledger, &record(b'g', 0, 3_200), None);
         assert!(admits(&mut ledger, "g", true) && !admits(&mut ledger, "h", false));
         // As when the shard of a lost broker is loaded.
         let mut inherited = Reservation::empty(ledger.memory.budget());

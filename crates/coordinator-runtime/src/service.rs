@@ -117,7 +117,7 @@ impl<K: CoordinatorKind> Coordinator<K> {
         let log = ReplicaLog::new(self.replicas.get(id)?, epoch, self.host.tasks.clone());
         let mut driver = Driver::new(self.kind.clone(), id.index, log, self.host.clock.clone());
         driver.times = self.times.clone();
-        driver.ledger = Ledger::new(&self.memory, K::SUBJECT_BYTES);
+        driver.ledger = Ledger::new(&self.memory, K::CHARGES);
         let (handle, task, _running) = ShardHandle::new(driver);
         self.host.spawn_essential(&self.host.tasks, "coordinator", task);
         Some(PartitionDriver { _running, id, epoch, handle })

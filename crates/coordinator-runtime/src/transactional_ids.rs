@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use millrace_config::{Config, broker, configs_of, topic};
 use millrace_coordinator::txn::{
-    Change, Confirmed, Markers, Record, Request, Response, Settings, TransactionCounts,
+    Change, Event, Markers, Record, Request, Response, Settings, TransactionCounts,
     TransactionShard, Work,
 };
 use millrace_coordinator::{Delivery, Now, Shard};
@@ -19,6 +19,7 @@ use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use tokio::sync::mpsc;
 
 use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, Growth, ShardId};
+use crate::ledger::Charges;
 use crate::topics;
 
 /// How long an answer waits for the high watermark. The client then asks again.
@@ -54,19 +55,26 @@ fn settings(config: &Config, image: &Image) -> Arc<Settings> {
     })
 }
 
+/// The memory of the partitions in an id's record. Each has four bytes there, and about a hundred in the shard.
+fn record_bytes(_key: &[u8], value: &[u8]) -> usize {
+    /// The most bytes of a value without partitions.
+    const IDLE_VALUE_BYTES: usize = 64;
+    1 + 16 * value.len().saturating_sub(IDLE_VALUE_BYTES)
+}
+
 impl CoordinatorKind for TransactionalIds {
     type Shard = TransactionShard;
     type Request = Request;
     type Response = Response;
     type Record = Record;
-    type Event = Confirmed;
+    type Event = Event;
     type Work = Work;
     type ClusterSnapshot = Settings;
     type Metrics = TransactionCounts;
 
     const NAME: &str = "transaction";
     const TOPIC: &str = millrace_model::topic_names::TRANSACTION_STATE;
-    const SUBJECT_BYTES: usize = TRANSACTIONAL_ID_BYTES;
+    const CHARGES: Charges = Charges { subject_bytes: TRANSACTIONAL_ID_BYTES, record_bytes };
     const TICKS_AT_ONCE: usize = 128;
 
     fn new_topic(config: &Config) -> CreatableTopic {
@@ -93,10 +101,11 @@ impl CoordinatorKind for TransactionalIds {
         }
     }
 
-    /// No change of the cluster concerns the shards: the sender of markers follows the images
-    /// itself.
-    fn events(&self, _: &Delta) -> Vec<Confirmed> {
-        Vec::new()
+    /// The sender of markers follows the images itself.
+    fn events(&self, delta: &Delta) -> Vec<Event> {
+        let concerns_brokers =
+            delta.configs.iter().any(|resource| resource.kind == ResourceKind::Broker);
+        Vec::from_iter(concerns_brokers.then_some(Event::SettingsChanged))
     }
 
     fn collect_metrics(&self, shard: &TransactionShard) -> TransactionCounts {

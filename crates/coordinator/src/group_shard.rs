@@ -148,9 +148,9 @@ impl GroupShard {
         &self.soft
     }
 
-    /// An estimate of the memory of timers and of the members of classic groups, in bytes.
-    pub fn soft_bytes(&self) -> usize {
-        self.soft.bytes
+    /// An estimate of the memory of timers, of the members of classic groups, and of the topics of offsets.
+    pub fn unrecorded_bytes(&self) -> usize {
+        self.soft.bytes + self.replicated.offsets.topic_bytes()
     }
 
     /// Counters since the shard was created.
@@ -169,7 +169,7 @@ impl GroupShard {
         groups.flat_map(|(group, topics)| {
             topics.iter().flat_map(move |(topic, partitions)| {
                 let partitions = partitions.iter();
-                partitions.map(move |(index, offset)| (&**group, &**topic, *index, offset))
+                partitions.map(move |(index, offset)| (&**group, &**topic, *index, &**offset))
             })
         })
     }

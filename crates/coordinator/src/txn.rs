@@ -27,6 +27,6 @@ pub use init_producer_id::InitProducerId;
 pub use list::{Filter, TransactionCounts};
 pub use markers::{Confirmed, Markers};
 pub use record::Record;
-pub use request::{Change, Request, Response, Settings, Work};
+pub use request::{Change, Event, Request, Response, Settings, Work};
 pub use state::{Outcome, Producer, State, TopicPartition, Transaction};
 pub use transaction_shard::TransactionShard;

@@ -204,6 +204,7 @@ impl Context {
             moved: None,
             sent_batches: Arc::new(produce::SentBatches::new(
                 &account.sessions,
+                account.own_bytes,
                 account.evicted.clone(),
             )),
             account,

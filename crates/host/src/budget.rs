@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use millrace_model::limits::OTHERS_KEEP_ONE_IN;
+use millrace_model::limits::{OTHERS_KEEP_ONE_IN, RESERVED_ONE_IN};
 use tokio::sync::Notify;
 
 pub use self::pool::{Pool, PoolMember};
@@ -22,6 +22,7 @@ pub struct Budget {
     whole: Option<Arc<Budget>>,
     /// Counts how often something was given back, or its holder made progress.
     progress: AtomicUsize,
+    expired_early: AtomicUsize,
     /// Only the outermost budget uses its signals.
     freed: Notify,
     wanted: Notify,
@@ -125,9 +126,9 @@ impl Budget {
         self.levels().any(|level| level.used() >= level.limit() / 2)
     }
 
-    /// Whether three quarters are in use, of this budget or of one that it is a part of.
+    /// Whether seven eighths are in use, of this budget or of one that it is a part of.
     pub fn is_nearly_used_up(&self) -> bool {
-        self.levels().any(|level| level.used() >= level.limit() - level.limit() / 4)
+        self.levels().any(|level| level.used() >= level.limit() - level.limit() / RESERVED_ONE_IN)
     }
 
     /// Whether more than the limit is in use, of this budget or of one that it is a part of.
@@ -143,6 +144,16 @@ impl Budget {
     /// Shows that the holder of this budget works, though it cannot give anything back yet.
     pub fn note_progress(&self) {
         self.progress.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// How many items have expired before their time, because this budget was short.
+    pub fn expired_early(&self) -> usize {
+        self.expired_early.load(Ordering::Relaxed)
+    }
+
+    /// Adds to [`Budget::expired_early`].
+    pub fn note_early_expiry(&self, items: usize) {
+        self.expired_early.fetch_add(items, Ordering::Relaxed);
     }
 
     /// Takes `amount`, if that much is free.

@@ -3,6 +3,7 @@
 mod limits;
 mod names;
 pub mod sim;
+mod unacknowledged;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -23,6 +24,10 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {
     fn local_address(&self) -> io::Result<SocketAddr>;
     /// The socket itself where there is one, for sendfile; `None` under simulation or TLS.
     fn socket(&self) -> Option<PlainSocket<'_>> {
+        None
+    }
+    /// How many written bytes the other side has not acknowledged; `None` if the system does not tell.
+    fn unacknowledged_bytes(&self) -> Option<usize> {
         None
     }
 }
@@ -194,6 +199,10 @@ impl Stream for RealStream {
 
     fn socket(&self) -> Option<PlainSocket<'_>> {
         Some(PlainSocket(&self.0))
+    }
+
+    fn unacknowledged_bytes(&self) -> Option<usize> {
+        unacknowledged::bytes_of(self.0.as_fd())
     }
 }
 

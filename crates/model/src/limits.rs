@@ -38,7 +38,7 @@ pub const MAX_CONCURRENT_LOOK_UPS: usize = 4;
 pub const REMEMBERED_BATCHES: usize = 5;
 
 /// Batches remembered before those of [`REMEMBERED_BATCHES`], and as many again of earlier leaders:
-/// the batches in flight at two changes of the leader. Each takes 32 bytes.
+/// the batches in flight at two changes of the leader. Each takes 40 bytes.
 pub const OLDER_BATCHES: usize = 2 * REMEMBERED_BATCHES;
 
 /// No producer is forgotten for this long after a start, since files do not tell when its newest batch
@@ -199,7 +199,7 @@ pub const MAX_REQUEST_BYTES_IN_FLIGHT: usize = 1024 * 1024 * 1024;
 /// that arrive.
 pub const FRAME_RESERVE_BYTES: usize = 256 * 1024;
 
-/// How long a connection waits for memory, for its login or its answer, before it is closed.
+/// How long a login waits for memory before its connection is closed.
 /// Closing resolves connections that wait for each other.
 pub const MEMORY_WAIT: std::time::Duration = std::time::Duration::from_secs(10);
 

@@ -97,6 +97,7 @@ impl BoundListener {
                 max_frame_bytes: config.limits.request_bytes,
                 max_idle: config.limits.idle,
                 clock: node.host.clock.clone(),
+                own_bytes: 0,
                 memory: node.budgets.requests.clone(),
                 records_memory: node.budgets.records.clone(),
                 waiting_memory: node.budgets.waiting.clone(),
@@ -266,6 +267,7 @@ impl Acceptor {
         let account = service.account().clone();
         let _enrolled = self.node.budgets.enroll(handle.number(), &account);
         let limits = ConnectionLimits {
+            own_bytes: account.own_bytes,
             memory: account.requests.clone(),
             waiting_memory: account.waiting.clone(),
             evicted: account.evicted.clone(),

@@ -17,7 +17,7 @@ mod unstable;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millrace_model::limits::{PRODUCER_RETRY_SPAN, REMEMBERED_BATCHES};
+use millrace_model::limits::{PRODUCER_RETRY_SPAN, PRODUCER_STATE_BYTES, REMEMBERED_BATCHES};
 use millrace_model::{
     LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp,
 };
@@ -64,9 +64,8 @@ impl BatchMetadata {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerState {
     pub(crate) epoch: ProducerEpoch,
-    /// The newest batch is last; only the first `remembered` places are used.
-    batches: [BatchMetadata; REMEMBERED_BATCHES],
-    remembered: usize,
+    /// The newest batch is last. It has no unused places, since most producers that a log knows wrote once and left.
+    batches: Vec<BatchMetadata>,
     older: OlderBatches,
     /// The leader epoch of the newest batch; `NONE` if that batch is known from a snapshot.
     leader_epoch: LeaderEpoch,
@@ -93,8 +92,7 @@ impl ProducerState {
     fn new(epoch: ProducerEpoch) -> ProducerState {
         ProducerState {
             epoch,
-            batches: [NO_BATCH; REMEMBERED_BATCHES],
-            remembered: 0,
+            batches: Vec::new(),
             older: OlderBatches::default(),
             leader_epoch: LeaderEpoch::NONE,
             last_timestamp: Timestamp::NONE,
@@ -105,23 +103,26 @@ impl ProducerState {
     }
 
     pub(crate) fn batches(&self) -> &[BatchMetadata] {
-        &self.batches[..self.remembered]
+        &self.batches
     }
 
-    fn remember(&mut self, batch: BatchMetadata) {
-        if self.remembered == REMEMBERED_BATCHES {
-            self.older.keep_preceding(self.batches[0]);
-            self.batches.rotate_left(1);
-            self.remembered -= 1;
-        }
-        self.batches[self.remembered] = batch;
-        self.remembered += 1;
+    /// Returns the batch that is no longer among the last five.
+    fn remember(&mut self, batch: BatchMetadata) -> Option<BatchMetadata> {
+        let oldest = (self.batches.len() == REMEMBERED_BATCHES).then(|| self.batches.remove(0));
+        self.batches.reserve_exact(1);
+        self.batches.push(batch);
+        oldest
+    }
+
+    /// An estimate of its memory.
+    fn bytes(&self) -> usize {
+        PRODUCER_STATE_BYTES + (self.batches.len() + self.older.len()) * size_of::<BatchMetadata>()
     }
 
     fn set_epoch(&mut self, epoch: ProducerEpoch) {
         if self.epoch != epoch {
             self.epoch = epoch;
-            self.remembered = 0;
+            self.batches = Vec::new();
             self.older = OlderBatches::default();
         }
     }
@@ -204,6 +205,10 @@ pub(crate) enum SequenceCheck {
 pub(crate) struct ProducerStates {
     /// Boxed, since a map takes room for eleven values at once and most logs have one producer.
     by_id: BTreeMap<ProducerId, Box<ProducerState>>,
+    /// The sum of [`ProducerState::bytes`].
+    bytes: usize,
+    /// While this is set, producers get no further [`OlderBatches`].
+    pub(crate) lacks_memory: bool,
     pub(crate) unstable: UnstableTransactions,
     /// When the producers were read from files.
     pub(crate) loaded_at: Timestamp,
@@ -227,6 +232,21 @@ impl ProducerStates {
 
     pub(crate) fn count(&self) -> usize {
         self.by_id.len()
+    }
+
+    /// An estimate of the memory of all producers.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn insert(&mut self, id: ProducerId, producer: ProducerState) {
+        self.bytes += producer.bytes();
+        self.bytes -= self.by_id.insert(id, Box::new(producer)).map_or(0, |old| old.bytes());
+    }
+
+    fn retain(&mut self, stays: impl Fn(&ProducerState) -> bool) {
+        self.by_id.retain(|_, producer| stays(producer));
+        self.bytes = self.by_id.values().map(|producer| producer.bytes()).sum();
     }
 
     pub(crate) fn clear(&mut self) {
@@ -314,9 +334,14 @@ impl ProducerStates {
         if !header.has_producer_id() {
             return None;
         }
-        let new = || Box::new(ProducerState::new(header.producer_epoch));
+        let new = || {
+            self.bytes += PRODUCER_STATE_BYTES;
+            Box::new(ProducerState::new(header.producer_epoch))
+        };
         let producer = self.by_id.entry(header.producer_id).or_insert_with(new);
+        let of_others = self.bytes - producer.bytes();
         producer.set_epoch(header.producer_epoch);
+        self.bytes = of_others + producer.bytes();
         producer.appended_at = appended_at;
         if header.is_control() {
             if let Some(marker) = marker {
@@ -333,15 +358,19 @@ impl ProducerStates {
         }
         if producer.leader_epoch != header.leader_epoch {
             producer.leader_epoch = header.leader_epoch;
-            producer.older.keep_of_earlier_leader(&producer.batches[..producer.remembered]);
+            producer.older.keep_of_earlier_leader(&producer.batches, self.lacks_memory);
         }
-        producer.remember(BatchMetadata {
+        let oldest = producer.remember(BatchMetadata {
             last_sequence: header.last_sequence(),
             last_offset: header.last_offset(),
             offset_delta: header.last_offset_delta,
             timestamp: header.max_timestamp,
             crc: Some(header.crc),
         });
+        if let Some(oldest) = oldest {
+            producer.older.keep_preceding(oldest, self.lacks_memory);
+        }
+        self.bytes = of_others + producer.bytes();
         producer.last_timestamp = header.max_timestamp;
         if header.is_transactional() && producer.transaction_start.is_none() {
             producer.transaction_start = Some(header.base_offset);
@@ -363,7 +392,7 @@ impl ProducerStates {
     /// again.
     pub(crate) fn expire(&mut self, now: Timestamp, span: Duration) {
         let loaded_at = self.loaded_at;
-        self.by_id.retain(|_, producer| producer.expiry(loaded_at, span).is_none_or(|at| at > now));
+        self.retain(|producer| producer.expiry(loaded_at, span).is_none_or(|at| at > now));
     }
 
     /// When [`ProducerStates::expire`] forgets the next producer.

@@ -62,9 +62,6 @@ pub const MAX_PROPOSED_HOMES: usize = 16;
 /// How many partitions of a topic one request searches at a time.
 pub const MAX_CONCURRENT_SEARCHES: usize = 32;
 
-/// A client that takes none of its cold records for this long is disconnected (TIER-16).
-pub const COLD_STALL_LIMIT: Duration = Duration::from_secs(30);
-
 /// The least time between two renewals of the claim to the store. Within these bounds it is the task interval.
 pub const MIN_RENEWAL: Duration = Duration::from_millis(500);
 

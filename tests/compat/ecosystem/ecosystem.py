@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+import wire
 from processes import DEADLINE, TOP, begin, end_all, free_port, left, run, until
 from single_broker import BINARY, KIT, Broker
 
@@ -212,6 +213,26 @@ def flink(system: str) -> None:
         job.kill()
 
 
+def flink_after_a_week(system: str) -> None:
+    """The only broker has 512 MiB, and holds the ids of a week's checkpoints."""
+    command = compiled("FlinkCopy", jars("flink"))
+    cluster = Cluster(system, {"transaction.max.timeout.ms": 3_600_000, "millrace.memory.bytes": 512 << 20}, size=1)
+    client = wire.Wire(cluster.brokers[0].port)
+    client.call(wire.frame(10, 1, wire.text("first") + b"\1"))
+    for hour in range(7 * 24):
+        starts = [wire.init_producer_request(f"last-week-{subtask}-{60 * hour + minute}") for subtask in range(4) for minute in range(60)]
+        until("the ids of an hour", lambda: not any(client.call_all(starts, wire.top_error)))
+    cluster.create("copy")
+    numbers = Numbers(cluster, "numbers")
+    job = Program("flink", *command, cluster.bootstrap, numbers.topic, "copy", "INCREMENTING", Path("checkpoints").absolute())
+    for _ in range(3):
+        job.wait_copied(cluster, "copy", numbers.write())
+    cluster.kill_each_broker(numbers.write)
+    job.wait_copied(cluster, "copy", numbers.write())
+    assert cluster.tool("transactions", "list").count("last-week-") == 4 * 60 * 24 * 7
+    print(f"the broker took {cluster.brokers[0].memory()[1]:.0f} MiB at most after its restart")
+
+
 def pause_in_transaction(job: Program, cluster: Cluster, topic: str) -> bool:
     """Pauses the job if the topic has records of an open transaction."""
     job.process.send_signal(signal.SIGSTOP)
@@ -327,7 +348,7 @@ def mqtt(system: str) -> None:
     bridge.wait("all messages", lambda: set(cluster.kcat("-Ce", "-K=", "-t", "readings")) == published)
 
 
-CASES = {case.__name__.replace("_", "-"): case for case in (spark, flink, migration, registry_calls, ksql_calls, mqtt, karapace)}
+CASES = {case.__name__.replace("_", "-"): case for case in (spark, flink, flink_after_a_week, migration, registry_calls, ksql_calls, mqtt, karapace)}
 
 
 def passes(name: str, system: str) -> bool:

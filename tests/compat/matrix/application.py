@@ -3,7 +3,8 @@
 A driver starts as `DRIVER CLIENT BROKERS TOPIC GROUP OPTION`. It has one producer and one consumer, with the
 library's defaults, except that the consumer starts at the earliest offset. OPTION changes one thing more:
 
-    defaults, acks-all, read-committed, create-topic (the producer may create its topic)
+    defaults, acks-all, read-committed, create-topic (the producer may create its topic);
+    for Java, librdkafka and franz-go also idempotent, and transactional (a transaction for each record)
 
 On standard input it gets `consume`, which starts the consumer, or a number to send as key and value. It prints:
 

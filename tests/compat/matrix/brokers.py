@@ -43,7 +43,7 @@ class Node(Broker):
             environment["KAFKA_LOG4J_OPTS"] = f"-Dlog4j2.configurationFile={KIT}/server-log4j2.yaml"
         # Linux shares the cores by session, so that a client which spins does not stall the brokers.
         with open(self.folder + "/output", "a") as out:
-            self.process = begin([*command, self.properties], stdout=out, stderr=out, env=environment,
+            self.process = begin([*self.launcher, *command, self.properties], stdout=out, stderr=out, env=environment,
                                  start_new_session=True)
         # By this note `tests/run` ends the broker if the runner is killed.
         if notes := os.environ.get("MILLRACE_TEST_PIDS"):
@@ -92,10 +92,13 @@ class Node(Broker):
 
 @dataclasses.dataclass(frozen=True)
 class Shape:
-    """The brokers that a scenario needs. With `has_small_disk`, the first keeps its data on a tmpfs."""
+    """The brokers that a scenario needs. With `has_small_disk`, the first keeps its data on a tmpfs.
+
+    A tiny broker has so little memory and so few files that a scenario can use them up quickly."""
 
     brokers: int
     has_small_disk: bool = False
+    is_tiny: bool = False
 
 
 class Cluster:
@@ -124,6 +127,7 @@ class Cluster:
             "auto.leader.rebalance.enable": "false", "log.cleaner.backoff.ms": 500,
             "group.initial.rebalance.delay.ms": 0}
         common |= {"millrace.durability": "fsync"} if self.system == "millrace" else {}
+        common |= {"millrace.memory.bytes": 32 << 20} if self.shape.is_tiny else {}
         for node, (port, controller) in ports.items():
             listener = f"PLAINTEXT://127.0.0.1:{port}"
             own = {"node.id": node, "advertised.listeners": listener,
@@ -134,6 +138,7 @@ class Cluster:
                 own["log.dirs"] = self.small_disk + "/data"
             self.nodes[node] = Node(self.system, f"{self.folder}/broker-{node}", common | own)
             self.nodes[node].port = port
+            self.nodes[node].launcher = ("prlimit", "--nofile=1024") if self.shape.is_tiny else ()
             self.nodes[node].start()
         self.bootstrap = ",".join(f"127.0.0.1:{node.port}" for node in self.nodes.values())
         self.wait_in_sync()

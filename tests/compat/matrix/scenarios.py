@@ -2,7 +2,7 @@
 import signal, time
 from typing import Callable
 
-import histories
+import histories, shortages
 from brokers import Cluster, Node, Shape, until
 from stage import Stage
 
@@ -10,7 +10,7 @@ TABLE = "table"
 # The other consumers commit the offset behind the last record that they have delivered.
 COMMIT_THEIR_POSITION = ["java", "kafka-python-2.0", "kafka-python", "aiokafka"]
 # Kafka cannot play these scenarios, so no harm at all is allowed in them.
-WITHOUT_KAFKA = ["erased"]
+WITHOUT_KAFKA = ["erased", *shortages.SCENARIOS]
 
 
 def new_topic(stage: Stage) -> None:
@@ -183,6 +183,7 @@ SCENARIOS: dict[str, tuple[Shape, Callable[[Stage], None]]] = {
     "stall-2s": (THREE, stall(2, times=1)),
     "rolling-restart": (THREE, rolling_restart),
     "kill": (THREE, kill),
+    **{name: (Shape(1, is_tiny=True), play) for name, play in shortages.SCENARIOS.items()},
     "single-restart": (SINGLE, single_restart),
     "disk-near-full": (SINGLE, disk_near_full),
     "one-disk-near-full": (Shape(3, has_small_disk=True), one_disk_near_full),

@@ -21,9 +21,10 @@ class Stage:
         self.changes: list[Change] = []
         os.makedirs(self.folder)
 
-    def start(self, option: str = "defaults", topic: str | None = None) -> None:
-        """Starts all drivers, each on its own topic or all on one. They neither send nor consume yet."""
-        for client, own in zip(CLIENTS, self.topics):
+    def start(self, option: str = "defaults", topic: str | None = None, clients: list[str] = CLIENTS) -> None:
+        """Starts the drivers, each on its own topic or all on one. They neither send nor consume yet."""
+        for client in clients:
+            own = f"{self.name}-{client}"
             command = [*self.drivers[client], client, self.cluster.bootstrap, topic or own, own, option]
             self.applications.append(Application(client, command, topic or own, own, self.folder))
         until("all drivers are ready", lambda: all(application.is_ready for application in self.applications))

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import wire
 from capped import MEMORY_MIB, NODES, Cluster
-from clients import MANY_PARTITIONS, WIDE_PARTITIONS, Crowd, GoodProducer, dense_batch, open_tail
+from clients import MANY_PARTITIONS, WIDE_PARTITIONS, Crowd, GoodProducer, open_tail
 from processes import DEADLINE, end_all, until
 from wire import Wire
 
@@ -32,7 +32,7 @@ class Scene:
         cluster.tool("produce --topic large", stdin=("x" * 500_000 + "\n") * 40)
         cluster.tool("groups reset-offsets first --topic orders --to-earliest --execute")
         self.admin = Wire(self.target.port, "good")
-        dense = wire.produce_request("dense", [0], dense_batch())
+        dense = wire.produce_request("dense", [0], wire.dense_batch())
         assert self.admin.call_all([dense] * 2) == [0, 0]
         self.producer = GoodProducer(cluster)
         until("the first order", lambda: self.admin.leader_and_isr("orders")[1] == [*NODES])

@@ -2,7 +2,7 @@
 import re, urllib.request
 from pathlib import Path
 
-from processes import begin, free_port, output_of, until
+from processes import free_port, output_of, until
 from single_broker import BINARY, Broker
 from wire import PASSWORD
 
@@ -12,6 +12,8 @@ PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 
 
 class Node(Broker):
+    launcher = ("prlimit", f"--nofile={FILES}")
+
     def __init__(self, folder: Path, number: int, controllers: dict[int, int]) -> None:
         port, self.http, self.mqtt, self.metrics = (free_port() for _ in range(4))
         listener = f"CLIENT://127.0.0.1:{port}"
@@ -27,11 +29,6 @@ class Node(Broker):
             "millrace.gateway.http.listener": f"http://127.0.0.1:{self.http}",
             "millrace.gateway.mqtt.listener": f"mqtt://127.0.0.1:{self.mqtt}", "millrace.gateway.mqtt.routes": "#:readings"})
         self.number, self.port = number, port
-
-    def start(self) -> None:
-        with open(self.folder + "/output", "a") as out:
-            command = ["sh", "-c", f'ulimit -n {FILES} && exec "$@"', "-", BINARY, "start", self.properties]
-            self.process = begin(command, stdout=out, stderr=out)
 
     def log(self) -> str:
         return Path(self.folder, "output").read_text(errors="replace")

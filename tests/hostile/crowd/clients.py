@@ -1,5 +1,5 @@
 """The crowd, and one producer that behaves."""
-import base64, gzip, socket, struct, threading, time
+import base64, socket, struct, threading, time
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
@@ -10,14 +10,8 @@ from wire import Wire
 
 WIDE_PARTITIONS, MANY_PARTITIONS = 2000, 50
 # A crowd of size 1. It uses up each budget.
-GROUPS, PRODUCERS, IDLE = 5500, 3000, 350
+GROUPS, PRODUCERS, IDLE = 9000, 5000, 350
 AT_ONCE = 100
-
-
-def dense_batch() -> bytes:
-    """It has 100,000 records, and 10 MB when it is decompressed."""
-    records = b"".join(wire.record(number, b"%02d" % (number % 50) * 45) for number in range(100_000))
-    return wire.batch(gzip.compress(records), 100_000, codec=1)
 
 
 def open_tail(connection: socket.socket, user: str) -> bool:

@@ -74,7 +74,7 @@ impl CoordinatorKind for RegistryTopic {
         true
     }
 
-    /// The ledger knows no such subject, so the registry leaves the last quarter of the budget to others.
+    /// The ledger knows no such subject, so the registry leaves the last eighth of the budget to others.
     fn growth<'a>(&self, request: &'a Request) -> Option<Growth<'a>> {
         request.only_adds().then_some(Growth { subject: SCHEMAS, joins: false })
     }

@@ -13,6 +13,7 @@ use millrace_model::{ErrorCode, Timestamp};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Driver, FakeLog, QueuedRequest, ShardHandle, settle};
+use crate::kind::CoordinatorKind;
 use crate::ledger::Ledger;
 use crate::{ProducerConnection, TransactionalIds};
 
@@ -66,7 +67,7 @@ async fn the_oldest_idle_ids_make_room_but_no_recent_or_open_one() {
     let clock = Clock::with_wall_clock(move || Timestamp(wall.load(Ordering::Relaxed)));
     let memory = Budget::new(40_000);
     let mut driver = Driver::new(kind, 0, FakeLog::leading(), clock);
-    driver.ledger = Ledger::new(&memory, 224);
+    driver.ledger = Ledger::new(&memory, TransactionalIds::CHARGES);
     let (handle, task, _running) = ShardHandle::new(driver);
     tokio::spawn(task);
     let ask = async |request| {
@@ -100,6 +101,7 @@ async fn the_oldest_idle_ids_make_room_but_no_recent_or_open_one() {
     wall_ms.store(300_000, Ordering::Relaxed);
     assert_eq!(ask(init(count)).await, Ok(Response::Producer(Producer::new(count, 0))));
     assert!(is_known(0).await && !is_known(1).await && is_known(count - 1).await);
+    assert_eq!(memory.expired_early(), 16);
 
     // Another shard fills the budget. This one gives memory back, although only queries keep it awake.
     let _other = memory.try_take(memory.free());

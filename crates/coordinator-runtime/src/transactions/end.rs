@@ -8,7 +8,9 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use millrace_coordinator::txn::{Confirmed, Markers, Outcome, Producer, State, TopicPartition};
+use millrace_coordinator::txn::{
+    Confirmed, Event, Markers, Outcome, Producer, State, TopicPartition,
+};
 use millrace_host::{Backoff, Mutex, log_limited};
 use millrace_metadata::Image;
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, PartitionId, Planted, Timestamp};
@@ -177,7 +179,9 @@ impl Ending {
         if !partitions.is_empty() {
             let id = self.markers.id.clone();
             let started = self.markers.transaction.started;
-            self.transactions.coordinator.notify(self.shard, Confirmed { id, started, partitions });
+            self.transactions
+                .coordinator
+                .notify(self.shard, Event::Confirmed(Confirmed { id, started, partitions }));
         }
     }
 

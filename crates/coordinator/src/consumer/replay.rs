@@ -25,7 +25,7 @@ pub(crate) fn replay(groups: &mut BTreeMap<GroupId, Group>, record: &Record) {
         // deleted before the first record of the consumer group.
         let mut state = ConsumerGroup::default();
         state.apply(record);
-        groups.insert(GroupId::from(id), Group::Consumer(state));
+        groups.insert(GroupId::from(id), Group::Consumer(Box::new(state)));
     }
 }
 

@@ -237,7 +237,7 @@ fn delete_orphaned_offsets(shard: &Decision<'_>, id: &str, slice: &mut SweepSlic
     for (topic, partitions) in known.committed_of(id).into_iter().flatten() {
         slice.examined += partitions.len();
         let current = context.topics.by_name(topic).map(|topic| topic.id);
-        for (partition, committed) in partitions {
+        for (partition, committed) in partitions.iter() {
             if slice.is_full() {
                 return;
             }
@@ -267,7 +267,7 @@ fn expire_offsets(
             all = false;
             continue;
         }
-        for (partition, committed) in partitions {
+        for (partition, committed) in partitions.iter() {
             if slice.is_full() {
                 return false;
             }
@@ -293,7 +293,7 @@ pub(crate) enum ExpirationBase {
 
 impl ExpirationBase {
     fn is_expired(self, committed: &CommittedOffset, context: Context<'_>) -> bool {
-        if let Some(expires) = committed.expires_at {
+        if let Some(expires) = committed.expires_at() {
             return context.trusted >= expires;
         }
         let from = match self {
@@ -317,7 +317,9 @@ fn delete_topic_offsets(
         slice.examined += store.len().min(deleted.len());
         for namesakes in candidates(store, deleted) {
             let name = namesakes[0].0.as_str();
-            for (index, committed) in store.get(name).into_iter().flatten() {
+            for (index, committed) in
+                store.get(name).into_iter().flat_map(|partitions| partitions.iter())
+            {
                 if slice.is_full() {
                     return;
                 }

@@ -130,7 +130,7 @@ impl Reader<'_> {
             partition_index: partition,
             committed_offset: committed.map_or(-1, |committed| committed.offset.get()),
             committed_leader_epoch: committed.map_or(-1, |committed| committed.leader_epoch.get()),
-            metadata: Some(committed.map_or("", |committed| &committed.metadata).to_owned()),
+            metadata: Some(committed.map_or("", CommittedOffset::metadata).to_owned()),
             error_code: if unstable { ErrorCode::UnstableOffsetCommit.code() } else { 0 },
             ..Default::default()
         }

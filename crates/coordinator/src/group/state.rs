@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_model::Timestamp;
-use millrace_model::limits::{CLASSIC_MEMBER_BYTES, COORDINATOR_SUBJECT_BYTES};
+use millrace_model::limits::{ACTIVE_GROUP_BYTES, CLASSIC_MEMBER_BYTES};
 
 use super::classic::{ClassicGroup, ClassicGroupState, RecordedGroup};
 use super::offsets::Offsets;
@@ -35,11 +35,11 @@ pub(crate) enum Group {
     /// A group whose members agree on an assignment among themselves.
     Classic(RecordedGroup),
     /// A group whose members share partitions (KIP-932).
-    Share(ShareGroup),
+    Share(Box<ShareGroup>),
     /// A group whose assignment the coordinator computes (KIP-848).
-    Consumer(consumer::ConsumerGroup),
+    Consumer(Box<consumer::ConsumerGroup>),
     /// A Kafka Streams application whose tasks the coordinator assigns (KIP-1071).
-    Streams(StreamsGroup),
+    Streams(Box<StreamsGroup>),
 }
 
 impl ReplicatedState {
@@ -117,7 +117,7 @@ impl GroupSoftState {
             let members = group.members.len() + group.pending_members.len();
             group.subscription_bytes + members * CLASSIC_MEMBER_BYTES
         });
-        COORDINATOR_SUBJECT_BYTES + of_classic
+        ACTIVE_GROUP_BYTES + of_classic
     }
 }
 

@@ -1,5 +1,7 @@
 //! DescribeTransactions (KIP-664).
 
+use std::collections::BTreeSet;
+
 use millrace_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
 
 use super::decision::SoftState;
@@ -7,9 +9,14 @@ use super::state::{State, Transaction, by_topic};
 
 /// The state of a transactional id. A transaction that is being ended names only the partitions
 /// that still lack the marker.
-pub(super) fn describe(id: &str, transaction: &Transaction, soft: &SoftState) -> TransactionState {
+pub(super) fn describe(
+    id: &str,
+    transaction: &Transaction,
+    ending: Option<&SoftState>,
+) -> TransactionState {
+    let none = BTreeSet::new();
     let topics = by_topic(match transaction.state {
-        State::Prepare(_) => &soft.unconfirmed,
+        State::Prepare(_) => ending.map_or(&none, |soft| &soft.unconfirmed),
         _ => &transaction.partitions,
     });
     let topics = topics.into_iter().map(|(name, indexes)| TopicData::new(name.to_owned(), indexes));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use millrace_model::ErrorCode;
 use millrace_protocol::messages::{describe_transactions_response, list_transactions_response};
 
-use super::{AddPartitions, Added, End, Filter, InitProducerId, Markers, Producer};
+use super::{AddPartitions, Added, Confirmed, End, Filter, InitProducerId, Markers, Producer};
 
 /// A request to one shard. Authorization and the lookup of topics have happened before.
 #[derive(Clone, Debug)]
@@ -28,6 +28,15 @@ pub enum Change {
     AddPartitions(AddPartitions),
     /// Answered by [`Response::Producer`].
     End(End),
+}
+
+/// News for a shard.
+#[derive(Clone, Debug)]
+pub enum Event {
+    /// Partitions have a transaction's marker.
+    Confirmed(Confirmed),
+    /// The [`Settings`] may have changed.
+    SettingsChanged,
 }
 
 /// A shard's answer.

@@ -10,8 +10,7 @@ use millrace_model::{ErrorCode, Timestamp};
 use super::decision::{Decision, SoftState};
 use super::describe::describe;
 use super::{
-    Confirmed, Record, Request, Response, Settings, State, Transaction, TransactionCounts, Work,
-    expire,
+    Event, Record, Request, Response, Settings, State, Transaction, TransactionCounts, Work, expire,
 };
 use crate::shard::{Input, Now, RecordOrigin, Shard, TransactionMarker};
 
@@ -27,17 +26,31 @@ pub struct TransactionShard {
     context: Option<(Now, Settings)>,
 }
 
+/// A shard may hold many thousand idle ids, so an entry is small.
 #[derive(Debug)]
 struct Entry {
     transaction: Arc<Transaction>,
-    soft: SoftState,
+    /// [`SoftState::deadline`].
+    deadline: Option<Timestamp>,
+    /// The whole soft state, while it has more than a deadline.
+    ending: Option<Box<SoftState>>,
 }
 
 impl Entry {
+    fn new(transaction: Arc<Transaction>, soft: SoftState) -> Entry {
+        let is_ending = !soft.unconfirmed.is_empty() || !soft.waiters.is_empty();
+        Entry { transaction, deadline: soft.deadline, ending: is_ending.then(|| Box::new(soft)) }
+    }
+
+    fn into_parts(self) -> (Arc<Transaction>, SoftState) {
+        let soft = self.ending.map(|soft| *soft).unwrap_or_default();
+        (self.transaction, SoftState { deadline: self.deadline, ..soft })
+    }
+
     /// When the id needs a tick.
     fn due(&self) -> Option<Timestamp> {
-        let waiter = self.soft.waiters.front().map(|waiter| waiter.until);
-        waiter.into_iter().chain(self.soft.deadline).min()
+        let waiter = self.ending.as_ref().and_then(|soft| soft.waiters.front());
+        waiter.map(|waiter| waiter.until).into_iter().chain(self.deadline).min()
     }
 }
 
@@ -45,19 +58,24 @@ impl Shard for TransactionShard {
     type Request = Request;
     type Response = Response;
     type Record = Record;
-    type Event = Confirmed;
+    type Event = Event;
     type Work = Work;
     type ClusterView<'a> = Settings;
 
-    fn handle(&mut self, input: Input<Request, Confirmed>, now: Now, view: Settings) -> Effects {
-        self.context = Some((now, view));
+    fn handle(&mut self, input: Input<Request, Event>, now: Now, view: Settings) -> Effects {
+        let before = self.context.replace((now, view));
+        if before.is_some_and(|(_, old)| old.id_expiration_ms != view.id_expiration_ms) {
+            self.reschedule_idle(now, view);
+        }
         match input {
             Input::Request { reply_to, request: Request::Change(id, change) } => {
                 self.decide(&id, |decision| decision.request(reply_to, change))
             }
             Input::Request { reply_to, request: Request::Describe(id) } => {
                 let response = match self.entries.get(&id) {
-                    Some(one) => Response::Described(describe(&id, &one.transaction, &one.soft)),
+                    Some(one) => {
+                        Response::Described(describe(&id, &one.transaction, one.ending.as_deref()))
+                    }
                     None => Response::Refused(ErrorCode::TransactionalIdNotFound),
                 };
                 Effects::reply(reply_to, response)
@@ -67,7 +85,8 @@ impl Shard for TransactionShard {
                 let lines = all.filter_map(|(id, one)| filter.list(id, &one.transaction, now.wall));
                 Effects::reply(reply_to, Response::Listed(lines.collect()))
             }
-            Input::Event(confirmed) => {
+            Input::Event(Event::SettingsChanged) => Effects::default(),
+            Input::Event(Event::Confirmed(confirmed)) => {
                 self.decide(&confirmed.id, |decision| decision.confirm(&confirmed))
             }
             Input::Loaded => self.resume(now, view),
@@ -83,7 +102,7 @@ impl Shard for TransactionShard {
         let Some(transaction) = transaction else { return };
         let goes_on = transaction.state == State::Ongoing
             && before.as_ref().is_some_and(|before| before.transaction.state == State::Ongoing);
-        let mut soft = before.map(|before| before.soft).unwrap_or_default();
+        let mut soft = before.map(|before| before.into_parts().1).unwrap_or_default();
         if let Some((now, settings)) = self.context.filter(|_| !goes_on) {
             soft.deadline = expire::deadline(&transaction, now, settings);
         }
@@ -91,7 +110,7 @@ impl Shard for TransactionShard {
             State::Prepare(_) => transaction.partitions.clone(),
             _ => BTreeSet::new(),
         };
-        self.put(id, Entry { transaction, soft });
+        self.put(id, Entry::new(transaction, soft));
     }
 
     /// `__transaction_state` takes part in no transaction, so a marker there ends nothing.
@@ -124,7 +143,7 @@ impl TransactionShard {
     fn resume(&mut self, now: Now, settings: Settings) -> Effects {
         let mut effects = Effects::default();
         for (id, mut entry) in std::mem::take(&mut self.entries) {
-            entry.soft.deadline = expire::deadline(&entry.transaction, now, settings);
+            entry.deadline = expire::deadline(&entry.transaction, now, settings);
             self.put(id.clone(), entry);
             let resent = self.decide(&id, |decision| decision.send_markers());
             effects.after_commit.extend(resent.after_commit);
@@ -132,10 +151,19 @@ impl TransactionShard {
         effects
     }
 
+    /// Lets the idle ids expire by a new `transactional.id.expiration.ms`.
+    fn reschedule_idle(&mut self, now: Now, settings: Settings) {
+        for entry in self.entries.values_mut().filter(|entry| !entry.transaction.state.is_open()) {
+            entry.deadline = expire::deadline(&entry.transaction, now, settings);
+        }
+        let timers = self.entries.iter().filter_map(|(id, entry)| Some((entry.due()?, id.clone())));
+        self.timers = timers.collect();
+    }
+
     /// Runs a decision about one id. It changes only the id's soft state.
     fn decide(&mut self, id: &Arc<str>, verb: impl FnOnce(&mut Decision<'_>)) -> Effects {
         let (now, settings) = self.context.expect("every input sets it");
-        let (applied, soft) = self.take(id).map(|entry| (entry.transaction, entry.soft)).unzip();
+        let (applied, soft) = self.take(id).map(Entry::into_parts).unzip();
         let mut soft = soft.unwrap_or_default();
         let current = applied.clone();
         let effects = Effects::default();
@@ -143,7 +171,7 @@ impl TransactionShard {
         verb(&mut decision);
         let effects = decision.effects;
         if let Some(transaction) = applied {
-            self.put(id.clone(), Entry { transaction, soft });
+            self.put(id.clone(), Entry::new(transaction, soft));
         }
         effects
     }

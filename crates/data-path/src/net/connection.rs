@@ -12,6 +12,7 @@ pub mod frames;
 pub mod held_files;
 mod output;
 pub mod pieces;
+mod reader_pace;
 pub mod records;
 mod request_name;
 
@@ -102,6 +103,8 @@ pub struct ConnectionLimits {
     pub max_idle: Option<Duration>,
     /// Measures the idle time.
     pub clock: Clock,
+    /// A request or an answer of up to this size needs no room.
+    pub own_bytes: usize,
     /// The connection's part of the memory for requests.
     pub memory: Arc<Budget>,
     /// Memory for records in the answers of all connections.
@@ -286,7 +289,7 @@ async fn serve_until_end(
     limits: ConnectionLimits,
     stopping: CancellationToken,
 ) -> Ended {
-    let reader = FrameReader::new(limits.max_frame_bytes, limits.memory.clone());
+    let reader = FrameReader::new(limits.max_frame_bytes, limits.own_bytes, limits.memory.clone());
     let evicted = limits.evicted.clone();
     let mut connection = Connection {
         stream,

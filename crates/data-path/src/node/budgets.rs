@@ -9,8 +9,8 @@ use millrace_coordinator_runtime::CoordinatorBudgets;
 use millrace_host::{Budget, Mutex, Pool};
 use millrace_model::Principal;
 use millrace_model::limits::{
-    CONNECTION_BYTES, MIN_CLIENT_BYTES_PER_SECOND, OTHERS_KEEP_ONE_IN, OWN_BYTES,
-    STALLED_HOLDER_AFTER,
+    BORROWED_CONNECTION_BYTES, BORROWED_OWN_BYTES, MIN_CLIENT_BYTES_PER_SECOND, OTHERS_KEEP_ONE_IN,
+    OWN_BYTES, STALLED_HOLDER_AFTER,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -62,6 +62,8 @@ pub struct Account {
     pub sessions: Arc<Budget>,
     /// Its principal's share of [`Budgets::share_sessions`].
     pub share_sessions: Arc<Budget>,
+    /// A request, a wait or an answer of up to this size needs no room.
+    pub own_bytes: usize,
     /// Cancelled when the connection must end, because others need its memory.
     pub evicted: CancellationToken,
     /// What the connection receives.
@@ -110,8 +112,6 @@ impl Budgets {
         let connections = plan.client_connections;
         let pool = Pool::new(plan.spare_bytes);
         let pooled = |guaranteed_bytes| Budget::in_pool(pool.member(guaranteed_bytes));
-        // Ids fill their budget in ordinary use, and one of three brokers may have to load those of all.
-        let most_id_bytes = plan.transaction_bytes + plan.spare_bytes / 2;
         Budgets {
             requests: Budget::new(plan.request_bytes),
             waiting: pooled(plan.waiting_bytes),
@@ -119,16 +119,12 @@ impl Budgets {
             sessions: pooled(plan.session_bytes),
             share_sessions: pooled(plan.share_session_bytes),
             coordinators: pooled(plan.coordinator_bytes),
-            transactions: Budget::in_pool(pool.member_of_items(
-                plan.transaction_bytes,
-                1,
-                most_id_bytes,
-            )),
+            transactions: pooled(plan.transaction_bytes),
             producers: pooled(plan.producer_bytes),
             gateway_readers: Budget::new(plan.gateway_reader_bytes),
             connections: Budget::in_pool(pool.member_of_items(
-                plan.connection_bytes,
-                CONNECTION_BYTES,
+                plan.guaranteed_connections,
+                BORROWED_CONNECTION_BYTES,
                 connections,
             )),
             logged_in: Budget::new(connections),
@@ -178,7 +174,9 @@ impl Budgets {
     pub fn account(&self, principal: &Principal, address: IpAddr) -> Arc<Account> {
         let is_anonymous = *principal == Principal::anonymous();
         let owner = if is_anonymous { address.to_string() } else { principal.as_str().to_owned() };
+        let is_guaranteed = self.connections.used() <= self.plan.guaranteed_connections;
         Arc::new(Account {
+            own_bytes: if is_guaranteed { OWN_BYTES } else { BORROWED_OWN_BYTES },
             requests: self.requests.share_of(&owner).part(usize::MAX),
             waiting: self.waiting.share_of(&owner).part(usize::MAX),
             sessions: self.sessions.share_of(&owner),
@@ -308,11 +306,26 @@ mod tests {
 
     use super::*;
 
+    fn small_budgets() -> Budgets {
+        let properties = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:0,CONTROLLER://:0\n\
+            controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@localhost:1\nmillrace.memory.bytes=536870912";
+        Budgets::new(Config::parse(properties).unwrap().budget_plan())
+    }
+
+    #[test]
+    fn only_the_guaranteed_connections_hold_much_without_room() {
+        let budgets = small_budgets();
+        let own_bytes = |connections| {
+            let mut open = millrace_host::Reservation::empty(&budgets.connections);
+            open.grow_to(connections);
+            budgets.account(&Principal::anonymous(), [127, 0, 0, 1].into()).own_bytes
+        };
+        assert_eq!([2304, 2305].map(own_bytes), [16 * 1024, 1024]);
+    }
+
     /// Which of the connections count as stalled, if each holds a megabyte and goes from one state to the other.
     fn stalled_of(changes: &[(Reading, Reading)]) -> Vec<bool> {
-        let properties = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:0,CONTROLLER://:0\n\
-            controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@localhost:1\n";
-        let budgets = Budgets::new(Config::parse(properties).unwrap().budget_plan());
+        let budgets = small_budgets();
         let account = |_| budgets.account(&Principal::anonymous(), [127, 0, 0, 1].into());
         let accounts = Vec::from_iter(changes.iter().map(account));
         let look = |pick: fn(&(Reading, Reading)) -> Reading| -> Holders {

@@ -29,19 +29,15 @@ impl Pool {
         self.member_of_items(guaranteed_bytes, 1, usize::MAX)
     }
 
-    /// A member that counts items of `unit_bytes` each, and never has room for more than `most` of them.
+    /// A member that counts items, and never has room for more than `most` of them. Each item beyond the `guaranteed`
+    /// ones borrows `unit_bytes`.
     pub fn member_of_items(
         self: &Arc<Self>,
-        guaranteed_bytes: usize,
+        guaranteed: usize,
         unit_bytes: usize,
         most: usize,
     ) -> PoolMember {
-        PoolMember {
-            pool: self.clone(),
-            guaranteed: guaranteed_bytes / unit_bytes,
-            unit_bytes,
-            most,
-        }
+        PoolMember { pool: self.clone(), guaranteed, unit_bytes, most }
     }
 }
 
@@ -77,7 +73,7 @@ mod tests {
         let pool = Pool::new(100);
         let groups = Budget::in_pool(pool.member(10));
         let producers = Budget::in_pool(pool.member(20));
-        let connections = Budget::in_pool(pool.member_of_items(10, 5, 12));
+        let connections = Budget::in_pool(pool.member_of_items(2, 5, 12));
         let limits = || [&groups, &producers, &connections].map(|budget| budget.limit());
         assert_eq!(limits(), [110, 120, 12]);
 

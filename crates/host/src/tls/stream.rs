@@ -40,6 +40,10 @@ impl Stream for TlsStream {
     fn local_address(&self) -> io::Result<SocketAddr> {
         self.socket().inner.local_address()
     }
+
+    fn unacknowledged_bytes(&self) -> Option<usize> {
+        self.socket().inner.unacknowledged_bytes()
+    }
 }
 
 impl AsyncRead for TlsStream {

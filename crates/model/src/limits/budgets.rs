@@ -3,18 +3,24 @@
 /// One principal leaves this part of each budget to the others.
 pub const OTHERS_KEEP_ONE_IN: usize = 8;
 
-/// The memory that a node plans for each connection of a client. An idle one takes far less.
-pub const CONNECTION_BYTES: usize = 16 * 1024;
-
 /// A request, a wait or an answer of up to this size needs no room in a budget, so a client with small
-/// requests is served whatever others hold.
+/// requests is served whatever others hold. It is also the memory that a node plans for each guaranteed connection.
 pub const OWN_BYTES: usize = 16 * 1024;
+
+/// The same as [`OWN_BYTES`] for a connection beyond the guaranteed ones.
+pub const BORROWED_OWN_BYTES: usize = 1024;
+
+/// What such a connection borrows from the pool.
+pub const BORROWED_CONNECTION_BYTES: usize = 4 * 1024;
+
+/// The last part in so many of a budget is kept for clients that the node already serves.
+pub const RESERVED_ONE_IN: usize = 8;
 
 /// An answer of up to this size is built also while the budget for answers is used up.
 pub const LEAST_ANSWER_BYTES: usize = 1024 * 1024;
 
 /// What a fetch takes for each of its partitions while it reads or waits.
-pub const FETCHED_PARTITION_BYTES: usize = 400;
+pub const FETCHED_PARTITION_BYTES: usize = 300;
 
 /// What a fetch session or a share session takes for each partition, and a connection for each
 /// partition of an idempotent producer.
@@ -26,11 +32,20 @@ pub const DECODED_ELEMENT_BYTES: usize = 128;
 /// What a coordinator takes for a record that is in force, beside twice the record's bytes.
 pub const COORDINATOR_RECORD_BYTES: usize = 200;
 
-/// What a group takes beside its records.
-pub const COORDINATOR_SUBJECT_BYTES: usize = 1536;
+/// What a group takes beside its records and its id.
+pub const GROUP_BYTES: usize = 640;
 
-/// What a transactional id takes beside its record.
-pub const TRANSACTIONAL_ID_BYTES: usize = 224;
+/// What a group with members takes in addition, or the state of a queue beside its records.
+pub const ACTIVE_GROUP_BYTES: usize = 2400;
+
+/// What a group takes for each topic in which it has offsets, beside the topic's name.
+pub const OFFSETS_TOPIC_BYTES: usize = 200;
+
+/// What a committed offset without metadata takes.
+pub const OFFSET_BYTES: usize = 110;
+
+/// What a transactional id takes beside its name and the partitions of its open transaction.
+pub const TRANSACTIONAL_ID_BYTES: usize = 270;
 
 /// While memory is short, a transactional id is forgotten if its last transaction ended this long ago. Until then its
 /// producer may still repeat a request.
@@ -42,8 +57,8 @@ pub const SHARD_ALLOWANCE_BYTES: usize = 64 * 1024;
 /// What a member of a classic group takes beside its subscriptions, or an unused member id with its timer.
 pub const CLASSIC_MEMBER_BYTES: usize = 512;
 
-/// What a log takes for each idempotent producer.
-pub const PRODUCER_STATE_BYTES: usize = 400;
+/// What a log takes for each idempotent producer, beside the batches that it remembers.
+pub const PRODUCER_STATE_BYTES: usize = 200;
 
 /// While the budget for producers is nearly used up, a log forgets a producer after this long without a
 /// batch. That is twice the longest default time for which a client repeats a batch (librdkafka's).
@@ -55,7 +70,11 @@ pub const MIN_CLIENT_BYTES_PER_SECOND: usize = 4096;
 /// While others lack room in a budget, a connection that has made no progress for this long is ended.
 pub const STALLED_HOLDER_AFTER: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// How long a request that has begun waits for memory. Its client has given up by then, and a connection that is not
+/// A client that takes an answer has stalled when it is this far behind [`MIN_CLIENT_BYTES_PER_SECOND`]. The time is
+/// long because a proxy on the way may take 100 kB at once, and then nothing for a while.
+pub const STALLED_READER_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
+
+/// How long a request or an answer that has begun waits for memory. Its client has given up by then, and a connection that is not
 /// read would not notice that.
 pub const BLOCKED_REQUEST_WAIT: std::time::Duration = std::time::Duration::from_secs(120);
 

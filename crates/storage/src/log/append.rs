@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use millrace_host::Reservation;
-use millrace_model::limits::PRODUCER_STATE_BYTES;
 use millrace_model::{ErrorCode, LeaderEpoch, Offset, Planted, ProducerId, Timestamp};
 use millrace_protocol::batch::restored::RestoredBatches;
 use millrace_protocol::batch::{Refusal, Rules, UnvalidatedBatch, ValidBatch};
@@ -128,10 +127,12 @@ impl Log {
 
     /// Counts the log's producers in the store's budget for them.
     pub(crate) fn count_producers(&self, state: &mut LogState) {
-        let bytes = state.producers.count() * PRODUCER_STATE_BYTES;
-        if bytes > 0 || state.producer_memory.is_some() {
-            let new = || Reservation::empty(&self.context.options.producer_memory);
-            state.producer_memory.get_or_insert_with(new).resize(bytes);
+        let budget = &self.context.options.producer_memory;
+        let bytes = state.producers.bytes();
+        let counted = state.producer_memory.as_ref().map_or(0, Reservation::amount);
+        if bytes != counted || state.producers.lacks_memory {
+            state.producer_memory.get_or_insert_with(|| Reservation::empty(budget)).resize(bytes);
+            state.producers.lacks_memory = budget.free() == 0;
         }
     }
 

@@ -96,7 +96,7 @@ impl TxnIndexBuilder {
 
     /// Ends a segment, and returns its index.
     pub(crate) fn end_segment(&mut self) -> TxnIndex {
-        self.producers.by_id.retain(|_, producer| producer.transaction_start.is_some());
+        self.producers.retain(|producer| producer.transaction_start.is_some());
         let first_open = self.producers.unstable.first_open();
         let is_used = self.index.is_used || first_open.is_some();
         TxnIndex { first_open, is_used, ..std::mem::take(&mut self.index) }

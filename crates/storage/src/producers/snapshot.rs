@@ -177,7 +177,7 @@ pub(crate) fn decode(content: &[u8]) -> Result<(ProducerStates, Option<SnapshotT
         if let Some(first) = producer.transaction_start {
             producers.unstable.begin(first, id);
         }
-        producers.by_id.insert(id, Box::new(producer));
+        producers.insert(id, producer);
     }
     match behind.len() {
         0 => Ok((producers, None)),
@@ -227,15 +227,13 @@ mod tests {
             });
         }
         producer.last_timestamp = producer.batches().last().unwrap_or(&NO_BATCH).timestamp;
-        // A snapshot tells nothing of batches before those that are remembered.
-        producer.older = super::super::OlderBatches::default();
         producer
     }
 
     fn known(batches: &[i32]) -> ProducerStates {
         let mut producers = ProducerStates::default();
         for (id, batches) in (0..).zip(batches) {
-            producers.by_id.insert(ProducerId(id), Box::new(producer(*batches)));
+            producers.insert(ProducerId(id), producer(*batches));
         }
         producers
     }

@@ -198,10 +198,12 @@ impl StoreInner {
     fn expire_producers(&self, directory: &Directory, now: Timestamp) {
         let mut expiration = *self.context.producer_expiration.lock();
         let mut due_at = now;
-        if self.context.options.producer_memory.is_nearly_used_up() {
+        let memory = &self.context.options.producer_memory;
+        let is_early = memory.is_nearly_used_up() && expiration > SHORT_PRODUCER_EXPIRATION;
+        if is_early {
             // The logs are listed by the usual expiration.
             due_at = now.after(expiration.saturating_sub(SHORT_PRODUCER_EXPIRATION));
-            expiration = expiration.min(SHORT_PRODUCER_EXPIRATION);
+            expiration = SHORT_PRODUCER_EXPIRATION;
         }
         let logs = directory.take_due(Duty::ProducerExpiry, due_at);
         for log in logs {
@@ -210,8 +212,18 @@ impl StoreInner {
             let next = state.expire_producers(now, expiration);
             log.count_producers(&mut state);
             log.list_at(Duty::ProducerExpiry, next.unwrap_or(NEVER));
-            if state.producers.count() != before {
+            let expired = before - state.producers.count();
+            if expired > 0 {
                 log.note_change();
+            }
+            if expired > 0 && is_early {
+                memory.note_early_expiry(expired);
+                log_limited!(
+                    warn,
+                    "",
+                    "memory is short, so idempotent producers that have been idle for ten minutes \
+                    are forgotten early; no record is affected. Find the application that creates many producers"
+                );
             }
         }
     }

@@ -25,13 +25,24 @@ public record Driver(String brokers, String topic, String group, String option) 
     }
 
     void obey() throws Exception {
-        var producer = new KafkaProducer<>(
-            Map.<String, Object>of("bootstrap.servers", brokers), new StringSerializer(), new StringSerializer());
+        Map<String, Object> settings = new HashMap<>(Map.of("bootstrap.servers", brokers));
+        boolean isTransactional = option.equals("transactional");
+        if (isTransactional) {
+            settings.put("transactional.id", group);
+        }
+        var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer());
         var input = new BufferedReader(new InputStreamReader(System.in));
         say("ready");
+        if (isTransactional) {
+            producer.initTransactions();
+        }
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             if (line.equals("consume")) {
                 new Thread(this::consume).start();
+            } else if (isTransactional) {
+                producer.beginTransaction();
+                send(producer, line);
+                producer.commitTransaction();
             } else {
                 send(producer, line);
             }

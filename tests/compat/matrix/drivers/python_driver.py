@@ -57,7 +57,9 @@ class Joins:
 def librdkafka() -> None:
     from confluent_kafka import Consumer, Producer  # type: ignore[import-not-found]
 
-    producer = Producer({"bootstrap.servers": BROKERS})
+    of_option: dict[str, dict[str, object]] = {"idempotent": {"enable.idempotence": True}, "transactional": {"transactional.id": GROUP}}
+    producer = Producer({"bootstrap.servers": BROKERS, **of_option.get(OPTION, {})})
+    has_id = False
 
     def serve_reports() -> None:
         while True:
@@ -65,6 +67,15 @@ def librdkafka() -> None:
 
     def send(number: str) -> None:
         producer.produce(TOPIC, number, number, on_delivery=lambda error, _: answered(number, error))
+
+    def send_in_transaction(number: str) -> None:
+        nonlocal has_id
+        if not has_id:
+            producer.init_transactions()
+            has_id = True
+        producer.begin_transaction()
+        send(number)
+        producer.commit_transaction()
 
     # It reads only committed records by default.
     def consume() -> None:
@@ -77,6 +88,8 @@ def librdkafka() -> None:
             elif record is not None:
                 received(record.partition(), record.offset(), record.value())
 
+    if OPTION == "transactional":
+        obey(send_in_transaction, consume)
     in_background(serve_reports)
     obey(send, consume)
 

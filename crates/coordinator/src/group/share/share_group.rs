@@ -151,7 +151,7 @@ pub(crate) fn replay(
     };
     let id = id.as_str();
     if has_value && replicated.share(id).is_none() {
-        replicated.groups.insert(GroupId::from(id), Group::Share(ShareGroup::default()));
+        replicated.groups.insert(GroupId::from(id), Group::Share(Box::default()));
     }
     let Some(Group::Share(group)) = replicated.groups.get_mut(id) else { return };
     group.apply(record, offset);

@@ -26,7 +26,7 @@ pub(crate) fn replay(groups: &mut BTreeMap<GroupId, Group>, record: &Record) {
         // The group is new, or its offsets came first and made it a classic group (KAFKA-20254).
         let mut state = StreamsGroup::default();
         state.apply(record);
-        groups.insert(GroupId::from(id), Group::Streams(state));
+        groups.insert(GroupId::from(id), Group::Streams(Box::new(state)));
     }
 }
 

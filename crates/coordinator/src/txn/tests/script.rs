@@ -62,7 +62,11 @@ impl Bench {
                 let started =
                     words.get(2).map_or_else(|| self.newest().started, |_| Timestamp(number(2)));
                 let partitions = partitions(words[1]);
-                self.input(Input::Event(Confirmed { id: "t".into(), started, partitions }));
+                self.input(Input::Event(Event::Confirmed(Confirmed {
+                    id: "t".into(),
+                    started,
+                    partitions,
+                })));
             }
             "sleep" => {
                 self.steady += number(1);
@@ -109,7 +113,7 @@ impl Bench {
         self.input(Input::Request { reply_to: ReplyTo(1), request });
     }
 
-    fn input(&mut self, input: Input<Request, Confirmed>) {
+    fn input(&mut self, input: Input<Request, Event>) {
         let now = Now::of(Timestamp(self.steady), Timestamp(self.wall));
         let mut effects = self.shard.handle(input, now, SETTINGS);
         let deliveries = effects.take_deliveries();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millrace_host::Reservation;
 use millrace_model::limits::{
-    DECODED_ELEMENT_BYTES, FETCHED_PARTITION_BYTES, LEAST_ANSWER_BYTES, OWN_BYTES, SHORTAGE_PAUSE,
+    DECODED_ELEMENT_BYTES, FETCHED_PARTITION_BYTES, LEAST_ANSWER_BYTES, SHORTAGE_PAUSE,
 };
 use millrace_protocol::{Decode, Reader};
 
@@ -13,7 +13,7 @@ use crate::net::refusal::ClientRefusal;
 
 /// The room of a fetch.
 pub struct FetchRoom {
-    /// Whether the fetch may wait for records. Waiting fetches leave half of the budget to those that read once.
+    /// Whether the fetch may wait for records. Waiting fetches leave an eighth of the budget to those that read once.
     pub may_wait: bool,
     _held: Option<Reservation>,
 }
@@ -40,7 +40,7 @@ impl Context {
             return None;
         };
         Some(FetchRoom {
-            may_wait: held.is_none() || !self.account.waiting.is_short(),
+            may_wait: held.is_none() || !self.account.waiting.is_nearly_used_up(),
             _held: held,
         })
     }
@@ -60,7 +60,7 @@ impl Context {
     }
 
     fn hold(&self, bytes: usize) -> Result<Option<Reservation>, RequestError> {
-        if bytes <= OWN_BYTES {
+        if bytes <= self.account.own_bytes {
             return Ok(None);
         }
         self.account.waiting.admit(bytes).map(Some).ok_or(RequestError::NoRoom)

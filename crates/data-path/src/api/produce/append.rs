@@ -192,7 +192,7 @@ impl PartitionTarget<'_> {
         }
     }
 
-    /// Whether the batch is refused if its log does not know its producer. The last quarter of the budget is
+    /// Whether the batch is refused if its log does not know its producer. The last eighth of the budget is
     /// for connections with one producer, as ordinary clients have, and half of that for those that last.
     fn lacks_room_for_new(&self, header: &BatchHeader) -> bool {
         let memory = &self.context.node.budgets.producers;
@@ -201,7 +201,7 @@ impl PartitionTarget<'_> {
         }
         match self.context.sent_batches.standing(header.producer_id) {
             Standing::Established => memory.free() == 0,
-            Standing::Only => memory.free() <= memory.limit() / 8,
+            Standing::Only => memory.free() <= memory.limit() / 16,
             Standing::Further => true,
         }
     }

@@ -25,8 +25,7 @@ use std::sync::Arc;
 
 use millrace_host::{Budget, Mutex, Reservation, log_limited};
 use millrace_model::limits::{
-    MAX_SENT_PARTITIONS, MAX_TOPIC_NAME_LENGTH, OWN_BYTES, REMEMBERED_BATCHES,
-    SESSION_PARTITION_BYTES,
+    MAX_SENT_PARTITIONS, MAX_TOPIC_NAME_LENGTH, REMEMBERED_BATCHES, SESSION_PARTITION_BYTES,
 };
 use millrace_model::{Planted, ProducerEpoch, ProducerId, Sequence, TopicId};
 use millrace_protocol::batch::BatchHeader;
@@ -38,8 +37,9 @@ pub struct SentBatches(Mutex<Sent>);
 
 struct Sent {
     progress: BTreeMap<SentTo, Progress>,
-    /// The memory of `progress` beyond [`OWN_BYTES`].
+    /// The memory of `progress` beyond `own_bytes`.
     memory: Reservation,
+    own_bytes: usize,
     /// The first producer of the connection.
     first_producer: Option<ProducerId>,
     /// Whether a batch was appended that continues an earlier one.
@@ -148,7 +148,8 @@ impl Progress {
 impl Sent {
     /// Makes room for a further partition.
     fn make_room(&mut self) {
-        let bytes = ((self.progress.len() + 1) * SESSION_PARTITION_BYTES).saturating_sub(OWN_BYTES);
+        let bytes =
+            ((self.progress.len() + 1) * SESSION_PARTITION_BYTES).saturating_sub(self.own_bytes);
         let is_full = self.progress.len() >= MAX_SENT_PARTITIONS;
         if !is_full && self.memory.try_grow_to(bytes) {
             return;
@@ -173,12 +174,13 @@ impl Sent {
 impl SentBatches {
     /// For a new connection. If `memory` has no room for a further partition, one is forgotten whose last batch
     /// was appended. Without such a one `evicted` is cancelled: on a new connection the client resends in order.
-    pub fn new(memory: &Arc<Budget>, evicted: CancellationToken) -> SentBatches {
+    pub fn new(memory: &Arc<Budget>, own_bytes: usize, evicted: CancellationToken) -> SentBatches {
         let memory = Reservation::empty(memory);
         let progress = BTreeMap::new();
         SentBatches(Mutex::new(Sent {
             progress,
             memory,
+            own_bytes,
             first_producer: None,
             is_established: false,
             evicted,
@@ -239,11 +241,13 @@ mod tests {
     use millrace_protocol::batch::BatchBuilder;
     use millrace_protocol::compression::Compression;
 
+    use millrace_model::limits::OWN_BYTES;
+
     use super::*;
 
     /// Batches of one record, by their sequence: what the log is told, and what becomes of them.
     fn check(batches: &[(i32, PreviousBatch, SendOutcome)]) {
-        let sent = SentBatches::new(&Budget::unlimited(), CancellationToken::new());
+        let sent = SentBatches::new(&Budget::unlimited(), OWN_BYTES, CancellationToken::new());
         for (place, (first, expected, outcome)) in batches.iter().enumerate() {
             let header = header(0, *first);
             let to = SentTo::of("t", TopicId::default(), 0, &header).unwrap();
@@ -323,7 +327,7 @@ mod tests {
 
     #[test]
     fn the_log_judges_a_batch_that_begins_within_the_last_one_and_a_gap_behind_it() {
-        let sent = SentBatches::new(&Budget::unlimited(), CancellationToken::new());
+        let sent = SentBatches::new(&Budget::unlimited(), OWN_BYTES, CancellationToken::new());
         let send = |first, outcome| {
             let header = BatchHeader { last_offset_delta: 2, ..header(0, first) };
             let to = SentTo::of("t", TopicId::default(), 0, &header).unwrap();
@@ -344,7 +348,7 @@ mod tests {
 
     #[test]
     fn each_partition_and_epoch_has_an_order_of_its_own() {
-        let sent = SentBatches::new(&Budget::unlimited(), CancellationToken::new());
+        let sent = SentBatches::new(&Budget::unlimited(), OWN_BYTES, CancellationToken::new());
         let send = |index: i32, epoch: i16, first: i32| {
             let header = header(epoch, first);
             let to = SentTo::of("t", TopicId::default(), index, &header).unwrap();
@@ -361,7 +365,7 @@ mod tests {
     #[test]
     fn no_refusal_is_forgotten_for_lack_of_memory() {
         let evicted = CancellationToken::new();
-        let sent = SentBatches::new(&Budget::new(0), evicted.clone());
+        let sent = SentBatches::new(&Budget::new(0), OWN_BYTES, evicted.clone());
         let send = |index: i32, first: i32, outcome| {
             let header = header(0, first);
             let to = SentTo::of("t", TopicId::default(), index, &header).unwrap();

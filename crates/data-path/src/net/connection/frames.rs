@@ -16,8 +16,7 @@ use bytes::{BufMut, BytesMut};
 use futures::FutureExt;
 use millrace_host::{BoxStream, Budget, Reservation};
 use millrace_model::limits::{
-    BUSY_BYTES, FRAME_RESERVE_BYTES, OWN_BYTES, READ_AHEAD_BYTES, READ_AHEAD_REQUESTS,
-    REFUSED_HEADER_BYTES,
+    BUSY_BYTES, FRAME_RESERVE_BYTES, READ_AHEAD_BYTES, READ_AHEAD_REQUESTS, REFUSED_HEADER_BYTES,
 };
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
@@ -74,6 +73,8 @@ pub enum Reading {
 pub struct FrameReader {
     memory: Arc<Budget>,
     max_frame_bytes: usize,
+    /// A frame of up to this size needs no room.
+    own_bytes: usize,
     length: [u8; 4],
     length_received: usize,
     body: Option<PartialFrame>,
@@ -102,11 +103,11 @@ impl PartialFrame {
     /// Makes room for the next bytes, of which `arrived` are there: for the whole of a small frame,
     /// else for as many bytes as have been received already. While memory is plentiful, a frame that
     /// is well under way gets more, so that it need not be copied as it grows.
-    fn reserve(&mut self, arrived: usize, memory: &Budget) {
+    fn reserve(&mut self, arrived: usize, own_bytes: usize, memory: &Budget) {
         let bytes = &mut self.frame.bytes;
         if bytes.len() == bytes.capacity() {
             let is_short = memory.is_short();
-            let least = if is_short { arrived.max(OWN_BYTES) } else { FRAME_RESERVE_BYTES };
+            let least = if is_short { arrived.max(own_bytes) } else { FRAME_RESERVE_BYTES };
             let mut more = bytes.len().max(least);
             if bytes.len() + arrived >= UNDER_WAY_BYTES && !is_short {
                 more = more.max(memory.free() / FREE_MEMORY_PARTS);
@@ -141,10 +142,11 @@ impl PartialFrame {
 
 impl FrameReader {
     /// A reader that refuses frames above `max_frame_bytes`.
-    pub fn new(max_frame_bytes: usize, memory: Arc<Budget>) -> FrameReader {
+    pub fn new(max_frame_bytes: usize, own_bytes: usize, memory: Arc<Budget>) -> FrameReader {
         FrameReader {
             memory,
             max_frame_bytes,
+            own_bytes,
             length: [0; 4],
             length_received: 0,
             body: None,
@@ -207,7 +209,7 @@ impl FrameReader {
     /// What the reader does, unless it waits for room.
     pub fn reading(&self) -> Reading {
         match &self.body {
-            Some(body) if body.expected > OWN_BYTES => {
+            Some(body) if body.expected > self.own_bytes => {
                 Reading::LargeFrame(self.begun_frames, body.frame.bytes.len())
             }
             _ => Reading::Little,
@@ -218,11 +220,11 @@ impl FrameReader {
     /// lacks. Otherwise begun frames could fill the budget, and none of them could end.
     pub fn make_room(&mut self) -> bool {
         match &mut self.body {
-            Some(body) if body.expected > OWN_BYTES => {
+            Some(body) if body.expected > self.own_bytes => {
                 body.is_admitted || !self.memory.is_short() || body.admit(&self.memory)
             }
             Some(_) => true,
-            None => self.memory.used() <= OWN_BYTES || self.memory.free() > 0,
+            None => self.memory.used() <= self.own_bytes || self.memory.free() > 0,
         }
     }
 
@@ -234,7 +236,7 @@ impl FrameReader {
         if let Some(body) = &mut self.body
             && body.missing() >= SCRATCH_BYTES
         {
-            body.reserve(0, &self.memory);
+            body.reserve(0, self.own_bytes, &self.memory);
             let room = body.missing().min(BUSY_BYTES);
             let read = stream.read_buf(&mut (&mut body.frame.bytes).limit(room)).await?;
             self.received_bytes += read;
@@ -244,7 +246,7 @@ impl FrameReader {
         poll_fn(|cx| {
             SCRATCH.with_borrow_mut(|scratch| {
                 // The budget may have run short while this connection was idle.
-                let most = if self.memory.is_short() { OWN_BYTES } else { SCRATCH_BYTES };
+                let most = if self.memory.is_short() { self.own_bytes } else { SCRATCH_BYTES };
                 let mut buffer = ReadBuf::new(&mut scratch[..most]);
                 ready!(Pin::new(&mut *stream).poll_read(cx, &mut buffer))?;
                 let received = buffer.filled();
@@ -269,7 +271,7 @@ impl FrameReader {
                     }
                 }
                 Some(body) => {
-                    body.reserve(received.len(), &self.memory);
+                    body.reserve(received.len(), self.own_bytes, &self.memory);
                     let room = body.frame.bytes.capacity() - body.frame.bytes.len();
                     let take = body.missing().min(room).min(received.len());
                     body.frame.bytes.extend_from_slice(&received[..take]);
@@ -309,10 +311,12 @@ impl FrameReader {
 
 #[cfg(test)]
 mod tests {
+    use millrace_model::limits::OWN_BYTES;
+
     use super::*;
 
     fn reader(limit: usize) -> FrameReader {
-        FrameReader::new(limit, Budget::new(usize::MAX))
+        FrameReader::new(limit, OWN_BYTES, Budget::new(usize::MAX))
     }
 
     fn framed(body: &[u8]) -> Vec<u8> {
@@ -352,7 +356,7 @@ mod tests {
     #[test]
     fn a_claimed_length_costs_only_what_has_come() {
         let memory = Budget::new(usize::MAX);
-        let mut reader = FrameReader::new(100 << 20, memory.clone());
+        let mut reader = FrameReader::new(100 << 20, OWN_BYTES, memory.clone());
         reader.feed(&(100i32 << 20).to_be_bytes()).unwrap();
         assert_eq!(memory.used(), 0);
         reader.feed(&[1; 10]).unwrap();
@@ -366,7 +370,7 @@ mod tests {
         let frame = framed(&vec![1; 3 << 20]);
         for (budget, reserved) in [(1 << 30, 3 << 20), (16 << 20, FRAME_RESERVE_BYTES)] {
             let memory = Budget::new(budget);
-            let mut reader = FrameReader::new(100 << 20, memory.clone());
+            let mut reader = FrameReader::new(100 << 20, OWN_BYTES, memory.clone());
             reader.feed(&frame[..SCRATCH_BYTES]).unwrap();
             assert_eq!(memory.used(), reserved);
             reader.feed(&frame[SCRATCH_BYTES..]).unwrap();
@@ -378,7 +382,7 @@ mod tests {
     fn an_oversized_frame_passes_and_leaves_room_for_others() {
         let memory = Budget::new(8 << 20);
         let begin = |length: i32| {
-            let mut reader = FrameReader::new(usize::MAX, memory.clone());
+            let mut reader = FrameReader::new(usize::MAX, OWN_BYTES, memory.clone());
             reader.feed(&length.to_be_bytes()).unwrap();
             reader
         };

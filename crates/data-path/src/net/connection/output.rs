@@ -8,17 +8,20 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use millrace_host::BoxStream;
 use millrace_model::limits::{
-    MAX_SOCKET_SLICES, OWN_BYTES, RECORDS_HOLD_LIMIT, SEND_TURN_BYTES, STALLED_ANSWER_BYTES,
+    MAX_SOCKET_SLICES, RECORDS_HOLD_LIMIT, SEND_TURN_BYTES, STALLED_ANSWER_BYTES,
     UNCOUNTED_ANSWER_WAIT,
 };
-use millrace_tier::limits::COLD_STALL_LIMIT;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
 use super::busy_queue::Direction;
 use super::pieces::ResponsePieces;
+use super::reader_pace::ReaderPace;
 use super::records::ResponseRecords;
 use super::{CloseReason, ConnectionLimits, RequestError};
+
+/// How often the client's pace is checked while its answer holds no records in memory.
+const PACE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A piece of an answer.
 pub enum ResponseSegment {
@@ -80,7 +83,7 @@ pub async fn write_counted(
 ) -> Result<(), CloseReason> {
     let plain = segments.iter().filter(|segment| matches!(segment, ResponseSegment::Bytes(_)));
     let bytes: usize = plain.map(ResponseSegment::len).sum();
-    let held = (bytes > OWN_BYTES).then(|| limits.waiting_memory.admit(bytes));
+    let held = (bytes > limits.own_bytes).then(|| limits.waiting_memory.admit(bytes));
     if let Some(None) = held {
         // In one turn, since the work of other tasks must not count as the client's time.
         let writing = write_segments(stream, segments, limits, usize::MAX);
@@ -94,23 +97,19 @@ pub async fn write_counted(
 /// memory is short, the memory of unsent records is released.
 ///
 /// # Errors
-/// `TimedOut` if the client takes nothing for `connections.max.idle.ms`, as in Kafka. For records of a
-/// tier, which cannot be released, the time is shorter.
+/// `TimedOut` if the client takes nothing for `connections.max.idle.ms`, as in Kafka, or stalls while it
+/// holds records of a tier, which cannot be released.
 async fn write_segments(
     stream: &mut BoxStream,
     mut segments: VecDeque<ResponseSegment>,
     limits: &ConnectionLimits,
     turn_bytes: usize,
 ) -> io::Result<()> {
-    let mut max_idle = limits.max_idle.unwrap_or(Duration::MAX);
+    let max_idle = limits.max_idle.unwrap_or(Duration::MAX);
     let is_cold = segments.iter().any(ResponseSegment::is_cold);
-    if is_cold {
-        max_idle = max_idle.min(COLD_STALL_LIMIT);
-    }
     let hold_limit = RECORDS_HOLD_LIMIT.min(max_idle);
     let mut interval = hold_limit;
-    let mut idle = Duration::ZERO;
-    let mut has_progress = false;
+    let mut pace = ReaderPace::default();
     let mut left_in_turn = turn_bytes;
     let mut next_check = pin!(sleep(interval));
     loop {
@@ -136,29 +135,36 @@ async fn write_segments(
         tokio::select! {
             biased;
             sent = send_some(stream, &mut segments, left_in_turn, limits) => {
-                left_in_turn -= sent?;
-                has_progress = true;
-                limits.memory.note_progress();
-                limits.waiting_memory.note_progress();
-                if interval > hold_limit {
-                    next_check.set(sleep(interval));
-                }
+                let sent = sent?;
+                left_in_turn -= sent;
+                pace.note_write(sent);
+                note_progress(limits);
             }
             () = &mut next_check => {
-                idle = if has_progress { Duration::ZERO } else { idle + interval };
-                if idle >= max_idle {
+                let has_written = pace.check(interval, stream.unacknowledged_bytes().unwrap_or(0));
+                if pace.idle() >= max_idle || is_cold && pace.has_stalled() {
                     return Err(io::ErrorKind::TimedOut.into());
                 }
-                if !has_progress || limits.records_memory.is_short() {
-                    release(&mut segments, limits).await?;
+                if !has_written || limits.records_memory.is_short() {
+                    release(&mut segments, limits).await;
                 }
-                has_progress = false;
-                let holds_memory = is_cold || segments.iter().any(ResponseSegment::can_release);
-                interval = if holds_memory { hold_limit } else { max_idle };
+                let holds_records = segments.iter().any(ResponseSegment::can_release);
+                if !pace.has_stalled() {
+                    note_progress(limits);
+                } else if holds_records && limits.records_memory.free() == 0 {
+                    return Err(io::Error::other("the client has stalled, and no file can keep its records"));
+                }
+                interval = if holds_records { hold_limit } else { PACE_INTERVAL.min(max_idle) };
                 next_check.set(sleep(interval));
             }
         }
     }
+}
+
+/// Keeps the connection from being closed for the memory that it holds.
+fn note_progress(limits: &ConnectionLimits) {
+    limits.memory.note_progress();
+    limits.waiting_memory.note_progress();
 }
 
 /// Sends at most `max_bytes`, and drops them from `segments`. Cancelling loses nothing.
@@ -237,27 +243,15 @@ fn advance(segments: &mut VecDeque<ResponseSegment>, mut written: usize) {
 
 /// Releases the memory of all unsent records. Only the first segment keeps a few bytes: writing these
 /// shows when the client reads again.
-///
-/// # Errors
-/// If other clients need the memory, and the log no longer holds the records or too many files are held.
-async fn release(
-    segments: &mut VecDeque<ResponseSegment>,
-    limits: &ConnectionLimits,
-) -> io::Result<()> {
+async fn release(segments: &mut VecDeque<ResponseSegment>, limits: &ConnectionLimits) {
     for (index, segment) in segments.iter_mut().enumerate() {
         if let ResponseSegment::Records(records) = segment
             && records.can_release()
         {
             let keep = if index == 0 { STALLED_ANSWER_BYTES } else { 0 };
             records.release(keep, &limits.answer_files).await;
-            if records.can_release() && limits.records_memory.free() == 0 {
-                return Err(io::Error::other(
-                    "the client is slow, and no file can keep its records",
-                ));
-            }
         }
     }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -265,6 +259,7 @@ mod tests {
     use futures::FutureExt;
     use millrace_host::network::RealNetwork;
     use millrace_host::{Budget, Clock, Network, Reservation, Tasks};
+    use millrace_model::limits::{OWN_BYTES, STALLED_READER_AFTER};
     use tokio::io::AsyncReadExt;
 
     use super::super::busy_queue::BusyQueue;
@@ -276,6 +271,7 @@ mod tests {
             max_frame_bytes: 100,
             max_idle: None,
             clock: Clock::real(),
+            own_bytes: OWN_BYTES,
             memory: Budget::new(1 << 20),
             records_memory: Budget::new(1 << 20),
             waiting_memory: Budget::new(1 << 20),
@@ -312,8 +308,8 @@ mod tests {
         assert!(turns >= 15);
     }
 
-    #[tokio::test]
-    async fn a_client_that_takes_no_cold_records_is_disconnected_and_their_memory_is_freed() {
+    /// After how long a client is disconnected that takes its cold records at this rate, if within five minutes.
+    async fn disconnected_after(bytes_per_second: usize) -> Option<Duration> {
         let limits = limits();
         let cold_memory = Budget::new(1 << 20);
         let [reservation, share] = [&limits.records_memory, &cold_memory].map(|memory| {
@@ -323,21 +319,40 @@ mod tests {
         });
         // More than sockets take while the client reads nothing.
         let records = ResponseRecords::cold(vec![vec![0; 64 << 20].into()], reservation, share);
-        let listener = RealNetwork.listen("127.0.0.1", 0).await.unwrap();
+        let mut listener = RealNetwork.listen("127.0.0.1", 0).await.unwrap();
         let port = listener.local_address().unwrap().port();
         let mut stream = RealNetwork.connect("127.0.0.1", port).await.unwrap();
+        let mut client = listener.accept().await.unwrap();
         tokio::time::pause();
         let began = limits.clock.now();
-        let written = write_segments(
-            &mut stream,
-            [ResponseSegment::Records(records)].into(),
-            &limits,
-            SEND_TURN_BYTES,
-        );
-        assert_eq!(written.await.unwrap_err().kind(), io::ErrorKind::TimedOut);
-        let waited = limits.clock.now() - began;
-        assert!((COLD_STALL_LIMIT..COLD_STALL_LIMIT * 2).contains(&waited), "{waited:?}");
+        let segments = [ResponseSegment::Records(records)].into();
+        let reading = async {
+            let mut buffer = vec![0; bytes_per_second];
+            for _ in 0..300 {
+                sleep(Duration::from_secs(1)).await;
+                client.read_exact(&mut buffer).await.unwrap();
+            }
+        };
+        tokio::select! {
+            written = write_segments(&mut stream, segments, &limits, SEND_TURN_BYTES) => {
+                assert_eq!(written.unwrap_err().kind(), io::ErrorKind::TimedOut);
+            }
+            () = reading => return None,
+        }
         assert_eq!((limits.records_memory.used(), cold_memory.used()), (0, 0));
+        Some(limits.clock.now() - began)
+    }
+
+    #[tokio::test]
+    async fn a_client_that_takes_no_cold_records_is_disconnected_and_their_memory_is_freed() {
+        let waited = disconnected_after(0).await.unwrap();
+        assert!((STALLED_READER_AFTER..STALLED_READER_AFTER * 2).contains(&waited), "{waited:?}");
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_client_that_takes_its_cold_records_at_64_kbit_stays() {
+        assert_eq!(disconnected_after(8_000).await, None);
     }
 
     #[test]

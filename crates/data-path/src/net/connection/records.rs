@@ -17,7 +17,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use millrace_host::Reservation;
 use millrace_host::network::PlainSocket;
 use millrace_model::Offset;
-use millrace_model::limits::{MEMORY_WAIT, MIN_SEGMENT_BYTES, RECORDS_PIECE_BYTES};
+use millrace_model::limits::{BLOCKED_REQUEST_WAIT, MIN_SEGMENT_BYTES, RECORDS_PIECE_BYTES};
 use millrace_storage::{CheckedBatches, FileRange, Log, Sent};
 use tokio::time::timeout;
 
@@ -260,7 +260,7 @@ impl ResponseRecords {
     /// that its connection must be closed.
     pub async fn load(&mut self, limits: &ConnectionLimits) -> io::Result<()> {
         self.reservation.shrink_to(0);
-        timeout(MEMORY_WAIT, limits.records_memory.wait_for_room()).await?;
+        timeout(BLOCKED_REQUEST_WAIT, limits.records_memory.wait_for_room()).await?;
         let Some(StoredPiece { range, checksum }) = self.stored.pop_front() else {
             if let Some(batches) = &mut self.in_file {
                 self.reservation.grow_to(batches.piece_bytes());

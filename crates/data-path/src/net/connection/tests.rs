@@ -65,6 +65,7 @@ fn limits(max_idle: Duration) -> ConnectionLimits {
         max_frame_bytes: 100 << 20,
         max_idle: Some(max_idle),
         clock: millrace_host::Clock::real(),
+        own_bytes: millrace_model::limits::OWN_BYTES,
         memory: Budget::new(1 << 30),
         records_memory: Budget::new(1 << 20),
         waiting_memory: Budget::new(1 << 20),

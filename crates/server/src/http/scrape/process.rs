@@ -51,6 +51,11 @@ pub(super) fn write(node: &Node, page: &mut Page) {
         page.add(catalog::BUDGET_USED_BYTES, &[&name], budget.used());
         page.add(catalog::BUDGET_LIMIT_BYTES, &[&name], budget.limit());
     }
+    for (name, budget) in
+        [("producers", &node.budgets.producers), ("transactions", &node.budgets.transactions)]
+    {
+        page.add(catalog::BUDGET_EXPIRED_EARLY_TOTAL, &[&name], budget.expired_early());
+    }
     for (name, budget) in node.budgets.of_files() {
         page.add(catalog::BUDGET_USED_FILES, &[&name], budget.used());
         page.add(catalog::BUDGET_LIMIT_FILES, &[&name], budget.limit());

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -11,11 +12,26 @@ func produceWithFranz() func(string) {
 	if option == "create-topic" {
 		settings = append(settings, kgo.AllowAutoTopicCreation())
 	}
+	if option == "transactional" {
+		settings = append(settings, kgo.TransactionalID(group))
+	}
 	client := must(kgo.NewClient(settings...))
 	return func(number string) {
 		record := &kgo.Record{Topic: topic, Key: []byte(number), Value: []byte(number)}
+		if option == "transactional" {
+			answered(number, produceInTransaction(client, record))
+			return
+		}
 		client.Produce(context.Background(), record, func(_ *kgo.Record, err error) { answered(number, err) })
 	}
+}
+
+func produceInTransaction(client *kgo.Client, record *kgo.Record) error {
+	if err := client.BeginTransaction(); err != nil {
+		return err
+	}
+	err := client.ProduceSync(context.Background(), record).FirstErr()
+	return errors.Join(err, client.EndTransaction(context.Background(), kgo.TransactionEndTry(err == nil)))
 }
 
 func consumeWithFranz() {

@@ -1,5 +1,8 @@
 //! Budgets of memory and open files that are nearly used up.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
 use millrace_model::BrokerId;
 use millrace_protocol::report::BudgetReport;
 
@@ -7,11 +10,11 @@ use crate::commands::doctor::facts::Facts;
 use crate::commands::doctor::finding::{Check, Finding};
 use crate::commands::doctor::wording::Commands;
 
-/// From this use on, a budget is worth a warning. Some refuse new holders from 75 percent on.
+/// From this use on, a budget is worth a warning. Some refuse new holders from 87.5 percent on.
 const WARNING_PERCENT: i64 = 70;
 
 /// The budgets that stay full for longer than a moment, each with its holders and the effect of a shortage.
-const LASTING: [(&str, &str, &str); 9] = [
+const LASTING: [(&str, &str, &str); 10] = [
     ("connections", "connections of clients", "new clients are refused"),
     ("gateways", "callers of the gateways and the console", "new callers are refused"),
     ("nodes", "connections of other nodes", "further nodes need the places of clients"),
@@ -23,6 +26,7 @@ const LASTING: [(&str, &str, &str); 9] = [
     ("sessions", "fetch sessions", "new consumers send full fetches"),
     ("share_sessions", "share sessions", "new workers of queues are refused"),
     ("coordinators", "groups and offsets", "new groups are refused"),
+    ("transactions", "transactional ids", "the ids that have been idle longest expire early"),
     ("producers", "idempotent producers", "new producers are refused"),
     (
         "gateway_readers",
@@ -36,18 +40,19 @@ pub fn check(facts: &Facts, commands: &Commands) -> Vec<Finding> {
     let brokers = facts.brokers.iter();
     let budgets =
         brokers.flat_map(|(id, broker)| broker.budgets.iter().map(move |budget| (*id, budget)));
-    budgets.filter_map(|(id, budget)| finding(id, budget, facts.brokers.len(), commands)).collect()
+    budgets.filter_map(|(id, budget)| finding(id, budget, facts, commands)).collect()
 }
 
 fn finding(
     broker: BrokerId,
     budget: &BudgetReport,
-    brokers: usize,
+    facts: &Facts,
     commands: &Commands,
 ) -> Option<Finding> {
     let BudgetReport { name, counts_files, used, limit } = budget;
     let (_, holders, effect) = LASTING.iter().find(|(known, ..)| known == name)?;
     let percent = used.saturating_mul(100).checked_div(*limit)?;
+    let brokers = facts.brokers.len();
     // The coordinators of a lost broker move to the others.
     let inherited =
         if name == "coordinators" && brokers > 2 { percent / (brokers as i64 - 1) } else { 0 };
@@ -74,9 +79,13 @@ fn finding(
         .effect(&format!("when it runs short, {effect}"));
     let found = match &**name {
         "coordinators" => found.step(
-            "delete those of the groups without members that are abandoned",
+            &format!("delete those of the groups without members that are abandoned{}", largest_families(facts)),
             [commands.line("groups", "--list --state Empty")],
         ).step("on a broker of release 0.4.0, transactional ids count too; if they are many, lower transactional.id.expiration.ms", [commands.line("transactions", "list")]),
+        "transactions" => found.step(
+            "let the ids expire that have been idle for a day, if no application resumes after a longer pause",
+            [commands.line("configs", "--alter --entity-type brokers --entity-default --add-config transactional.id.expiration.ms=86400000")],
+        ),
         "producers" => found.step("find the application that makes a producer for each record", []),
         _ => found.step(
             "find the clients that hold them; the broker's log names those that it refuses",
@@ -84,4 +93,21 @@ fn finding(
         ),
     };
     Some(found.step(&format!("if the load is wanted, {more}"), []))
+}
+
+/// Names the commonest beginnings of the ids of groups without members. An application that invents an id at each
+/// start usually appends a number or a UUID to a fixed name.
+fn largest_families(facts: &Facts) -> String {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for (id, _) in facts.groups.iter().filter(|(_, group)| group.state == "Empty") {
+        let is_invented = |word: &&str| word.contains(|letter: char| letter.is_ascii_digit());
+        let fixed = id.split_inclusive(['-', '_', '.']).take_while(|word| !is_invented(word));
+        *counts.entry(&id[..fixed.map(str::len).sum()]).or_default() += 1;
+    }
+    let mut families =
+        Vec::from_iter(counts.into_iter().filter(|(start, count)| *count > 1 && !start.is_empty()));
+    families.sort_by_key(|(_, count)| Reverse(*count));
+    let named =
+        families.iter().take(3).map(|(start, count)| format!("; {count} begin with {start:?}"));
+    named.collect()
 }

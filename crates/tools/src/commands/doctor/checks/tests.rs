@@ -8,7 +8,7 @@ use millrace_protocol::report::{
 };
 
 use crate::admin::join;
-use crate::commands::doctor::facts::{Broker, Clock, Facts, Lag, Partition, Quorum, keys};
+use crate::commands::doctor::facts::{Broker, Clock, Facts, Group, Lag, Partition, Quorum, keys};
 use crate::commands::doctor::wording::Commands;
 
 /// Changes a healthy cluster of three nodes with the topic `t`. The findings must be `expected`,
@@ -407,6 +407,20 @@ fn a_budget_is_named_before_it_runs_out() {
     check("", "", |facts| held(facts, "records", 300));
     check("Warning budget", "70% of their budget of 300 files on broker 2", |facts| {
         held(facts, "connections", 210)
+    });
+    check("Warning budget", r#"abandoned; 2 begin with \"billing-job-\"""#, |facts| {
+        held(facts, "coordinators", 210);
+        for (id, state) in [
+            ("billing-job-7f3a", "Empty"),
+            ("billing-job-81", "Empty"),
+            ("billing-job-9", "Stable"),
+            ("audit", "Empty"),
+        ] {
+            facts.groups.insert(id.into(), Group { state: state.into(), ..Group::default() });
+        }
+    });
+    check("Warning budget", "transactional.id.expiration.ms=", |facts| {
+        held(facts, "transactions", 210)
     });
 }
 
