@@ -193,8 +193,8 @@ def test_committed_records_do_not_come_again_when_a_consumer_joins(one: Caller, 
     second = f"/consumers/{name}/instances/b"
     one.ok("POST", f"/consumers/{name}", {"name": "b", **EARLIEST})
     one.ok("POST", f"{second}/subscription", {"topics": [name]})
-    # The newcomer is answered while the group waits, and the wait outlasts the first consumer's session timeout.
-    assert one.ok("GET", f"{second}/records?timeout=3000") == []
+    # The newcomer is answered while the group waits, and a wait for a manual commit outlasts the first consumer's session timeout.
+    assert one.ok("GET", f"{second}/records?timeout={0 if commit == 'automatic' else 3000}") == []
     assert len(one.ok("GET", f"{first}/assignments")["partitions"]) == 3
     if commit == "automatic":
         assert one.ok("GET", f"{first}/records?timeout=100") == []

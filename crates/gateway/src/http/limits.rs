@@ -117,6 +117,11 @@ pub const INSTANCE_PULSE: Duration = Duration::from_secs(1);
 /// How long a request for records waits for a rebalance, before its own wait begins. It covers the
 /// default `group.initial.rebalance.delay.ms`, so the first request of a new group gets records.
 pub const INSTANCE_JOIN_WAIT: Duration = Duration::from_secs(5);
+/// How long after an answer with records a rebalance waits for their commit. A consumer of Kafka that
+/// has crashed holds up its group as long, by the default `session.timeout.ms`.
+pub const COMMIT_WAIT: Duration = Duration::from_secs(45);
+/// The same with automatic commits, whose owners have accepted that records can come again.
+pub const AUTOMATIC_COMMIT_WAIT: Duration = Duration::from_secs(10);
 /// How long a broker holds the fetch of an instance.
 pub const INSTANCE_FETCH_WAIT: Duration = Duration::from_millis(100);
 /// How often a subscription's pattern is compared with the topics.

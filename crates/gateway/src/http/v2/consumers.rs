@@ -212,7 +212,7 @@ pub async fn commit(mut call: Call) -> Result<Response> {
         return Err(Error::new(413, "The metadata of an offset are too large."));
     }
     let mut instance = Instances::lock(&call).await?;
-    Instances::unless_outdated(&call, Box::pin(instance.commit(given, &notes)).await)?;
+    Instances::unless_outdated(&call, Box::pin(instance.commit_for_owner(given, &notes)).await)?;
     Ok(answer(PROXY_JSON, &json!([])))
 }
 

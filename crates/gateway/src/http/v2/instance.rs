@@ -83,8 +83,10 @@ struct Subscription {
     member: GroupConsumer,
     /// The partitions that the member has given up since the last look, even if it has them again.
     revoked: Arc<Mutex<BTreeSet<TopicPartition>>>,
-    /// Whether the group has removed the member while its owner worked on records (GATE-23).
-    is_removed: bool,
+    /// When the owner last got an answer to a request for records.
+    answered_at: Instant,
+    /// Whether a rebalance has taken away uncommitted records since then (GATE-23).
+    has_lost_records: bool,
     topics: Vec<String>,
     /// The pattern that chooses the topics, and when they are chosen again.
     pattern: Option<(Regex, Instant)>,
@@ -134,7 +136,14 @@ impl Instance {
                         noted.lock().extend(partitions);
                     }
                 });
-                let own = Subscription { member, revoked, is_removed: false, topics, pattern };
+                let own = Subscription {
+                    member,
+                    revoked,
+                    answered_at: self.now(),
+                    has_lost_records: false,
+                    topics,
+                    pattern,
+                };
                 self.source = Source::Subscribed(Box::new(own));
             }
         }
@@ -296,16 +305,16 @@ impl Instance {
             self.note_use(&record.topic, record.partition);
             self.uncommitted.insert((record.topic.clone(), record.partition), record.offset.next());
         }
+        self.note_answer();
         Ok(records)
     }
 
     /// Commits these offsets, or with `None` all that was handed out and the starts of other partitions.
-    pub async fn commit(
+    async fn commit(
         &mut self,
         given: Option<BTreeMap<TopicPartition, Offset>>,
         notes: &OffsetNotes,
     ) -> Result<()> {
-        self.check_membership()?;
         self.forget_revoked();
         if given.is_none() {
             self.note_starts();
@@ -389,12 +398,17 @@ impl Instance {
 
     /// Another member may have committed later offsets of a revoked partition.
     fn forget_revoked(&mut self) {
+        let had_records = self.has_uncommitted_records();
         self.drop_ready_of_revoked();
         let owned = self.source.assignment();
         let is_owned = |partition: &TopicPartition| owned.binary_search(partition).is_ok();
         self.uncommitted.retain(|partition, _| is_owned(partition));
         self.starts.retain(|partition, _| is_owned(partition));
         self.ready.retain(|record| is_owned(&(record.topic.clone(), record.partition)));
+        let has_lost_records = had_records && !self.has_uncommitted_records();
+        if let Source::Subscribed(own) = &mut self.source {
+            own.has_lost_records |= has_lost_records;
+        }
     }
 
     async fn match_pattern(&mut self) -> Result<()> {

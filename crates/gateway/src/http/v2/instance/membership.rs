@@ -1,13 +1,18 @@
 //! Decides when an instance takes part in a rebalance (GATE-23).
 //!
 //! After a rebalance the group goes on at the committed offsets, so a later commit comes too late.
-//! While the owner works on records, the group therefore waits for its commit or its next request
-//! for records, as it waits for the next poll of Kafka's consumer.
+//! The group therefore waits for the commit, but only for a while after the answer with the records,
+//! because the owner may have gone. A commit that comes after the rebalance fails.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+use millrace_client::{OffsetNotes, TopicPartition};
+use millrace_model::Offset;
 
 use super::{Instance, Source};
 use crate::http::error::{Error, Result};
+use crate::http::limits::{AUTOMATIC_COMMIT_WAIT, COMMIT_WAIT};
 
 /// What a member does if its group is rebalancing.
 #[derive(Clone, Copy)]
@@ -25,18 +30,47 @@ impl Instance {
         self.settle_membership(pending, Duration::ZERO).await
     }
 
-    /// A rebalance must wait while the owner has records that are not committed.
+    /// Commits, unless that is too late to keep the group from reading the records again.
+    pub async fn commit_for_owner(
+        &mut self,
+        given: Option<BTreeMap<TopicPartition, Offset>>,
+        notes: &OffsetNotes,
+    ) -> Result<()> {
+        self.forget_revoked();
+        if matches!(&self.source, Source::Subscribed(own) if own.has_lost_records) {
+            let why = "Nothing was committed: the group has rebalanced, and reads this consumer's \
+                       uncommitted records again. Request records to go on.";
+            return Err(Error::new(40903, why));
+        }
+        self.commit(given, notes).await
+    }
+
+    /// Notes that the owner gets an answer to a request for records.
+    pub(super) fn note_answer(&mut self) {
+        let now = self.now();
+        if let Source::Subscribed(own) = &mut self.source {
+            own.answered_at = now;
+            own.has_lost_records = false;
+        }
+    }
+
+    /// A rebalance waits while the owner is likely to commit records.
     pub(super) fn pending_rebalance(&mut self) -> PendingRebalance {
         self.forget_revoked();
-        // The target of a seek is in both maps.
-        let mut uncommitted = self.uncommitted.iter();
-        let has_records =
-            uncommitted.any(|(partition, next)| self.starts.get(partition) != Some(next));
-        if has_records || self.is_removed() {
+        let wait =
+            if self.options.commits_automatically { AUTOMATIC_COMMIT_WAIT } else { COMMIT_WAIT };
+        let is_recent =
+            matches!(&self.source, Source::Subscribed(own) if self.now() < own.answered_at + wait);
+        if is_recent && self.has_uncommitted_records() {
             PendingRebalance::Delay
         } else {
             PendingRebalance::Join
         }
+    }
+
+    pub(super) fn has_uncommitted_records(&self) -> bool {
+        // The target of a seek is in both maps.
+        self.uncommitted.iter().any(|(partition, next)| self.starts.get(partition) != Some(next))
     }
 
     /// Sends a heartbeat if one is due. A member that joins waits up to `wait` for its partitions.
@@ -52,28 +86,15 @@ impl Instance {
         let clock = &self.client.host().clock;
         match (&mut self.source, pending) {
             (Source::Subscribed(own), PendingRebalance::Join) => {
-                own.is_removed = false;
                 while !Box::pin(own.member.keep_membership()).await? && clock.now() < deadline {}
             }
-            (Source::Subscribed(own), PendingRebalance::Delay) if !own.is_removed => {
+            (Source::Subscribed(own), PendingRebalance::Delay) => {
                 Box::pin(own.member.keep_assignment()).await?;
-                own.is_removed = own.member.assignment().1.is_empty();
             }
             _ => {}
         }
         self.forget_revoked();
         self.follow_topics().await?;
         committed
-    }
-
-    /// Refuses a commit that comes too late to keep other members from reading the records again.
-    pub(super) fn check_membership(&self) -> Result<()> {
-        let why = "Nothing was committed: the group has removed this consumer, and reads its \
-                   uncommitted records again. Request records to join again.";
-        if self.is_removed() { Err(Error::new(40903, why)) } else { Ok(()) }
-    }
-
-    fn is_removed(&self) -> bool {
-        matches!(&self.source, Source::Subscribed(own) if own.is_removed)
     }
 }
