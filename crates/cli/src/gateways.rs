@@ -57,6 +57,11 @@ pub fn obstacles(settings: &Settings, config: Option<&Config>, host: &Host) -> V
     reasons
 }
 
+/// What may be a mistake in the settings of gateways that would start.
+pub fn warnings(settings: &Settings) -> Vec<String> {
+    read(settings).and_then(Result::ok).map(|own| own.warnings()).unwrap_or_default()
+}
+
 /// The console's host and port, if it is on.
 fn console_port(settings: &Settings) -> Option<(&str, u16)> {
     let (_, address) = settings.given_by_name(millrace_console::LISTENER)?.split_once("://")?;

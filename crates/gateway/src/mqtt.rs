@@ -106,6 +106,11 @@ impl Settings {
             max_packet_bytes,
         })
     }
+
+    /// What may be a mistake, each a sentence for the operator.
+    pub fn warnings(&self) -> Vec<String> {
+        self.routes.warnings()
+    }
 }
 
 /// Serves the port for ever.

@@ -99,6 +99,11 @@ impl Settings {
         reasons
     }
 
+    /// What may be a mistake although the gateways start, each a sentence for the operator.
+    pub fn warnings(&self) -> Vec<String> {
+        self.mqtt.as_ref().map(|(_, mqtt)| mqtt.warnings()).unwrap_or_default()
+    }
+
     /// Lowers the limits of connections, so that callers leave files for the connections to brokers.
     pub(crate) fn fit_open_files(&mut self, open_files: usize) {
         let http = self.http.as_mut().map(|(listening, _)| (listening, "HTTP", open_files / 4));

@@ -74,6 +74,7 @@ async fn examine(sources: &Sources) -> Findings {
     if let Some(settings) = &findings.settings {
         findings.reasons.extend(console::obstacles(settings, findings.config.as_ref(), &host));
         findings.reasons.extend(gateways::obstacles(settings, findings.config.as_ref(), &host));
+        findings.warnings.extend(gateways::warnings(settings));
     }
     if let Some(config) = &mut findings.config {
         config.capacity = Capacity::of_this_process();

@@ -53,8 +53,20 @@ impl Routes {
         Ok(Routes(routes))
     }
 
+    /// A sentence for each valid filter that looks like two routes without a comma.
+    pub fn warnings(&self) -> Vec<String> {
+        let doubtful = self.0.iter().filter(|(filter, _)| may_lack_comma(filter));
+        let warning = |(filter, _): &(String, Target)| {
+            format!(
+                "{ROUTES} has the filter \"{filter}\"; if that is meant as two routes, put a comma between them."
+            )
+        };
+        doubtful.map(warning).collect()
+    }
+
     /// Logs how the setting was read, and warns of each route that an earlier one hides.
     pub fn log(&self) {
+        self.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         for (index, (filter, target)) in self.0.iter().enumerate() {
             let topic = target.topic().map_or(DROP, |topic| &**topic);
             match self.0[..index].iter().find(|(earlier, _)| covers(earlier, filter)) {
@@ -104,7 +116,7 @@ fn parse_route(entry: &str) -> Result<(String, Target), &'static str> {
     let (filter, topic) = entry.rsplit_once(':').ok_or("write FILTER:TOPIC")?;
     let filter = filter.trim();
     let topic = topic.trim();
-    if hides_route(filter) {
+    if has_wrong_separator(filter) {
         return Err("put a comma between two routes, or write + for a level that has this colon");
     }
     let last = filter.matches('/').count();
@@ -112,7 +124,8 @@ fn parse_route(entry: &str) -> Result<(String, Target), &'static str> {
         level == "+" || (level == "#" && index == last) || !level.contains(['+', '#', '\0'])
     };
     if filter.is_empty() || !filter.split('/').enumerate().all(is_level) {
-        return Err("write a filter in which + is a whole level, and # the whole last level");
+        return Err("write a filter in which + is a whole level, and # the whole last level, \
+                    and put a comma between two routes");
     }
     if topic == DROP {
         return Ok((filter.to_owned(), Target::Dropped));
@@ -123,20 +136,26 @@ fn parse_route(entry: &str) -> Result<(String, Target), &'static str> {
     Ok((filter.to_owned(), Target::Topic(topic.into())))
 }
 
-/// Whether a colon in `filter` seems to end another route. One sign is a topic and a wrong separator
-/// after it, as in `a:one;b`. The other is a level like `power:readingslamps` after a wildcard and
-/// before further levels, which is what two lines without a comma become. A MAC address or a URN has
-/// several colons in its level.
-fn hides_route(filter: &str) -> bool {
-    let has_separator = filter.split(':').skip(1).any(|rest| {
+/// Whether `filter` has a colon, a topic and a wrong separator, as `a:one;b` does.
+fn has_wrong_separator(filter: &str) -> bool {
+    filter.split(':').skip(1).any(|rest| {
         let topic = rest.trim_start().trim_start_matches('!');
         let after = topic.trim_start_matches(is_legal);
         after.len() < topic.len()
             && after.starts_with(|letter: char| letter.is_whitespace() || ";|".contains(letter))
-    });
+    })
+}
+
+/// Whether `filter` has a level like `power:readingslamps` after a wildcard and before further levels.
+/// Two lines without a comma become that, but so does `+/site:lima/#`. A MAC address or a URN has
+/// several colons in its level.
+fn may_lack_comma(filter: &str) -> bool {
     let (inner, _) = filter.rsplit_once('/').unwrap_or_default();
-    let mut after_wildcard = inner.split('/').skip_while(|level| !level.starts_with(['+', '#']));
-    has_separator || after_wildcard.any(|level| level.matches(':').count() == 1)
+    let after_wildcard = inner.split('/').skip_while(|level| *level != "+");
+    after_wildcard.filter_map(|level| level.split_once(':')).any(|(_, rest)| {
+        !rest.contains(':')
+            && rest.starts_with(|letter: char| letter.is_alphabetic() || letter == '!')
+    })
 }
 
 /// Whether the name of a topic may have this letter.
@@ -169,14 +188,28 @@ mod tests {
     #[test]
     fn a_wrong_separator_is_refused_and_an_ordinary_colon_is_not() {
         for first in ["meters/+/power:readings", "meters/#:readings", "meters/+/noise:!drop"] {
-            for separator in [";", "; ", " ", "\t", "|", ""] {
+            for separator in [";", "; ", " ", "\t", "|"] {
                 let error = Routes::parse(&format!("{first}{separator}lamps/+/state:devices"));
                 assert!(error.unwrap_err().contains("put a comma"), "{first}{separator}");
             }
         }
-        for filter in ["+/aa:bb:cc/#", "urn:dev:7/+/state", "site:7/#", "+/in:1", "room: hall/a b"]
+        for filter in
+            ["+/aa:bb:cc/#", "urn:dev:7/+/state", "+/site:7/#", "+/in:1", "room: hall/a b"]
         {
-            assert_eq!(Routes::parse(&format!("{filter} : t")).unwrap().0[0].0, filter);
+            let routes = Routes::parse(&format!("{filter} : t")).unwrap();
+            assert_eq!((&*routes.0[0].0, routes.warnings()), (filter, Vec::new()));
+        }
+    }
+
+    #[test]
+    fn a_missing_comma_is_refused_or_gets_a_warning_if_the_filter_is_valid() {
+        let error = Routes::parse("meters/#:readingslamps/+/state:devices").unwrap_err();
+        assert!(error.contains("put a comma"), "{error}");
+        for filter in
+            ["meters/+/power:readingslamps/+/state", "+/noise:!droplamps/#", "+/site:lima/#"]
+        {
+            let warnings = Routes::parse(&format!("{filter}:devices")).unwrap().warnings();
+            assert!(warnings[0].contains("put a comma"), "{filter}");
         }
     }
 
