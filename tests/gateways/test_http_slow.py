@@ -1,19 +1,22 @@
 """Slow callers are served, and stalled ones are not. Each case outlasts a time limit of the gateway, so all run side by side."""
-import http.client, json, signal, time
+import http.client, json, signal, socket, time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 from select import select
 
 import pytest
 
 from http_cluster import Caller, start_open_cluster
-from processes import until
+from processes import free_port, until
+from single_broker import Broker
 
 # The minimum rate of the manual, in bytes a second.
 RATE = 4096
 # Longer than each time limit of a request.
 SECONDS = 95
+# How long after an answer a rebalance waits for a manual commit.
+COMMIT_WAIT = 45
 
 
 def paced(data: bytes, rate: int) -> Iterator[bytes]:
@@ -79,37 +82,76 @@ def a_slow_tail_gets_every_record(caller: Caller) -> None:
         assert any(b'"offset":15' in line for line in tail)
 
 
-def a_commit_fails_once_the_group_has_stopped_waiting(caller: Caller) -> None:
-    caller.ok("POST", "/v1/topics/late?partition=0", b"x")
-    first, second = (f"/consumers/late/instances/{name}" for name in "ab")
-    for name in "ab":
-        caller.ok("POST", "/consumers/late", {"name": name, "auto.offset.reset": "earliest", "auto.commit.enable": False})
-    caller.ok("POST", f"{first}/subscription", {"topics": ["late"]})
-    records = until("a record", lambda: caller.ok("GET", f"{first}/records"))
-    caller.ok("POST", f"{second}/subscription", {"topics": ["late"]})
-    assert until("the newcomer gets the record", lambda: caller.ok("GET", f"{second}/records"), SECONDS) == records
-    assert caller.call("POST", f"{first}/offsets").status == 409
-    until("the first consumer has lost its partitions", lambda: not caller.ok("GET", f"{first}/assignments")["partitions"])
+def start_worker(caller: Caller, group: str, is_automatic: bool) -> tuple[str, list[dict[str, object]]]:
+    """The path of a consumer, and the record that it works on."""
+    caller.ok("POST", f"/v1/topics/{group}?partition=0", b"x")
+    worker = f"/consumers/{group}/instances/a"
+    caller.ok("POST", f"/consumers/{group}", {"name": "a", "auto.offset.reset": "earliest", "auto.commit.enable": is_automatic})
+    caller.ok("POST", f"{worker}/subscription", {"topics": [group]})
+    return worker, until("a record", lambda: caller.ok("GET", f"{worker}/records"))
+
+
+def check_abandoned_worker(caller: Caller, group: str, is_automatic: bool, silent_seconds: int) -> None:
+    worker, records = start_worker(caller, group, is_automatic)
+    time.sleep(silent_seconds)
+    newcomer = f"/consumers/{group}/instances/b"
+    caller.ok("POST", f"/consumers/{group}", {"name": "b", "auto.offset.reset": "earliest"})
+    caller.ok("POST", f"{newcomer}/subscription", {"topics": [group]})
+    until("the newcomer has partitions", lambda: caller.ok("GET", f"{newcomer}/assignments")["partitions"], 30)
     for body in None, {"offsets": records}:
-        assert caller.call("POST", f"{first}/offsets", body).status == 409
-    caller.ok("POST", f"{second}/offsets")
-    assert caller.ok("GET", f"{first}/records") == []
-    until("the first consumer has partitions again", lambda: caller.ok("GET", f"{first}/assignments")["partitions"])
-    caller.ok("POST", f"{first}/offsets")
+        assert caller.call("POST", f"{worker}/offsets", body).status == 409
+    assert until("the record comes again", lambda: caller.ok("GET", f"{worker}/records") + caller.ok("GET", f"{newcomer}/records")) == records
+    caller.ok("POST", f"{worker}/offsets")
+
+
+def a_commit_fails_once_the_group_has_stopped_waiting(caller: Caller) -> None:
+    check_abandoned_worker(caller, "late", False, COMMIT_WAIT)
+
+
+def a_group_waits_only_briefly_for_an_automatic_commit(caller: Caller) -> None:
+    check_abandoned_worker(caller, "abandoned", True, 0)
+
+
+def a_late_commit_succeeds_without_a_rebalance(caller: Caller) -> None:
+    worker, _ = start_worker(caller, "alone", False)
+    time.sleep(COMMIT_WAIT + 10)
+    caller.ok("POST", f"{worker}/offsets")
+    assert caller.ok("GET", f"{worker}/records") == []
+
+
+def stalled_tails_give_their_memory_back(caller: Caller) -> None:
+    for _ in range(12):
+        caller.ok("POST", "/v1/topics/large", b"x" * 900_000)
+    page = "/v1/topics/large/records?from=earliest"
+    with ExitStack() as tails:
+        def is_refused_after_another_tail() -> bool:
+            tail = tails.enter_context(socket.create_connection(("127.0.0.1", caller.port)))
+            tail.sendall(f"GET {page} HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n".encode())
+            return caller.call("GET", page).status == 429
+
+        until("the tails have taken all memory", is_refused_after_another_tail, pause=0.2)
+        until("a page is served again", lambda: caller.call("GET", page).status == 200, SECONDS)
 
 
 CASES: list[Callable[[Caller], None]] = [
     a_slow_body_is_written, a_slow_record_of_a_stream_is_written, a_slow_body_that_is_refused_gets_its_status,
     a_body_that_stalls_after_a_fast_start_is_refused, a_body_that_drips_is_refused, a_slow_tail_gets_every_record,
-    a_commit_fails_once_the_group_has_stopped_waiting]
+    a_commit_fails_once_the_group_has_stopped_waiting, a_group_waits_only_briefly_for_an_automatic_commit,
+    a_late_commit_succeeds_without_a_rebalance, stalled_tails_give_their_memory_back]
 
 
 @pytest.fixture(scope="module")
 def outcomes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Future[None]]]:
     nodes = start_open_cluster(tmp_path_factory.mktemp("slow"), {"millrace.durability": "page-cache"})
+    # A shortage of memory would change the other cases, so it has a node of its own.
+    port = free_port()
+    small = Broker("millrace", f"{tmp_path_factory.mktemp('small')}/1", {
+        "millrace.memory.bytes": 512 << 20, "auto.create.topics.enable": "true", "millrace.gateway.http.listener": f"http://127.0.0.1:{port}"})
+    small.start()
+    until("the small node serves", lambda: Caller(port).gets("/brokers"))
     with ThreadPoolExecutor(len(CASES)) as threads:
-        yield {case.__name__: threads.submit(case, nodes[0][1]) for case in CASES}
-        for broker, _ in nodes:
+        yield {case.__name__: threads.submit(case, Caller(port) if case is stalled_tails_give_their_memory_back else nodes[0][1]) for case in CASES}
+        for broker in (small, *(broker for broker, _ in nodes)):
             broker.end(signal.SIGKILL)
 
 

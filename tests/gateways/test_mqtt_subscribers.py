@@ -138,7 +138,7 @@ def test_a_subscriber_that_does_not_read_costs_only_itself(mqtt: MqttCluster) ->
         for number in range(50):
             assert quick.publish("bulk/dump", "x" * 900_000) == 0
             until("the message", lambda: len(quick.messages) > number, pause=0.005)
-        until("the slow one is ended", lambda: "does not keep up" in mqtt.log(2))
+        until("the slow one loses messages", lambda: "does not keep up, so it loses" in mqtt.log(2))
         assert not quick.farewells
         quick.leave()
 

@@ -94,8 +94,7 @@ impl Opener {
             Logins::start(host, upstream.clone(), brokers.clone(), room, client_id, tls.is_some());
         let counters = logins.counters.clone();
         let refusal = if tls.is_some() { b"" } else { refusal };
-        let socket =
-            Socket::new(listener, max_connections, refusal, counters.clone(), host.clock.clone());
+        let socket = Socket::new(listener, max_connections, refusal, logins.clone());
         Ok((Frame { socket, tls, logins }, Serving { url: port.url(address), counters }))
     }
 }

@@ -3,15 +3,21 @@
 
 use std::time::Duration;
 
+use crate::pace::Tolerance;
+
 /// Open connections of the HTTP gateway, unless the settings name a number.
 pub const DEFAULT_HTTP_CONNECTIONS: usize = 1024;
 /// Open connections of the MQTT gateway, unless the settings name a number.
 pub const DEFAULT_MQTT_CONNECTIONS: usize = 20_000;
-/// A connection may end when its peer is this far behind the minimum rate of reading.
-pub const WRITE_STALL: Duration = Duration::from_secs(60);
-/// A connection ends when its socket has taken no byte for this long. Linux wakes a writer when a
-/// third of its send buffer is free. With 4 MiB, that takes six minutes at the minimum rate.
-pub const MAX_WRITE_STALL: Duration = Duration::from_secs(600);
+/// How far a peer's reading may be behind and ahead of the minimum rate. The lead covers a receive
+/// buffer of 32 MiB, the largest default of Linux, which takes bytes again when a sixteenth is free.
+pub const READING_TOLERANCE: Tolerance =
+    Tolerance { lag: Duration::from_secs(60), lead: Duration::from_secs(600) };
+/// The same while the memory of the gateway's readers is short. The lead covers a buffer of 6 MiB.
+pub const SHORT_READING_TOLERANCE: Tolerance =
+    Tolerance { lag: Duration::from_secs(3), lead: Duration::from_secs(120) };
+/// How often a blocked write checks the progress of its peer.
+pub const READING_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failed accept, as when the process has too many open files.
 pub const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 

@@ -5,7 +5,7 @@
 //! messages to the user's producer.
 //!
 //! In the other direction, one `feed` reads each topic. Its `audience` puts each `publication` into the
-//! `mailbox` of each connection that wants it, whose `subscriber` checks the `rights` and sends it.
+//! `mailbox` of each connection that wants it, whose `subscriber` checks the `rights` and puts it into the `outbox`.
 //! `history` loads the `retained` messages beside the feed.
 //! The rules and limits are in `docs/reference/mqtt.md`.
 
@@ -31,7 +31,7 @@ mod lenders;
 mod limits;
 mod mailbox;
 mod message;
-mod pace;
+mod outbox;
 mod page;
 mod place;
 mod publication;

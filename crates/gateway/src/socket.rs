@@ -1,8 +1,5 @@
 //! A gateway's port. It refuses connections above its limit at once, and ends those whose peer has
 //! stopped reading.
-//!
-//! The kernels at both ends buffer megabytes, so a peer that reads slowly can look silent for
-//! minutes. A write therefore waits until a peer at the minimum rate would have read all earlier bytes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,13 +11,16 @@ use std::task::{Context, Poll, ready};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_host::network::{Listener, Stream};
-use millrace_host::{BoxListener, BoxStream, Clock, log_limited};
+use millrace_host::{BoxListener, BoxStream, log_limited};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::time::{Instant, Sleep, sleep, sleep_until};
+use tokio::time::{Sleep, sleep};
 
-use crate::counters::{Counters, count};
-use crate::limits::{ACCEPT_RETRY, MAX_WRITE_STALL, WRITE_STALL};
-use crate::pace::postponed;
+use crate::counters::count;
+use crate::limits::{
+    ACCEPT_RETRY, READING_CHECK_INTERVAL, READING_TOLERANCE, SHORT_READING_TOLERANCE,
+};
+use crate::logins::Logins;
+use crate::pace::ReadingPace;
 
 /// A bound port. Its connections are not encrypted yet.
 pub struct Socket {
@@ -28,19 +28,16 @@ pub struct Socket {
     max_connections: usize,
     /// What a connection above the limit is sent before it is closed.
     refusal: &'static [u8],
-    counters: Arc<Counters>,
-    clock: Clock,
+    logins: Arc<Logins>,
 }
 
 /// A connection that counts as open until it is dropped.
 struct Counted {
     stream: BoxStream,
-    counters: Arc<Counters>,
-    clock: Clock,
-    /// When a write that makes no progress fails.
-    write_deadline: Instant,
-    /// Runs while a write makes no progress.
-    stall: Option<Pin<Box<Sleep>>>,
+    logins: Arc<Logins>,
+    pace: ReadingPace,
+    /// Runs while a write is blocked.
+    next_check: Option<Pin<Box<Sleep>>>,
 }
 
 impl Socket {
@@ -49,10 +46,9 @@ impl Socket {
         listener: BoxListener,
         max_connections: usize,
         refusal: &'static [u8],
-        counters: Arc<Counters>,
-        clock: Clock,
+        logins: Arc<Logins>,
     ) -> Socket {
-        Socket { listener, max_connections, refusal, counters, clock }
+        Socket { listener, max_connections, refusal, logins }
     }
 
     /// The next connection within the limit. Cancelling loses none.
@@ -63,10 +59,10 @@ impl Socket {
                 continue;
             };
             let limit = self.max_connections;
-            if self.counters.connections.load(Ordering::Relaxed) < limit as u64 {
-                return Box::new(Counted::new(stream, self.counters.clone(), self.clock.clone()));
+            if self.logins.counters.connections.load(Ordering::Relaxed) < limit as u64 {
+                return Box::new(Counted::new(stream, self.logins.clone()));
             }
-            count(&self.counters.refused_connections);
+            count(&self.logins.counters.refused_connections);
             log_limited!(
                 warn,
                 limit,
@@ -90,15 +86,23 @@ impl Listener for Socket {
 }
 
 impl Counted {
-    fn new(stream: BoxStream, counters: Arc<Counters>, clock: Clock) -> Counted {
-        count(&counters.connections);
-        Counted { stream, counters, write_deadline: clock.now() + WRITE_STALL, clock, stall: None }
+    fn new(stream: BoxStream, logins: Arc<Logins>) -> Counted {
+        count(&logins.counters.connections);
+        let pace = ReadingPace::new(logins.host.clock.now());
+        Counted { stream, logins, pace, next_check: None }
+    }
+
+    fn has_stalled(&mut self) -> bool {
+        let is_short = self.logins.reader_memory.is_short();
+        let tolerance = if is_short { SHORT_READING_TOLERANCE } else { READING_TOLERANCE };
+        let unacknowledged = self.stream.socket().map_or(0, |socket| socket.unacknowledged_bytes());
+        self.pace.has_stalled(unacknowledged, tolerance, self.logins.host.clock.now())
     }
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.counters.connections.fetch_sub(1, Ordering::Relaxed);
+        self.logins.counters.connections.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -129,18 +133,22 @@ impl AsyncWrite for Counted {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        let Counted { clock, write_deadline, stall, .. } = &mut *self;
         if let Poll::Ready(written) = written {
-            let now = clock.now();
-            let earlier = (*write_deadline).max(now + WRITE_STALL);
-            *write_deadline =
-                postponed(earlier, *written.as_ref().unwrap_or(&0), now + MAX_WRITE_STALL);
-            *stall = None;
+            let now = self.logins.host.clock.now();
+            self.pace.note_written(*written.as_ref().unwrap_or(&0), now);
+            self.next_check = None;
             return Poll::Ready(written);
         }
-        ready!(
-            stall.get_or_insert_with(|| Box::pin(sleep_until(*write_deadline))).poll_unpin(context)
-        );
+        loop {
+            let new_check = || Box::pin(sleep(READING_CHECK_INTERVAL));
+            ready!(self.next_check.get_or_insert_with(new_check).poll_unpin(context));
+            self.next_check = None;
+            if self.has_stalled() {
+                break;
+            }
+        }
+        log_limited!(info, "", peer = ?self.stream.peer_address().ok(),
+            "a gateway disconnects a client that has stopped reading, or reads less than 4 KiB a second");
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 
@@ -150,91 +158,5 @@ impl AsyncWrite for Counted {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(context)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    /// A socket as Linux has it: once its buffer is full, it takes bytes again when a third is free.
-    struct Buffered {
-        capacity: usize,
-        free: usize,
-        /// The rate at which the peer reads.
-        bytes_per_second: usize,
-        draining: Option<Pin<Box<Sleep>>>,
-    }
-
-    impl Stream for Buffered {
-        fn peer_address(&self) -> io::Result<SocketAddr> {
-            Err(io::ErrorKind::Unsupported.into())
-        }
-
-        fn local_address(&self) -> io::Result<SocketAddr> {
-            Err(io::ErrorKind::Unsupported.into())
-        }
-    }
-
-    impl AsyncRead for Buffered {
-        fn poll_read(
-            self: Pin<&mut Self>,
-            _: &mut Context<'_>,
-            _: &mut ReadBuf<'_>,
-        ) -> Poll<io::Result<()>> {
-            Poll::Pending
-        }
-    }
-
-    impl AsyncWrite for Buffered {
-        fn poll_write(
-            mut self: Pin<&mut Self>,
-            context: &mut Context<'_>,
-            bytes: &[u8],
-        ) -> Poll<io::Result<usize>> {
-            if self.free == 0 {
-                let third = self.capacity / 3;
-                let Some(millis) = (1000 * third).checked_div(self.bytes_per_second) else {
-                    return Poll::Pending;
-                };
-                let draining = || Box::pin(sleep(Duration::from_millis(millis as u64)));
-                ready!(self.draining.get_or_insert_with(draining).poll_unpin(context));
-                self.draining = None;
-                self.free = third;
-            }
-            let taken = bytes.len().min(self.free);
-            self.free -= taken;
-            Poll::Ready(Ok(taken))
-        }
-
-        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-            Poll::Ready(Ok(()))
-        }
-
-        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-            Poll::Ready(Ok(()))
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_slow_reader_gets_everything_and_a_stalled_one_is_disconnected() {
-        // The socket's buffer, the reader's rate, and the seconds after which it is disconnected.
-        for (capacity, bytes_per_second, expected) in [
-            (64 << 10, 4096, None),
-            (4 << 20, 4096, None),
-            (64 << 10, 0, Some(76)),
-            (64 << 10, 100, Some(76)),
-            (4 << 20, 0, Some(600)),
-        ] {
-            let clock = Clock::real();
-            let began = clock.now();
-            let socket = Buffered { capacity, free: capacity, bytes_per_second, draining: None };
-            let mut stream = Counted::new(Box::new(socket), Arc::default(), clock.clone());
-            let failure = stream.write_all(&vec![0; 16 << 20]).await.err();
-            let seconds = failure.map(|_| (clock.now() - began).as_secs());
-            assert_eq!(seconds, expected, "{capacity} bytes, read at {bytes_per_second} a second");
-        }
     }
 }

@@ -2,6 +2,7 @@
 
 mod limits;
 mod names;
+mod send_queue;
 pub mod sim;
 
 use std::io;

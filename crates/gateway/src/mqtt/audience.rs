@@ -8,17 +8,20 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use millrace_host::Mutex;
+use millrace_host::{Mutex, log_limited};
 use millrace_model::Timestamp;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::filter::{Options, matching};
+use super::gateway::short;
 use super::mailbox::{Mailbox, Series};
 use super::publication::{Delivery, Publication};
 use super::reason::Reason;
 use super::retained::{Admission, Cursor, Request, Retained};
+use crate::counters::Counters;
 use crate::logins::Caller;
 
 /// A connection that has subscribed.
@@ -28,6 +31,7 @@ pub struct Member {
     pub caller: Arc<Caller>,
     pub client_id: Arc<str>,
     pub mailbox: Mailbox,
+    pub counters: Arc<Counters>,
 }
 
 /// See the module.
@@ -149,22 +153,20 @@ impl Audience {
         self.state.lock().last_ticket
     }
 
-    /// Admits the subscriptions up to `ticket`. Returns those that want retained messages.
+    /// Admits the subscriptions up to `ticket`. Returns those that want retained messages, in the
+    /// order in which they were made.
     pub fn admit(&self, ticket: u64) -> Vec<(Arc<Member>, Arc<str>, Options)> {
         let State { waiting, filters, members, .. } = &mut *self.state.lock();
-        let mut admitted = Vec::new();
-        waiting.retain(|(number, filter), own| {
-            if *own <= ticket {
-                admitted.push((
-                    members[number].0.clone(),
-                    filter.clone(),
-                    filters[filter][number].options,
-                ));
-            }
-            *own > ticket
-        });
+        let (mut admitted, later): (Vec<_>, Vec<_>) =
+            std::mem::take(waiting).into_iter().partition(|(_, own)| *own <= ticket);
+        waiting.extend(later);
+        admitted.sort_unstable_by_key(|(_, own)| *own);
         self.admitted.send_replace(ticket);
-        admitted
+        let subscriptions = admitted.into_iter().map(|((number, filter), _)| {
+            let options = filters[&filter][&number].options;
+            (members[&number].0.clone(), filter, options)
+        });
+        subscriptions.collect()
     }
 
     /// Whether a filter matches the MQTT topic `name`.
@@ -199,7 +201,7 @@ impl Audience {
             if let Some(delivery) =
                 member.delivery(publication, own.iter().map(|(_, options)| *options))
             {
-                member.mailbox.push(delivery, publication.bytes(), now);
+                member.note_dropped(member.mailbox.push(delivery, publication.bytes(), now));
                 crowded.extend(member.mailbox.needs_pause(now).then(|| member.clone()));
             }
         }
@@ -237,6 +239,16 @@ impl Audience {
 }
 
 impl Member {
+    /// Counts and logs the messages that the mailbox has dropped.
+    pub fn note_dropped(&self, messages: usize) {
+        if messages > 0 {
+            self.counters.dropped_messages.fetch_add(messages as u64, Ordering::Relaxed);
+            log_limited!(warn, "", client_id = ?short(&self.client_id),
+                "an MQTT subscriber does not keep up, so it loses its oldest messages; the topic still \
+                 has them; narrow its filters, or use a Kafka consumer");
+        }
+    }
+
     /// Queues the retained messages of a new subscription.
     pub fn greet(
         self: &Arc<Self>,

@@ -1,16 +1,17 @@
 //! The task of one connection: it moves bytes, outcomes and time into the [`Device`], and carries out
 //! what that decides. After the connection's end it writes the remaining messages, and then the will.
 
-use std::io::ErrorKind;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::OptionFuture;
 use millrace_host::{BoxStream, log_limited};
-use tokio::io::AsyncWriteExt;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{timeout, timeout_at};
 
 use super::client_ids::{Claim, Claimant};
 use super::device::{Device, Refusal, Subject};
@@ -18,8 +19,8 @@ use super::gateway::Gateway;
 use super::greeting::Greeted;
 use super::inbox::{Inbox, Need};
 use super::job::until;
-use super::limits::{DRAIN_LIMIT, LAST_PACKET_PAUSE, REPLY_TIMEOUT, STALL};
-use super::pace::Pace;
+use super::limits::{DRAIN_LIMIT, LAST_PACKET_PAUSE, LINGER, MAX_UNSENT_REPLY_BYTES, STALL};
+use super::outbox::Outbox;
 use super::reason::Reason;
 use super::stream::hang_up;
 use super::subscriber::Subscriber;
@@ -35,10 +36,10 @@ pub struct Connection {
     client_id: Arc<str>,
     device: Device,
     inbox: Inbox,
+    outbox: Outbox,
     writing: Writing,
     /// `None` until the device changes a subscription.
     subscriber: Option<Box<Subscriber>>,
-    pace: Pace,
     claim: Claim,
     /// Once a newer connection has taken the client id: whether it has a clean start.
     successor: Option<bool>,
@@ -78,7 +79,7 @@ impl Connection {
             ),
             will_delay: connect.will_delay,
             subscriber: None,
-            pace: Pace::new(gateway.now()),
+            outbox: Outbox::default(),
             successor: None,
             gateway,
             peer,
@@ -91,47 +92,59 @@ impl Connection {
 
     /// Serves the device until the connection has ended and all is written.
     pub async fn run(&mut self, mut stream: BoxStream) {
-        self.converse(&mut stream).await;
+        match self.converse(&mut stream).await {
+            Ok(()) => drop(Box::pin(timeout(LINGER, self.send_last_replies(&mut stream))).await),
+            Err(error) => {
+                if error.kind() == io::ErrorKind::TimedOut && self.subscriber.is_some() {
+                    self.device.refuse(Reason::TooSlow);
+                }
+                Box::pin(self.read_last_packets(&mut stream)).await;
+                self.device.close();
+            }
+        }
         self.subscriber = None;
+        self.outbox = Outbox::default();
         self.inbox.discard_input();
         Box::pin(self.finish(stream)).await;
     }
 
-    async fn converse(&mut self, stream: &mut BoxStream) {
+    /// Returns when the connection has ended. After a failed write a packet may be cut short, so
+    /// nothing more can be sent.
+    async fn converse(&mut self, stream: &mut BoxStream) -> io::Result<()> {
+        let (mut reader, mut writer) = tokio::io::split(stream);
+        let version = self.device.version;
         let mut was_read = true;
         loop {
             if !was_read {
                 self.device.excuse_silence(self.gateway.now());
             }
             if self.successor.is_some() {
-                Box::pin(self.read_last_packets(stream)).await;
+                Box::pin(self.read_last_packets(&mut reader)).await;
             }
             let need = self.handle_packets();
-            was_read = need == Need::Bytes;
             self.dispatch();
-            if !self.send_output(stream).await {
-                Box::pin(self.read_last_packets(stream)).await;
-                self.device.close();
-            }
+            self.send_without_waiting(&mut writer)?;
             if !self.device.is_open() {
-                return;
+                return Ok(());
             }
-            let can_receive = self.device.can_receive();
-            let deadlines = [
-                self.device.deadline(was_read),
-                self.inbox.deadline(),
-                self.blocked_since().map(|since| (self.pace.deadline(since), Reason::TooSlow)),
-            ];
+            let is_sending = !self.outbox.is_empty() || !self.device.output.is_empty();
+            let is_full = self.device.output.len() >= MAX_UNSENT_REPLY_BYTES;
+            let need = if is_full { Need::Room } else { need };
+            was_read = need == Need::Bytes;
+            let deadlines = [self.device.deadline(was_read), self.inbox.deadline()];
             let deadline = deadlines.into_iter().flatten().min_by_key(|(due, _)| *due);
-            let subscriber =
-                self.subscriber.as_mut().map(|subscriber| subscriber.next(can_receive));
+            let can_receive = self.device.can_receive();
+            let subscriber = self
+                .subscriber
+                .as_mut()
+                .map(|subscriber| subscriber.next(!is_sending, can_receive));
             tokio::select! {
                 biased;
                 clean_start = &mut self.claim.successor => {
                     self.successor = Some(clean_start.unwrap_or(true));
                 }
                 () = self.writing.progress(&mut self.device) => {}
-                is_connected = self.inbox.wait(need, stream) => {
+                is_connected = self.inbox.wait(need, &mut reader) => {
                     self.device.excuse_silence(self.gateway.now());
                     if !is_connected {
                         self.device.close();
@@ -145,12 +158,9 @@ impl Connection {
                         subscriber.handle(event, &mut self.device);
                     }
                 }
+                sent = self.outbox.send(&mut writer, version), if is_sending => sent?,
             }
         }
-    }
-
-    fn blocked_since(&self) -> Option<Instant> {
-        self.subscriber.as_ref()?.blocked_since(self.device.can_receive())
     }
 
     fn handle_packets(&mut self) -> Need {
@@ -171,57 +181,34 @@ impl Connection {
         }
     }
 
-    /// Sends the replies, and some of the messages that wait. Returns false if that fails. A packet may
-    /// then be cut short, so nothing more can be sent.
-    async fn send_output(&mut self, stream: &mut BoxStream) -> bool {
-        let is_blocked = self.blocked_since().is_some();
-        let large =
-            self.subscriber.as_mut().and_then(|subscriber| subscriber.fill(&mut self.device));
-        self.report_refusals();
-        let output = std::mem::take(&mut self.device.output);
-        let tail = large.as_ref().map_or(&[][..], |large| large.tail(self.device.version));
-        let mailbox = self.subscriber.as_ref().map(|subscriber| &subscriber.member.mailbox);
-        let mut is_sent = true;
-        if !output.is_empty() {
-            let now = self.gateway.now();
-            // Answers to pings must not excuse a device that acknowledges nothing.
-            if !is_blocked {
-                self.pace.note(output.len() + tail.len(), now);
-            }
-            let is_open = self.device.is_open();
-            let deadline = if is_open { self.pace.deadline(now) } else { now + REPLY_TIMEOUT };
-            let sending = async {
-                stream.write_all(&output).await?;
-                stream.write_all(tail).await?;
-                stream.flush().await
-            };
-            let mut is_late = false;
-            is_sent = tokio::select! {
-                biased;
-                sent = Box::pin(timeout_at(deadline, sending)) => {
-                    let error = sent.map_or(Some(ErrorKind::TimedOut), |sent| Some(sent.err()?.kind()));
-                    is_late = error == Some(ErrorKind::TimedOut);
-                    error.is_none()
-                }
-                Some(()) = OptionFuture::from(mailbox.map(|mailbox| mailbox.until_ended())) => false,
-                clean_start = &mut self.claim.successor, if self.successor.is_none() => {
-                    self.successor = Some(clean_start.unwrap_or(true));
-                    false
-                }
-            };
-            let reason = mailbox
-                .and_then(|mailbox| mailbox.ended().or_else(|| is_late.then_some(Reason::TooSlow)));
-            if let Some(reason) = reason.filter(|_| !is_sent) {
-                self.device.refuse(reason);
-            }
+    /// Sends the replies and some of the messages that wait, as far as the socket takes them at once.
+    fn send_without_waiting(&mut self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+        if let Some(reason) = self.subscriber.as_ref().and_then(|own| own.member.mailbox.ended()) {
+            self.device.refuse(reason);
         }
-        mailbox.inspect(|mailbox| mailbox.note_sent());
-        is_sent
+        if self.outbox.is_empty() {
+            let large =
+                self.subscriber.as_mut().and_then(|subscriber| subscriber.fill(&mut self.device));
+            self.outbox = Outbox::new(std::mem::take(&mut self.device.output), large);
+        }
+        self.report_refusals();
+        self.outbox.send(stream, self.device.version).now_or_never().transpose()?;
+        if let Some(subscriber) = self.subscriber.as_ref().filter(|_| self.outbox.is_empty()) {
+            subscriber.member.mailbox.note_sent();
+        }
+        Ok(())
+    }
+
+    async fn send_last_replies(&mut self, stream: &mut BoxStream) -> io::Result<()> {
+        self.subscriber = None;
+        self.outbox.send(stream, self.device.version).await?;
+        let replies = std::mem::take(&mut self.device.output);
+        Outbox::new(replies, None).send(stream, self.device.version).await
     }
 
     /// Handles the packets that have arrived on a connection that is lost or taken over, without answers.
     /// A device may have sent messages and a DISCONNECT after a SUBSCRIBE, and have left at once.
-    async fn read_last_packets(&mut self, stream: &mut BoxStream) {
+    async fn read_last_packets(&mut self, stream: &mut (impl AsyncRead + Unpin)) {
         self.subscriber = None;
         let limit = if self.successor.is_some() { STALL } else { DRAIN_LIMIT };
         let reading = timeout(limit, async {
@@ -250,6 +237,7 @@ impl Connection {
     }
 
     async fn finish(&mut self, mut stream: BoxStream) {
+        self.report_refusals();
         hang_up(&mut stream).await;
         let gateway = self.gateway.clone();
         let has_delay = self.device.will.is_some() && !self.will_delay.is_zero();

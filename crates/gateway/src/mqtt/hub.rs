@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use millrace_host::{Budget, Clock, Mutex, Reservation};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::audience::{Audience, Member};
 use super::limits::{MEMORY_PAUSE, SHORT_MAILBOX_AGE};
 use super::mailbox::Mailbox;
 use super::reason::Reason;
 use super::routes::Routes;
+use crate::counters::Counters;
 use crate::logins::{Caller, Logins};
 
 /// See the module.
@@ -26,6 +27,7 @@ pub struct Hub {
     mailbox_memory: Arc<Budget>,
     members: Mutex<BTreeMap<u64, Arc<Member>>>,
     next_number: AtomicU64,
+    counters: Arc<Counters>,
     clock: Clock,
 }
 
@@ -42,6 +44,7 @@ impl Hub {
             mailbox_memory: logins.reader_memory.answers.clone(),
             members: Mutex::default(),
             next_number: AtomicU64::new(0),
+            counters: logins.counters.clone(),
             clock: logins.host.clock.clone(),
         }
     }
@@ -50,7 +53,8 @@ impl Hub {
     pub fn enter(&self, caller: Arc<Caller>, client_id: Arc<str>) -> Arc<Member> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let mailbox = Mailbox::new(&self.mailbox_memory);
-        let member = Arc::new(Member { number, caller, client_id, mailbox });
+        let counters = self.counters.clone();
+        let member = Arc::new(Member { number, caller, client_id, mailbox, counters });
         self.members.lock().insert(number, member.clone());
         member
     }
@@ -61,13 +65,13 @@ impl Hub {
         self.members.lock().remove(&member.number);
     }
 
-    /// Memory for a message. While there is none, the subscribers that are furthest behind are ended.
+    /// Memory for a message. While there is none, the subscribers that are furthest behind lose theirs.
     pub async fn reserve(&self, bytes: usize) -> Reservation {
         loop {
             if let Some(memory) = self.mailbox_memory.admit(bytes) {
                 return memory;
             }
-            self.end_slowest();
+            make_room(&self.members.lock(), self.clock.now());
             sleep(MEMORY_PAUSE).await;
         }
     }
@@ -78,15 +82,26 @@ impl Hub {
             member.mailbox.end(Reason::Outdated);
         }
     }
+}
 
-    fn end_slowest(&self) {
-        let members = self.members.lock();
-        let now = self.clock.now();
-        let ages =
-            members.values().filter_map(|member| Some((now - member.mailbox.oldest()?, member)));
-        let longest = ages.clone().map(|(age, _)| age).max().unwrap_or_default();
-        for (_, member) in ages.filter(|(age, _)| *age >= SHORT_MAILBOX_AGE.max(longest / 2)) {
-            member.mailbox.end(Reason::TooSlow);
-        }
+/// Drops the queues of the slowest members. Without any queue, the memory is held by large messages that
+/// are half sent, and only the end of their connections frees it.
+fn make_room(members: &BTreeMap<u64, Arc<Member>>, now: Instant) {
+    if let Some(slowest) = slowest_by(Mailbox::behind_since, members, now) {
+        slowest.iter().for_each(|member| member.note_dropped(member.mailbox.drop_queue()));
+    } else if let Some(slowest) = slowest_by(Mailbox::sending_since, members, now) {
+        slowest.iter().for_each(|member| member.mailbox.end(Reason::TooSlow));
     }
+}
+
+/// The members that have waited longest, and long enough. `None` if no member has a time `since`.
+fn slowest_by(
+    since: fn(&Mailbox) -> Option<Instant>,
+    members: &BTreeMap<u64, Arc<Member>>,
+    now: Instant,
+) -> Option<Vec<&Arc<Member>>> {
+    let ages = members.values().filter_map(|member| Some((now - since(&member.mailbox)?, member)));
+    let longest = ages.clone().map(|(age, _)| age).max()?;
+    let slowest = ages.filter(|(age, _)| *age >= SHORT_MAILBOX_AGE.max(longest / 2));
+    Some(slowest.map(|(_, member)| member).collect())
 }

@@ -1,8 +1,7 @@
 //! Cuts a connection's bytes into packets. A packet is gathered only when the gateway's budget has
 //! memory for it, and that memory stays taken until its message is answered.
 
-use millrace_host::BoxStream;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 
 use super::budget::Account;
@@ -11,9 +10,9 @@ use super::limits::{
     BUSY_READ_BYTES, IDLE_READ_BYTES, MAX_FILTERS_PER_PACKET, MAX_USER_PROPERTIES,
     MESSAGE_OVERHEAD_BYTES, PROPERTY_OVERHEAD_BYTES, QUEUED_FILTER_BYTES, SLOW_GRACE,
 };
-use super::pace::time_for;
 use super::reason::Reason;
-use super::wire::{self, Version};
+use super::wire::{self, Request, Version};
+use crate::pace::time_for;
 
 /// What the next packet waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +87,11 @@ impl Inbox {
                 _ => wire::oversized(input, extent),
             };
             match request {
+                // The fewer bytes a change counts, the more of them share their requests to brokers.
+                Ok(Request::Change(change)) => {
+                    let bytes = extent.bytes + (1 + change.filters()) * QUEUED_FILTER_BYTES;
+                    device.handle(Request::Change(change), bytes.min(cost), now);
+                }
                 Ok(request) => device.handle(request, cost, now),
                 Err(reason) => device.refuse(reason),
             }
@@ -151,7 +155,7 @@ impl Inbox {
 
     /// Waits for what [`Inbox::deliver`] needs. Returns false if the connection is lost. Cancelling
     /// loses nothing.
-    pub async fn wait(&mut self, need: Need, stream: &mut BoxStream) -> bool {
+    pub async fn wait(&mut self, need: Need, stream: &mut (impl AsyncRead + Unpin)) -> bool {
         match need {
             Need::Bytes => stream.read_buf(&mut self.input).await.is_ok_and(|bytes| bytes > 0),
             Need::Memory(bytes) => {

@@ -14,16 +14,17 @@ pub const MAX_USER_PROPERTIES: usize = 64;
 
 /// A new connection must have sent its CONNECT after this long.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A device is disconnected when it is this far behind the minimum rate of clients.
+/// A device is disconnected when a packet that it sends is this far behind the minimum rate of clients.
 pub const SLOW_GRACE: Duration = Duration::from_secs(60);
-/// The most bytes that the sockets at both ends hold for a device.
-pub const BUFFERED_BYTES: usize = 10 << 20;
-/// A device must take a reply within this time, before its login and at the end of its connection.
+/// Before its login, a device must take a reply within this time.
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// A device is not read while this many bytes of replies wait for room in its socket.
+pub const MAX_UNSENT_REPLY_BYTES: usize = 4 << 10;
 /// A connection that is lost or taken over has no more packets if none comes for this long.
 pub const LAST_PACKET_PAUSE: Duration = Duration::from_millis(10);
 
-/// How long the gateway waits for a device to close its side of a connection that has ended.
+/// At the end of a connection, how long the gateway waits for room for its last replies, and then for
+/// the device to close its side.
 pub const LINGER: Duration = Duration::from_millis(500);
 
 /// Unacknowledged messages of one connection. A device that sends more is not read meanwhile.
@@ -98,9 +99,9 @@ pub const OWN_FILTER_BYTES: usize = 4 << 10;
 pub const PUBLICATION_OVERHEAD_BYTES: usize = 384;
 /// The memory of a message's place in one mailbox.
 pub const DELIVERY_OVERHEAD_BYTES: usize = 128;
-/// A subscriber with more bytes waiting is disconnected. The limit is lower on a small node.
+/// A subscriber with more bytes waiting loses the oldest messages. The limit is lower on a small node.
 pub const MAILBOX_BYTES: usize = 32 << 20;
-/// While the memory of all mailboxes is used up, a subscriber may be disconnected when a message has
+/// While the memory of all mailboxes is used up, a subscriber may lose its messages when one has
 /// waited for it this long.
 pub const SHORT_MAILBOX_AGE: Duration = Duration::from_secs(1);
 /// The pause of a feed that lacks memory.
@@ -119,7 +120,7 @@ pub const SUBSCRIBE_PATIENCE: Duration = Duration::from_secs(5);
 /// The memory of the changes of subscriptions behind a pending SUBACK. With more, the connection is not
 /// read, or ends if the SUBACK is overdue.
 pub const QUEUED_CHANGE_BYTES: usize = 128 << 10;
-/// The memory of a filter in a change of subscriptions beside its bytes.
+/// The memory of a change of subscriptions, and of each of its filters, beside their bytes.
 pub const QUEUED_FILTER_BYTES: usize = 64;
 /// The starts of subscriptions that a lagging feed keeps for a partition. Further ones share the last.
 pub const MAX_STARTS: usize = 1024;

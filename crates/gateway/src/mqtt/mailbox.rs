@@ -1,4 +1,4 @@
-//! The messages that wait for one subscriber. A mailbox that overflows is emptied, and its connection ends.
+//! The messages that wait for one subscriber. A mailbox that overflows drops its oldest live messages.
 //!
 //! Live messages wait in a queue. The retained messages of a subscription are a *series*, which is looked
 //! up as the subscriber takes it. Both leave in the order of their arrival. But later live messages pass
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::filter::has_wildcard;
 use super::limits::{
     DELIVERY_OVERHEAD_BYTES, DRAINING_GAP, FIRST_PAGE_PATIENCE, MAILBOX_BYTES, NEXT_PAGE_PATIENCE,
+    OUTPUT_BYTES,
 };
 use super::publication::{Delivery, Publication};
 use super::reason::Reason;
@@ -40,8 +41,10 @@ struct State {
     bytes: usize,
     /// Covers the entries. Their publications have reservations of their own.
     memory: Reservation,
-    /// When the live message came that the connection is sending.
+    /// When the large live message came that the connection is sending from the shared copy.
     sending_since: Option<Instant>,
+    /// When the first message came that was dropped since the subscriber last caught up.
+    dropping_since: Option<Instant>,
     /// When the connection last took a message, or the queue ceased to be empty.
     moved_at: Option<Instant>,
     end: Option<Reason>,
@@ -93,19 +96,21 @@ impl Mailbox {
             bytes: 0,
             memory: Reservation::empty(budget),
             sending_since: None,
+            dropping_since: None,
             moved_at: None,
             end: None,
         };
         Mailbox { changed: Arc::default(), state: Mutex::new(state) }
     }
 
-    /// Adds a message that keeps `shared_bytes` alive.
-    pub fn push(&self, delivery: Delivery, shared_bytes: usize, now: Instant) {
+    /// Adds a message that keeps `shared_bytes` alive. Returns how many older ones were dropped for it.
+    pub fn push(&self, delivery: Delivery, shared_bytes: usize, now: Instant) -> usize {
         let mut state = self.state.lock();
-        if state.bytes > state.limit() || state.end.is_some() {
-            drop(state);
-            return self.end(Reason::TooSlow);
+        if state.end.is_some() {
+            return 0;
         }
+        let limit = state.limit();
+        let dropped = state.drop_down_to(limit);
         if state.queue.is_empty() {
             state.moved_at = Some(now);
         }
@@ -118,6 +123,12 @@ impl Mailbox {
         state.memory.grow_to(reserved);
         state.bytes += queued.own_bytes() + shared_bytes;
         state.queue.push_back(queued);
+        dropped
+    }
+
+    /// Drops the queued live messages, and returns their number.
+    pub fn drop_queue(&self) -> usize {
+        self.state.lock().drop_down_to(0)
     }
 
     /// Adds a series, in place of an unfinished one of the same filter and topic.
@@ -141,10 +152,12 @@ impl Mailbox {
         self.state.lock().remove_series(filter, topic);
     }
 
-    /// Whether the mailbox is nearly full although its subscriber is taking messages.
+    /// Whether the mailbox is nearly full although its subscriber is taking messages. A subscriber that
+    /// has lost messages is slower than the stream, and a pause would not help it.
     pub fn needs_pause(&self, now: Instant) -> bool {
         let state = self.state.lock();
         state.bytes > state.limit() / 4 * 3
+            && state.dropping_since.is_none()
             && state.moved_at.is_some_and(|time| now < time + DRAINING_GAP)
     }
 
@@ -166,8 +179,8 @@ impl Mailbox {
         state.held_until.filter(|until| now < *until && !state.queue.is_empty())
     }
 
-    /// Takes the first message, if `next` still describes it. A live message counts as waiting until
-    /// [`Mailbox::note_sent`].
+    /// Takes the first message, if `next` still describes it. A large live message counts as
+    /// being sent until [`Mailbox::note_sent`].
     pub fn pop(&self, next: &Next, now: Instant) -> Option<Delivery> {
         let state = &mut *self.state.lock();
         let (head, _) = state.head(now).filter(|(_, first)| first == next)?;
@@ -180,13 +193,10 @@ impl Mailbox {
             }
             return Some(delivery);
         }
-        let first = state.queue.pop_front()?;
-        state.memory.shrink_to(state.memory.amount() - first.own_bytes());
-        state.bytes -= first.own_bytes() + first.shared_bytes;
-        state.sending_since = Some(first.came_at);
-        let length = state.queue.len();
-        if length < state.queue.capacity() / 3 {
-            state.queue.shrink_to(2 * length + 4);
+        let first = state.pop_live()?;
+        state.sending_since = (first.shared_bytes > OUTPUT_BYTES).then_some(first.came_at);
+        if state.queue.is_empty() {
+            state.dropping_since = None;
         }
         Some(first.delivery)
     }
@@ -196,10 +206,15 @@ impl Mailbox {
         self.state.lock().sending_since = None;
     }
 
-    /// When the oldest live message came that is not sent.
-    pub fn oldest(&self) -> Option<Instant> {
+    /// Since when the subscriber is behind, if live messages are queued.
+    pub fn behind_since(&self) -> Option<Instant> {
         let state = self.state.lock();
-        state.sending_since.or_else(|| Some(state.queue.front()?.came_at))
+        state.queue.front().map(|first| state.dropping_since.unwrap_or(first.came_at))
+    }
+
+    /// When the large live message came that the connection is sending.
+    pub fn sending_since(&self) -> Option<Instant> {
+        self.state.lock().sending_since
     }
 
     /// Drops all messages, and has the connection end. The first reason stays.
@@ -219,18 +234,32 @@ impl Mailbox {
     pub fn ended(&self) -> Option<Reason> {
         self.state.lock().end
     }
-
-    /// Returns when the connection must end.
-    pub async fn until_ended(&self) {
-        while self.ended().is_none() {
-            self.changed.notified().await;
-        }
-    }
 }
 
 impl State {
     fn limit(&self) -> usize {
         MAILBOX_BYTES.min(self.memory.budget().limit() / 3)
+    }
+
+    fn drop_down_to(&mut self, bytes: usize) -> usize {
+        let length = self.queue.len();
+        while self.bytes > bytes
+            && let Some(first) = self.pop_live()
+        {
+            self.dropping_since.get_or_insert(first.came_at);
+        }
+        length - self.queue.len()
+    }
+
+    fn pop_live(&mut self) -> Option<Queued> {
+        let first = self.queue.pop_front()?;
+        self.memory.shrink_to(self.memory.amount() - first.own_bytes());
+        self.bytes -= first.own_bytes() + first.shared_bytes;
+        let length = self.queue.len();
+        if length < self.queue.capacity() / 3 {
+            self.queue.shrink_to(2 * length + 4);
+        }
+        Some(first)
     }
 
     fn head(&mut self, now: Instant) -> Option<(Head, Next)> {

@@ -113,9 +113,7 @@ impl Subscriber {
     /// Moves messages to the device's output. If the last one is large, only its head is there, and
     /// the caller must send the tail of the result next.
     pub fn fill(&mut self, device: &mut Device) -> Option<Arc<Publication>> {
-        if let Some(reason) = self.member.mailbox.ended() {
-            device.refuse(reason);
-        }
+        self.member.mailbox.note_sent();
         while self.job.is_none() && device.is_open() && device.output.len() < OUTPUT_BYTES {
             let now = self.gateway.now();
             let next = self.member.mailbox.peek(now)?;
@@ -138,14 +136,9 @@ impl Subscriber {
         None
     }
 
-    /// Since when the next message has waited for the device to acknowledge an earlier one.
-    pub fn blocked_since(&self, can_receive: bool) -> Option<Instant> {
-        let next = (!can_receive).then(|| self.member.mailbox.peek(self.gateway.now()))??;
-        next.is_acknowledged.then_some(next.came_at)
-    }
-
-    /// Waits for the job's result, or until [`Subscriber::fill`] has work. Cancelling loses nothing.
-    pub async fn next(&mut self, can_receive: bool) -> Option<Event> {
+    /// Waits for the job's result, or until [`Subscriber::fill`] has work. `can_send` says whether the
+    /// outbox is free, and `can_receive` whether the device takes QoS 1. Cancelling loses nothing.
+    pub async fn next(&mut self, can_send: bool, can_receive: bool) -> Option<Event> {
         if let Some(job) = &mut self.job {
             let event = job.await.unwrap_or(Event::Failed);
             self.job = None;
@@ -153,7 +146,8 @@ impl Subscriber {
         }
         let mailbox = &self.member.mailbox;
         let now = self.gateway.now();
-        let has_work = mailbox.peek(now).is_some_and(|next| can_receive || !next.is_acknowledged);
+        let has_work =
+            can_send && mailbox.peek(now).is_some_and(|next| can_receive || !next.is_acknowledged);
         let is_idle = !has_work && mailbox.ended().is_none();
         tokio::select! {
             biased;

@@ -451,6 +451,16 @@ pub fn accept(version: Version, max_packet_bytes: usize, assigned: Option<Arc<st
     v5::Packet::Connack(connack).encode().expect("a CONNACK is short").as_ref().to_vec()
 }
 
+impl Change {
+    /// The number of its filters.
+    pub fn filters(&self) -> usize {
+        match self {
+            Change::Subscribe { subscriptions, .. } => subscriptions.len(),
+            Change::Unsubscribe { filters, .. } => filters.len(),
+        }
+    }
+}
+
 impl Reply {
     /// Appends the packet to `output`, or nothing if the version has no way to say it.
     pub fn write(self, version: Version, output: &mut Vec<u8>) {

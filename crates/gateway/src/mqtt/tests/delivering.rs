@@ -5,10 +5,9 @@ use millrace_host::{Budget, Reservation};
 use millrace_model::{LeaderEpoch, Offset, Timestamp};
 
 use super::*;
-use crate::mqtt::limits::{BUFFERED_BYTES, DRAINING_GAP, SLOW_GRACE};
+use crate::mqtt::limits::DRAINING_GAP;
 use crate::mqtt::mailbox::Mailbox;
 use crate::mqtt::message::origin;
-use crate::mqtt::pace::{Pace, time_for};
 use crate::mqtt::publication::{Delivery, Publication, name_of};
 
 /// A retained record whose timestamp is its offset.
@@ -74,13 +73,19 @@ fn a_mailbox_that_overflows_gives_its_memory_back() {
     let budget = Budget::new(30_000);
     let slow = Mailbox::new(&budget);
     let quick = Mailbox::new(&budget);
-    for _ in 0..20 {
-        for mailbox in [&slow, &quick] {
-            mailbox.push(delivery(&record("a", "1", 0)), 1000, Instant::now());
+    let start = Instant::now();
+    let mut dropped = [0, 0];
+    for offset in 0..20 {
+        let now = start + Duration::from_secs(offset as u64);
+        for (mailbox, dropped) in [&slow, &quick].into_iter().zip(&mut dropped) {
+            *dropped += mailbox.push(delivery(&record("a", "1", offset)), 1000, now);
         }
-        assert!(pop(&quick, Instant::now()).is_some());
+        assert!(pop(&quick, now).is_some());
     }
-    assert_eq!((slow.ended(), quick.ended(), budget.used()), (Some(Reason::TooSlow), None, 0));
+    assert_eq!((dropped, slow.behind_since(), quick.behind_since()), ([11, 0], Some(start), None));
+    assert_eq!(pop(&slow, start).unwrap().publication.timestamp, Timestamp(11));
+    assert!(!slow.needs_pause(start));
+    assert_eq!((slow.drop_queue(), slow.ended(), budget.used()), (8, None, 0));
 }
 
 #[test]
@@ -105,23 +110,6 @@ fn an_expiry_of_zero_is_no_expiry() {
     let mut bench = Bench::new(Version::V5);
     bench.device.deliver(&delivery(&record), Timestamp(5000));
     assert_eq!(bench.replies(), b"\x32\x07\0\x01a\0\x01\x001");
-}
-
-#[test]
-fn a_device_at_the_minimum_rate_is_never_late_and_a_stalled_one_is() {
-    let start = Instant::now();
-    let mut pace = Pace::new(start);
-    assert_eq!(pace.deadline(start), start + SLOW_GRACE);
-    // The sockets take the first messages at once, and then one whenever the device has read one.
-    let bytes = 1 << 20;
-    for sent in 1..=100usize {
-        let now = start + time_for((sent * bytes).saturating_sub(BUFFERED_BYTES));
-        pace.note(bytes, now);
-        assert_eq!(pace.deadline(start), start + time_for(sent * bytes) + SLOW_GRACE);
-    }
-    let mut quick = Pace::new(start);
-    (0..1000).for_each(|_| quick.note(bytes, start));
-    assert_eq!(quick.deadline(start), start + time_for(BUFFERED_BYTES + bytes) + SLOW_GRACE);
 }
 
 #[test]

@@ -11,7 +11,6 @@ use super::*;
 use crate::mqtt::filter::matches;
 use crate::mqtt::limits::{FIRST_PAGE_PATIENCE, SLOW_GRACE};
 use crate::mqtt::mailbox::{Mailbox, Series};
-use crate::mqtt::pace::Pace;
 use crate::mqtt::publication::{Delivery, Publication, name_of};
 use crate::mqtt::retained::{Cursor, Request, Retained};
 
@@ -212,7 +211,6 @@ fn a_live_message_passes_a_series_only_while_that_waits_for_the_log() {
 #[test]
 fn a_steady_slow_subscriber_gets_a_long_series_and_the_live_messages_beside_it() {
     let mut site = site_of(1000, &numbered(900));
-    let mut pace = Pace::new(site.now);
     site.subscribe("#");
     assert!(site.next().is_some());
     let mut taken = 1;
@@ -221,10 +219,7 @@ fn a_steady_slow_subscriber_gets_a_long_series_and_the_live_messages_beside_it()
         if step < 400 {
             site.mailbox.push(delivery(&record("a", "live", 0)), 10_000, site.now);
         }
-        let Some(next) = site.mailbox.peek(site.now) else { break };
-        assert!(site.now < pace.deadline(next.came_at));
         taken += usize::from(site.next().is_some());
-        pace.note(20, site.now);
         site.now += Duration::from_secs(1);
     }
     assert_eq!((taken, site.mailbox.ended()), (1300, None));

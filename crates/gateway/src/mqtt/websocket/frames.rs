@@ -37,7 +37,7 @@ pub struct Frames {
     /// It is rotated so that it begins at the next byte.
     mask: [u8; MASK_BYTES],
     unsent: Vec<u8>,
-    /// Whether a pong may not have left yet.
+    /// Whether a pong may not have left yet. Further pings get none meanwhile.
     owes_flush: bool,
     has_sent_close: bool,
 }
@@ -74,8 +74,9 @@ impl Frames {
     /// Reads up to the payload of a data frame. Returns false at the end of the stream.
     fn poll_payload(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
         while self.left_bytes == 0 {
+            // A pong that waits for room must not keep the device from being heard.
             if self.owes_flush {
-                ready!(Pin::new(&mut *self).poll_flush(context))?;
+                let _ = Pin::new(&mut *self).poll_flush(context)?;
             }
             let missing = self.head_bytes()? - self.head.len();
             if missing > 0 {
@@ -98,7 +99,7 @@ impl Frames {
     fn begin_frame(&mut self) {
         let mut head = std::mem::take(&mut self.head);
         match head[0] {
-            PING if !self.has_sent_close => {
+            PING if !self.has_sent_close && !self.owes_flush => {
                 let (mask, payload) = head[2..].split_at_mut(MASK_BYTES);
                 unmask(payload, mask);
                 self.queue(PONG, payload);
