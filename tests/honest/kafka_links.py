@@ -31,8 +31,8 @@ def senders_on_thin_links(folder: Path) -> str:
 
 
 def readers_on_thin_links(folder: Path) -> str:
-    """Their answers exceed the memory for records. They are slow for longer than a stalled reader may stay, beside a quick one."""
-    count, batches, slow_seconds = 20, 9, 40
+    """Their answers exceed the memory for records. They are slow for longer than a stalled reader may hold memory, beside a quick one."""
+    count, batches, slow_seconds = 20, 9, 45
     one = wire.batch(wire.record(0, bytes(900_000)), 1)
     fetch = wire.fetch_request("backlog", [0], 0, opens_session=False)
 

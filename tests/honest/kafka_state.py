@@ -1,5 +1,5 @@
 """Users who make a node hold much state. After each of them, another application must be able to start."""
-import resource, struct
+import base64, resource, struct
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -99,7 +99,9 @@ def wide_consumers_keep_their_sessions(folder: Path) -> str:
 
 def workers_of_a_wide_queue(folder: Path) -> str:
     with prepared(SmallNode(folder)) as node, holdings.connections(node, 200) as clients:
-        errors = {wire.flexible_error(client.call(wire.share_fetch_request(f"{number:021}A", 500, 0))) for number, client in enumerate(clients)}
+        node.create("jobs", 500)
+        topic_id = base64.urlsafe_b64decode(node.tool("topics --describe --topic jobs").split("TopicId:")[1].split()[0] + "==")
+        errors = {wire.flexible_error(client.call(wire.share_fetch_request(f"{number:021}A", 500, 0, topic_id))) for number, client in enumerate(clients)}
         assert errors == {0}, errors
     return "200 share sessions of 500 partitions"
 

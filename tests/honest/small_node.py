@@ -1,11 +1,12 @@
 """The node of a case: Millrace with 512 MiB, or stock Kafka with the heap that such a container leaves it."""
-import os, re, signal, urllib.request
+import os, re, signal, struct, urllib.request
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from processes import free_port, output_of
-from single_broker import BINARY, Broker
+import wire
+from processes import free_port, output_of, until
+from single_broker import BINARY, Answer, Broker, exchange
 
 IS_STOCK = os.environ.get("MILLRACE_TEST_SYSTEM") == "stock"
 MEMORY_MIB = 512
@@ -29,6 +30,18 @@ class SmallNode(Broker):
                   "share.coordinator.state.topic.replication.factor": 1, "share.coordinator.state.topic.min.isr": 1,
                   "group.initial.rebalance.delay.ms": 0}
         super().__init__("kafka" if is_stock else "millrace", f"{folder}/node", {**common, **({} if is_stock else own), **settings})
+
+    def create(self, topic: str, partitions: int, **configs: object) -> None:
+        """Returns when all partitions answer."""
+        super().create(topic, partitions, **configs)
+        wanted = wire.array(struct.pack(">iq", index, -1) for index in range(partitions))
+
+        def all_answer() -> bool:
+            answer = Answer(exchange(self.port, 2, 1, False, struct.pack(">i", -1) + wire.array([wire.text(topic) + wanted])))
+            answer.items(), answer.text()
+            return not any(struct.unpack(">ihqq", answer.rest.read(22))[1] for _ in answer.items())
+
+        until(f"the partitions of {topic} answer", all_answer)
 
     def tool(self, words: str, stdin: str = "") -> str:
         """Runs a command of `millrace`, on Kafka too."""

@@ -65,11 +65,11 @@ def fetch_request(topic: str, partitions: Iterable[int], wait_ms: int, opens_ses
     return frame(1, 7, struct.pack(">iiiibii", -1, wait_ms, 1, 50 << 20, 0, 0, 0 if opens_session else -1) + array([text(topic) + wanted]) + array([]))
 
 
-def share_fetch_request(member: str, partitions: int, wait_ms: int = 600_000) -> bytes:
-    """It opens a session for a topic that does not exist, and waits."""
+def share_fetch_request(member: str, partitions: int, wait_ms: int = 600_000, topic_id: bytes = b"t" * 16) -> bytes:
+    """It opens a session, by default for a topic that does not exist."""
     names = compact("jobs") + compact(member)
     wanted = varint(partitions + 1) + b"".join(struct.pack(">i", index) + b"\1\0" for index in range(partitions))
-    return frame(78, 1, b"\0" + names + struct.pack(">iiiiii", 0, wait_ms, 1, 1000, 1, 1) + b"\2" + b"t" * 16 + wanted + b"\0\1\0")
+    return frame(78, 1, b"\0" + names + struct.pack(">iiiiii", 0, wait_ms, 1, 1000, 1, 1) + b"\2" + topic_id + wanted + b"\0\1\0")
 
 
 def commit_request(group: str, topic: str, partitions: int, metadata: str) -> bytes:

@@ -15,7 +15,6 @@ mod http;
 mod limits;
 mod logins;
 mod mqtt;
-mod pace;
 mod room;
 mod session;
 mod settings;

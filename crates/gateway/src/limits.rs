@@ -3,19 +3,10 @@
 
 use std::time::Duration;
 
-use crate::pace::Tolerance;
-
 /// Open connections of the HTTP gateway, unless the settings name a number.
 pub const DEFAULT_HTTP_CONNECTIONS: usize = 1024;
 /// Open connections of the MQTT gateway, unless the settings name a number.
 pub const DEFAULT_MQTT_CONNECTIONS: usize = 20_000;
-/// How far a peer's reading may be behind and ahead of the minimum rate. The lead covers a receive
-/// buffer of 32 MiB, the largest default of Linux, which takes bytes again when a sixteenth is free.
-pub const READING_TOLERANCE: Tolerance =
-    Tolerance { lag: Duration::from_secs(60), lead: Duration::from_secs(600) };
-/// The same while the memory of the gateway's readers is short. The lead covers a buffer of 6 MiB.
-pub const SHORT_READING_TOLERANCE: Tolerance =
-    Tolerance { lag: Duration::from_secs(3), lead: Duration::from_secs(120) };
 /// How often a blocked write checks the progress of its peer.
 pub const READING_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failed accept, as when the process has too many open files.

@@ -11,16 +11,14 @@ use std::task::{Context, Poll, ready};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_host::network::{Listener, Stream};
+use millrace_host::pace::{ReadingPace, Tolerance};
 use millrace_host::{BoxListener, BoxStream, log_limited};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 use crate::counters::count;
-use crate::limits::{
-    ACCEPT_RETRY, READING_CHECK_INTERVAL, READING_TOLERANCE, SHORT_READING_TOLERANCE,
-};
+use crate::limits::{ACCEPT_RETRY, READING_CHECK_INTERVAL};
 use crate::logins::Logins;
-use crate::pace::ReadingPace;
 
 /// A bound port. Its connections are not encrypted yet.
 pub struct Socket {
@@ -94,8 +92,8 @@ impl Counted {
 
     fn has_stalled(&mut self) -> bool {
         let is_short = self.logins.reader_memory.is_short();
-        let tolerance = if is_short { SHORT_READING_TOLERANCE } else { READING_TOLERANCE };
-        let unacknowledged = self.stream.socket().map_or(0, |socket| socket.unacknowledged_bytes());
+        let tolerance = if is_short { Tolerance::IN_SHORTAGE } else { Tolerance::USUAL };
+        let unacknowledged = self.stream.unacknowledged_bytes().unwrap_or(0);
         self.pace.has_stalled(unacknowledged, tolerance, self.logins.host.clock.now())
     }
 }

@@ -23,6 +23,7 @@ mod lock;
 pub mod log_group;
 pub mod log_limit;
 pub mod network;
+pub mod pace;
 pub mod properties;
 pub mod providers;
 mod random;

@@ -2,7 +2,6 @@
 
 mod limits;
 mod names;
-mod send_queue;
 pub mod sim;
 mod unacknowledged;
 

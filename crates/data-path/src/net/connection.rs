@@ -12,7 +12,6 @@ pub mod frames;
 pub mod held_files;
 mod output;
 pub mod pieces;
-mod reader_pace;
 pub mod records;
 mod request_name;
 
@@ -25,6 +24,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use millrace_host::pace::ReadingPace;
 use millrace_host::{BoxStream, Budget, Clock, ConnectionHandle, Mutex, Reservation, Tasks};
 use millrace_model::limits::{
     BLOCKED_REQUEST_WAIT, CLOSE_WAIT, CONNECTION_TURN, MAX_REQUEST_BYTES_OF_A_CONNECTION,
@@ -267,6 +267,7 @@ struct Connection {
     /// The time spent on beginning requests since the connection last let other tasks run.
     worked: Duration,
     traffic: Traffic,
+    pace: ReadingPace,
 }
 
 /// Serves `stream` until it ends. `first` holds the bytes that were read already.
@@ -297,6 +298,7 @@ async fn serve_until_end(
         reader,
         pending: VecDeque::new(),
         traffic: Traffic::new(limits.clock.now()),
+        pace: ReadingPace::new(limits.clock.now()),
         limits,
         handle,
         muted_until: None,
@@ -483,7 +485,7 @@ impl Connection {
             }
         }
         self.traffic.sent += segments.iter().map(ResponseSegment::len).sum::<usize>();
-        output::write_counted(&mut self.stream, segments, &self.limits).await?;
+        output::write_counted(&mut self.stream, segments, &mut self.pace, &self.limits).await?;
         if closing { Err(CloseReason::Unanswerable) } else { Ok(()) }
     }
 }

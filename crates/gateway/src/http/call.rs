@@ -18,6 +18,7 @@ use flate2::bufread::MultiGzDecoder;
 use futures::StreamExt;
 use millrace_client::charged_bytes;
 use millrace_edge::guard::{caller_address, header};
+use millrace_host::pace::postponed;
 use millrace_host::{Mutex, Reservation};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -29,7 +30,6 @@ use super::limits::{
 use super::query;
 use super::state::State;
 use crate::logins::{Caller, Credential, LoginError};
-use crate::pace::postponed;
 use crate::session::Session;
 
 /// The media type of server-sent events.

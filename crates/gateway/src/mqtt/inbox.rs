@@ -1,6 +1,7 @@
 //! Cuts a connection's bytes into packets. A packet is gathered only when the gateway's budget has
 //! memory for it, and that memory stays taken until its message is answered.
 
+use millrace_host::pace::time_for;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 
@@ -12,7 +13,6 @@ use super::limits::{
 };
 use super::reason::Reason;
 use super::wire::{self, Request, Version};
-use crate::pace::time_for;
 
 /// What the next packet waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

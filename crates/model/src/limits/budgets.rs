@@ -70,10 +70,6 @@ pub const MIN_CLIENT_BYTES_PER_SECOND: usize = 4096;
 /// While others lack room in a budget, a connection that has made no progress for this long is ended.
 pub const STALLED_HOLDER_AFTER: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// A client that takes an answer has stalled when it is this far behind [`MIN_CLIENT_BYTES_PER_SECOND`]. The time is
-/// long because a proxy on the way may take 100 kB at once, and then nothing for a while.
-pub const STALLED_READER_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
-
 /// How long a request or an answer that has begun waits for memory. Its client has given up by then, and a connection that is not
 /// read would not notice that.
 pub const BLOCKED_REQUEST_WAIT: std::time::Duration = std::time::Duration::from_secs(120);

@@ -2,11 +2,13 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::mem::{replace, take};
 use std::pin::pin;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use millrace_host::BoxStream;
+use millrace_host::pace::{ReadingPace, Tolerance};
 use millrace_model::limits::{
     MAX_SOCKET_SLICES, RECORDS_HOLD_LIMIT, SEND_TURN_BYTES, STALLED_ANSWER_BYTES,
     UNCOUNTED_ANSWER_WAIT,
@@ -16,7 +18,6 @@ use tokio::time::{sleep, timeout};
 
 use super::busy_queue::Direction;
 use super::pieces::ResponsePieces;
-use super::reader_pace::ReaderPace;
 use super::records::ResponseRecords;
 use super::{CloseReason, ConnectionLimits, RequestError};
 
@@ -79,6 +80,7 @@ impl ResponseSegment {
 pub async fn write_counted(
     stream: &mut BoxStream,
     segments: VecDeque<ResponseSegment>,
+    pace: &mut ReadingPace,
     limits: &ConnectionLimits,
 ) -> Result<(), CloseReason> {
     let plain = segments.iter().filter(|segment| matches!(segment, ResponseSegment::Bytes(_)));
@@ -86,11 +88,11 @@ pub async fn write_counted(
     let held = (bytes > limits.own_bytes).then(|| limits.waiting_memory.admit(bytes));
     if let Some(None) = held {
         // In one turn, since the work of other tasks must not count as the client's time.
-        let writing = write_segments(stream, segments, limits, usize::MAX);
+        let writing = write_segments(stream, segments, pace, limits, usize::MAX);
         let writing = Box::pin(timeout(UNCOUNTED_ANSWER_WAIT, writing));
         return Ok(writing.await.map_err(|_| RequestError::NoRoom)??);
     }
-    Ok(write_segments(stream, segments, limits, SEND_TURN_BYTES).await?)
+    Ok(write_segments(stream, segments, pace, limits, SEND_TURN_BYTES).await?)
 }
 
 /// Writes all of `segments`, and waits for a new turn after each `turn_bytes`. If the client stalls or
@@ -102,6 +104,7 @@ pub async fn write_counted(
 async fn write_segments(
     stream: &mut BoxStream,
     mut segments: VecDeque<ResponseSegment>,
+    pace: &mut ReadingPace,
     limits: &ConnectionLimits,
     turn_bytes: usize,
 ) -> io::Result<()> {
@@ -109,7 +112,9 @@ async fn write_segments(
     let is_cold = segments.iter().any(ResponseSegment::is_cold);
     let hold_limit = RECORDS_HOLD_LIMIT.min(max_idle);
     let mut interval = hold_limit;
-    let mut pace = ReaderPace::default();
+    let mut has_written = false;
+    let mut unacknowledged = 0;
+    let mut idle = Duration::ZERO;
     let mut left_in_turn = turn_bytes;
     let mut next_check = pin!(sleep(interval));
     loop {
@@ -133,31 +138,34 @@ async fn write_segments(
             left_in_turn = turn_bytes;
         }
         tokio::select! {
-            biased;
-            sent = send_some(stream, &mut segments, left_in_turn, limits) => {
-                let sent = sent?;
-                left_in_turn -= sent;
-                pace.note_write(sent);
-                note_progress(limits);
-            }
-            () = &mut next_check => {
-                let has_written = pace.check(interval, stream.unacknowledged_bytes().unwrap_or(0));
-                if pace.idle() >= max_idle || is_cold && pace.has_stalled() {
-                    return Err(io::ErrorKind::TimedOut.into());
-                }
-                if !has_written || limits.records_memory.is_short() {
-                    release(&mut segments, limits).await;
-                }
-                let holds_records = segments.iter().any(ResponseSegment::can_release);
-                if !pace.has_stalled() {
-                    note_progress(limits);
-                } else if holds_records && limits.records_memory.free() == 0 {
-                    return Err(io::Error::other("the client has stalled, and no file can keep its records"));
-                }
-                interval = if holds_records { hold_limit } else { PACE_INTERVAL.min(max_idle) };
-                next_check.set(sleep(interval));
-            }
-        }
+                   biased;
+                   sent = send_some(stream, &mut segments, left_in_turn, limits) => {
+                       let sent = sent?;
+                       left_in_turn -= sent;
+                       has_written = true;
+        pace.note_written(sent, limits.clock.now());
+                       note_progress(limits);
+                   }
+                   () = &mut next_check => {
+                       let before = replace(&mut unacknowledged, stream.unacknowledged_bytes().unwrap_or(0));
+                       idle = if has_written || unacknowledged < before { Duration::ZERO } else { idle + interval };
+                       let has_stalled = pace.has_stalled(unacknowledged, Tolerance::IN_SHORTAGE, limits.clock.now());
+                       if idle >= max_idle || is_cold && has_stalled {
+                           return Err(io::ErrorKind::TimedOut.into());
+                       }
+                       if !take(&mut has_written) || limits.records_memory.is_short() {
+                           release(&mut segments, limits).await;
+                       }
+                       let holds_records = segments.iter().any(ResponseSegment::can_release);
+                       if !has_stalled {
+                           note_progress(limits);
+                       } else if holds_records && limits.records_memory.free() == 0 {
+                           return Err(io::Error::other("the client has stalled, and no file can keep its records"));
+                       }
+                       interval = if holds_records { hold_limit } else { PACE_INTERVAL.min(max_idle) };
+                       next_check.set(sleep(interval));
+                   }
+               }
     }
 }
 
@@ -259,7 +267,7 @@ mod tests {
     use futures::FutureExt;
     use millrace_host::network::RealNetwork;
     use millrace_host::{Budget, Clock, Network, Reservation, Tasks};
-    use millrace_model::limits::{OWN_BYTES, STALLED_READER_AFTER};
+    use millrace_model::limits::OWN_BYTES;
     use tokio::io::AsyncReadExt;
 
     use super::super::busy_queue::BusyQueue;
@@ -291,8 +299,9 @@ mod tests {
         let mut client = listener.accept().await.unwrap();
         let answer = ResponseSegment::Bytes(vec![0; 16 * SEND_TURN_BYTES].into());
         let limits = limits();
+        let mut pace = ReadingPace::new(limits.clock.now());
         let mut writing =
-            pin!(write_segments(&mut stream, [answer].into(), &limits, SEND_TURN_BYTES));
+            pin!(write_segments(&mut stream, [answer].into(), &mut pace, &limits, SEND_TURN_BYTES));
         let mut buffer = vec![0; 16 * SEND_TURN_BYTES];
         let mut received = 0;
         let mut turns = 0;
@@ -326,6 +335,7 @@ mod tests {
         tokio::time::pause();
         let began = limits.clock.now();
         let segments = [ResponseSegment::Records(records)].into();
+        let mut pace = ReadingPace::new(began);
         let reading = async {
             let mut buffer = vec![0; bytes_per_second];
             for _ in 0..300 {
@@ -334,7 +344,7 @@ mod tests {
             }
         };
         tokio::select! {
-            written = write_segments(&mut stream, segments, &limits, SEND_TURN_BYTES) => {
+            written = write_segments(&mut stream, segments, &mut pace, &limits, SEND_TURN_BYTES) => {
                 assert_eq!(written.unwrap_err().kind(), io::ErrorKind::TimedOut);
             }
             () = reading => return None,
@@ -346,7 +356,8 @@ mod tests {
     #[tokio::test]
     async fn a_client_that_takes_no_cold_records_is_disconnected_and_their_memory_is_freed() {
         let waited = disconnected_after(0).await.unwrap();
-        assert!((STALLED_READER_AFTER..STALLED_READER_AFTER * 2).contains(&waited), "{waited:?}");
+        let Tolerance { lag, lead } = Tolerance::IN_SHORTAGE;
+        assert!((lag..=lag + lead + PACE_INTERVAL).contains(&waited), "{waited:?}");
     }
 
     #[cfg(target_os = "linux")]

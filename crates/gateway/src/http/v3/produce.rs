@@ -9,6 +9,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use millrace_host::pace::postponed;
 
 use super::clusters::id_in_path;
 use super::record::Record;
@@ -19,7 +20,6 @@ use crate::http::limits::{
     RECORD_OVERHEAD_BYTES, STREAM_BATCH_BYTES, STREAM_BATCH_RECORDS, STREAM_IDLE, STREAM_LINGER,
 };
 use crate::http::write::{check_target, no_partition, write};
-use crate::pace::postponed;
 
 struct RecordStream {
     call: Call,

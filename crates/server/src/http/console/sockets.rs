@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
-use millrace_host::network::{Listener, PlainSocket, Stream};
+use millrace_host::network::{Listener, Stream};
 use millrace_host::{BoxListener, BoxStream, Reservation, log_limited};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -80,8 +80,8 @@ impl Stream for CountedStream {
         self.stream.local_address()
     }
 
-    fn socket(&self) -> Option<PlainSocket<'_>> {
-        self.stream.socket()
+    fn unacknowledged_bytes(&self) -> Option<usize> {
+        self.stream.unacknowledged_bytes()
     }
 }
 

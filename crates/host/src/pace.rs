@@ -23,6 +23,16 @@ pub struct Tolerance {
     pub lead: Duration,
 }
 
+impl Tolerance {
+    /// The lead covers a receive buffer of 32 MiB, the largest default of Linux, which takes bytes again when a
+    /// sixteenth is free.
+    pub const USUAL: Tolerance =
+        Tolerance { lag: Duration::from_secs(60), lead: Duration::from_secs(600) };
+    /// For a peer that holds memory which others need. The lead covers a buffer of 6 MiB.
+    pub const IN_SHORTAGE: Tolerance =
+        Tolerance { lag: Duration::from_secs(3), lead: Duration::from_secs(120) };
+}
+
 impl ReadingPace {
     /// Nothing was written.
     pub fn new(now: Instant) -> ReadingPace {
@@ -61,7 +71,6 @@ pub fn time_for(bytes: usize) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::{READING_TOLERANCE, SHORT_READING_TOLERANCE};
 
     const SEND_BUFFER_BYTES: usize = 4 << 20;
 
@@ -88,10 +97,10 @@ mod tests {
     #[test]
     fn a_reader_at_the_minimum_rate_never_counts_as_stalled() {
         for (first, step, tolerance) in [
-            (0, 1460, SHORT_READING_TOLERANCE),
-            (128 << 10, 128 << 10, SHORT_READING_TOLERANCE),
-            (100 << 20, (6 << 20) / 16, SHORT_READING_TOLERANCE),
-            (100 << 20, (32 << 20) / 16, READING_TOLERANCE),
+            (0, 1460, Tolerance::IN_SHORTAGE),
+            (128 << 10, 128 << 10, Tolerance::IN_SHORTAGE),
+            (100 << 20, (6 << 20) / 16, Tolerance::IN_SHORTAGE),
+            (100 << 20, (32 << 20) / 16, Tolerance::USUAL),
         ] {
             assert_eq!(stalls_after(first, step, 4096, tolerance), None, "{first} {step}");
         }
@@ -105,7 +114,7 @@ mod tests {
             (128 << 10, 0, [35, 92]),
             (100 << 20, 0, [123, 660]),
         ] {
-            let tolerances = [SHORT_READING_TOLERANCE, READING_TOLERANCE];
+            let tolerances = [Tolerance::IN_SHORTAGE, Tolerance::USUAL];
             let found = tolerances.map(|tolerance| stalls_after(first, 1024, rate, tolerance));
             assert_eq!(found, expected.map(Some), "{first} {rate}");
         }
