@@ -251,7 +251,7 @@ impl<K: CoordinatorKind, L: CoordinatorLog> Driver<K, L> {
 
     /// Removes up to `most` finished subjects if memory is short. Returns whether it has removed any.
     fn forget_finished(&mut self, most: usize) -> bool {
-        if !self.ledger.is_short() {
+        if !self.ledger.budget().must_yield() {
             return false;
         }
         // A pending record may begin a transaction of an id that still looks idle.

@@ -19,8 +19,7 @@ use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use tokio::sync::mpsc;
 
 use crate::group_settings::group_settings;
-use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, Growth, ShardId};
-use crate::ledger::Charges;
+use crate::kind::{Charges, CoordinatorKind, DriverOptions, EncodedRecord, Growth, ShardId};
 use crate::new_topics::NewTopics;
 use crate::topics;
 
@@ -121,9 +120,12 @@ fn record_bytes(key: &[u8], value: &[u8]) -> usize {
     const PLAIN_VALUE_BYTES: usize = 42;
     /// What metadata takes beside its text.
     const METADATA_BYTES: usize = 48;
+    /// The names in a key of up to this size are covered by the charges for the group and the topic.
+    const USUAL_KEY_BYTES: usize = 128;
+    let of_names = 3 * key.len().saturating_sub(USUAL_KEY_BYTES);
     match (key, value.len().saturating_sub(PLAIN_VALUE_BYTES)) {
-        ([0, 0 | 1, ..], 0) => OFFSET_BYTES,
-        ([0, 0 | 1, ..], metadata) => OFFSET_BYTES + METADATA_BYTES + metadata,
+        ([0, 0 | 1, ..], 0) => OFFSET_BYTES + of_names,
+        ([0, 0 | 1, ..], metadata) => OFFSET_BYTES + of_names + METADATA_BYTES + metadata,
         _ => (Charges::USUAL.record_bytes)(key, value),
     }
 }

@@ -7,12 +7,11 @@ use bytes::Bytes;
 use millrace_config::Config;
 use millrace_coordinator::{Delivery, Now, Shard};
 use millrace_metadata::{Delta, Image};
+use millrace_model::limits::{ACTIVE_GROUP_BYTES, COORDINATOR_RECORD_BYTES};
 use millrace_model::{LeaderEpoch, PartitionId};
 use millrace_protocol::compression::Compression;
 use millrace_protocol::hash::partition_for_group;
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
-
-use crate::ledger::Charges;
 
 /// A partition of an internal topic, and the leader epoch in which its shard was loaded.
 pub type ShardId = (i32, LeaderEpoch);
@@ -138,6 +137,23 @@ pub trait CoordinatorKind: Send + Sync + 'static {
     /// # Errors
     /// If the record is malformed. The partition cannot be served then.
     fn decode(&self, key: &[u8], value: Option<&[u8]>) -> Result<Option<Self::Record>, String>;
+}
+
+/// The memory that a shard takes for what its records say.
+#[derive(Clone, Copy)]
+pub struct Charges {
+    /// For each subject, and again for each transaction with records of it.
+    pub subject_bytes: usize,
+    /// For the record with this key and value. It is never 0.
+    pub record_bytes: fn(&[u8], &[u8]) -> usize,
+}
+
+impl Charges {
+    /// For a shard that keeps the whole content of its records.
+    pub const USUAL: Charges = Charges {
+        subject_bytes: ACTIVE_GROUP_BYTES,
+        record_bytes: |key, value| COORDINATOR_RECORD_BYTES + 2 * (key.len() + value.len()),
+    };
 }
 
 /// A request that may add to the memory of a shard.

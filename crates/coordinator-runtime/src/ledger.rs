@@ -10,34 +10,14 @@ use std::sync::Arc;
 use millrace_coordinator::TransactionMarker;
 use millrace_host::{Budget, Reservation};
 use millrace_model::ProducerId;
-use millrace_model::limits::{ACTIVE_GROUP_BYTES, COORDINATOR_RECORD_BYTES, SHARD_ALLOWANCE_BYTES};
+use millrace_model::limits::SHARD_ALLOWANCE_BYTES;
 use millrace_protocol::Reader;
 
-use crate::kind::{EncodedRecord, Growth};
+use crate::kind::{Charges, EncodedRecord, Growth};
 
 /// The hashes of a record's subject and of its key. They are short to save memory: a rare collision only makes the
 /// estimate a little too small.
 type Key = (u32, u32);
-
-/// See [`hash_of_subject`].
-const LENGTH_BITS: u32 = 0b1111;
-
-/// The memory that a shard takes for what its records say.
-#[derive(Clone, Copy)]
-pub struct Charges {
-    /// For each subject, beside its name.
-    pub subject_bytes: usize,
-    /// For the record with this key and value. It is never 0.
-    pub record_bytes: fn(&[u8], &[u8]) -> usize,
-}
-
-impl Charges {
-    /// For a shard that keeps the whole content of its records.
-    pub const USUAL: Charges = Charges {
-        subject_bytes: ACTIVE_GROUP_BYTES,
-        record_bytes: |key, value| COORDINATOR_RECORD_BYTES + 2 * (key.len() + value.len()),
-    };
-}
 
 /// What one shard takes of its budget.
 pub(super) struct Ledger {
@@ -63,13 +43,12 @@ fn hash(value: impl Hash) -> u32 {
     u32::try_from(hasher.finish() >> 32).unwrap_or(0)
 }
 
-/// The hash of a subject. Its last bits tell the length of the name, so that subjects with one hash have one charge.
-fn hash_of_subject(subject: &str) -> u32 {
-    hash(subject) & !LENGTH_BITS | subject.len().next_power_of_two().ilog2() & LENGTH_BITS
+fn key_of(key: &[u8]) -> Key {
+    (hash(subject_of(key)), hash(key))
 }
 
-fn key_of(key: &[u8]) -> Key {
-    (hash_of_subject(subject_of(key)), hash(key))
+fn has_subject(sizes: &BTreeMap<Key, u32>, subject: u32) -> bool {
+    sizes.range((subject, 0)..=(subject, u32::MAX)).next().is_some()
 }
 
 impl Ledger {
@@ -89,14 +68,22 @@ impl Ledger {
     pub fn note(&mut self, key: &[u8], value: Option<&[u8]>, producer: Option<ProducerId>) {
         let size = self.size_of(key, value);
         let Some(producer) = producer else { return self.set(key_of(key), size) };
-        let before = self.pending.entry(producer).or_default().insert(key_of(key), size);
+        let (key, pending) = (key_of(key), self.pending.entry(producer).or_default());
+        if !has_subject(pending, key.0) {
+            self.recorded_bytes += self.charges.subject_bytes;
+        }
+        let before = pending.insert(key, size);
         self.recorded_bytes = self.recorded_bytes + size as usize - before.unwrap_or(0) as usize;
     }
 
     /// Notes the end of a transaction.
     pub fn note_marker(&mut self, marker: TransactionMarker) {
+        let mut last_subject = None;
         for (key, size) in self.pending.remove(&marker.producer).unwrap_or_default() {
             self.recorded_bytes -= size as usize;
+            if last_subject.replace(key.0) != Some(key.0) {
+                self.recorded_bytes -= self.charges.subject_bytes;
+            }
             if marker.committed {
                 self.set(key, size);
             }
@@ -111,18 +98,13 @@ impl Ledger {
 
     /// Whether a request may be decided. The last eighth of the budget is for the subjects that exist.
     pub fn admits(&mut self, growth: Growth<'_>) -> bool {
-        !self.is_short()
-            || self.has(hash_of_subject(growth.subject)) && (!growth.joins || self.may_grow())
+        !self.budget().is_nearly_used_up()
+            || self.has(hash(growth.subject)) && (!growth.joins || self.may_grow())
     }
 
     /// The budget in which the shard counts.
     pub fn budget(&self) -> &Budget {
         self.memory.budget()
-    }
-
-    /// Whether new subjects are refused, unless finished ones make room for them.
-    pub fn is_short(&self) -> bool {
-        self.memory.budget().is_nearly_used_up()
     }
 
     /// Whether the records of an admitted request may be appended. Those that take no further memory always may.
@@ -146,7 +128,7 @@ impl Ledger {
     }
 
     fn has(&self, subject: u32) -> bool {
-        self.sizes.range((subject, 0)..=(subject, u32::MAX)).next().is_some()
+        has_subject(&self.sizes, subject)
     }
 
     /// The memory of a record; 0 for a tombstone.
@@ -156,16 +138,15 @@ impl Ledger {
     }
 
     fn set(&mut self, key: Key, size: u32) {
-        let subject = self.charges.subject_bytes + (1 << (key.0 & LENGTH_BITS));
         if let Some(known) = self.sizes.get_mut(&key).filter(|_| size > 0) {
             self.recorded_bytes = self.recorded_bytes + size as usize - *known as usize;
             *known = size;
         } else if size > 0 {
-            let of_subject = if self.has(key.0) { 0 } else { subject };
+            let of_subject = if self.has(key.0) { 0 } else { self.charges.subject_bytes };
             self.recorded_bytes += size as usize + of_subject;
             self.sizes.insert(key, size);
         } else if let Some(before) = self.sizes.remove(&key) {
-            let of_subject = if self.has(key.0) { 0 } else { subject };
+            let of_subject = if self.has(key.0) { 0 } else { self.charges.subject_bytes };
             self.recorded_bytes -= before as usize + of_subject;
         }
     }
@@ -196,7 +177,7 @@ mod tests {
         for (partition, committed) in [(1, false), (0, true)] {
             let producer = ProducerId(7);
             note(&mut ledger, &record(b'g', partition, 10), Some(producer));
-            assert!(memory.used() > one);
+            assert_eq!(memory.used(), 2 * one, "the transaction has its own copy of the group");
             ledger.note_marker(TransactionMarker { producer, committed });
             ledger.settle(0);
             assert_eq!(memory.used(), one);

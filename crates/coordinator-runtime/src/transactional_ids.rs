@@ -18,8 +18,7 @@ use millrace_protocol::hash::java_string_hash;
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use tokio::sync::mpsc;
 
-use crate::kind::{CoordinatorKind, DriverOptions, EncodedRecord, Growth, ShardId};
-use crate::ledger::Charges;
+use crate::kind::{Charges, CoordinatorKind, DriverOptions, EncodedRecord, Growth, ShardId};
 use crate::topics;
 
 /// How long an answer waits for the high watermark. The client then asks again.
@@ -55,11 +54,11 @@ fn settings(config: &Config, image: &Image) -> Arc<Settings> {
     })
 }
 
-/// The memory of the partitions in an id's record. Each has four bytes there, and about a hundred in the shard.
-fn record_bytes(_key: &[u8], value: &[u8]) -> usize {
+/// The memory of an id. Each partition of its transaction has four bytes in the record, and about a hundred in the shard.
+fn record_bytes(key: &[u8], value: &[u8]) -> usize {
     /// The most bytes of a value without partitions.
     const IDLE_VALUE_BYTES: usize = 64;
-    1 + 16 * value.len().saturating_sub(IDLE_VALUE_BYTES)
+    TRANSACTIONAL_ID_BYTES + key.len() + 16 * value.len().saturating_sub(IDLE_VALUE_BYTES)
 }
 
 impl CoordinatorKind for TransactionalIds {
@@ -74,7 +73,7 @@ impl CoordinatorKind for TransactionalIds {
 
     const NAME: &str = "transaction";
     const TOPIC: &str = millrace_model::topic_names::TRANSACTION_STATE;
-    const CHARGES: Charges = Charges { subject_bytes: TRANSACTIONAL_ID_BYTES, record_bytes };
+    const CHARGES: Charges = Charges { subject_bytes: 0, record_bytes };
     const TICKS_AT_ONCE: usize = 128;
 
     fn new_topic(config: &Config) -> CreatableTopic {

@@ -131,6 +131,12 @@ impl Budget {
         self.levels().any(|level| level.used() >= level.limit() - level.limit() / RESERVED_ONE_IN)
     }
 
+    /// Whether finished state must leave this budget, because new holders of it or of its pool would be refused.
+    pub fn must_yield(&self) -> bool {
+        self.is_nearly_used_up()
+            || matches!(&self.limit, Limit::Pooled(member) if member.crowds_others(self.used()))
+    }
+
     /// Whether more than the limit is in use, of this budget or of one that it is a part of.
     pub fn is_overrun(&self) -> bool {
         self.levels().any(|level| level.used() > level.limit())

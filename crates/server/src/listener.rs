@@ -21,7 +21,7 @@ use millrace_host::{
     BoxListener, BoxStream, ConnectionHandle, Host, Reservation, Tasks, log_limited,
 };
 use millrace_model::Principal;
-use millrace_model::limits::PROBATION_TIME;
+use millrace_model::limits::{PROBATION_TIME, TLS_CONNECTION_BYTES};
 use millrace_rpc::PeerServer;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -254,6 +254,8 @@ impl Acceptor {
         if closing.run_until_cancelled(self.until_serving()).await.is_none() {
             return CloseReason::Stopping;
         }
+        let mut tls_buffers = Reservation::empty(&self.node.budgets.sessions);
+        tls_buffers.grow_to(if client.protocol.has_tls() { TLS_CONNECTION_BYTES } else { 0 });
         let session = Arc::new(Session {
             connection: handle.clone(),
             has_plain_socket: client.stream.socket().is_some(),

@@ -207,7 +207,8 @@ pub(crate) struct ProducerStates {
     by_id: BTreeMap<ProducerId, Box<ProducerState>>,
     /// The sum of [`ProducerState::bytes`].
     bytes: usize,
-    /// While this is set, producers get no further [`OlderBatches`].
+    /// Set while known producers have overrun their budget by a quarter. They get no further preceding batches then,
+    /// or a client could make each of its producers take three times as much.
     pub(crate) lacks_memory: bool,
     pub(crate) unstable: UnstableTransactions,
     /// When the producers were read from files.
@@ -358,7 +359,7 @@ impl ProducerStates {
         }
         if producer.leader_epoch != header.leader_epoch {
             producer.leader_epoch = header.leader_epoch;
-            producer.older.keep_of_earlier_leader(&producer.batches, self.lacks_memory);
+            producer.older.keep_of_earlier_leader(&producer.batches);
         }
         let oldest = producer.remember(BatchMetadata {
             last_sequence: header.last_sequence(),

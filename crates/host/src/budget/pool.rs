@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering};
 
+use millrace_model::limits::RESERVED_ONE_IN;
+
 /// The memory that budgets may borrow beyond their guarantees.
 pub struct Pool {
     spare_bytes: usize,
@@ -49,6 +51,14 @@ impl PoolMember {
         self.most.min(self.guaranteed + spare / self.unit_bytes)
     }
 
+    /// Whether the member borrows, while so little is left that another member may soon refuse new holders.
+    pub(super) fn crowds_others(&self, used: usize) -> bool {
+        let borrowed =
+            usize::try_from(self.pool.borrowed_bytes.load(Ordering::Relaxed)).unwrap_or(0);
+        let free = self.pool.spare_bytes.saturating_sub(borrowed);
+        used > self.guaranteed && free < self.pool.spare_bytes / (RESERVED_ONE_IN - 1)
+    }
+
     /// Tells the pool that the member's use has gone from `before` to `after`.
     pub(super) fn note(&self, before: usize, after: usize) {
         let change = self.loan_bytes(after) - self.loan_bytes(before);
@@ -87,5 +97,16 @@ mod tests {
         assert_eq!(producers.share_of("ann").free(), 60 - 60 / 8);
         drop((held, open));
         assert_eq!(limits(), [110, 120, 12]);
+    }
+
+    #[test]
+    fn a_small_borrower_yields_before_a_large_one_refuses() {
+        let pool = Pool::new(700);
+        let [groups, ids, producers] =
+            [10, 10, 10].map(|guaranteed| Budget::in_pool(pool.member(guaranteed)));
+        let _held = (ids.try_take(110), producers.try_take(10), groups.try_take(510));
+        assert!(!ids.must_yield());
+        let _more = groups.try_take(1);
+        assert!(ids.must_yield() && !producers.must_yield() && !groups.is_nearly_used_up());
     }
 }

@@ -11,7 +11,10 @@ pub const OWN_BYTES: usize = 16 * 1024;
 pub const BORROWED_OWN_BYTES: usize = 1024;
 
 /// What such a connection borrows from the pool.
-pub const BORROWED_CONNECTION_BYTES: usize = 4 * 1024;
+pub const BORROWED_CONNECTION_BYTES: usize = 8 * 1024;
+
+/// What a connection with TLS takes in addition.
+pub const TLS_CONNECTION_BYTES: usize = 8 * 1024;
 
 /// The last part in so many of a budget is kept for clients that the node already serves.
 pub const RESERVED_ONE_IN: usize = 8;
@@ -32,8 +35,8 @@ pub const DECODED_ELEMENT_BYTES: usize = 128;
 /// What a coordinator takes for a record that is in force, beside twice the record's bytes.
 pub const COORDINATOR_RECORD_BYTES: usize = 200;
 
-/// What a group takes beside its records and its id.
-pub const GROUP_BYTES: usize = 640;
+/// What a group takes beside its records.
+pub const GROUP_BYTES: usize = 700;
 
 /// What a group with members takes in addition, or the state of a queue beside its records.
 pub const ACTIVE_GROUP_BYTES: usize = 2400;
@@ -45,7 +48,7 @@ pub const OFFSETS_TOPIC_BYTES: usize = 200;
 pub const OFFSET_BYTES: usize = 110;
 
 /// What a transactional id takes beside its name and the partitions of its open transaction.
-pub const TRANSACTIONAL_ID_BYTES: usize = 270;
+pub const TRANSACTIONAL_ID_BYTES: usize = 280;
 
 /// While memory is short, a transactional id is forgotten if its last transaction ended this long ago. Until then its
 /// producer may still repeat a request.

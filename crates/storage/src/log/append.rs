@@ -132,7 +132,7 @@ impl Log {
         let counted = state.producer_memory.as_ref().map_or(0, Reservation::amount);
         if bytes != counted || state.producers.lacks_memory {
             state.producer_memory.get_or_insert_with(|| Reservation::empty(budget)).resize(bytes);
-            state.producers.lacks_memory = budget.free() == 0;
+            state.producers.lacks_memory = budget.used() / 5 * 4 > budget.limit();
         }
     }
 

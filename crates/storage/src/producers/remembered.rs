@@ -30,8 +30,7 @@ pub struct RememberedBatch {
     pub is_recent: bool,
 }
 
-/// Batches of a producer before its last five, oldest first. Snapshots do not hold them, and their number does not
-/// grow while memory is lacking.
+/// Batches of a producer before its last five, oldest first. Snapshots do not hold them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct OlderBatches {
     /// The batches right before the producer's last five.
@@ -47,21 +46,23 @@ impl OlderBatches {
 
     /// Keeps a batch that is no longer among the last five.
     pub(super) fn keep_preceding(&mut self, batch: BatchMetadata, lacks_memory: bool) {
-        push_bounded(&mut self.preceding, batch, lacks_memory);
+        if !lacks_memory || self.preceding.pop_front().is_some() {
+            push_bounded(&mut self.preceding, batch);
+        }
     }
 
     /// Keeps the producer's last batches, before a new leader's first batch is recorded.
-    pub(super) fn keep_of_earlier_leader(&mut self, batches: &[BatchMetadata], lacks_memory: bool) {
+    pub(super) fn keep_of_earlier_leader(&mut self, batches: &[BatchMetadata]) {
         let newest_kept = self.of_earlier_leaders.back().map(|batch| batch.last_offset);
         for batch in batches.iter().filter(|batch| Some(batch.last_offset) > newest_kept) {
-            push_bounded(&mut self.of_earlier_leaders, *batch, lacks_memory);
+            push_bounded(&mut self.of_earlier_leaders, *batch);
         }
     }
 }
 
-fn push_bounded(batches: &mut VecDeque<BatchMetadata>, batch: BatchMetadata, lacks_memory: bool) {
-    if (lacks_memory || batches.len() == OLDER_BATCHES) && batches.pop_front().is_none() {
-        return;
+fn push_bounded(batches: &mut VecDeque<BatchMetadata>, batch: BatchMetadata) {
+    if batches.len() == OLDER_BATCHES {
+        batches.pop_front();
     }
     batches.reserve_exact(1);
     batches.push_back(batch);

@@ -199,7 +199,7 @@ impl StoreInner {
         let mut expiration = *self.context.producer_expiration.lock();
         let mut due_at = now;
         let memory = &self.context.options.producer_memory;
-        let is_early = memory.is_nearly_used_up() && expiration > SHORT_PRODUCER_EXPIRATION;
+        let is_early = memory.must_yield() && expiration > SHORT_PRODUCER_EXPIRATION;
         if is_early {
             // The logs are listed by the usual expiration.
             due_at = now.after(expiration.saturating_sub(SHORT_PRODUCER_EXPIRATION));

@@ -137,35 +137,39 @@ async fn write_segments(
             limits.wait_for_turn(Direction::Sending).await;
             left_in_turn = turn_bytes;
         }
-        tokio::select! {
-                   biased;
-                   sent = send_some(stream, &mut segments, left_in_turn, limits) => {
-                       let sent = sent?;
-                       left_in_turn -= sent;
-                       has_written = true;
-        pace.note_written(sent, limits.clock.now());
-                       note_progress(limits);
-                   }
-                   () = &mut next_check => {
-                       let before = replace(&mut unacknowledged, stream.unacknowledged_bytes().unwrap_or(0));
-                       idle = if has_written || unacknowledged < before { Duration::ZERO } else { idle + interval };
-                       let has_stalled = pace.has_stalled(unacknowledged, Tolerance::IN_SHORTAGE, limits.clock.now());
-                       if idle >= max_idle || is_cold && has_stalled {
-                           return Err(io::ErrorKind::TimedOut.into());
-                       }
-                       if !take(&mut has_written) || limits.records_memory.is_short() {
-                           release(&mut segments, limits).await;
-                       }
-                       let holds_records = segments.iter().any(ResponseSegment::can_release);
-                       if !has_stalled {
-                           note_progress(limits);
-                       } else if holds_records && limits.records_memory.free() == 0 {
-                           return Err(io::Error::other("the client has stalled, and no file can keep its records"));
-                       }
-                       interval = if holds_records { hold_limit } else { PACE_INTERVAL.min(max_idle) };
-                       next_check.set(sleep(interval));
-                   }
-               }
+        let sent = tokio::select! {
+            biased;
+            sent = send_some(stream, &mut segments, left_in_turn, limits) => Some(sent?),
+            () = &mut next_check => None,
+        };
+        let now = limits.clock.now();
+        if let Some(sent) = sent {
+            left_in_turn -= sent;
+            has_written = true;
+            pace.note_written(sent, now);
+            note_progress(limits);
+            continue;
+        }
+        let before = replace(&mut unacknowledged, stream.unacknowledged_bytes().unwrap_or(0));
+        idle =
+            if has_written || unacknowledged < before { Duration::ZERO } else { idle + interval };
+        let has_stalled = pace.has_stalled(unacknowledged, Tolerance::IN_SHORTAGE, now);
+        if idle >= max_idle || is_cold && has_stalled {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        if !take(&mut has_written) || limits.records_memory.is_short() {
+            release(&mut segments, limits).await;
+        }
+        let holds_records = segments.iter().any(ResponseSegment::can_release);
+        if !has_stalled {
+            note_progress(limits);
+        } else if holds_records && limits.records_memory.free() == 0 {
+            return Err(io::Error::other(
+                "the client has stalled, and no file can keep its records",
+            ));
+        }
+        interval = if holds_records { hold_limit } else { PACE_INTERVAL.min(max_idle) };
+        next_check.set(sleep(interval));
     }
 }
 

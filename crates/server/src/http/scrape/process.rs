@@ -54,7 +54,7 @@ pub(super) fn write(node: &Node, page: &mut Page) {
     for (name, budget) in
         [("producers", &node.budgets.producers), ("transactions", &node.budgets.transactions)]
     {
-        page.add(catalog::BUDGET_EXPIRED_EARLY_TOTAL, &[&name], budget.expired_early());
+        page.add(catalog::BUDGET_EXPIRED_EARLY, &[&name], budget.expired_early());
     }
     for (name, budget) in node.budgets.of_files() {
         page.add(catalog::BUDGET_USED_FILES, &[&name], budget.used());

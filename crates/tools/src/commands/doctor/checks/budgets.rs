@@ -83,8 +83,8 @@ fn finding(
             [commands.line("groups", "--list --state Empty")],
         ).step("on a broker of release 0.4.0, transactional ids count too; if they are many, lower transactional.id.expiration.ms", [commands.line("transactions", "list")]),
         "transactions" => found.step(
-            "let the ids expire that have been idle for a day, if no application resumes after a longer pause",
-            [commands.line("configs", "--alter --entity-type brokers --entity-default --add-config transactional.id.expiration.ms=86400000")],
+            "lower transactional.id.expiration.ms for all brokers, but not below the longest pause of an application",
+            [],
         ),
         "producers" => found.step("find the application that makes a producer for each record", []),
         _ => found.step(

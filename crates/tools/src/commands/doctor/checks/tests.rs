@@ -419,7 +419,7 @@ fn a_budget_is_named_before_it_runs_out() {
             facts.groups.insert(id.into(), Group { state: state.into(), ..Group::default() });
         }
     });
-    check("Warning budget", "transactional.id.expiration.ms=", |facts| {
+    check("Warning budget", "lower transactional.id.expiration.ms", |facts| {
         held(facts, "transactions", 210)
     });
 }
