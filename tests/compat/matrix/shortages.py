@@ -64,7 +64,7 @@ def ids(stage: Stage) -> None:
     brokers = ["configs", "--alter", "--entity-type", "brokers", "--entity-default"]
     with filler(stage) as client:
         client.call(wire.frame(10, 1, wire.text("first") + b"\1"))
-        fill(client, lambda number: wire.init_producer_request(f"filler-{number:0500}"), wire.top_error)
+        fill(client, lambda number: wire.init_producer_request(f"filler-{number:02000}"), wire.top_error)
         start_refused(stage, "transactional", has_written)
         stage.cluster.command(*brokers, "--add-config", f"transactional.id.expiration.ms={REFUSED_SECONDS * 1000}")
         until("the old ids have expired", lambda: "filler-" not in output_of(BINARY, "transactions", "--bootstrap-server", stage.cluster.bootstrap, "list"))
