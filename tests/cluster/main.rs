@@ -17,6 +17,7 @@ mod controller_killed_while_acks_all;
 mod coordinator_killed;
 mod coordinator_paused;
 mod damage_before_a_cut;
+mod data_moved_to_another_disk;
 mod data_of_released_versions_opened;
 mod disk_from_before_an_erasure;
 mod disk_full;

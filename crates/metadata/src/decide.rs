@@ -69,7 +69,7 @@ pub use heartbeat::{Heartbeat, HeartbeatReply, heartbeat};
 pub use producer_ids::allocate_producer_ids;
 pub use quotas::{QuotaChange, alter_quotas};
 pub use reassign::{Reassignment, reassign};
-pub use register_broker::{Registration, register_broker};
+pub use register_broker::{LogList, LogsByDirectory, Registration, register_broker};
 pub use register_controller::register_controller;
 pub use releases::begin_voter_change;
 pub use scram_users::{ScramChange, alter_scram_users};

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use millrace_metadata::decide::{
-    HeartbeatReply, IsrChange, IsrMember, IsrRequest, PartitionState, Registration,
+    HeartbeatReply, IsrChange, IsrMember, IsrRequest, LogList, LogsByDirectory, PartitionState,
+    Registration,
 };
 use millrace_metadata::{ControllerRegistration, FeatureRange, Listener, Recovery, Refusal};
 use millrace_model::{
@@ -80,6 +81,11 @@ pub(crate) fn encode_registration(registration: &Registration) -> wire::Registra
         directories: registration.directories.iter().map(|d| encode_uuid(d.0)).collect(),
         clean_shutdown_epoch: registration.clean_shutdown_epoch.map(|epoch| epoch.get()),
         is_sealed: registration.is_sealed,
+        can_list_logs: registration.logs == LogList::OnRequest,
+        logs: match &registration.logs {
+            LogList::Listed(logs) => Some(encode_logs(logs)),
+            LogList::Unavailable | LogList::OnRequest => None,
+        },
         has_offline_directories: registration.has_offline_directories,
         node_listener: registration.node_listener.clone(),
         deletion_defaults: defaults
@@ -123,7 +129,39 @@ pub(crate) fn decode_registration(
         deletion_defaults: defaults.map(|default| (default.name, default.value)).collect(),
         clean_shutdown_epoch: registration.clean_shutdown_epoch.map(BrokerEpoch),
         is_sealed: registration.is_sealed,
+        logs: match registration.logs {
+            Some(listed) => LogList::Listed(decode_logs(listed)?),
+            None if registration.can_list_logs => LogList::OnRequest,
+            None => LogList::Unavailable,
+        },
     })
+}
+
+pub(crate) fn encode_assignment(
+    id: PartitionId,
+    directory: DirectoryId,
+) -> wire::DirectoryAssignment {
+    wire::DirectoryAssignment {
+        topic: encode_uuid(id.topic.0),
+        partition: id.index,
+        directory: encode_uuid(directory.0),
+    }
+}
+
+fn encode_logs(logs: &LogsByDirectory) -> wire::LogList {
+    let logs = logs
+        .iter()
+        .flat_map(|(directory, ids)| ids.iter().map(|id| encode_assignment(*id, *directory)));
+    wire::LogList { logs: logs.collect() }
+}
+
+fn decode_logs(listed: wire::LogList) -> Result<LogsByDirectory, Malformed> {
+    let mut logs = LogsByDirectory::new();
+    for log in listed.logs {
+        let directory = DirectoryId(decode_uuid(&log.directory)?);
+        logs.entry(directory).or_default().push(decode_partition(&log.topic, log.partition)?);
+    }
+    Ok(logs)
 }
 
 pub(crate) fn decode_directories(directories: &[Bytes]) -> Result<Vec<DirectoryId>, Malformed> {

@@ -389,11 +389,9 @@ impl Quorum {
         &self,
         assignments: Vec<(PartitionId, DirectoryId)>,
     ) -> Result<Vec<ErrorCode>, ControllerRequestError> {
-        let assignments = assignments.iter().map(|(id, directory)| wire::DirectoryAssignment {
-            topic: encode_uuid(id.topic.0),
-            partition: id.index,
-            directory: encode_uuid(directory.0),
-        });
+        let assignments = assignments
+            .iter()
+            .map(|(id, directory)| control_wire::encode_assignment(*id, *directory));
         let request = wire::AssignDirectoriesRequest {
             broker_epoch: self.own_epoch()?,
             assignments: assignments.collect(),

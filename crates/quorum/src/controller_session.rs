@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{StreamExt, poll_fn};
-use millrace_metadata::decide::Registration;
+use millrace_metadata::decide::{LogList, LogsByDirectory, Registration};
 use millrace_metadata::{DegradedDirectories, Refusal};
 use millrace_model::liveness::Timeouts;
-use millrace_model::{BrokerEpoch, DirectoryId, ImageVersion, Planted};
+use millrace_model::{BrokerEpoch, DirectoryId, ErrorCode, ImageVersion, Planted};
 use millrace_rpc::ChannelPurpose;
 use millrace_rpc::proto::control::control_client::ControlClient;
 use millrace_rpc::proto::control::session_down::Message as Down;
@@ -63,10 +63,12 @@ impl Quorum {
     ///
     /// `reconciled` is the version of the newest image that the broker's replicas follow. Only that image
     /// counts: for fresh metadata, for unfencing, and for the hand-over of another broker that stops.
+    /// `list_logs` is called if the controller asks for the [`LogList`].
     pub fn start_session(
         &self,
         registration: Registration,
         reconciled: watch::Receiver<Option<ImageVersion>>,
+        list_logs: Box<dyn Fn() -> LogsByDirectory + Send + Sync>,
     ) -> ControllerSession {
         let inner = self.0.clone();
         let member = self.0.member.clone();
@@ -77,7 +79,15 @@ impl Quorum {
         let (status, state) = watch::channel(BrokerStatus { fenced: true, ..Default::default() });
         let (_ends_task, dropped) = oneshot::channel();
         let began = member.host.clock.now();
-        let task = SessionTask { inner, reconciled, registration, heartbeat: next, status, began };
+        let task = SessionTask {
+            inner,
+            reconciled,
+            registration,
+            list_logs,
+            heartbeat: next,
+            status,
+            began,
+        };
         member.spawn("broker session", async move {
             tokio::select! {
                 biased;
@@ -215,6 +225,7 @@ struct SessionTask {
     inner: Arc<QuorumInner>,
     reconciled: watch::Receiver<Option<ImageVersion>>,
     registration: Registration,
+    list_logs: Box<dyn Fn() -> LogsByDirectory + Send + Sync>,
     heartbeat: watch::Receiver<Heartbeat>,
     status: watch::Sender<BrokerStatus>,
     began: Instant,
@@ -337,11 +348,12 @@ impl SessionTask {
     }
 
     /// Returns the version of the controller's image at the time of the reply.
-    fn handle_reply(&self, reply: SessionDown) -> Result<ImageVersion, Status> {
+    fn handle_reply(&mut self, reply: SessionDown) -> Result<ImageVersion, Status> {
         match reply.message.ok_or_else(|| Status::invalid_argument("an empty message"))? {
             Down::Registered(registered) => {
                 let epoch = Some(BrokerEpoch(registered.epoch));
                 *self.inner.own_epoch.lock() = epoch;
+                self.registration.logs = LogList::OnRequest;
                 self.status.send_modify(|status| (status.epoch, status.refused) = (epoch, None));
                 Ok(ImageVersion(registered.version))
             }
@@ -358,7 +370,11 @@ impl SessionTask {
             Down::Refused(refused) => {
                 let refusal = control_wire::decode_refusal(refused);
                 let error = Status::failed_precondition(refusal.to_string());
-                self.status.send_modify(|status| status.refused = Some(refusal));
+                if refusal.code == ErrorCode::LogDirNotFound {
+                    self.registration.logs = LogList::Listed((self.list_logs)());
+                } else {
+                    self.status.send_modify(|status| status.refused = Some(refusal));
+                }
                 Err(error)
             }
         }

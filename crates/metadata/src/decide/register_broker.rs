@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millrace_model::{BrokerEpoch, BrokerId, DirectoryId, Durability, ErrorCode, Incarnation};
+use millrace_model::{
+    BrokerEpoch, BrokerId, DirectoryId, Durability, ErrorCode, Incarnation, PartitionId,
+};
 
 use super::{Decision, Draft, Refusal, all_or_nothing, check_cluster_id, refuse};
 use crate::broker::{Broker, Listener};
@@ -41,6 +43,23 @@ pub struct Registration {
     pub clean_shutdown_epoch: Option<BrokerEpoch>,
     /// Whether its logs begin and end where that clean stop left them.
     pub is_sealed: bool,
+    /// Which logs it has. That matters only if one of its directories is gone.
+    pub logs: LogList,
+}
+
+/// The partitions of which a broker has records, by the directory that holds them.
+pub type LogsByDirectory = BTreeMap<DirectoryId, Vec<PartitionId>>;
+
+/// What a registration says of the broker's logs. The list can be long, so it is sent only on request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum LogList {
+    /// The broker runs an older release, which cannot list them.
+    #[default]
+    Unavailable,
+    /// The broker registers again with the list if it is refused with LOG_DIR_NOT_FOUND.
+    OnRequest,
+    /// The broker has these logs.
+    Listed(LogsByDirectory),
 }
 
 /// Registers a broker and replies with its epoch. A new incarnation starts fenced and loses the
@@ -48,7 +67,7 @@ pub struct Registration {
 ///
 /// Refusals: INCONSISTENT_CLUSTER_ID; DUPLICATE_BROKER_REGISTRATION while another incarnation's
 /// session is alive; INVALID_REGISTRATION for directories; UNSUPPORTED_VERSION when it cannot run a
-/// finalized feature.
+/// finalized feature; LOG_DIR_NOT_FOUND to ask for the [`LogList`].
 pub fn register_broker(
     image: &Image,
     sessions: &Sessions,
@@ -76,6 +95,11 @@ pub fn register_broker(
         draft.admit_release(&registration.features)?;
         check_features(&draft.image, registration)?;
         super::tiers::check_store(image, &registration.features)?;
+        if registration.logs == LogList::OnRequest
+            && replaced.is_some_and(|old| may_have_moved_logs(image, old, registration))
+        {
+            return refuse(ErrorCode::LogDirNotFound, "A directory is gone; list the logs.");
+        }
         draft.fence_together(&dead);
         match same {
             Some(known) => draft.amend(known, registration),
@@ -84,6 +108,15 @@ pub fn register_broker(
         draft.finalize_if_new();
         Ok(draft.broker(registration.id).epoch)
     })
+}
+
+/// Whether a directory of the broker is gone for good, and logs from there would count if they were in another one.
+/// Such a log may be an old copy, so it counts only where replicas are compared (REPL-26).
+fn may_have_moved_logs(image: &Image, known: &Broker, registration: &Registration) -> bool {
+    let is_gone = |directory| !registration.directories.contains(directory);
+    image.verifies_replicas()
+        && !registration.has_offline_directories
+        && known.directories.iter().any(is_gone)
 }
 
 impl Draft {
@@ -120,6 +153,13 @@ impl Draft {
             Some(directory) => !is_online(&directory) && !registration.has_offline_directories,
             None => false,
         };
+        if let LogList::Listed(logs) = &registration.logs
+            && known.is_some_and(|known| may_have_moved_logs(&self.image, known, registration))
+        {
+            for (directory, listed) in logs.iter().filter(|(directory, _)| is_online(directory)) {
+                self.follow_moved_logs(id, *directory, listed, is_wiped);
+            }
+        }
         // REPL-13: records in the page cache may not have survived an unclean stop.
         let clean = known.is_some_and(|k| registration.clean_shutdown_epoch == Some(k.epoch));
         let is_lost = |p: &Partition| !clean && p.durability == Durability::PageCache;
@@ -135,6 +175,21 @@ impl Draft {
                 }
             },
         );
+    }
+
+    /// REPL-14: those of the `listed` logs that an operator has moved off a directory which is gone are not empty.
+    fn follow_moved_logs(
+        &mut self,
+        id: BrokerId,
+        directory: DirectoryId,
+        listed: &[PartitionId],
+        is_wiped: impl Fn(&Partition) -> bool,
+    ) {
+        let moved = listed.iter().filter(|log| self.image.partition(**log).is_some_and(&is_wiped));
+        self.change_each(moved.copied().collect(), |change| {
+            change.set_directory(id, directory);
+            change.restarted(id, false);
+        });
     }
 }
 

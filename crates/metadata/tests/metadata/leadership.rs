@@ -207,6 +207,7 @@ fn restart(image: &Image, id: BrokerId, how: &str) -> Vec<Record> {
         features: FeatureRange::supported(),
         directories: vec![directory],
         has_offline_directories: false,
+        logs: LogList::Unavailable,
         clean_shutdown_epoch: ["restart", "tamper"].contains(&how).then_some(known.epoch),
         is_sealed: how == "restart",
     };

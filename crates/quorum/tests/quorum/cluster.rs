@@ -504,6 +504,7 @@ impl Cluster {
             deletion_defaults: Default::default(),
             clean_shutdown_epoch: None,
             is_sealed: false,
+            logs: Default::default(),
         };
         let (reconciled, versions) = tokio::sync::watch::channel(None);
         let mut images = node.quorum.images();
@@ -513,7 +514,7 @@ impl Cluster {
                 reconciled.send_replace(Some(images.borrow().version()));
             }
         });
-        node.quorum.start_session(registration, versions)
+        node.quorum.start_session(registration, versions, Box::new(Default::default))
     }
 
     /// Whether `of` is fenced, as node `seen_by` knows it.

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use millrace_config::broker;
-use millrace_metadata::decide::Registration;
+use millrace_metadata::decide::{LogList, LogsByDirectory, Registration};
 use millrace_metadata::{Delta, FeatureRange, Image};
+use millrace_model::Offset;
 use millrace_quorum::BrokerStatus;
-use millrace_storage::RecoveryReport;
+use millrace_storage::{RecoveryReport, Store};
 use tokio::sync::watch;
 
 use super::change_log::log_changes;
@@ -16,6 +17,9 @@ use super::start::NodeResources;
 use crate::broker::only_voter::OnlyVoterMark;
 use crate::broker::reconcile::{Reconciler, apply_dynamic_settings};
 use millrace_data_path::node::Node;
+
+/// The most logs in a [`LogList`], which must fit into one message. Further ones count as lost if they were moved.
+const MAX_LISTED_LOGS: usize = 1_000_000;
 
 /// Ends the node when its metadata quorum fails.
 pub(super) async fn watch_quorum(node: Arc<Node>) {
@@ -36,6 +40,8 @@ pub(super) async fn register(resources: &NodeResources, node: &Arc<Node>, report
     let mut features = FeatureRange::supported();
     features.push(FeatureRange::witness());
     features.extend(has_store.then(FeatureRange::tier_store));
+    // A node on a new disk need not be asked.
+    let is_empty = store.dormant_count() == 0 && store.logs().is_empty();
     let registration = Registration {
         id: node.id,
         cluster_id: node.cluster_id.to_string(),
@@ -49,8 +55,12 @@ pub(super) async fn register(resources: &NodeResources, node: &Arc<Node>, report
         has_offline_directories: !offline.is_empty(),
         clean_shutdown_epoch: report.clean_shutdown.filter(|_| !mark.has_foreign_logs),
         is_sealed: report.is_sealed && !mark.has_foreign_logs,
+        logs: if is_empty { LogList::Listed(LogsByDirectory::new()) } else { LogList::OnRequest },
     };
-    let session = node.quorum.start_session(registration, node.lifecycle.reconciled.subscribe());
+    let listed = store.clone();
+    let list_logs = Box::new(move || logs_with_records(&listed));
+    let session =
+        node.quorum.start_session(registration, node.lifecycle.reconciled.subscribe(), list_logs);
     let session = node.broker().session.get_or_init(|| Arc::new(session));
     // Directories may have failed before the session was set.
     let failed = store.directories().into_iter().filter(|directory| directory.offline().is_some());
@@ -63,6 +73,21 @@ pub(super) async fn register(resources: &NodeResources, node: &Arc<Node>, report
     node.spawn("log of changes", log_changes(node.clone()));
     node.spawn("readiness", serve_when_unfenced(node.clone()));
     node.spawn("registration", log_registration_refusals(session.state()));
+}
+
+fn logs_with_records(store: &Store) -> LogsByDirectory {
+    let awake =
+        store.logs().into_iter().map(|log| (log.directory_id(), log.id(), log.bounds().log_end));
+    let dormant = store
+        .dormant_logs(None, MAX_LISTED_LOGS)
+        .into_iter()
+        .map(|log| (log.directory, log.id, log.log_end));
+    let with_records = awake.chain(dormant).filter(|(.., end)| *end > Offset::ZERO);
+    let mut logs = LogsByDirectory::new();
+    for (directory, id, _) in with_records.take(MAX_LISTED_LOGS) {
+        logs.entry(directory).or_default().push(id);
+    }
+    logs
 }
 
 /// Serves clients once the controller has unfenced this process, and the replicas know it. The process
