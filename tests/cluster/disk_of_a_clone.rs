@@ -24,6 +24,13 @@ enum Metadata {
 
 /// A running cluster with the records 0 to 9 and 200 to 209. Its clone has 100 to 119 instead of the latter.
 fn cluster_and_clone(options: Options) -> Cluster {
+    let mut cluster = stopped_cluster_and_clone(options);
+    go_on(&mut cluster);
+    cluster
+}
+
+/// The cluster has not run since the snapshots from which its clone started.
+fn stopped_cluster_and_clone(options: Options) -> Cluster {
     let mut cluster = Cluster::start(&options);
     let last = options.nodes;
     let create = format!("topics create orders --replica-assignment {last}:1:2");
@@ -51,11 +58,13 @@ fn cluster_and_clone(options: Options) -> Cluster {
         fs::rename(shelf(&cluster, "snapshot", id), shelf(&cluster, "clone", id))
             .expect("the folders exist");
     }
+    cluster
+}
 
+fn go_on(cluster: &mut Cluster) {
     cluster.start_all();
     cluster.wait_in_sync("orders", MINUTE);
-    produce(&cluster, 200..210);
-    cluster
+    produce(cluster, 200..210);
 }
 
 fn shelf(cluster: &Cluster, name: &str, id: NodeId) -> PathBuf {
@@ -154,6 +163,27 @@ fn in_a_restart_of_all_it_waits_for_the_third_controller() {
     cluster.node_mut(2).start();
     expect_refusal(&mut cluster, 3, &own);
     swap(&own, &shelf(&cluster, "clone", 3));
+    expect_all_records(&mut cluster, 3);
+}
+
+/// The other controllers are older copies, as in a restore. They also hear the clone's runs from the refused node.
+#[test]
+fn it_does_not_pass_for_the_newest_copy() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let mut cluster = stopped_cluster_and_clone(Options::three());
+    let own = cluster.node(3).data().to_owned();
+    swap(&own, &shelf(&cluster, "clone", 3));
+    for _ in 0..2 {
+        [3, 1, 2].into_iter().for_each(|id| cluster.node_mut(id).start());
+        expect_refusal(&mut cluster, 3, &own);
+        [1, 2].into_iter().for_each(|id| cluster.wait_started(id));
+        [1, 2].into_iter().for_each(|id| cluster.stop(id));
+    }
+    swap(&own, &shelf(&cluster, "clone", 3));
+    go_on(&mut cluster);
+    cluster.stop(3);
     expect_all_records(&mut cluster, 3);
 }
 

@@ -57,6 +57,7 @@ mod producers_quicker_than_their_topic;
 mod quorum_lost_and_regained;
 mod replica_lacks_records;
 mod replicas_moved_between_directories;
+mod rolling_copies_restored;
 mod rolling_restart;
 mod snapshot_of_the_only_voter;
 mod snapshot_while_a_voter_is_away;

@@ -3,6 +3,7 @@
 //! A start reads the files once, and only those count. They are replaced when the node has passed the check.
 //! A voter tells its list in its answer to `survey`. The rules are in `runs`.
 //! The files also list the starts of this node's logs, so that a log of a clone cannot bring its own list along.
+//! An operator overrules the check with the file `accept-disk`, which keeps those starts and this node's own runs.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,13 +11,17 @@ use std::sync::Arc;
 use millrace_host::{Disk, Mutex, disk, log_limited};
 use millrace_model::limits::{MAX_RUNS_FILE_BYTES, REMEMBERED_RUNS};
 use millrace_model::{BrokerId, set_of};
+use millrace_rpc::proto::raft;
 use tokio::sync::watch;
 
 use crate::options::{METADATA_FOLDER, QuorumOptions};
-use crate::runs::{self, KnownRuns, Origin, RunsFile};
+use crate::runs::{self, Answers, Origin, RunsFile};
 use crate::types::RaftId;
 
 const FILE: &str = ".millrace-runs";
+
+/// The operator's word that this node's directories are no clone's. It lies in the metadata directory.
+const ACCEPT_DISK: &str = "accept-disk";
 
 /// A mount point lacks this file while its disk is away.
 const IDENTITY: &str = "meta.properties";
@@ -24,13 +29,16 @@ const IDENTITY: &str = "meta.properties";
 pub(crate) struct CloneCheck {
     me: RaftId,
     /// What each directory held at the start. The metadata directory comes first.
-    found: Vec<(PathBuf, KnownRuns)>,
+    found: Vec<(PathBuf, RunsFile)>,
+    /// The present run, if this node is a controller.
+    run: Option<u64>,
+    /// The start has found the file [`ACCEPT_DISK`].
+    is_accepted: bool,
     /// The starts of this node's logs that any of the files has. Held while the files are written.
     store_starts: Mutex<Vec<i64>>,
     /// This controller's runs with the present one; empty if that could not be stored.
     own: Mutex<Vec<u64>>,
-    /// The latest list of each controller that was heard in this run.
-    heard: Mutex<KnownRuns>,
+    heard: Mutex<Answers>,
     /// Whether this node may use its logs.
     pub(crate) has_passed: watch::Sender<bool>,
     /// Why this node must end.
@@ -52,16 +60,26 @@ impl CloneCheck {
             let own = run.and_then(|run| add_run(&*disk, &paths[0], files[0].clone(), me, run));
             let starts = files.iter().flat_map(|file| file.store_starts.iter().copied());
             let store_starts = Vec::from_iter(set_of(starts));
-            let found =
-                Vec::from_iter(paths.into_iter().zip(files.into_iter().map(|file| file.runs)));
-            (found, store_starts, own.unwrap_or_default())
+            let is_accepted = disk.exists(&paths[0].join(ACCEPT_DISK));
+            let found = Vec::from_iter(paths.into_iter().zip(files));
+            (found, is_accepted, store_starts, own.unwrap_or_default())
         });
-        let (found, store_starts, own) = opening.await;
+        let (found, is_accepted, store_starts, own) = opening.await;
+        if is_accepted {
+            tracing::warn!(
+                "found {}, so this start does not check whether a clone of the cluster has used this \
+                 node's disks; the node removes the file when it has joined the cluster",
+                options.metadata_dir.join(ACCEPT_DISK).display()
+            );
+        }
         // A controller follows no leader before it has passed.
-        let has_passed = options.is_controller || found.iter().all(|(_, known)| known.0.is_empty());
+        let has_passed =
+            options.is_controller || found.iter().all(|(_, file)| file.runs.0.is_empty());
         Arc::new(CloneCheck {
             me,
             found,
+            run,
+            is_accepted,
             store_starts: Mutex::new(store_starts),
             own: Mutex::new(own),
             heard: Mutex::default(),
@@ -78,9 +96,14 @@ impl CloneCheck {
     /// The runs of a `voter` that this node knows. The caller has checked that the node is trusted, or they could
     /// be those of a clone.
     pub(crate) fn runs_of(&self, voter: RaftId) -> Vec<u64> {
-        let mut runs = self.heard.lock().0.get(&voter).cloned().unwrap_or_default();
-        runs::recall(&mut runs, self.found[0].1.0.get(&voter).map_or(&[], Vec::as_slice));
+        let mut runs = self.heard.lock().runs.0.get(&voter).cloned().unwrap_or_default();
+        runs::recall(&mut runs, self.found[0].1.runs.0.get(&voter).map_or(&[], Vec::as_slice));
         runs
+    }
+
+    /// How far this controller's file had come at the start. That holds only until the node is trusted.
+    pub(crate) fn last_runs(&self, caller: RaftId) -> Option<raft::LastRuns> {
+        self.found[0].1.last_runs(caller)
     }
 
     /// Takes this controller's runs as a trusted voter knows them. Otherwise a controller from a snapshot would
@@ -92,21 +115,24 @@ impl CloneCheck {
         }
     }
 
-    /// Takes the list that a voter has sent.
-    pub(crate) fn note_runs(&self, voter: RaftId, runs: &[u64]) {
+    /// Takes what a voter has sent. Its `last` runs stay known when it no longer sends them, because it may have
+    /// caught up with this very node.
+    pub(crate) fn note_runs(&self, voter: RaftId, runs: &[u64], last: Option<raft::LastRuns>) {
         let runs = &runs[runs.len().saturating_sub(REMEMBERED_RUNS)..];
-        self.heard.lock().0.insert(voter, runs.to_vec());
+        let mut heard = self.heard.lock();
+        heard.runs.0.insert(voter, runs.to_vec());
+        heard.last_runs.extend(last.map(|last| (voter, last)));
     }
 
     /// A voter has answered that it has lost its metadata. It is not waited for.
     pub(crate) fn note_answer(&self, voter: RaftId) {
-        self.heard.lock().0.entry(voter).or_default();
+        self.heard.lock().runs.0.entry(voter).or_default();
     }
 
     /// Whether no answer so far contradicts a directory.
     pub(crate) fn is_undisputed(&self) -> bool {
         let heard = self.heard.lock();
-        self.found.iter().all(|(_, known)| !known.is_contradicted_by(&heard))
+        self.is_accepted || self.found.iter().all(|(_, file)| !file.is_contradicted_by(&heard))
     }
 
     /// Whether the answers so far let the node start, whose metadata has these `voters`. If a directory is a
@@ -115,10 +141,13 @@ impl CloneCheck {
         if self.refusal.lock().is_some() {
             return false;
         }
+        if self.is_accepted {
+            return true;
+        }
         let voters = Vec::from_iter(voters);
         let heard = self.heard.lock().clone();
-        let judge = |known: &KnownRuns| known.origin(self.me.node, &voters, &heard);
-        let origins = self.found.iter().rev().map(|(path, known)| (judge(known), path));
+        let judge = |file: &RunsFile| file.origin(self.me.node, &voters, &heard);
+        let origins = self.found.iter().rev().map(|(path, file)| (judge(file), path));
         let Some((origin, path)) = origins.max_by_key(|(origin, _)| origin.clone()) else {
             return true;
         };
@@ -131,19 +160,18 @@ impl CloneCheck {
                     warn,
                     path,
                     "either {path} was last used in a clone of this cluster, or controllers \
-                     [{denying}] were put back from a snapshot; this node waits until another \
-                     controller answers. Start the others. If they are lost and this disk is the \
-                     right one, remove each file {FILE} in this node's directories and in \
-                     {METADATA_FOLDER}, and restart it"
+                     [{denying}] were restored from older copies; this node waits until another \
+                     controller answers. Start all controllers. One whose disk and copy are lost \
+                     can start on a new disk"
                 );
             }
             Origin::Clone(denying) => {
                 *self.refusal.lock() = Some(format!(
                     "{path} was last used in a clone of this cluster, since it knows starts of \
-                     controllers [{}] that did not happen here; give this node its own disk, or an \
-                     empty one if that is lost. If instead those controllers were put back from snapshots, remove \
-                     each file {FILE} in this node's directories and in {METADATA_FOLDER}, and start \
-                     it again",
+                     controllers [{}] that did not happen here; or those controllers were restored from \
+                     older copies. Do not empty this disk: after a restore it may have the newest \
+                     records, so follow \"A restored node exits as a clone\" in the manual. If it is \
+                     a clone's disk, replace it with this node's own",
                     list(&denying)
                 ));
             }
@@ -153,17 +181,24 @@ impl CloneCheck {
 
     /// Gives each directory the latest lists of the `voters`. Waits for the disk.
     pub(crate) fn store(&self, disk: &dyn Disk, voters: &[RaftId]) {
-        let mut known = self.found[0].1.clone();
-        known.0.extend(self.heard.lock().0.clone());
+        let mut known = self.found[0].1.runs.clone();
+        // An accepted disk must not be disputed later by a voter that is silent now.
+        known.0.retain(|id, _| !self.is_accepted || *id == self.me);
+        known.0.extend(self.heard.lock().runs.0.clone());
         known.0.retain(|id, runs| (*id == self.me || voters.contains(id)) && !runs.is_empty());
         let own = self.own_runs();
         if !own.is_empty() {
             known.0.insert(self.me, own);
         }
         let store_starts = self.store_starts.lock();
-        let file = RunsFile { runs: known, store_starts: store_starts.clone() };
+        let file =
+            RunsFile { runs: known, store_starts: store_starts.clone(), written_in: self.run };
+        let mut is_stored = true;
         for path in self.present_directories(disk).filter(|path| read(disk, path) != file) {
-            write(disk, path, &file);
+            is_stored &= write(disk, path, &file);
+        }
+        if self.is_accepted && is_stored {
+            remove_acceptance(disk, &self.found[0].0);
         }
     }
 
@@ -214,6 +249,18 @@ fn add_run(
     own.drain(..own.len().saturating_sub(REMEMBERED_RUNS));
     let own = own.clone();
     write(disk, directory, &known).then_some(own)
+}
+
+/// The operator's word holds for one start that joins the cluster.
+fn remove_acceptance(disk: &dyn Disk, directory: &Path) {
+    let path = directory.join(ACCEPT_DISK);
+    let remove = || disk.remove_file(&path).and_then(|()| disk.open_directory(directory)?.sync());
+    if disk.exists(&path)
+        && let Err(error) = remove()
+    {
+        let path = path.display();
+        log_limited!(warn, path, %error, "cannot remove {path}; remove it, or no start notices the disk of a clone");
+    }
 }
 
 /// A missing or damaged file knows no run.

@@ -251,6 +251,7 @@ impl Service for RaftService {
             granted: answer.vote_granted,
             runs: if is_survey { check.own_runs() } else { Vec::new() },
             runs_of_caller: if is_witness { check.runs_of(caller) } else { Vec::new() },
+            last_runs: check.last_runs(caller).filter(|_| is_survey && !is_witness),
             last: answer.last_log_id.as_ref().map(wire::encode_log_id),
         }))
     }

@@ -360,9 +360,9 @@ async fn ask(member: &Member, voter: RaftId, known: &StoredMembership) -> Answer
     let asking = client.request_vote(request);
     match tokio::time::timeout(peers.times.slow_probe_timeout(), asking).await {
         Ok(Ok(reply)) => {
-            let raft::VoteReply { vote, last, membership, runs, runs_of_caller, .. } =
+            let raft::VoteReply { vote, last, membership, runs, runs_of_caller, last_runs, .. } =
                 reply.into_inner();
-            member.clone_check.note_runs(voter, &runs);
+            member.clone_check.note_runs(voter, &runs, last_runs);
             member.clone_check.recall_own(&runs_of_caller);
             let sent = membership.and_then(|sent| wire::decode_stored_membership(&sent).ok());
             if let Some(newer) = sent.filter(|sent| sent.log_id() > known.log_id()) {
