@@ -68,7 +68,8 @@ impl Ledger {
     pub fn note(&mut self, key: &[u8], value: Option<&[u8]>, producer: Option<ProducerId>) {
         let size = self.size_of(key, value);
         let Some(producer) = producer else { return self.set(key_of(key), size) };
-        let (key, pending) = (key_of(key), self.pending.entry(producer).or_default());
+        let key = key_of(key);
+        let pending = self.pending.entry(producer).or_default();
         if !has_subject(pending, key.0) {
             self.recorded_bytes += self.charges.subject_bytes;
         }

@@ -270,7 +270,7 @@ impl Replica {
             log_grouped!(
                 warn,
                 partition,
-                "set committed records aside, since the leader does not have them; unless an unclean election, an accepted loss or compaction explains that, check the leader's disk",
+                "set committed records aside, since the leader does not have them; unless an unclean election, an accepted loss, a restore or compaction explains that, check the leader's disk",
                 %from,
                 %to,
                 %folder
