@@ -22,7 +22,7 @@ use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ListResult, ObjectStore, ObjectStoreExt, PutMode};
 
 use crate::limits::{MAX_BACKOFF, MAX_OBJECTS, MIN_BACKOFF};
-use crate::{Listed, Listing, ObjectError, Objects, StoreSettings, key};
+use crate::{Listed, Listing, ObjectError, Objects, StoreSettings, TakePage, key};
 use fault::Fault;
 pub use options::{Provider, of_environment};
 
@@ -40,6 +40,8 @@ pub struct Cloud {
     /// Empty, or ends with `/`.
     prefix: String,
     patience: Duration,
+    /// Whether listings are sorted. Those of S3's directory buckets are not.
+    is_ordered: bool,
 }
 
 impl Cloud {
@@ -59,12 +61,14 @@ impl Cloud {
                 "write {scheme}://BUCKET/PREFIX, without a user, and without . or .. as a part"
             )));
         }
+        let options = options::read(provider, settings)?;
         Ok(Cloud {
             host: host.clone(),
             client: build::client(host, provider, bucket, settings)?,
             bucket_url: format!("{scheme}://{bucket}/"),
             prefix,
             patience: settings.patience,
+            is_ordered: options.get("aws_s3_express").is_none_or(|value| value != "true"),
         })
     }
 
@@ -125,27 +129,35 @@ impl Cloud {
         }
     }
 
-    /// Hands each page of a listing to `take`.
+    /// Hands the pages of a listing to `take`, while that returns true. Returns whether the listing has ended.
     async fn list_pages(
         &self,
         prefix: &str,
         mut options: PaginatedListOptions,
-        take: &mut (dyn FnMut(ListResult) + Send),
-    ) -> Result<(), ObjectError> {
-        key::check_prefix(prefix)?;
+        take: &mut (dyn FnMut(ListResult) -> bool + Send),
+    ) -> Result<bool, ObjectError> {
         let whole = format!("{}{prefix}", self.prefix);
         let whole = (!whole.is_empty()).then_some(whole.as_str());
         let mut count = 0;
         while count < MAX_OBJECTS {
             let page = self.repeat(|| self.client.list_paginated(whole, options.clone())).await?;
             count += (page.result.objects.len() + page.result.common_prefixes.len()).max(1);
-            take(page.result);
+            let wants_more = take(page.result);
             options.page_token = page.page_token.filter(|token| !token.is_empty());
-            if options.page_token.is_none() {
-                return Ok(());
+            if options.page_token.is_none() || !wants_more {
+                return Ok(options.page_token.is_none());
             }
         }
         Err(ObjectError::invalid(format!("it has more than {MAX_OBJECTS} objects")))
+    }
+
+    /// The objects of a page whose keys begin with `start`.
+    fn objects_of(&self, page: ListResult, start: &str) -> impl Iterator<Item = (String, Listed)> {
+        page.objects.into_iter().filter_map(move |object| {
+            let key = object.location.as_ref().strip_prefix(&self.prefix)?;
+            let listed = Listed { bytes: object.size, stamp: object.e_tag };
+            key.starts_with(start).then(|| (key.to_owned(), listed))
+        })
     }
 
     async fn remove(&self, key: &str) -> Result<(), ObjectError> {
@@ -178,26 +190,39 @@ impl Objects for Cloud {
     }
 
     async fn list(&self, prefix: &str) -> Result<Listing, ObjectError> {
+        let failed = |error: ObjectError| error.during("list", &self.name(prefix));
+        key::check_prefix(prefix).map_err(failed)?;
         let mut listing = Listing::new();
         let mut take = |page: ListResult| {
-            listing.extend(page.objects.into_iter().filter_map(|object| {
-                let key = object.location.as_ref().strip_prefix(&self.prefix)?;
-                let listed = Listed { bytes: object.size, stamp: object.e_tag };
-                key.starts_with(prefix).then(|| (key.to_owned(), listed))
-            }));
+            listing.extend(self.objects_of(page, prefix));
+            true
         };
-        let listed = self.list_pages(prefix, PaginatedListOptions::default(), &mut take).await;
-        listed.map(|()| listing).map_err(|error| error.during("list", &self.name(prefix)))
+        self.list_pages(prefix, PaginatedListOptions::default(), &mut take)
+            .await
+            .map_err(failed)?;
+        Ok(listing)
+    }
+
+    async fn scan(&self, start: &str, take: &mut TakePage<'_>) -> Result<bool, ObjectError> {
+        let failed = |error: ObjectError| error.during("list", &self.name(start));
+        key::check_start(start).map_err(failed)?;
+        let mut take = |page: ListResult| {
+            take(self.objects_of(page, start).map(|(key, _)| key).collect()) || !self.is_ordered
+        };
+        self.list_pages(start, PaginatedListOptions::default(), &mut take).await.map_err(failed)
     }
 
     async fn folders(&self, prefix: &str) -> Result<BTreeSet<String>, ObjectError> {
+        let failed = |error: ObjectError| error.during("list", &self.name(prefix));
+        key::check_prefix(prefix).map_err(failed)?;
         let mut names = BTreeSet::new();
         let mut take = |page: ListResult| {
             names.extend(page.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned));
+            true
         };
         let options = PaginatedListOptions { delimiter: Some("/".into()), ..Default::default() };
-        let listed = self.list_pages(prefix, options, &mut take).await;
-        listed.map(|()| names).map_err(|error| error.during("list", &self.name(prefix)))
+        self.list_pages(prefix, options, &mut take).await.map_err(failed)?;
+        Ok(names)
     }
 
     async fn delete(&self, key: &str) -> Result<(), ObjectError> {

@@ -15,7 +15,7 @@ use millrace_host::disk::OpenMode;
 use millrace_host::{Disk, Host};
 
 use crate::limits::MAX_OBJECTS;
-use crate::{Listed, Listing, ObjectError, Objects, key};
+use crate::{Listed, Listing, ObjectError, Objects, TakePage, key};
 
 /// A folder, which need not exist yet. [`Objects::create`] is atomic among the calls of one `Folder`;
 /// processes that race for a key must hold [`Folder::lock`].
@@ -99,11 +99,24 @@ impl Objects for Folder {
 
     async fn list(&self, prefix: &str) -> Result<Listing, ObjectError> {
         let owned = prefix.to_owned();
-        let work = move |disk: &dyn Disk, path: &Path| {
-            let mut listing = Listing::new();
-            list(disk, path, &owned, &mut listing).map(|()| listing)
-        };
+        let work = move |disk: &dyn Disk, path: &Path| list(disk, path, &owned);
         self.run("list", prefix, key::check_prefix(prefix), work).await
+    }
+
+    async fn scan(&self, start: &str, take: &mut TakePage<'_>) -> Result<bool, ObjectError> {
+        let prefix = &start[..start.rfind('/').map_or(0, |slash| slash + 1)];
+        let owned_prefix = prefix.to_owned();
+        let owned_start = start.to_owned();
+        let work = move |disk: &dyn Disk, path: &Path| {
+            let mut keys = Vec::new();
+            walk(disk, path, &owned_prefix, &mut |key, _| {
+                keys.extend(key.starts_with(&owned_start).then_some(key));
+                check_count(keys.len())
+            })?;
+            Ok(keys)
+        };
+        take(self.run("list", prefix, key::check_start(start), work).await?);
+        Ok(true)
     }
 
     async fn folders(&self, prefix: &str) -> Result<BTreeSet<String>, ObjectError> {
@@ -190,8 +203,29 @@ fn publish_unless_taken(disk: &dyn Disk, staged: &Path, path: &Path) -> io::Resu
     disk.remove_file(staged).map(|()| is_equal)
 }
 
-/// Adds the files below a directory whose own key is `prefix`.
-fn list(disk: &dyn Disk, path: &Path, prefix: &str, listing: &mut Listing) -> io::Result<()> {
+/// The files below a directory whose own key is `prefix`.
+fn list(disk: &dyn Disk, path: &Path, prefix: &str) -> io::Result<Listing> {
+    let mut listing = Listing::new();
+    walk(disk, path, prefix, &mut |key, path| {
+        let (bytes, stamp) = match disk.stat(path) {
+            // Another process has deleted or renamed the file meanwhile.
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            found => found?,
+        };
+        let stamp = stamp.map(|time| format!("{}.{:09}", time.as_secs(), time.subsec_nanos()));
+        listing.insert(key, Listed { bytes, stamp });
+        check_count(listing.len())
+    })?;
+    Ok(listing)
+}
+
+/// Calls `visit` with the key and the path of each file below a directory whose own key is `prefix`.
+fn walk(
+    disk: &dyn Disk,
+    path: &Path,
+    prefix: &str,
+    visit: &mut dyn FnMut(String, &Path) -> io::Result<()>,
+) -> io::Result<()> {
     let entries = match disk.list(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         entries => entries?,
@@ -200,20 +234,18 @@ fn list(disk: &dyn Disk, path: &Path, prefix: &str, listing: &mut Listing) -> io
         let key = format!("{prefix}{}", entry.name);
         let path = path.join(entry.name);
         if entry.is_directory {
-            list(disk, &path, &format!("{key}/"), listing)?;
-            continue;
+            walk(disk, &path, &format!("{key}/"), visit)?;
+        } else {
+            visit(key, &path)?;
         }
-        let (bytes, stamp) = match disk.stat(&path) {
-            // Another process has deleted or renamed the file meanwhile.
-            Err(error) if error.kind() == ErrorKind::NotFound => continue,
-            found => found?,
-        };
-        if listing.len() == MAX_OBJECTS {
-            let why = format!("it has more than {MAX_OBJECTS} objects");
-            return Err(io::Error::new(ErrorKind::InvalidData, why));
-        }
-        let stamp = stamp.map(|time| format!("{}.{:09}", time.as_secs(), time.subsec_nanos()));
-        listing.insert(key, Listed { bytes, stamp });
+    }
+    Ok(())
+}
+
+fn check_count(objects: usize) -> io::Result<()> {
+    if objects > MAX_OBJECTS {
+        let why = format!("it has more than {MAX_OBJECTS} objects");
+        return Err(io::Error::new(ErrorKind::InvalidData, why));
     }
     Ok(())
 }

@@ -25,6 +25,11 @@ pub fn check_prefix(prefix: &str) -> Result<(), ObjectError> {
     }
 }
 
+/// Refuses the start of a scan that is neither a prefix nor a key.
+pub fn check_start(start: &str) -> Result<(), ObjectError> {
+    check_prefix(start).or_else(|_| check(start))
+}
+
 /// Refuses more bytes than one request may carry.
 pub fn check_size(bytes: u64) -> Result<(), ObjectError> {
     if bytes > MAX_OBJECT_BYTES as u64 {

@@ -50,6 +50,14 @@ pub trait Objects: Send + Sync + 'static {
     /// The objects at any depth below `prefix`, which is empty or ends with `/`.
     async fn list(&self, prefix: &str) -> Result<Listing, ObjectError>;
 
+    /// Hands the keys that begin with `start` to `take`, a page at a time, while `take` returns true. Returns
+    /// whether `take` has got all keys. `start` need not end with `/`. It must not be the whole key of an object,
+    /// because the client for Azure leaves that one out.
+    ///
+    /// Pages come in the order of their keys, and may be empty. A store that cannot stop early, such as a folder,
+    /// hands over all keys whatever `take` returns.
+    async fn scan(&self, start: &str, take: &mut TakePage<'_>) -> Result<bool, ObjectError>;
+
     /// The names of the folders directly below `prefix`, which is empty or ends with `/`. A folder may be empty.
     async fn folders(&self, prefix: &str) -> Result<BTreeSet<String>, ObjectError> {
         let listing = self.list(prefix).await?;
@@ -63,6 +71,9 @@ pub trait Objects: Send + Sync + 'static {
     /// How messages name a key or prefix, such as `s3://bucket/prefix/key`.
     fn name(&self, key: &str) -> String;
 }
+
+/// Takes the keys of one page of [`Objects::scan`], and returns whether it wants the next page.
+pub type TakePage<'a> = dyn FnMut(Vec<String>) -> bool + Send + 'a;
 
 /// Objects by their whole key.
 pub type Listing = BTreeMap<String, Listed>;

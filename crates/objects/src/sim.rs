@@ -12,7 +12,10 @@ use millrace_host::{Host, Mutex};
 use tokio::time::Instant;
 
 use crate::limits::DEFAULT_PATIENCE;
-use crate::{Listed, Listing, ObjectError, Objects, key};
+use crate::{Listed, Listing, ObjectError, Objects, TakePage, key};
+
+/// The keys in one page of a scan, as in S3.
+const PAGE_KEYS: usize = 1000;
 
 /// One bucket, which outlives the nodes that use it. Clones share it.
 #[derive(Clone, Default)]
@@ -33,6 +36,8 @@ pub struct Faults {
     pub is_dead: bool,
     /// Every request is refused with this error, such as [`ObjectError::Denied`].
     pub refusal: Option<ObjectError>,
+    /// Every deletion is refused, as by a retention policy.
+    pub refuses_deletions: bool,
 }
 
 /// The requests that were sent to a bucket, whatever became of them.
@@ -42,7 +47,7 @@ pub struct Counts {
     pub writes: u64,
     /// Calls of `get` and `get_range`.
     pub reads: u64,
-    /// Calls of `list`.
+    /// Calls of `list`, and pages of `scan`.
     pub lists: u64,
     /// Calls of `delete`.
     pub deletes: u64,
@@ -247,10 +252,33 @@ impl Objects for SimStore {
         self.request(prefix, None, below).await.map_err(failed)
     }
 
+    async fn scan(&self, start: &str, take: &mut TakePage<'_>) -> Result<bool, ObjectError> {
+        let failed = |error: ObjectError| error.during("list", &self.name(start));
+        key::check_start(start).map_err(failed)?;
+        let mut from = start.to_owned();
+        loop {
+            self.bucket.0.lock().counts.lists += 1;
+            let page = |state: &mut State| {
+                let keys = state.objects.range(from..).map(|(key, _)| key);
+                let mut keys = keys.take_while(|key| key.starts_with(start)).cloned();
+                Ok((Vec::from_iter(keys.by_ref().take(PAGE_KEYS)), keys.next()))
+            };
+            let (keys, next) = self.request(start, None, page).await.map_err(failed)?;
+            let wants_more = take(keys);
+            match next {
+                Some(next) if wants_more => from = next,
+                _ => return Ok(next.is_none()),
+            }
+        }
+    }
+
     async fn delete(&self, key: &str) -> Result<(), ObjectError> {
         let failed = |error: ObjectError| error.during("delete", &self.name(key));
         key::check(key).map_err(failed)?;
         self.bucket.0.lock().counts.deletes += 1;
+        if self.bucket.faults().refuses_deletions {
+            return Err(failed(ObjectError::Denied("the store answers 403".to_owned())));
+        }
         self.request(key, Some(Change::Delete), |_| Ok(())).await.map_err(failed)
     }
 

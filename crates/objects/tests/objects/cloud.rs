@@ -163,6 +163,10 @@ async fn listings_of_google_are_read_and_a_web_page_is_none() {
     let google = settings(&format!("gs://b/p base_url={} bearer_token=SECRET", mock.url));
     for store in [s3(&mock, "", 0), store(google, 0)] {
         assert_eq!(Vec::from_iter(store.list("").await.unwrap().into_keys()), ["a", "b"]);
+        let before = mock.heads().len();
+        assert_eq!(store.scan("", &mut |keys| keys != ["a"]).await, Ok(false));
+        assert_eq!(mock.heads().len(), before + 1, "a scan stops after the page that was wanted");
+        assert_eq!(store.scan("", &mut |_| true).await, Ok(true));
         assert!(store.list("page/").await.unwrap_err().to_string().contains("is no listing"));
     }
 }

@@ -76,6 +76,22 @@ async fn listings_are_whole(store: &dyn Objects) -> Result<(), ObjectError> {
         assert!(listing.iter().all(|(key, listed)| listed.bytes == key.len() as u64));
         assert!(listing.values().all(|listed| listed.stamp.is_some()));
     }
+    for (start, expected) in [
+        ("p", &keys[..]),
+        ("p/", &keys[..3]),
+        ("p/q/r", &keys[2..3]),
+        ("pp", &keys[3..]),
+        ("p/x", &[]),
+    ] {
+        let mut found = Vec::new();
+        let mut take = |page: Vec<String>| {
+            found.extend(page);
+            true
+        };
+        assert!(store.scan(start, &mut take).await?);
+        found.sort();
+        assert_eq!(found, expected, "{start}");
+    }
     assert!(store.folders("").await?.is_superset(&["p".to_owned(), "pp".to_owned()].into()));
     assert_eq!(Vec::from_iter(store.folders("p/").await?), ["q"]);
     assert!(store.folders("p/q/r/").await?.is_empty() && store.folders("x/").await?.is_empty());
@@ -91,6 +107,7 @@ async fn bad_arguments_are_refused(store: &dyn Objects) {
         assert!(is_refused(store.delete(key).await.err()), "{key}");
     }
     assert!(is_refused(store.list("a").await.err()));
+    assert!(is_refused(store.scan("../a", &mut |_| true).await.err()));
     assert!(is_refused(store.list("../").await.err()));
     assert!(is_refused(store.get_range("a", 3..3).await.err()));
 }
