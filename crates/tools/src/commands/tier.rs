@@ -25,8 +25,9 @@ use crate::admin::{confirm, join, partition_name};
 /// The longest pause between two looks at the claim of another cluster.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// How long a broker may take to attach one topic. It reads and writes some objects of each partition.
-const ATTACHING: Duration = Duration::from_secs(1800);
+/// How long a broker may take for a long step. To attach a topic, it reads and writes some objects of each partition.
+/// For its first look at a store in which release 0.4.0 has left its old claims, it lists them all.
+const LONG_STEP: Duration = Duration::from_secs(1800);
 
 /// Look after the store of tiered topics.
 #[derive(Args, Debug)]
@@ -232,8 +233,11 @@ async fn ask(
     broker: BrokerId,
     request: &ManageStoreRequest,
 ) -> Result<ManageStoreResponse, Failure> {
-    let is_long = request.step == StoreStep::Attach as i8;
-    let limit = if is_long { ATTACHING } else { cluster.request_timeout() };
+    let is_long = matches!(
+        StoreStep::of(request.step),
+        Some(StoreStep::Describe | StoreStep::Inspect | StoreStep::Attach)
+    );
+    let limit = if is_long { LONG_STEP } else { cluster.request_timeout() };
     let attempt = || async {
         let answer = cluster.broker(broker).await?.call(request, limit).await?;
         ClientError::check(answer.error_code, answer.error_message.clone())?;
