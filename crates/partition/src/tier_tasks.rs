@@ -7,6 +7,7 @@ mod deletion;
 mod expiry;
 mod home;
 mod leaderships;
+mod old_claims;
 mod source;
 mod visit;
 
@@ -106,13 +107,15 @@ pub fn connect_replicas(node: &LocalBroker, tiers: &Tiers) {
 pub fn all(
     node: &Arc<LocalBroker>,
     tiers: &Arc<Tiers>,
-) -> [(&'static str, BoxFuture<'static, ()>); 6] {
+) -> [(&'static str, BoxFuture<'static, ()>); 8] {
     let node = || node.clone();
     let tiers = || tiers.clone();
     [
         ("limits of the store", Box::pin(follow_limits(node(), tiers()))),
         ("home in the store", Box::pin(home::establish(node(), tiers()))),
         ("claim to the store", Box::pin(claim::hold(node(), tiers()))),
+        ("deletion of old claims", Box::pin(old_claims::delete(tiers()))),
+        ("review of all claims", Box::pin(old_claims::review(node(), tiers()))),
         ("uploads", Box::pin(leaderships::run(node(), tiers()))),
         ("deletion of objects", Box::pin(deletion::collect_garbage(node(), tiers()))),
         ("removal of tiers", Box::pin(deletion::empty_removed_tiers(node(), tiers()))),

@@ -72,6 +72,15 @@ pub const MAX_RENEWAL: Duration = Duration::from_secs(30);
 /// renews fails, the next claim comes after two.
 pub const SILENT_RENEWALS: u32 = 3;
 
+/// How many series of claims a search follows. If the newest claim lies further on, all claims are listed.
+pub const MAX_FOLLOWED_SERIES: usize = 4;
+
+/// How many old claims are deleted after one renewal.
+pub const MAX_DELETED_CLAIMS: usize = 1000;
+
+/// After so many refused deletions, the other old claims wait for the next renewal.
+pub const MAX_REFUSED_CLAIMS: usize = 10;
+
 /// Another broker's confirmation holds while it names one of so many newest claims.
 pub const CONFIRMED_CLAIMS: u64 = 3;
 

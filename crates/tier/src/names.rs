@@ -1,5 +1,5 @@
-//! The keys of objects: `HOME/identity`, `HOME/owner/GENERATION-TOKEN`, `HOME/owner/broker-ID`, and
-//! `HOME/TOPIC-ID/PARTITION/E-N.KIND`.
+//! The keys of objects: `HOME/identity`, `HOME/owner/GENERATION-TOKEN`, `HOME/owner/broker-ID`,
+//! `HOME/owner/marks/NUMBER`, and `HOME/TOPIC-ID/PARTITION/E-N.KIND`.
 
 use std::sync::Arc;
 
@@ -91,6 +91,23 @@ pub(crate) fn claims_prefix(home: &str) -> String {
 /// The key of a broker's confirmation. Release 0.4.0 ignores it, since it is no claim's.
 pub(crate) fn confirmation_key(home: &str, broker: BrokerId) -> String {
     format!("{}broker-{broker}", claims_prefix(home))
+}
+
+/// The folder of the marks (TIER-24). Release 0.4.0 ignores them, since their names are no claims'.
+pub(crate) fn marks_prefix(home: &str) -> String {
+    format!("{}marks/", claims_prefix(home))
+}
+
+/// The key of the mark of a series of claims. The newest series sorts first.
+pub(crate) fn mark_key(home: &str, series: u64) -> String {
+    format!("{}{:020}", marks_prefix(home), u64::MAX - series)
+}
+
+/// The series that the mark with this key names.
+pub(crate) fn parse_mark(key: &str) -> Option<u64> {
+    let (_, name) = key.rsplit_once("/marks/")?;
+    let number = name.split('.').next().filter(|number| number.len() == 20)?;
+    Some(u64::MAX - number.parse::<u64>().ok()?)
 }
 
 /// The last part of a claim's key.

@@ -1,5 +1,7 @@
 //! The requests to a store: counted, limited in rate, and noted in the store's health.
 
+mod claims;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,13 +10,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::{Clock, Mutex, TokenBucket};
-use millrace_model::{BrokerId, Incarnation, Planted, StoreClaim};
+use millrace_model::{BrokerId, Incarnation, Planted};
 use millrace_objects::{Listing, ObjectError, Objects};
 
 use crate::core::confirmation::Confirmation;
 use crate::error::TierError;
 use crate::health::{Health, Sort};
-use crate::names::{claim_name, claims_prefix, confirmation_key, parse_claim};
+use crate::names::{claim_name, confirmation_key, parse_claim};
 
 /// A rate may be exceeded by the bytes of this time.
 const BURST: Duration = Duration::from_secs(1);
@@ -24,9 +26,6 @@ const MAX_IDENTITY_BYTES: u64 = 1024;
 
 /// More of a confirmation is not read. It has 23 bytes for each broker.
 const MAX_CONFIRMATION_BYTES: u64 = 256 * 1024;
-
-/// Begins the line of a claim that says after how many milliseconds the next one comes.
-const RENEWAL_LINE: &str = "renewal.ms=";
 
 /// What is listed to try a store. No broker writes there.
 const PROBED_PREFIX: &str = "probe/";
@@ -42,6 +41,7 @@ pub struct Store {
     pub(crate) fetch_rate: Rate,
     /// Whether this may be another store than the other brokers use.
     is_unconfirmed: AtomicBool,
+    search: claims::Search,
 }
 
 /// Counts since the start of the broker. Requests for `identity`, claims and confirmations are left out.
@@ -124,6 +124,7 @@ impl Store {
             copy_rate: rate(),
             fetch_rate: rate(),
             is_unconfirmed: AtomicBool::new(false),
+            search: claims::Search::default(),
         }
     }
 
@@ -170,56 +171,6 @@ impl Store {
             self.objects.name(&key)
         );
         self.noted(Sort::Identity, Err(ObjectError::WrongBucket(why)))
-    }
-
-    /// The claims of clusters to `home` (TIER-17). The caller has checked the store's `identity`.
-    pub async fn claims(&self, home: &str) -> Result<BTreeSet<StoreClaim>, TierError> {
-        let listing =
-            self.noted(Sort::ListClaims, self.objects.list(&claims_prefix(home)).await)?;
-        Ok(listing.keys().filter_map(|key| parse_claim(key)).collect())
-    }
-
-    /// Writes a claim that the metadata has recorded, and deletes those before its predecessor. That one stays, so
-    /// that a listing which runs meanwhile finds at least one.
-    pub async fn write_claim(
-        &self,
-        home: &str,
-        claim: StoreClaim,
-        renewal: Duration,
-    ) -> Result<(), TierError> {
-        let prefix = claims_prefix(home);
-        let key = prefix.clone() + &claim_name(claim);
-        let content = format!("version=1\n{RENEWAL_LINE}{}\n", renewal.as_millis());
-        let written = self.objects.put(&key, content.into()).await;
-        self.noted(Sort::WriteClaim, written)?;
-        let listing = self.noted(Sort::ListClaims, self.objects.list(&prefix).await)?;
-        let is_old = |found: StoreClaim| found.generation.saturating_add(1) < claim.generation;
-        for key in listing.keys().filter(|key| parse_claim(key).is_some_and(is_old)) {
-            // An old claim does no harm, and the next renewal tries again.
-            if self.objects.delete(key).await.is_err_and(|error| error.is_retriable()) {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Ends the problem of a claim that could not be written. Another broker may write all later ones, so no
-    /// success would end it.
-    pub fn forget_failed_claim(&self) {
-        self.health.note(Sort::WriteClaim, None);
-    }
-
-    /// How soon the maker of a claim renews it; `None` if the claim is gone, or does not say.
-    pub async fn renewal_of(
-        &self,
-        home: &str,
-        claim: StoreClaim,
-    ) -> Result<Option<Duration>, TierError> {
-        let key = claims_prefix(home) + &claim_name(claim);
-        let content = self.try_read(&key, 0..MAX_IDENTITY_BYTES).await?.unwrap_or_default();
-        let text = String::from_utf8_lossy(&content);
-        let millis = text.lines().find_map(|line| line.strip_prefix(RENEWAL_LINE)?.parse().ok());
-        Ok(millis.map(Duration::from_millis))
     }
 
     /// Replaces the confirmation of `broker` (TIER-23).

@@ -1,6 +1,7 @@
 //! A tier on a simulated store, whose pointer moves without a controller.
 
 mod changes;
+mod claims;
 mod formats;
 mod keys;
 mod reading;

@@ -34,7 +34,14 @@ pub fn leftovers(tiers: &Tiers) -> Vec<String> {
     let generation = |key: &String| key.rsplit(['/', '-']).nth(1)?.parse::<u64>().ok();
     let newest = image.store_owner().map_or(0, |owner| owner.claim.generation);
     let is_recent = |key: &String| generation(key).is_some_and(|own| own + 2 >= newest);
-    named.extend(claims.filter(|key| is_recent(key) || key.contains("/owner/broker-")));
+    // A mark stays for as long as the last claim of its hundred generations would.
+    let is_recent_mark = |key: &String| {
+        let number = key.split_once("/owner/marks/").and_then(|(_, name)| name.parse::<u64>().ok());
+        number.is_some_and(|number| (u64::MAX - number) * 100 + 99 + 2 >= newest)
+    };
+    let stays =
+        |key: &String| is_recent(key) || is_recent_mark(key) || key.contains("/owner/broker-");
+    named.extend(claims.filter(stays));
     let orphans = tiers.bucket.content().into_keys().filter(|key| !named.contains(key));
     let removed = image.removed_tiers().map(|prefix| format!("{prefix} is still to be emptied"));
     orphans.map(|key| format!("no pointer names {key}")).chain(removed).collect()

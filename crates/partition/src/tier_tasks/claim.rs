@@ -109,7 +109,7 @@ impl Holder {
         }
         if let Some(owner) = unwritten {
             // Without this, a cluster that cannot write would count past the claims of its rival.
-            store.write_claim(home, owner.claim, self.tiers.times.renewal).await?;
+            tiers.write_claim(home, owner.claim).await?;
         } else if let Some(claim) = next {
             let renewal_ms =
                 u32::try_from(self.tiers.times.renewal.as_millis()).unwrap_or(u32::MAX);

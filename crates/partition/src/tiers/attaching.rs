@@ -217,6 +217,10 @@ impl StoreOrder {
         if newest.cast_signed() != self.request.generation {
             return Err(invalid("Another cluster still uses this folder."));
         }
+        if let Some(newest) = claims.last() {
+            // The other brokers search for the newest claim as soon as the metadata has this home.
+            self.tiers.remote.store().mark(home, *newest).await.map_err(refusal_of)?;
+        }
         let token = self.node.host.random.u64();
         let claim = StoreClaim { generation: newest.saturating_add(1), token };
         let change = TierChange::Enter { home: home.clone(), claim };

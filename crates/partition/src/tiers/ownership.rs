@@ -9,6 +9,7 @@ use millrace_model::{Planted, StoreClaim, StoreOwner};
 use millrace_tier::TierError;
 use millrace_tier::core::owner::{self, Standing};
 use millrace_tier::limits::{FRESHNESS_WAIT, SILENT_RENEWALS};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Tiers;
@@ -19,6 +20,8 @@ use crate::broker::LocalBroker;
 pub(crate) struct Ownership {
     /// The owner in the metadata when the broker began to serve. A copy of the cluster's disks has that one too.
     pub at_start: OnceLock<Option<StoreOwner>>,
+    /// The last claim that this broker has written, with its `HOME`. The claims before it may be deleted.
+    pub written: watch::Sender<Option<(String, StoreClaim)>>,
     /// The newest claim in the store, and since when each listing has shown it.
     newest: Mutex<Option<(Option<StoreClaim>, Instant)>>,
 }
@@ -109,6 +112,13 @@ impl Tiers {
             image.tier_home() == Some(home) && generation >= Some(claim.generation)
         });
         let _ = tokio::time::timeout(FRESHNESS_WAIT, applied).await;
-        self.remote.store().write_claim(home, claim, self.times.renewal).await
+        self.write_claim(home, claim).await
+    }
+
+    /// Writes a claim that the metadata has recorded.
+    pub(crate) async fn write_claim(&self, home: &str, claim: StoreClaim) -> Result<(), TierError> {
+        self.remote.store().write_claim(home, claim, self.times.renewal).await?;
+        self.ownership.written.send_replace(Some((home.to_owned(), claim)));
+        Ok(())
     }
 }

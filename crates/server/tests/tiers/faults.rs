@@ -66,6 +66,28 @@ async fn missing_rights_and_a_wrong_bucket_are_named_and_reset_no_consumer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn renewals_and_uploads_go_on_while_old_claims_are_deleted() {
+    let mut tiered = Tiered::filled("").await;
+    let image = || tiered.node.broker.node().image();
+    let generation = || image().store_owner().unwrap().claim.generation;
+    let home = image().tier_home().unwrap().to_owned();
+    let old_claims = |bucket: &SimBucket| {
+        bucket.content().keys().filter(|key| key.contains("/owner/0-")).count()
+    };
+    tiered.delay(20);
+    for token in 0..900 {
+        tiered.bucket.set_object(&format!("{home}/owner/0-{token:016x}"), Some("".into()));
+    }
+    let before = generation();
+    until(|| generation() >= before + 4).await;
+    tiered.produce(27..39).await;
+    wait_for_local_start(&tiered.node, 36).await;
+    assert!((1..900).contains(&old_claims(&tiered.bucket)));
+    tiered.delay(0);
+    until(|| old_claims(&tiered.bucket) == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_missing_or_damaged_object_costs_only_its_offsets() {
     let mut tiered = Tiered::filled("millrace.remote.listing.interval.ms=50\n").await;
     tiered.wait_until_tidy().await;
