@@ -264,3 +264,46 @@ fn the_operator_accepts_a_disk_that_looks_like_a_clones() {
     cluster.stop(3);
     cluster.restart(3);
 }
+
+/// The newest copy has compacted the first values of some keys away, and must then cut their second values.
+#[test]
+fn the_newest_copy_gets_back_the_keys_that_it_has_compacted() {
+    if !Options::three().system.is_millrace() {
+        return;
+    }
+    let options = Options::three().with("min.insync.replicas", "2");
+    let mut cluster = Cluster::start(&options.with("log.cleaner.backoff.ms", "100"));
+    let settings = "--config cleanup.policy=compact --config segment.ms=1 --config min.cleanable.dirty.ratio=0";
+    let create = format!("topics create orders --replica-assignment 1:2:3 {settings}");
+    cluster.tool_output(&create).expect("a live cluster");
+    cluster.wait_in_sync("orders", MINUTE);
+    let keys_of_third = |cluster: &Cluster, filter: &str| {
+        let files = cluster.node(3).partition("orders-0").join("*.log");
+        let dump = "millrace dump-log --print-data-log --files \"$file\"";
+        dumped(
+            cluster,
+            &format!("for file in {}; do {dump}; done | sed -n '/{filter}/p'", files.display()),
+        )
+    };
+    produce(&cluster, 0..10);
+    for id in [1, 2, 3] {
+        if id == 3 {
+            wait::until("the first values to be compacted away", MINUTE, || {
+                produce(&cluster, 0..5);
+                let first = keys_of_third(&cluster, "^| offset: [0-4] ");
+                if first.is_empty() { Ok(()) } else { Err(format!("{first:?} are left")) }
+            });
+        }
+        cluster.wait_voters_caught_up(MINUTE);
+        cluster.stop(id);
+        copy_with_times(cluster.node(id).data(), &copy_of(&cluster, id));
+        restart(&mut cluster, id);
+    }
+    restore(&mut cluster);
+    start(&mut cluster, &[3, 2, 1]);
+    cluster.ids().into_iter().for_each(|id| cluster.wait_started(id));
+    wait::until("the third replica to have the first value of each key", MINUTE, || {
+        let keys = keys_of_third(&cluster, "^| offset: [0-9] ");
+        if keys == BTreeSet::from_iter(0..10) { Ok(()) } else { Err(format!("it has {keys:?}")) }
+    });
+}

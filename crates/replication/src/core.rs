@@ -113,6 +113,10 @@ pub trait LogView {
     fn repair_from(&self) -> Option<Offset> {
         self.damaged_from()
     }
+    /// Records before this offset may have replaced older ones, which compaction has removed.
+    fn compacted_end(&self) -> Offset {
+        Offset::ZERO
+    }
 }
 
 /// A broker as the image shows it.

@@ -153,6 +153,10 @@ impl LogView for LogRef<'_> {
     fn repair_from(&self) -> Option<Offset> {
         self.log.and_then(|log| log.first_damaged_segment())
     }
+
+    fn compacted_end(&self) -> Offset {
+        self.log.map_or(Offset::ZERO, |log| log.compacted_end())
+    }
 }
 
 impl Replica {

@@ -337,6 +337,12 @@ impl Core {
             self.claim_leadership(fx);
         } else if joining && common.is_some_and(|to| self.must_repair_before_cut(to, log)) {
             self.join_later(fx);
+        } else if joining
+            && acked.is_none()
+            && common.is_some_and(|to| self.cut_loses_keys(to, log))
+        {
+            self.start_job(Job::CopyAnew(self.bounds.log_start), fx);
+            self.set_stage(Stage::Truncating { stream });
         } else if joining {
             let job = common.map(Job::Cut).or_else(|| self.restart_job(&truncate, keeps));
             let Some(job) = job else { return self.join_later(fx) };

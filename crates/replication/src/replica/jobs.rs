@@ -171,7 +171,7 @@ impl Replica {
                     log_grouped!(info, replica.id, "truncated the log to what it has in common with the leader's", %to);
                 }
                 Job::CopyAnew(_) => {
-                    log_grouped!(info, replica.id, "copying a compacted log anew, since the leader has dropped tombstones or markers that this replica never got");
+                    log_grouped!(info, replica.id, "copying a compacted log anew, since the leader has dropped tombstones or markers that this replica never got, or lacks records by which this replica has compacted");
                 }
                 Job::RestartAtTier | Job::NoteMatch(_) => {}
                 Job::Restart(_) if first_batches.is_some() => {}

@@ -65,6 +65,12 @@ impl Log {
         self.queue(state);
     }
 
+    /// How far the log is compacted. Records before this offset may have replaced older ones with their keys.
+    pub fn compacted_end(&self) -> Offset {
+        let state = self.state();
+        state.compacted_end.max(state.compacted_mark).unwrap_or_default()
+    }
+
     /// Compaction may have dropped tombstones and transaction markers before this offset, and none behind it.
     /// All before it is committed. A replica that ends earlier may still have the records that they deleted or aborted.
     ///
