@@ -3,25 +3,14 @@
 //! though all replicas were in sync, and fetches the missing records from the others. (R26)
 
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use millrace_testkit::replicas::end_of_batch;
 use millrace_testkit::{Options, wait};
 use millrace_tests::run::TOPIC;
-use millrace_tests::{Run, Workload};
+use millrace_tests::{Run, Workload, stored};
 
 const MINUTE: Duration = Duration::from_secs(60);
-
-/// The high watermark of partition 0 that a broker remembers.
-fn high_watermark(data: &Path) -> i64 {
-    let file = fs::read_to_string(data.join("replication-offset-checkpoint"));
-    let file = file.unwrap_or_default();
-    let mut lines = file.lines();
-    let own = format!("{TOPIC} 0 ");
-    let found = lines.find_map(|line| line.strip_prefix(&own));
-    found.map_or(0, |offset| offset.trim().parse().expect("an offset"))
-}
 
 #[test]
 fn bits_rot_before_a_power_cut() {
@@ -36,10 +25,12 @@ fn bits_rot_before_a_power_cut() {
     run.wait_progress(MINUTE);
     let segment = data.join(format!("{TOPIC}-0/00000000000000000000.log"));
     let rotten = fs::metadata(&segment).expect("it is there").len() / 2;
-    let before = high_watermark(&data);
-    wait::until("the checkpoint of high watermarks", MINUTE, || match high_watermark(&data) {
-        now if now > before + 20 => Ok(()),
-        now => Err(format!("{now}, was {before}")),
+    let before = stored::high_watermark(&data, TOPIC, 0);
+    wait::until("the checkpoint of high watermarks", MINUTE, || {
+        match stored::high_watermark(&data, TOPIC, 0) {
+            now if now > before + 20 => Ok(()),
+            now => Err(format!("{now}, was {before}")),
+        }
     });
     run.strike_all(|cluster| {
         let ids = cluster.ids();

@@ -22,7 +22,8 @@ fn use_disks(cluster: &mut Cluster, id: NodeId, names: &[&str]) {
     cluster.node_mut(id).set_property("log.dirs", &paths.join(","));
 }
 
-fn shell(line: &str, from: &Path, to: &Path) {
+/// Runs a line of shell with `from` as `$1` and `to` as `$2`.
+pub fn shell(line: &str, from: &Path, to: &Path) {
     let ended = Command::new("sh").args(["-c", line, "-"]).args([from, to]).status();
     assert!(ended.expect("there is a shell").success(), "{line}");
 }

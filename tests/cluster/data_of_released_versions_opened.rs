@@ -5,16 +5,8 @@
 //! Format 3 has `metadata.version` 4.4-IV2, and an ACL for a range of addresses.
 //! Format 4 has dormant replicas in a replica table.
 //! Format 5 has a tier, an erasure and encrypted files.
-//! Format 6 has a seal, the marks of its logs, and level 6 of `millrace.records.version`.
-//! Format 7 has the marks of its segments, and level 7.
-//! Format 8 has tags in its producer snapshots, and longer marks of compacted segments.
-//! Format 9 has checksums of its time indexes.
-//! Format 10 has segment marks that vouch for each other.
-//! Format 11 has start marks that name their partition, stamps in its end marks, and the history of its directory.
-//! Format 12 names the store's run in its checkpoint of log starts.
-//! Format 13 has a claim to its store, and a spare of its manifest.
-//! In format 14, the rows of dormant logs say that those have marks.
-//! In format 15, a broker's registration has the defaults by which it deletes records.
+//! Format 19 has the hidden markers of 0.4.0, and a claim to its store.
+//! Format 20 has a manifest for each log.
 
 mod tiered;
 
@@ -32,11 +24,13 @@ use kafka_protocol::messages::{
     DescribeAclsRequest, DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest,
     MetadataRequest,
 };
+use millrace_host::disk::RealDisk;
 use millrace_model::{Operation, Permission, ResourceKind};
 use millrace_testkit::admin::NewTopic;
 use millrace_testkit::process::output_within;
 use millrace_testkit::{Cluster, Options, wait};
 use millrace_tests::load::client;
+use millrace_tests::stored;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
@@ -145,6 +139,7 @@ fn open(archive: &Path) {
         let found = describe(&cluster, format);
         assert_eq!(found, expected, "{}, {start} start", archive.display());
         cluster.stop(1);
+        stored::expect_whole_logs(&cluster, 1);
     }
     cluster.restart(1);
     produce(&cluster, "plain", "none", 0..20);
@@ -223,14 +218,13 @@ fn write(archive: &Path) {
     assert!(output_within(pack, MINUTE).status.success(), "cannot write {}", archive.display());
 }
 
-/// Waits until the replica table names every topic.
+/// Waits until each topic has a dormant replica.
 fn wait_for_rows(cluster: &Cluster) {
-    let path = cluster.node(1).partition(".millrace-replicas");
     wait::until("dormant replicas", MINUTE, || {
-        let table = fs::read(&path).map_err(|error| error.to_string())?;
-        let table = String::from_utf8_lossy(&table);
-        let awake = TOPICS.iter().find(|(name, ..)| !table.contains(name));
-        awake.map_or(Ok(()), |(name, ..)| Err(format!("{name} has no row")))
+        let rows = stored::rows(&RealDisk, cluster.node(1).data());
+        let is_dormant = |name| rows.iter().any(|row| row.topic.as_str() == name && row.is_dormant);
+        let awake = TOPICS.iter().find(|(name, ..)| !is_dormant(*name));
+        awake.map_or(Ok(()), |(name, ..)| Err(format!("{name} is awake")))
     });
 }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use millrace_testkit::{Cluster, Options, wait};
+use millrace_tests::stored;
 
 use crate::majority_lost_for_good::produce;
 use crate::one_wrong_node::damage::copy;
@@ -25,11 +26,13 @@ fn cut_power(cluster: &mut Cluster) {
     (1..=3).for_each(|id| cluster.kill(id));
 }
 
-fn remove_hidden_files(folder: &Path) {
+/// Removes the files whose names begin with one of `prefixes`, at any depth.
+fn remove_files(folder: &Path, prefixes: &[&str]) {
     for entry in fs::read_dir(folder).expect("the folder exists").flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
         if entry.path().is_dir() {
-            remove_hidden_files(&entry.path());
-        } else if entry.file_name().to_string_lossy().starts_with('.') {
+            remove_files(&entry.path(), prefixes);
+        } else if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
             fs::remove_file(entry.path()).expect("the file exists");
         }
     }
@@ -99,7 +102,8 @@ fn a_node_goes_back_to_a_snapshot() {
     cluster.resume(1);
     cluster.tool_output(ERASE).expect("a live cluster");
 
-    for (is_alone, has_hidden_files) in [(true, true), (false, true), (true, false)] {
+    let state = [".", "millrace.", "manifest"];
+    for (is_alone, lost) in [(true, &[][..]), (false, &[]), (true, &["."]), (true, &state)] {
         if is_alone {
             cluster.stop(1)
         } else {
@@ -107,9 +111,7 @@ fn a_node_goes_back_to_a_snapshot() {
         }
         fs::remove_dir_all(&data).expect("the folders exist");
         copy(&snapshot, &data);
-        if !has_hidden_files {
-            remove_hidden_files(&data);
-        }
+        remove_files(&data, lost);
         if is_alone {
             cluster.restart(1)
         } else {
@@ -149,11 +151,13 @@ fn old_files_are_put_back_together_with_their_witnesses() {
     let restores: [fn(&Path, &Path); 3] = [
         |snapshot, data| {
             put_back(snapshot, data, &[""]);
-            fs::remove_file(data.join(".millrace-erasures")).expect("the file exists");
+            fs::remove_file(data.join("millrace.replicas")).expect("the file exists");
         },
-        |snapshot, data| put_back(snapshot, data, &["orders-0", ".millrace-history"]),
         |snapshot, data| {
-            let segment = ["00000000000000000000.", ".millrace-segment.0."];
+            put_back(snapshot, data, &["orders-0", "millrace.replicas", "millrace.runs"])
+        },
+        |snapshot, data| {
+            let segment = ["00000000000000000000.", "manifest"];
             put_back(&snapshot.join("orders-0"), &data.join("orders-0"), &segment);
         },
     ];
@@ -207,16 +211,12 @@ fn with_two_wrong_nodes_the_replaced_copy_stays_and_is_named() {
     copy(&data, &snapshot);
     cluster.resume(2);
     produce(&cluster, 10..20);
-    let checkpoint = cluster.node(1).data().join("replication-offset-checkpoint");
-    wait::until("node 1 to store its high watermark", MINUTE, || {
-        let text = fs::read_to_string(&checkpoint).unwrap_or_default();
-        if text.contains("orders 0 20") { Ok(()) } else { Err(text) }
-    });
+    stored::wait_high_watermark(cluster.node(1).data(), "orders", 0, 20);
     (1..=2).for_each(|id| cluster.pause(id));
     (1..=2).for_each(|id| cluster.kill(id));
     fs::remove_dir_all(&data).expect("the folders exist");
     copy(&snapshot, &data);
-    fs::remove_file(cluster.node(1).data().join(".millrace-history")).expect("the file exists");
+    fs::remove_file(cluster.node(1).partition("orders-0/manifest")).expect("the file exists");
     cluster.start_all();
 
     let expect_warning = |cluster: &Cluster| {

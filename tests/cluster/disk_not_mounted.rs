@@ -14,7 +14,7 @@ use crate::majority_lost_for_good::produce;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const PARTITIONS: i32 = 4;
-const LIST: &str = ".millrace-directories";
+const LIST: &str = "millrace.directories";
 
 /// Makes a topic with one replica on `node`, and a record in each partition.
 fn fill(cluster: &Cluster, node: NodeId) {

@@ -7,12 +7,15 @@ use std::time::Duration;
 
 use millrace_testkit::admin::NodeId;
 use millrace_testkit::{Cluster, Options, wait};
+use millrace_tests::stored;
 
 use crate::majority_lost_for_good::produce;
 use crate::one_wrong_node::damage::copy;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const METADATA: &str = "__millrace_metadata";
+const TABLE: &str = "millrace.replicas";
+const MANIFEST: &str = "orders-0/manifest";
 
 /// The metadata that lies beside the clone's logs.
 #[derive(Clone, Copy, PartialEq)]
@@ -202,7 +205,7 @@ fn one_folder_of_it_is_copied_anew() {
 }
 
 #[test]
-fn its_history_does_not_vouch_for_its_folder() {
+fn its_table_does_not_vouch_for_its_folder() {
     if !Options::three().system.is_millrace() {
         return;
     }
@@ -210,7 +213,7 @@ fn its_history_does_not_vouch_for_its_folder() {
     // After a power cut, the longest log wins.
     (1..=3).for_each(|id| cluster.pause(id));
     (1..=3).for_each(|id| cluster.kill(id));
-    for name in ["orders-0", ".millrace-history"] {
+    for name in ["orders-0", TABLE] {
         swap(&cluster.node(3).data().join(name), &shelf(&cluster, "clone", 3).join(name));
     }
     cluster.start_all();
@@ -225,22 +228,21 @@ fn its_log_starts_delete_nothing() {
         return;
     }
     let mut cluster = cluster_and_clone(Options::three());
-    let starts = ["log-start-offset-checkpoint", ".millrace-log-starts"];
-    let with_epochs = ["log-start-offset-checkpoint", "orders-0/leader-epoch-checkpoint"];
-    for (names, is_history_damaged) in [(starts, false), (with_epochs, false), (starts, true)] {
+    let cases = [(&[TABLE][..], false), (&[TABLE, MANIFEST], false), (&[TABLE], true)];
+    for (names, are_runs_damaged) in cases {
         (1..=3).for_each(|id| cluster.pause(id));
         (1..=3).for_each(|id| cluster.kill(id));
         let own = cluster.node(3).data().to_owned();
         for name in names {
             fs::copy(shelf(&cluster, "clone", 3).join(name), own.join(name)).unwrap();
         }
-        if is_history_damaged {
-            fs::write(own.join(".millrace-history"), "damaged").unwrap();
+        if are_runs_damaged {
+            fs::write(own.join("millrace.runs"), "damaged").unwrap();
         }
         cluster.start_all();
         let_node_3_lead(&cluster);
         let first = cluster.tool_output("consume orders --from-beginning --max-messages 1");
-        assert_eq!(first.unwrap().trim(), "0", "{names:?}, {is_history_damaged}");
+        assert_eq!(first.unwrap().trim(), "0", "{names:?}, {are_runs_damaged}");
     }
 }
 
@@ -253,12 +255,10 @@ fn its_log_start_does_not_outlast_its_folder() {
     stop_all(&mut cluster);
     let data = cluster.node(3).data().to_owned();
     let of_clone = shelf(&cluster, "clone", 3);
-    let starts = "log-start-offset-checkpoint";
-    let epochs = "orders-0/leader-epoch-checkpoint";
-    fs::copy(of_clone.join(starts), data.join(starts)).unwrap();
+    fs::copy(of_clone.join(TABLE), data.join(TABLE)).unwrap();
     let saved = cluster.folder().join("saved");
     copy(&data.join("orders-0"), &saved);
-    fs::copy(of_clone.join(epochs), data.join(epochs)).unwrap();
+    fs::copy(of_clone.join(MANIFEST), data.join(MANIFEST)).unwrap();
     cluster.node_mut(3).start();
     wait::until("node 3 to open its logs", MINUTE, || {
         let said = cluster.node(3).output();
@@ -274,7 +274,7 @@ fn its_log_start_does_not_outlast_its_folder() {
 }
 
 #[test]
-fn a_folder_without_marks_adopts_no_log_start_in_a_finalized_cluster() {
+fn a_folder_in_the_format_of_kafka_adopts_no_log_start_in_a_finalized_cluster() {
     if !Options::three().system.is_millrace() {
         return;
     }
@@ -283,6 +283,7 @@ fn a_folder_without_marks_adopts_no_log_start_in_a_finalized_cluster() {
     cluster.wait_in_sync("orders", MINUTE);
     produce(&cluster, 0..10);
     cluster.stop(3);
+    stored::replace_manifest_by_topic_id(&cluster.node(3).partition("orders-0"));
     for entry in fs::read_dir(cluster.node(3).partition("orders-0")).unwrap().flatten() {
         let name = entry.file_name().into_string().unwrap();
         if !name.ends_with(".log") && name != "partition.metadata" {
@@ -293,7 +294,6 @@ fn a_folder_without_marks_adopts_no_log_start_in_a_finalized_cluster() {
     fs::write(starts, "0\n1\norders 0 5\n").unwrap();
     cluster.restart(3);
     let_node_3_lead(&cluster);
-    assert!(cluster.node(3).output().contains("from before the upgrade of the cluster"));
     let first = cluster.tool_output("consume orders --from-beginning --max-messages 1");
     assert_eq!(first.unwrap().trim(), "0");
 }

@@ -29,6 +29,7 @@ mod encrypted_at_rest;
 mod events_are_logged_once;
 mod every_node_replaced;
 mod fetch_from_a_follower_that_lags;
+mod files_handled_by_ordinary_tools;
 mod first_election_is_slow;
 mod follower_disk_wiped;
 mod follower_killed_while_acks_all;

@@ -76,7 +76,7 @@ fn a_follower_that_restarts_alone() {
 fn a_leader_in_a_restart_of_all() {
     let usual = [
         (Replicas::Awake, End::Killed, Damage::EachFolder),
-        (Replicas::Awake, End::Killed, Damage::LostCheckpoints),
+        (Replicas::Awake, End::Killed, Damage::LostTable),
     ];
     check(Place::LeaderWithAll, &usual);
 }
@@ -86,6 +86,7 @@ fn a_follower_in_a_restart_of_all() {
     let usual = [
         (Replicas::Dormant, End::Killed, Damage::EachFolder),
         (Replicas::Awake, End::Stopped, Damage::OldLogs),
+        (Replicas::Awake, End::Killed, Damage::LostTableAndRuns),
     ];
     check(Place::FollowerWithAll, &usual);
 }
@@ -137,8 +138,6 @@ fn all_cells() -> Vec<Cell> {
     for replicas in [Replicas::Awake, Replicas::Dormant] {
         for end in [End::Killed, End::Stopped] {
             let kinds = [Damage::EachFolder].into_iter().chain(OF_DIRECTORY);
-            // Only dormant replicas have rows in the table.
-            let kinds = kinds.filter(|kind| replicas == Replicas::Dormant || !kind.is_of_table());
             cells.extend(kinds.map(|kind| (replicas, end, kind)));
         }
     }

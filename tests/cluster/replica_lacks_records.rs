@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
-use millrace_model::TopicId;
 use millrace_testkit::admin::{NewTopic, NodeId};
 use millrace_testkit::process::output_within;
 use millrace_testkit::{Cluster, Options, replicas, wait};
 use millrace_tests::load::client;
+use millrace_tests::stored;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
@@ -56,26 +56,16 @@ fn write(cluster: &Cluster, topic: &str, words: &str) {
     }
 }
 
-/// Removes segments, each named by its topic and its offset, while their broker is stopped. The gaps
-/// pass for Kafka's, so the broker finds them as little as those that a compaction has merged.
+/// Removes segments, each named by its topic and its offset, while their broker is stopped. The folders
+/// pass for Kafka's, whose compaction leaves gaps, so the broker imports them and finds nothing.
 fn remove(cluster: &mut Cluster, broker: NodeId, segments: &[(&str, i64)]) {
     cluster.stop(broker);
     for (topic, offset) in segments {
         let folder = cluster.node(broker).partition(&format!("{topic}-0"));
         fs::remove_file(folder.join(format!("{offset:020}.log"))).expect("the segment exists");
-        fs::write(folder.join(format!("{offset:020}.gap")), "").expect("the folder exists");
-        for file in fs::read_dir(&folder).expect("the folder exists").flatten() {
-            if file
-                .file_name()
-                .to_string_lossy()
-                .starts_with(&format!(".millrace-segment.{offset}."))
-            {
-                fs::remove_file(file.path()).expect("the mark exists");
-            }
+        if folder.join("manifest").exists() {
+            stored::replace_manifest_by_topic_id(&folder);
         }
-        let end = offset + if segments.contains(&(*topic, offset + 1)) { 2 } else { 1 };
-        let mark = folder.join(format!(".millrace-adopted.{offset}.{end}"));
-        fs::write(mark, "").expect("the folder exists");
     }
     cluster.restart(broker);
     segments.iter().for_each(|(topic, _)| cluster.wait_in_sync(topic, MINUTE));
@@ -253,18 +243,7 @@ fn a_replica_that_lacks_its_first_records_is_no_source() {
     cluster.kill(2);
     let folder = cluster.node(2).partition("one-0");
     fs::remove_file(folder.join(format!("{:020}.log", 0))).expect("the segment exists");
-    for file in fs::read_dir(&folder).expect("the folder exists").flatten() {
-        let name = file.file_name().to_string_lossy().into_owned();
-        if name.starts_with(".millrace-segment.0.") {
-            fs::remove_file(file.path()).expect("the mark exists");
-        }
-    }
-    let identity = fs::read_to_string(folder.join("partition.metadata")).expect("it exists");
-    let topic = identity.lines().find_map(|line| line.strip_prefix("topic_id: "));
-    let topic: TopicId = topic.expect("it has an id").trim().parse().expect("it is valid");
-    let checksum = crc32c::crc32c(&[&topic.0.0[..], &[0; 4], b"start.1"].concat());
-    let mark = format!(".millrace-start.1.{checksum:08x}.deleted");
-    fs::write(folder.join(mark), "").expect("the folder exists");
+    stored::replace_manifest_by_topic_id(&folder);
     cluster.restart(2);
     cluster.wait_in_sync("one", MINUTE);
     lead(&cluster, "one", [1, 2, 3]);

@@ -106,7 +106,7 @@ fn start_and_copy(before_last_copy: impl Fn(&mut Cluster)) -> (Cluster, [BTreeSe
 /// Starts a node, and waits until it is in sync and the others have noted its start.
 fn restart(cluster: &mut Cluster, id: NodeId) {
     let runs = |cluster: &Cluster, other| {
-        fs::read(cluster.node(other).data().join(".millrace-runs")).expect("the node has run")
+        fs::read(cluster.node(other).data().join("millrace.runs")).expect("the node has run")
     };
     let before = Vec::from_iter(cluster.all_but(id).into_iter().map(|id| (id, runs(cluster, id))));
     cluster.restart(id);

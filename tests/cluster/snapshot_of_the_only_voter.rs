@@ -72,7 +72,7 @@ fn marks_of_the_only_voter_that_a_crash_has_left() {
     produce(&cluster, 0..10);
     cluster.kill(1);
     let data = cluster.node(1).data().to_owned();
-    let marks = ["__millrace_metadata/only-voter", ".millrace-only-voter"].map(|at| data.join(at));
+    let marks = ["__millrace_metadata/only-voter", "millrace.only-voter"].map(|at| data.join(at));
     marks.iter().for_each(|mark| fs::write(mark, "").unwrap());
 
     cluster.restart(1);

@@ -1,13 +1,13 @@
 //! Every replica that holds all is gone, and the operator orders an unclean election: it works, and
 //! only then. The records that it cuts are set aside. (R23)
 
-use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
 use millrace_testkit::admin::NewTopic;
 use millrace_testkit::{Cluster, Options, replicas, wait};
 use millrace_tests::load::send_one;
+use millrace_tests::stored;
 use serde_json::Value;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -32,11 +32,7 @@ fn unclean_election_ordered() {
         partitions[0].isr.len() == 1
     });
     assert_eq!(send("only node 4 has it"), Ok(1));
-    let checkpoint = cluster.node(4).data().join("replication-offset-checkpoint");
-    wait::until("node 4 to store its high watermark", MINUTE, || {
-        let text = fs::read_to_string(&checkpoint).unwrap_or_default();
-        if text.contains("torn 0 2") { Ok(()) } else { Err(text) }
-    });
+    stored::wait_high_watermark(cluster.node(4).data(), "torn", 0, 2);
     cluster.kill(4);
     cluster.restart(5);
     cluster.wait_partitions("torn", "no leader", MINUTE, |seen| seen[0].leader.is_none());

@@ -266,8 +266,8 @@ def deb() -> None:
         grep {CLUSTER_ID} /etc/default/millrace
         dpkg --purge millrace
         test ! -e /proc/$pid -a ! -e /etc/millrace -a ! -e /usr/bin/kafka-topics
-        test -f /var/lib/millrace/data/.kafka_cleanshutdown
         dpkg --install /millrace.deb
+        millrace dump-log --files /var/lib/millrace/data/millrace.replicas | grep 'cleanShutdown: true'
         systemctl start millrace""")
     wait_ready()
     print("ok: a crashed node restarts, an upgrade keeps node and settings, a purge keeps the data")

@@ -42,7 +42,7 @@ pub enum Feature {
     Moves,
     /// Disks flip bits in logs.
     BitsFlip,
-    /// Disks flip bits in indexes, checkpoints and snapshots.
+    /// Disks flip bits in indexes, manifests, replica tables and snapshots.
     SmallFilesRot,
     Transactions,
     /// The files of logs keep changing.

@@ -11,6 +11,7 @@ use millrace_host::Disk;
 use millrace_host::disk::read_file;
 use millrace_host::disk::sim::SimDisk;
 use millrace_protocol::batch;
+use millrace_tests::stored;
 
 use crate::cluster::folder_of;
 use crate::encryption::decrypted;
@@ -116,25 +117,14 @@ impl fmt::Display for Rot {
 pub fn committed(disk: &SimDisk, topic: &str, partition: i32) -> Vec<Batch> {
     let folder = folder_of(&*disk.mount(), &format!("{topic}-{partition}"));
     let directory = folder.parent().expect("a folder lies in a log directory");
-    let remembered = disk.synced_copy();
-    let limit = high_watermark(&*remembered.mount(), directory, topic, partition);
+    let row = stored::row(&*decrypted(&disk.synced_copy()), directory, topic, partition);
+    let limit = row.map_or(0, |row| row.high_watermark.get());
     let mut batches = batches(&*decrypted(disk), &folder);
     batches.retain(|batch| {
         let header = batch::BatchHeader::parse(&batch.bytes);
         header.is_ok_and(|header| header.next_offset().get() <= limit)
     });
     batches
-}
-
-/// The high watermark in the directory's checkpoint.
-fn high_watermark(disk: &dyn Disk, directory: &Path, topic: &str, partition: i32) -> i64 {
-    let path = directory.join("replication-offset-checkpoint");
-    let bytes = read_file(disk, &path, FILE_LIMIT).unwrap_or_default();
-    let text = String::from_utf8_lossy(&bytes);
-    let mark = format!("{topic} {partition} ");
-    let mut lines = text.lines();
-    let offset = lines.find_map(|line| line.strip_prefix(&mark));
-    offset.and_then(|offset| offset.trim().parse().ok()).unwrap_or(0)
 }
 
 /// All batches of a partition that can be parsed.

@@ -1,4 +1,4 @@
-//! The files beside the logs on a broker's disk: indexes, snapshots, checkpoints, identities.
+//! The files beside the logs on a broker's disk: indexes, snapshots, manifests and the replica table.
 
 use std::path::{Path, PathBuf};
 
@@ -16,12 +16,8 @@ pub const KINDS: &[&str] = &[
     ".index",
     ".timeindex",
     ".snapshot",
-    "leader-epoch-checkpoint",
-    "partition.metadata",
-    "recovery-point-offset-checkpoint",
-    "log-start-offset-checkpoint",
-    "replication-offset-checkpoint",
-    "cleaner-offset-checkpoint",
+    "/manifest",
+    "millrace.replicas",
     // Snapshots of the metadata log.
     ".checkpoint",
 ];

@@ -27,6 +27,7 @@ use crate::cluster::{BROKERS, Cluster, Size, broker_name};
 use crate::plan::Feature;
 use crate::run::Figures;
 use crate::trace::{self, event};
+use crate::workload::tiers::Tiers;
 
 /// The ids of the nodes.
 const NODES: [i32; BROKERS] = [1, 2, 3];
@@ -40,6 +41,7 @@ mod invariant {
     pub const NOT_LOST: &str = "no acknowledged record is lost";
     pub const NOT_HIDDEN: &str = "no acknowledged record is hidden";
     pub const STAYS_DELETED: &str = "no deleted record is back";
+    pub const STAYS_ABORTED: &str = "no uncommitted record is read as committed";
     pub const HEALTHY_RUN: &str = "no healthy process ends";
     pub const HEALS: &str = "the cluster heals without an operator";
     pub const TAKES_WRITES: &str = "every partition takes writes";
@@ -66,6 +68,7 @@ pub fn run(features: crate::plan::Plan, most_faults: usize) -> Result<Figures, S
     let plan = Plan::draw(&mut rng);
     event!("{plan:?}");
     let mut cluster = Cluster::new(features, Size { brokers: BROKERS, clients: 1 });
+    cluster.tiers = plan.has(Kind::Tiered).then(|| Arc::new(Tiers::new(features)));
     for broker in &mut cluster.brokers {
         broker.properties = plan.properties();
     }
@@ -96,6 +99,9 @@ impl Run {
         self.until_whole()?;
         for topic in self.plan.topics.clone() {
             self.insist(invariant::HEALS, "a new topic", |run| run.create(topic))?;
+        }
+        if self.plan.has(Kind::Transactional) {
+            self.insist(invariant::HEALS, "a coordinator", Run::create_coordinator)?;
         }
         for _ in 0..self.plan.rounds {
             for _ in 0..self.rng.random_range(3..9) {
@@ -214,6 +220,9 @@ impl Run {
             self.check_topics()?;
             // The wrong node may find damage only now, and give the leadership away again.
             self.elect(&topics, leader)?;
+            if self.plan.has(Kind::Transactional) {
+                self.insist(invariant::TAKES_WRITES, "the last transaction to end", Run::fence)?;
+            }
             // Each fetch may wake a log. On a slow disk, four wakes in a row outlast the wait for an answer.
             for topic in &topics {
                 let read = |run: &mut Run| run.read(&[*topic]);

@@ -15,7 +15,6 @@ mod offsets;
 mod plan;
 mod producers;
 mod readers;
-mod rows;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -39,7 +38,12 @@ pub use plan::{Plan, Topic};
 const BACKOFF: Duration = Duration::from_millis(20);
 
 /// What brokers log about a faulty disk, or about a log that they cannot use, below the level ERROR.
-const ALARMS: &[&str] = &["check the disk", "check this broker's disk", "cannot read records"];
+const ALARMS: &[&str] = &[
+    "check the disk",
+    "check this broker's disk",
+    "cannot read records",
+    crate::stored::NOT_WHOLE,
+];
 /// The parts of a broker whose errors concern logs.
 const LOGGERS: &[&str] =
     &["millrace_storage", "millrace_replication", "millrace_coordinator_runtime"];

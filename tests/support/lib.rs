@@ -1,6 +1,6 @@
 //! What the suites share: load from a stock client, observers, and the verdict at the end.
 //!
-//! The simulation uses only [`churn`]. The other modules need the feature `processes`.
+//! The simulation uses only [`churn`] and [`stored`]. The other modules need the feature `processes`.
 
 pub mod churn;
 #[cfg(feature = "processes")]
@@ -21,6 +21,7 @@ pub mod report;
 pub mod run;
 #[cfg(feature = "processes")]
 pub mod small_disk;
+pub mod stored;
 #[cfg(feature = "processes")]
 pub mod workload;
 

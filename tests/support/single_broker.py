@@ -1,5 +1,5 @@
 """One broker, Millrace or stock Kafka, for the Python scripts of the tests."""
-import io, os, re, signal, socket, struct, subprocess, time
+import glob, io, json, os, re, signal, socket, struct, subprocess, time
 from collections.abc import Sequence
 
 from processes import TOP, Late, begin, free_port, left, run
@@ -137,6 +137,11 @@ class Broker:
 
     def cleaned(self, topic):
         """Below which offsets a topic's logs are compacted, by partition."""
+        if manifests := glob.glob(f"{self.data}/{topic}-[0-9]*/manifest"):
+            printed = run([self.binary, "dump-log", "--files", ",".join(manifests), "-o", "json"])
+            lines = map(json.loads, printed.splitlines())
+            return {line["partition"]: line["compactedEndOffset"] for line in lines if "compactedEndOffset" in line}
+        # Kafka, and Millrace up to 0.4.0.
         try:
             with open(self.data + "/cleaner-offset-checkpoint") as lines:
                 found = [line.split() for line in lines]

@@ -4,11 +4,13 @@
 //! Until a new feature is used, each broker can go back to the older version. So all of them do,
 //! after the new version has written to their disks and its features were finalized once. An older
 //! version that lacks at most share groups and streams groups has only these to refuse.
+//! A broker goes back after `millrace storage export`. No change of version may copy a log.
 //!
 //! `MILLRACE_UPGRADE_TOPICS` adds so many topics of one partition. The older version writes a record
 //! to each. They must all be in sync after each restart, and the records must be there at the end.
 
 mod retention_and_tier;
+mod versions;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Lines};
@@ -26,6 +28,8 @@ use millrace_testkit::{Cluster, Options, System, wait};
 use millrace_tests::groups::{GroupRun, Protocol};
 use millrace_tests::run::TOPIC;
 use millrace_tests::{Run, Workload};
+
+use crate::versions::{FirstSegments, set_version};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const FINALIZE: &str = "features upgrade --release-version 4.4";
@@ -208,8 +212,8 @@ impl Upgrade {
         self.expect_refusal("features disable --feature kraft.version", "the voters have changed");
 
         self.run.strike(node, Cluster::stop);
+        set_version(&mut self.run.cluster, node, &self.old);
         let outdated = self.run.cluster.node_mut(node);
-        outdated.set_system(self.old.clone());
         outdated.start();
         wait::until("the older version to be refused", MINUTE, || {
             let log = outdated.output();
@@ -223,7 +227,7 @@ impl Upgrade {
     /// Shared states, dormant replicas and verified replicas begin under load, on logs that the older
     /// version wrote.
     fn allow_large_clusters(&mut self) {
-        self.expect_success("features upgrade --feature millrace.records.version=9");
+        self.expect_success("features upgrade --feature millrace.records.version=10");
         for broker in self.run.cluster.ids() {
             self.run.cluster.node_mut(broker).set_property("millrace.replica.idle.ms", "500");
             self.replace(broker, &self.new.clone());
@@ -252,12 +256,14 @@ impl Upgrade {
 
     fn start(&mut self, broker: NodeId, system: &System) {
         let cluster = &mut self.run.cluster;
-        cluster.node_mut(broker).set_system(system.clone());
+        let segments = FirstSegments::hold(cluster, broker, TOPIC);
+        set_version(cluster, broker, system);
         cluster.restart(broker);
         cluster.wait_known();
         cluster.wait_in_sync(TOPIC, MINUTE);
         cluster.wait_in_sync("shared", MINUTE);
         self.many_topics.iter().for_each(|topics| topics.wait_in_sync(cluster));
+        segments.expect_kept(cluster);
         self.group.wait_progress(20);
         self.restarts += 1;
         change_metadata(cluster, &format!("restart-{}", self.restarts));

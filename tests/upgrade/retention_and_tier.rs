@@ -7,6 +7,8 @@ use std::time::Duration;
 use millrace_protocol::hash::partition_for_key;
 use millrace_testkit::{Cluster, Options, System, wait};
 
+use crate::versions::set_version;
+
 const MINUTE: Duration = Duration::from_secs(60);
 /// One partition for each broker to lead.
 const ASSIGNMENT: &str = "--replica-assignment 1:2:3,2:3:1,3:1:2";
@@ -70,7 +72,7 @@ fn retention_and_uploads_go_on_in_a_mixed_cluster() {
     let steps = [(1, &new), (2, &old), (3, &old), (2, &new), (3, &old), (3, &new), (1, &old)];
     for ((id, system), count) in steps.into_iter().zip(2..) {
         cluster.stop(id);
-        cluster.node_mut(id).set_system(system.clone());
+        set_version(&mut cluster, id, system);
         cluster.restart(id);
         write_and_expire(&cluster, count);
     }

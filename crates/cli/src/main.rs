@@ -11,6 +11,7 @@ mod dev;
 mod development_build;
 mod encryption;
 mod entrypoint;
+mod export;
 mod format;
 mod gateway_alone;
 mod gateways;

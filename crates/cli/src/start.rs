@@ -16,7 +16,7 @@ use millrace_server::{Broker, Host};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::pool::Pool;
-use crate::{dev, encryption, memory, node_config, systemd};
+use crate::{dev, encryption, export, memory, node_config, systemd};
 use millrace_command_support::failure::Failure;
 
 /// The pauses between the lines that say what a start waits for.
@@ -90,6 +90,7 @@ async fn serve(mut config: Config, host: Host) -> Result<(), Failure> {
     let metadata = config.metadata_log_dir.clone();
     let _while_starting = encryption::hold_node(&metadata)?;
     check_without_keys(&config, &*host.disk).map_err(|error| Failure::new(error.0))?;
+    let (directories, disk) = (export::directories(&config), host.disk.clone());
     let broker =
         Broker::start(config, host).await.map_err(|error| Failure::new(error.to_string()))?;
     // A first start has only now made the directory.
@@ -133,9 +134,12 @@ async fn serve(mut config: Config, host: Host) -> Result<(), Failure> {
         biased;
         () = broker.stop() => tracing::info!("stopped"),
         // A second interrupt ends the node at once.
-        _ = interrupted.recv() => tracing::warn!("stopped at once"),
+        _ = interrupted.recv() => {
+            tracing::warn!("stopped at once");
+            return Ok(());
+        }
     }
-    Ok(())
+    directories.complete(&*disk)
 }
 
 /// Waits until the node serves clients or has failed, and meanwhile logs what it waits for.

@@ -50,22 +50,6 @@ pub struct DirectoryEntry {
     pub is_directory: bool,
 }
 
-/// When a file has changed, as times since 1970.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FileTimes {
-    /// The last write (mtime). A copy may have the time of its original.
-    pub written: Duration,
-    /// The last change of content, name, owner or rights (ctime). No program can set it.
-    pub changed: Duration,
-}
-
-impl FileTimes {
-    /// What [`DiskFile::modified`] says of the file.
-    pub fn modified(self) -> Timestamp {
-        Timestamp(self.written.max(self.changed).as_millis().try_into().unwrap_or(i64::MAX))
-    }
-}
-
 /// The files of one machine.
 pub trait Disk: Send + Sync + 'static {
     /// Opens a file.
@@ -92,14 +76,6 @@ pub trait Disk: Send + Sync + 'static {
     fn stat(&self, path: &Path) -> io::Result<(u64, Option<Duration>)> {
         Ok((self.open(path, OpenMode::Read)?.len()?, None))
     }
-    /// When a file has changed; `None` if it is missing, or the disk does not tell.
-    fn times(&self, _path: &Path) -> Option<FileTimes> {
-        None
-    }
-    /// Sets [`FileTimes::written`]. A disk that tells no times cannot.
-    fn set_written(&self, _path: &Path, _time: Duration) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
     /// Removes a directory if it is empty, in one step. A disk that cannot do so leaves it.
     fn remove_empty_directory(&self, _path: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
@@ -112,6 +88,11 @@ pub trait Disk: Send + Sync + 'static {
     /// Waits for no disk.
     fn keys_of(&self, _path: &Path) -> Option<DirectoryKeys> {
         None
+    }
+    /// The keys of all encrypted directories, since an operator may have moved a sealed file from one to another.
+    /// Waits for no disk.
+    fn all_keys(&self) -> Vec<DirectoryKeys> {
+        Vec::new()
     }
 }
 
@@ -244,6 +225,14 @@ pub fn replace_file(disk: &dyn Disk, path: &Path, content: Bytes) -> io::Result<
     disk.open_directory(parent)?.sync()
 }
 
+/// Creates a file that counts by its existence. Its one `line` tells an operator what it means, and is left out
+/// if the disk is full. The caller syncs the directory.
+pub fn create_marker(disk: &dyn Disk, path: &Path, line: &str) -> io::Result<()> {
+    let file = disk.open(path, OpenMode::Create)?;
+    let _ = file.write_at(&[format!("{line}\n").into()], 0).and_then(|()| file.sync_data());
+    Ok(())
+}
+
 /// Reads a whole file of at most `limit` bytes; `InvalidData` if it is larger.
 pub fn read_file(disk: &dyn Disk, path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     let file = disk.open(path, OpenMode::Read)?;
@@ -329,18 +318,6 @@ impl Disk for RealDisk {
     fn stat(&self, path: &Path) -> io::Result<(u64, Option<Duration>)> {
         let found = fs::metadata(path)?;
         Ok((found.len(), found.modified()?.duration_since(UNIX_EPOCH).ok()))
-    }
-
-    fn times(&self, path: &Path) -> Option<FileTimes> {
-        let found = fs::metadata(path).ok()?;
-        let written = found.modified().ok()?.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let seconds = found.ctime().try_into().ok()?;
-        let changed = Duration::new(seconds, found.ctime_nsec().try_into().ok()?);
-        Some(FileTimes { written, changed })
-    }
-
-    fn set_written(&self, path: &Path, time: Duration) -> io::Result<()> {
-        fs::File::open(path)?.set_modified(UNIX_EPOCH + time)
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {

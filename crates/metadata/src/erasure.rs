@@ -12,6 +12,9 @@ use millrace_model::{
 pub struct Erasure {
     /// The order's random id, which is the salt of its hashes.
     pub id: Uuid,
+    /// The controller gives each order a higher number than all before, from `millrace.records.version` 10 on.
+    /// Earlier orders have 0.
+    pub number: u32,
     /// Who gave the order.
     pub principal: String,
     /// When the controller took the order.
@@ -69,6 +72,26 @@ pub enum ErasureRecord {
     Forgotten(Uuid),
     /// Keys were erased from this topic.
     Topic(TopicId),
+    /// A numbered order of this topic is complete, and was not cancelled. Needs `millrace.records.version` 10.
+    Fulfilled(TopicId, ErasedUpTo),
+}
+
+/// A numbered order, as far as it concerns one topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ErasedUpTo {
+    /// The order's number; 0 for no order.
+    pub number: u32,
+    /// The order covers the partitions below this index.
+    pub partitions: i32,
+}
+
+/// The numbered orders of one topic, as they concern one broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ErasureProgress {
+    /// The newest order that is fulfilled, or that is open and has the broker's report.
+    pub required: ErasedUpTo,
+    /// The number of the newest order, open or not.
+    pub newest: u32,
 }
 
 /// Something that keeps an erasure open.
@@ -103,6 +126,14 @@ impl Erasure {
         self.topics.iter().flat_map(|topic| {
             let ends = (0..).zip(&topic.ends);
             ends.map(move |(index, end)| (PartitionId { topic: topic.id, index }, topic, *end))
+        })
+    }
+
+    /// What an open order covers of each topic.
+    pub(crate) fn coverage(&self) -> impl Iterator<Item = (TopicId, ErasedUpTo)> {
+        self.topics.iter().map(|topic| {
+            let partitions = topic.ends.len().try_into().unwrap_or(i32::MAX);
+            (topic.id, ErasedUpTo { number: self.number, partitions })
         })
     }
 

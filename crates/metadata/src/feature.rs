@@ -86,6 +86,10 @@ pub(crate) const STORE_OWNERS: i16 = 8;
 /// topic, and check no record. The first use raises it, but only from [`STORE_OWNERS`].
 pub(crate) const SCHEMA_REGISTRY: i16 = 9;
 
+/// The level of [`RECORDS_FEATURE`] at which erasures have numbers. An older broker would erase a log without
+/// storing the number, so only the operator or a new cluster raises it.
+pub(crate) const NUMBERED_ERASURES: i16 = 10;
+
 /// The name of [`FeatureRange::witness`].
 pub(crate) const WITNESS: &str = "millrace.witness";
 
@@ -106,7 +110,7 @@ pub(crate) fn supports(ranges: &[FeatureRange], name: &str, level: i16) -> bool 
 impl FeatureRange {
     /// What this build can run, as a registration carries it.
     pub fn supported() -> Vec<FeatureRange> {
-        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, SCHEMA_REGISTRY)]);
+        let rows = SUPPORTED_FEATURES.iter().chain(&[(RECORDS_FEATURE, 0, NUMBERED_ERASURES)]);
         let ranges = rows.map(|&(name, min, max)| FeatureRange { name: name.to_owned(), min, max });
         let mut ranges = Vec::from_iter(ranges);
         ranges.sort();

@@ -34,6 +34,7 @@ use crate::record::UnknownFields;
 
 pub use apply::ApplyError;
 pub use delta::{Changed, Delta, PartitionDelta, StateDelta};
+pub use erasures::ErasureState;
 pub use index::Load;
 pub use snapshot::SnapshotError;
 pub use states::StateCount;
@@ -72,7 +73,7 @@ pub struct Image {
     cluster_settings: ReplicationSettings,
     security: security::Security,
     tiers: tiers::Tiers,
-    erasures: erasures::Erasures,
+    erasures: ErasureState,
     next_producer_id: ProducerId,
     /// The greatest broker epoch ever given, so that none is given twice.
     last_broker_epoch: BrokerEpoch,

@@ -33,11 +33,14 @@ pub use config::{Resource, ResourceKind, names as config_names};
 pub use credential::{DelegationToken, ScramMechanism, ScramUser};
 pub use decide::{Decision, Refusal, internal_topics};
 pub use doubts::Doubts;
-pub use erasure::{Awaited, ErasedTopic, Erasure, ErasureRecord, ErasureReport, WaitReason};
+pub use erasure::{
+    Awaited, ErasedTopic, ErasedUpTo, Erasure, ErasureProgress, ErasureRecord, ErasureReport,
+    WaitReason,
+};
 pub use feature::{FeatureRange, SUPPORTED_FEATURES, names as feature_names};
 pub use image::{
-    ApplyError, Changed, Delta, Image, Load, PartitionDelta, SnapshotError, StateCount, StateDelta,
-    Topic, tier_prefix,
+    ApplyError, Changed, Delta, ErasureState, Image, Load, PartitionDelta, SnapshotError,
+    StateCount, StateDelta, Topic, tier_prefix,
 };
 pub use partition::{Partition, Recovery, SharedState, UNASSIGNED_DIRECTORY};
 pub use quota::{ClientQuotas, EntityKind, QuotaEntity, QuotaKind, QuotaValue};

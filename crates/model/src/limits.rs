@@ -475,9 +475,6 @@ pub const MAX_OPEN_ERASURES: usize = 16;
 /// Complete erasures that the cluster remembers. A further one replaces the oldest.
 pub const MAX_COMPLETE_ERASURES: usize = 1_000;
 
-/// The largest file of the erasures that a log directory has been through: some 3,500 ids.
-pub const MAX_PASSED_ERASURES_BYTES: u64 = 64 << 10;
-
 /// Topics of one erasure.
 pub const MAX_ERASURE_TOPICS: usize = 100;
 
@@ -563,15 +560,17 @@ pub const MAX_STRAYS_REPORTED: usize = 100;
 /// The largest list of a node's directories that a start reads: hundreds of the longest paths.
 pub const MAX_DIRECTORY_LIST_BYTES: u64 = 1 << 20;
 
-/// How many starts a node remembers, of each controller and of its own store. The files of a clone are known
-/// by them, unless there have been more starts since.
+/// How many starts of each controller a node remembers. The files of a clone are known by them, unless there have
+/// been more starts since.
 pub const REMEMBERED_RUNS: usize = 64;
 
-/// The largest history of a log directory that a start reads: that of a million erased topics.
-pub const MAX_HISTORY_BYTES: u64 = 32 << 20;
+/// How many of its own starts a node remembers. A log that was last written in an older start looks like the log of
+/// another node, so the list must outlast any idle partition.
+pub const REMEMBERED_STORE_RUNS: usize = 100_000;
 
-/// The largest list of the controllers' starts that a node reads: that of a hundred controllers.
-pub const MAX_RUNS_FILE_BYTES: u64 = 64 << 10;
+/// The largest file `millrace.runs` that a node reads: the starts of a hundred controllers, and
+/// [`REMEMBERED_STORE_RUNS`] of up to ten bytes each.
+pub const MAX_RUNS_FILE_BYTES: u64 = 2 << 20;
 
 /// `millrace doctor` counts how often each broker was fenced within this time.
 pub const RECENT_FENCINGS_WITHIN: std::time::Duration = std::time::Duration::from_secs(10 * 60);

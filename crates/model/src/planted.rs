@@ -79,8 +79,6 @@ planted! {
     NamedBeforeRename,
     /// A read looks its segment up again, and begins behind records that were deleted meanwhile.
     ReadSkipsDeleted,
-    /// A move between directories takes an epoch that began during its last step for written.
-    MoveForgetsEpoch,
     /// A checkpoint writes the offsets of a log that is being truncated or moved.
     CheckpointDuringChange,
     /// A new replica refuses the batch in which the leader's log begins.

@@ -18,7 +18,7 @@ use millrace_host::disk::encrypted::{EncryptedDisk, is_encrypted_name};
 use millrace_host::encryption::{DirectoryKeys, MasterKeys};
 use millrace_host::{Disk, Random};
 use millrace_quorum::METADATA_FOLDER;
-use millrace_storage::{MetaProperties, StorageError, encryption};
+use millrace_storage::{MetaProperties, StorageError, encryption, inspect};
 
 use crate::keys;
 
@@ -70,7 +70,7 @@ impl StoppedNode {
         }
         let encrypted = EncryptedDisk::new(self.disk.clone(), all.clone(), self.random.clone());
         // An operator may have moved an encrypted folder into a directory that has no keys yet.
-        let encrypted = encrypted.for_all_paths();
+        let encrypted: Arc<dyn Disk> = Arc::new(encrypted.for_all_paths());
         let mut rewriter = Rewriter { plain: disk, encrypted: &encrypted, form, count: 0, report };
         self.directories.iter().try_for_each(|path| rewriter.directory(path))?;
         if form == Form::Plain {
@@ -123,7 +123,7 @@ fn failed(path: &Path, why: impl Display) -> Failure {
 struct Rewriter<'a> {
     plain: &'a dyn Disk,
     /// Reads files of both forms.
-    encrypted: &'a dyn Disk,
+    encrypted: &'a Arc<dyn Disk>,
     form: Form,
     count: u64,
     report: &'a dyn Fn(u64),
@@ -138,7 +138,7 @@ impl Rewriter<'_> {
             let folder = directory.join(&entry.name);
             if entry.name == METADATA_FOLDER {
                 let sealed = self.form == Form::Encrypted;
-                let count = millrace_quorum::convert(self.encrypted, &folder, sealed);
+                let count = millrace_quorum::convert(&**self.encrypted, &folder, sealed);
                 self.count += count.map_err(|error| failed(&folder, error))?;
             } else {
                 self.partition(&folder)?;
@@ -159,6 +159,9 @@ impl Rewriter<'_> {
         for path in whole.iter().map(|name| folder.join(name)) {
             self.file(&path).map_err(|error| failed(&path, error))?;
         }
+        let sealed = self.form == Form::Encrypted;
+        let is_rewritten = inspect::reseal_manifest(self.encrypted.clone(), folder, sealed);
+        self.count += u64::from(is_rewritten.map_err(|error| failed(folder, error))?);
         // Also without a change: a command that was killed may have left names that are not synced.
         let synced = self.plain.open_directory(folder).and_then(|opened| opened.sync());
         synced.map_err(|error| failed(folder, error))
@@ -185,7 +188,7 @@ impl Rewriter<'_> {
 
     fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
         let source = self.encrypted.open(from, OpenMode::Read)?;
-        let disk = if self.form == Form::Encrypted { self.encrypted } else { self.plain };
+        let disk = if self.form == Form::Encrypted { &**self.encrypted } else { self.plain };
         let target = disk.open(to, OpenMode::CreateNew)?;
         let length = source.len()?;
         for position in (0..length).step_by(PIECE_BYTES) {

@@ -1,4 +1,4 @@
-//! `millrace dump-log`: prints and checks segments, indexes, producer snapshots, tiers and the metadata log
+//! `millrace dump-log`: prints and checks segments, indexes, producer snapshots, manifests, tiers and the metadata log
 //! (Kafka class `DumpLogSegments`). As with Kafka's tool, findings in a file leave the exit code at 0.
 
 mod batches;
@@ -8,6 +8,7 @@ mod indexes;
 mod metadata_log;
 mod printer;
 mod producers;
+mod state_files;
 mod tier;
 
 use std::io::IsTerminal;
@@ -17,6 +18,7 @@ use clap::Args;
 use millrace_command_support::failure::Failure;
 use millrace_command_support::output::Output;
 use millrace_command_support::progress::Progress;
+use millrace_storage::inspect;
 
 use self::decoder::{Decoder, DecoderArgs};
 use self::findings::Findings;
@@ -92,6 +94,9 @@ impl Dump<'_> {
             return self.object(path, object);
         }
         match name.rsplit('.').next().unwrap_or_default() {
+            _ if files::name(path) == inspect::MANIFEST => self.log_manifest(path),
+            "replicas" => self.replica_table(path),
+            "runs" => self.runs(path),
             "log" => self.log(path),
             "entries" => self.own_log(path),
             "checkpoint" if files::is_own_checkpoint(path) => self.own_checkpoint(path),

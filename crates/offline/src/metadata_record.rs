@@ -152,6 +152,7 @@ fn erasure(record: &ErasureRecord) -> (&'static str, Value) {
             let topics = Vec::from_iter(order.topics.iter().map(|topic| topic.name.as_str()));
             let data = object! {
                 "erasureId": order.id,
+                "number": order.number,
                 "principal": order.principal.as_str(),
                 "orderedAt": order.ordered_at.get(),
                 "completedAt": order.completed_at.map(|at| at.get()),
@@ -173,6 +174,10 @@ fn erasure(record: &ErasureRecord) -> (&'static str, Value) {
         ),
         ErasureRecord::Forgotten(id) => ("ErasureForgotten", object! {"erasureId": *id}),
         ErasureRecord::Topic(id) => ("ErasedTopic", object! {"topicId": id.0}),
+        ErasureRecord::Fulfilled(id, up_to) => (
+            "ErasureFulfilled",
+            object! {"topicId": id.0, "number": up_to.number, "partitions": up_to.partitions},
+        ),
     }
 }
 

@@ -1,16 +1,18 @@
-//! Keeps the file `.millrace-runs` in each directory of this node and in the folder of its metadata, and judges the directories by it.
+//! Keeps the file `millrace.runs` in each directory of this node and in the folder of its metadata, and judges the directories by it.
 //!
 //! A start reads the files once, and only those count. They are replaced when the node has passed the check.
 //! A voter tells its list in its answer to `survey`. The rules are in `runs`.
-//! The files also list the starts of this node's logs, so that a log of a clone cannot bring its own list along.
-//! An operator overrules the check with the file `accept-disk`, which keeps those starts and this node's own runs.
+//! The files also list the runs in which this node has opened its logs. A log names the run that wrote it, so the
+//! store knows a log of another node or of a clone.
+//! An operator overrules the check with the file `accept-disk`, which keeps that list and this node's own runs.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use millrace_host::{Disk, Mutex, disk, log_limited};
-use millrace_model::limits::{MAX_RUNS_FILE_BYTES, REMEMBERED_RUNS};
-use millrace_model::{BrokerId, set_of};
+use millrace_model::BrokerId;
+use millrace_model::limits::{MAX_RUNS_FILE_BYTES, REMEMBERED_RUNS, REMEMBERED_STORE_RUNS};
 use millrace_rpc::proto::raft;
 use tokio::sync::watch;
 
@@ -18,7 +20,7 @@ use crate::options::{METADATA_FOLDER, QuorumOptions};
 use crate::runs::{self, Answers, Origin, RunsFile};
 use crate::types::RaftId;
 
-const FILE: &str = ".millrace-runs";
+const FILE: &str = "millrace.runs";
 
 /// The operator's word that this node's directories are no clone's. It lies in the metadata directory.
 const ACCEPT_DISK: &str = "accept-disk";
@@ -34,8 +36,8 @@ pub(crate) struct CloneCheck {
     run: Option<u64>,
     /// The start has found the file [`ACCEPT_DISK`].
     is_accepted: bool,
-    /// The starts of this node's logs that any of the files has. Held while the files are written.
-    store_starts: Mutex<Vec<i64>>,
+    /// The runs of this node's store that any of the files has. Held while the files are written.
+    store_starts: Mutex<Vec<u64>>,
     /// This controller's runs with the present one; empty if that could not be stored.
     own: Mutex<Vec<u64>>,
     heard: Mutex<Answers>,
@@ -52,14 +54,12 @@ impl CloneCheck {
         // The folder of the metadata may be copied without its directory.
         let own = [options.metadata_dir.clone(), options.metadata_dir.join(METADATA_FOLDER)];
         let paths = Vec::from_iter(own.into_iter().chain(others.cloned()));
-        let incarnation = u128::from_be_bytes(options.channels.identity().incarnation.0.0);
-        let run = options.is_controller.then_some(incarnation as u64);
+        let run = options.is_controller.then(|| present_run(options));
         let disk = options.host.disk.clone();
         let opening = options.host.control.blocking(move || {
             let files = Vec::from_iter(paths.iter().map(|path| read(&*disk, path)));
             let own = run.and_then(|run| add_run(&*disk, &paths[0], files[0].clone(), me, run));
-            let starts = files.iter().flat_map(|file| file.store_starts.iter().copied());
-            let store_starts = Vec::from_iter(set_of(starts));
+            let store_starts = merged_store_starts(&files);
             let is_accepted = disk.exists(&paths[0].join(ACCEPT_DISK));
             let found = Vec::from_iter(paths.into_iter().zip(files));
             (found, is_accepted, store_starts, own.unwrap_or_default())
@@ -202,33 +202,67 @@ impl CloneCheck {
         }
     }
 
-    /// The starts of this node's logs, in rising order.
-    pub(crate) fn store_starts(&self) -> Vec<i64> {
-        self.store_starts.lock().clone()
-    }
-
-    /// Replaces the starts in each file, and returns whether the given directories have them now.
+    /// Adds `run` to the list in each file. No file learns the runs of another one here, since that one may be
+    /// a clone's. Returns the run that the store is to write, and the runs that are this node's own.
     /// Waits for the disk.
-    pub(crate) fn replace_store_starts(
+    pub(crate) fn add_store_run(
         &self,
         disk: &dyn Disk,
-        starts: &[i64],
-        needed: &[&Path],
-    ) -> bool {
+        run: u64,
+        log_dirs: &[PathBuf],
+    ) -> (u64, BTreeSet<u64>) {
         let mut store_starts = self.store_starts.lock();
-        *store_starts = starts.to_vec();
-        let mut is_stored = true;
+        let mut is_stored = false;
+        let mut newest_stored = None;
         for path in self.present_directories(disk) {
-            let file = RunsFile { store_starts: starts.to_vec(), ..read(disk, path) };
-            is_stored &= write(disk, path, &file) || !needed.contains(&path);
+            let mut file = read(disk, path);
+            let newest = file.store_starts.last().copied();
+            push_store_run(&mut file.store_starts, run);
+            let is_written = write(disk, path, &file);
+            if log_dirs.iter().any(|directory| directory == path) {
+                is_stored |= is_written;
+                newest_stored = newest_stored.or(newest);
+            }
         }
-        is_stored
+        if is_stored {
+            push_store_run(&mut store_starts, run);
+        }
+        // The next start would take the logs of a run that is not stored for those of another node.
+        let current = if is_stored { run } else { newest_stored.unwrap_or(0) };
+        (current, store_starts.iter().copied().collect())
     }
 
     fn present_directories(&self, disk: &dyn Disk) -> impl Iterator<Item = &Path> {
         let paths = self.found.iter().map(|(path, _)| path.as_path());
         paths.filter(|path| path.ends_with(METADATA_FOLDER) || disk.exists(&path.join(IDENTITY)))
     }
+}
+
+/// The runs in which the node with these `directories` has opened its logs, for a command that works without the
+/// node. Waits for the disk.
+pub fn store_runs(disk: &dyn Disk, directories: &[PathBuf]) -> BTreeSet<u64> {
+    let paths = directories.iter().flat_map(|path| [path.clone(), path.join(METADATA_FOLDER)]);
+    paths.flat_map(|path| read(disk, &path).store_starts).collect()
+}
+
+/// The random number of this start of the node; never 0.
+pub(crate) fn present_run(options: &QuorumOptions) -> u64 {
+    let incarnation = u128::from_be_bytes(options.channels.identity().incarnation.0.0);
+    (incarnation as u64).max(1)
+}
+
+/// The runs of the store that any of the `files` has, each once and in the order of the files.
+fn merged_store_starts(files: &[RunsFile]) -> Vec<u64> {
+    let mut seen = BTreeSet::new();
+    let all = files.iter().flat_map(|file| file.store_starts.iter().copied());
+    let mut merged = Vec::from_iter(all.filter(|run| seen.insert(*run)));
+    merged.drain(..merged.len().saturating_sub(REMEMBERED_STORE_RUNS));
+    merged
+}
+
+fn push_store_run(runs: &mut Vec<u64>, run: u64) {
+    runs.push(run);
+    runs.drain(..runs.len().saturating_sub(REMEMBERED_STORE_RUNS));
 }
 
 /// The numbers of nodes, for a message.
@@ -274,4 +308,71 @@ fn write(disk: &dyn Disk, directory: &Path, known: &RunsFile) -> bool {
     let written = disk::replace_file(disk, &directory.join(FILE), known.encode());
     let path = directory.display();
     written.inspect_err(|error| tracing::debug!(%path, %error, "cannot write {FILE}")).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_host::disk::RealDisk;
+    use millrace_model::{DirectoryId, Uuid};
+
+    use super::*;
+
+    /// The check of a broker whose two log directories have these runs of the store.
+    fn check_with(root: &Path, lists: [&[u64]; 2]) -> (CloneCheck, Vec<PathBuf>) {
+        let paths = vec![root.join("a"), root.join("b")];
+        let files =
+            lists.map(|list| RunsFile { store_starts: list.to_vec(), ..RunsFile::default() });
+        for (path, file) in paths.iter().zip(&files) {
+            std::fs::create_dir(path).unwrap();
+            std::fs::write(path.join(IDENTITY), "").unwrap();
+            assert!(write(&RealDisk, path, file));
+        }
+        let check = CloneCheck {
+            me: RaftId { node: BrokerId(1), directory: DirectoryId(Uuid([7; 16])) },
+            store_starts: Mutex::new(merged_store_starts(&files)),
+            found: paths.iter().cloned().zip(files).collect(),
+            run: None,
+            is_accepted: false,
+            own: Mutex::default(),
+            heard: Mutex::default(),
+            has_passed: watch::Sender::new(false),
+            refusal: Mutex::default(),
+        };
+        (check, paths)
+    }
+
+    fn stored(paths: &[PathBuf]) -> Vec<Vec<u64>> {
+        paths.iter().map(|path| read(&RealDisk, path).store_starts).collect()
+    }
+
+    #[test]
+    fn the_lists_of_the_store_are_merged_only_after_the_check() {
+        let root = tempfile::tempdir().unwrap();
+        let (check, paths) = check_with(root.path(), [&[9, 4], &[9, 7]]);
+        assert_eq!(check.add_store_run(&RealDisk, 2, &paths), (2, [2, 4, 7, 9].into()));
+        assert_eq!(stored(&paths), [[9, 4, 2], [9, 7, 2]]);
+        assert_eq!(store_runs(&RealDisk, &paths), [2, 4, 7, 9].into());
+        check.store(&RealDisk, &[]);
+        assert_eq!(stored(&paths), [[9, 4, 7, 2], [9, 4, 7, 2]]);
+    }
+
+    #[test]
+    fn a_run_that_no_log_directory_can_store_is_not_used() {
+        for (list, expected) in [(&[9, 4][..], 4), (&[], 0)] {
+            let root = tempfile::tempdir().unwrap();
+            let (check, paths) = check_with(root.path(), [&[], list]);
+            let in_the_way = paths[1].join(format!("{FILE}{}", disk::UNFINISHED_SUFFIX));
+            std::fs::create_dir(in_the_way).unwrap();
+            assert_eq!(check.add_store_run(&RealDisk, 2, &paths[1..]).0, expected);
+        }
+    }
+
+    #[test]
+    fn a_full_list_of_the_store_can_be_read_and_loses_its_oldest_run() {
+        let root = tempfile::tempdir().unwrap();
+        let full = Vec::from_iter((0..REMEMBERED_STORE_RUNS as u64).map(|n| u64::MAX - n));
+        let (check, paths) = check_with(root.path(), [&full, &full]);
+        check.add_store_run(&RealDisk, 2, &paths);
+        assert!(stored(&paths)[0] == [&full[1..], &[2]].concat());
+    }
 }

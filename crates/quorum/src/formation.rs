@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millrace_host::disk::OpenMode;
+use millrace_host::disk::create_marker;
 use millrace_host::log_limited;
 use millrace_model::map_of;
 use millrace_rpc::ChannelPurpose;
@@ -239,7 +239,8 @@ pub(crate) async fn note_joined(mut member: Member) {
         if disk.exists(&path) {
             return Ok(());
         }
-        disk.open(&path, OpenMode::Create)?;
+        let line = "This node has been in a cluster, so it does not form a new one if its metadata is gone.";
+        create_marker(&*disk, &path, line)?;
         disk.open_directory(&directory)?.sync()
     };
     if let Err(error) = member.host.control.blocking(create).await {

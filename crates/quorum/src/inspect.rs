@@ -7,16 +7,32 @@ use std::path::Path;
 use bytes::Bytes;
 use millrace_host::{Disk, disk};
 use millrace_metadata::{Batch, Image};
-use millrace_model::{ImageVersion, NodeAddress};
+use millrace_model::{BrokerId, ImageVersion, NodeAddress};
 use millrace_rpc::proto::raft;
 use prost::Message;
 
 use crate::checkpoint;
 use crate::log::segment;
 use crate::options::METADATA_FOLDER;
+use crate::runs::RunsFile;
 use crate::sealing::{Kind, Sealing};
 use crate::types::{Payload, RaftId, Snapshot};
 use crate::wire::{self, invalid_data};
+
+/// The content of a file `millrace.runs`. The newest runs are the last.
+pub struct StoredRuns {
+    /// The runs in which this node has opened its logs.
+    pub of_store: Vec<u64>,
+    /// The runs of the controllers.
+    pub of_controllers: Vec<(BrokerId, u64)>,
+}
+
+/// Decodes a file `millrace.runs`; `None` if it is damaged.
+pub fn runs(content: &[u8]) -> Option<StoredRuns> {
+    let file = RunsFile::decode(content)?;
+    let each = file.runs.0.iter().flat_map(|(id, runs)| runs.iter().map(|run| (id.node, *run)));
+    Some(StoredRuns { of_controllers: each.collect(), of_store: file.store_starts })
+}
 
 /// An entry of the metadata log.
 pub struct StoredEntry {

@@ -83,6 +83,7 @@ use millrace_rpc::{PeerIdentity, Routes};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+pub use self::clone_check::store_runs;
 pub use self::controller_loss::Outage;
 pub use self::controller_session::{BrokerStatus, ControllerSession};
 pub use self::convert::convert;
@@ -298,15 +299,15 @@ impl Quorum {
         has_passed.wait_for(|passed| *passed).await.expect("this quorum holds the sender");
     }
 
-    /// The starts of this node's logs that the files `.millrace-runs` have, in rising order.
-    pub fn store_starts(&self) -> Vec<i64> {
-        self.0.member.clone_check.store_starts()
-    }
-
-    /// Replaces [`Quorum::store_starts`], and returns whether these log directories have them now. Waits for the disk.
-    pub fn replace_store_starts(&self, starts: &[i64], directories: &[&std::path::Path]) -> bool {
-        let member = &self.0.member;
-        member.clone_check.replace_store_starts(&*member.host.disk, starts, directories)
+    /// Stores in the files `millrace.runs` that this run opens the logs. Returns the run that the store is to
+    /// write, and all runs of this node's store. On full disks the former is the newest stored run, or 0.
+    pub async fn begin_store_run(&self) -> (u64, BTreeSet<u64>) {
+        let member = self.0.member.clone();
+        let adding = self.0.member.host.tasks.blocking(move || {
+            let run = clone_check::present_run(&member.options);
+            member.clone_check.add_store_run(&*member.host.disk, run, &member.options.log_dirs)
+        });
+        adding.await
     }
 
     /// Resolves when the quorum cannot go on here (a failed disk, metadata of a newer release); the

@@ -18,11 +18,11 @@ use crate::error::ForwardError;
 pub const METADATA_FOLDER: &str = "__millrace_metadata";
 
 /// A file in [`METADATA_FOLDER`] by which a broker notes that this metadata is that of the only voter. It must go
-/// when the metadata goes. So it is not hidden, and a start without metadata removes it.
+/// when the metadata goes. So a start without metadata removes it.
 pub const ONLY_VOTER_FILE: &str = "only-voter";
 
-/// An empty file beside [`METADATA_FOLDER`], which says that this node has been in a cluster that had formed.
-pub const JOINED_FILE: &str = ".millrace-joined";
+/// A file beside [`METADATA_FOLDER`], which says that this node has been in a cluster that had formed.
+pub const JOINED_FILE: &str = "millrace.joined";
 
 /// Everything that [`crate::Quorum::start`] needs; this node's identity is that of `channels`.
 pub struct QuorumOptions {

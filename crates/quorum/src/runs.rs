@@ -26,12 +26,12 @@ const FORMAT: Format = Format(*b"RUNS");
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KnownRuns(pub(crate) BTreeMap<RaftId, Vec<u64>>);
 
-/// The content of a file `.millrace-runs`.
+/// The content of a file `millrace.runs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RunsFile {
     pub(crate) runs: KnownRuns,
-    /// The starts of this node's logs. They stand in this file since other nodes can judge it.
-    pub(crate) store_starts: Vec<i64>,
+    /// The runs in which this node has opened its logs, the newest last. They stand in this file since other nodes can judge it.
+    pub(crate) store_starts: Vec<u64>,
     /// The run of this controller that stored the lists of the others. Only a run that has passed the check does so.
     pub(crate) written_in: Option<u64>,
 }

@@ -101,10 +101,6 @@ pub trait LogView {
     fn matched(&self) -> Option<Matched> {
         None
     }
-    /// Whether it has other records than those that its checkpoint called committed.
-    fn is_doubtful(&self) -> bool {
-        false
-    }
     /// The first offset that is known to be damaged on the disk.
     fn damaged_from(&self) -> Option<Offset> {
         None

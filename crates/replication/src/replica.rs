@@ -142,10 +142,6 @@ impl LogView for LogRef<'_> {
         self.log.and_then(|log| log.matched())
     }
 
-    fn is_doubtful(&self) -> bool {
-        self.log.is_some_and(|log| log.is_doubtful())
-    }
-
     fn damaged_from(&self) -> Option<Offset> {
         self.log.and_then(|log| log.damaged_from())
     }

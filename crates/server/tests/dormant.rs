@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use millrace_model::PartitionId;
 use millrace_model::special_timestamps::{EARLIEST, LATEST};
 use millrace_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use millrace_protocol::messages::describe_log_dirs_response::DescribeLogDirsResponse;
@@ -96,7 +95,7 @@ async fn only_records_wake_a_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_only_replica_counts_as_damaged_when_its_files_are_short_or_gone() {
+async fn the_only_replica_goes_on_when_its_files_are_short_or_gone() {
     let node = TestNode::start(&format!("{SOON_IDLE}{HTTP}")).await;
     let mut wire = node.connect().await;
     create(&mut wire, "t", 2).await;
@@ -111,11 +110,11 @@ async fn the_only_replica_counts_as_damaged_when_its_files_are_short_or_gone() {
         std::fs::remove_dir_all(path.join("t-1")).unwrap();
     };
     let node = node.restart_after(damage).await;
-    let topic = node.broker.node().image().topic_named("t").unwrap().id;
+    let mut wire = node.connect().await;
     for index in 0..2 {
-        node.broker.node().broker().replicas.wake(PartitionId { topic, index });
+        produce_to(&mut wire, index, 100).await;
     }
-    expect(&node, "damaged_replicas 2").await;
+    expect(&node, "damaged_replicas 0").await;
 }
 
 /// A thread that stands still after each step of a task.

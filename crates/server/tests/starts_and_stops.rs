@@ -108,7 +108,13 @@ async fn a_stopping_broker_first_deletes_the_log_of_a_deleted_topic() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_folder_is_set_aside_when_its_partition_leaves_the_broker() {
-    let node = restarted_with_damage("partition.metadata", 20).await;
+    let node = TestNode::start("log.retention.ms=-1").await;
+    let mut wire = node.connect().await;
+    create(&mut wire, "t", 2).await;
+    produce_to(&mut wire, 0, 100).await;
+    produce_to(&mut wire, 1, 100).await;
+    let [own, other] = ["t-0", "t-1"].map(|folder| node.path().join(folder).join("manifest"));
+    let node = node.restart_after(async { _ = fs::copy(other, own).unwrap() }).await;
     let store = &node.broker.node().broker().store;
     assert_eq!(store.failed_partitions().len(), 1);
     delete_topic(&node).await;

@@ -77,7 +77,7 @@ fn open_erasure(node: &TestNode, key: &str) {
     let digests = [erasure_digest(order, key.as_bytes())].into();
     let keys = ErasedKeys { digests, fingerprints: [].into() };
     let end = ErasureEnd { epoch: LeaderEpoch(i32::MAX), offset: Offset(i64::MAX) };
-    let rules = [(id_of(node), ErasureRule { order, keys, end })];
+    let rules = [(id_of(node), ErasureRule { order, number: 0, keys, end })];
     node.broker.node().broker().store.begin_erasure(rules, ErasureStage::Pending);
 }
 

@@ -1,328 +1,195 @@
-//! Writes the checkpoint files of a directory, after syncing what they promise.
+//! The periodic writes of a directory: log starts and closed segments into the manifests, and rows into the table.
 //!
-//! Everything before a recovery point is synced: batches, indexes of closed segments and leader
-//! epochs. So a truncation lowers the recovery point first. The files know logs by name. So a
-//! checkpoint holds one lock while it reads the offsets of logs and writes them. It visits only logs
-//! that have changed, and leaves the entries of a log alone while the writer truncates, restarts or
+//! A checkpoint visits only logs that have changed. It leaves a log alone while the writer truncates, restarts or
 //! moves it.
 
-pub(crate) mod epoch_files;
-
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard};
 
 use millrace_host::disk::OpenMode;
-use millrace_model::{Offset, PartitionId, Planted};
+use millrace_model::{Durability, Offset, Planted};
 
 use crate::agenda::{Duty, NEVER};
-use crate::checkpoint_contents::CheckpointContents;
 use crate::directory::Directory;
 use crate::error::{IfExists, IoContext, StorageError};
-use crate::log::{Log, LogMode, LogState};
-use crate::names::{FileKind, LogName};
+use crate::log::{Log, LogState};
+use crate::manifest::file::ManifestFile;
+use crate::names::FileKind;
 use crate::segment_files::SegmentFiles;
-use crate::text_files::LogCheckpoint;
+use crate::writer::Job;
 
-/// The files that a checkpoint writes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct CheckpointKinds {
-    pub(crate) recovery_points: bool,
-    pub(crate) log_starts: bool,
-    pub(crate) high_watermarks: bool,
-}
+/// From this number of logs on, one sync of the file system is faster than a sync for each.
+const SYNC_ALL_FROM: usize = 4;
 
-impl CheckpointKinds {
-    pub(crate) const ALL: CheckpointKinds =
-        CheckpointKinds { recovery_points: true, log_starts: true, high_watermarks: true };
+/// The same if a log has page-cache durability. A sync of the file system then writes all its unsynced
+/// batches at once, and appends stall meanwhile.
+const SYNC_ALL_FROM_RELAXED: usize = 64;
 
-    /// The duties that a checkpoint of these files fulfills.
-    fn duties(self) -> Vec<Duty> {
-        let duties = [
-            (self.recovery_points, Duty::RecoveryPoint),
-            (self.log_starts, Duty::LogStart),
-            (self.high_watermarks, Duty::HighWatermark),
-        ];
-        duties.into_iter().filter_map(|(is_written, duty)| is_written.then_some(duty)).collect()
-    }
-
-    /// Sets the offsets of a log for these files.
-    fn fill(self, entry: &mut LogCheckpoint, log: &Log, state: &LogState) {
-        if self.recovery_points && epoch_files::is_current(log, state) {
-            let unsynced = state.unsynced_closed_segments.first().copied();
-            entry.recovery_point = Some(state.synced_end.min(unsynced.unwrap_or(state.synced_end)));
-        }
-        if self.recovery_points && entry.recovery_point != Some(state.log_end) {
-            // The sync that moves the recovery point does not list the log.
-            log.list(&[Duty::RecoveryPoint]);
-        }
-        if self.log_starts && !state.has_doubtful_start() {
-            // Unlike Kafka, we also write a log start that is the base of the first segment, because
-            // the files of deleted segments may come back after a crash.
-            let start = Some(state.log_start).filter(|start| *start > Offset::ZERO);
-            *entry = entry.with_start(start, log.id().topic);
-        }
-        if self.high_watermarks {
-            // A start trusts the epoch file up to the high watermark.
-            let has_epochs = epoch_files::is_current(log, state);
-            let wanted = state.high_watermark_to_checkpoint();
-            // The next start must find a contradiction again.
-            if !state.is_doubtful && (has_epochs || Some(wanted) < entry.high_watermark) {
-                *entry = entry.with_high_watermark(wanted, log.id(), state.epoch_before(wanted));
-            }
-            if !has_epochs || state.bounded_high_watermark() > state.durable_end {
-                log.list(&[Duty::HighWatermark]);
-            }
-        }
-    }
-}
+/// Most manifests that one checkpoint rewrites to make them smaller. Each takes two syncs, and rows wait meanwhile.
+const MAX_REWRITES: usize = 32;
 
 /// Whether the offsets of a log describe its files in this directory.
 fn is_settled(directory: &Directory, log: &Log, state: &LogState) -> bool {
-    let mut is_at_rest = matches!(state.mode, LogMode::Open | LogMode::Closed);
-    if Planted::CheckpointDuringChange.is_here() {
-        is_at_rest = true;
-    }
+    let is_at_rest = state.is_at_rest() || Planted::CheckpointDuringChange.is_here();
     is_at_rest && std::ptr::eq(&*log.directory(), directory)
 }
 
-impl Directory {
-    /// The entries of a log in the checkpoint files.
-    pub(crate) fn checkpoint_of(&self, name: &LogName) -> LogCheckpoint {
-        lock(self).get(name)
-    }
-}
-
-/// Locks the entries of a directory, adds those of logs that have woken, and removes those of logs
-/// that have left it.
-fn lock(directory: &Directory) -> MutexGuard<'_, CheckpointContents> {
-    let mut contents = directory.checkpoints.lock();
-    let departed = std::mem::take(&mut *directory.departed.lock());
-    let woken = directory.table.lock().take_woken();
-    for (id, name, entry) in woken {
-        contents.set(&name, entry);
-        contents.woken.push(id);
-    }
-    for name in departed.iter().filter(|name| !directory.holds(name)) {
-        contents.set(name, LogCheckpoint::default());
-    }
-    contents
-}
-
-/// Makes the entries durable. No woken log has a row afterwards, so its offsets can be lowered.
-fn flush(directory: &Directory, contents: &mut CheckpointContents) -> Result<(), StorageError> {
-    // A log that has fallen asleep loses its entries only when its row is durable.
-    directory.flush_table()?;
-    let context = &directory.context;
-    contents.write(&context.folder(&directory.path), context.history.stamp().run)?;
-    directory.name_syncs.check()?;
-    directory.table.lock().settle(std::mem::take(&mut contents.woken));
-    directory.flush_table()
-}
-
-/// Changes the checkpoint of one log, which is named by topic and partition.
-fn change(
-    directory: &Directory,
-    name: LogName,
-    change: impl FnOnce(&mut LogCheckpoint),
-) -> Result<(), StorageError> {
-    let mut contents = lock(directory);
-    let before = contents.get(&name);
-    let mut entry = before;
-    change(&mut entry);
-    contents.set(&name, entry);
-    flush(directory, &mut contents).inspect_err(|_| {
-        // The caller will not change the log.
-        contents.set(&name, before);
-        directory.mark_high_watermarks_changed();
-    })
-}
-
-/// Writes that a log is compacted up to `end`, unless it has changed since `generation`.
-pub(crate) fn note_cleaned(log: &Log, end: Offset, generation: u64) -> Result<(), StorageError> {
-    let mut result = Err(StorageError::Replaced);
-    change(&log.directory(), log.name(), |entry| {
-        let mut state = log.state();
-        if state.mode == LogMode::Open && state.generation == generation {
-            entry.cleaned = Some(end);
-            log.note_compacted(&mut state, end);
-            result = Ok(());
-        }
-    })?;
-    result
-}
-
-/// Lowers the recovery point of a log to `to`, before it is truncated. It lowers the high watermark
-/// too, or a start would take what was cut off for lost records.
-pub(crate) fn lower_recovery_point(log: &Log, to: Offset) -> Result<(), StorageError> {
-    lower_ends(&log.directory(), log.name(), to)
-}
-
-/// Lowers all offsets that say how far a log reaches, durably.
-pub(crate) fn lower_ends(
-    directory: &Directory,
-    name: LogName,
-    to: Offset,
-) -> Result<(), StorageError> {
-    change(directory, name, |entry| {
-        entry.recovery_point = entry.recovery_point.map(|point| point.min(to));
-        entry.cleaned = entry.cleaned.map(|cleaned| cleaned.min(to));
-        if entry.high_watermark > Some(to) {
-            entry.high_watermark = Some(to);
-            entry.high_watermark_tag = None;
-        }
-    })
-}
-
-/// Prepares the files for a log that begins anew at `at`, in a segment with this base.
-pub(crate) fn restart_at(log: &Log, at: Offset, base: Offset) -> Result<(), StorageError> {
-    // A crash may leave only the first of the old segments, or none. The log must not end before
-    // `at` then: its replica may be in sync, and would give offsets a second time.
-    let has_offsets_to_keep = at.min(log.bounds().durable_end) > Offset::ZERO;
-    change(&log.directory(), log.name(), |entry| {
-        // For a new replica the name of the segment is enough.
-        let lowered = entry.start_of(log.id().topic).map(|start| start.min(at));
-        let start = if base < at || has_offsets_to_keep { Some(at) } else { lowered };
-        *entry = entry.with_start(start, log.id().topic);
-        entry.recovery_point = None;
-        entry.cleaned = None;
-        // A crash may leave a part of the old segments. The rest is not lost then.
-        entry.high_watermark = None;
-        entry.high_watermark_tag = None;
-    })
-}
-
-/// Writes the offsets of a log into the files of its new directory, before it moves there.
-pub(crate) fn adopt(log: &Log, to: &Directory) -> Result<(), StorageError> {
-    let old = log.directory().checkpoint_of(&log.name());
-    let from = log.directory();
-    if from.table.lock().get(log.id()).is_some() {
-        // A row that stays behind only makes the next start look for the log in all directories.
-        let _ = flush(&from, &mut lock(&from));
-    }
-    change(to, log.name(), |entry| {
-        let state = log.state();
-        let ends = LogCheckpoint {
-            recovery_point: Some(state.written_end),
-            cleaned: old.cleaned,
-            ..LogCheckpoint::default()
-        };
-        let committed = state.high_watermark_to_checkpoint();
-        let ends = if state.is_doubtful {
-            // The next start must find the contradiction again.
-            let LogCheckpoint { high_watermark, high_watermark_tag, .. } = old;
-            LogCheckpoint { high_watermark, high_watermark_tag, ..ends }
-        } else {
-            ends.with_high_watermark(committed, log.id(), state.epoch_before(committed))
-        };
-        *entry = if state.has_doubtful_start() {
-            let LogCheckpoint { log_start, start_tag, .. } = old;
-            LogCheckpoint { log_start, start_tag, ..ends }
-        } else {
-            ends.with_start(Some(state.log_start), log.id().topic)
-        };
-    })
-}
-
-/// Removes the offsets and the row of an earlier log with this name, durably. The same write removes
-/// those of all other logs that have left.
-pub(crate) fn forget(directory: &Directory, name: &LogName) -> Result<(), StorageError> {
-    let mut contents = lock(directory);
-    contents.set(name, LogCheckpoint::default());
-    if contents.is_stale(name) {
-        return flush(directory, &mut contents);
-    }
-    directory.flush_removals()
-}
-
-/// Makes it durable that a log has left, unless the files do not name it.
-pub(crate) fn write_departure(directory: &Directory, name: &LogName) -> Result<(), StorageError> {
-    let mut contents = lock(directory);
-    if contents.is_stale(name) { flush(directory, &mut contents) } else { Ok(()) }
-}
-
-/// Writes checkpoints of the logs of a directory that have changed.
-pub(crate) fn write(directory: &Directory, which: CheckpointKinds) -> Result<(), StorageError> {
-    let duties = which.duties();
+/// Does these duties for the logs of a directory that have changed.
+pub(crate) fn write(directory: &Directory, duties: &[Duty]) -> Result<(), StorageError> {
     let changed = duties.iter().flat_map(|duty| directory.take_due(*duty, NEVER));
     let changed: BTreeMap<u64, Arc<Log>> = changed.map(|log| (log.number, log)).collect();
     let logs: Vec<Arc<Log>> = changed.into_values().collect();
-    write_logs(directory, &logs, which).inspect_err(|_| {
-        logs.iter().for_each(|log| log.list(&duties));
+    write_logs(directory, &logs, duties.contains(&Duty::RecoveryPoint)).inspect_err(|_| {
+        logs.iter().for_each(|log| log.list(duties));
     })
 }
 
-/// Writes checkpoints with the current offsets of these logs. Other logs keep their entries.
+/// Durably stores the log starts and the rows of these logs. With `syncs_closed`, their closed segments too.
 pub(crate) fn write_logs(
     directory: &Directory,
     logs: &[Arc<Log>],
-    which: CheckpointKinds,
+    syncs_closed: bool,
 ) -> Result<(), StorageError> {
-    if which == CheckpointKinds::default() || directory.is_offline() {
+    if directory.is_offline() {
         return Ok(());
     }
-    if which.recovery_points {
-        for log in logs {
-            match sync_closed(log) {
-                // The segments that stay are synced by the next checkpoint.
-                Err(StorageError::Replaced) => log.list(&[Duty::RecoveryPoint]),
-                synced => synced?,
-            }
+    store_starts(directory, logs)?;
+    let mut doubled = 0;
+    for log in logs.iter().filter(|_| syncs_closed) {
+        let mut is_done = unless_gone(sync_closed(log))?.is_some();
+        if is_done && log.place().manifest.lock().has_doubled() {
+            doubled += 1;
+            is_done = doubled <= MAX_REWRITES && unless_gone(log.update_manifest())?.is_some();
+        }
+        if !is_done {
+            log.list(&[Duty::RecoveryPoint]);
         }
     }
-    if which.recovery_points || which.high_watermarks {
-        // High watermarks are written more often than recovery points. After a crash the epoch
-        // files must be recent, to find batches with a wrong epoch.
-        epoch_files::write(directory, logs)?;
-    }
-    let mut contents = lock(directory);
     for log in logs {
         let state = log.state();
         if is_settled(directory, log, &state) {
-            let name = log.name();
-            let mut entry = contents.get(&name);
-            which.fill(&mut entry, log, &state);
-            contents.set(&name, entry);
+            log.update_row(&state);
+        }
+        if state.bounded_high_watermark() > state.durable_end {
+            log.list(&[Duty::HighWatermark]);
         }
     }
-    flush(directory, &mut contents)?;
-    if which.log_starts {
-        // The lock is still held, so a restart of the log cannot come in between.
-        let moved = note_durable_starts(directory, &contents, logs);
-        drop(contents);
-        if !moved.is_empty() {
-            directory.context.options.events.start_moved(&moved);
+    directory.flush_table()
+}
+
+/// `None` if the writer has changed the log meanwhile, or its folder is gone. Reads find the latter.
+fn unless_gone<T>(result: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
+    match result {
+        Err(StorageError::Replaced) => Ok(None),
+        other => other.if_exists(),
+    }
+}
+
+/// Makes the log starts of these logs durable, and then has the segments before them removed.
+pub(crate) fn store_starts(directory: &Directory, logs: &[Arc<Log>]) -> Result<(), StorageError> {
+    let moved = Vec::from_iter(logs.iter().filter_map(|log| MovedStart::of(directory, log)));
+    let stored = store_moved(directory, &moved);
+    if matches!(stored, Err(StorageError::NoSpace)) {
+        directory.note_full();
+        moved.iter().for_each(MovedStart::make_room);
+    }
+    stored
+}
+
+fn store_moved(directory: &Directory, moved: &[MovedStart]) -> Result<(), StorageError> {
+    // The first remaining snapshot has the producers of the removed segments.
+    let removing = Vec::from_iter(moved.iter().filter(|one| one.first_kept.is_some()));
+    sync_together(directory, &removing, |one| {
+        one.first_kept.map_or(Ok(()), |base| one.log.folder().sync_snapshot(base))?;
+        sync_dir_entries(&one.log)
+    })?;
+    let mut edited = Vec::new();
+    for one in moved {
+        let describe = |state: &mut LogState| {
+            if state.is_at_rest() {
+                state.facts.start = state.facts.start.max(one.start.min(state.log_start));
+            }
+            one.log.manifest_at_rest(state)
+        };
+        match unless_gone(one.log.with_manifest(describe, ManifestFile::edit))? {
+            Some(_) => edited.push(one),
+            None => one.log.list(&[Duty::LogStart, Duty::HighWatermark]),
         }
+    }
+    sync_together(directory, &edited, |one| {
+        let is_new = one.log.state().directory_unsynced.load(Ordering::Relaxed);
+        if is_new { sync_dir_entries(&one.log) } else { one.log.folder().sync_manifest() }
+    })?;
+    for MovedStart { log, start, .. } in &edited {
+        let mut state = log.state();
+        let start = (*start).min(state.facts.start).max(state.durable_log_start);
+        state.durable_log_start = start;
+        // Old epochs are dropped only now. Until the new start is durable, a crash may bring back their records.
+        state.epochs.truncate_from_start(start);
+        log.remove_deleted_segments(&state);
+    }
+    if !edited.is_empty() {
+        let ids = Vec::from_iter(edited.iter().map(|one| one.log.id()));
+        directory.context.options.events.start_moved(&ids);
     }
     Ok(())
 }
 
-/// Records which log starts are durable now. Returns the logs for which that is new.
-fn note_durable_starts(
-    directory: &Directory,
-    written: &CheckpointContents,
-    logs: &[Arc<Log>],
-) -> Vec<PartitionId> {
-    let mut moved = Vec::new();
-    for log in logs {
-        let Some(start) = written.get(&log.name()).start_of(log.id().topic) else {
-            continue;
-        };
-        let mut state = log.state();
-        let start = start.min(state.log_start);
-        if is_settled(directory, log, &state) && start > state.durable_log_start {
-            state.durable_log_start = start;
-            // Old epochs are dropped only now. Until the new start is durable, a crash may bring
-            // back their records.
-            state.epochs.truncate_from_start(start);
-            log.list(&[Duty::HighWatermark, Duty::RecoveryPoint]);
-            moved.push(log.id());
-        }
-    }
-    moved
+/// A log start that is not durable yet.
+struct MovedStart {
+    log: Arc<Log>,
+    start: Offset,
+    /// The base of the first segment that stays, if earlier ones go.
+    first_kept: Option<Offset>,
 }
 
-/// Syncs the files of complete segments.
+impl MovedStart {
+    fn of(directory: &Directory, log: &Arc<Log>) -> Option<MovedStart> {
+        let state = log.state();
+        if state.log_start <= state.durable_log_start || !std::ptr::eq(&*log.directory(), directory)
+        {
+            return None;
+        }
+        let first = state.floor(state.log_start);
+        let first_kept = (first > 0).then(|| state.segments[first].base);
+        let moved = MovedStart { log: log.clone(), start: state.log_start, first_kept };
+        if state.segments[..first].iter().all(|segment| segment.is_complete) && !state.is_swapping {
+            return Some(moved);
+        }
+        // The writer has yet to write the snapshot behind these segments, or replaces some of them.
+        log.list(&[Duty::LogStart]);
+        if directory.full.load(Ordering::Relaxed) {
+            directory.checkpoint_wanted.store(true, Ordering::Relaxed);
+            moved.make_room();
+        } else {
+            directory.ask_for_checkpoint();
+        }
+        None
+    }
+
+    /// Has the segments removed before the edit, since only that can make room for it. A crash in between looks
+    /// like damage.
+    fn make_room(&self) {
+        self.log.submit(Job::RemoveDeleted(self.log.clone(), self.start));
+    }
+}
+
+/// Calls `sync` for each log, or syncs the whole file system if that is faster.
+fn sync_together(
+    directory: &Directory,
+    moved: &[&MovedStart],
+    sync: impl Fn(&MovedStart) -> Result<(), StorageError>,
+) -> Result<(), StorageError> {
+    let is_relaxed = moved.iter().any(|one| one.log.durability() == Durability::PageCache);
+    let sync_all_from = if is_relaxed { SYNC_ALL_FROM_RELAXED } else { SYNC_ALL_FROM };
+    if directory.can_sync_all && moved.len() >= sync_all_from {
+        return directory.sync_all();
+    }
+    moved.iter().try_for_each(|one| unless_gone(sync(one)).map(drop))
+}
+
+/// Syncs the files of complete segments, and lists them as closed in the manifest.
 pub(crate) fn sync_closed(log: &Log) -> Result<(), StorageError> {
     let state = log.state();
     let files_at = |base: &Offset| state.segments[state.floor(*base)].files.clone();
@@ -343,6 +210,11 @@ pub(crate) fn sync_closed(log: &Log) -> Result<(), StorageError> {
     let place = state.place_of(last).ok_or(StorageError::Replaced)?;
     let synced = state.segments[place + 1].base;
     state.unsynced_closed_segments.retain(|base| *base >= synced);
+    drop(state);
+    log.update_manifest()?;
+    log.folder().sync_manifest()?;
+    let mut state = log.state();
+    state.place_of(last).ok_or(StorageError::Replaced)?;
     state.synced_end = state.synced_end.max(synced.min(state.durable_end));
     Ok(())
 }
@@ -357,12 +229,12 @@ fn sync_segment(segment: &SegmentFiles) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Syncs the file names in a log's directory, and the directory's own name if it is new.
+/// Syncs the file names in a log's directory, and its manifest and its own name if it is new.
 pub(crate) fn sync_dir_entries(log: &Log) -> Result<(), StorageError> {
     let directory_unsynced = log.state().directory_unsynced.load(Ordering::Relaxed);
     let folder = log.folder();
     if directory_unsynced {
-        folder.sync_topic_id()?;
+        folder.sync_manifest()?;
         log.directory().sync_names()?;
     }
     folder.sync()?;

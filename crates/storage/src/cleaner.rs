@@ -29,7 +29,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::agenda::{Duty, NEVER};
-use crate::checkpoints;
+
 use crate::error::StorageError;
 use crate::log::Log;
 use crate::settings::CleanerOptions;
@@ -262,13 +262,9 @@ async fn clean(
         to = %end, keys = stats.keys, read_bytes = stats.read_bytes, left_bytes = stats.left_bytes
     );
     let generation = cleaning.generation;
-    // Without progress no segment was rewritten, and a start would take them for older ones.
+
     if end > range.first_dirty {
-        context
-            .host
-            .tasks
-            .blocking(move || checkpoints::note_cleaned(&log, end, generation))
-            .await?;
+        context.host.tasks.blocking(move || log.note_compacted(end, generation)).await?;
     }
     Ok(end)
 }

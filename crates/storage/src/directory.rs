@@ -17,12 +17,12 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::agenda::{Agenda, LogRef};
-use crate::checkpoint_contents::CheckpointContents;
+
 use crate::closed_unsynced::ClosedUnsynced;
 use crate::erasures::Erasures;
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
-use crate::history::History;
+
 use crate::keys::cache::KeyCache;
 use crate::keys::queue::IndexerQueue;
 use crate::names::{self, LogName, SOUND};
@@ -47,8 +47,6 @@ pub(crate) struct StoreContext {
     pub(crate) producer_expiration: Mutex<Duration>,
     /// See [`crate::Store::enable_snapshot_tags`].
     pub(crate) tags_snapshots: AtomicBool,
-    /// The owner has judged the folders without marks, so those that open later need not wait for that.
-    pub(crate) accepts_adopted: AtomicBool,
     /// See [`crate::Store::keep_tiered_records`].
     pub(crate) keeps_tiered: AtomicBool,
     pub(crate) next_log: AtomicU64,
@@ -58,7 +56,7 @@ pub(crate) struct StoreContext {
     pub(crate) writes: AtomicU64,
     /// The open orders to erase keys.
     pub(crate) erasures: Erasures,
-    pub(crate) history: History,
+
     /// Counters of the scrub.
     pub(crate) scrubbed: Mutex<ScrubStats>,
     /// The logs that the metrics must measure again.
@@ -125,8 +123,6 @@ pub(crate) enum Closed {
     Damaged,
     /// Opening the log needs to write, and the disk was full.
     NoSpace,
-    /// The log is in the last step of a move from or to this directory.
-    Moving,
 }
 
 /// One log directory in use.
@@ -169,9 +165,7 @@ pub(crate) struct Directory {
     pub(crate) has_unsynced_rounds: AtomicBool,
     /// Notified when queued bytes were written.
     pub(crate) room: Notify,
-    /// The content of the checkpoint files; locked while they are written.
-    pub(crate) checkpoints: Mutex<CheckpointContents>,
-    /// The rows of the dormant logs.
+    /// The rows of the logs.
     pub(crate) table: Mutex<Table>,
     pub(crate) table_file: Mutex<TableFile>,
     /// Changes of the table found no space. A log may be awake and not durably marked so.
@@ -180,22 +174,18 @@ pub(crate) struct Directory {
     pub(crate) logs: Mutex<BTreeMap<LogName, LogRef>>,
     /// The number of logs that makers are about to make here.
     pub(crate) reserved_logs: AtomicUsize,
-    /// Logs that may have left. The next checkpoint removes their entries if they have.
-    pub(crate) departed: Mutex<Vec<LogName>>,
     /// The logs that periodic tasks must visit.
     pub(crate) agenda: Agenda,
-    /// Logs that belong here and are not open here. Checkpoints keep their entries.
+    /// Logs that belong here and are not open here.
     pub(crate) kept: Mutex<BTreeMap<LogName, Closed>>,
     /// Logs could not be opened for lack of space.
     pub(crate) has_logs_awaiting_space: AtomicBool,
     /// Logs made in this run whose directories may not be synced.
     pub(crate) unsynced_logs: Mutex<Vec<Weak<AtomicBool>>>,
-    /// Held while leader epoch files are written.
-    pub(crate) writing_epochs: Mutex<()>,
-    /// A log start moved since the last checkpoint.
-    pub(crate) log_starts_changed: AtomicBool,
+    /// A log start or a row must become durable soon.
+    pub(crate) checkpoint_wanted: AtomicBool,
     /// A high watermark moved since the last checkpoint, or a log was made or deleted.
-    pub(crate) high_watermarks_changed: AtomicBool,
+    pub(crate) rows_changed: AtomicBool,
     /// Renamed files that are removed later.
     pub(crate) trash: Mutex<Trash>,
     /// The folders that are set aside.
@@ -222,7 +212,7 @@ impl Directory {
     pub(crate) fn occupied(&self, path: PathBuf, name: &LogName) -> StorageError {
         match self.kept.lock().get(name) {
             Some(Closed::NoSpace) => StorageError::NoSpace,
-            Some(Closed::Damaged | Closed::Moving) | None => {
+            Some(Closed::Damaged) | None => {
                 let why = "it belongs to another topic or is damaged".to_owned();
                 StorageError::Occupied { path, why }
             }
@@ -269,25 +259,11 @@ impl Directory {
     /// A log that had a folder here and was not open has left, or is open now.
     pub(crate) fn stop_keeping(&self, name: &LogName) {
         self.kept.lock().remove(name);
-        self.note_departed(name.clone());
-    }
-
-    /// Has the next checkpoint remove the entries of a log, unless it is here.
-    pub(crate) fn note_departed(&self, name: LogName) {
-        self.departed.lock().push(name);
-        self.mark_high_watermarks_changed();
-    }
-
-    /// Whether a log of this name needs entries in the checkpoint files.
-    pub(crate) fn holds(&self, name: &LogName) -> bool {
-        // A moving log is kept from before it leaves the open logs until it has entered them.
-        let kept = self.kept.lock();
-        kept.contains_key(name) || self.logs.lock().contains_key(name)
     }
 
     /// Whether a log of this name belongs here and could not be opened. Its folder may be missing.
     pub(crate) fn has_unopened(&self, name: &LogName) -> bool {
-        matches!(self.kept.lock().get(name), Some(Closed::Damaged | Closed::NoSpace))
+        self.kept.lock().contains_key(name)
     }
 
     /// The number of logs here, with those that are dormant or being made.
@@ -362,17 +338,17 @@ impl Directory {
         self.context.options.events.condition_changed();
     }
 
-    /// The next checkpoint must write high watermarks.
-    pub(crate) fn mark_high_watermarks_changed(&self) {
+    /// The next checkpoint must write rows.
+    pub(crate) fn mark_rows_changed(&self) {
         // Other threads write this flag too, so it is only written when it changes.
-        if !self.high_watermarks_changed.load(Ordering::Relaxed) {
-            self.high_watermarks_changed.store(true, Ordering::Relaxed);
+        if !self.rows_changed.load(Ordering::Relaxed) {
+            self.rows_changed.store(true, Ordering::Relaxed);
         }
     }
 
-    /// A log start must become durable soon.
-    pub(crate) fn mark_log_starts_changed(&self) {
-        self.log_starts_changed.store(true, Ordering::Relaxed);
+    /// A log start or a row must become durable soon.
+    pub(crate) fn ask_for_checkpoint(&self) {
+        self.checkpoint_wanted.store(true, Ordering::Relaxed);
         self.context.maintenance_wakeup.notify_one();
     }
 

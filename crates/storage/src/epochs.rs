@@ -1,42 +1,25 @@
 //! Where each leader epoch began in one log (Kafka class `LeaderEpochFileCache`).
 
-mod recovery;
-
 use millrace_model::{LeaderEpoch, Offset};
 
-pub(crate) use recovery::{RecoveredEpochs, Witness};
+use crate::batch::Header;
 
 /// The leader epochs of one log with their first offsets. Both rise.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Epochs {
     entries: Vec<(LeaderEpoch, Offset)>,
-    /// The number of changes since the file was read.
-    changes: u64,
 }
 
 impl Epochs {
-    /// The entries of the file. An entry that contradicts a later one is dropped.
-    pub(crate) fn from_file(entries: Vec<(LeaderEpoch, Offset)>) -> Epochs {
+    /// These entries. An entry that contradicts a later one is dropped.
+    pub(crate) fn of(entries: &[(LeaderEpoch, Offset)]) -> Epochs {
         let mut epochs = Epochs::default();
-        for (epoch, start) in entries {
-            epochs.assign(epoch, start);
-        }
-        epochs.changes = 0;
+        entries.iter().for_each(|(epoch, start)| epochs.assign(*epoch, *start));
         epochs
     }
 
     pub(crate) fn entries(&self) -> &[(LeaderEpoch, Offset)] {
         &self.entries
-    }
-
-    /// The number of changes since the file was read. It identifies the current entries.
-    pub(crate) fn changes(&self) -> u64 {
-        self.changes
-    }
-
-    /// The file must be written, even if no entry changes.
-    pub(crate) fn note_unwritten(&mut self) {
-        self.changes += 1;
     }
 
     /// The newest epoch; `NONE` if the log never had one.
@@ -54,11 +37,9 @@ impl Epochs {
             && (*last > epoch || *last_start > start || (*last < epoch && *last_start == start))
         {
             self.entries.pop();
-            self.changes += 1;
         }
         if self.last() != epoch {
             self.entries.push((epoch, start));
-            self.changes += 1;
         }
     }
 
@@ -87,6 +68,12 @@ impl Epochs {
         self.entries[..after].last().map_or(LeaderEpoch::NONE, |(epoch, _)| *epoch)
     }
 
+    /// Whether a batch can have its epoch in a log that begins at `start`. That of a deleted batch is not known.
+    pub(crate) fn allow(&self, header: &Header, start: Offset) -> bool {
+        header.next_offset() <= start
+            || self.agree(header.base_offset.max(start), header.leader_epoch)
+    }
+
     /// Whether the record at `offset` can be of `epoch`. Offsets before the first entry can be of
     /// any.
     pub(crate) fn agree(&self, offset: Offset, epoch: LeaderEpoch) -> bool {
@@ -96,11 +83,7 @@ impl Epochs {
 
     /// Removes epochs that begin at or after `end`.
     pub(crate) fn truncate_from_end(&mut self, end: Offset) {
-        let keep = self.entries.partition_point(|(_, start)| *start < end);
-        if keep < self.entries.len() {
-            self.entries.truncate(keep);
-            self.changes += 1;
-        }
+        self.entries.truncate(self.entries.partition_point(|(_, start)| *start < end));
     }
 
     /// Removes epochs that end at or before `start`, and moves the first offset of the one at
@@ -111,12 +94,10 @@ impl Epochs {
         if floor > 0 || self.entries[floor].1 < start {
             self.entries.drain(..floor);
             self.entries[0].1 = start;
-            self.changes += 1;
         }
     }
 
     pub(crate) fn clear(&mut self) {
-        self.changes += u64::from(!self.entries.is_empty());
         self.entries.clear();
     }
 }
@@ -127,7 +108,7 @@ mod tests {
 
     fn epochs(entries: &[(i32, i64)]) -> Epochs {
         let entries = entries.iter().map(|(e, o)| (LeaderEpoch(*e), Offset(*o)));
-        Epochs::from_file(entries.collect())
+        Epochs::of(&Vec::from_iter(entries))
     }
 
     #[test]
@@ -155,7 +136,7 @@ mod tests {
         assert_eq!(cache.entries(), epochs(&[(0, 0), (4, 10)]).entries());
         cache.assign(LeaderEpoch(2), Offset(5));
         assert_eq!(cache.entries(), epochs(&[(0, 0), (2, 5)]).entries());
-        assert!(cache.changes() > 0);
+
         let mut cache = epochs(&[(3, 0), (5, 100)]);
         cache.assign(LeaderEpoch(3), Offset(50));
         assert_eq!(cache.entries(), epochs(&[(3, 0)]).entries());

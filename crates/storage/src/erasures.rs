@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use millrace_host::RwLock;
-use millrace_model::{ErasedKeys, ErasureEnd, Offset, PartitionId, Planted, Uuid};
+use millrace_model::{ErasedKeys, ErasureEnd, Offset, PartitionId, Planted, TopicId, Uuid};
 use millrace_protocol::batch::{Record, emptied, retained};
 use millrace_protocol::hash::erasure_digest;
 
@@ -20,10 +20,23 @@ use crate::batch::{self, Header};
 pub struct ErasureRule {
     /// The id of the order, which is the salt of its hashes.
     pub order: Uuid,
+    /// The number of the order, which a log records when it has been through it; 0 if the order has none.
+    pub number: u32,
     /// The keys.
     pub keys: ErasedKeys,
     /// Records from here on stay.
     pub end: ErasureEnd,
+}
+
+/// The erasures of one topic, by their numbers. A log that passes an order has passed all earlier ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ErasureNumbers {
+    /// The newest order that all logs of this store have been through.
+    pub required: u32,
+    /// That order covers the partitions below this number.
+    pub partitions: i32,
+    /// The newest order. A log that gets its first batch later holds none of its records.
+    pub newest: u32,
 }
 
 /// How far a log has come with an order.
@@ -50,6 +63,7 @@ pub(crate) struct LogErasure {
 pub(crate) struct Erasures {
     has_tasks: AtomicBool,
     tasks: RwLock<BTreeMap<PartitionId, Vec<LogErasure>>>,
+    pub(crate) numbers: RwLock<BTreeMap<TopicId, ErasureNumbers>>,
 }
 
 impl ErasureRule {
@@ -98,6 +112,17 @@ impl ErasureRule {
 }
 
 impl Erasures {
+    /// See [`ErasureNumbers::required`].
+    pub(crate) fn required(&self, id: PartitionId) -> u32 {
+        let numbers = self.numbers.read().get(&id.topic).copied().unwrap_or_default();
+        if id.index < numbers.partitions { numbers.required } else { 0 }
+    }
+
+    /// See [`ErasureNumbers::newest`].
+    pub(crate) fn newest(&self, topic: TopicId) -> u32 {
+        self.numbers.read().get(&topic).map_or(0, |numbers| numbers.newest)
+    }
+
     pub(crate) fn add(&self, id: PartitionId, task: LogErasure) {
         self.tasks.write().entry(id).or_default().push(task);
         self.has_tasks.store(true, Ordering::SeqCst);

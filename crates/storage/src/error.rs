@@ -259,20 +259,19 @@ impl<T> IfExists<T> for Result<T, StorageError> {
 /// Why a partition directory failed to open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenFailure {
-    /// The topic id is missing, as after a power cut before the first sync, and no checkpoint shows
-    /// committed records. Under fsync durability no record was acknowledged then.
+    /// Neither a manifest nor a row names the log, as after a power cut before its first sync. Under fsync
+    /// durability no record was acknowledged then.
     NeverSynced,
-    /// The topic id is missing, but a checkpoint shows committed records. A power cut explains that
-    /// under page-cache durability only.
-    MissingTopicId,
-    /// A durable file is damaged or missing.
+    /// The log had records, and its folder is gone.
+    Missing,
+    /// The folder is that of another partition, or its files cannot be read.
     Damaged,
 }
 
 /// A partition directory that could not be opened.
 #[derive(Clone, Debug)]
 pub struct FailedLog {
-    /// The partition, if `partition.metadata` could be read.
+    /// The partition, if the folder or a row names it.
     pub id: Option<PartitionId>,
     /// The directory. It is not changed.
     pub path: PathBuf,

@@ -9,7 +9,7 @@ use millrace_host::disk::OpenMode;
 
 use crate::error::{IfExists, StorageError};
 use crate::files::Folder;
-use crate::names::{self, FileKind, SWAP};
+use crate::names::{self, FileKind, MANIFEST};
 use crate::open_files::SegmentNumber;
 use crate::segment_files::SegmentFiles;
 use crate::segment_view::SegmentView;
@@ -75,14 +75,14 @@ impl LogCopy {
     }
 
     /// Completes the copy of a log with these segments: copies what is missing, removes other files,
-    /// and syncs all. Only the writer calls this, so the log does not change.
+    /// and syncs all. It gets a manifest of its own. Only the writer calls this, so the log does not change.
     pub(crate) fn complete(
         &mut self,
         source: &Folder,
         segments: &[SegmentView],
     ) -> Result<(), StorageError> {
         let mut names = source.list()?;
-        names.retain(|name| !names::is_leftover(name) && !name.ends_with(SWAP));
+        names.retain(|name| !names::is_leftover(name) && name != MANIFEST);
         // The indexer may change a key index meanwhile, and makes it anew in the target.
         names.retain(|name| !matches!(names::parse_file(name), Some((_, FileKind::KeyIndex))));
         for name in self.target.list()?.iter().filter(|name| names.binary_search(name).is_err()) {

@@ -1,17 +1,18 @@
 //! Files and folders that know their paths, so that each error names the operation and the file.
 //! All calls may wait for the disk.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_host::disk::OpenMode;
+use millrace_host::disk::{OpenMode, UNFINISHED_SUFFIX};
 use millrace_host::{Disk, DiskFile, RwLock};
 use millrace_model::Offset;
 
 use crate::error::{IfExists, IoContext, StorageError};
-use crate::names::{self, ACCEPT_LOSS, FileKind};
+use crate::names::{self, FileKind};
 use crate::sync_turns::SyncTurns;
 
 /// A directory of the file system, usually that of one partition.
@@ -124,15 +125,24 @@ impl Folder {
         self.call("removing", &path, |disk| disk.remove_file(&path)).if_exists().map(drop)
     }
 
-    /// Durably removes an operator's order to accept a loss, so that it holds for no later one.
-    pub(crate) fn end_acceptance(&self) -> Result<(), StorageError> {
-        self.remove(ACCEPT_LOSS).map_err(|error| self.blame_owner(error))?;
-        self.sync()
+    /// Durably removes those of `names` by which an operator accepts a loss, so that they hold for no later one.
+    pub(crate) fn remove_orders(&self, names: &BTreeSet<String>) -> Result<(), StorageError> {
+        let orders = Vec::from_iter(names.iter().filter(|name| names::is_order(name)));
+        for name in &orders {
+            self.remove(name).map_err(|error| self.blame_owner(error))?;
+        }
+        if orders.is_empty() { Ok(()) } else { self.sync() }
     }
 
-    /// Removes the files [`names::UNJUDGED`]. The caller syncs the folder.
-    pub(crate) fn end_doubt(&self) -> Result<(), StorageError> {
-        names::UNJUDGED.iter().try_for_each(|name| self.remove(name).if_exists().map(drop))
+    /// Durably replaces a file, so that a power cut leaves the old or the new one.
+    pub(crate) fn replace(&self, name: &str, content: Bytes) -> Result<(), StorageError> {
+        let unfinished = format!("{name}{UNFINISHED_SUFFIX}");
+        let written = self.write(&unfinished, content).and_then(|file| file.sync());
+        written.and_then(|()| self.rename(&unfinished, name)).inspect_err(|_| {
+            // The disk may be short of space. If this fails too, the next start removes the file.
+            let _ = self.remove(&unfinished);
+        })?;
+        self.sync()
     }
 
     /// An operator may have made the folder as another user. That fails this log, and not the whole disk.
@@ -152,9 +162,11 @@ impl Folder {
         self.syncs.check()
     }
 
-    /// Syncs the file with the topic id of a new log.
-    pub(crate) fn sync_topic_id(&self) -> Result<(), StorageError> {
-        let file = self.open(names::PARTITION_METADATA, OpenMode::Read)?;
+    /// Syncs the manifest, if it exists.
+    pub(crate) fn sync_manifest(&self) -> Result<(), StorageError> {
+        let Some(file) = self.open(names::MANIFEST, OpenMode::Read).if_exists()? else {
+            return Ok(());
+        };
         self.syncs.run(&file.path, || file.handle.sync_data())
     }
 

@@ -13,7 +13,6 @@ use millrace_host::DiskFile;
 use millrace_host::disk::OpenMode;
 use millrace_model::{Offset, Timestamp};
 
-use crate::batch::Header;
 use crate::error::{IfExists, StorageError};
 use crate::files::Folder;
 use crate::names::{self, FileKind};
@@ -48,13 +47,6 @@ pub(crate) trait IndexEntry: Copy {
     const BYTES: u64;
     fn encode(self, out: &mut BytesMut);
     fn decode(bytes: &[u8]) -> Self;
-}
-
-impl OffsetEntry {
-    /// Whether this is the entry of that batch, in the segment at `base`.
-    pub(crate) fn names(self, base: Offset, batch: &Header) -> bool {
-        base.plus(self.offset.into()) == batch.last_offset()
-    }
 }
 
 impl IndexEntry for OffsetEntry {

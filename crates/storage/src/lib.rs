@@ -1,4 +1,4 @@
-//! The partition logs of one broker on local disks, in Kafka's file formats.
+//! The partition logs of one broker on local disks. Segments and indexes have Kafka's formats.
 //!
 //! A [`Store`] owns the log directories. A [`Log`] is one replica of one partition. Storage knows
 //! no peers, no in-sync replicas and no consumers: it appends batches, reports when they are
@@ -15,6 +15,7 @@
 //!
 //! Committed records are kept for a while before they are cut; see [`Log::set_aside`] and [`Stray`].
 //!
+//! A manifest in each folder says what the log consists of; `FILES.md` describes all files, and how a start judges them.
 //! The writer owns the files of a log; `OWNERSHIP.md` has the rules for all other threads.
 //!
 //! **Invariants**
@@ -23,7 +24,7 @@
 //! - `durable_end <= written_end <= log_end`, and `synced_end <= durable_end`. The last two differ
 //!   under page-cache durability only. Both are lowered before a truncation or a restart changes a
 //!   file.
-//! - A recovery point on disk is never above the synced end. It is lowered, durably, before a
+//! - A manifest or a row calls only synced batches synced. Both are lowered, durably, before a
 //!   truncation changes a file.
 //! - After a failed write or sync nothing in that directory is acknowledged any more. A full disk
 //!   is not a failure: its writes wait until there is space.
@@ -35,53 +36,46 @@
 //!   watermark alone, so leader and followers agree on them.
 //! - No thread that serves sockets waits for a disk: disk access runs on workers or in
 //!   `Tasks::blocking`.
-//! - A flipped bit in a file beside the batches loses no record: indexes, snapshots and checkpoints
+//! - A flipped bit in a file beside the batches loses no record: indexes, snapshots and the replica table
 //!   are checked, and made anew if they are wrong.
 
 mod agenda;
 mod batch;
-mod batches_mark;
 mod checked_batches;
-mod checkpoint_contents;
 mod checkpoints;
 mod cleaner;
 mod closed_unsynced;
 mod damaged_ranges;
-mod digest;
 mod directory;
 pub mod encryption;
-mod end_mark;
 mod epochs;
 mod erasures;
 mod error;
 mod file_copy;
 mod file_range;
 mod files;
-mod history;
 mod index;
 pub mod inspect;
 mod key_format;
 mod keys;
+pub mod legacy;
 mod log;
 mod log_identity;
 mod log_loader;
+mod manifest;
 mod meta;
 mod names;
-mod number_mark;
 mod open_files;
 mod producers;
 mod read_plan;
 mod scan;
 mod segment;
 mod segment_files;
-mod segment_mark;
 mod segment_view;
 mod settings;
 mod space;
-mod start_mark;
 mod store;
 mod strays;
-mod swap_mark;
 mod sync_health;
 mod sync_turns;
 mod table;
@@ -91,13 +85,14 @@ mod time_checksum;
 mod trash;
 mod trusted_clock;
 mod txn_index;
+mod verdict;
 mod verify;
 mod writer;
 
 pub use checked_batches::{CheckedBatches, Sent};
 pub use cleaner::CleanerMetrics;
 pub use directory::{DirectoryHealth, ScrubStats};
-pub use erasures::{ErasureRule, ErasureStage};
+pub use erasures::{ErasureNumbers, ErasureRule, ErasureStage};
 pub use error::{AppendError, FailedLog, OpenFailure, ReadError, StorageError};
 pub use file_range::FileRange;
 pub use key_format::key_fingerprint;
@@ -112,8 +107,8 @@ pub use producers::{
 };
 pub use read_plan::{Loaded, ReadPlan};
 pub use settings::{
-    CleanerOptions, LogDirectory, LogSettings, StartWitness, StoreEvents, StoreOptions,
-    TimestampType, TopicCompression,
+    CleanerOptions, LogDirectory, LogSettings, StoreEvents, StoreOptions, TimestampType,
+    TopicCompression,
 };
 pub use store::dormant::{DormantLog, Presence};
 pub use store::metrics::{DirectoryMetrics, LogSize, StoreMetrics};
@@ -122,3 +117,4 @@ pub use store::sleep::SleepRefusal;
 pub use store::{DirectoryState, RecoveryReport, Store};
 pub use strays::{Coverage, Stray, StrayLabel, StrayReason};
 pub use txn_index::AbortedTransaction;
+pub use verdict::OwnRuns;

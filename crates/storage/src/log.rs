@@ -5,14 +5,14 @@
 mod aborted;
 mod append;
 mod by_key;
-mod changed_files;
+
 mod disk_read;
 mod erased;
 mod foreign;
 pub(crate) mod key_indexer;
 mod listing;
 mod lookup;
-mod marks;
+mod manifest;
 pub(crate) mod offset_check;
 mod recompress;
 mod retention;
@@ -25,7 +25,7 @@ mod time_index;
 mod transactions;
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
 use std::sync::{Arc, MutexGuard, Weak};
 
 use bytes::Bytes;
@@ -41,6 +41,7 @@ use crate::erasures;
 use crate::error::{ReadError, StorageError};
 use crate::files::Folder;
 use crate::index::ALL_IN_FILE;
+use crate::manifest::file::ManifestFile;
 use crate::names::LogName;
 use crate::producers::{Admissions, ProducerInfo};
 use crate::read_plan::ReadPlan;
@@ -112,9 +113,8 @@ pub(crate) struct LogLocation {
     pub(crate) directory: Arc<Directory>,
     pub(crate) writer: Worker<Job>,
     pub(crate) folder: Arc<Folder>,
-    /// The leader epoch file in this folder has the epochs as they were after this number of
-    /// changes.
-    pub(crate) written_epoch_changes: AtomicU64,
+    /// Held during an edit, and taken before the state of the log.
+    pub(crate) manifest: Mutex<ManifestFile>,
 }
 
 impl Log {
@@ -124,12 +124,13 @@ impl Log {
         directory: Arc<Directory>,
         writer: Worker<Job>,
         state: LogState,
+        manifest: ManifestFile,
     ) -> Arc<Log> {
         let context = directory.context.clone();
         let number = context.next_log.fetch_add(1, Ordering::Relaxed);
         let folder = state.active().files.folder.clone();
-        let written_epoch_changes = AtomicU64::new(0);
-        let place = LogLocation { directory, writer, folder, written_epoch_changes };
+
+        let place = LogLocation { directory, writer, folder, manifest: Mutex::new(manifest) };
         let place = RwLock::new(Arc::new(place));
         let first_unstable = state.producers.unstable.first().map_or(-1, Offset::get).into();
         let end_when_opened = state.log_end;
@@ -295,14 +296,13 @@ impl Log {
         self.state().epochs.epoch_at(offset)
     }
 
-    /// Begins a leader epoch at the log end. Batches of a later epoch are damage.
+    /// Begins a leader epoch at the log end.
     pub fn start_epoch(&self, epoch: LeaderEpoch) {
         self.limit_epochs(epoch);
         let mut state = self.state();
         let log_end = state.log_end;
         if epoch > state.epochs.last() {
             state.epochs.assign(epoch, log_end);
-            self.list(&[Duty::HighWatermark, Duty::RecoveryPoint]);
         }
         if Planted::SoftStateKept.is_here() {
             return;
@@ -322,17 +322,11 @@ impl Log {
     /// a lower bound.
     pub fn note_high_watermark(&self, offset: Offset) {
         let mut state = self.state();
-        state.is_doubtful &= offset <= state.high_watermark;
+
         state.high_watermark = offset;
         self.publish_unstable(&mut state);
         drop(state);
         self.list(&Duty::ALL);
-    }
-
-    /// Whether the log has other records than those that its checkpoint called committed. That ends when
-    /// it is truncated, or its high watermark rises.
-    pub fn is_doubtful(&self) -> bool {
-        self.state().is_doubtful
     }
 
     /// The high watermark noted last, within the log's bounds.
@@ -340,8 +334,8 @@ impl Log {
         self.state().bounded_high_watermark()
     }
 
-    /// If the log ended before the checkpointed high watermark when it was opened, committed
-    /// records are missing at its end; this is that high watermark.
+    /// If the log lacked a record that its row or its manifest names when it was opened, committed
+    /// records may be missing at its end. This is the offset that it had reached.
     pub fn missing_records_end(&self) -> Option<Offset> {
         self.state().missing_records_end
     }
@@ -349,8 +343,13 @@ impl Log {
     /// Accepts the loss of the records before [`Log::missing_records_end`]: no other replica has
     /// them, or no replica needs them from this log.
     pub fn accept_missing_records(&self) {
-        self.state().missing_records_end = None;
-        self.list(&[Duty::HighWatermark]);
+        let mut state = self.state();
+        state.missing_records_end = None;
+        if state.is_at_rest() {
+            self.update_row(&state);
+        }
+        // The old row would call the log short again after a crash.
+        self.directory().ask_for_checkpoint();
     }
 
     /// Moves the log start forward, at most to the log end. Segments before it are deleted in the
@@ -358,7 +357,7 @@ impl Log {
     pub fn advance_log_start(&self, to: Offset) {
         let mut state = self.state();
         if matches!(state.mode, LogMode::Open | LogMode::Moving) && state.advance_log_start(to) {
-            self.start_moved(&state);
+            self.start_moved();
         }
     }
 
@@ -474,15 +473,11 @@ impl Log {
     /// # Errors
     /// [`StorageError::DamagedBeforeCut`] leaves the log whole, and [`Log::damaged_from`] then tells its damage.
     pub async fn truncate_to(&self, to: Offset) -> Result<(), StorageError> {
-        if to >= self.bounds().log_end && !self.state().is_copied_anew_by(to) {
+        if to >= self.bounds().log_end && !self.state().is_repaired_by(to) {
             return self.check_changeable(&self.state());
         }
-        let done = match self.check_unchanged_before(to).await {
-            Ok(()) => {
-                self.change(LogMode::Changing, |reply| Job::Truncate(self.arc(), to, reply)).await
-            }
-            refused => refused,
-        };
+        let done =
+            self.change(LogMode::Changing, |reply| Job::Truncate(self.arc(), to, reply)).await;
         if matches!(done, Err(StorageError::DamagedBeforeCut)) {
             let log = self.arc();
             self.context.host.tasks.blocking(move || log.find_damage_before(to)).await?;

@@ -17,3 +17,8 @@ impl LogIdentity {
         self.epochs.epoch_at(offset.plus(-1))
     }
 }
+
+/// Binds the checksum of an index or a snapshot to its partition.
+pub(crate) fn checksum_of(id: PartitionId) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(&id.topic.0.0), &id.index.to_be_bytes())
+}

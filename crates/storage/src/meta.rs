@@ -1,6 +1,6 @@
 //! `meta.properties`: the cluster and node of a directory (Kafka class `MetaProperties`, version 1).
 //! An encrypted directory has version 2, which Kafka and releases without encryption refuse.
-//! A hidden copy lets a node start although the file is damaged.
+//! The copy `millrace.identity` lets a node start although the file is damaged.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::error::StorageError;
 use crate::names::META_PROPERTIES;
 use crate::text_files;
 
-const COPY: &str = ".millrace-identity";
+const COPY: &str = "millrace.identity";
 
 /// The identity of a formatted directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl MetaProperties {
         MetaProperties::read_file(disk, &directory.join(META_PROPERTIES))
     }
 
-    /// Reads the hidden copy in `directory`; `None` if it is missing or damaged.
+    /// Reads the copy in `directory`; `None` if it is missing or damaged.
     pub fn read_copy(disk: &dyn Disk, directory: &Path) -> Option<MetaProperties> {
         MetaProperties::read_file(disk, &directory.join(COPY)).ok().flatten()
     }
@@ -52,7 +52,7 @@ impl MetaProperties {
         Ok(())
     }
 
-    /// Makes this the hidden copy in `directory`. A full disk is left without one.
+    /// Makes this the copy in `directory`. A full disk is left without one.
     pub fn keep_copy(&self, disk: &dyn Disk, directory: &Path) {
         let path = directory.join(COPY);
         let is_there = MetaProperties::read_copy(disk, directory).as_ref() == Some(self);
@@ -74,9 +74,8 @@ impl MetaProperties {
         if let Some(id) = self.directory_id {
             text.push_str(&format!("directory.id={id}\n"));
         }
-        text.push_str(&format!("node.id={}\nversion={}\n#", self.node_id, self.version()));
-        let checksum = text_files::checksum(&text);
-        text + &checksum + "\n"
+        text.push_str(&format!("node.id={}\nversion={}", self.node_id, self.version()));
+        text_files::with_checksum(&text)
     }
 
     /// Parses the file's content, also that of version 0, which has `broker.id`.

@@ -6,52 +6,29 @@ use millrace_model::{Offset, TopicName, Uuid};
 const MAX_NAME_LENGTH: usize = 255;
 /// Digits of an offset in a file name.
 const OFFSET_DIGITS: usize = 20;
-/// Suffix of the file by which formats 6 to 10 say where the segments of a log begin. It names no partition.
-const UNBOUND_START: &str = ".start";
-/// Suffix of the file that says that the first segments of a log are missing.
-const MISSING_START: &str = ".missing";
 
 /// The lock of a log directory.
 pub(crate) const LOCK: &str = ".lock";
-/// Exists only while a directory is closed cleanly.
-pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
-/// Beside the marker of a clean shutdown: a digest of the logs that it has left.
-pub(crate) const SEAL: &str = ".millrace-seal";
 /// Exists unless the directory failed. Without it, files may have bytes that are in the page cache
 /// only. A failure removes the file, because that works on a full disk too.
 pub(crate) const SOUND: &str = ".millrace-sound";
 /// The position of the scrub.
 pub(crate) const SCRUB: &str = ".millrace-scrub";
-/// The replica table: a row for each dormant log.
-pub(crate) const REPLICA_TABLE: &str = ".millrace-replicas";
+/// The replica table: a row for each log with records.
+pub(crate) const REPLICA_TABLE: &str = "millrace.replicas";
 /// The replica table while it is rewritten.
-pub(crate) const NEW_REPLICA_TABLE: &str = ".millrace-replicas.tmp";
-/// Exists in the directory of a partition that Kafka or format 1 made, once its gaps are recorded.
-pub(crate) const ADOPTED: &str = ".millrace-adopted";
-/// An operator makes this file in the directory of a partition, to accept that records are missing at
-/// the end of its log. The next start removes it.
+pub(crate) const NEW_REPLICA_TABLE: &str = "millrace.replicas.tmp";
+/// An operator makes this file in the directory of a partition, to accept that records are missing.
+/// Opening the log removes it.
 pub(crate) const ACCEPT_LOSS: &str = "accept-loss";
 /// The identity of a log directory.
 pub(crate) const META_PROPERTIES: &str = "meta.properties";
-/// Logs are compacted up to these offsets.
-pub(crate) const CLEANED: &str = "cleaner-offset-checkpoint";
-/// Logs are synced up to these offsets.
-pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
-/// Log start offsets.
-pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
-/// A copy of the log start offsets, which no other file tells.
-pub(crate) const LOG_STARTS_COPY: &str = ".millrace-log-starts";
-/// Marks a folder that had no marks, or whose marks an operator has overruled, until the metadata says whether
-/// it must be copied anew. The new marks would vouch for the folder, so the doubt has two files, and either counts.
-pub(crate) const UNJUDGED: [&str; 2] = [".millrace-unjudged", ".millrace-unjudged.deleted"];
 /// In the directory of a tiered partition: a copy of the producer snapshot at the local start.
-pub(crate) const PRODUCERS_COPY: &str = ".millrace-producers";
-/// High watermarks.
-pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
-/// The identity of a partition.
+pub(crate) const PRODUCERS_COPY: &str = "producers.copy";
+/// In the directory of a partition: what the log consists of.
+pub(crate) const MANIFEST: &str = "manifest";
+/// Kafka's file with the topic id. A folder with records that were set aside has it in place of a manifest.
 pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
-/// The leader epochs of a partition.
-pub(crate) const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
 /// The folder of Kafka's metadata log, which is no partition.
 pub(crate) const CLUSTER_METADATA: &str = "__cluster_metadata-0";
 /// Suffix of partition directories that are being deleted.
@@ -62,13 +39,6 @@ pub(crate) const FUTURE_DIRECTORY: &str = "-future";
 pub(crate) const STRAY_DIRECTORY: &str = "-stray";
 /// Suffix of the files of a compacted segment while they are written.
 pub(crate) const CLEANED_SUFFIX: &str = ".cleaned";
-/// Suffix of the files of a compacted segment while they replace the old ones.
-pub(crate) const SWAP: &str = ".swap";
-
-/// How the names of the empty files begin that are witnesses for the segments of a log.
-pub(crate) const MARK_PREFIX: &str = ".millrace-";
-/// How these names end. Kafka and older releases remove such files when they open the log.
-pub(crate) const MARK_SUFFIX: &str = ".deleted";
 
 /// The name of a log: topic and partition.
 pub(crate) type LogName = (TopicName, i32);
@@ -125,7 +95,7 @@ pub(crate) fn file(base: Offset, kind: FileKind) -> String {
     format!("{:020}{}", base.get(), kind.suffix())
 }
 
-/// The name of a segment's file with a suffix such as [`SWAP`].
+/// The name of a segment's file with a suffix such as [`CLEANED_SUFFIX`].
 pub(crate) fn suffixed(base: Offset, kind: FileKind, suffix: &str) -> String {
     file(base, kind) + suffix
 }
@@ -135,32 +105,9 @@ pub(crate) fn accepted_gap(from: Offset) -> String {
     format!("{:020}.gap", from.get())
 }
 
-/// The name of the empty file which says that exactly this accepted gap is Kafka's, and no operator's.
-pub(crate) fn adopted_gap(from: Offset, to: Offset) -> String {
-    format!("{ADOPTED}.{}.{}", from.get(), to.get())
-}
-
-/// The first offset of the gap in a name that [`accepted_gap`] or [`adopted_gap`] has made.
-pub(crate) fn parse_gap(name: &str) -> Option<Offset> {
-    match name.strip_prefix(ADOPTED) {
-        Some(offsets) => offsets.split('.').nth(1)?.parse().ok().map(Offset),
-        None => parse_offset(name.strip_suffix(".gap")?),
-    }
-}
-
-/// The offset in the name of a start mark of formats 6 to 10, `OFFSET.start`.
-pub(crate) fn parse_unbound_start(name: &str) -> Option<Offset> {
-    parse_offset(name.strip_suffix(UNBOUND_START)?)
-}
-
-/// The name of the empty file that says that the empty segment at `base` stands for missing ones.
-pub(crate) fn missing_start(base: Offset) -> String {
-    format!("{:020}{MISSING_START}", base.get())
-}
-
-/// The offset in a name that [`missing_start`] has made.
-pub(crate) fn parse_missing_start(name: &str) -> Option<Offset> {
-    parse_offset(name.strip_suffix(MISSING_START)?)
+/// Whether an operator has made this file to accept a loss.
+pub(crate) fn is_order(name: &str) -> bool {
+    name == ACCEPT_LOSS || name.strip_suffix(".gap").and_then(parse_offset).is_some()
 }
 
 fn parse_offset(digits: &str) -> Option<Offset> {
@@ -177,12 +124,12 @@ pub(crate) fn bases<'a>(all: impl IntoIterator<Item = &'a String>, kind: FileKin
 
 /// Whether a file is deleted or incomplete, so that a start removes it.
 pub(crate) fn is_leftover(name: &str) -> bool {
-    [".deleted", CLEANED_SUFFIX, ".tmp"].iter().any(|suffix| name.ends_with(suffix))
+    is_deleted_segment(name) || name.ends_with(CLEANED_SUFFIX) || name.ends_with(".tmp")
 }
 
 /// Whether a file is what remains of a deleted segment.
 pub(crate) fn is_deleted_segment(name: &str) -> bool {
-    name.ends_with(MARK_SUFFIX) && !name.starts_with(MARK_PREFIX)
+    name.ends_with(".deleted") && !name.starts_with('.')
 }
 
 /// The segment and kind of a file name; `None` for any other name.
@@ -237,7 +184,7 @@ mod tests {
             let name = file(Offset(i64::MAX), kind);
             assert_eq!(parse_file(&name), Some((Offset(i64::MAX), kind)));
         }
-        for other in ["", "1.log", "00000000000000000042.log.deleted", LEADER_EPOCHS] {
+        for other in ["", "1.log", "00000000000000000042.log.deleted", MANIFEST] {
             assert_eq!(parse_file(other), None, "{other}");
         }
     }

@@ -1,6 +1,6 @@
 //! One segment of a log: its state in memory, and how it is loaded from disk.
 
-mod rebuild;
+mod scan;
 
 use std::io;
 use std::sync::Arc;
@@ -8,17 +8,16 @@ use std::sync::Arc;
 use millrace_host::{DiskFile, Host};
 use millrace_model::{Offset, Timestamp};
 
-use crate::batch::Header;
-use crate::batches_mark::KnownBatches;
+use crate::batch::{self, HEADER_BYTES, Header};
+
 use crate::error::{IfExists, StorageError};
 use crate::index::{self, IndexEntry, OffsetEntry, SegmentIndex, TimeEntry};
+use crate::manifest::{BatchSummary, Growth, Prefix, SegmentEntry};
 use crate::names::FileKind;
 use crate::scan::{Scanned, Scanner};
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::{BatchDigest, ClosedSegment, Lineage, SegmentMark};
 use crate::settings::LogSettings;
 use crate::txn_index::{MAX_ABORTED, TxnIndex};
-pub(crate) use rebuild::{RebuildParams, RebuiltSegment, rebuild};
 
 /// Positions in an index are signed 32-bit numbers, so a segment cannot be larger.
 const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
@@ -33,24 +32,16 @@ pub(crate) struct Segment {
     pub(crate) files: Arc<SegmentFiles>,
     /// The segment is closed, and all its batches and index entries are in its files.
     pub(crate) is_complete: bool,
-    /// The segment ends before the next one begins, and that is no damage.
-    pub(crate) ends_early: bool,
     /// Bytes, including those that are not written yet.
     pub(crate) size: u64,
     /// Bytes in the file.
     pub(crate) written: u64,
     pub(crate) index: SegmentIndex,
     pub(crate) txn_index: TxnIndex,
-    /// What the file must be like; `None` if the segment is empty.
-    pub(crate) mark: Option<SegmentMark>,
-    /// An erasure has written the segment, so the folder has its mark twice.
-    pub(crate) has_second_mark: bool,
-    /// The digest of all its batches; `None` unless this run has seen them, or a mark has told it.
-    pub(crate) batches: Option<BatchDigest>,
-    /// What the file must begin with, by the mark that the log was opened with.
-    pub(crate) known_batches: Option<KnownBatches>,
-    /// The checksum of the last batch, unless that is the first. Only known for the active segment.
-    pub(crate) last_checksum: Option<u32>,
+    /// What the manifest says of the segment, or is about to.
+    pub(crate) entry: SegmentEntry,
+    /// All batches, including those that are not written yet.
+    pub(crate) batches: BatchSummary,
     /// Timestamp of the first batch; `None` if the segment is empty. Only known for the active
     /// segment.
     pub(crate) first_timestamp: Option<Timestamp>,
@@ -63,13 +54,6 @@ pub(crate) struct Segment {
     pub(crate) has_unverified_time: bool,
     /// The largest timestamp rests on a time index from an earlier run, which may be that of another segment.
     pub(crate) has_time_by_index: bool,
-    /// The last entry of the index names another batch than the file has there. Some versions of Kafka write
-    /// such entries, but the file may also hold batches twice.
-    pub(crate) has_unverified_size: bool,
-    /// Another program may have written the file (`log/changed_files`), and it was not verified since.
-    pub(crate) was_changed: bool,
-    /// When the file of a closed segment had last changed, as this run knows it. Each read compares that.
-    pub(crate) modified: Option<Timestamp>,
     /// The file goes on behind its last batch.
     pub(crate) has_surplus: bool,
     /// When the segment became active in this run.
@@ -88,28 +72,22 @@ pub(crate) struct Segment {
 impl Segment {
     /// An empty segment.
     pub(crate) fn new(files: Arc<SegmentFiles>, now: Timestamp, jitter_ms: i64) -> Segment {
+        let empty = Prefix::empty(files.base);
         Segment {
             base: files.base,
+            entry: SegmentEntry::synced(empty, Growth::Announced),
+            batches: empty.batches,
             max_timestamp: Some((Timestamp::NONE, files.base)),
             files,
             is_complete: false,
-            ends_early: false,
             size: 0,
             written: 0,
             index: SegmentIndex::default(),
             txn_index: TxnIndex::default(),
-            mark: None,
-            has_second_mark: false,
-            batches: None,
-            known_batches: None,
-            last_checksum: None,
             first_timestamp: None,
             hides_timestamps: false,
             has_unverified_time: false,
             has_time_by_index: false,
-            has_unverified_size: false,
-            was_changed: false,
-            modified: None,
             has_surplus: false,
             created: now,
             jitter_ms,
@@ -129,22 +107,9 @@ impl Segment {
         (self.files.clone(), self.size)
     }
 
-    /// The lineage of the segment that follows this one.
-    pub(crate) fn lineage_of_next(&self) -> Lineage {
-        let size = self.size.try_into().unwrap_or(0);
-        let previous =
-            ClosedSegment { size, batches: self.batches.unwrap_or(BatchDigest::UNKNOWN) };
-        Lineage { dropped_end: self.dropped_end(), previous }
-    }
-
-    /// See [`Lineage::dropped_end`]; 0 if it is not known.
-    pub(crate) fn dropped_end(&self) -> Offset {
-        self.mark.map_or(Offset::ZERO, SegmentMark::dropped_end)
-    }
-
-    /// What the mark of the `next` segment says of this one; `None` if it says nothing.
-    pub(crate) fn closed_by(&self, next: &Segment) -> Option<ClosedSegment> {
-        self.mark?.closed_by(next.mark?)
+    /// All batches, including those that are not written yet.
+    pub(crate) fn prefix(&self) -> Prefix {
+        Prefix { size: self.size, batches: self.batches }
     }
 
     /// Whether a batch must go into a new segment (Kafka method `LogSegment.shouldRoll`).
@@ -164,11 +129,7 @@ impl Segment {
             _ => now.get().saturating_sub(self.created.get()),
         };
         let limit = settings.segment_bytes.min(MAX_SEGMENT_BYTES);
-        // Only the mark of a later segment vouches for one that lacks tombstones. The log may end with
-        // the last such batch. So that batch begins a segment, whose own mark has its checksum.
-        let ends_copy = self.base < self.dropped_end() && self.dropped_end() <= batch.next_offset();
         self.refuses_appends
-            || ends_copy
             || self.size + batch.size as u64 > limit
             || waited > settings.max_segment_ms() - self.jitter_ms
             || self.index.is_full(settings.segment_index_bytes)
@@ -192,11 +153,9 @@ impl Segment {
         let position = self.size;
         self.note_timestamp(batch);
         if self.size == 0 {
-            self.note_first(batch);
-            self.batches = Some(BatchDigest::default());
+            self.first_timestamp = Some(batch.max_timestamp);
         }
-        self.batches.iter_mut().for_each(|batches| batches.add(batch));
-        self.last_checksum = (position > 0).then_some(batch.crc);
+        self.batches.add(position, batch);
         if let Some(first) = index::relative(self.base, batch.base_offset)
             && let Some(entry) = self.entry_of(batch, position)
         {
@@ -227,12 +186,8 @@ impl Segment {
 
     /// Loads a file of `size` bytes with complete indexes into this empty segment. Only reads the
     /// batches behind the last entries of the indexes. Returns the offset that follows the last
-    /// batch; `None` if indexes and batches do not fit together. Calls `visit` for the last batches.
-    pub(crate) fn load(
-        &mut self,
-        size: u64,
-        mut visit: impl FnMut(&Header),
-    ) -> Result<Option<Offset>, StorageError> {
+    /// batch; `None` if indexes and batches do not fit together.
+    pub(crate) fn load(&mut self, size: u64) -> Result<Option<Offset>, StorageError> {
         let files = self.files.clone();
         self.size = size;
         self.written = size;
@@ -258,7 +213,7 @@ impl Segment {
             return Ok((size == 0).then_some(self.base));
         }
         files.read_uncached(FileKind::Log, |file| {
-            first_header(file, size)?.inspect(|first| self.note_first(first));
+            self.first_timestamp = first_timestamp(file, size)?;
             if timed < indexed {
                 let scanner = Scanner::headers(file, timed, indexed);
                 if scanner.for_each(|header| self.note_timestamp(header))?.is_some() {
@@ -267,17 +222,11 @@ impl Segment {
                 }
             }
             let mut end = self.base;
-            let mut entry = last_offset_entry;
+
             let torn = Scanner::headers(file, indexed, size).for_each(|header| {
-                self.has_unverified_size |=
-                    entry.take().is_some_and(|entry| !entry.names(self.base, header));
                 end = header.next_offset();
-                visit(header);
                 // Right for the last batch, which comes last.
                 let position = size - header.size as u64;
-                self.last_checksum = (position > 0).then_some(header.crc);
-                // The segment's own mark vouches for a single batch.
-                self.batches = (position == 0).then(|| BatchDigest::of(header));
                 let has_entry = entries > 0 && position == indexed;
                 self.index.last_batch =
                     self.entry_of(header, position).map(|last| (last, has_entry));
@@ -285,11 +234,6 @@ impl Segment {
             })?;
             Ok(torn.is_none().then_some(end))
         })
-    }
-
-    fn note_first(&mut self, batch: &Header) {
-        self.mark = Some(SegmentMark::of(batch));
-        self.first_timestamp = Some(batch.max_timestamp);
     }
 
     fn note_timestamp(&mut self, batch: &Header) {
@@ -334,6 +278,13 @@ pub(crate) fn first_header(file: &dyn DiskFile, size: u64) -> io::Result<Option<
     }
 }
 
+/// The header at `position`, whether or not the rest of its batch follows.
+pub(crate) fn header_at(file: &dyn DiskFile, position: u64) -> io::Result<Option<Header>> {
+    let mut bytes = [0; HEADER_BYTES];
+    let read = file.read_at(&mut bytes, position)?;
+    Ok(batch::parse(&bytes[..read]).ok())
+}
+
 /// The offset that follows the last batch from position `from` to `to`; `None` if there is none, or
 /// if the bytes are no whole batches.
 pub(crate) fn end_of_batches(
@@ -346,7 +297,7 @@ pub(crate) fn end_of_batches(
 
 /// The last batch from position `from` to `to`; `None` if there is none, or if the bytes are no whole
 /// batches.
-fn last_header(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<Option<Header>> {
+pub(crate) fn last_header(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<Option<Header>> {
     let mut last = None;
     let torn = Scanner::headers(file, from, to).for_each(|header| last = Some(*header))?;
     Ok(last.filter(|_| torn.is_none()))

@@ -36,8 +36,6 @@ pub(crate) struct SegmentFiles {
     unnamed: Mutex<Handles>,
     /// The key index, once it is needed.
     pub(crate) key_index: Mutex<Option<Arc<KeyIndex>>>,
-    /// Held while a changed file is verified, so that its other readers wait for the result.
-    pub(crate) verifying: Mutex<()>,
 }
 
 impl SegmentFiles {
@@ -51,7 +49,6 @@ impl SegmentFiles {
             retired: AtomicBool::new(false),
             unnamed: Mutex::default(),
             key_index: Mutex::default(),
-            verifying: Mutex::default(),
         })
     }
 

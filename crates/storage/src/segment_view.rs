@@ -5,15 +5,19 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use millrace_host::DiskFile;
-use millrace_model::{Offset, Planted, Timestamp};
+use millrace_model::{Offset, Planted};
 
-use crate::batches_mark::KnownBatches;
+use crate::batch::{self, HEADER_BYTES};
 use crate::error::{IfExists, StorageError};
 use crate::index::{self, TimeEntry};
+use crate::manifest::Prefix;
 use crate::names::FileKind;
+use crate::scan::{Scanned, Scanner};
 use crate::segment::{self, BatchAt, Segment};
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::{BatchDigest, ClosedSegment, SegmentMark};
+
+/// Why a segment that contradicts its manifest is damaged.
+pub(crate) const FOREIGN: &str = "the segment is not the one that this log has written";
 
 /// The written part of a segment at one moment. These bytes do not change until the segment is
 /// retired.
@@ -26,15 +30,10 @@ pub(crate) struct SegmentView {
     pub(crate) end: Offset,
     /// The last batch must reach `end`. Otherwise records are missing.
     pub(crate) must_reach_end: bool,
-    pub(crate) mark: Option<SegmentMark>,
-    pub(crate) has_second_mark: bool,
-    pub(crate) known_batches: Option<KnownBatches>,
-    /// See [`Segment::was_changed`].
-    pub(crate) was_changed: bool,
-    /// See [`Segment::modified`].
-    pub(crate) modified: Option<Timestamp>,
-    /// What the mark of the next segment says of this one.
-    closed: Option<ClosedSegment>,
+    /// The file must have exactly `size` bytes.
+    is_complete: bool,
+    /// All batches of the segment. They may reach beyond the written ones.
+    expected: Prefix,
     /// Entries in the `.index` file.
     index_entries: u64,
 }
@@ -51,44 +50,51 @@ impl SegmentView {
             files: segment.files.clone(),
             size: segment.written,
             end,
-            must_reach_end: segment.is_complete && !segment.ends_early,
-            mark: segment.mark.filter(|_| segment.written > 0),
-            has_second_mark: segment.has_second_mark,
-            known_batches: segment.known_batches,
-            was_changed: segment.was_changed,
-            modified: segment.modified,
-            closed: None,
+            must_reach_end: segment.is_complete && !segment.entry.ends_early,
+            is_complete: segment.is_complete,
+            expected: segment.prefix(),
             index_entries: segment.index.written_offsets,
         }
-    }
-
-    /// The view of a closed segment.
-    pub(crate) fn before(segment: &Segment, next: &Segment) -> SegmentView {
-        SegmentView { closed: segment.closed_by(next), ..SegmentView::of(segment, next.base) }
     }
 
     pub(crate) fn base(&self) -> Offset {
         self.files.base
     }
 
-    /// Whether the `.log` file holds another segment than this one; may wait for the disk.
+    /// Whether the `.log` file holds another segment than this one; may wait for the disk. A damaged first batch
+    /// does not prove that.
     pub(crate) fn is_foreign(&self, file: &dyn DiskFile) -> io::Result<bool> {
-        self.mark.map_or(Ok(false), |mark| mark.is_contradicted_by(file))
+        if self.is_complete && file.len()? > self.size {
+            return Ok(true);
+        }
+        let mut bytes = [0; HEADER_BYTES];
+        if self.size == 0 || file.read_at(&mut bytes, 0)? < HEADER_BYTES || self.begins(&bytes) {
+            return Ok(false);
+        }
+        Ok(matches!(Scanner::whole(file, 0, file.len()?).next_verified()?, Scanned::Batch(..)))
     }
 
-    /// See [`crate::segment_mark::Rewrite::mapped_end`]; 0 if it is not known.
-    pub(crate) fn mapped_end(&self) -> Offset {
-        self.mark.and_then(SegmentMark::mapped_end).unwrap_or_default()
+    /// Whether the page cache shows that `file` is this segment. Waits for no disk.
+    pub(crate) fn is_confirmed_by_cache(&self, file: &dyn DiskFile) -> bool {
+        let mut bytes = [0; HEADER_BYTES];
+        matches!(file.read_at_nowait(&mut bytes, 0), Ok(HEADER_BYTES))
+            && self.begins(&bytes)
+            && (!self.is_complete || file.len().is_ok_and(|size| size == self.size))
     }
 
-    /// Whether the file, which has `bytes` of these intact `batches`, is another version of a closed segment.
-    pub(crate) fn is_other_version(&self, bytes: u64, batches: BatchDigest) -> bool {
-        let differs =
-            |mark: SegmentMark| mark.has_other_size(self.size) || mark.has_other_batches(batches);
-        let has_changed = |closed: ClosedSegment| closed.has_other_batches(bytes, batches);
-        // An operator may have accepted that its end is lost.
-        self.must_reach_end
-            && (self.mark.is_some_and(differs) || self.closed.is_some_and(has_changed))
+    fn begins(&self, bytes: &[u8]) -> bool {
+        batch::parse(bytes).is_ok_and(|first| first.crc == self.expected.batches.first_checksum)
+    }
+
+    /// The prefix to which a reader adds all batches, for [`SegmentView::is_other_version`].
+    pub(crate) fn nothing_read(&self) -> Prefix {
+        self.expected.emptied(self.base())
+    }
+
+    /// Whether the batches that were `read` of the whole file are those of another segment.
+    pub(crate) fn is_other_version(&self, read: Prefix) -> bool {
+        let is_known = self.size == self.expected.size && self.expected.batches.last_bytes > 0;
+        is_known && read != self.expected
     }
 
     /// The first batch that ends after `from`; may wait for the disk.
@@ -129,9 +135,9 @@ impl CompleteSegment {
     /// The view of the segment before `next`; `None` until the writer has finished it.
     pub(crate) fn of(segment: &Segment, next: &Segment) -> Option<CompleteSegment> {
         if Planted::CleansUnwritten.is_here() {
-            return Some(CompleteSegment(SegmentView::before(segment, next)));
+            return Some(CompleteSegment(SegmentView::of(segment, next.base)));
         }
-        segment.is_complete.then(|| CompleteSegment(SegmentView::before(segment, next)))
+        segment.is_complete.then(|| CompleteSegment(SegmentView::of(segment, next.base)))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Settings of the store and of each log, with Kafka's defaults.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use millrace_model::{
 use millrace_protocol::compression::Compression;
 
 use crate::agenda::NEVER;
+use crate::verdict::OwnRuns;
 
 pub use millrace_protocol::batch::TimestampType;
 
@@ -247,14 +248,6 @@ pub trait StoreEvents: Send + Sync + 'static {
     fn offline(&self, directory: DirectoryId, why: &str);
 }
 
-/// Keeps the starts of a store a second time, where the cluster can tell whether they are a clone's.
-pub trait StartWitness: Send + Sync + 'static {
-    /// The known starts, in rising order; none if the witness is new or has lost them.
-    fn starts(&self) -> Vec<i64>;
-    /// Replaces the starts, and returns whether all these log directories have them now. Waits for the disk.
-    fn replace_starts(&self, starts: &[i64], directories: &[&Path]) -> bool;
-}
-
 /// What a [`crate::Store`] needs.
 #[derive(Clone)]
 pub struct StoreOptions {
@@ -266,8 +259,8 @@ pub struct StoreOptions {
     pub host: Host,
     /// Receives the events of the store.
     pub events: Arc<dyn StoreEvents>,
-    /// Without a witness, the store believes its own list of starts.
-    pub start_witness: Option<Arc<dyn StartWitness>>,
+    /// The runs of this node. A log or a table that names another run is foreign.
+    pub runs: OwnRuns,
     /// Records expire only as far as this clock confirms the time. By default the store needs none.
     pub second_clock: SecondClock,
     /// Bytes of the newest batches that stay in memory, for all logs together. Batches that are not
@@ -332,7 +325,7 @@ impl StoreOptions {
             unusable: Vec::new(),
             host,
             events,
-            start_witness: None,
+            runs: OwnRuns::default(),
             second_clock: SecondClock::default(),
             tail_budget_bytes: 64 << 20,
             followed_cache_bytes: 128 << 20,

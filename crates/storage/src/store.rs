@@ -1,6 +1,5 @@
 //! All log directories of one broker.
 
-mod adopted;
 mod awaiting_space;
 pub(crate) mod dormant;
 mod erasing;
@@ -14,14 +13,14 @@ mod open;
 mod open_failures;
 mod recovery;
 pub(crate) mod scrub;
-mod seal;
+
 mod size_check;
 pub(crate) mod sleep;
 mod strays;
 mod twins;
 mod waking;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -33,14 +32,15 @@ use millrace_model::{BrokerEpoch, DirectoryId, PartitionId, TopicName};
 use tokio::sync::{Notify, oneshot};
 
 use crate::agenda::Duty;
-use crate::checkpoints::{self, CheckpointKinds, epoch_files};
+use crate::checkpoints;
 use crate::cleaner::{self, LogCleaner};
 use crate::directory::{Directory, DirectoryHealth, ScrubStats, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
+use crate::legacy;
 use crate::log::{Log, LogMode};
-use crate::names::{self, CLEAN_SHUTDOWN, DELETED_DIRECTORY, LogName, STRAY_DIRECTORY};
+use crate::names::{self, DELETED_DIRECTORY, LogName, STRAY_DIRECTORY};
 use crate::settings::{CleanerOptions, LogSettings, StoreOptions};
-use crate::text_files;
+
 use crate::trash;
 use crate::writer::{Job, Reply};
 use awaiting_space::LogsAwaitingSpace;
@@ -300,7 +300,7 @@ impl Store {
         let remember = move |store: &StoreInner| {
             let mut directories = store.working_directories();
             if let Some(directory) = directories.find(|found| path.parent() == Some(&found.path)) {
-                directory.strays.add(&*store.context.host.disk, path);
+                directory.strays.add(&store.context.host.disk, path);
             }
         };
         self.0.blocking(remember).await;
@@ -316,7 +316,6 @@ impl Store {
         let (log, row) = self.0.find(id);
         let name = log.map(|log| log.name()).or_else(|| row.map(|(_, row)| (row.topic, id.index)));
         {
-            // Under the lock, so that a seal either names the log or is not affected by it.
             let mut leaving = self.0.leaving.lock();
             if self.0.closed.load(Ordering::SeqCst) {
                 return Err(StorageError::closed());
@@ -328,7 +327,7 @@ impl Store {
         let renamed = self.close_and_rename(id, suffix).await;
         let mut leaving = self.0.leaving.lock();
         match leaving.get_mut(&id) {
-            // The folder stays, so the seal must still name the log.
+            // The folder stays.
             Some(entry) if renamed.is_err() => entry.name = None,
             // Of two calls for one log, either may be the one that renames it.
             Some(Leaving { calls: calls @ 2.., .. }) => *calls -= 1,
@@ -366,19 +365,14 @@ impl Store {
             // Under the lock, so that the log does not move in between.
             let mut state = log.state();
             log.directory().release(&log);
-            // A log that has woken lately still has its row.
-            log.directory().drop_row(id);
+            log.directory().drop_row_named(id, log.topic());
             std::mem::replace(&mut state.mode, LogMode::Deleted)
         };
         self.forget_metrics(&log);
-        if matches!(mode_before, LogMode::Changing | LogMode::Moving) {
-            // The writer may still add checkpoint entries.
+        if mode_before == LogMode::Moving {
+            // The move decides in which directory the folder is.
             log.ask(Job::Barrier).await?;
         }
-        let (reply, done) = oneshot::channel();
-        let forget = MakerJob::Forget(log.name(), reply);
-        self.0.makers.of(log.topic(), id.index).submit(forget);
-        done.await.unwrap_or_else(|_| Err(StorageError::closed()))?;
         log.directory().check_online()?;
         let unique = self.0.context.host.random.uuid();
         let name = names::retired(log.topic(), id.index, unique, suffix);
@@ -386,13 +380,13 @@ impl Store {
     }
 
     /// Closes all logs cleanly: writes and syncs what is queued, completes indexes and snapshots,
-    /// and writes the seal and the marker of a clean shutdown with this broker epoch. The logs refuse appends
+    /// and ends each replica table with a clean shutdown in this broker epoch. The logs refuse appends
     /// from then on. Closing twice does nothing.
     pub async fn close(&self, epoch: BrokerEpoch) -> Result<(), StorageError> {
         if self.0.closed.swap(true, Ordering::SeqCst) {
             return Ok(());
         }
-        let leaving = Arc::new(BTreeSet::from_iter(self.0.leaving.lock().keys().copied()));
+
         // A truncation or a move that is under way ends first. A move decides which directory closes
         // the log.
         while !self.0.refuse_changes() {
@@ -407,15 +401,15 @@ impl Store {
             let mut closed = open.ask(|reply| Job::Close(logs.clone(), reply)).await;
             if closed.is_ok() {
                 let directory = open.directory.clone();
-                let leaving = leaving.clone();
-                let mark = move |_: &StoreInner| mark_closed(&directory, &logs, epoch, &leaving);
+
+                let mark = move |_: &StoreInner| mark_closed(&directory, &logs, epoch);
                 closed = self.0.blocking(mark).await;
             }
             if let Err(error @ (StorageError::Io { .. } | StorageError::Corrupt { .. })) = &closed {
                 open.directory.fail(error);
             }
             let directory = open.directory.clone();
-            self.0.blocking(move |_| directory.table_file.lock().is_closed = true).await;
+            self.0.blocking(move |_| _ = directory.close_table(None)).await;
             open.directory.unlock();
             first_error = first_error.and(closed);
         }
@@ -442,7 +436,7 @@ impl StoreInner {
         self.logs.read().values().cloned().collect()
     }
 
-    /// Closes the logs for appends, which the marker of a clean shutdown would not cover. Returns
+    /// Closes the logs for appends, which a clean shutdown would not cover. Returns
     /// false if the writer is still changing a log.
     fn refuse_changes(&self) -> bool {
         let mut all_closed = true;
@@ -468,21 +462,24 @@ impl StoreInner {
     }
 }
 
-/// Writes the last checkpoints, the seal and the marker of a clean shutdown.
+/// Writes the last checkpoint and the record of a clean shutdown, and then the export if an operator has asked for it.
 fn mark_closed(
     directory: &Directory,
     logs: &[Arc<Log>],
     epoch: BrokerEpoch,
-    leaving: &BTreeSet<PartitionId>,
 ) -> Result<(), StorageError> {
-    checkpoints::write_logs(directory, logs, CheckpointKinds::ALL)?;
-    // A log start that became durable has changed the epochs. The next start compares the two.
-    epoch_files::write(directory, logs)?;
-    if !directory.kept.lock().is_empty() {
-        // The next start must scan the damaged logs again.
-        return Ok(());
+    checkpoints::write_logs(directory, logs, false)?;
+    let is_exported =
+        directory.context.host.disk.exists(&directory.path.join(legacy::EXPORT_REQUEST));
+    for log in logs {
+        if is_exported && log.state().keeps_evidence {
+            log.commit_change(|state| log.manifest_of(state))?;
+        }
+        // Another process may own the folder soon, and a checkpoint may still be under way.
+        log.folder().retire();
     }
-    seal::write(directory, epoch, leaving)?;
-    let text = text_files::encode_clean_shutdown(epoch);
-    text_files::replace(&*directory.context.host.disk, &directory.path.join(CLEAN_SHUTDOWN), text)
+    // The next start must scan the logs that are not open again.
+    let has_all_logs = directory.kept.lock().is_empty();
+    directory.close_table(has_all_logs.then_some(epoch))?;
+    if is_exported { legacy::export::run(directory, epoch) } else { Ok(()) }
 }

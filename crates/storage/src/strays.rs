@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use millrace_host::{Disk, Mutex};
 use millrace_model::limits::SET_ASIDE_FOR;
@@ -38,7 +39,7 @@ pub enum StrayReason {
     Reassigned,
     /// The cluster has gone on without this node's metadata, and the records may have been acknowledged.
     Doubtful,
-    /// After a crash, the last segment had no mark. So it was never synced, or it is that of another log.
+    /// The manifest did not list a segment behind the end of the log. It was never synced, or it is that of another log.
     Unmarked,
     /// After a crash, the log could not be read on from here, though these records were committed.
     Torn,
@@ -155,8 +156,7 @@ impl StrayLabel {
             text += &format!("\ncommitted={} {}", committed.offset, committed.epoch);
             text += &format!("\nwritten={} {}", written.offset, written.epoch);
         }
-        let checksum = text_files::checksum(&text);
-        format!("{text}{checksum}\n")
+        text_files::with_checksum(&text)
     }
 
     fn decode(text: &str) -> Option<StrayLabel> {
@@ -206,11 +206,12 @@ impl Stray {
     }
 
     /// Reads a folder; `None` if it has not the name of a stray. Waits for the disk.
-    fn read(disk: &dyn Disk, path: PathBuf) -> Option<Stray> {
+    fn read(disk: &Arc<dyn Disk>, path: PathBuf) -> Option<Stray> {
         let name = path.file_name()?.to_str()?.strip_suffix(STRAY_DIRECTORY)?;
         let (topic, index) = names::parse_partition(name.rsplit_once('.')?.0)?;
-        let topic_id = text_files::topic_of_folder(disk, &path).ok().flatten();
-        let label = text_files::read_identity(disk, &path.join(LABEL)).ok().flatten();
+        let topic_id =
+            text_files::topic_of_folder(&Folder::new(disk.clone(), path.clone())).ok().flatten();
+        let label = text_files::read_identity(&**disk, &path.join(LABEL)).ok().flatten();
         let label = label.and_then(|text| StrayLabel::decode(&text));
         Some(Stray { path, topic, index, topic_id, label })
     }
@@ -218,7 +219,7 @@ impl Stray {
 
 impl Strays {
     /// Reads a stray folder and remembers it. Waits for the disk.
-    pub(crate) fn add(&self, disk: &dyn Disk, path: PathBuf) {
+    pub(crate) fn add(&self, disk: &Arc<dyn Disk>, path: PathBuf) {
         if let Some(stray) = Stray::read(disk, path) {
             self.known.lock().insert(stray.path.clone(), stray);
         }
@@ -230,27 +231,27 @@ impl Strays {
         if let Err(error) = label.write(folder) {
             tracing::debug!(%error, "cannot label a stray folder; it stays until it is removed");
         }
-        self.add(&*folder.disk, folder.path.clone());
+        self.add(&folder.disk, folder.path.clone());
     }
 
     /// Gives a folder another label. It keeps the old one if that fails. Waits for the disk.
-    pub(crate) fn relabel(&self, disk: &dyn Disk, path: PathBuf, label: &StrayLabel) {
-        if let Err(error) = text_files::replace(disk, &path.join(LABEL), label.encode()) {
+    pub(crate) fn relabel(&self, disk: &Arc<dyn Disk>, path: PathBuf, label: &StrayLabel) {
+        if let Err(error) = text_files::replace(&**disk, &path.join(LABEL), label.encode()) {
             tracing::debug!(%error, "cannot change the label of a stray folder");
         }
         self.add(disk, path);
     }
 
     /// Removes a folder. Waits for the disk.
-    pub(crate) fn remove(&self, disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
-        trash::remove(disk, &[(path.to_owned(), trash::Kind::Directory)])?;
+    pub(crate) fn remove(&self, disk: &Arc<dyn Disk>, path: &Path) -> Result<(), StorageError> {
+        trash::remove(&**disk, &[(path.to_owned(), trash::Kind::Directory)])?;
         self.known.lock().remove(path);
         Ok(())
     }
 
     /// Removes the oldest folder that may go for room; those with records that the partition lacks
     /// go last. Returns false if there is none. Waits for the disk.
-    pub(crate) fn make_room(&self, disk: &dyn Disk) -> Result<bool, StorageError> {
+    pub(crate) fn make_room(&self, disk: &Arc<dyn Disk>) -> Result<bool, StorageError> {
         let rank = |stray: &Stray| Some((stray.is_loss(), stray.expires()?, stray.path.clone()));
         let first = self.known.lock().values().filter_map(rank).min();
         let Some((.., path)) = first else { return Ok(false) };

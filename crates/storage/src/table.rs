@@ -1,8 +1,8 @@
-//! The replica table of a log directory: a row for each dormant log.
+//! The replica table of a log directory: a row for each log with records.
 //!
-//! A folder without a row is awake, so making a log writes nothing here. A row changes in memory
-//! first, and its record waits in a queue for the next flush. Every state in memory is safe to be
-//! durable at once. `OWNERSHIP.md` says which records must be durable before what.
+//! The row of an awake log names a record that its folder must have. That of a dormant log says all that the broker
+//! knows of it. A row changes in memory first, and its record waits in a queue for the next flush. Every state in
+//! memory is safe to be durable at once. `FILES.md` says which records must be durable before what.
 
 pub(crate) mod codec;
 pub(crate) mod file;
@@ -11,13 +11,13 @@ mod row;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use millrace_model::{Offset, PartitionId, Timestamp, TopicId, Uuid};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, Uuid};
 
 use crate::agenda::NEVER;
-use crate::digest::Digest;
+
 use crate::names::LogName;
 use crate::settings::LogSettings;
-use crate::text_files::LogCheckpoint;
+
 pub(crate) use row::{RowState, TableRow, settings_mark};
 
 /// Rows that a walk over the table visits in one hold of its lock.
@@ -28,8 +28,6 @@ pub(crate) struct Table {
     rows: BTreeMap<PartitionId, TableRow>,
     /// Encoded changes that are not in the file yet.
     queue: Vec<u8>,
-    /// The rows that became [`RowState::Woken`] since the checkpoints last asked.
-    woken: Vec<PartitionId>,
     /// The rows that are [`RowState::Missing`].
     missing: BTreeSet<(LogName, TopicId)>,
     /// Dormant logs in which the scrub found damage, with the bases of those segments.
@@ -47,7 +45,6 @@ pub(crate) struct DormantSums {
     pub(crate) logs: usize,
     pub(crate) bytes: u64,
     pub(crate) segments: u64,
-    pub(crate) digest: Digest,
 }
 
 impl Table {
@@ -55,7 +52,7 @@ impl Table {
         let mut table = Table {
             rows: BTreeMap::new(),
             queue: Vec::new(),
-            woken: Vec::new(),
+
             missing: BTreeSet::new(),
             suspects: BTreeMap::new(),
             sums: DormantSums::default(),
@@ -98,11 +95,38 @@ impl Table {
         self.rows.range((from, Bound::Unbounded)).map(|(id, row)| (*id, row))
     }
 
-    /// Adds the row of a log whose files are complete and synced.
-    pub(crate) fn sleep(&mut self, id: PartitionId, row: TableRow) {
+    /// Adds the row of a log whose files are complete and synced, or a row from another table.
+    pub(crate) fn insert(&mut self, id: PartitionId, row: TableRow) {
         self.take(id);
         codec::put_row(&mut self.queue, id, &row);
         self.put(id, row);
+    }
+
+    /// Sets the row of an awake log. A log without records gets none. An operator's copy of a folder under another
+    /// name has the same id, and leaves the row of the original alone.
+    pub(crate) fn put_awake(&mut self, id: PartitionId, row: TableRow) {
+        match self.get(id) {
+            Some(known) if *known == row || known.topic != row.topic => return,
+            None if row.known_end() == Offset::ZERO => return,
+            _ => {}
+        }
+        self.take(id);
+        codec::put_row(&mut self.queue, id, &row);
+        self.put(id, row);
+    }
+
+    /// Makes a row name no record from `end` on. The record before `end` has `epoch`.
+    pub(crate) fn lower(&mut self, id: PartitionId, end: Offset, epoch: LeaderEpoch) {
+        let Some(row) = self.get(id).filter(|row| row.known_end() >= end) else { return };
+        let lowered = TableRow {
+            log_start: row.log_start.min(end),
+            log_end: row.log_end.min(end),
+            last_epoch: if row.log_end < end { row.last_epoch } else { epoch },
+            high_watermark: row.high_watermark.min(end),
+            was_compacted: row.was_compacted,
+            ..TableRow::awake(row.topic.clone())
+        };
+        self.put_awake(id, lowered);
     }
 
     /// Moves a row to another state, which is not [`RowState::Dormant`].
@@ -111,9 +135,7 @@ impl Table {
         if row.state == RowState::Dormant {
             codec::put_wake(&mut self.queue, id);
         }
-        if state == RowState::Woken {
-            self.woken.push(id);
-        }
+
         self.suspects.remove(&id);
         self.put(id, TableRow { state, ..row });
     }
@@ -122,28 +144,6 @@ impl Table {
         if self.take(id).is_some() {
             self.suspects.remove(&id);
             codec::put_removal(&mut self.queue, id);
-        }
-    }
-
-    /// Hands the offsets of the woken logs to the checkpoints.
-    pub(crate) fn take_woken(&mut self) -> Vec<(PartitionId, LogName, LogCheckpoint)> {
-        let mut offsets = Vec::new();
-        for id in std::mem::take(&mut self.woken) {
-            if let Some(row) = self.rows.get_mut(&id).filter(|row| row.state == RowState::Woken) {
-                row.state = RowState::HandedOver;
-                offsets.push((id, row.name(id), row.checkpoint(id)));
-            }
-        }
-        offsets
-    }
-
-    /// Removes the rows of logs whose offsets are in the checkpoint files now, unless the logs have
-    /// slept again.
-    pub(crate) fn settle(&mut self, ids: Vec<PartitionId>) {
-        for id in ids {
-            if self.get(id).is_some_and(|row| row.state == RowState::HandedOver) {
-                self.remove(id);
-            }
         }
     }
 
@@ -234,7 +234,7 @@ impl Table {
         self.encoded_bytes += codec::row_bytes(row);
         if row.is_asleep() {
             self.sums.logs += 1;
-            self.sums.digest += row.digest(id);
+
             self.sums.bytes += row.size_bytes;
             self.sums.segments += u64::from(row.segments);
             let earliest = &mut self.earliest_due[usize::from(row.compacts)];
@@ -249,7 +249,7 @@ impl Table {
         self.encoded_bytes -= codec::row_bytes(&row);
         if row.is_asleep() {
             self.sums.logs -= 1;
-            self.sums.digest -= row.digest(id);
+
             self.sums.bytes -= row.size_bytes;
             self.sums.segments -= u64::from(row.segments);
         } else if row.state == RowState::Missing {

@@ -17,11 +17,11 @@ use crate::batch::{HEADER_BYTES, Header};
 use crate::error::{IfExists, StorageError};
 use crate::files::{self, Folder};
 use crate::index::{IndexEntry, TimeEntry, TimeProof, TimeSummary};
+use crate::log_identity::checksum_of;
 use crate::names::{self, FileKind};
 use crate::scan::Scanner;
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::checksum_of;
 
 /// One read gets all batches of a segment up to this size, so it needs no checksum file.
 pub(crate) const SMALL_SEGMENT_BYTES: u64 = 16 << 10;

@@ -16,10 +16,9 @@ use millrace_model::{LeaderEpoch, Offset, PartitionId, ProducerId};
 
 use crate::error::{IfExists, StorageError};
 use crate::files::{self, Folder};
-use crate::log_identity::LogIdentity;
+use crate::log_identity::{LogIdentity, checksum_of};
 use crate::names::{self, FileKind};
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::checksum_of;
 
 const VERSION: i16 = 0;
 pub(crate) const ENTRY_BYTES: usize = 2 + 4 * 8;

@@ -18,11 +18,11 @@ use crate::error::{IfExists, StorageError};
 use crate::index::{self, IndexEntry, OffsetEntry};
 use crate::log::Log;
 use crate::log::offset_check::{OffsetCheck, Shifted};
+use crate::manifest::Prefix;
 use crate::names::{self, FileKind};
 use crate::scan::{Scanned, Scanner};
 use crate::segment::BatchAt;
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::BatchDigest;
 use crate::segment_view::SegmentView;
 
 /// Bytes of one step when a whole segment is verified at once.
@@ -53,8 +53,7 @@ pub(crate) struct SegmentVerifier {
     last: BatchPosition,
     /// The position behind it.
     passed: u64,
-    batches: BatchDigest,
-    contradicts_known_batches: bool,
+    batches: Prefix,
     found: Vec<DamagedRange>,
     /// The end of the last damaged range is not known yet. It is the next batch that fits.
     open: bool,
@@ -74,6 +73,7 @@ impl SegmentVerifier {
         let expected = segment.base();
         SegmentVerifier {
             log,
+            batches: segment.nothing_read(),
             segment,
             at: 0,
             expected,
@@ -82,8 +82,7 @@ impl SegmentVerifier {
             offsets: OffsetCheck::default(),
             last: BatchPosition { offset: expected, position: 0 },
             passed: 0,
-            batches: BatchDigest::default(),
-            contradicts_known_batches: false,
+
             found: Vec::new(),
             open: false,
             has_surplus: false,
@@ -121,14 +120,11 @@ impl SegmentVerifier {
         if self.segment.must_reach_end && covered < self.segment.end {
             self.add_missing_rest();
         }
-        let is_other_version = self.contradicts_known_batches
-            || self.segment.is_other_version(self.passed, self.batches);
-        if self.found.is_empty() && is_other_version {
+        if self.found.is_empty() && !self.has_surplus && self.segment.is_other_version(self.batches)
+        {
             self.add_foreign();
         }
-        let is_sound = self.found.is_empty();
         self.record_damage();
-        self.log.note_file_verified(&self.segment.files, is_sound);
         Ok(VerifyProgress::Done(read))
     }
 
@@ -185,10 +181,9 @@ impl SegmentVerifier {
         let base = self.segment.base();
         log_limited!(
             error, self.log.id(), directory = %self.log.path().display(), segment = %base,
-            accept_by_removing = self.segment.mark.map(|mark| mark.name(base, self.log.id())),
             "a segment is older than the log, or belongs to another partition or a deleted topic; \
-             another replica will supply the records. If there is none, put the right file back, or \
-             accept this one by removing the named file in this directory, and restart the broker"
+             another replica will supply the records. If there is none, put the right file back, \
+             and restart the broker"
         );
         self.add(BatchPosition { offset: base, position: 0 }, self.segment.end, self.segment.size);
         self.at = self.segment.size;
@@ -239,7 +234,7 @@ impl SegmentVerifier {
     /// Whether a batch belongs at its place. Behind damage, its offset is not known.
     fn fits(&self, header: &Header, is_behind_damage: bool) -> bool {
         let state = self.log.state();
-        let dense = !is_behind_damage && header.next_offset() > state.gaps_end;
+        let dense = !is_behind_damage && header.next_offset() > state.facts.gaps_end;
         let place = BatchPlace { expected: self.expected, limit: self.segment.end, dense };
         place.check(header).is_ok() && state.knows_epoch(header) && !state.has_unknown_holes(header)
     }
@@ -257,9 +252,6 @@ impl SegmentVerifier {
         }
         self.last = BatchPosition { offset: begins, position };
         self.batches.add(header);
-        if let Some(known) = self.segment.known_batches {
-            self.contradicts_known_batches |= known.is_contradicted_by(header, self.batches);
-        }
         self.passed = position + header.size as u64;
         self.expected = header.next_offset();
     }
@@ -384,7 +376,7 @@ impl SegmentVerifier {
         let Some(place) = state.place_of(&self.segment.files) else { return };
         let log_start = state.log_start;
         let is_new = state.damages.set(self.segment.base(), std::mem::take(&mut self.found));
-        state.segments[place].has_unverified_size = false;
+
         state.segments[place].has_surplus = self.has_surplus;
         state.segments[place].behind_deleted_damage =
             state.damages.search_from(self.segment.base(), log_start);
@@ -407,18 +399,9 @@ impl Log {
     /// may be that of another log, and its first batches may fit by chance.
     pub fn first_damaged_segment(&self) -> Option<Offset> {
         let state = self.state();
-        if state.has_unproven_segment && state.needs_copy() {
-            return Some(state.log_start);
-        }
-        let damaged = state.damaged_from()?;
-        Some(state.segments[state.floor(damaged)].base.min(damaged))
-    }
-
-    /// Whether a segment may be an older one or that of another log, or is missing by an operator's order. No read
-    /// would notice that.
-    pub fn has_unproven_segment(&self) -> bool {
-        let state = self.state();
-        state.has_unproven_segment || state.has_ordered_gap
+        let in_range =
+            state.damages.first().map(|first| state.segments[state.floor(first)].base.min(first));
+        in_range.into_iter().chain(state.unproven_from()).min().or_else(|| state.damaged_from())
     }
 
     /// The first damaged offset.
@@ -456,11 +439,8 @@ impl Log {
         if !was_repair && self.first_damaged_segment().is_some_and(|damaged| damaged <= to) {
             return Ok(());
         }
-        match self.note_outdated() {
-            // The repair follows in this run, also without the mark.
-            Err(error) if error.is_wrong_file() || matches!(error, StorageError::NoSpace) => Ok(()),
-            noted => noted,
-        }
+        self.state().facts.doubt(Offset::ZERO);
+        Ok(())
     }
 
     /// Soon records the segments whose file is gone as damaged. A read has missed a file, which may be a mere index.

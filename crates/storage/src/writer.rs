@@ -12,7 +12,7 @@ mod control;
 mod prepare;
 mod relocate;
 mod remove;
-mod remover;
+
 mod replace;
 mod syncs;
 mod writeback;
@@ -34,8 +34,7 @@ use crate::error::StorageError;
 use crate::log::{Log, LogMode};
 use crate::segment_files::SegmentFiles;
 use crate::space;
-use remove::AfterRemoval;
-use remover::Remover;
+
 use syncs::{DirtyFiles, Syncs};
 use writeback::Writeback;
 
@@ -60,10 +59,9 @@ pub(crate) enum Job {
     Truncate(Arc<Log>, Offset, Reply<()>),
     /// Delete all records of a log, which is in `LogMode::Changing`, and begin it anew.
     Restart(Arc<Log>, Restart, Reply<()>),
-    /// Remove the segments before the log start.
-    RemoveDeleted(Arc<Log>),
-    /// `log-remover` has done its part of a removal.
-    EndRemovals,
+    /// Remove the segments before this log start.
+    RemoveDeleted(Arc<Log>, Offset),
+
     /// Replace segments by a compacted one. The reply is the log's new generation, or `Replaced` if
     /// the log changed meanwhile.
     Replace(Box<Replacement>, Reply<u64>),
@@ -89,17 +87,12 @@ impl Job {
             Job::Write(log)
             | Job::Truncate(log, ..)
             | Job::Restart(log, ..)
-            | Job::RemoveDeleted(log)
+            | Job::RemoveDeleted(log, _)
             | Job::Prepare(log, _)
             | Job::Release(log)
             | Job::Retire(log, ..) => Some(log),
             Job::Relocate(wanted, ..) => Some(&wanted.log),
-            Job::Retry
-            | Job::Age
-            | Job::EndRemovals
-            | Job::Replace(..)
-            | Job::Barrier(_)
-            | Job::Close(..) => None,
+            Job::Retry | Job::Age | Job::Replace(..) | Job::Barrier(_) | Job::Close(..) => None,
         }
     }
 }
@@ -115,12 +108,6 @@ pub(crate) struct Writer {
     syncs: Syncs,
     /// Logs whose writes found no space.
     stalled: BTreeMap<u64, Arc<Log>>,
-    /// Logs whose deleted segments could not be removed for lack of space: the file of the next
-    /// segment must exist first.
-    unremoved: BTreeMap<u64, Arc<Log>>,
-    /// The numbers of the logs whose segments are being removed.
-    removing: BTreeMap<u64, AfterRemoval>,
-    remover: Remover,
     /// A round is under way.
     busy: bool,
     checked_space_at: Option<Instant>,
@@ -153,15 +140,13 @@ impl Writer {
         let keep_bytes = context.options.followed_cache_bytes;
         let writeback = Writeback::start(&context.host.tasks, keep_bytes, failed);
         Writer {
-            remover: Remover::start(&context.host),
             context,
             sleep_syncer: prepare::start_syncer(directory.clone()),
             syncs: Syncs::start(directory.clone()),
             directory,
             dirty: Default::default(),
             stalled: Default::default(),
-            unremoved: Default::default(),
-            removing: Default::default(),
+
             busy: false,
             checked_space_at: None,
             writeback,
@@ -189,24 +174,17 @@ impl Writer {
                 }
                 Job::Retry => {
                     self.syncs.finish();
-                    for log in std::mem::take(&mut self.unremoved).into_values() {
-                        self.begin_removal(&log);
-                    }
-                    self.finish_removals();
                     group.append(&mut self.stalled);
                 }
                 Job::Age => self.evict(),
                 Job::Prepare(log, reply) => idle.push((log, reply)),
                 Job::Release(log) => {
                     self.syncs.finish();
-                    self.finish_removals();
+
                     self.release_dormant(&log);
                 }
                 other => {
                     self.commit(std::mem::take(&mut group));
-                    if !matches!(other, Job::RemoveDeleted(_) | Job::EndRemovals) {
-                        self.finish_removals();
-                    }
                     self.control(other);
                 }
             }
@@ -214,15 +192,10 @@ impl Writer {
         self.begin_commit(group);
         if !idle.is_empty() {
             self.syncs.finish();
-            self.finish_removals();
+
             self.prepare(idle);
         }
-        if !self.removing.is_empty() && self.directory.is_full() {
-            // Appends are refused, and wait for this space.
-            self.syncs.finish();
-            self.finish_removals();
-        }
-        if self.stalled.is_empty() && self.unremoved.is_empty() {
+        if self.stalled.is_empty() {
             self.directory.full.store(false, Ordering::Relaxed);
             self.directory.report_health();
         }
@@ -251,8 +224,11 @@ impl Writer {
                 let done = self.may_change(&log).and_then(|()| self.restart(&log, wanted));
                 self.finish_change(&log, done, reply);
             }
-            Job::RemoveDeleted(log) => self.begin_removal(&log),
-            Job::EndRemovals => self.end_removals(),
+            Job::RemoveDeleted(log, start) => {
+                let removed = self.remove_deleted(&log, start);
+                self.directory.fail_on_error(removed);
+            }
+
             Job::Replace(wanted, reply) => {
                 let done = self.replace(*wanted);
                 if let Err(error @ (StorageError::Io { .. } | StorageError::Corrupt { .. })) = &done
@@ -299,7 +275,7 @@ impl Writer {
             // The periodic tasks have left the log out meanwhile.
             log.note_change();
             if state.log_start > state.durable_log_start {
-                log.directory().mark_log_starts_changed();
+                log.directory().ask_for_checkpoint();
             }
             log.remove_deleted_segments(&state);
         }
@@ -313,6 +289,12 @@ impl Writer {
         self.dirty.remove(&(log.number, segment.base));
         segment.close();
     }
+
+    /// Closes the manifest and all `segments` of a log, synced or not.
+    fn close_all_files(&mut self, log: &Log, segments: &[Arc<SegmentFiles>]) {
+        self.dirty.extract_if(dirty_keys(log), |_, _| true).for_each(drop);
+        segments.iter().for_each(|segment| segment.close());
+    }
 }
 
 impl Drop for Writer {
@@ -324,7 +306,12 @@ impl Drop for Writer {
     }
 }
 
-/// The keys in [`Writer::dirty`] of the segments of a log.
+/// The key in [`Writer::dirty`] of a log's manifest, after so many rewrites. No segment has a negative base.
+fn manifest_key(log: &Log, rewrites: u32) -> (u64, Offset) {
+    (log.number, Offset(-1 - i64::from(rewrites)))
+}
+
+/// The keys in [`Writer::dirty`] of the files of a log.
 fn dirty_keys(log: &Log) -> RangeInclusive<(u64, Offset)> {
     (log.number, Offset(i64::MIN))..=(log.number, Offset(i64::MAX))
 }

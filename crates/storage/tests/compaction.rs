@@ -24,6 +24,8 @@ use millrace_storage::{CleanerOptions, Log, LogSettings, Store, StoreOptions};
 
 use crate::support::*;
 
+const MANIFEST: &str = "/data/t-0/manifest";
+
 /// A record as it was appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
@@ -226,7 +228,7 @@ fn the_newest_of_each_key_stays() {
                 let wanted = compacted(&model, machine.active_base(), true);
                 let found = machine.read().await.unwrap();
                 assert_same(&found, &wanted, &format!("seed {seed}, round {round}"));
-                assert_eq!(machine.files(".cleaned") + machine.files(".swap"), 0);
+                assert_eq!(machine.files(".cleaned"), 0);
                 assert!(!machine.is_offline());
             }
             assert!(machine.segments().len() < 15, "{:?}", machine.segments());
@@ -270,7 +272,8 @@ fn a_power_cut_during_compaction_leaves_one_valid_state() {
                 let machine = Machine::start(&sim, |_| {}).await.unwrap();
                 let context = format!("seed {seed}, power lost after {changes} changes");
                 assert_eq!(machine.log.bounds().log_end, end, "{context}");
-                assert_eq!(machine.files(".cleaned") + machine.files(".swap"), 0, "{context}");
+                assert_eq!(machine.files(".cleaned"), 0, "{context}");
+                assert!(!machine.log.is_unproven(), "{context}");
                 let found = machine.read().await.unwrap();
                 assert!(least.iter().all(|entry| found.contains(entry)), "lost: {context}");
                 assert!(found.iter().all(|entry| model.contains(entry)), "made up: {context}");
@@ -607,30 +610,27 @@ fn tombstones_stay_while_a_replica_is_out_of_sync() {
 
 /// Followers give up their logs for this offset.
 #[test]
-fn a_changed_digit_in_a_mark_claims_no_dropped_tombstones() {
+fn a_flipped_bit_in_the_manifest_claims_no_dropped_tombstones() {
     simulate(async {
         let sim = SimDisk::new(3);
         let machine = Machine::start(&sim, |_| {}).await.unwrap();
         machine.fill(&Random::from_seed(3), 60, &mut Model::new()).await;
         machine.log.reconfigure(LogSettings { delete_retention_ms: 60_000, ..compact() });
         pass(30_000).await;
-        let folder = Path::new("/data/t-0");
         sim.crash();
-        let disk = sim.mount();
-        let names = Vec::from_iter(disk.list(folder).unwrap().into_iter().map(|entry| entry.name));
-        let mark = |kind| names.iter().find(|name| name.starts_with(kind)).unwrap();
-        let dropped = mark(".millrace-dropped.0.");
-        disk.rename(&folder.join(dropped), &folder.join(dropped.replacen(".0.", ".99999.", 1)))
-            .unwrap();
-        let machine = Machine::start(&sim, |_| {}).await.unwrap();
-        assert!(machine.log.dropped_end().0 <= machine.active_base());
-        assert!(machine.active_base() < machine.log.bounds().log_end.0);
+        let length = read_file(&*sim.mount(), Path::new(MANIFEST), u64::MAX).unwrap().len();
+        for position in (0..length as u64).step_by(7) {
+            let sim = sim.synced_copy();
+            sim.flip_bit(Path::new(MANIFEST), position).unwrap();
+            let machine = Machine::start(&sim, |_| {}).await.unwrap();
+            assert!(machine.log.dropped_end().0 <= machine.active_base(), "byte {position}");
+            assert!(machine.active_base() < machine.log.bounds().log_end.0, "byte {position}");
+        }
     });
 }
 
-/// Kafka and older releases leave no marks, and an operator may remove them.
 #[test]
-fn a_log_without_marks_learns_from_its_gaps_how_far_tombstones_may_be_gone() {
+fn a_log_without_its_manifest_learns_from_its_gaps_how_far_tombstones_may_be_gone() {
     simulate(async {
         let random = Random::from_seed(3);
         let sim = SimDisk::new(3);
@@ -644,13 +644,7 @@ fn a_log_without_marks_learns_from_its_gaps_how_far_tombstones_may_be_gone() {
         let dropped_end = machine.log.dropped_end();
         assert!(dropped_end > Offset::ZERO);
         sim.crash();
-        let folder = Path::new("/data/t-0");
-        let disk = sim.mount();
-        for entry in
-            disk.list(folder).unwrap().iter().filter(|entry| entry.name.ends_with(".deleted"))
-        {
-            disk.remove_file(&folder.join(&entry.name)).unwrap();
-        }
+        sim.mount().remove_file(Path::new(MANIFEST)).unwrap();
         let machine = Machine::start(&sim, |_| {}).await.unwrap();
         machine.log.reconfigure(LogSettings { keeps_expired: true, ..compact() });
         assert!(machine.log.dropped_end() >= dropped_end);

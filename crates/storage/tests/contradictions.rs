@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::disk::OpenMode;
-use millrace_host::disk::sim::SimDisk;
+
 use millrace_model::{LeaderEpoch, Matched, Offset};
-use millrace_storage::{Log, LogSettings, OpenFailure, ReadError, StorageError};
+use millrace_storage::{Log, LogSettings, ReadError, StorageError, Stray};
 
 use crate::dormant::{A_WHILE, Machine, TABLE, id, put_to_sleep, settings};
 use crate::seal::{Saved, put_back, remove, save};
 use crate::support::*;
 
-const EPOCHS: &str = "leader-epoch-checkpoint";
 const FOLDER: &str = "/data/t-0";
 /// Batches of three records in a segment.
 const IN_SEGMENT: i64 = 4;
@@ -28,9 +27,9 @@ const EPOCH: u64 = 12;
 pub enum Stop {
     Clean,
     Asleep,
-    /// A kill after the checkpoints have the last batch.
+    /// A kill after the row has the last batch.
     LateKill,
-    /// A kill before they have it.
+    /// A kill before it has that batch.
     EarlyKill,
 }
 
@@ -128,57 +127,15 @@ async fn check_flipped_epoch(epochs: [i32; 7], stop: Stop, batch: i64, wrong: i3
     write(&machine, &epochs[5..]).await;
     let flip = |machine: &Machine| overwrite(machine, batch, EPOCH, &wrong.to_be_bytes());
     let machine = restart(machine, stop, flip).await;
-    let log = machine.wake(0).await.unwrap();
-    // Behind the checkpoints, only the newest epoch has a witness. An earlier one is checked for its order.
-    let lacks_witness = stop == Stop::EarlyKill && batch == 5 && epochs[5] < epochs[6];
-    if lacks_witness && log.bounds().log_end > Offset(15) {
-        if !(epochs[4]..=epochs[6]).contains(&wrong) {
-            return expect(&machine, &epochs, Some(batch), &case).await;
-        }
-        assert_eq!(
-            (log.bounds().log_end, log.last_epoch()),
-            (Offset(21), LeaderEpoch(4)),
-            "{case}"
-        );
-        return assert_eq!(read(&machine, &log, 6).await.unwrap(), stored(18, 4), "{case}");
-    }
     if stop == Stop::EarlyKill && batch >= 5 {
-        // Behind the checkpoints, damage counts as a torn end.
-        return expect(&machine, &epochs[..batch as usize], None, &case).await;
-    }
-    if batch == 6 {
-        assert_eq!(log.damaged_from(), Some(Offset(18)), "{case}: found without a read");
+        // Behind the row, damage counts as a torn end. An announcement covers all batches of its commit.
+        let kept = machine.wake(0).await.unwrap().bounds().log_end.0 / 3;
+        assert!((5..=batch).contains(&kept), "{case}: {kept} batches");
+        return expect(&machine, &epochs[..kept as usize], None, &case).await;
     }
     expect(&machine, &epochs, Some(batch), &case).await;
     tokio::time::sleep(A_WHILE).await;
     expect(&machine.crash().await, &epochs, Some(batch), &case).await;
-}
-
-#[test]
-fn an_old_or_cut_epoch_file_is_made_anew() {
-    let file = format!("{FOLDER}/{EPOCHS}");
-    for later in [&[3][..], &[3, 3, 3], &[2, 3], &[2, 2, 2, 2, 2, 3]] {
-        for stop in STOPS {
-            for is_cut in [false, true] {
-                simulate(async {
-                    let machine = Machine::new().await;
-                    write(&machine, &[1; 5]).await;
-                    tokio::time::sleep(A_WHILE).await;
-                    let old = save(&machine, FOLDER);
-                    write(&machine, later).await;
-                    tokio::time::sleep(A_WHILE).await;
-                    // The checksum and one digit are gone.
-                    let text = String::from_utf8(machine.read(&file)).unwrap();
-                    let cut = format!("{}\n", &text[..text.trim_end().len() - 1]);
-                    let wrong = if is_cut { vec![(file.clone(), cut.into_bytes())] } else { old };
-                    let fault = |machine: &Machine| put_back(machine, &wrong, EPOCHS);
-                    let machine = restart(machine, stop, fault).await;
-                    let case = format!("{later:?}, {stop:?}, cut: {is_cut}");
-                    expect(&machine, &[&[1; 5], later].concat(), None, &case).await;
-                });
-            }
-        }
-    }
 }
 
 #[test]
@@ -189,8 +146,7 @@ fn an_epoch_above_that_of_the_leader_is_damage_and_refuses_no_append() {
             write(&machine, &vec![0; batches as usize]).await;
             let fault = |machine: &Machine| {
                 overwrite(machine, batches - 1, EPOCH, &65_536_i32.to_be_bytes());
-                remove_all(machine, FOLDER, EPOCHS);
-                remove_all(machine, FOLDER, ".millrace-end");
+                remove_all(machine, FOLDER, "manifest");
             };
             let machine = machine.restart(fault).await;
             let log = machine.wake(0).await.unwrap();
@@ -206,29 +162,10 @@ fn an_epoch_above_that_of_the_leader_is_damage_and_refuses_no_append() {
 }
 
 #[test]
-fn files_that_are_behind_their_row_are_damage() {
-    let smaller = Batch { value_bytes: 1, ..Batch::default() }.stored(3, 2);
-    for last in [stored(3, 1), smaller] {
-        simulate(async move {
-            let machine = Machine::new().await;
-            write(&machine, &[1, 2]).await;
-            let fault = |machine: &Machine| {
-                let content = [stored(0, 1), last].concat();
-                put_back(machine, &vec![(segment(0), content)], ".log");
-                remove_all(machine, FOLDER, EPOCHS);
-            };
-            let machine = restart(machine, Stop::Asleep, fault).await;
-            assert!(machine.wake(0).await.is_err());
-            assert_eq!(machine.store.unusable(&topic("t"), 0), Some(OpenFailure::Damaged));
-        });
-    }
-}
-
-#[test]
 fn missing_first_segments_never_move_the_log_start() {
     for stop in STOPS {
         for start in [0, 12] {
-            for also in ["nothing", "log-start", "checkpoint"] {
+            for also in ["nothing", "millrace.replicas"] {
                 simulate(check_missing_start(stop, start, also));
             }
         }
@@ -239,7 +176,9 @@ fn missing_first_segments_never_move_the_log_start() {
 async fn check_missing_start(stop: Stop, start: i64, also: &str) {
     let case = format!("{stop:?}, from {start}, without {also}");
     let machine = Machine::new().await;
-    write(&machine, &[1; 14]).await.advance_log_start(Offset(start));
+    write(&machine, &[1; 13]).await;
+    // The edit for the new epoch lists the earlier batches as synced.
+    write(&machine, &[2]).await.advance_log_start(Offset(start));
     tokio::time::sleep(Duration::from_millis(50)).await;
     let fault = |machine: &Machine| {
         for base in (start..36).step_by(12) {
@@ -253,76 +192,13 @@ async fn check_missing_start(stop: Stop, start: i64, also: &str) {
         let log = machine.wake(0).await.unwrap();
         assert_eq!(log.bounds().log_start, Offset(start), "{case}");
         assert_eq!(log.damaged_from(), Some(Offset(start)), "{case}");
-        assert_eq!(read(&machine, &log, 13).await.unwrap(), stored(39, 1), "{case}");
+        assert_eq!(read(&machine, &log, 13).await.unwrap(), stored(39, 2), "{case}");
         machine = machine.crash().await;
     }
 }
 
 #[test]
-fn a_power_cut_while_segments_go_is_no_damage() {
-    for restarts in [false, true] {
-        for changes in 0..40 {
-            simulate(async move {
-                let machine = Machine::on(SimDisk::new(changes), &["/data"]).await;
-                let log = write(&machine, &[1; 14]).await;
-                machine.sim.crash_after(changes);
-                if restarts {
-                    // The power may fail meanwhile.
-                    let _ = log.restart_at(Offset(100)).await;
-                } else {
-                    log.advance_log_start(Offset(25));
-                }
-                tokio::time::sleep(Duration::from_millis(50)).await;
-                let log = machine.crash().await.wake(0).await.unwrap();
-                assert_eq!(log.damaged_from(), None, "after {changes} changes");
-            });
-        }
-    }
-}
-
-/// Such a release removes the end mark, writes no start mark and no tag, and writes the log start last.
-#[test]
-fn what_an_older_release_leaves_in_a_crash_is_no_damage() {
-    simulate(async {
-        let machine = Machine::new().await;
-        write(&machine, &[1; 6]).await;
-        let run_older_release = |machine: &Machine| {
-            remove_all(machine, FOLDER, ".millrace-");
-            remove_all(machine, FOLDER, ".snapshot");
-            let deleted = segment(0) + ".deleted";
-            machine.host.disk.rename(Path::new(&segment(0)), Path::new(&deleted)).unwrap();
-            put_back(machine, &vec![(format!("{FOLDER}/{EPOCHS}"), b"0\n1\n1 0\n".to_vec())], "");
-            let longer = [machine.read(&segment(12)), stored(30, 2).to_vec()].concat();
-            put_back(machine, &vec![(segment(12), longer)], ".log");
-        };
-        let mut machine = restart(machine, Stop::LateKill, run_older_release).await;
-        for _ in 0..2 {
-            let log = machine.wake(0).await.unwrap();
-            assert_eq!((log.bounds().log_start, log.bounds().log_end), (Offset(12), Offset(33)));
-            assert_eq!((log.last_epoch(), log.damaged_from()), (LeaderEpoch(2), None));
-            machine = machine.crash().await;
-        }
-    });
-}
-
-#[test]
-fn an_identity_without_its_checksum_makes_no_gap_kafkas() {
-    simulate(async {
-        let machine = Machine::new().await;
-        write(&machine, &[1; 14]).await;
-        let fault = |machine: &Machine| {
-            let path = format!("{FOLDER}/partition.metadata");
-            let cut = machine.read(&path).trim_ascii_end().to_vec();
-            put_back(machine, &vec![(path, cut)], "");
-            remove(machine, &segment(12));
-        };
-        let log = machine.restart(fault).await.wake(0).await.unwrap();
-        assert_eq!(log.damaged_from(), Some(Offset(12)));
-    });
-}
-
-#[test]
-fn a_raised_offset_behind_the_checkpoints_ends_the_log() {
+fn a_raised_offset_behind_the_row_ends_the_log() {
     // The last batch follows the one before it, or a gap that the leader's compaction has left.
     for base in [6, 50] {
         for by in [0, 1, 128, 1 << 20] {
@@ -382,7 +258,7 @@ fn an_old_table_does_not_make_a_stray_of_a_new_topic() {
 
 #[test]
 fn the_log_start_of_a_former_topic_deletes_no_record_of_a_new_one() {
-    for suffix in ["log-start-offset-checkpoint", ""] {
+    for suffix in [TABLE, ""] {
         simulate(async move {
             let (machine, old) = with_recreated_topic(false).await;
             let machine = machine.restart(|machine| put_back(machine, &old, suffix)).await;
@@ -402,39 +278,6 @@ async fn sibling_with_other_records(machine: &Machine) -> Saved {
     log.make_durable().await.unwrap();
     let moved = |(path, content): (String, _)| (path.replace("t-1", "t-0"), content);
     save(machine, "/data/t-1").into_iter().map(moved).collect()
-}
-
-#[test]
-fn a_segment_of_another_partition_is_damage() {
-    // The segment is the active one or a closed one, and comes with its mark or without.
-    for (batches, brings_mark) in [(4, false), (4, true), (6, false), (6, true)] {
-        for stop in STOPS {
-            simulate(async move {
-                let case = format!("{stop:?}, {batches} batches, {brings_mark}");
-                let machine = Machine::new().await;
-                let foreign = sibling_with_other_records(&machine).await;
-                write(&machine, &vec![1; batches]).await;
-                let machine = restart(machine, stop, |machine| {
-                    put_back(machine, &foreign, ".log");
-                    if brings_mark {
-                        remove_all(machine, FOLDER, ".millrace-segment.0.");
-                        put_back(machine, &foreign, ".deleted");
-                    }
-                })
-                .await;
-                let log = machine.wake(0).await.unwrap();
-                assert_eq!(log.damaged_from(), Some(Offset::ZERO), "{case}");
-                for batch in 0..batches as i64 {
-                    let is_served = read(&machine, &log, batch).await.is_ok();
-                    assert_eq!(is_served, batch >= IN_SEGMENT, "{case}, batch {batch}");
-                }
-                // The repair leaves no trace of the other segment.
-                log.truncate_to(Offset::ZERO).await.unwrap();
-                write(&machine, &[2; 5]).await;
-                expect(&machine.crash().await, &[2; 5], None, &case).await;
-            });
-        }
-    }
 }
 
 #[test]
@@ -472,37 +315,6 @@ fn a_segment_that_is_put_back_while_its_wrong_file_is_open_is_served_again() {
 }
 
 #[test]
-fn a_raised_last_offset_is_found_after_a_crash_between_a_sleep_and_its_row() {
-    simulate(async {
-        let machine = Machine::new().await;
-        let log = write(&machine, &[1; 3]).await;
-        put_to_sleep(&machine.store, &log).await.unwrap();
-        let machine = restart(machine, Stop::EarlyKill, |machine| {
-            remove_all(machine, "/data", ".millrace-replicas");
-            overwrite(machine, 2, 0, &14_i64.to_be_bytes());
-        })
-        .await;
-        let log = machine.wake(0).await.unwrap();
-        assert!(log.bounds().log_end <= Offset(9), "{:?}", log.bounds());
-    });
-}
-
-#[test]
-fn a_raised_last_offset_is_found_after_a_clean_stop_without_the_row() {
-    simulate(async {
-        let machine = Machine::new().await;
-        write(&machine, &[1; 3]).await;
-        let machine = restart(machine, Stop::Asleep, |machine| {
-            remove_all(machine, "/data", ".millrace-replicas");
-            overwrite(machine, 2, BASE_OFFSET, &14_i64.to_be_bytes());
-        })
-        .await;
-        let end = machine.wake(0).await.ok().map(|log| log.bounds().log_end);
-        assert!(end <= Some(Offset(9)), "{end:?}");
-    });
-}
-
-#[test]
 fn a_batch_that_seems_to_end_too_late_in_a_replaced_file_is_served_again() {
     simulate(async {
         let machine = Machine::new().await;
@@ -526,38 +338,6 @@ fn a_batch_that_seems_to_end_too_late_in_a_replaced_file_is_served_again() {
 }
 
 #[test]
-fn an_operator_accepts_another_segment_by_removing_its_mark() {
-    simulate(async {
-        let machine = Machine::new().await;
-        let foreign = sibling_with_other_records(&machine).await;
-        write(&machine, &[1; 6]).await;
-        let machine = machine.restart(|machine| put_back(machine, &foreign, ".log")).await;
-        let accept = |machine: &Machine| remove_all(machine, FOLDER, ".millrace-segment.0.");
-        let machine = machine.restart(accept).await;
-        let log = machine.wake(0).await.unwrap();
-        assert!(log.damaged_from().is_none() && read(&machine, &log, 0).await.is_ok());
-    });
-}
-
-#[test]
-fn a_start_mark_of_another_log_moves_no_log_start() {
-    for stop in STOPS {
-        simulate(async move {
-            let machine = Machine::new().await;
-            write(&machine, &[1; 6]).await;
-            let machine = restart(machine, stop, |machine| {
-                remove(machine, &segment(0));
-                put_back(machine, &vec![(format!("{FOLDER}/{:020}.start", 12), Vec::new())], "");
-            })
-            .await;
-            let log = machine.wake(0).await.unwrap();
-            let found = (log.bounds().log_start, log.damaged_from());
-            assert_eq!(found, (Offset::ZERO, Some(Offset::ZERO)), "{stop:?}");
-        });
-    }
-}
-
-#[test]
 fn a_noted_match_survives_a_power_cut() {
     simulate(async {
         let machine = Machine::new().await;
@@ -569,48 +349,6 @@ fn a_noted_match_survives_a_power_cut() {
         let machine = machine.crash().await;
         assert_eq!(machine.wake(0).await.unwrap().matched(), Some(matched(LeaderEpoch(5))));
     });
-}
-
-#[test]
-fn the_epoch_file_of_another_partition_is_made_anew() {
-    for stop in STOPS {
-        simulate(async move {
-            let machine = Machine::new().await;
-            let sibling = machine.wake(1).await.unwrap();
-            for (base, epoch) in [(0, 1), (3, 2)] {
-                sibling.append_as_follower(Offset(base), stored(base, epoch)).unwrap();
-            }
-            sibling.make_durable().await.unwrap();
-            sibling.note_high_watermark(Offset(6));
-            let epochs = [1, 1, 1, 2, 2, 2];
-            write(&machine, &epochs).await;
-            tokio::time::sleep(A_WHILE).await;
-            let text = machine.read(&format!("/data/t-1/{EPOCHS}"));
-            let foreign = vec![(format!("{FOLDER}/{EPOCHS}"), text)];
-            let machine = restart(machine, stop, |machine| put_back(machine, &foreign, "")).await;
-            expect(&machine, &epochs, None, &format!("{stop:?}")).await;
-        });
-    }
-}
-
-#[test]
-fn an_old_epoch_file_keeps_no_epoch_that_begins_within_a_batch() {
-    for stop in STOPS {
-        simulate(async move {
-            let machine = Machine::new().await;
-            let log = write(&machine, &[1]).await;
-            let short = Batch { count: 1, timestamp: NOW.0, ..Batch::default() }.stored(3, 1);
-            log.append_as_follower(Offset(3), short).unwrap();
-            log.append_as_follower(Offset(4), stored(4, 2)).unwrap();
-            tokio::time::sleep(A_WHILE).await;
-            let old = save(&machine, FOLDER);
-            log.truncate_to(Offset(3)).await.unwrap();
-            write(&machine, &[1, 1]).await;
-            tokio::time::sleep(A_WHILE).await;
-            let machine = restart(machine, stop, |machine| put_back(machine, &old, EPOCHS)).await;
-            expect(&machine, &[1; 3], None, &format!("{stop:?}")).await;
-        });
-    }
 }
 
 #[test]
@@ -629,13 +367,13 @@ fn a_raised_batch_does_not_stand_in_for_a_lost_one_behind_it() {
             .await;
             let Ok(log) = machine.wake(0).await else { return };
             let is_whole = log.bounds().log_end == Offset(12) && log.damaged_from().is_none();
-            assert!(!is_whole, "{stop:?}");
+            assert!(!is_whole || log.is_unproven(), "{stop:?}");
         });
     }
 }
 
 #[test]
-fn deleted_batches_do_not_contradict_the_end_mark_when_the_checkpoints_are_gone() {
+fn deleted_batches_do_not_contradict_the_manifest_when_the_row_is_gone() {
     for stop in STOPS {
         simulate(async move {
             let machine = Machine::new().await;
@@ -643,9 +381,7 @@ fn deleted_batches_do_not_contradict_the_end_mark_when_the_checkpoints_are_gone(
             write(&machine, &[2]).await;
             tokio::time::sleep(A_WHILE).await;
             let machine = restart(machine, stop, |machine| {
-                for part in ["checkpoint", ".millrace-replicas", ".millrace-log-starts"] {
-                    remove_all(machine, "/data", part);
-                }
+                remove(machine, TABLE);
             })
             .await;
             let log = machine.wake(0).await.unwrap_or_else(|error| panic!("{stop:?}: {error}"));
@@ -658,30 +394,13 @@ fn deleted_batches_do_not_contradict_the_end_mark_when_the_checkpoints_are_gone(
 }
 
 #[test]
-fn a_move_takes_the_end_mark_along() {
-    simulate(async {
-        let machine = Machine::on(SimDisk::new(1), &["/data", "/more"]).await;
-        let log = write(&machine, &[1; 3]).await;
-        let first = log.directory_id();
-        machine.store.move_log(id(0), Path::new("/more")).unwrap();
-        while log.directory_id() == first {
-            tokio::time::sleep(A_WHILE).await;
-        }
-        assert!(machine.names("/more/t-0").iter().any(|name| name.starts_with(".millrace-end")));
-    });
-}
-
-#[test]
-fn a_raised_last_batch_is_not_believed_when_the_end_mark_is_gone_too() {
+fn a_raised_last_batch_is_not_believed_when_the_row_is_gone_too() {
     for stop in STOPS {
         simulate(async move {
             let machine = Machine::new().await;
             write(&machine, &[1; 3]).await;
             let machine = restart(machine, stop, |machine| {
-                for part in ["checkpoint", ".millrace-replicas"] {
-                    remove_all(machine, "/data", part);
-                }
-                remove_all(machine, FOLDER, ".millrace-end");
+                remove_all(machine, "/data", "millrace.replicas");
                 overwrite(machine, 2, BASE_OFFSET, &14_i64.to_be_bytes());
             })
             .await;
@@ -702,12 +421,8 @@ fn a_log_whose_producers_cannot_be_read_from_its_batches_counts_as_damaged() {
             put_back(machine, &vec![(segment(12), cut)], "");
         };
         let machine = machine.restart(fault).await;
-        match machine.wake(0).await {
-            Ok(log) => assert_eq!(log.damaged_from(), Some(Offset(12))),
-            Err(_) => {
-                assert_eq!(machine.store.unusable(&topic("t"), 0), Some(OpenFailure::Damaged))
-            }
-        }
+        assert!(machine.report.failed.is_empty(), "{:?}", machine.report);
+        assert_eq!(machine.wake(0).await.unwrap().damaged_from(), Some(Offset(12)));
     });
 }
 
@@ -761,9 +476,38 @@ fn a_repair_that_meets_earlier_damage_copies_the_whole_log() {
         remove_all(&machine, FOLDER, ".snapshot");
         let first = machine.host.disk.open(Path::new(&segment(0)), OpenMode::ReadWrite).unwrap();
         first.set_len(0).unwrap();
-        let refused = log.truncate_to(log.first_damaged_segment().unwrap()).await;
-        assert!(matches!(refused, Err(StorageError::DamagedBeforeCut)), "{refused:?}");
         log.truncate_to(log.first_damaged_segment().unwrap()).await.unwrap();
         assert_eq!((log.bounds().log_end, log.damaged_from()), (Offset::ZERO, None));
+    });
+}
+
+#[test]
+fn committed_batches_behind_a_torn_one_are_set_aside() {
+    const MAGIC: u64 = 16;
+    simulate(async {
+        let machine = Machine::new().await;
+        write(&machine, &[1]).await;
+        write(&machine, &[1; 3]).await;
+        let mut torn = Vec::new();
+        let fault = |machine: &Machine| {
+            overwrite(machine, 2, MAGIC, &[6]);
+            torn = machine.read(&segment(0)).split_off(2 * stored(0, 1).len());
+        };
+        let machine = restart(machine, Stop::LateKill, fault).await;
+        let log = machine.wake(0).await.unwrap();
+        assert_eq!(
+            (log.bounds().log_end, log.missing_records_end()),
+            (Offset(6), Some(Offset(12)))
+        );
+        let (_, strays) = machine.store.strays(2);
+        let [Stray { path, topic_id, .. }] = &strays[..] else { panic!("{strays:?}") };
+        let mut kept = save(&machine, path.to_str().unwrap());
+        kept.retain(|(path, _)| path.ends_with(".log"));
+        assert_eq!(Vec::from_iter(kept.into_iter().map(|(_, bytes)| bytes)), [torn]);
+        for (is_erased, left) in [(true, 1), (false, 0)] {
+            let topics = vec![(topic_id.unwrap(), topic("t"))];
+            machine.store.remove_copies(topics, move |_, _| is_erased).await.unwrap();
+            assert_eq!(machine.store.strays(2).0, left);
+        }
     });
 }

@@ -59,7 +59,7 @@ pub fn kept_end(sim: &SimDisk, index: usize) -> Option<i64> {
         let content = read_file(disk.as_ref(), &file, u64::MAX).unwrap();
         end = Some(whole_end(&content, base));
     }
-    disk.exists(&Path::new(&path).join("partition.metadata")).then_some(end)?
+    disk.exists(&Path::new(&path).join("manifest")).then_some(end)?
 }
 
 /// The offset that follows the last whole batch.
@@ -275,6 +275,9 @@ impl Run {
         let explain = self.explain();
         let model = &mut self.models[index];
         let context = format!("log {index}: {bounds:?}, promised {} ({explain})", model.promised);
+        assert!(!log.is_unproven(), "a crash has cast doubt: {context}");
+        let is_relaxed = self.durability == Durability::PageCache;
+        assert!(is_relaxed || log.missing_records_end().is_none(), "taken for short: {context}");
         let restarting = std::mem::take(&mut model.maybe_restarted);
         if restarting && start == end && log.producers().is_empty() {
             // The restart happened, or the power failed when the old files were gone and the new

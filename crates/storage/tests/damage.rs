@@ -8,14 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::Host;
-use millrace_host::disk::read_file;
 use millrace_host::disk::sim::SimDisk;
+use millrace_host::disk::{OpenMode, read_file};
 use millrace_model::{BrokerEpoch, LeaderEpoch, Offset, Timestamp};
-use millrace_storage::{
-    Log, LogSettings, OpenFailure, ReadError, RecoveryReport, StorageError, Store, StoreOptions,
-};
+use millrace_storage::{Log, LogSettings, ReadError, RecoveryReport, Store, StoreOptions};
 use tokio::time::Instant;
 
+use crate::dormant::TABLE;
 use crate::support::*;
 
 /// Records of each batch, and batches of each segment.
@@ -98,8 +97,11 @@ impl Machine {
     /// A disk with such a log, closed cleanly.
     async fn disk() -> SimDisk {
         let sim = SimDisk::new(1);
-        let machine = Machine::start(sim.clone(), |_| {}).await;
+        let machine =
+            Machine::start(sim.clone(), |options| options.scrub_bytes_per_second = 0).await;
         machine.make_log().await;
+        // A checkpoint lists the closed segments.
+        tokio::time::sleep(Duration::from_secs(70)).await;
         machine.store.close(BrokerEpoch(1)).await.unwrap();
         sim.kill();
         sim
@@ -363,6 +365,13 @@ fn the_scrub_keeps_to_its_rate_and_continues_after_a_restart() {
     });
 }
 
+/// Cuts off the last byte of the replica table, so that it shows no clean stop.
+fn lose_stop_record(sim: &SimDisk) {
+    let table = sim.mount().open(Path::new(TABLE), OpenMode::ReadWrite).unwrap();
+    table.set_len(table.len().unwrap() - 1).unwrap();
+    table.sync_data().unwrap();
+}
+
 /// The start after a crash scans durable batches.
 #[test]
 fn a_damaged_durable_batch_costs_no_other_batch() {
@@ -370,8 +379,7 @@ fn a_damaged_durable_batch_costs_no_other_batch() {
     simulate(async move {
         // The recovery point is the log end, so only the last segment is scanned.
         let sim = Machine::rotten(3, 70).await;
-        let marker = Path::new("/data/.kafka_cleanshutdown");
-        sim.mount().remove_file(marker).unwrap();
+        lose_stop_record(&sim);
         let machine = Machine::start(sim, |options| options.scrub_bytes_per_second = 0).await;
         assert_eq!(machine.report.scanned_segments, 1, "{:?}", machine.report);
         assert_eq!(machine.log().bounds().log_end, Offset(END));
@@ -380,29 +388,18 @@ fn a_damaged_durable_batch_costs_no_other_batch() {
     simulate(async move {
         // Without the length of the batch, the end of the log is not known.
         let sim = Machine::rotten(3, 8).await;
-        let marker = Path::new("/data/.kafka_cleanshutdown");
-        sim.mount().remove_file(marker).unwrap();
+        lose_stop_record(&sim);
         let before = read_file(sim.mount().as_ref(), &segment_file(3), u64::MAX).unwrap();
         assert_eq!(before.len() as u64, size);
         let machine = Machine::start(sim, |_| {}).await;
-        assert!(machine.log.is_none());
-        let id = partition(1, 0);
-        let name = topic("t");
-        assert_eq!(machine.store.unusable(&name, 0), Some(OpenFailure::Damaged));
-        assert_eq!(machine.store.failed_partitions(), [(name.clone(), 0)]);
-        let again = machine.store.create(id, &name, settings());
-        assert!(matches!(again.await, Err(StorageError::Occupied { .. })));
-        // The files are not changed, also when the directory is renamed for a log that is fetched
-        // again.
-        machine.store.rename_failed_to_stray(&name, 0).await.unwrap();
+        assert_eq!(machine.log().bounds().log_end, Offset(END - RECORDS));
+        assert_eq!(machine.log().missing_records_end(), Some(Offset(END)));
         let disk = machine.sim.mount();
         let entries = disk.list(Path::new("/data")).unwrap();
         let aside = entries.iter().find(|entry| entry.name.ends_with("-stray"));
         let aside = Path::new("/data").join(&aside.unwrap().name);
         let file = aside.join(segment_file(3).file_name().unwrap());
         assert_eq!(read_file(disk.as_ref(), &file, u64::MAX).unwrap(), before);
-        let log = machine.store.create(id, &name, settings());
-        assert_eq!(log.await.unwrap().bounds().log_end, Offset(0));
     });
 }
 
@@ -445,11 +442,12 @@ async fn missing_committed_records_are_remembered_until_accepted() {
     tokio::time::sleep(Duration::from_secs(10)).await;
     sim.crash();
     drop((log, machine));
-    // Without damage the log ends where it should; with damage in the middle it ends too early.
+    // Without damage the log ends where it should; without its last segments it ends too early.
     let sound = Machine::start(sim.synced_copy(), change).await;
     assert_eq!(sound.log().bounds().log_end, Offset(END));
     assert_eq!(sound.log().missing_records_end(), None);
-    sim.flip_bit(&segment_file(1), 100).unwrap();
+    (1..=3).for_each(|place| sim.mount().remove_file(&segment_file(place)).unwrap());
+    sim.mount().open_directory(Path::new("/data/t-0")).unwrap().sync().unwrap();
     for _ in 0..2 {
         let machine = Machine::start(sim.clone(), change).await;
         let end = machine.log().bounds().log_end;
@@ -520,10 +518,10 @@ async fn a_batch_with_a_wrong_epoch_is_found_by_a_start() {
     }
 }
 
-/// Checksums do not cover base offsets. If a batch names another one, the log ends before it and
+/// Checksums do not cover base offsets. A batch that names another one is damaged, or the log ends before it and
 /// remembers that more records were committed.
 #[tokio::test(start_paused = true)]
-async fn a_batch_with_a_wrong_offset_ends_the_log() {
+async fn a_batch_with_a_wrong_offset_is_found_after_a_crash() {
     let sim = Machine::crashed_disk().await;
     let size = stored(0).len() as u64;
     for n in 0..BATCHES {
@@ -534,9 +532,10 @@ async fn a_batch_with_a_wrong_offset_ends_the_log() {
             let machine = Machine::start(rotten, without_help).await;
             let bounds = machine.log().bounds();
             let what = format!("batch {n}, byte {byte}: {:?}", machine.report);
-            assert_eq!(bounds.log_end, Offset(n * RECORDS), "{what}");
-            let beyond = machine.log().missing_records_end();
-            assert_eq!(beyond, Some(Offset(END)), "{what}");
+            let faulty_from = machine.log().damaged_from().unwrap_or(bounds.log_end);
+            assert_eq!(faulty_from, Offset(n * RECORDS), "{what}");
+            let former_end = machine.log().missing_records_end().unwrap_or(bounds.log_end);
+            assert_eq!(former_end, Offset(END), "{what}");
             machine.stop().await;
         }
     }

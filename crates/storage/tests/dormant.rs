@@ -19,7 +19,7 @@ use millrace_storage::{
 
 use crate::support::*;
 
-pub const TABLE: &str = "/data/.millrace-replicas";
+pub const TABLE: &str = "/data/millrace.replicas";
 /// Long enough for every periodic task to run.
 pub const A_WHILE: Duration = Duration::from_millis(900);
 
@@ -47,7 +47,8 @@ impl Machine {
     }
 
     pub async fn on(sim: SimDisk, paths: &'static [&'static str]) -> Machine {
-        let host = crate::encrypted::with_keys(host_with_clock(&sim, 1).0, &sim);
+        let run = 1 + sim.crashes();
+        let host = crate::encrypted::with_keys(host_with_clock(&sim, run).0, &sim);
         let told = Arc::new(Told::default());
         let directory = |(path, number): (&&str, u8)| LogDirectory {
             path: path.into(),
@@ -55,6 +56,7 @@ impl Machine {
         };
         let directories = paths.iter().zip(1..).map(directory).collect();
         let mut options = StoreOptions::new(directories, host.clone(), told.clone());
+        options.runs.current = run;
         options.default_settings = settings();
         options.initial_task_delay = Duration::ZERO;
         options.retention_check_interval = Duration::from_millis(300);
@@ -147,18 +149,16 @@ where
 }
 
 #[test]
-fn no_table_is_made_until_the_owner_allows_it() {
+fn no_log_sleeps_until_the_owner_allows_it() {
     simulate(async {
         let sim = SimDisk::new(1);
-        let host = sim_host(&sim, 1);
-        let options = options(Path::new("/data"), host.clone(), Arc::default());
+        let options = options(Path::new("/data"), sim_host(&sim, 1), Arc::default());
         let (store, _) = Store::open(options).await.unwrap();
         let log = store.create(id(0), &topic("t"), settings()).await.unwrap();
         assert!(matches!(put_to_sleep(&store, &log).await, Err(SleepRefusal::Disabled)));
         assert!(store.try_sleep(&log).is_err());
         store.delete(id(0)).await.unwrap();
         store.close(BrokerEpoch(1)).await.unwrap();
-        assert!(!host.disk.exists(Path::new(TABLE)));
     });
 }
 
@@ -185,9 +185,6 @@ fn offsets_epochs_and_producers_survive_sleep_and_a_power_cut() {
         tokio::time::sleep(A_WHILE).await;
         assert_eq!((machine.store.open_files(), machine.store.tail_bytes()), (0, 0));
         assert_eq!(Arc::strong_count(&log), 1);
-        for file in machine.names("/data").iter().filter(|name| name.ends_with("-checkpoint")) {
-            assert_eq!(machine.read(&format!("/data/{file}")), b"0\n0\n", "{file}");
-        }
 
         let machine = machine.crash().await;
         assert_eq!((machine.report.logs, machine.report.dormant), (0, 1));
@@ -203,7 +200,7 @@ fn offsets_epochs_and_producers_survive_sleep_and_a_power_cut() {
             (size, 0)
         );
 
-        // The checkpoint files do not have the woken log yet.
+        // No checkpoint has seen the woken log yet.
         let machine = machine.crash().await;
         let log = machine.store.log(id(0)).unwrap();
         assert_eq!(
@@ -368,7 +365,6 @@ fn compaction_asks_for_a_wake_and_keeps_its_offset() {
         }
         assert!(machine.store.dormant(id(0)).unwrap().size_bytes < size / 2);
         tokio::time::sleep(A_WHILE).await;
-        assert_eq!(machine.read("/data/cleaner-offset-checkpoint"), b"0\n0\n");
         // With its cleaner offset lost, the log would be dirty and refuse.
         put_to_sleep(&machine.store, &wake().await.unwrap()).await.unwrap();
     });
@@ -462,7 +458,7 @@ fn a_full_disk_wakes_logs_for_readers_and_refuses_appends() {
         let machine = Machine::new().await;
         machine.write_and_sleep(0, 1).await;
         tokio::time::sleep(A_WHILE).await;
-        let no_space = DiskFault::permanent(DiskOperation::Write, ".millrace-replicas");
+        let no_space = DiskFault::permanent(DiskOperation::Write, TABLE);
         machine.sim.inject(DiskFault { errno: 28, ..no_space });
         let log = machine.wake(0).await.unwrap();
         assert!(!read_all(&log, &machine.host, Offset(0), Offset(3), 999).await.is_empty());

@@ -180,6 +180,7 @@ impl Run {
             )?;
             let is_relaxed = self.settings.durability == Durability::PageCache;
             check(is_relaxed || log.missing_records_end().is_none(), found("records are lost"))?;
+            check(!log.is_unproven(), found("a crash has cast doubt"))?;
             let expected = model
                 .batches
                 .get(start.0 as usize / 3..end.0 as usize / 3)
@@ -251,7 +252,7 @@ fn power_cuts_find_the_planted_bugs() {
         (Planted::AsleepBeforeSync, "records are lost"),
         (Planted::RowOutlivesLog, "a row has no folder"),
     ] {
-        let found = Planted::during(Some(bug), cut_at_every_change).unwrap_err();
+        let found = Planted::during(Some(bug), cut_at_every_change).expect_err(wanted);
         assert!(found.contains(wanted), "{bug:?}: {found}");
     }
 }

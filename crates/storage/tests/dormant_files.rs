@@ -26,11 +26,18 @@ fn extend_by_hand(machine: &Machine) {
     write(machine, &path, [machine.read(&path), Batch::default().stored(3, 0).to_vec()].concat());
 }
 
-async fn expect_damaged(machine: &Machine, index: i32) {
+async fn expect_unusable(machine: &Machine, index: i32, failure: OpenFailure) {
     assert!(matches!(machine.wake(index).await, Err(StorageError::Occupied { .. })));
     assert_eq!(machine.presence(index), "unavailable");
-    assert_eq!(machine.store.unusable(&topic("t"), index), Some(OpenFailure::Damaged));
+    assert_eq!(machine.store.unusable(&topic("t"), index), Some(failure));
     assert!(machine.store.failed_partitions().contains(&(topic("t"), index)));
+}
+
+/// The log opens, but does not pass for the one that ended at `end`.
+async fn expect_not_whole(machine: &Machine, index: i32, end: Offset) {
+    let log = machine.wake(index).await.unwrap();
+    assert_eq!((log.bounds().log_end, log.missing_records_end()), (Offset(3), Some(end)));
+    assert!(log.is_unproven() && !log.may_sleep());
 }
 
 #[test]
@@ -44,7 +51,7 @@ fn a_wrong_offset_of_the_last_batch_is_damage() {
             let last = content.len() / 2;
             content[last..last + 8].copy_from_slice(&base.to_be_bytes());
             write(&machine, &path, content);
-            expect_damaged(&machine, index).await;
+            expect_not_whole(&machine, index, Offset(6)).await;
         }
     });
 }
@@ -67,7 +74,7 @@ fn a_damaged_table_makes_the_start_open_all_folders() {
 }
 
 #[test]
-fn without_its_row_a_log_begins_with_its_first_segment() {
+fn without_its_row_a_log_keeps_its_start() {
     simulate(async {
         let machine = Machine::new().await;
         let log = machine.write(0, 2).await;
@@ -78,7 +85,7 @@ fn without_its_row_a_log_begins_with_its_first_segment() {
         machine.write_and_sleep(1, 1).await;
         let flip = |machine: &Machine| machine.sim.flip_bit(Path::new(TABLE), 60).unwrap();
         let bounds = machine.restart(flip).await.store.log(id(0)).unwrap().bounds();
-        assert_eq!((bounds.log_start, bounds.log_end), (Offset(0), Offset(6)));
+        assert_eq!((bounds.log_start, bounds.log_end), (Offset(2), Offset(6)));
     });
 }
 
@@ -90,7 +97,7 @@ fn a_row_with_records_and_no_folder_is_damaged_until_it_is_given_up() {
             machine.write_and_sleep(index, batches).await;
         }
         remove_folder(&machine, "/data/t-1");
-        expect_damaged(&machine, 1).await;
+        expect_unusable(&machine, 1, OpenFailure::Missing).await;
         let remove = |machine: &Machine| {
             remove_folder(machine, "/data/t-0");
             remove_folder(machine, "/data/t-2");
@@ -98,7 +105,7 @@ fn a_row_with_records_and_no_folder_is_damaged_until_it_is_given_up() {
         let machine = machine.restart(remove).await.restart(|_| {}).await;
         let found = [0, 1, 2].map(|index| machine.presence(index));
         assert_eq!(found, ["unavailable", "unavailable", "empty"]);
-        expect_damaged(&machine, 0).await;
+        expect_unusable(&machine, 0, OpenFailure::Missing).await;
         machine.store.rename_failed_to_stray(&topic("t"), 0).await.unwrap();
         assert_eq!(machine.wake(0).await.unwrap().bounds().log_end, Offset(0));
         // A new topic of the same name is not damaged.
@@ -123,12 +130,11 @@ fn an_awake_log_whose_folder_is_gone_or_emptied_is_damaged_until_it_is_given_up(
         };
         let machine = machine.restart(remove).await.crash().await.restart(|_| {}).await;
         // The log without records and the deleted one have lost nothing.
-        assert_eq!(machine.store.failed_partitions(), [(topic("t"), 0), (topic("t"), 1)]);
-        for index in 0..2 {
-            expect_damaged(&machine, index).await;
-            machine.store.rename_failed_to_stray(&topic("t"), index).await.unwrap();
-            assert_eq!(machine.wake(index).await.unwrap().bounds().log_end, Offset(0));
-        }
+        assert_eq!(machine.store.failed_partitions(), [(topic("t"), 0)]);
+        assert_eq!(machine.wake(1).await.unwrap().missing_records_end(), Some(Offset(3)));
+        expect_unusable(&machine, 0, OpenFailure::Missing).await;
+        machine.store.rename_failed_to_stray(&topic("t"), 0).await.unwrap();
+        assert_eq!(machine.wake(0).await.unwrap().bounds().log_end, Offset(0));
         assert_eq!(machine.restart(|_| {}).await.store.failed_partitions(), []);
     });
 }
@@ -142,7 +148,7 @@ fn a_folder_that_is_lost_in_a_crash_is_damage_until_it_is_put_back() {
         }
         tokio::time::sleep(A_WHILE).await;
         put_to_sleep(&machine.store, &machine.wake(2).await.unwrap()).await.unwrap();
-        // The checkpoints name both logs when they are deleted.
+        // The table names both logs when they are deleted.
         machine.store.delete(id(1)).await.unwrap();
         machine.store.delete(id(2)).await.unwrap();
         let rename = |machine: &Machine, from: &str, to: &str| {
@@ -154,21 +160,23 @@ fn a_folder_that_is_lost_in_a_crash_is_damage_until_it_is_put_back() {
         tokio::time::sleep(A_WHILE).await;
         let machine = machine.crash().await;
         assert_eq!(machine.store.failed_partitions(), [(topic("t"), 0)]);
-        expect_damaged(&machine, 0).await;
+        expect_unusable(&machine, 0, OpenFailure::Missing).await;
         let machine = machine.restart(|machine| rename(machine, "/data/aside", "/data/t-0")).await;
         assert_eq!(machine.wake(0).await.unwrap().bounds().log_end, Offset(3));
     });
 }
 
 #[test]
-fn a_high_watermark_alone_shows_a_lost_folder_in_each_directory_that_names_it() {
+fn a_row_alone_shows_a_lost_folder_in_each_directory_that_names_it() {
     simulate(async {
         let machine = Machine::on(SimDisk::new(1), &["/data", "/more"]).await;
-        for directory in ["/data", "/more"] {
-            write(&machine, &format!("{directory}/replication-offset-checkpoint"), "0\n1\nt 0 3\n");
-        }
-        let machine = machine.crash().await;
-        expect_damaged(&machine, 0).await;
+        machine.write(0, 1).await;
+        let lose = |machine: &Machine| {
+            write(machine, "/more/millrace.replicas", machine.read(TABLE));
+            remove_folder(machine, "/data/t-0");
+        };
+        let machine = machine.restart(lose).await;
+        expect_unusable(&machine, 0, OpenFailure::Missing).await;
         machine.store.rename_failed_to_stray(&topic("t"), 0).await.unwrap();
         // A new topic of the name has no folder yet, and has lost nothing.
         let machine = machine.crash().await;
@@ -186,17 +194,13 @@ fn a_wake_finds_a_shorter_log_and_the_folder_of_another_topic() {
         other.make_durable().await.unwrap();
         let change = |machine: &Machine| {
             write(machine, &format!("/data/t-0/{:020}.log", 0), Batch::default().stored(0, 0));
-            write(
-                machine,
-                "/data/t-1/partition.metadata",
-                machine.read("/data/u-0/partition.metadata"),
-            );
+            write(machine, "/data/t-1/manifest", machine.read("/data/u-0/manifest"));
         };
         let machine = machine.restart(change).await;
-        expect_damaged(&machine, 0).await;
-        expect_damaged(&machine, 1).await;
+        expect_not_whole(&machine, 0, Offset(6)).await;
+        expect_unusable(&machine, 1, OpenFailure::Damaged).await;
         tokio::time::sleep(A_WHILE).await;
-        assert_eq!(machine.crash().await.presence(0), "unavailable");
+        expect_not_whole(&machine.crash().await, 0, Offset(6)).await;
     });
 }
 
@@ -245,16 +249,16 @@ fn longer_files_win_over_the_row() {
 }
 
 #[test]
-fn a_start_opens_what_a_program_without_the_table_has_run() {
+fn a_start_without_the_table_opens_a_dormant_log_that_has_grown() {
     simulate(async {
         let machine = Machine::new().await;
         machine.write_and_sleep(0, 1).await;
-        let run_kafka = |machine: &Machine| {
+        let change = |machine: &Machine| {
             extend_by_hand(machine);
-            write(machine, "/data/replication-offset-checkpoint", "0\n1\nt 0 6\n");
+            machine.host.disk.remove_file(Path::new(TABLE)).unwrap();
         };
-        let machine = machine.restart(run_kafka).await;
-        assert_eq!(machine.store.log(id(0)).unwrap().high_watermark_checkpoint(), Offset(6));
+        let machine = machine.restart(change).await;
+        assert_eq!(machine.store.log(id(0)).unwrap().bounds().log_end, Offset(6));
         assert_eq!(machine.store.dormant_count(), 0);
     });
 }

@@ -16,26 +16,33 @@ use crate::dormant::Machine;
 use crate::support::*;
 
 const DATA: &str = "/data";
+const MORE: &str = "/more";
 const FIRST: &str = "/data/t-0/00000000000000000000.log";
 
 pub fn master(random: Random) -> MasterKeys {
     MasterKeys::parse(b"one=AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=", random).unwrap()
 }
 
-/// The host of a new process on `sim`, whose disk encrypts if `/data` has keys.
+/// The host of a new process on `sim`, whose disk encrypts `/data` and `/more` if they have keys.
 pub fn with_keys(host: Host, sim: &SimDisk) -> Host {
-    if !DirectoryKeys::exist(&*host.disk, Path::new(DATA)) {
+    let random = Random::from_seed(sim.crashes());
+    let paths = [DATA, MORE].map(Path::new).into_iter();
+    let encrypted = paths.filter(|path| DirectoryKeys::exist(&*host.disk, path));
+    let read = |path| DirectoryKeys::read(&*host.disk, path, &master(random.clone())).unwrap();
+    let keys = Vec::from_iter(encrypted.map(read));
+    if keys.is_empty() {
         return host;
     }
-    let random = Random::from_seed(sim.crashes());
-    let keys = DirectoryKeys::read(&*host.disk, Path::new(DATA), &master(random.clone())).unwrap();
-    Host { disk: Arc::new(EncryptedDisk::new(sim.mount(), vec![keys], random)), ..host }
+    Host { disk: Arc::new(EncryptedDisk::new(sim.mount(), keys, random)), ..host }
 }
 
 async fn switch_on(machine: Machine) -> Machine {
     let create = |machine: &Machine| {
         let master = master(Random::from_seed(7));
-        DirectoryKeys::create(&*machine.sim.mount(), Path::new(DATA), &master).unwrap();
+        let disk = machine.sim.mount();
+        for path in [DATA, MORE].map(Path::new).into_iter().filter(|path| disk.exists(path)) {
+            DirectoryKeys::create(&*disk, path, &master).unwrap();
+        }
     };
     machine.restart(create).await
 }
@@ -115,6 +122,59 @@ fn a_header_that_becomes_unreadable_in_a_run_is_damage() {
         let log = machine.write(0, 10).await;
         assert!(!read_all(&log, &machine.host, Offset(0), Offset(30), 1000).await.is_empty());
         assert_eq!(log.damaged_from(), None);
+    });
+}
+
+/// Whether `file` has this number in either byte order, or as a varint of Protobuf.
+fn shows(file: &[u8], number: u32) -> bool {
+    let mut varint = Vec::new();
+    prost::encoding::encode_varint(number.into(), &mut varint);
+    let forms = [&number.to_be_bytes()[..], &number.to_le_bytes(), &varint];
+    forms.iter().any(|form| file.windows(form.len()).any(|bytes| bytes == *form))
+}
+
+/// The checksum of a short batch would let a reader of the disk confirm a guess of its records.
+#[test]
+fn the_manifest_shows_no_checksum_of_a_batch() {
+    for encrypts in [false, true] {
+        simulate(async move {
+            let machine = Machine::new().await;
+            let machine = if encrypts { switch_on(machine).await } else { machine };
+            // The batches are all alike. They fill several segments.
+            let log = machine.write(0, 10).await;
+            let batch = read_all(&log, &machine.host, Offset(0), Offset(3), 1).await;
+            let checksum = u32::from_be_bytes(batch[17..21].try_into().unwrap());
+            let check = |machine: &Machine| {
+                let path = Path::new("/data/t-0/manifest");
+                let stored = read_file(&*machine.sim.mount(), path, u64::MAX).unwrap();
+                assert_eq!(shows(&stored, checksum), !encrypts);
+            };
+            check(&machine);
+            machine.restart(check).await;
+        });
+    }
+}
+
+#[test]
+fn a_folder_that_is_moved_between_two_encrypted_directories_opens_whole() {
+    simulate(async {
+        let machine = switch_on(Machine::on(SimDisk::new(1), &[DATA, MORE]).await).await;
+        let log = machine.write(0, 10).await;
+        let written = read_all(&log, &machine.host, Offset(0), Offset(30), 1000).await;
+        let by_hand = |machine: &Machine| {
+            machine.sim.mount().rename(Path::new("/data/t-0"), Path::new("/more/t-0")).unwrap();
+        };
+        let mut machine = machine.restart(by_hand).await;
+        // From the second round on, the manifest has edits under the keys of both directories.
+        for end in [30, 33, 36].map(Offset) {
+            assert_eq!(machine.store.failed_partitions(), []);
+            let log = machine.wake(0).await.unwrap();
+            assert_eq!((log.bounds().log_end, log.missing_records_end()), (end, None));
+            assert!(!log.is_unproven());
+            assert_eq!(read_all(&log, &machine.host, Offset(0), Offset(30), 1000).await, written);
+            machine.write(0, 1).await;
+            machine = machine.crash().await;
+        }
     });
 }
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::Host;
-use millrace_host::disk::OpenMode;
 use millrace_host::disk::sim::SimDisk;
+use millrace_host::disk::{OpenMode, read_file};
 use millrace_model::{
     BrokerEpoch, DirectoryId, ErasedKeys, ErasureEnd, LeaderEpoch, Offset, ProducerEpoch,
     ProducerId, Sequence, Uuid,
@@ -95,7 +95,7 @@ impl Machine {
         let digests = [erasure_digest(ORDER, key)].into();
         let keys = ErasedKeys { digests, fingerprints: [key_fingerprint(id.topic.0, key)].into() };
         let end = ErasureEnd { epoch: LeaderEpoch(0), offset: Offset(end) };
-        let rule = ErasureRule { order: ORDER, keys, end };
+        let rule = ErasureRule { order: ORDER, number: 1, keys, end };
         self.store.begin_erasure([(id, rule)], ErasureStage::Blocking)
     }
 
@@ -318,21 +318,24 @@ async fn damage_is_reported_and_keeps_the_order_open_but_not_the_replica_closed(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_without_the_key_gets_only_a_new_stamp() {
+async fn a_log_without_the_key_gets_only_an_edit_of_its_manifest() {
     let machine = Machine::start(&SimDisk::new(1)).await;
     machine.plain(WRITTEN).await;
+    let disk = machine.sim.mount();
+    let folders = ["/a/t-0", "/b/t-0"].map(Path::new);
+    let folder = folders.into_iter().find(|folder| disk.exists(folder)).unwrap();
     let files = || {
-        let folders = ["/a/t-0", "/b/t-0"].map(|path| machine.sim.mount().list(Path::new(path)));
-        Vec::from_iter(folders.into_iter().flatten().flatten().map(|entry| entry.name))
+        let names = disk.list(folder).unwrap().into_iter().map(|entry| entry.name);
+        let read = |name: &str| read_file(&*disk, &folder.join(name), u64::MAX).unwrap();
+        Vec::from_iter(names.map(|name| (read(&name), name)))
     };
     let before = files();
-    let used = machine.sim.used();
     machine.order(b"z", 29);
     machine.store.erase(&machine.log).await.unwrap();
     let after = files();
-    let changed = Vec::from_iter(after.iter().zip(&before).filter(|(new, old)| new != old));
-    assert!(matches!(changed[..], [(new, _)] if new.starts_with(".millrace-end.")), "{changed:?}");
-    assert_eq!((after.len(), machine.sim.used()), (before.len(), used));
+    let changed = after.iter().filter(|file| !before.contains(file)).map(|(_, name)| name);
+    assert_eq!(Vec::from_iter(changed), ["manifest"]);
+    assert_eq!(after.len(), before.len());
 }
 
 #[tokio::test(start_paused = true)]

@@ -579,10 +579,7 @@ async fn a_directory_that_takes_no_new_log_goes_offline() {
     let sim = SimDisk::new(1);
     let broker = Broker::start(&sim).await;
     let log = broker.log(0).await;
-    sim.inject(DiskFault {
-        times: 1,
-        ..DiskFault::permanent(DiskOperation::Write, "partition.metadata")
-    });
+    sim.inject(DiskFault { times: 1, ..DiskFault::permanent(DiskOperation::Write, "manifest") });
     let id = partition(1, 1);
     let name = topic("t");
     let refused = broker.store.create(id, &name, settings()).await.err();

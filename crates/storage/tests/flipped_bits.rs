@@ -1,5 +1,5 @@
-//! A disk flips a bit in a file beside the batches: an index, a snapshot, a checkpoint, an
-//! identity. Whichever bit it is, no acknowledged record is lost, misread or appended twice. The
+//! A disk flips a bit in a file beside the batches: an index, a snapshot, the table, the
+//! manifest. Whichever bit it is, no acknowledged record is lost, misread or appended twice. The
 //! file is made anew, or the start names it.
 
 use std::path::{Path, PathBuf};
@@ -10,9 +10,9 @@ use bytes::Bytes;
 use millrace_host::disk::sim::SimDisk;
 use millrace_host::disk::{OpenMode, read_file};
 use millrace_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, Timestamp};
-use millrace_storage::{Log, LogSettings, MetaProperties, OpenFailure, Store};
+use millrace_storage::{Log, LogSettings, MetaProperties, Store};
 
-use crate::dormant::{Machine, commit, id};
+use crate::dormant::{Machine, TABLE, commit, id};
 use crate::seal::{put_back, save};
 use crate::support::*;
 
@@ -172,39 +172,17 @@ fn producer_snapshots_with_a_flipped_bit_lead_to_no_duplicate() {
 }
 
 #[test]
-fn leader_epoch_files_with_a_flipped_bit_are_made_anew() {
-    check_flips("leader-epoch-checkpoint", 3);
-}
-
-#[test]
-fn checkpoints_with_a_flipped_bit_lose_no_record() {
-    check_flips("recovery-point-offset-checkpoint", 3);
-    check_flips("replication-offset-checkpoint", 3);
-    check_flips("log-start-offset-checkpoint", 3);
-    check_flips(".millrace-log-starts", 3);
-}
-
-/// Kafka and older releases write the checkpoint, and leave the copy as it is.
-#[test]
-fn an_outdated_copy_of_the_log_starts_deletes_nothing() {
-    simulate(async {
-        let sim = disk(true).await;
-        let file = Path::new("/data/log-start-offset-checkpoint");
-        let lower = Bytes::from_static(b"0\n1\nt 0 13\n");
-        millrace_host::disk::replace_file(sim.mount().as_ref(), file, lower).unwrap();
-        flip(&sim, file, 0);
-        let store = open(&sim).await;
-        assert_eq!(store.log(partition(1, 0)).unwrap().bounds().log_start, Offset(12));
-    });
+fn a_table_with_a_flipped_bit_loses_no_record() {
+    check_flips("millrace.replicas", 5);
 }
 
 /// An older copy of a folder may have a tail that was never committed.
 #[test]
 fn the_high_watermark_of_other_records_commits_nothing() {
     simulate(async {
-        let file = Path::new("/data/replication-offset-checkpoint");
+        let file = Path::new(TABLE);
         let current = read_file(disk(false).await.mount().as_ref(), file, u64::MAX).unwrap();
-        for (epoch, committed) in [(3, 0), (epoch_of(BATCHES - 1), END), (5, 0)] {
+        for (epoch, committed) in [(3, START), (epoch_of(BATCHES - 1), END), (5, START)] {
             let sim = SimDisk::new(1);
             let store = open(&sim).await;
             let log = store.create(partition(1, 0), &topic("t"), settings()).await.unwrap();
@@ -219,13 +197,13 @@ fn the_high_watermark_of_other_records_commits_nothing() {
             let store = open(&old).await;
             let log = store.log(partition(1, 0)).unwrap();
             assert_eq!(log.high_watermark_checkpoint(), Offset(committed), "epoch {epoch}");
-            assert_eq!(log.is_doubtful(), committed == 0);
+            assert_eq!(log.missing_records_end().is_some(), committed == START);
         }
     });
 }
 
 #[test]
-fn a_log_stays_doubtful_after_a_move_to_another_directory() {
+fn a_log_stays_short_after_a_move_to_another_directory() {
     simulate(async {
         let write_in_epoch = async |epoch| {
             let machine = Machine::on(SimDisk::new(1), &["/data", "/more"]).await;
@@ -235,43 +213,23 @@ fn a_log_stays_doubtful_after_a_move_to_another_directory() {
             machine.restart(|_| {}).await
         };
         let current = save(&write_in_epoch(2).await, "/data");
-        let fault = |old: &Machine| put_back(old, &current, "replication-offset-checkpoint");
+        let fault = |old: &Machine| put_back(old, &current, TABLE);
         let machine = write_in_epoch(1).await.restart(fault).await;
-        assert!(machine.wake(0).await.unwrap().is_doubtful());
+        assert!(machine.wake(0).await.unwrap().missing_records_end().is_some());
         machine.store.move_log(id(0), Path::new("/more")).unwrap();
         while !machine.store.futures().is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         let machine = machine.restart(|_| {}).await;
         assert!(!machine.names("/more/t-0").is_empty());
-        assert!(machine.wake(0).await.unwrap().is_doubtful());
+        assert!(machine.wake(0).await.unwrap().missing_records_end().is_some());
     });
 }
 
-/// No other file has the topic id, so the log stays closed and its files are kept.
+/// The row names the partition and its log start, and the segments have all else.
 #[test]
-fn a_partition_identity_with_a_flipped_bit_is_named_by_the_start() {
-    simulate(async {
-        let sim = disk(true).await;
-        let file = Path::new("/data/t-0/partition.metadata");
-        let size = read_file(sim.mount().as_ref(), file, u64::MAX).unwrap().len() as u64;
-        for bit in 0..8 * size {
-            let damaged = sim.synced_copy();
-            flip(&damaged, file, bit);
-            let mut options =
-                options(Path::new("/data"), sim_host(&damaged, 1), Arc::new(Told::default()));
-            options.default_settings = settings();
-            let (store, report) = Store::open(options).await.unwrap();
-            if store.log(partition(1, 0)).is_some() {
-                continue;
-            }
-            assert!(store.logs().is_empty(), "bit {bit}: the log of another topic");
-            assert!(report.failed[0].why.contains("partition.metadata"), "{:?}", report.failed);
-            assert_eq!(store.unusable(&topic("t"), 0), Some(OpenFailure::Damaged), "bit {bit}");
-            let segments = files(&damaged, ".log");
-            assert_eq!(segments, files(&sim, ".log"), "bit {bit}");
-        }
-    });
+fn a_manifest_with_a_flipped_bit_loses_no_record() {
+    check_flips("manifest", 37);
 }
 
 #[test]

@@ -159,25 +159,6 @@ async fn a_first_segment_can_be_put_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_gaps_that_a_log_of_kafka_came_with_are_accepted() {
-    let sim = Machine::whole().await.stop(true).await;
-    // Kafka writes no marks, and no checksum behind the topic id or the epochs.
-    let folder = Path::new("/data/t-0");
-    for mark in sim.mount().list(folder).unwrap().iter().filter(|f| f.name.ends_with(".deleted")) {
-        sim.mount().remove_file(&folder.join(&mark.name)).unwrap();
-    }
-    shorten(&sim, Path::new("/data/t-0/partition.metadata"), 43);
-    let epochs = Path::new("/data/t-0/leader-epoch-checkpoint");
-    millrace_host::disk::replace_file(&*sim.mount(), epochs, "0\n1\n1 0\n".into()).unwrap();
-    shorten(&sim, &file(0, "log"), stored(0).len() as u64);
-    let machine = Machine::start(&sim).await;
-    assert_eq!(machine.first_at(3).await.unwrap(), SPAN);
-    let sim = machine.stop(true).await;
-    sim.mount().remove_file(&file(2 * SPAN, "log")).unwrap();
-    assert_eq!(Machine::start(&sim).await.log.damaged_from(), Some(Offset(2 * SPAN)));
-}
-
-#[tokio::test(start_paused = true)]
 async fn retention_keeps_a_gap_until_the_segment_behind_it_is_old() {
     let batch = |base: i64| {
         let timestamp = if base < SPAN { 1 } else { NOW.0 };
@@ -216,7 +197,8 @@ async fn an_operator_can_accept_a_gap() {
 
 #[tokio::test(start_paused = true)]
 async fn a_crash_that_costs_the_end_of_a_segment_ends_a_compacted_log_there() {
-    let machine = Machine::with([0, 6, 9, 12, 15, 18, 21].map(stored)).await;
+    let machine = Machine::with([0, 6, 9, 12].map(stored)).await;
+    machine.append([15, 18, 21].map(stored)).await;
     machine.sim.kill();
     shorten(&machine.sim, &file(12, "log"), stored(0).len() as u64);
     let machine = Machine::start(&machine.sim).await;

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use millrace_host::disk::sim::SimDisk;
-use millrace_model::DirectoryId;
+use millrace_model::{DirectoryId, Offset};
 
 use crate::dormant::{A_WHILE, Machine, id, settings};
 use crate::support::*;
 
 #[test]
-fn a_checkpoint_of_one_changed_log_keeps_the_entries_of_the_others() {
+fn a_checkpoint_of_one_changed_log_keeps_the_rows_of_the_others() {
     simulate(async {
         let machine = Machine::new().await;
         for index in 0..3 {
@@ -22,17 +22,16 @@ fn a_checkpoint_of_one_changed_log_keeps_the_entries_of_the_others() {
         machine.write(1, 1).await;
         machine.store.delete(id(2)).await.unwrap();
         tokio::time::sleep(A_WHILE).await;
-        for file in ["replication-offset-checkpoint", "recovery-point-offset-checkpoint"] {
-            let text = String::from_utf8(machine.read(&format!("/data/{file}"))).unwrap();
-            // Tags and the checksum are white space at the ends of lines.
-            let lines = Vec::from_iter(text.lines().map(str::trim_end));
-            assert_eq!(lines, ["0", "2", "t 0 3", "t 1 6"], "{file}");
-        }
+        let machine = machine.crash().await;
+        let logs = [0, 1, 2].map(|index| machine.store.log(id(index)));
+        let committed = logs.map(|log| log.map(|log| log.high_watermark_checkpoint()));
+        assert_eq!(committed, [Some(Offset(3)), Some(Offset(6)), None]);
+        assert_eq!(machine.store.failed_partitions(), []);
     });
 }
 
 #[test]
-fn making_a_deleted_topic_again_writes_the_checkpoints_once() {
+fn making_a_deleted_topic_again_shares_the_writes_of_the_table() {
     simulate(async {
         let machine = Machine::new().await;
         for index in 0..30 {
@@ -50,7 +49,6 @@ fn making_a_deleted_topic_again_writes_the_checkpoints_once() {
         for index in 0..30 {
             machine.store.create(partition(2, index), &topic("t"), settings()).await.unwrap();
         }
-        // A write takes two syncs for each of two files. A periodic checkpoint may add one write.
         assert!(machine.sim.syncs() - syncs <= 8, "{}", machine.sim.syncs() - syncs);
     });
 }

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_model::{BrokerEpoch, Offset, PartitionId, Timestamp};
-use millrace_storage::{Log, LogSettings, OpenFailure, RecoveryReport, Store, StoreOptions};
+use millrace_storage::legacy::EXPORT_REQUEST;
+use millrace_storage::{Log, LogSettings, RecoveryReport, Store, StoreOptions};
 
 use crate::support::*;
 
@@ -99,24 +100,38 @@ async fn check(options: &StoreOptions, store: &Store) {
     assert_eq!(max.unwrap().1, Timestamp(1_795_252_796_819));
 }
 
-/// Kafka's checkpoints name records of these partitions, whose folders the fixture leaves out.
-async fn give_up_left_out(store: &Store, report: &RecoveryReport) {
-    let offsets = "__consumer_offsets";
-    let transactions = "__transaction_state";
-    let left_out = [(offsets, 34), (offsets, 38), (transactions, 8), (transactions, 46)];
-    assert_eq!(report.failed.len(), left_out.len(), "{report:?}");
-    for (name, index) in left_out {
-        assert_eq!(store.unusable(&topic(name), index), Some(OpenFailure::Damaged));
-        store.rename_failed_to_stray(&topic(name), index).await.unwrap();
+/// Kafka's checkpoints also name partitions whose folders the fixture leaves out.
+fn forget_left_out(directory: &Path) {
+    let is_there = |line: &&str| {
+        let (log, _offset) = line.rsplit_once(' ').unwrap();
+        directory.join(log.replace(' ', "-")).exists()
+    };
+    for (name, content) in fixture() {
+        if name.ends_with("offset-checkpoint") {
+            let text = String::from_utf8(content).unwrap();
+            let kept = Vec::from_iter(text.lines().skip(2).filter(is_there));
+            let lines = String::from_iter(kept.iter().flat_map(|line| [line, "\n"]));
+            fs::write(directory.join(name), format!("0\n{}\n{lines}", kept.len())).unwrap();
+        }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_directory_of_kafka_that_lacks_folders_counts_as_crashed() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack(dir.path());
+    let (options, store, report) = open(dir.path()).await;
+    assert_eq!(report.clean_shutdown, None);
+    check(&options, &store).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_closed_by_kafka_opens_without_a_scan() {
     let dir = tempfile::tempdir().unwrap();
     unpack(dir.path());
+    forget_left_out(dir.path());
     let (options, store, report) = open(dir.path()).await;
-    give_up_left_out(&store, &report).await;
+    assert!(report.failed.is_empty(), "{report:?}");
     assert_eq!(report.clean_shutdown, Some(BrokerEpoch(14)));
     assert_eq!((report.logs, report.scanned_segments), (LOGS.len(), 0));
     check(&options, &store).await;
@@ -148,7 +163,7 @@ async fn a_directory_of_a_killed_kafka_is_recovered() {
     fs::write(torn, content).unwrap();
 
     let (options, store, report) = open(dir.path()).await;
-    give_up_left_out(&store, &report).await;
+    assert!(report.failed.is_empty(), "{report:?}");
     assert_eq!((report.clean_shutdown, report.cut_bytes), (None, 50));
     check(&options, &store).await;
     for (name, content) in fixture() {
@@ -160,7 +175,7 @@ async fn a_directory_of_a_killed_kafka_is_recovered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_same_batches_make_the_same_files() {
+async fn the_same_batches_make_the_same_files_in_an_export() {
     let dir = tempfile::tempdir().unwrap();
     let (_, store, _) = open(dir.path()).await;
     let files = fixture();
@@ -181,6 +196,7 @@ async fn the_same_batches_make_the_same_files() {
             log.append_as_follower(end, batch).unwrap();
         }
     }
+    fs::write(dir.path().join(EXPORT_REQUEST), "").unwrap();
     store.close(BrokerEpoch(14)).await.unwrap();
     for (name, index) in partitions {
         let partition = format!("{name}-{index}/");
@@ -193,7 +209,7 @@ async fn the_same_batches_make_the_same_files() {
             assert_eq!(made, kafka, "{file}");
         }
         let made = fs::read_dir(dir.path().join(&partition)).unwrap().map(Result::unwrap);
-        // Kafka writes no end mark, and no checksums of indexes.
+        // Kafka writes no marks, and no checksums of indexes.
         let made = made.filter(|file| !file.file_name().to_string_lossy().ends_with(".deleted"));
         let is_checksum = |path: &Path| {
             path.extension()
@@ -239,8 +255,7 @@ async fn compaction_leaves_the_records_that_kafka_leaves() {
         min_cleanable_ppm: 10_000,
         ..options.default_settings.clone()
     });
-    let checkpoint = dir.path().join("cleaner-offset-checkpoint");
-    while !fs::read_to_string(&checkpoint).is_ok_and(|text| text.trim_end().ends_with("c 0 296")) {
+    while log.compacted_end() != Offset(296) {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     let ours = read_all(&log, &options.host, Offset(0), end, 1_000).await;

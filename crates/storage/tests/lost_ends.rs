@@ -7,7 +7,7 @@ use millrace_host::disk::{OpenMode, replace_file};
 use millrace_model::Offset;
 use millrace_storage::OpenFailure;
 
-use crate::dormant::{A_WHILE, Machine, for_all};
+use crate::dormant::{A_WHILE, Machine, for_all, id};
 use crate::support::*;
 
 /// What a log of two batches has lost.
@@ -48,9 +48,12 @@ fn accept_loss(machine: &Machine, index: i32) {
     replace_file(&*machine.host.disk, &folder.join("accept-loss"), Bytes::new()).unwrap();
 }
 
+/// Whether the log lacks its folder, or records at its end.
 async fn is_damaged(machine: &Machine, index: i32) -> bool {
-    machine.wake(index).await.is_err()
-        && machine.store.unusable(&topic("t"), index) == Some(OpenFailure::Damaged)
+    match machine.wake(index).await {
+        Ok(log) => log.missing_records_end().is_some(),
+        Err(_) => machine.store.unusable(&topic("t"), index) == Some(OpenFailure::Missing),
+    }
 }
 
 async fn check_acceptance(loss: Loss, is_dormant: bool) {
@@ -97,12 +100,14 @@ fn an_acceptance_in_a_whole_log_costs_no_record_and_is_used_up() {
         machine.write_and_sleep(1, 2).await;
         let machine =
             machine.restart(|machine| (0..2).for_each(|index| accept_loss(machine, index))).await;
-        assert_eq!(machine.wake(0).await.unwrap().bounds().log_end, Offset(6));
         tokio::time::sleep(A_WHILE).await;
+        assert_eq!(machine.take_wanted(), [id(1)]);
+        for index in 0..2 {
+            assert_eq!(machine.wake(index).await.unwrap().bounds().log_end, Offset(6));
+        }
         let shorten =
             |machine: &Machine| (0..2).for_each(|index| Loss::LastBatch.inflict(machine, index));
         let mut machine = machine.restart(shorten).await;
-        // The dormant log is opened by a start only after a wake has found its damage.
         for _ in 0..2 {
             assert!(is_damaged(&machine, 0).await && is_damaged(&machine, 1).await);
             machine = machine.restart(|_| {}).await;
@@ -160,7 +165,7 @@ fn a_log_is_made_anew_right_behind_the_job_that_gives_it_up() {
     simulate(async {
         let machine = Machine::new().await;
         machine.write(0, 2).await;
-        let machine = machine.restart(|machine| Loss::LastBatch.inflict(machine, 0)).await;
+        let machine = machine.restart(|machine| Loss::Folder.inflict(machine, 0)).await;
         let name = topic("t");
         let (given_up, log) =
             tokio::join!(biased; machine.store.rename_failed_to_stray(&name, 0), machine.wake(0));

@@ -8,9 +8,10 @@ use bytes::{Bytes, BytesMut};
 use millrace_model::Offset;
 use millrace_storage::{Log, LogSettings};
 
-use crate::contradictions::{Stop, remove_all, restart};
+use crate::contradictions::remove_all;
+
 use crate::dormant::{Machine, commit, settings};
-use crate::seal::{Saved, put_back, remove, save};
+use crate::seal::{Saved, put_back, save};
 use crate::support::*;
 
 const FOLDER: &str = "/data/t-0";
@@ -26,14 +27,6 @@ enum Compacted {
     Smaller,
     SameSize,
     BehindGap,
-}
-
-/// Which files of one kind the folder has.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Age {
-    Current,
-    Older,
-    Lost,
 }
 
 fn batch(base: i64, compacted: Option<Compacted>) -> Bytes {
@@ -74,20 +67,6 @@ async fn copy(machine: Machine, bases: &[i64], how: Compacted) -> (Machine, Save
     (machine, saved)
 }
 
-fn set_age(machine: &Machine, older: &Saved, parts: &[&str], age: Age) {
-    let is_meant = |path: &str| parts.iter().any(|part| path.contains(part));
-    if age != Age::Current {
-        let current = save(machine, FOLDER);
-        current
-            .iter()
-            .filter(|(path, _)| is_meant(path))
-            .for_each(|(path, _)| remove(machine, path));
-    }
-    if age == Age::Older {
-        put_back(machine, &older.iter().filter(|(path, _)| is_meant(path)).cloned().collect(), "");
-    }
-}
-
 async fn is_readable(machine: &Machine, log: &Log) -> bool {
     let mut from = Offset::ZERO;
     while from < Offset(END) {
@@ -99,32 +78,29 @@ async fn is_readable(machine: &Machine, log: &Log) -> bool {
 }
 
 #[test]
-fn no_choice_of_marks_hides_an_older_first_segment() {
-    const AGES: [Age; 3] = [Age::Current, Age::Older, Age::Lost];
-    let marks: [&[&str]; 4] = [
-        &["segment.0."],
-        &["segment.1", "segment.2", "segment.3"],
-        &["dropped.", "compacted."],
-        &["millrace-end."],
+fn no_choice_of_manifest_hides_an_older_first_segment() {
+    type Fault = fn(&Machine, &Saved);
+    let manifests: [(&str, Fault); 3] = [
+        ("current", |_, _| {}),
+        ("older", |machine, older| put_back(machine, older, "manifest")),
+        ("lost", |machine, _| remove_all(machine, FOLDER, "manifest")),
     ];
     for (earlier, tombstone) in [(&[][..], 21), (&[6, 9], 21), (&[], 39), (&[6, 9], 39)] {
-        for choice in 0..3_usize.pow(4) {
-            let how = [Compacted::Smaller, Compacted::BehindGap][choice % 2];
-            let ages = [1, 3, 9, 27].map(|unit| AGES[choice / unit % 3]);
-            simulate(async move {
-                let (machine, older) = copy(Machine::new().await, earlier, how).await;
-                let (machine, _) = copy(machine, &[earlier, &[KEY, tombstone]].concat(), how).await;
-                let fault = |machine: &Machine| {
-                    set_age(machine, &older, &["00000000000000000000."], Age::Older);
-                    for (parts, age) in marks.iter().zip(ages) {
-                        set_age(machine, &older, parts, age);
-                    }
-                };
-                let machine = machine.restart(fault).await.restart(|_| {}).await;
-                let log = open(&machine).await;
-                let case = format!("{earlier:?}, {tombstone}, {how:?}, {ages:?}");
-                assert!(log.damaged_from().is_some(), "{case}");
-            });
+        for how in [Compacted::Smaller, Compacted::BehindGap] {
+            for (age, set_manifest) in manifests {
+                simulate(async move {
+                    let (machine, older) = copy(Machine::new().await, earlier, how).await;
+                    let bases = [earlier, &[KEY, tombstone]].concat();
+                    let (machine, _) = copy(machine, &bases, how).await;
+                    let fault = |machine: &Machine| {
+                        put_back(machine, &older, "000.log");
+                        set_manifest(machine, &older);
+                    };
+                    let machine = machine.restart(fault).await.restart(|_| {}).await;
+                    let damage = open(&machine).await.damaged_from();
+                    assert!(damage.is_some(), "{earlier:?}, {tombstone}, {how:?}, {age}");
+                });
+            }
         }
     }
 }
@@ -142,44 +118,15 @@ fn the_scrub_finds_an_older_segment_of_the_same_size() {
 }
 
 #[test]
-fn a_copy_is_sound_and_keeps_its_dropped_end_without_that_mark() {
+fn a_copy_is_sound_and_keeps_its_dropped_end() {
     for how in [Compacted::Smaller, Compacted::SameSize, Compacted::BehindGap] {
-        for age in [Age::Current, Age::Older, Age::Lost] {
-            simulate(async move {
-                let (machine, older) = copy(Machine::new().await, &[9], how).await;
-                let (machine, _) = copy(machine, &[KEY, 9, 39], how).await;
-                let fault = |machine: &Machine| set_age(machine, &older, &["dropped."], age);
-                let machine = machine.restart(fault).await;
-                let log = open(&machine).await;
-                assert!(is_readable(&machine, &log).await);
-                assert_eq!((log.damaged_from(), log.dropped_end()), (None, Offset(END)), "{age:?}");
-            });
-        }
+        simulate(async move {
+            let (machine, _) = copy(Machine::new().await, &[9], how).await;
+            let (machine, _) = copy(machine, &[KEY, 9, 39], how).await;
+            let machine = machine.crash().await;
+            let log = open(&machine).await;
+            assert!(is_readable(&machine, &log).await);
+            assert_eq!((log.damaged_from(), log.dropped_end()), (None, Offset(END)), "{how:?}");
+        });
     }
-}
-
-#[test]
-fn a_copy_of_format_9_is_whole_after_a_crash() {
-    simulate(async {
-        let (machine, saved) = copy(Machine::new().await, &[KEY, 39], Compacted::Smaller).await;
-        let to_format_9 = |machine: &Machine| {
-            for (path, _) in saved.iter().filter(|(path, _)| path.contains(".millrace-")) {
-                remove(machine, path);
-                let older = match path.split_once(".after.") {
-                    Some((mark, _)) => format!("{mark}.deleted"),
-                    None if path.contains("end.1.0.42.0") => {
-                        format!("{FOLDER}/.millrace-end.1.0.0.0.deleted")
-                    }
-                    None => path.clone(),
-                };
-                put_back(machine, &vec![(older, Vec::new())], "");
-            }
-            remove_all(machine, "/data", "recovery-point");
-        };
-        let machine = restart(machine, Stop::LateKill, to_format_9).await;
-        assert!(machine.names(FOLDER).contains(&".millrace-end.1.0.0.0.deleted".to_owned()));
-        let log = open(&machine).await;
-        assert!(is_readable(&machine, &log).await);
-        assert_eq!((log.damaged_from(), log.bounds().log_end), (None, Offset(END)));
-    });
 }

@@ -106,9 +106,9 @@ async fn a_log_moves_while_it_is_appended_to_and_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_moved_log_keeps_all_its_marks() {
+async fn a_moved_log_keeps_its_start_and_epochs_without_the_replica_table() {
     let sim = SimDisk::new(1);
-    let (options, host, _) = two(&sim);
+    let (options, _, _) = two(&sim);
     let (store, _) = Store::open(options).await.unwrap();
     let log = made(&store).await;
     for count in 0..200 {
@@ -118,20 +118,20 @@ async fn a_moved_log_keeps_all_its_marks() {
     log.note_high_watermark(Offset(600));
     log.advance_log_start(Offset(300));
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let marks = |directory: &str| {
-        let entries = host.disk.list(&Path::new(directory).join("t-0")).unwrap();
-        let mut names = Vec::from_iter(entries.into_iter().map(|entry| entry.name));
-        names.retain(|name| name.starts_with(".millrace-"));
-        names.sort();
-        names
-    };
-    let before = marks(A);
-    // Without it, only the checkpoint would say that the first segments were deleted on purpose.
-    assert!(before.iter().any(|name| name.starts_with(".millrace-start.")), "{before:?}");
     store.move_log(log.id(), Path::new(B)).unwrap();
     moved(&store).await;
-    assert_eq!(marks(B), before);
     store.close(BrokerEpoch(1)).await.unwrap();
+    sim.kill();
+    // Then only the manifest says that the first segments were deleted on purpose.
+    for directory in [A, B] {
+        sim.mount().remove_file(&Path::new(directory).join("millrace.replicas")).unwrap();
+    }
+    let (options, host, _) = two(&sim);
+    let (store, _) = Store::open(options).await.unwrap();
+    let log = store.log(partition(1, 0)).unwrap();
+    assert_eq!((log.bounds().log_start, log.epoch_at(Offset(300))), (Offset(300), LeaderEpoch(0)));
+    assert!(!log.is_unproven() && log.missing_records_end().is_none());
+    check(&log, &host, 200).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_host::disk::OpenMode;
-use millrace_host::disk::sim::SimDisk;
+
 use millrace_model::Offset;
+use millrace_storage::LogSettings;
 
 use crate::contradictions::{Stop, restart, write};
-use crate::dormant::{Machine, commit};
+use crate::dormant::{Machine, settings};
 use crate::support::*;
 
 const ONE_SCRUB: Duration = Duration::from_secs(30);
@@ -29,7 +30,9 @@ fn replace(machine: &Machine, batches: Range<i64>) {
 }
 
 async fn damaged_from(machine: &Machine) -> Option<Offset> {
-    machine.wake(0).await.unwrap().damaged_from()
+    let log = machine.wake(0).await.unwrap();
+    log.reconfigure(LogSettings { is_replicated: true, ..settings() });
+    log.damaged_from()
 }
 
 #[test]
@@ -78,27 +81,6 @@ fn the_scrub_finds_another_batch_in_a_segment_that_has_outlasted_a_start() {
 }
 
 #[test]
-fn batches_that_follow_a_truncation_are_no_damage_after_any_power_cut() {
-    for changes in 1..40 {
-        simulate(async {
-            let machine = Machine::on(SimDisk::new(changes), &["/data"]).await;
-            write(&machine, &[1; 3]).await;
-            let machine = machine.restart(|_| {}).await;
-            let log = machine.wake(0).await.unwrap();
-            machine.sim.crash_after(changes);
-            let _ = log.truncate_to(Offset(6)).await;
-            machine.sim.crash_after(u64::MAX / 2);
-            let machine = machine.crash().await;
-            let log = machine.wake(0).await.unwrap();
-            log.truncate_to(Offset(6)).await.unwrap();
-            log.append_as_follower(Offset(6), other(2)).unwrap();
-            commit(&log).await;
-            assert_eq!(damaged_from(&machine.crash().await).await, None, "cut after {changes}");
-        });
-    }
-}
-
-#[test]
 fn a_segment_keeps_its_digest_through_a_start_with_one_batch_and_through_a_truncation() {
     // The batches before the start, and the offset of the truncation.
     for (batches, to) in [(1, 3), (4, 6), (6, 6), (6, 12)] {
@@ -127,6 +109,6 @@ fn recovery_finds_other_batches_from_the_first_write_after_a_start_on() {
         write(&machine, &[1]).await;
         write(&machine, &[1]).await;
         let machine = restart(machine, Stop::LateKill, |machine| replace(machine, 2..4)).await;
-        assert_eq!(damaged_from(&machine).await, Some(Offset::ZERO));
+        assert!(machine.wake(0).await.unwrap().is_unproven());
     });
 }

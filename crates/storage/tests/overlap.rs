@@ -1,4 +1,4 @@
-//! Other threads sync while the writer goes on. Real threads; the syncer or the remover is held before a call of
+//! Other threads sync while the writer goes on. Real threads; the syncer or a checkpoint is held before a call of
 //! the disk.
 
 use std::path::Path;
@@ -14,7 +14,8 @@ use crate::pausing::{Pause, pausing};
 use crate::support::*;
 
 const SYNCER: &str = "log-syncer";
-const REMOVER: &str = "log-remover";
+/// Each removal of segments begins with a sync of this file.
+const SNAPSHOT: &str = "00000000000000000002.snapshot";
 
 /// Each batch has one record and a segment of its own.
 const BATCH: Batch =
@@ -195,7 +196,7 @@ async fn a_sync_that_hangs_holds_up_appends_in_the_end() {
 
 #[tokio::test]
 async fn appends_do_not_wait_for_the_syncs_of_a_removal() {
-    let machine = Machine::removing("00000000000000000002.snapshot", 0).await.unwrap();
+    let machine = Machine::removing(SNAPSHOT, 0).await.unwrap();
     machine.write().await;
     assert_eq!(machine.told_end(), Some(Offset(5)));
     assert!(machine.has_segment(0));
@@ -204,32 +205,26 @@ async fn appends_do_not_wait_for_the_syncs_of_a_removal() {
 }
 
 #[tokio::test]
-async fn a_power_cut_at_any_step_of_a_removal_keeps_what_was_appended_meanwhile() {
+async fn a_power_cut_at_any_step_of_a_removal_leaves_a_whole_log() {
     let mut passing = 0;
-    while let Some(machine) = Machine::removing(REMOVER, passing).await {
-        // A roll waits for a sync of its folder. The step before that sync has the same files.
-        if machine.pause.is_holding_folder_sync() {
-            machine.pause.release();
-        }
-        machine.write().await;
-        machine.write().await;
-        assert_eq!(machine.told_end(), Some(Offset(6)));
+    while let Some(machine) = Machine::removing("/data/", passing).await {
         let again = Machine::start(machine.sim.synced_copy(), 0).await;
         let bounds = again.log.bounds();
         assert!(
-            bounds.log_start <= Offset(2) && bounds.log_end == Offset(6),
+            bounds.log_start <= Offset(2) && bounds.log_end == Offset(4),
             "{passing}: {bounds:?}"
         );
         assert_eq!(again.log.damaged_from(), None, "{passing}");
+        assert!(!again.log.is_unproven(), "{passing}");
         machine.pause.release();
         passing += 1;
     }
-    assert!(passing > 5, "the remover made only {passing} calls");
+    assert!(passing > 5, "the removal made only {passing} calls");
 }
 
 #[tokio::test]
 async fn a_log_start_that_moves_during_a_removal_gets_a_further_one() {
-    let machine = Machine::removing(REMOVER, 0).await.unwrap();
+    let machine = Machine::removing(SNAPSHOT, 0).await.unwrap();
     machine.log.advance_log_start(Offset(3));
     machine.write().await;
     machine.pause.release();
@@ -238,9 +233,9 @@ async fn a_log_start_that_moves_during_a_removal_gets_a_further_one() {
 }
 
 #[tokio::test]
-async fn a_truncation_a_deletion_and_a_stop_wait_for_the_removal_under_way() {
+async fn a_truncation_a_deletion_and_a_stop_may_overtake_a_removal() {
     for change in ["truncation", "deletion", "stop"] {
-        let machine = Machine::removing(REMOVER, 0).await.unwrap();
+        let machine = Machine::removing(SNAPSHOT, 0).await.unwrap();
         let mut changing = std::pin::pin!(async {
             match change {
                 "truncation" => machine.log.truncate_to(Offset(3)).await.unwrap(),
@@ -249,17 +244,23 @@ async fn a_truncation_a_deletion_and_a_stop_wait_for_the_removal_under_way() {
             }
         });
         let early = tokio::time::timeout(Duration::from_millis(50), &mut changing).await;
-        assert!(early.is_err(), "the {change} has overtaken the removal");
         machine.pause.release();
-        changing.await;
-        assert!(!machine.has_segment(1), "{change}");
+        if early.is_err() {
+            changing.await;
+        }
+        if change == "stop" {
+            let again = Machine::start(machine.sim.synced_copy(), 0).await;
+            assert_eq!((again.log.bounds().log_start, again.log.is_unproven()), (Offset(2), false));
+        } else {
+            until("the removal", || !machine.has_segment(1)).await;
+        }
         assert!(machine.told.offline.lock().unwrap().is_empty(), "{change}");
     }
 }
 
 #[tokio::test]
-async fn a_failed_sync_of_the_remover_keeps_the_segments_and_takes_the_directory_offline() {
-    let machine = Machine::removing(REMOVER, 0).await.unwrap();
+async fn a_failed_sync_before_a_removal_keeps_the_segments_and_takes_the_directory_offline() {
+    let machine = Machine::removing(SNAPSHOT, 0).await.unwrap();
     machine.sim.inject(DiskFault { times: 1, ..DiskFault::permanent(DiskOperation::Sync, "t-0/") });
     machine.pause.release();
     until("the directory to be offline", || !machine.told.offline.lock().unwrap().is_empty()).await;
@@ -273,7 +274,7 @@ async fn a_group_commit_learns_of_a_folder_sync_that_has_failed_on_another_threa
     const ENOSPC: i32 = 28;
     // A round with many files syncs the whole file system.
     for (errno, batches) in [(EIO, 1), (EIO, 8), (ENOSPC, 1)] {
-        let machine = Machine::removing(REMOVER, 0).await.unwrap();
+        let machine = Machine::removing(SNAPSHOT, 0).await.unwrap();
         // The sync of the snapshot comes first.
         let fault = DiskFault::permanent(DiskOperation::Sync, "t-0");
         machine.sim.inject(DiskFault { after: 1, times: 1, errno, ..fault });

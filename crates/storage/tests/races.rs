@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millrace_host::disk::sim::SimDisk;
+use millrace_host::disk::{read_file, replace_file};
 use millrace_host::{Clock, Host, Tasks};
 use millrace_model::{BrokerEpoch, DirectoryId, Durability, LeaderEpoch, Offset, Timestamp, Uuid};
 use millrace_protocol::batch::{BatchBuilder, BatchOptions, batches};
@@ -24,7 +25,6 @@ const IN_SEGMENT: i64 = 4;
 const CUT: i64 = 6;
 
 const WRITER: &str = "log-writer";
-const REMOVER: &str = "log-remover";
 const READER: &str = "reader";
 
 fn settings() -> LogSettings {
@@ -123,9 +123,19 @@ impl Machine {
         self.store.logs().into_iter().find(|log| *log.topic() == topic("t")).unwrap()
     }
 
-    fn text(&self, path: &str) -> String {
-        let content = millrace_host::disk::read_file(&*self.sim.mount(), Path::new(path), 1 << 20);
-        String::from_utf8(content.unwrap_or_default()).unwrap()
+    /// The high watermark that a power cut now would leave to the log of this topic.
+    async fn stored_high_watermark(&self, topic_id: u8) -> Option<Offset> {
+        let after_power_cut = Machine::start(self.sim.synced_copy(), |_| {}).await;
+        let log = after_power_cut.store.log(partition(topic_id, 0));
+        log.map(|log| log.high_watermark_checkpoint())
+    }
+
+    async fn until_stored(&self, topic_id: u8, high_watermark: i64) {
+        let began = Instant::now();
+        while self.stored_high_watermark(topic_id).await != Some(Offset(high_watermark)) {
+            assert!(began.elapsed() < Duration::from_secs(60), "waited in vain for a checkpoint");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
     }
 
     /// Returns when the change is complete.
@@ -134,8 +144,7 @@ impl Machine {
         match change {
             Change::Compaction => {
                 log.reconfigure(compacted());
-                let is_done = || self.text("/a/cleaner-offset-checkpoint").contains("t 0 16");
-                until("compaction", is_done).await;
+                until("compaction", || log.compacted_end() == Offset(16)).await;
             }
             Change::Deletion => {
                 log.advance_log_start(Offset(2 * IN_SEGMENT + 1));
@@ -234,22 +243,13 @@ async fn at_each_call_of_the_writer(
     meanwhile: impl AsyncFn(&Machine, &Log, &str),
     check: impl Fn(&Log, &str),
 ) {
-    at_each_call_of(WRITER, change, meanwhile, check).await;
-}
-
-async fn at_each_call_of(
-    thread: &str,
-    change: Change,
-    meanwhile: impl AsyncFn(&Machine, &Log, &str),
-    check: impl Fn(&Log, &str),
-) {
     for call in 0.. {
-        let context = format!("{change:?}, call {call} of {thread}");
+        let context = format!("{change:?}, call {call}");
         let machine = Machine::with_log(|_| {}).await;
         let log = machine.log();
         // Readers remember their positions, and the files are open.
         check_whole(&log, &machine.host.tasks, &context).await;
-        machine.pause.hold_after(thread, call);
+        machine.pause.hold_after(WRITER, call);
         let changing = tokio::spawn(machine.clone().change(change));
         until("the change", || machine.pause.is_holding() || changing.is_finished()).await;
         if !machine.pause.is_holding() {
@@ -284,18 +284,13 @@ async fn readers_go_on_at_every_step_of_a_compaction_or_a_move() {
 
 #[tokio::test]
 async fn readers_during_a_truncation_or_a_deletion_do_no_harm() {
-    for (thread, change) in [
-        (WRITER, Change::Truncation),
-        (WRITER, Change::Deletion),
-        (REMOVER, Change::Deletion),
-        (WRITER, Change::Recreation),
-    ] {
+    for change in [Change::Truncation, Change::Deletion, Change::Recreation] {
         let meanwhile = async |machine: &Machine, log: &Log, context: &str| {
             for from in 0..END {
                 check_read(read(log, &machine.host.tasks, from).await, change, context);
             }
         };
-        at_each_call_of(thread, change, meanwhile, |_, _| {}).await;
+        at_each_call_of_the_writer(change, meanwhile, |_, _| {}).await;
     }
 }
 
@@ -417,8 +412,7 @@ async fn a_checkpoint_that_is_held_during_a_change_writes_nothing_stale() {
     };
     for recreates in [true, false] {
         let machine = Machine::with_log(often).await;
-        let points = || machine.text("/a/recovery-point-offset-checkpoint");
-        until("a checkpoint", || points().contains("t 0 18")).await;
+        machine.until_stored(1, END).await;
         let place = Some(machine.store.directories()[0].id);
         let name = topic("other");
         let other =
@@ -433,17 +427,13 @@ async fn a_checkpoint_that_is_held_during_a_change_writes_nothing_stale() {
         } else {
             machine.log().truncate_to(Offset(2)).await.unwrap();
         }
-        let entry = || points().lines().find(|line| line.starts_with("t 0")).map(str::to_owned);
         machine.pause.release();
-        // The power fails right behind the checkpoint that was held.
-        machine.pause.hold_after("/a/replication-offset-checkpoint.tmp", 0);
-        until("the checkpoint", || points().contains("other 0 5") || machine.pause.is_holding())
-            .await;
-        assert!(!entry().is_some_and(|entry| entry.starts_with("t 0 18")), "{}", points());
+        machine.until_stored(3, IN_SEGMENT + 1).await;
         machine.sim.crash();
-        machine.pause.release();
         let again = Machine::start(machine.sim.clone(), |_| {}).await;
         assert_eq!(again.log().bounds().log_end, Offset(2));
+        assert_eq!(again.log().missing_records_end(), None);
+        assert!(!again.log().is_unproven());
     }
 }
 
@@ -481,13 +471,16 @@ async fn a_new_log_that_changes_to_fsync_during_a_round_syncs_its_topic_id() {
 #[tokio::test]
 async fn records_that_come_back_with_a_lost_log_start_have_their_epochs() {
     let machine = Machine::with_log(|_| {}).await;
+    let disk = machine.sim.mount();
+    let manifest = Path::new("/a/t-0/manifest");
+    let older = read_file(&*disk, manifest, u64::MAX).unwrap();
     let log = machine.log();
     log.advance_log_start(Offset(2));
     until("the log start", || log.durable_log_start() == Offset(2)).await;
     machine.store.close(BrokerEpoch(1)).await.unwrap();
-    assert!(machine.text("/a/t-0/leader-epoch-checkpoint").contains("\n0 2"));
+    replace_file(&*disk, manifest, older.into()).unwrap();
+    disk.remove_file(Path::new("/a/millrace.replicas")).unwrap();
     machine.sim.kill();
-    machine.sim.mount().remove_file(Path::new("/a/log-start-offset-checkpoint")).unwrap();
 
     let log = Machine::start(machine.sim.clone(), |_| {}).await.log();
     assert_eq!(log.epoch_at(log.bounds().log_start), LeaderEpoch(0));

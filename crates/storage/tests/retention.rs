@@ -96,16 +96,14 @@ async fn old_segments_are_deleted_by_record_time_and_their_files_later() {
     assert_eq!(machine.start_of_log(), 3);
     assert_eq!(machine.files("0000.log.deleted").len(), 1);
     pass(Duration::from_secs(70)).await;
-    let mut deleted = machine.files(".deleted");
-    deleted.retain(|name| !name.starts_with(".millrace-"));
-    assert_eq!(deleted, Vec::<String>::new());
+    assert_eq!(machine.files(".deleted"), Vec::<String>::new());
     pass(Duration::from_secs(20 * 60)).await;
     // All segments are too old, also the active one. An empty one replaces it.
     assert_eq!(machine.start_of_log(), 12);
     assert_eq!(machine.log.bounds().log_end, Offset(12));
     assert_eq!(machine.log.durable_log_start(), Offset(12));
-    assert_eq!(machine.files(".log"), ["00000000000000000012.log"]);
     machine.fill(&[NOW.0 + HOUR_MS * 2]).await;
+    assert_eq!(machine.files(".log"), ["00000000000000000012.log"]);
     let read = read_all(&machine.log, &machine.host, Offset(12), Offset(15), 100).await;
     assert_eq!(next_offset(&read), Offset(15));
 

@@ -5,13 +5,10 @@ use std::time::Duration;
 
 use millrace_host::disk::replace_file;
 use millrace_host::disk::sim::SimDisk;
-use millrace_model::{BrokerEpoch, LeaderEpoch, Offset};
+use millrace_model::{LeaderEpoch, Offset};
 
 use crate::dormant::{A_WHILE, Machine, TABLE, id, put_to_sleep};
 use crate::support::*;
-
-const SEAL: &str = "/data/.millrace-seal";
-const MARKER: &str = "/data/.kafka_cleanshutdown";
 
 /// Files with their contents.
 pub type Saved = Vec<(String, Vec<u8>)>;
@@ -75,6 +72,7 @@ fn a_log_with_known_damage_is_sealed() {
         machine.write(0, 12).await;
         let first = format!("/data/t-0/{:020}.log", 0);
         let machine = machine.restart(|machine| remove(machine, &first)).await;
+        machine.wake(0).await.unwrap().accept_unproven();
         let machine = machine.restart(|_| {}).await;
         assert_eq!(machine.wake(0).await.unwrap().damaged_from(), Some(Offset(0)));
         assert!(machine.report.is_sealed);
@@ -87,19 +85,11 @@ fn older_or_missing_files_break_the_seal() {
     fn lose_folder(machine: &Machine) {
         machine.host.disk.remove_directory(Path::new("/data/t-1")).unwrap();
     }
-    let faults: [(&str, Fault); 6] = [
-        ("no seal", |machine, _| remove(machine, SEAL)),
-        ("old seal", |machine, old| put_back(machine, old, SEAL)),
+    let faults: [(&str, Fault); 4] = [
+        ("no table", |machine, _| remove(machine, TABLE)),
+        ("no folder", |machine, _| lose_folder(machine)),
+        ("no manifest", |machine, _| remove(machine, "/data/t-1/manifest")),
         ("old table", |machine, old| put_back(machine, old, TABLE)),
-        ("no table, so no log start", |machine, _| remove(machine, TABLE)),
-        ("no folder and old checkpoints", |machine, old| {
-            lose_folder(machine);
-            put_back(machine, old, "-checkpoint");
-        }),
-        ("marker of another epoch", |machine, _| {
-            let marker = vec![(MARKER.to_owned(), br#"{"version":0,"brokerEpoch":2}"#.to_vec())];
-            put_back(machine, &marker, MARKER);
-        }),
     ];
     for (what, fault) in faults {
         simulate(async move {
@@ -113,19 +103,17 @@ fn older_or_missing_files_break_the_seal() {
             tokio::time::sleep(A_WHILE).await;
             put_to_sleep(&machine.store, &log).await.unwrap();
             let report = machine.restart(|machine| fault(machine, &old)).await.report;
-            assert!(report.clean_shutdown >= Some(BrokerEpoch(1)), "{what}");
+
             assert!(!report.is_sealed, "{what}");
         });
     }
 }
 
 #[test]
-fn the_seal_of_another_directory_does_not_count() {
+fn one_table_without_a_stop_breaks_the_seal() {
     simulate(async {
         let machine = Machine::on(SimDisk::new(1), &["/data", "/more"]).await;
-        let copy = |machine: &Machine| {
-            put_back(machine, &vec![(SEAL.to_owned(), machine.read("/more/.millrace-seal"))], SEAL);
-        };
-        assert!(!machine.restart(copy).await.report.is_sealed);
+        let lose = |machine: &Machine| remove(machine, "/more/millrace.replicas");
+        assert!(!machine.restart(lose).await.report.is_sealed);
     });
 }

@@ -62,7 +62,9 @@ async fn check_power_cuts(from: Offset, restarts: bool, encrypts: bool) {
         };
         let is_done = change.await.is_ok() && machine.sim.crashes() == crashes;
         let machine = machine.crash().await;
-        let found = strays(&machine);
+        // A start that completes the cut sets the unlisted segments aside once more.
+        let mut found = strays(&machine);
+        found.retain(|one| one.label.as_ref().is_none_or(|label| label.reason == StrayReason::Cut));
         assert!(machine.names("/data").iter().all(|name| !name.ends_with("-delete")));
         if let [stray] = &found[..] {
             assert_eq!(batches_in(&machine, &stray.path), dropped, "{changes}");

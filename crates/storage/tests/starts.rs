@@ -116,6 +116,7 @@ async fn check(sim: &SimDisk, context: &str) {
     assert!(report.failed.is_empty() && report.offline.is_empty(), "{context}: {report:?}");
     let log = store.log(partition(1, 0)).unwrap();
     assert_eq!(log.bounds().log_end, Offset(END), "{context}");
+    assert!(!log.is_unproven() && log.missing_records_end().is_none(), "{context}");
     let host = sim_host(sim, 1);
     let expected: Vec<u8> =
         (0..BATCHES).flat_map(|n| batch(n).stored(3 * n, epoch_of(n)).to_vec()).collect();
@@ -191,51 +192,18 @@ fn damaged_producer_snapshots_are_made_anew() {
 }
 
 #[test]
-fn a_damaged_leader_epoch_file_is_made_anew_from_the_batches() {
-    check_harm("leader-epoch-checkpoint");
+fn a_damaged_table_is_made_anew() {
+    check_harm("millrace.replicas");
 }
 
 #[test]
-fn a_start_works_without_the_checkpoint_files() {
-    for name in [
-        "recovery-point-offset-checkpoint",
-        "replication-offset-checkpoint",
-        "cleaner-offset-checkpoint",
-        "log-start-offset-checkpoint",
-    ] {
-        for clean in [true, false] {
-            for how in HARMS {
-                simulate(async move {
-                    let sim = disk(clean).await;
-                    for file in files(&sim, name) {
-                        harm(&sim, &file, how);
-                    }
-                    check(&sim, &format!("{name}, {how:?}, clean: {clean}")).await;
-                });
-            }
-        }
-    }
-}
-
-/// Only segments from the recovery point on are scanned.
-#[test]
-fn segments_before_the_recovery_point_are_not_scanned() {
-    for (harmed, least, most) in [(false, 1, 3), (true, 5, 100)] {
+fn only_segments_that_the_manifest_has_not_closed_are_scanned() {
+    for (clean, expected) in [(false, 1..=3), (true, 0..=0)] {
         simulate(async move {
-            let sim = disk(false).await;
-            if harmed {
-                let file = Path::new("/data/recovery-point-offset-checkpoint");
-                harm(&sim, file, Harm::Missing);
-            }
-            let (_, report) = open(&sim).await;
-            let scanned = report.scanned_segments;
-            assert!((least..=most).contains(&scanned), "{report:?}");
+            let (_, report) = open(&disk(clean).await).await;
+            assert!(expected.contains(&report.scanned_segments), "{report:?}");
         });
     }
-    simulate(async {
-        let sim = disk(true).await;
-        assert_eq!(open(&sim).await.1.scanned_segments, 0);
-    });
 }
 
 #[tokio::test(start_paused = true)]

@@ -52,13 +52,13 @@ impl StoreEvents for Told {
 }
 
 /// Runs a test with a simulated clock.
-pub fn simulate(test: impl Future<Output = ()>) {
+pub fn simulate<T>(test: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .build()
         .unwrap();
-    runtime.block_on(test);
+    runtime.block_on(test)
 }
 
 pub fn partition(topic: u8, index: i32) -> PartitionId {

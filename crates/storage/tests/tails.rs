@@ -109,7 +109,7 @@ async fn syncs_of_first_batches(durability: Durability) -> u64 {
 
 #[tokio::test(start_paused = true)]
 async fn one_sync_covers_the_directories_of_all_new_logs() {
-    // Each batch also needs a sync of its file and of the file's name.
+    // Each batch also needs a sync of its file and of the manifest that announces it.
     assert_eq!(syncs_of_first_batches(Durability::Fsync).await, 1 + 2 * 50);
 }
 
@@ -118,8 +118,8 @@ async fn page_cache_durability_needs_no_sync() {
     assert_eq!(syncs_of_first_batches(Durability::PageCache).await, 0);
 }
 
-/// The kind of failure of a log whose identity is `found` after a power cut.
-async fn flaw(identity: Option<&str>, committed: bool) -> Option<OpenFailure> {
+/// The kind of failure of a log with this manifest after a power cut; `None` if it opens, unproven.
+async fn flaw(manifest: Option<&str>, committed: bool) -> Option<OpenFailure> {
     let sim = SimDisk::new(1);
     let first = store(&sim).await;
     let log_before = log(&first, 0, Durability::PageCache).await;
@@ -131,9 +131,9 @@ async fn flaw(identity: Option<&str>, committed: bool) -> Option<OpenFailure> {
     let path = Path::new("/data/t-0");
     drop((first, log_before));
     tokio::time::sleep(Duration::from_secs(5)).await;
-    let file = path.join("partition.metadata");
+    let file = path.join("manifest");
     disk.remove_file(&file).unwrap();
-    if let Some(content) = identity {
+    if let Some(content) = manifest {
         let file = disk.open(&file, OpenMode::Create).unwrap();
         let content = Bytes::copy_from_slice(content.as_bytes());
         file.write_at(&[content], 0).unwrap();
@@ -142,9 +142,16 @@ async fn flaw(identity: Option<&str>, committed: bool) -> Option<OpenFailure> {
     let name = topic("t");
     let flaw = second.unusable(&topic("t"), 0);
     assert!(disk.exists(path), "nothing is done without being asked for");
-    // No log of this name can be made until the directory is renamed.
     let id = partition(1, 0);
-    let occupied = second.create(id, &name, LogSettings::default()).await;
+    if flaw.is_none() {
+        let found = second.log(id).unwrap();
+        assert!(found.is_unproven() && found.bounds().log_end == Offset(3));
+        return None;
+    }
+    // No log of this name can be made until the directory is renamed.
+    let occupied = second
+        .create(id, &name, LogSettings { is_replicated: true, ..LogSettings::default() })
+        .await;
     assert!(matches!(occupied, Err(StorageError::Occupied { .. })));
     second.rename_failed_to_stray(&name, 0).await.unwrap();
     assert_eq!(second.unusable(&name, 0), None);
@@ -157,11 +164,11 @@ async fn flaw(identity: Option<&str>, committed: bool) -> Option<OpenFailure> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_without_topic_id_shows_whether_records_were_committed() {
+async fn a_log_without_a_manifest_shows_whether_records_were_committed() {
     assert_eq!(flaw(None, false).await, Some(OpenFailure::NeverSynced));
     assert_eq!(flaw(Some(""), false).await, Some(OpenFailure::NeverSynced));
-    assert_eq!(flaw(Some("\0\0\0\0"), true).await, Some(OpenFailure::MissingTopicId));
+    // The row of a committed record tells the partition.
+    assert_eq!(flaw(Some("\0\0\0\0"), true).await, None);
     // A power cut does not leave such a file.
-    let damaged = "version: 0\ntopic_id: Tt6qvHRxQMuVfnceAfvNn";
-    assert_eq!(flaw(Some(damaged), false).await, Some(OpenFailure::Damaged));
+    assert_eq!(flaw(Some("other bytes"), false).await, Some(OpenFailure::Damaged));
 }

@@ -342,7 +342,7 @@ fn a_damaged_snapshot_at_the_local_start_is_read_from_its_copy() {
             assert_eq!(log.producer_snapshot_at(Offset(5)).await.unwrap(), intact);
 
             // The start has mended the snapshot.
-            machine.sim.flip_bit(Path::new("/data/t-0/.millrace-producers"), 20).unwrap();
+            machine.sim.flip_bit(Path::new("/data/t-0/producers.copy"), 20).unwrap();
             let machine = machine.crash().await;
             assert_eq!(machine.wake(0).await.unwrap().producers().len(), 2);
         });
@@ -367,7 +367,7 @@ fn a_replica_that_has_lost_the_producers_of_its_tier_is_copied_anew() {
             let mut machine = machine.restart(|_| {}).await;
             assert_eq!(open(&machine, 0).await.damaged_from(), None);
 
-            for lost in [&[".snapshot", ".millrace-producers"][..], &[]] {
+            for lost in [&[".snapshot", "producers.copy"][..], &[]] {
                 let lose = |machine: &Machine| {
                     lost.iter().for_each(|part| remove_all(machine, "/data/t-0", part))
                 };
@@ -402,7 +402,7 @@ fn a_running_replica_uploads_no_snapshot_that_lacks_the_producers_of_its_tier() 
         log.producer_snapshot_at(Offset(5)).await.unwrap();
 
         remove_all(&machine, "/data/t-0", ".snapshot");
-        remove_all(&machine, "/data/t-0", ".millrace-producers");
+        remove_all(&machine, "/data/t-0", "producers.copy");
         assert!(log.producer_snapshot_at(Offset(5)).await.is_err());
         assert_eq!(log.damaged_from(), Some(Offset(2)));
     });

@@ -1,8 +1,11 @@
 //! A wrong time index makes no search skip a record, and a right one saves reading the segment.
 
+use std::path::Path;
 use std::sync::Arc;
 
+use millrace_host::disk::replace_file;
 use millrace_model::{LeaderEpoch, Offset, Timestamp};
+use millrace_storage::legacy::EXPORT_REQUEST;
 use millrace_storage::{Log, LogSettings};
 
 use crate::contradictions::remove_all;
@@ -75,7 +78,7 @@ fn the_time_index_of_another_partition_hides_no_record() {
         |machine, foreign| put_back(machine, foreign, ".timecrc"),
         |machine, _| remove_all(machine, FOLDER, ".timecrc"),
         |machine, _| {
-            [".timecrc", ".millrace-"].iter().for_each(|part| remove_all(machine, FOLDER, part))
+            [".timecrc", "manifest"].iter().for_each(|part| remove_all(machine, FOLDER, part))
         },
     ];
     for (case, fault) in faults.into_iter().enumerate() {
@@ -186,8 +189,10 @@ fn the_large_time_index_of_an_older_release_is_believed_but_for_one_wrong_entry(
         // This batch lets the entry of offset 8 name a later one.
         add(&log, time_of(8), VALUE_BYTES[0]);
         close_segment(&log).await;
+        let request = Path::new("/data").join(EXPORT_REQUEST);
+        replace_file(&*machine.host.disk, &request, Default::default()).unwrap();
         let go_back = |machine: &Machine| {
-            for part in [".timecrc", ".millrace-", ".snapshot"] {
+            for part in [".timecrc", ".snapshot"] {
                 remove_all(machine, FOLDER, part);
             }
             let mut files = save(machine, FOLDER);

@@ -184,7 +184,9 @@ async fn a_start_finds_that_the_last_batch_was_raised() {
             let (host, _) = host_with_clock(&sim, 1);
             let options = options(Path::new("/data"), host, Arc::new(Told::default()));
             let (store, _) = Store::open(options).await.unwrap();
-            assert_eq!(store.failed_partitions(), [(topic("t"), 0)], "by {by}, clean: {is_clean}");
+            let log = store.log(partition(1, 0)).unwrap();
+            assert_eq!(log.bounds().log_end, Offset(18), "by {by}, clean: {is_clean}");
+            assert_eq!(log.missing_records_end(), Some(Offset(21)), "by {by}, clean: {is_clean}");
         }
     }
 }

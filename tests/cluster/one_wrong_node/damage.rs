@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 
 use millrace_testkit::batch::at;
 
-const TABLE: &str = ".millrace-replicas";
-const EPOCHS: &str = "leader-epoch-checkpoint";
+const TABLE: &str = "millrace.replicas";
+const RUNS: &str = "millrace.runs";
+const MANIFEST: &str = "manifest";
 /// What a node needs to be itself and to vote.
 const IDENTITY_AND_METADATA: [&str; 3] = ["meta.properties", "__millrace_metadata", "bootstrap"];
 /// The last bytes of a batch's base offset and of its leader epoch.
@@ -26,8 +27,8 @@ pub enum Damage {
     OldTable,
     LostTable,
     CutTable,
-    OldCheckpoints,
-    LostCheckpoints,
+    OldTableAndRuns,
+    LostTableAndRuns,
 }
 
 /// The kinds that need a cluster of their own.
@@ -38,8 +39,8 @@ pub const OF_DIRECTORY: [Damage; 8] = [
     Damage::OldTable,
     Damage::LostTable,
     Damage::CutTable,
-    Damage::OldCheckpoints,
-    Damage::LostCheckpoints,
+    Damage::OldTableAndRuns,
+    Damage::LostTableAndRuns,
 ];
 
 /// Damage to the folder of one partition.
@@ -47,15 +48,15 @@ pub const OF_DIRECTORY: [Damage; 8] = [
 pub enum FolderDamage {
     Nothing,
     OldFolder,
-    OldEpochFile,
+    OldManifest,
     /// The first segment is that of the predecessor of `remade`.
     ForeignSegment,
     LostFolder,
-    LostEpochFile,
+    LostManifest,
     LostFirstSegments,
     LostMiddleSegment,
     LostLastSegments,
-    CutEpochFile,
+    CutManifest,
     CutFirstSegment,
     CutLastSegment,
     LoweredLastEpoch,
@@ -71,14 +72,14 @@ pub enum FolderDamage {
 pub const OF_FOLDER: [FolderDamage; 19] = [
     FolderDamage::Nothing,
     FolderDamage::OldFolder,
-    FolderDamage::OldEpochFile,
+    FolderDamage::OldManifest,
     FolderDamage::ForeignSegment,
     FolderDamage::LostFolder,
-    FolderDamage::LostEpochFile,
+    FolderDamage::LostManifest,
     FolderDamage::LostFirstSegments,
     FolderDamage::LostMiddleSegment,
     FolderDamage::LostLastSegments,
-    FolderDamage::CutEpochFile,
+    FolderDamage::CutManifest,
     FolderDamage::CutFirstSegment,
     FolderDamage::CutLastSegment,
     FolderDamage::LoweredLastEpoch,
@@ -91,11 +92,6 @@ pub const OF_FOLDER: [FolderDamage; 19] = [
 ];
 
 impl Damage {
-    /// Whether only the replica table is hit.
-    pub fn is_of_table(self) -> bool {
-        matches!(self, Damage::OldTable | Damage::LostTable | Damage::CutTable)
-    }
-
     /// Damages the directory `data`, of which `old` is an earlier copy.
     pub fn apply(self, data: &Path, old: &Path) {
         let is_hit = |name: &str| match self {
@@ -103,9 +99,7 @@ impl Damage {
                 !IDENTITY_AND_METADATA.iter().any(|spared| name.contains(spared))
             }
             Damage::OldTable | Damage::LostTable => name == TABLE,
-            Damage::OldCheckpoints | Damage::LostCheckpoints => {
-                name.ends_with("-offset-checkpoint") || name == ".millrace-log-starts"
-            }
+            Damage::OldTableAndRuns | Damage::LostTableAndRuns => name == TABLE || name == RUNS,
             _ => true,
         };
         let hit = |folder: &Path| names(folder).into_iter().filter(|name| is_hit(name));
@@ -118,10 +112,10 @@ impl Damage {
                 FolderDamage::OldFolder.apply(&data.join("remade-0"), &old.join("remade-0"));
             }
             Damage::CutTable => cut(&data.join(TABLE), 20),
-            Damage::LostLogs | Damage::LostTable | Damage::LostCheckpoints => {
+            Damage::LostLogs | Damage::LostTable | Damage::LostTableAndRuns => {
                 hit(data).for_each(|name| remove(&data.join(name)));
             }
-            Damage::OldDisk | Damage::OldLogs | Damage::OldTable | Damage::OldCheckpoints => {
+            Damage::OldDisk | Damage::OldLogs | Damage::OldTable | Damage::OldTableAndRuns => {
                 hit(data).for_each(|name| remove(&data.join(name)));
                 hit(old).for_each(|name| copy(&old.join(&name), &data.join(&name)));
             }
@@ -135,32 +129,23 @@ impl FolderDamage {
         let count = segments.len();
         let last = &segments[count - 1];
         let middle = &segments[count / 2];
-        let epochs = folder.join(EPOCHS);
+        let manifest = folder.join(MANIFEST);
         match self {
             FolderDamage::Nothing => {}
-            // A broker that is killed before its first checkpoint has written no such file.
-            FolderDamage::LostEpochFile | FolderDamage::CutEpochFile if !epochs.exists() => {}
             FolderDamage::OldFolder => {
                 remove(folder);
                 copy(old, folder);
             }
-            FolderDamage::OldEpochFile => copy(&old.join(EPOCHS), &epochs),
+            FolderDamage::OldManifest => copy(&old.join(MANIFEST), &manifest),
             FolderDamage::ForeignSegment => {
                 copy(&self::segments(&old.with_file_name("remade-0"))[0], &segments[0]);
             }
             FolderDamage::LostFolder => remove(folder),
-            FolderDamage::LostEpochFile => remove(&epochs),
+            FolderDamage::LostManifest => remove(&manifest),
             FolderDamage::LostFirstSegments => remove_segments(&segments[..count - 1]),
             FolderDamage::LostMiddleSegment => remove_segments(&segments[count / 2..=count / 2]),
             FolderDamage::LostLastSegments => remove_segments(&segments[count / 2..]),
-            FolderDamage::CutEpochFile => change(&epochs, |text| {
-                // The file ends before the last digit of its last entry, and so has no checksum.
-                let mut lines = text.split_inclusive(|byte| *byte == b'\n');
-                let is_entry =
-                    |line: &[u8]| line.iter().all(|byte| b"0123456789 \n".contains(byte));
-                let entries = lines.by_ref().take_while(|line| is_entry(line));
-                text.truncate(entries.map(<[u8]>::len).sum::<usize>() - 2);
-            }),
+            FolderDamage::CutManifest => cut(&manifest, 2),
             FolderDamage::CutFirstSegment => cut(&segments[0], 10),
             FolderDamage::CutLastSegment => cut(last, 10),
             FolderDamage::LoweredLastEpoch => change_last_batch(last, |batch| {

@@ -13,7 +13,7 @@ pub fn strike(cluster: &mut Cluster, rng: &mut StdRng) -> Option<Struck> {
     let id = cluster.may_lose_a_disk(rng)?;
     let operations = [DiskOperation::Read, DiskOperation::Write, DiskOperation::Sync];
     let operation = operations[rng.random_range(0..operations.len())];
-    let places = ["exact", "kept", "metadata", "checkpoint", ""];
+    let places = ["exact", "kept", "metadata", "manifest", "millrace.replicas", ""];
     let place = places[rng.random_range(0..places.len())];
     let fault = DiskFault {
         after: rng.random_range(0..30),

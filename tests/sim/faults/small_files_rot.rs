@@ -1,5 +1,5 @@
-//! A disk changes a byte of a file that is not a log: an index, a producer snapshot, a checkpoint, the
-//! identity of a partition, or a snapshot of the cluster's metadata. All of these but the indexes are
+//! A disk changes a byte of a file that is not a log: an index, a producer snapshot, a manifest, the
+//! replica table, or a snapshot of the cluster's metadata. All of these but the indexes are
 //! read at a start only, so the broker is stopped first, in order or by a power failure. One disk at
 //! a time, and only while the others have everything.
 

@@ -123,7 +123,6 @@ pub fn of(bug: Planted) -> Finder {
         OldPositionInNewFile | ReadSkipsDeleted => Soak(Churn, SKIPPED),
         FirstBatchRefused | TornTailKept => Case(Churn, NOT_WHOLE),
         CleansUnwritten => Soak(Churn, "a sound broker"),
-        MoveForgetsEpoch => Soak(Churn, "the file of leader epochs is wrong"),
         CheckpointDuringChange => Soak(Churn, "a recovery point lies behind its log"),
         KeystreamReused => Case(Encrypted, "no keystream is reused"),
 

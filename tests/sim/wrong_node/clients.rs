@@ -2,6 +2,8 @@
 //! request. Faults explain any error, so only answers without an error are judged, and
 //! OFFSET_OUT_OF_RANGE, which makes a consumer skip records.
 
+mod transactions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +18,7 @@ use millrace_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use millrace_protocol::messages::fetch_response::PartitionData;
 use millrace_protocol::messages::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
@@ -23,6 +26,7 @@ use rand::Rng;
 use rand::seq::{IteratorRandom, SliceRandom};
 use tokio::sync::oneshot;
 
+pub use self::transactions::Producer;
 use super::invariant::{NOT_HIDDEN, STAYS_DELETED};
 use super::ledger::{Acked, Ledger, Log};
 use super::plan::{Kind, Topic};
@@ -30,6 +34,8 @@ use super::{NODES, Run};
 use crate::churn::batches::{self, Batch, Record};
 use crate::cluster::{CLIENT_PORT, Cluster, broker_name};
 use crate::trace::event;
+use crate::workload::tiers::KNOWN_VALUE;
+use crate::workload::transactions::STATE;
 
 /// How long a client waits for one answer.
 const ANSWER: Duration = Duration::from_millis(400);
@@ -37,6 +43,9 @@ const ANSWER: Duration = Duration::from_millis(400);
 const SPREADING: Duration = Duration::from_millis(200);
 /// More than a log ever has.
 const FETCH_BYTES: i32 = 1 << 20;
+
+/// The records of a batch, and its bytes.
+type Unsent = (Vec<Acked>, Vec<u8>);
 
 /// The machine of the clients.
 pub struct Clients {
@@ -136,7 +145,11 @@ impl Run {
             let Some(leader) = self.leader(*topic) else { continue };
             let count = self.rng.random_range(1..4);
             let batches = Vec::from_iter((0..count).map(|_| self.next_batch(&leader.log, now)));
-            requests.push(leader.produce(batches).boxed());
+            let transacts = topic.kind == Kind::Transactional && self.rng.random_ratio(5, 6);
+            requests.push(match transacts.then(|| self.draw_step()).flatten() {
+                Some(step) => leader.transact(step, batches).boxed(),
+                None => async move { leader.produce(batches, None).await }.boxed(),
+            });
         }
         self.begin(requests)
     }
@@ -148,7 +161,7 @@ impl Run {
         Ok(self.finish(begun)? && have_leaders)
     }
 
-    fn next_batch(&mut self, log: &Log, now: i64) -> (Vec<Acked>, Vec<u8>) {
+    fn next_batch(&mut self, log: &Log, now: i64) -> Unsent {
         let mut ledger = self.ledger.lock();
         let mut marks = Vec::new();
         let mut records = Vec::new();
@@ -166,7 +179,7 @@ impl Run {
             let key = dead.map_or(own_key, |(_, record)| record.serial).to_be_bytes().to_vec();
             let deletes = dead.map(|(offset, _)| *offset);
             marks.push(Acked { serial, stays, is_mortal, deletes });
-            let value = deletes.is_none().then(|| vec![0; 8]);
+            let value = deletes.is_none().then(|| [KNOWN_VALUE, &serial.to_be_bytes()].concat());
             records.push(Record { key: Some(key), value, serial: Some(serial) });
         }
         (marks, batches::encode(&records, now, None))
@@ -191,13 +204,15 @@ impl Run {
         Ok(())
     }
 
-    /// Asks the controller to make this broker the leader of these topics.
+    /// Asks the controller to make this broker the leader of these topics, and their coordinator.
     pub(super) fn elect(&mut self, topics: &[Topic], leader: i32) -> Result<(), String> {
         let Some(controller) = self.controller().filter(|_| !topics.is_empty()) else {
             return Ok(());
         };
         let client = self.clients.fresh(controller);
-        let names = Vec::from_iter(topics.iter().map(|topic| (topic.name.to_owned(), 0)));
+        let state = topics.iter().any(|topic| topic.kind == Kind::Transactional).then_some(STATE);
+        let names = topics.iter().map(|topic| topic.name).chain(state);
+        let names = Vec::from_iter(names.map(|name| (name.to_owned(), 0)));
         event!("broker {leader} is to lead {names:?}");
         let mut replicas = NODES.map(BrokerId);
         replicas.shuffle(&mut self.rng);
@@ -229,12 +244,16 @@ impl Run {
         let mut replicas = NODES.map(BrokerId);
         replicas.shuffle(&mut self.rng);
         let policy = if topic.kind == Kind::Compacted { "compact" } else { "delete" };
-        let configs = [
+        let mut configs = vec![
             ("cleanup.policy", policy.to_owned()),
             ("internal.segment.bytes", self.plan.segment_bytes.to_string()),
             ("retention.ms", "-1".to_owned()),
             ("delete.retention.ms", "100".to_owned()),
         ];
+        if self.plan.is_tiered(topic) {
+            configs.push(("remote.storage.enable", "true".to_owned()));
+            configs.push(("local.retention.bytes", "1".to_owned()));
+        }
         let new = NewTopic {
             name: topic.name.to_owned(),
             assignment: vec![replicas.to_vec()],
@@ -283,10 +302,16 @@ impl Leader {
         self.ledger.lock().findings.push(finding);
     }
 
-    async fn produce(self, batches: Vec<(Vec<Acked>, Vec<u8>)>) -> Result<(), ClientError> {
+    async fn produce(
+        &self,
+        batches: Vec<Unsent>,
+        transactional_id: Option<&str>,
+    ) -> Result<(), ClientError> {
         let connection = self.connect().await?;
         for (records, bytes) in batches {
-            let answer = connection.call(&produce_request(self.log.id, &bytes), ANSWER).await?;
+            let request =
+                ProduceRequest { transactional_id, ..produce_request(self.log.id, &bytes) };
+            let answer = connection.call(&request, ANSWER).await?;
             let answer = &answer.responses[0].partition_responses[0];
             ClientError::check(answer.error_code, None)?;
             let name = self.log.topic.name;
@@ -342,15 +367,7 @@ impl Leader {
                     }
                 })?;
                 read.extend(offsets_of(&fetched));
-                let checked =
-                    self.ledger.lock().log(log.id).map(|log| log.check_fetched(from, &fetched));
-                checked.and_then(Result::err).iter().for_each(|finding| self.report(finding));
-                // The high watermark of a new leader may lag.
-                let next = fetched.last().map(|batch| batch.end).filter(|next| *next > from);
-                from = next.ok_or_else(|| ClientError::Broker {
-                    code: ErrorCode::OffsetNotAvailable,
-                    message: Some(format!("{} has nothing at offset {from}", log.topic.name)),
-                })?;
+                from = self.advance(from, &fetched)?;
             }
         }
         // Compaction may have dropped a record and its tombstone between two fetches.
@@ -359,10 +376,34 @@ impl Leader {
                 self.report(&format!("{STAYS_DELETED}: offset {dead} has outlived its tombstone"));
             }
         }
+        if log.topic.kind == Kind::Transactional {
+            self.read_committed().await?;
+        }
         Ok(())
     }
 
+    /// Judges what a fetch at `from` has brought, and returns the next offset to fetch.
+    fn advance(&self, from: i64, fetched: &[Batch]) -> Result<i64, ClientError> {
+        let checked =
+            self.ledger.lock().log(self.log.id).map(|log| log.check_fetched(from, fetched));
+        checked.and_then(Result::err).iter().for_each(|finding| self.report(finding));
+        // The high watermark of a new leader may lag.
+        let next = fetched.last().map(|batch| batch.end).filter(|next| *next > from);
+        next.ok_or_else(|| ClientError::Broker {
+            code: ErrorCode::OffsetNotAvailable,
+            message: Some(format!("{} has nothing at offset {from}", self.log.topic.name)),
+        })
+    }
+
     async fn fetch(&self, from: i64) -> Result<Vec<Batch>, ClientError> {
+        Ok(self.fetch_at_level(from, 0).await?.0)
+    }
+
+    async fn fetch_at_level(
+        &self,
+        from: i64,
+        isolation_level: i8,
+    ) -> Result<(Vec<Batch>, PartitionData), ClientError> {
         let partition = FetchPartition {
             fetch_offset: from,
             partition_max_bytes: FETCH_BYTES,
@@ -371,17 +412,18 @@ impl Leader {
         };
         let topic_id = self.log.id.0;
         let topic = FetchTopic { topic_id, partitions: vec![partition], ..Default::default() };
-        let request = FetchRequest { topics: vec![topic], ..Default::default() };
-        let answer = self.connect().await?.call(&request, ANSWER).await?;
+        let request = FetchRequest { topics: vec![topic], isolation_level, ..Default::default() };
+        let mut answer = self.connect().await?.call(&request, ANSWER).await?;
         ClientError::check(answer.error_code, None)?;
-        let data = &answer.responses[0].partitions[0];
+        let data = answer.responses[0].partitions.remove(0);
         ClientError::check(data.error_code, None)?;
         self.ledger.lock().count("fetches");
         let bytes = data.records.as_ref().and_then(|records| records.as_bytes());
-        batches::parse(bytes.map_or(&[], |bytes| bytes)).map_err(|what| {
+        let fetched = batches::parse(bytes.map_or(&[], |bytes| bytes)).map_err(|what| {
             self.report(&format!("{NOT_HIDDEN}: in the answer for offset {from}, {what}"));
             ClientError::Codec(what)
-        })
+        })?;
+        Ok((fetched, data))
     }
 }
 

@@ -34,6 +34,8 @@ const SOUND: &str = "the disk has no fault of its own";
 pub enum Change {
     /// It becomes what it was in a copy of the disk.
     Older,
+    /// It gets the files of a copy of the disk, and keeps those that the copy lacks.
+    CopiedOver,
     /// It is removed.
     Missing,
     /// It loses its end.
@@ -126,7 +128,14 @@ impl Vandal {
         let mut after = before.clone();
         let change = one_of(rng, &self.plan.changes);
         let mut words = Vec::new();
-        if let Change::Older | Change::Missing = change {
+        if change == Change::CopiedOver {
+            let (time, old) = self.copies.choose(rng)?;
+            let folders = Vec::from_iter(old.keys().filter(|path| old[*path].is_none()));
+            let victim =
+                if rng.random_ratio(1, 3) { Path::new(DATA) } else { folders.choose(rng)? };
+            after.extend(old.clone().into_iter().filter(|(path, _)| path.starts_with(victim)));
+            words.push(format!("{}, from a copy at {time:?}", victim.display()));
+        } else if let Change::Older | Change::Missing = change {
             let nothing = (Duration::ZERO, Tree::new());
             let (time, old) =
                 if change == Change::Older { self.copies.choose(rng)? } else { &nothing };

@@ -5,14 +5,19 @@ use std::fmt;
 use std::path::Path;
 
 use millrace_host::Disk;
-use millrace_model::TopicId;
+use millrace_metadata::Image;
+use millrace_model::{PartitionId, TopicId};
 
 use super::Run;
+use super::clients::Producer;
 use super::damage::{DATA, read_tree};
-use super::invariant::{NOT_HIDDEN, NOT_LOST, STAYS_DELETED};
+use super::invariant::{NOT_HIDDEN, NOT_LOST, STAYS_ABORTED, STAYS_DELETED};
 use super::plan::{Kind, Topic};
+use crate::book::transactions::Commit;
+use crate::bucket::Named;
 use crate::churn::batches::{self, Batch};
 use crate::soak::COUNTS;
+use crate::workload::tiers::Tiers;
 
 /// All that the clients of a run know.
 #[derive(Default)]
@@ -25,7 +30,21 @@ pub struct Ledger {
     pub findings: Vec<String>,
     /// The number of records that were sent. Each has its number in a header.
     pub serials: u32,
+    /// The transactions by number.
+    pub transactions: Vec<Transaction>,
+    /// The transactional producer, unless it is busy or was given up.
+    pub producer: Option<Producer>,
     counts: BTreeMap<&'static str, u64>,
+}
+
+/// What is known of a transaction.
+#[derive(Default)]
+pub struct Transaction {
+    /// The numbers of the records that were sent in it.
+    pub serials: BTreeSet<u32>,
+    pub commit: Commit,
+    /// Whether `read_committed` readers have kept its records.
+    is_visible: Option<bool>,
 }
 
 /// The only partition of a topic.
@@ -66,6 +85,29 @@ impl Ledger {
     /// The number of acknowledged records.
     pub fn acked(&self) -> u64 {
         self.counts.get("records").copied().unwrap_or(0)
+    }
+
+    /// Judges whether a `read_committed` reader keeps a batch. After a commit without an answer, either
+    /// is right, but it must be the same for all records and all readers.
+    pub fn note_read(&mut self, batch: &Batch, is_visible: bool) -> Result<(), String> {
+        let Some(serial) = batch.records.first().and_then(|(_, record)| record.serial) else {
+            return Ok(());
+        };
+        let mut all = self.transactions.iter_mut().enumerate();
+        let Some((number, known)) = all.find(|(_, known)| known.serials.contains(&serial)) else {
+            return Ok(());
+        };
+        let before = *known.is_visible.get_or_insert(is_visible);
+        let excluded = if is_visible { Commit::NotAsked } else { Commit::Confirmed };
+        if before == is_visible && known.commit != excluded {
+            return Ok(());
+        }
+        let (invariant, fate) =
+            if is_visible { (STAYS_ABORTED, "committed") } else { (NOT_HIDDEN, "aborted") };
+        Err(format!(
+            "{invariant}: offset {} of transaction {number} ({:?}) is read as {fate}",
+            batch.base, known.commit
+        ))
     }
 
     /// The topics that must exist.
@@ -144,10 +186,32 @@ impl Log {
     }
 }
 
-/// The offset and the number of each record.
+/// The offset and the number of each record, without the markers of transactions.
 fn serials(batches: &[Batch]) -> BTreeSet<(i64, u32)> {
-    let records = batches.iter().flat_map(|batch| &batch.records);
+    let records = batches.iter().flat_map(|batch| {
+        batch
+            .records
+            .iter()
+            .filter(|(_, record)| record.serial.is_some() || !batch.is_transactional)
+    });
     records.map(|(offset, record)| (*offset, record.serial.unwrap_or(0))).collect()
+}
+
+/// The records in the objects that the pointer of a topic names.
+fn uploaded(tiers: &Tiers, image: &Image, topic: TopicId) -> Result<BTreeSet<(i64, u32)>, String> {
+    let id = PartitionId { topic, index: 0 };
+    let mut found = BTreeSet::new();
+    let Some(tier) = image.tier(id) else { return Ok(found) };
+    let Some(named) = Named::of(tiers, image, id, tier)? else { return Ok(found) };
+    for segment in &named.manifest.segments {
+        for batch in named.batches(tiers, segment)? {
+            // The records of a batch have consecutive numbers.
+            found.extend(
+                batch.serial.into_iter().flat_map(|first| (batch.base..batch.end).zip(first..)),
+            );
+        }
+    }
+    Ok(found)
 }
 
 /// The records in the segments of a topic. A compacted segment may still have its temporary name.
@@ -163,18 +227,29 @@ fn stored(disk: &dyn Disk, topic: Topic) -> BTreeSet<(i64, u32)> {
 
 impl Run {
     /// Each acknowledged record was on two disks, so a healthy node must have it at any time. With
-    /// `on_both`, both must have it.
+    /// `on_both`, both must have it. A record in the tier needs no disk.
     pub(super) fn check_files(&mut self, on_both: bool) -> Result<(), String> {
         let healthy = self.plan.healthy().into_iter();
         let disks = Vec::from_iter(healthy.map(|id| self.cluster.broker(id).machine.disk.mount()));
+        let image = self.cluster.newest_image();
+        let mut is_any_only_in_tier = false;
         for log in self.ledger.lock().logs.values() {
+            let in_tier = match (&self.cluster.tiers, &image) {
+                (Some(tiers), Some(image)) => uploaded(tiers, image, log.id).map_err(|why| {
+                    format!("{NOT_LOST}: in the tier of {}, {why}", log.topic.name)
+                })?,
+                // Without a running node, the pointer is not known.
+                (_, None) if self.plan.is_tiered(log.topic) => continue,
+                _ => BTreeSet::new(),
+            };
             let [first, second] = [0, 1].map(|place| stored(&*disks[place], log.topic));
             let (found, holders) = if on_both {
                 (&first & &second, "one healthy node")
             } else {
                 (&first | &second, "both healthy nodes")
             };
-            let lacking = log.lacking(&found);
+            is_any_only_in_tier |= !in_tier.is_subset(&found);
+            let lacking = log.lacking(&(&found | &in_tier));
             if let (Some(from), Some(to)) = (lacking.first(), lacking.last()) {
                 return Err(format!(
                     "{NOT_LOST}: the files of {holders} lack {} records of {}, from {from} to {to}",
@@ -182,6 +257,9 @@ impl Run {
                     log.topic.name
                 ));
             }
+        }
+        if is_any_only_in_tier {
+            self.ledger.lock().count("checks that needed the tier");
         }
         Ok(())
     }

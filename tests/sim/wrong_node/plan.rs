@@ -18,6 +18,10 @@ pub enum Kind {
     Remade,
     /// It is compacted, and some of its keys are deleted.
     Compacted,
+    /// Most of its records are in transactions, which commit, abort, time out or stay open.
+    Transactional,
+    /// Its closed segments are uploaded, and then deleted from the disks.
+    Tiered,
 }
 
 /// A topic with one partition and three replicas.
@@ -54,7 +58,7 @@ const FIXED: &str = "min.insync.replicas=2\nauto.leader.rebalance.enable=false\n
                      replica.lag.time.max.ms=3000\nlog.initial.task.delay.ms=50\n\
                      log.retention.check.interval.ms=200\nlog.cleaner.backoff.ms=200\n\
                      log.cleaner.dedupe.buffer.size=1048576\nlog.cleaner.min.cleanable.ratio=0.05\n\
-                     millrace.replicas.awake.max=100000\n";
+                     millrace.replicas.awake.max=100000\ntransaction.state.log.num.partitions=1\n";
 
 /// Properties of all brokers, each with the values that a seed chooses from.
 const PROPERTIES: &[(&str, &[&str])] = &[
@@ -77,8 +81,9 @@ pub fn one_of<T: Copy>(rng: &mut StdRng, values: &[T]) -> T {
 impl Plan {
     /// Draws a plan. Most plans have few kinds of change, since one kind often hides another.
     pub fn draw(rng: &mut StdRng) -> Plan {
-        let all = [Change::Older, Change::Missing, Change::Cut, Change::Flipped];
-        let kinds = one_of(rng, &[1, 1, 2, 4]);
+        let all =
+            [Change::Older, Change::CopiedOver, Change::Missing, Change::Cut, Change::Flipped];
+        let kinds = one_of(rng, &[1, 1, 2, all.len()]);
         let changes = all.choose_multiple(rng, kinds).copied().collect();
         let mut topics = vec![
             Topic { name: "plain", kind: Kind::Plain },
@@ -87,6 +92,12 @@ impl Plan {
         ];
         if rng.random_ratio(1, 2) {
             topics.push(Topic { name: "compacted", kind: Kind::Compacted });
+        }
+        if rng.random_ratio(1, 3) {
+            topics.push(Topic { name: "transactional", kind: Kind::Transactional });
+        }
+        if rng.random_ratio(1, 3) {
+            topics.push(Topic { name: "tiered", kind: Kind::Tiered });
         }
         let hits_metadata = rng.random_ratio(1, 4);
         Plan {
@@ -109,6 +120,16 @@ impl Plan {
         let wait =
             if self.waits_for_all_voters { "millrace.quorum.start.wait.ms=-1\n" } else { "" };
         drawn.fold(FIXED.to_owned() + wait, |text, line| text + &line)
+    }
+
+    /// Whether there is a topic of this kind.
+    pub fn has(&self, kind: Kind) -> bool {
+        self.topics.iter().any(|topic| topic.kind == kind)
+    }
+
+    /// Whether a topic has a tier. In a run with a bucket, the transactional topic has one too.
+    pub fn is_tiered(&self, topic: Topic) -> bool {
+        self.has(Kind::Tiered) && matches!(topic.kind, Kind::Tiered | Kind::Transactional)
     }
 
     /// The ids of the two other nodes.

@@ -1,4 +1,4 @@
-//! Reads the files of every replica after all brokers have stopped cleanly, with a parser of its own.
+//! Reads the files of every replica after all brokers have stopped cleanly. Batches are read by a parser of its own.
 //!
 //! A broker's answers come from its memory and its open files, and most come from leaders. Only the
 //! files show what the next start and the next leader will have.
@@ -10,14 +10,14 @@ use std::sync::Arc;
 use millrace_host::Disk;
 use millrace_host::disk::read_file;
 use millrace_model::TopicId;
+use millrace_storage::inspect::ManifestInfo;
 
 use super::batches::{self, Batch};
-use super::{Ledger, Plan, rows};
+use super::{Ledger, Plan};
+use crate::stored;
 
 /// More than a file of these tests ever has.
 const MAX_FILE_BYTES: u64 = 1 << 30;
-/// The checkpoint of log starts.
-const LOG_STARTS: &str = "log-start-offset-checkpoint";
 
 /// The disk of a broker.
 pub struct BrokerDisk {
@@ -118,16 +118,10 @@ pub fn cut_records(broker: &BrokerDisk, unclean: &str) -> Vec<String> {
 pub fn check_recovery_points(broker: &BrokerDisk, plan: &Plan) -> Vec<String> {
     let mut findings = Vec::new();
     for directory in &broker.directories {
-        let points =
-            read_entries(&*broker.disk, &directory.join("recovery-point-offset-checkpoint"));
-        for entry in points {
-            if let [topic, index, point] = entry.as_slice()
-                && plan.topics.iter().any(|known| known.name == topic)
-                && let Ok(point) = point.parse()
-                && let folder = directory.join(format!("{topic}-{index}"))
-                && let start =
-                    checkpointed(&*broker.disk, &directory.join(LOG_STARTS), topic, index)
-                && let Err(what) = check_recovery_point(&*broker.disk, &folder, start, point)
+        for row in stored::rows(&*broker.disk, directory) {
+            let folder = directory.join(format!("{}-{}", row.topic, row.id.index));
+            if plan.topics.iter().any(|known| known.name == row.topic.as_str())
+                && let Err(what) = check_recovery_point(&broker.disk, &folder, row.log_end.get())
             {
                 findings.push(format!("{what}; {} on broker {}", folder.display(), broker.broker));
             }
@@ -137,51 +131,33 @@ pub fn check_recovery_points(broker: &BrokerDisk, plan: &Plan) -> Vec<String> {
 }
 
 /// Reads only the last segment: the others may be in the middle of a swap or a removal.
-fn check_recovery_point(
-    disk: &dyn Disk,
-    folder: &Path,
-    log_start: i64,
-    point: i64,
-) -> Result<(), String> {
+fn check_recovery_point(disk: &Arc<dyn Disk>, folder: &Path, point: i64) -> Result<(), String> {
     let entries = disk.list(folder).unwrap_or_default();
     let bases = entries.iter().filter_map(|entry| entry.name.strip_suffix(".log")?.parse().ok());
     let Some(base): Option<i64> = bases.max() else { return Ok(()) };
-    let bytes = read_file(disk, &folder.join(format!("{base:020}.log")), MAX_FILE_BYTES);
+    let bytes = read_file(&**disk, &folder.join(format!("{base:020}.log")), MAX_FILE_BYTES);
     let batches = batches::parse_valid(&bytes.unwrap_or_default()).0;
     let end = batches.last().map_or(base, |batch| batch.end);
     if end < point {
         return Err(format!("a recovery point lies behind its log: {point}, not up to {end}"));
     }
-    // Epochs before the log start are dropped. A log that starts at its end may have none.
-    let epochs = read_epochs(disk, folder);
-    let first = epochs.keys().next().copied().unwrap_or(log_start);
-    check_epochs(&epochs, first, batches.iter().filter(|batch| batch.base < point))
-}
-
-/// The offset of a partition in a checkpoint file; 0 if it has none.
-fn checkpointed(disk: &dyn Disk, file: &Path, topic: &str, index: &str) -> i64 {
-    let key = [topic.to_owned(), index.to_owned()];
-    let entry = read_entries(disk, file).into_iter().find(|entry| entry.starts_with(&key));
-    entry.and_then(|entry| entry.get(2)?.parse().ok()).unwrap_or(0)
-}
-
-/// The leader epochs in the file of a partition, by their first offsets.
-fn read_epochs(disk: &dyn Disk, folder: &Path) -> BTreeMap<i64, i32> {
-    let parse = |entry: &Vec<String>| Some((entry.get(1)?.parse().ok()?, entry[0].parse().ok()?));
-    read_entries(disk, &folder.join("leader-epoch-checkpoint")).iter().filter_map(parse).collect()
+    let manifest =
+        stored::manifest(disk.clone(), folder).ok_or("a log with a row has no manifest")?;
+    check_epochs(&manifest, manifest.start.get(), batches.iter().filter(|batch| batch.base < point))
 }
 
 fn check_epochs<'a>(
-    epochs: &BTreeMap<i64, i32>,
+    manifest: &ManifestInfo,
     log_start: i64,
     batches: impl Iterator<Item = &'a Batch>,
 ) -> Result<(), String> {
     for Batch { base, leader_epoch, .. } in batches.filter(|batch| batch.end > log_start) {
         let base = log_start.max(*base);
-        let in_file = epochs.range(..=base).next_back().map(|(_, epoch)| epoch);
-        if in_file != Some(leader_epoch) {
+        let entry = manifest.epochs.iter().rfind(|(_, start)| start.get() <= base);
+        let in_file = entry.map(|(epoch, _)| epoch.get());
+        if in_file != Some(*leader_epoch) {
             return Err(format!(
-                "the file of leader epochs is wrong: {in_file:?} at {base}, not {leader_epoch}"
+                "the manifest has a wrong leader epoch: {in_file:?} at {base}, not {leader_epoch}"
             ));
         }
     }
@@ -199,40 +175,23 @@ fn read_replica(broker: &BrokerDisk, partition: &Partition) -> Result<Option<Rep
         ([directory], true) => *directory,
         (all, _) => return Err(format!("there is a stray directory: in {all:?}")),
     };
-    let offset_in = |file: &str| {
-        checkpointed(disk, &directory.join(file), &partition.topic, &partition.index.to_string())
-    };
     let folder = directory.join(name);
     let (first_base, batches) = read_segments(disk, &folder)?;
-    let log_start = offset_in(LOG_STARTS);
-    let high_watermark = offset_in("replication-offset-checkpoint");
-    let (log_start, high_watermark) =
-        match rows::find(disk, directory, partition.id, partition.index) {
-            None => (log_start, high_watermark),
-            // The broker stopped while the log woke. A start takes the larger of row and checkpoint.
-            Some(row) if row.is_awake => {
-                (log_start.max(row.log_start), high_watermark.max(row.log_end))
-            }
-            Some(row) => (row.log_start, row.log_end),
-        };
-    let replica = Replica {
-        broker: broker.broker,
-        log_start: log_start.max(first_base),
-        high_watermark,
-        batches,
-    };
-    check_epochs(&read_epochs(disk, &folder), replica.log_start, replica.batches.iter())?;
+    let manifest =
+        stored::manifest(broker.disk.clone(), &folder).ok_or("a log has no readable manifest")?;
+    let row = stored::row(disk, directory, &partition.topic, partition.index);
+    if row.is_none() && !batches.is_empty() {
+        return Err("a log with records has no row".to_owned());
+    }
+    let (row_start, high_watermark) =
+        row.map_or((0, 0), |row| (row.log_start.get(), row.high_watermark.get()));
+    let log_start = manifest.start.get().max(row_start).max(first_base);
+    let replica = Replica { broker: broker.broker, log_start, high_watermark, batches };
+    check_epochs(&manifest, replica.log_start, replica.batches.iter())?;
     if !partition.compacts {
         replica.check_no_gap()?;
     }
     Ok(Some(replica))
-}
-
-/// The words of each line of a checkpoint file, without its version and its count.
-fn read_entries(disk: &dyn Disk, path: &Path) -> Vec<Vec<String>> {
-    let bytes = read_file(disk, path, MAX_FILE_BYTES).unwrap_or_default();
-    let words = |line: &str| line.split_whitespace().map(str::to_owned).collect();
-    String::from_utf8_lossy(&bytes).lines().skip(2).map(words).collect()
 }
 
 /// The base of the first segment, and the batches of all segments.
@@ -243,9 +202,6 @@ fn read_segments(disk: &dyn Disk, folder: &Path) -> Result<(i64, Vec<Batch>), St
         entries.iter().filter_map(|entry| entry.name.strip_suffix(suffix)?.parse().ok()).collect()
     };
     let segments = bases(".log");
-    if let Some(base) = bases(".log.swap").first() {
-        return Err(format!("a swap is half done: at {base}"));
-    }
     let first_base = segments.first().copied().unwrap_or(0);
     if let Some(base) = bases(".index").range(first_base..).find(|base| !segments.contains(base)) {
         return Err(format!("a segment has an index and no batches: {base}"));

@@ -1,8 +1,9 @@
 //! `dump-log`, `metadata-shell` and `storage` on the files of a running node.
 
+use millrace_testkit::Process;
 use serde_json::Value;
 
-use crate::Node;
+use crate::{MINUTE, Node, shell};
 
 const SHELL: &str = "millrace metadata-shell -s data";
 const METADATA: &str = "data/__millrace_metadata";
@@ -27,6 +28,15 @@ fn the_files_of_a_running_node_are_read() {
     );
     assert_eq!(dump[2]["isvalid"], true);
     assert_eq!(dump[3]["payload"], "a\"\x01");
+    let manifest = documents(&node, "millrace dump-log --files data/t-0/manifest");
+    assert_eq!(
+        Vec::from_iter(manifest[..4].iter().map(|line| &line["kind"])),
+        ["file", "logManifest", "epoch", "segment"]
+    );
+    let run = manifest[1]["run"].as_str().unwrap();
+    node.check("millrace dump-log --files data/millrace.runs", 0, &[&format!("run: {run}")]);
+    let table = "until millrace dump-log --files data/millrace.replicas | grep 'topic: t '; do sleep 0.1; done";
+    node.check(table, 0, &["partition: 0", "dormant: false"]);
     let info = documents(&node, "millrace storage info -c server.properties");
     assert_eq!(info[0]["metadata"]["node.id"], "1");
 
@@ -81,4 +91,34 @@ fn the_files_of_the_metadata_are_read_from_a_checkpoint_on() {
     );
     let dump = "millrace dump-log --cluster-metadata-decoder --files copy.checkpoint";
     node.check(dump, 0, &["Snapshot end offset: ", "FEATURE_LEVEL_RECORD"]);
+}
+
+#[test]
+fn a_node_is_exported_at_its_shutdown_or_while_it_is_stopped() {
+    let mut node = Node::start("");
+    let fill = "millrace topics --bootstrap-server $SERVER --create --topic t &&
+        echo kept | millrace produce --bootstrap-server $SERVER --topic t";
+    node.check(fill, 0, &[]);
+    let export = "millrace storage export -c server.properties";
+    let is_exported = "cd data && test -e .millrace-runs -a -e t-0/partition.metadata &&
+        test -z \"$(find . -name 'millrace.*' -o -name manifest -o -name export-requested)\"";
+    let start_and_read = |node: &mut Node| {
+        let (folder, line) = (node.folder.path(), "exec millrace start server.properties");
+        node.process = Process::start(shell(folder, "", line), &folder.join("log"));
+        node.wait_health(0);
+        let read = "millrace consume --bootstrap-server $SERVER --topic t --from-beginning --max-messages 1";
+        node.check(read, 0, &["kept"]);
+    };
+
+    node.check(export, 0, &["at its next clean shutdown"]);
+    node.process.terminate(MINUTE);
+    node.check(is_exported, 0, &[]);
+    node.check(export, 0, &["exported already"]);
+    start_and_read(&mut node);
+
+    node.process.terminate(MINUTE);
+    node.check("test -e data/t-0/manifest", 0, &[]);
+    node.check(export, 0, &["The node is exported. Start it with release 0.4.0"]);
+    node.check(is_exported, 0, &[]);
+    start_and_read(&mut node);
 }

@@ -20,7 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{DirectoryEntry, Disk, DiskDirectory, DiskFile, FileTimes, OpenMode, Space};
+use super::{DirectoryEntry, Disk, DiskDirectory, DiskFile, OpenMode, Space};
 use crate::Random;
 use crate::keys::{DirectoryKeys, Key};
 use file::EncryptedFile;
@@ -95,20 +95,17 @@ impl Disk for EncryptedDisk {
         nearest.or(self.elsewhere.as_ref()).cloned()
     }
 
+    fn all_keys(&self) -> Vec<DirectoryKeys> {
+        // The keys for other paths are those of the last directory, so the list has them too.
+        self.shared.directories.clone()
+    }
+
     fn stat(&self, path: &Path) -> io::Result<(u64, Option<Duration>)> {
         let (len, modified) = self.inner.stat(path)?;
         if self.keys_of_file(path).is_none() {
             return Ok((len, modified));
         }
         Ok((self.open(path, OpenMode::Read)?.len()?, modified))
-    }
-
-    fn times(&self, path: &Path) -> Option<FileTimes> {
-        self.inner.times(path)
-    }
-
-    fn set_written(&self, path: &Path, time: Duration) -> io::Result<()> {
-        self.inner.set_written(path, time)
     }
 
     fn open_directory(&self, path: &Path) -> io::Result<Arc<dyn DiskDirectory>> {

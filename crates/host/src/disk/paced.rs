@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
 
-use super::{DirectoryEntry, Disk, DiskDirectory, DiskFile, FileTimes, OpenMode, Space};
+use super::{DirectoryEntry, Disk, DiskDirectory, DiskFile, OpenMode, Space};
 
 /// A kind of call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,14 +91,6 @@ impl Disk for PacedDisk {
 
     fn exists(&self, path: &Path) -> bool {
         self.call(DiskCall::Look, |disk| disk.exists(path))
-    }
-
-    fn times(&self, path: &Path) -> Option<FileTimes> {
-        self.inner.times(path)
-    }
-
-    fn set_written(&self, path: &Path, time: Duration) -> io::Result<()> {
-        self.inner.set_written(path, time)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

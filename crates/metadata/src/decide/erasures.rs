@@ -14,7 +14,7 @@ use crate::erasure::{ErasedTopic, Erasure, ErasureRecord, ErasureReport};
 use crate::image::Image;
 use crate::record::Record;
 
-/// Stores an open order. The reply is false if the order is known already, so a client may repeat it.
+/// Stores an open order, and gives it its number. The reply is false if the order is known already, so a client may repeat it.
 pub fn order_erasure(image: &Image, order: &Erasure) -> Decision<Result<bool, Refusal>> {
     all_or_nothing(image, |draft| {
         check_size(order)?;
@@ -39,7 +39,8 @@ pub fn order_erasure(image: &Image, order: &Erasure) -> Decision<Result<bool, Re
         for topic in order.topics.iter().filter(|topic| !image.was_erased(topic.id)) {
             draft.push(Record::Erasure(ErasureRecord::Topic(topic.id)));
         }
-        draft.push(Record::Erasure(ErasureRecord::Order(Arc::new(order.clone()))));
+        let numbered = Erasure { number: next_number(image)?, ..order.clone() };
+        draft.push(Record::Erasure(ErasureRecord::Order(Arc::new(numbered))));
         Ok(true)
     })
 }
@@ -61,6 +62,12 @@ pub fn report_erasure(image: &Image, report: &ErasureReport, now: Timestamp) -> 
     }
     let order = draft.image.erasure(report.id).expect("a report removes no order").clone();
     if draft.image.erasure_waits(&order).is_empty() {
+        for (topic, covered) in order.coverage() {
+            // Orders may complete in another sequence than that of their numbers.
+            if image.was_erased(topic) && covered.number > image.erased_up_to(topic).number {
+                draft.push(Record::Erasure(ErasureRecord::Fulfilled(topic, covered)));
+            }
+        }
         draft.end_erasure(order.completed(now));
     }
     draft.finish(())
@@ -97,6 +104,23 @@ impl Draft {
             self.push(Record::Erasure(ErasureRecord::Forgotten(oldest)));
         }
         self.push(Record::Erasure(ErasureRecord::Order(Arc::new(ended))));
+    }
+}
+
+/// The number of a new order; 0 below level 10.
+fn next_number(image: &Image) -> Result<u32, Refusal> {
+    // An order is forgotten only when many others have ended after it. Too few of those can be older, so the
+    // cluster always remembers the order with the highest number.
+    const { assert!(MAX_COMPLETE_ERASURES > MAX_OPEN_ERASURES) };
+    if !image.numbers_erasures() {
+        return Ok(0);
+    }
+    let highest = image.erasures().map(|order| order.number).max().unwrap_or(0);
+    match highest.checked_add(1) {
+        Some(number) => Ok(number),
+        None => {
+            refuse(ErrorCode::PolicyViolation, "The cluster has used all numbers for erasures.")
+        }
     }
 }
 

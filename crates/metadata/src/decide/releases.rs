@@ -7,17 +7,17 @@
 //! [`SHARED_STATES`] is never raised by a first use. The operator finalizes it, or a new cluster does
 //! once its first voters and a broker have registered, and no older node has. So the first use
 //! of [`TIERS_AND_ERASURE`], which lies above it, is refused until then. [`VERIFIED_REPLICAS`],
-//! [`EPOCH_JUMPS`] and [`STORE_OWNERS`] are raised in the same two ways. So is [`SCHEMA_REGISTRY`], which its
-//! first use also raises from the level below.
+//! [`EPOCH_JUMPS`], [`STORE_OWNERS`] and [`NUMBERED_ERASURES`] are raised in the same two ways. So is
+//! [`SCHEMA_REGISTRY`], which its first use also raises from the level below.
 
 use millrace_model::topic_names::{GROUP_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use millrace_model::{BrokerId, ErrorCode, release};
 
 use super::{Decision, Draft, Refusal, all_or_nothing, refuse};
 use crate::feature::{
-    EPOCH_JUMPS, FeatureRange, KAFKA_4_4_RECORDS, LEVEL_OF_KAFKA_4_3, RECORDS_FEATURE,
-    RECORDS_IN_USE, SCHEMA_REGISTRY, SECURITY_RECORDS, SHARED_STATES, STORE_OWNERS,
-    TIERS_AND_ERASURE, VERIFIED_REPLICAS, VOTER_CHANGES, names, supports,
+    EPOCH_JUMPS, FeatureRange, KAFKA_4_4_RECORDS, LEVEL_OF_KAFKA_4_3, NUMBERED_ERASURES,
+    RECORDS_FEATURE, RECORDS_IN_USE, SCHEMA_REGISTRY, SECURITY_RECORDS, SHARED_STATES,
+    STORE_OWNERS, TIERS_AND_ERASURE, VERIFIED_REPLICAS, VOTER_CHANGES, names, supports,
 };
 use crate::image::Image;
 use crate::record::{Record, SecurityRecord};
@@ -113,7 +113,8 @@ fn records_of(level: i16) -> &'static str {
         VERIFIED_REPLICAS => "verified replicas",
         EPOCH_JUMPS => "jumps of leader epochs",
         STORE_OWNERS => "owners of stores",
-        _ => "schemas",
+        SCHEMA_REGISTRY => "schemas",
+        _ => "numbered erasures",
     }
 }
 
@@ -191,7 +192,14 @@ impl Draft {
         let Some(voters) = self.image.first_voters() else { return };
         let has_broker = self.image.brokers().next().is_some();
         let all_can_read = |level: &i16| check_readers(&self.image, voters, *level).is_ok();
-        let levels = [SCHEMA_REGISTRY, STORE_OWNERS, EPOCH_JUMPS, VERIFIED_REPLICAS, SHARED_STATES];
+        let levels = [
+            NUMBERED_ERASURES,
+            SCHEMA_REGISTRY,
+            STORE_OWNERS,
+            EPOCH_JUMPS,
+            VERIFIED_REPLICAS,
+            SHARED_STATES,
+        ];
         let level = levels.into_iter().find(all_can_read);
         if let Some(level) = level.filter(|_| has_broker) {
             self.finalize_records(level);

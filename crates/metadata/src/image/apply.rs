@@ -10,6 +10,7 @@ use millrace_model::{BrokerEpoch, BrokerId, IS_DEVELOPMENT_BUILD, ImageVersion, 
 use super::{Image, Topic};
 use crate::broker::Broker;
 use crate::config::{Resource, ResourceKind};
+use crate::erasure::ErasureRecord;
 use crate::feature::{FeatureRange, RECORDS_FEATURE, SHARED_STATES, supports};
 use crate::record::{Batch, PartitionChange, Record, TierRecord};
 
@@ -171,6 +172,9 @@ impl Image {
             Record::Tier(TierRecord::Owner(_) | TierRecord::HomeForgotten)
                 if !self.has_store_owners() =>
             {
+                return Err(NOT_ANNOUNCED.to_owned());
+            }
+            Record::Erasure(ErasureRecord::Fulfilled(..)) if !self.numbers_erasures() => {
                 return Err(NOT_ANNOUNCED.to_owned());
             }
             Record::Tier(record) => self.tiers.write(record)?,

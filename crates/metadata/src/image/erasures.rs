@@ -1,26 +1,35 @@
 //! The erasures of an image, and what each open one waits for.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use imbl::OrdSet;
+use imbl::OrdMap;
 use millrace_model::{BrokerId, PartitionId, Planted, TopicId, TopicName, Uuid};
 
 use super::Image;
-use crate::erasure::{Awaited, Erasure, ErasureRecord, WaitReason};
+use crate::erasure::{Awaited, ErasedUpTo, Erasure, ErasureProgress, ErasureRecord, WaitReason};
+use crate::feature::{NUMBERED_ERASURES, RECORDS_FEATURE};
 use crate::partition::Partition;
 
+/// All that an image knows of erasures. A clone is cheap.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Erasures {
+pub struct ErasureState {
     /// The oldest first.
     open: Arc<Vec<Arc<Erasure>>>,
     /// In the order of their completion.
     complete: Arc<Vec<Arc<Erasure>>>,
-    /// The existing topics for which an erasure was ever ordered.
-    topics: OrdSet<TopicId>,
+    /// The existing topics for which an erasure was ever ordered, each with its newest fulfilled order.
+    topics: OrdMap<TopicId, ErasedUpTo>,
 }
 
-impl Erasures {
+impl ErasureState {
+    /// Whether no record has changed the state since one was cloned from the other. This takes constant time.
+    pub fn is_same(&self, other: &ErasureState) -> bool {
+        Arc::ptr_eq(&self.open, &other.open)
+            && Arc::ptr_eq(&self.complete, &other.complete)
+            && self.topics.ptr_eq(&other.topics)
+    }
+
     pub(super) fn write(&mut self, record: &ErasureRecord) -> Result<(), String> {
         match record {
             ErasureRecord::Order(order) => {
@@ -44,7 +53,8 @@ impl Erasures {
             ErasureRecord::Forgotten(id) => {
                 Arc::make_mut(&mut self.complete).retain(|known| known.id != *id);
             }
-            ErasureRecord::Topic(id) => _ = self.topics.insert(*id),
+            ErasureRecord::Topic(id) => _ = self.topics.entry(*id).or_default(),
+            ErasureRecord::Fulfilled(id, covered) => _ = self.topics.insert(*id, *covered),
         }
         Ok(())
     }
@@ -55,12 +65,49 @@ impl Erasures {
 
     pub(super) fn records(&self) -> impl Iterator<Item = ErasureRecord> + '_ {
         let orders = self.complete.iter().chain(self.open.iter()).cloned();
-        let topics = self.topics.iter().copied().map(ErasureRecord::Topic);
+        let topics = self.topics.iter().map(|(id, covered)| match covered.number {
+            0 => ErasureRecord::Topic(*id),
+            _ => ErasureRecord::Fulfilled(*id, *covered),
+        });
         orders.map(ErasureRecord::Order).chain(topics)
     }
 }
 
 impl Image {
+    /// Whether new erasures get numbers. Once true, it stays true.
+    pub fn numbers_erasures(&self) -> bool {
+        self.feature(RECORDS_FEATURE) >= NUMBERED_ERASURES
+    }
+
+    /// The erasures, for a caller that wants to notice a change.
+    pub fn erasure_state(&self) -> &ErasureState {
+        &self.erasures
+    }
+
+    /// The newest numbered order of an existing topic that is complete and was not cancelled.
+    pub fn erased_up_to(&self, topic: TopicId) -> ErasedUpTo {
+        self.erasures.topics.get(&topic).copied().unwrap_or_default()
+    }
+
+    /// For each existing topic with a numbered order, what the logs of `broker` must have been through.
+    pub fn erasure_progress(&self, broker: BrokerId) -> BTreeMap<TopicId, ErasureProgress> {
+        let fulfilled = self.erasures.topics.iter().filter(|(_, covered)| covered.number > 0);
+        let mut all = BTreeMap::from_iter(fulfilled.map(|(id, covered)| {
+            (*id, ErasureProgress { required: *covered, newest: covered.number })
+        }));
+        for order in self.erasures().filter(|order| order.number > 0) {
+            for (topic, covered) in order.coverage().filter(|(topic, _)| self.was_erased(*topic)) {
+                let progress = all.entry(topic).or_default();
+                progress.newest = progress.newest.max(order.number);
+                // Only an open order has reports.
+                if order.brokers.contains(&broker) {
+                    progress.required = progress.required.max(covered);
+                }
+            }
+        }
+        all
+    }
+
     /// The erasures that are not complete, the oldest first.
     pub fn open_erasures(&self) -> &[Arc<Erasure>] {
         &self.erasures.open
@@ -88,12 +135,12 @@ impl Image {
 
     /// Whether an erasure was ever ordered for this existing topic.
     pub fn was_erased(&self, topic: TopicId) -> bool {
-        self.erasures.topics.contains(&topic)
+        self.erasures.topics.contains_key(&topic)
     }
 
     /// The existing topics for which an erasure was ever ordered.
     pub fn erased_topics(&self) -> impl Iterator<Item = TopicId> {
-        self.erasures.topics.iter().copied()
+        self.erasures.topics.keys().copied()
     }
 
     /// The names of those topics, and of the deleted ones that a remembered erasure names.

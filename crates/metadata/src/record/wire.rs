@@ -318,7 +318,7 @@ impl Record {
             Record::Erasure(ErasureRecord::Order(_)) => 32,
             Record::Erasure(ErasureRecord::Report(_)) => 33,
             Record::Erasure(ErasureRecord::Forgotten(_)) => 34,
-            Record::Erasure(ErasureRecord::Topic(_)) => 35,
+            Record::Erasure(ErasureRecord::Topic(_) | ErasureRecord::Fulfilled(..)) => 35,
             Record::EpochJump { .. } => 36,
             Record::Tier(TierRecord::Owner(_)) => 37,
             Record::Tier(TierRecord::HomeForgotten) => 38,

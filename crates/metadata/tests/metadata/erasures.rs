@@ -5,7 +5,7 @@ use millrace_metadata::decide::{
     unregister_broker,
 };
 use millrace_metadata::{
-    ErasedTopic, Erasure, ErasureReport, Image, Record, TierRecord, WaitReason,
+    ErasedTopic, ErasedUpTo, Erasure, ErasureReport, Image, Record, TierRecord, WaitReason,
 };
 use millrace_model::limits::{
     MAX_COMPLETE_ERASURES, MAX_ERASURE_KEYS, MAX_ERASURE_PARTITIONS, MAX_OPEN_ERASURES,
@@ -31,6 +31,7 @@ fn erased_topic() -> ErasedTopic {
 fn order(number: u128) -> Erasure {
     Erasure {
         id: uuid(number),
+        number: 0,
         principal: "User:a".into(),
         ordered_at: Timestamp(1),
         completed_at: None,
@@ -198,4 +199,85 @@ fn only_an_open_order_is_cancelled_and_no_report_completes_it_then() {
     (1..=3).for_each(|broker| report(&mut image, broker));
     assert!(image.open_erasures().is_empty() && image.erasure(uuid(1)).unwrap().is_cancelled);
     assert_eq!(image.newest_fulfilled_erasure(), None);
+}
+
+fn at_level_10(image: &Image) -> Image {
+    after(image, vec![Record::FeatureLevel { name: "millrace.records.version".into(), level: 10 }])
+}
+
+fn give(image: &mut Image, id: u128) -> u32 {
+    *image = after(image, order_erasure(image, &order(id)).records);
+    image.erasure(uuid(id)).unwrap().number
+}
+
+fn report_by(image: &mut Image, id: u128, brokers: &[i32]) {
+    for broker in brokers {
+        *image = after(image, report_erasure(image, &report_of(id, *broker), Timestamp(9)).records);
+    }
+}
+
+/// The required and the newest number of the topic `t` for a broker.
+fn numbers(image: &Image, broker: i32) -> Option<(u32, u32)> {
+    let progress = image.erasure_progress(b(broker)).remove(&topic_id(7))?;
+    Some((progress.required.number, progress.newest))
+}
+
+#[test]
+fn orders_have_numbers_from_level_10_on() {
+    let mut image = image();
+    assert_eq!(give(&mut image, 1), 0);
+    let mut image = at_level_10(&image);
+    report_by(&mut image, 1, &[1, 2, 3]);
+    assert_eq!(numbers(&image, 1), None);
+    assert_eq!([2, 3, 2].map(|id| give(&mut image, id)), [1, 2, 1]);
+}
+
+#[test]
+fn a_broker_needs_the_orders_that_it_has_reported_or_that_are_fulfilled() {
+    let mut image = at_level_10(&image());
+    assert_eq!([1, 2, 3].map(|id| give(&mut image, id)), [1, 2, 3]);
+    report_by(&mut image, 2, &[1]);
+    assert_eq!([numbers(&image, 1), numbers(&image, 2)], [Some((2, 3)), Some((0, 3))]);
+    report_by(&mut image, 2, &[2, 3]);
+    report_by(&mut image, 1, &[1, 2, 3]);
+    assert_eq!(image.erased_up_to(topic_id(7)), ErasedUpTo { number: 2, partitions: 1 });
+
+    report_by(&mut image, 3, &[1]);
+    assert_eq!(numbers(&image, 1), Some((3, 3)));
+    commit(&mut image, |image| cancel_erasure(image, uuid(3), Timestamp(5))).unwrap();
+    assert_eq!(numbers(&image, 1), Some((2, 3)));
+    assert_eq!(give(&mut image, 4), 4);
+
+    commit(&mut image, |image| delete_topics(image, &[topic_id(7)]));
+    report_by(&mut image, 4, &[1, 2, 3]);
+    assert!(numbers(&image, 1).is_none() && !image.was_erased(topic_id(7)));
+}
+
+#[test]
+fn numbers_outlast_forgotten_orders_and_snapshots() {
+    let one_broker = at_level_10(&sharing_states(&cluster(&[1])));
+    let mut image = with_topic(&one_broker, 7, "t", vec![partition(&[1], &[1])]);
+    give(&mut image, 1);
+    report_by(&mut image, 1, &[1]);
+    let last = MAX_COMPLETE_ERASURES as u32 + 1;
+    for id in (2..=last).map(u128::from) {
+        give(&mut image, id);
+        image = after(&image, cancel_erasure(&image, uuid(id), Timestamp(5)).records);
+    }
+    assert!(image.erasure(uuid(1)).is_none());
+    let mut restored = Image::decode_snapshot(image.encode_snapshot()).unwrap();
+    assert_eq!(restored.erased_up_to(topic_id(7)), ErasedUpTo { number: 1, partitions: 1 });
+    assert_eq!(numbers(&restored, 1), Some((1, last)));
+    assert_eq!(give(&mut restored, 1), last + 1);
+}
+
+#[test]
+fn each_change_of_the_erasures_is_noticed() {
+    let mut image = at_level_10(&image());
+    give(&mut image, 1);
+    let known = image.erasure_state().clone();
+    commit(&mut image, |image| fence(image, &ids(&[3])));
+    assert!(known.is_same(image.erasure_state()));
+    report_by(&mut image, 1, &[1]);
+    assert!(!known.is_same(image.erasure_state()));
 }

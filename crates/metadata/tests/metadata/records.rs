@@ -3,9 +3,9 @@
 use crate::common::*;
 use bytes::Bytes;
 use millrace_metadata::{
-    Batch, Broker, ControllerRegistration, EntityKind, ErasedTopic, Erasure, ErasureRecord,
-    ErasureReport, FeatureRange, Listener, Partition, PartitionChange, QuotaEntity, QuotaKind,
-    QuotaValue, Record, Recovery, Resource, ScramMechanism, SecurityRecord, SharedState,
+    Batch, Broker, ControllerRegistration, EntityKind, ErasedTopic, ErasedUpTo, Erasure,
+    ErasureRecord, ErasureReport, FeatureRange, Listener, Partition, PartitionChange, QuotaEntity,
+    QuotaKind, QuotaValue, Record, Recovery, Resource, ScramMechanism, SecurityRecord, SharedState,
     TierRecord, UnknownFields,
 };
 use millrace_model::*;
@@ -26,6 +26,16 @@ fn records_have_the_bytes_they_always_had() {
         assert_eq!(hex(&batch.encode().unwrap()), bytes, "{}", record.name());
         assert_eq!(Batch::decode(batch.encode().unwrap()).unwrap(), batch);
     }
+}
+
+#[test]
+fn a_fulfilled_erasure_is_an_erased_topic_with_two_more_fields() {
+    let covered = ErasedUpTo { number: 5, partitions: 2 };
+    let record = Record::Erasure(ErasureRecord::Fulfilled(topic_id(7), covered));
+    let batch = Batch { based_on: ImageVersion(3), records: vec![record] };
+    let bytes = "0803121a08231a160a100000000000000000000000000000000758056002";
+    assert_eq!(hex(&batch.encode().unwrap()), bytes);
+    assert_eq!(Batch::decode(batch.encode().unwrap()).unwrap(), batch);
 }
 
 #[test]

@@ -291,6 +291,26 @@ fn a_new_cluster_allows_dormant_replicas_once_its_voters_and_a_broker_have_regis
 }
 
 #[test]
+fn erasures_get_numbers_only_when_no_node_of_release_0_4_is_left() {
+    let mut release_0_4 = FeatureRange::supported();
+    release_0_4.iter_mut().filter(|range| range.name == RECORDS).for_each(|range| range.max = 9);
+    let new = &mut formed(33, &[9]);
+    join_voter(new, FeatureRange::supported()).unwrap();
+    join_broker(new, FeatureRange::supported()).unwrap();
+    assert!(new.numbers_erasures());
+
+    let mixed = &mut formed(33, &[9]);
+    join_voter(mixed, FeatureRange::supported()).unwrap();
+    join_broker(mixed, release_0_4.clone()).unwrap();
+    assert!(finalize(mixed, &[(RECORDS, 10)]).unwrap_err().contains("supports versions 0-9"));
+    join_broker(mixed, FeatureRange::supported()).unwrap();
+    assert!(!mixed.numbers_erasures());
+    finalize(mixed, &[(RECORDS, 10)]).unwrap();
+    assert!(mixed.numbers_erasures());
+    assert_eq!(join_broker(mixed, release_0_4), Err(ErrorCode::UnsupportedVersion));
+}
+
+#[test]
 fn an_upgraded_cluster_allows_dormant_replicas_when_the_operator_ends_the_way_back() {
     for join in [join_broker, join_voter] {
         let image = &mut at_level(33);

@@ -51,7 +51,7 @@ pub(super) async fn expire(
     let now = node.store.trusted_time();
     let limit = u64::try_from(settings.retention_bytes);
     let (pending, pending_bytes) = match local {
-        Some(local) => never_uploaded(local, pointer, limit.ok()).await?,
+        Some(local) => never_uploaded(local, pointer).await?,
         None => (Vec::new(), 0),
     };
     let is_large = limit.is_ok_and(|limit| pointer.bytes + pending_bytes > limit);
@@ -94,19 +94,10 @@ pub(super) async fn expire(
 }
 
 /// The closed and committed local segments behind the tier, and all local bytes behind it.
-async fn never_uploaded(
-    local: &Local,
-    pointer: Tier,
-    limit: Option<u64>,
-) -> Result<(Vec<Retained>, u64), TierError> {
+async fn never_uploaded(local: &Local, pointer: Tier) -> Result<(Vec<Retained>, u64), TierError> {
     let log = local.replica.log();
     let segments = log.segments_from(pointer.end);
     let mut bytes = log.bytes_from(pointer.end).await?;
-    if limit.is_some_and(|limit| pointer.bytes + bytes > limit) {
-        // A file may be larger than its records, and all replicas would delete for it.
-        log.verify_sizes().await?;
-        bytes = log.bytes_from(pointer.end).await?;
-    }
     if Planted::CountedTwice.is_here() {
         bytes = log.size_bytes();
     }

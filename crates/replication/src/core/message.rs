@@ -116,7 +116,7 @@ pub struct LeaderLog {
     pub high_watermark: Offset,
     /// Whether the leader is unverified (REPL-27).
     pub is_unverified: bool,
-    /// Whether the log has damage, or contradicts its checkpoint. The other fields describe what lies before the damage.
+    /// Whether the log has damage. The other fields describe what lies before the damage.
     pub is_damaged: bool,
 }
 

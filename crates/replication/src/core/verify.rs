@@ -40,7 +40,7 @@ impl Core {
             matched: valid_match(log),
             high_watermark: self.high_watermark,
             is_unverified,
-            is_damaged: log.is_doubtful(),
+            is_damaged: false,
         };
         let Some(damaged) = log.damaged_from() else { return whole };
         let log_end = damaged.min(bounds.log_end);
@@ -73,11 +73,8 @@ impl Core {
         if !self.view.verifies_replicas || !follower.image.in_isr_or_elr {
             return false;
         }
-        if log.is_doubtful() && !leader.is_damaged {
-            return false;
-        }
         // The leader is the wrong node, and its log may be wrong before the damage too.
-        if leader.is_damaged && log.damaged_from().is_none() && !log.is_doubtful() {
+        if leader.is_damaged && log.damaged_from().is_none() {
             return true;
         }
         let differs_from = common.unwrap_or_else(|| self.bounds.log_start.max(truncate.log_start));

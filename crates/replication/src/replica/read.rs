@@ -116,7 +116,7 @@ impl Replica {
         }
         let follows = matches!(inner.core.role(), Role::Follower(_));
         // The log may have records that were deleted or erased, until it has met a leader or is copied anew.
-        if inner.core.may_follow_with_old_log() || (follows && self.log().has_unproven_segment()) {
+        if inner.core.may_follow_with_old_log() || (follows && self.log().is_unproven()) {
             return Err(ReadFailure::NotLeader);
         }
         let mut result = ReadResult {

@@ -134,11 +134,8 @@ impl Replica {
                 }
                 let first = batches.first().and_then(|batch| BatchHeader::parse(batch).ok());
                 let ends_within_batch = first.is_some_and(|first| first.base_offset < base);
-                // A member of ISR or ELR keeps its log, since the leader's may be the wrong one. A log
-                // that contradicts its checkpoint is known to be the wrong one.
-                if ends_within_batch
-                    && (inner.core.follows_from_outside() || self.log().is_doubtful())
-                {
+                // A member of ISR or ELR keeps its log, since the leader's may be the wrong one.
+                if ends_within_batch && inner.core.follows_from_outside() {
                     self.log().distrust_all();
                     return inner.core.append_failed(fx);
                 }

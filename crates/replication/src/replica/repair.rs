@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_host::{Backoff, log_limited};
-use millrace_model::{DamageKind, Durability, LeaderEpoch};
+use millrace_model::{DamageKind, LeaderEpoch};
 use millrace_storage::{Log, OpenFailure, StorageError};
 
 use super::{LogRef, Replica};
@@ -118,8 +118,8 @@ impl Replica {
         self.report_damage(kind_without_log(assignment), assignment.epoch()).await;
     }
 
-    /// The partition's directory exists and cannot be opened. Sets it aside if the log can be
-    /// fetched from a leader, and else reports the damage to the controller.
+    /// The partition's folder cannot be opened, or is gone. Sets it aside if the log can be fetched from a
+    /// leader or no other replica can have its records, and else reports the damage to the controller.
     pub(super) async fn recover_unusable_directory(
         self: &Arc<Self>,
         failure: OpenFailure,
@@ -130,17 +130,17 @@ impl Replica {
             tokio::time::sleep(FIRST_PAUSE).await;
             return Ok(());
         };
-        // A leader whose log was lost in a power cut begins anew, if it had acknowledged nothing as
-        // durable.
-        let promised = match failure {
-            OpenFailure::NeverSynced => false,
-            OpenFailure::MissingTopicId => self.lock().settings.durability == Durability::Fsync,
-            OpenFailure::Damaged => true,
+        let may_lead_empty = match failure {
+            // Nothing was acknowledged as durable.
+            OpenFailure::NeverSynced => true,
+            // As in Kafka, since there is no replica to wait for.
+            OpenFailure::Missing => !self.lock().settings.is_replicated,
+            OpenFailure::Damaged => false,
         };
         let is_spare = assignment.can_be_refetched() && !self.is_known_to_leader_of(&assignment);
-        if is_spare || (matches!(assignment, Assignment::Lead(_)) && !promised) {
-            if !is_spare && failure == OpenFailure::MissingTopicId {
-                tracing::error!(partition = %self.id, topic = %self.topic, "this replica leads without its committed records, which page-cache durability had not synced; they are lost");
+        if is_spare || (matches!(assignment, Assignment::Lead(_)) && may_lead_empty) {
+            if !is_spare && failure == OpenFailure::Missing {
+                tracing::error!(partition = %self.id, topic = %self.topic, "the folder of this replica is gone, and the partition has no other replica; its records are lost, and the partition starts again with an empty log");
             }
             let store = &self.shared.store;
             return store.rename_failed_to_stray(&self.topic, self.id.index).await;
@@ -152,12 +152,19 @@ impl Replica {
 
     /// Whether the log may have other records or producers than were committed, and no read would notice.
     pub(super) fn is_unproven(&self, log: &Log) -> bool {
-        log.has_unproven_segment() || log.lacks_tiered_producers(&self.lock().settings)
+        log.is_unproven() || log.lacks_tiered_producers(&self.lock().settings)
     }
 
     /// An unproven replica serves neither clients nor followers until it has left ISR and ELR, or is their last member.
     pub(super) async fn wait_for_sound_replica(self: &Arc<Self>, log: &Log) {
-        if !self.is_unproven(log) || !self.lock().settings.is_replicated {
+        if !self.is_unproven(log) {
+            return;
+        }
+        if !self.lock().settings.is_replicated {
+            // No other replica can repair the log.
+            if log.is_unproven() {
+                log.accept_unproven();
+            }
             return;
         }
         let mut backoff = IDLE_REPORTS;

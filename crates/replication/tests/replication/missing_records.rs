@@ -1,6 +1,7 @@
 //! A log that ends before its stored high watermark, or that may have other records than were committed.
 
 use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,26 +15,24 @@ use crate::cluster::{Cluster, Setup, host, partition, run, until};
 use crate::controller::topic;
 use crate::records::{batch, ten_records, values};
 
-const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
+const REPLICA_TABLE: &str = "millrace.replicas";
 
-/// A log directory after a crash. Its one log is empty, although five records were committed.
-fn directory_that_lost_records() -> TempDir {
-    let directory = tempfile::tempdir().unwrap();
-    let log = directory.path().join(format!("{}-0", topic()));
-    fs::create_dir(&log).unwrap();
-    let identity = format!("version: 0\ntopic_id: {}", partition(0).topic);
-    fs::write(log.join("partition.metadata"), identity).unwrap();
-    fs::write(log.join("00000000000000000000.log"), "").unwrap();
-    let checkpoint = format!("0\n1\n{} 0 5\n", topic());
-    fs::write(directory.path().join(HIGH_WATERMARKS), checkpoint).unwrap();
+fn first_segment(directory: &TempDir) -> PathBuf {
+    directory.path().join(format!("{}-0/00000000000000000000.log", topic()))
+}
+
+/// A log directory whose one log is empty, although five records were committed.
+async fn directory_that_lost_records() -> TempDir {
+    let directory = directory_with_epoch(0).await;
+    fs::write(first_segment(&directory), "").unwrap();
     directory
 }
 
 /// Five batches of one record each, in this leader epoch.
-fn foreign_segment(epoch: i32) -> Vec<u8> {
+fn segment_of(value: &[u8], epoch: i32) -> Vec<u8> {
     let stored = (0..5_i64).flat_map(|offset| {
         let mut builder = BatchBuilder::new(BatchOptions::default());
-        builder.push(Timestamp(1_000), None, Some(b"foreign"), &[]);
+        builder.push(Timestamp(1_000), None, Some(value), &[]);
         let mut bytes = builder.build().unwrap().to_vec();
         bytes[..8].copy_from_slice(&offset.to_be_bytes());
         bytes[12..16].copy_from_slice(&epoch.to_be_bytes());
@@ -42,18 +41,18 @@ fn foreign_segment(epoch: i32) -> Vec<u8> {
     stored.collect()
 }
 
-/// The stored high watermarks of a broker that has committed five records of this leader epoch.
-async fn checkpoint_of_epoch(epoch: i32) -> Vec<u8> {
+/// The log directory of a broker that has committed five records of this leader epoch.
+async fn directory_with_epoch(epoch: i32) -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     let directory = LogDirectory { path: folder.path().to_owned(), id: DirectoryId(Uuid([9; 16])) };
     let options = StoreOptions::new(vec![directory], host(), Arc::new(Events::default()));
     let (store, _) = Store::open(options).await.unwrap();
     let log = store.create(partition(0), &topic(), LogSettings::default()).await.unwrap();
-    log.append_as_follower(Offset::ZERO, foreign_segment(epoch).into()).unwrap();
+    log.append_as_follower(Offset::ZERO, segment_of(b"written", epoch).into()).unwrap();
     log.make_durable().await.unwrap();
     log.note_high_watermark(Offset(5));
     store.close(BrokerEpoch(1)).await.unwrap();
-    fs::read(folder.path().join(HIGH_WATERMARKS)).unwrap()
+    folder
 }
 
 /// Otherwise the broker would lead after its next start, and the other replica would delete them.
@@ -61,7 +60,7 @@ async fn checkpoint_of_epoch(epoch: i32) -> Vec<u8> {
 fn a_broker_that_stops_does_not_forget_its_missing_records() {
     run(async {
         let mut cluster = Cluster::prepared(Setup::default(), 2).await;
-        cluster.start_in(1, directory_that_lost_records()).await;
+        cluster.start_in(1, directory_that_lost_records().await).await;
         let log = cluster.broker(1).store.log(partition(0)).unwrap();
         cluster.assign(0, &[1, 2], &[1, 2], 2);
         let reported = || (cluster.controller.damage_reports() > 0).then_some(());
@@ -84,7 +83,7 @@ fn the_last_in_sync_replica_does_not_make_another_one_delete_what_it_lacks() {
             cluster.produce(2, 0, batch(b"kept"), Acks::All).await.unwrap();
         }
         cluster.controller.elect(partition(0), 1, &[1]);
-        cluster.start_in(1, directory_that_lost_records()).await;
+        cluster.start_in(1, directory_that_lost_records().await).await;
         let log = cluster.broker(1).store.log(partition(0)).unwrap();
         let has_decided =
             || cluster.controller.damage_reports() > 0 || log.missing_records_end().is_none();
@@ -98,13 +97,11 @@ fn the_last_in_sync_replica_does_not_make_another_one_delete_what_it_lacks() {
 }
 
 #[test]
-fn a_leader_that_has_lost_a_mark_feeds_no_follower_while_a_member_of_the_isr_is_away() {
+fn a_leader_with_another_segment_feeds_no_follower_while_a_member_of_the_isr_is_away() {
     run(async {
         let mut cluster = Cluster::prepared(Setup::default(), 3).await;
-        let directory = directory_that_lost_records();
-        let log = directory.path().join(format!("{}-0", topic()));
-        fs::write(log.join("00000000000000000000.log"), foreign_segment(0)).unwrap();
-        fs::write(log.join(".millrace-segment.5.00000000.0.deleted"), "").unwrap();
+        let directory = directory_with_epoch(0).await;
+        fs::write(first_segment(&directory), segment_of(b"foreign", 0)).unwrap();
         cluster.start_in(1, directory).await;
         cluster.start(2).await;
         cluster.assign(0, &[1, 2, 3], &[1, 3], 2);
@@ -115,6 +112,32 @@ fn a_leader_that_has_lost_a_mark_feeds_no_follower_while_a_member_of_the_isr_is_
         cluster.controller.elect(partition(0), 1, &[1]);
         cluster.wait_for_isr(0, &[1, 2]).await;
         assert_eq!(values(&cluster.wait_to_agree(0, &[1, 2]).await).len(), 5);
+    });
+}
+
+#[test]
+fn the_only_replica_goes_on_if_its_folder_is_gone() {
+    run(async {
+        let mut cluster = Cluster::prepared(Setup::default(), 1).await;
+        let directory = directory_with_epoch(0).await;
+        fs::remove_dir_all(first_segment(&directory).parent().unwrap()).unwrap();
+        cluster.start_in(1, directory).await;
+        cluster.create(0, &[1], &[1], 1).await;
+        cluster.produce(1, 0, batch(b"new"), Acks::All).await.unwrap();
+        assert_eq!(values(&cluster.wait_to_agree(0, &[1]).await), ["new"]);
+    });
+}
+
+#[test]
+fn a_replica_whose_folder_is_gone_does_not_lead_while_another_member_may_have_its_records() {
+    run(async {
+        let mut cluster = Cluster::prepared(Setup::default(), 2).await;
+        let directory = directory_with_epoch(0).await;
+        fs::remove_dir_all(first_segment(&directory).parent().unwrap()).unwrap();
+        cluster.start_in(1, directory).await;
+        cluster.assign(0, &[1, 2], &[1, 2], 2);
+        until("a second report", || (cluster.controller.damage_reports() > 1).then_some(())).await;
+        assert!(!cluster.replica(1, 0).serves());
     });
 }
 
@@ -143,7 +166,7 @@ fn a_folder_that_appears_in_the_way_of_a_new_replica_is_set_aside() {
 }
 
 #[test]
-fn an_in_sync_follower_gives_up_a_doubtful_log_that_ends_within_a_batch_of_the_leader() {
+fn a_follower_gives_up_a_short_log_that_ends_within_a_batch_of_the_leader() {
     run(async {
         // The follower must not leave the ISR for its lag.
         let mut setup = Setup::default();
@@ -154,15 +177,17 @@ fn an_in_sync_follower_gives_up_a_doubtful_log_that_ends_within_a_batch_of_the_l
         cluster.create(0, &[1, 2], &[1, 2], 1).await;
         cluster.produce(1, 0, ten_records(), Acks::Leader).await.unwrap();
 
-        let directory = directory_that_lost_records();
-        let folder = directory.path().join(format!("{}-0", topic()));
-        fs::write(folder.join("00000000000000000000.log"), foreign_segment(0)).unwrap();
-        fs::write(directory.path().join(HIGH_WATERMARKS), checkpoint_of_epoch(7).await).unwrap();
+        let directory = directory_with_epoch(0).await;
+        let newer = directory_with_epoch(7).await;
+        fs::copy(newer.path().join(REPLICA_TABLE), directory.path().join(REPLICA_TABLE)).unwrap();
         cluster.start_in(2, directory).await;
         let reported = || (cluster.controller.damage_reports() > 0).then_some(());
         until("the report of the damage", reported).await;
         assert_eq!(cluster.controller.isr(partition(0)), [1, 2]);
 
+        cluster.controller.elect(partition(0), 1, &[1]);
+        let log = cluster.broker(2).store.log(partition(0)).unwrap();
+        until("the follower to distrust its log", || log.damaged_from()).await;
         cluster.controller.elect(partition(0), 1, &[1]);
         cluster.wait_for_isr(0, &[1, 2]).await;
         assert_eq!(values(&cluster.wait_to_agree(0, &[1, 2]).await).len(), 10);

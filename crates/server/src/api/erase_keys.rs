@@ -94,6 +94,7 @@ fn order_of(context: &Context, request: &EraseKeysRequest) -> Result<Erasure, Re
     let topics = request.topics.iter().map(|topic| topic_of(topic, digests.clone()));
     Ok(Erasure {
         id: request.erasure_id,
+        number: 0,
         principal: context.caller.principal.as_str().to_owned(),
         ordered_at: context.node.host.clock.wall(),
         completed_at: None,

@@ -3,8 +3,6 @@
 //! The reconciler gives each order to the store before any replica follows the image that has it, and
 //! takes it back after they follow the one that completes it. The tasks in `work` and `tiers` do the rest.
 
-mod outdated;
-mod passed;
 mod tiers;
 mod work;
 
@@ -12,20 +10,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use millrace_host::Mutex;
-use millrace_metadata::{ErasedTopic, Erasure, Image};
+use millrace_host::{Mutex, log_grouped};
+use millrace_metadata::{ErasedTopic, ErasedUpTo, Erasure, ErasureState, Image};
 use millrace_model::{ErasureEnd, Uuid};
-use millrace_storage::{ErasureRule, ErasureStage};
+use millrace_storage::{ErasureNumbers, ErasureRule, ErasureStage};
 
 use millrace_data_path::node::Node;
-use passed::PassedOrders;
-pub(super) use passed::begin_without_orders;
 
 /// The orders that the store has.
 #[derive(Clone, Default)]
 pub(super) struct Erasures {
     open: Arc<Mutex<BTreeMap<Uuid, Applied>>>,
-    passed: Arc<PassedOrders>,
+    /// What the store's numbers were last derived from.
+    numbered: Arc<Mutex<Option<ErasureState>>>,
 }
 
 struct Applied {
@@ -49,6 +46,7 @@ impl Erasures {
 
     /// Gives the store the new orders of an image. Those of the first image keep their replicas closed.
     pub(super) fn begin(&self, node: &Node, image: &Image, is_first: bool) {
+        self.update_numbers(node, image);
         for order in image.open_erasures() {
             self.open.lock().entry(order.id).or_insert_with(|| {
                 let stage = match (order.brokers.contains(&node.id), is_first) {
@@ -67,23 +65,19 @@ impl Erasures {
         }
     }
 
-    /// At the start, marks the logs that may have missed an erasure.
-    pub(super) async fn settle_outdated(&self, node: &Node, image: &Image) {
-        let missed = passed::missed_orders(node, image).await;
-        let unmarked = outdated::settle(node, image, &passed::topics_of(&missed, image)).await;
-        self.passed.withhold(missed, unmarked).await;
-        if !image.has_snapshot_tags() {
-            passed::remove_files(node).await;
+    /// Tells the store which orders its logs must have been through (ERASE-16).
+    fn update_numbers(&self, node: &Node, image: &Image) {
+        let state = image.erasure_state();
+        let mut numbered = self.numbered.lock();
+        if numbered.as_ref().is_some_and(|known| known.is_same(state)) {
+            return;
         }
-        self.passed.note(node, image, None).await;
-    }
-
-    /// Stores the orders that have become complete since `before`, before a replica follows the image. No other
-    /// image waits for the disks.
-    pub(super) async fn note_passed(&self, node: &Node, before: &Image, image: &Image) {
-        if before.newest_fulfilled_erasure() != image.newest_fulfilled_erasure() {
-            self.passed.note(node, image, None).await;
-        }
+        *numbered = Some(state.clone());
+        let numbers = image.erasure_progress(node.id).into_iter().map(|(topic, progress)| {
+            let ErasedUpTo { number: required, partitions } = progress.required;
+            (topic, ErasureNumbers { required, partitions, newest: progress.newest })
+        });
+        node.broker().store.set_erasure_numbers(numbers.collect());
     }
 
     /// Takes back the orders that are complete in an image, which the replicas follow.
@@ -119,6 +113,21 @@ impl Erasures {
     }
 }
 
+/// Has the store distrust the logs that have missed an order, and removes what was cut from them (ERASE-17).
+/// This runs once, after [`Erasures::begin`] and before the first replica starts.
+pub(super) async fn settle_unerased_logs(node: &Node) {
+    let store = &node.broker().store;
+    let unerased = store.find_unerased().await;
+    for id in &unerased {
+        log_grouped!(
+            warn,
+            *id,
+            "this replica has missed an erasure, so it is copied again from another replica; if it is the last copy, it stays, and you must erase the keys again"
+        );
+    }
+    store.remove_cuts_of(unerased).await;
+}
+
 fn rule(order: &Erasure, topic: &ErasedTopic, end: ErasureEnd) -> ErasureRule {
-    ErasureRule { order: order.id, keys: topic.keys.clone(), end }
+    ErasureRule { order: order.id, number: order.number, keys: topic.keys.clone(), end }
 }

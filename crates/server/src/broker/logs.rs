@@ -1,6 +1,5 @@
 //! Opens the logs and starts the replicas and the coordinators.
 
-use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -11,9 +10,8 @@ use millrace_host::{Budget, Host};
 use millrace_model::limits::CHECKS_FOR_A_DATA_THREAD;
 use millrace_partition::{LocalBroker, Partitions};
 use millrace_quorum::ControllerSession;
-use millrace_quorum::Quorum;
 use millrace_replication::{Events, ReplicaOptions, ReplicaSettings, Replicas};
-use millrace_storage::{RecoveryReport, StartWitness, StorageError, Store, StoreOptions};
+use millrace_storage::{OwnRuns, RecoveryReport, StorageError, Store, StoreOptions};
 
 use super::StartError;
 use super::assignments::DirectoryAssignments;
@@ -24,19 +22,6 @@ use crate::broker::log_settings::store_options;
 use millrace_data_path::node::fetch_sessions::FetchSessionCache;
 use millrace_data_path::node::{BrokerServices, Node};
 use millrace_partition::tiers::Tiers;
-
-/// The files `.millrace-runs` witness the starts of the store.
-struct StartsInRunsFiles(Quorum);
-
-impl StartWitness for StartsInRunsFiles {
-    fn starts(&self) -> Vec<i64> {
-        self.0.store_starts()
-    }
-
-    fn replace_starts(&self, starts: &[i64], directories: &[&Path]) -> bool {
-        self.0.replace_store_starts(starts, directories)
-    }
-}
 
 /// Opens the logs, which may take a while after a crash. The report tells how the broker had stopped.
 ///
@@ -52,7 +37,8 @@ pub(super) async fn open(
     let mut options =
         StoreOptions::new(directories.log_directories.clone(), host.clone(), events.clone());
     options.unusable = directories.unusable.clone();
-    options.start_witness = Some(Arc::new(StartsInRunsFiles(node.quorum.clone())));
+    let (current, known) = node.quorum.begin_store_run().await;
+    options.runs = OwnRuns { current, known: Some(known) };
     options.second_clock = node.quorum.second_clock();
     let opened = Store::open(store_options(config, &node.budgets, options)).await;
     let (store, report) = opened.map_err(|error| match error {

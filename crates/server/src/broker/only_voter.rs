@@ -1,4 +1,4 @@
-//! The empty file `.millrace-only-voter`, which says that the logs beside it may be from another history.
+//! The file `millrace.only-voter`, which says that the logs beside it may be from another history.
 //!
 //! A node that goes back to a time when it was the only voter leads, and commits records by itself. Its
 //! leader epochs and high watermarks then look sound, and mean nothing to the others. So each log directory
@@ -9,13 +9,17 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use millrace_host::disk::OpenMode;
+use millrace_host::disk::create_marker;
 use millrace_host::{Disk, log_limited};
 use millrace_quorum::ONLY_VOTER_FILE;
 
 use millrace_data_path::node::Node;
 
-const NAME: &str = ".millrace-only-voter";
+const NAME: &str = "millrace.only-voter";
+
+/// The content of each file. Only its existence counts.
+const LINE: &str =
+    "The data beside this file is from a time when this node was the only voter of its cluster.";
 
 /// The file in all directories of a node.
 pub(super) struct OnlyVoterMark {
@@ -80,7 +84,7 @@ fn paths(node: &Node) -> Vec<PathBuf> {
 fn set(disk: &dyn Disk, path: &Path, is_wanted: bool) -> io::Result<()> {
     let folder = path.parent().expect("the file is in a folder");
     if is_wanted {
-        disk.open(path, OpenMode::Create)?;
+        create_marker(disk, path, LINE)?;
     } else if disk.exists(path) {
         // Logs that were set aside must not return without the file.
         disk.open_directory(folder)?.sync()?;

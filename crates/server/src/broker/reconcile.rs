@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::StreamExt;
 use millrace_config::{Config, broker};
-use millrace_host::{log_grouped, log_limited};
+use millrace_host::log_limited;
 use millrace_metadata::{Delta, Image, Partition, Resource};
 use millrace_model::{
     BrokerEpoch, BrokerId, ImageVersion, PartitionId, Situation, TopicName, set_of,
@@ -29,7 +29,7 @@ use millrace_rpc::{PeerChannels, PeerListener};
 use millrace_storage::StrayReason;
 use tokio::sync::watch;
 
-use crate::broker::erasures::Erasures;
+use crate::broker::erasures::{Erasures, settle_unerased_logs};
 use crate::broker::log_settings::{rate, reconfigure_store};
 use crate::broker::only_voter::OnlyVoterMark;
 use changes::Comparison;
@@ -89,7 +89,6 @@ impl Reconciler {
             if let Some((applied_image, applied_epoch)) = &applied {
                 let delta = Delta::between(applied_image, &image);
                 erasures.begin(&self.node, &image, false);
-                erasures.note_passed(&self.node, applied_image, &image).await;
                 if !delta.is_empty() || *applied_epoch != own_epoch {
                     self.settle_missing_topics(&delta, applied_image, &image).await;
                     self.apply(&delta, &image, own_epoch, &mut derived);
@@ -98,15 +97,16 @@ impl Reconciler {
                 }
             } else if image.broker(self.node.id).is_some_and(|own| Some(own.epoch) == own_epoch) {
                 erasures.begin(&self.node, &image, true);
-                self.node.broker().store.witness_start().await;
                 if mark.has_foreign_logs && !self.set_foreign_logs_aside(&image).await {
                     self.node.lifecycle.failed.send_replace(Some(CANNOT_SET_ASIDE.to_owned()));
                     return;
                 }
                 mark.update().await;
                 self.set_renamed_logs_aside(&image).await;
-                self.judge_adopted_logs(&image).await;
-                erasures.settle_outdated(&self.node, &image).await;
+                if image.has_snapshot_tags() {
+                    self.node.broker().store.enable_snapshot_tags();
+                }
+                settle_unerased_logs(&self.node).await;
                 self.apply(
                     &Delta::between(&Image::default(), &image),
                     &image,
@@ -221,36 +221,6 @@ impl Reconciler {
         // If the metadata does not know a partition, the metadata may be wrong. That folder stays.
         let has_moved = |id| image.partition(id).is_some() && is_stray(&id);
         store.expire_strays_of(StrayReason::Reassigned, has_moved).await;
-    }
-
-    /// Judges the logs whose folders had no marks, or whose marks an operator has overruled. If no older release can
-    /// have run any more, they have gone back or lost files, and no other replica may follow them.
-    /// This runs before the first replica starts.
-    async fn judge_adopted_logs(&self, image: &Image) {
-        let store = &self.node.broker().store;
-        if image.has_snapshot_tags() {
-            // From now on the store judges each log that it opens.
-            store.enable_snapshot_tags();
-        }
-        let mut judged = Vec::new();
-        for log in store.logs().into_iter().filter(|log| log.is_unjudged()) {
-            let has_other_member = image
-                .partition(log.id())
-                .is_some_and(|found| found.isr_and_elr().any(|member| member != self.node.id));
-            if image.has_snapshot_tags() && has_other_member {
-                log_grouped!(
-                    warn,
-                    log.id(),
-                    "this log is from before the upgrade of the cluster, or its hidden files do not prove its segments; it is copied anew from another replica"
-                );
-                if store.note_outdated(log.id()).await.is_err() {
-                    // The next start must judge it again.
-                    continue;
-                }
-            }
-            judged.push(log);
-        }
-        store.accept_adopted(judged).await;
     }
 
     /// Renames the logs that this node may have written in another history, if another replica has all

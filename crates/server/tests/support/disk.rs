@@ -60,7 +60,7 @@ impl Disk for CountingDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let file = RealDisk.open(path, mode)?;
         let is_segment = path.extension().is_some_and(|extension| extension == "log");
-        let is_table = path.to_string_lossy().contains(".millrace-replicas");
+        let is_table = path.to_string_lossy().contains("millrace.replicas");
         Ok(if is_segment || is_table { Arc::new(CountingFile(file, self.clone())) } else { file })
     }
 

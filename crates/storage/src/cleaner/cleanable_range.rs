@@ -38,12 +38,12 @@ impl Range {
 /// The range of a log; may wait for the disk. `None` if the log cannot be compacted now.
 pub(crate) fn of(log: &Log, now: Timestamp) -> Result<Option<Range>, StorageError> {
     let generation = log.state().generation;
-    let cleaned = log.directory().checkpoint_of(&log.name()).cleaned;
+
     let state = log.state();
     if state.mode != LogMode::Open || log.is_offline() {
         return Ok(None);
     }
-    let first_dirty = state.first_dirty(cleaned);
+    let first_dirty = state.first_dirty();
     let dirty: Vec<CompleteSegment> = state.complete_segments(first_dirty).collect();
     // A follower's high watermark may be far ahead of what its writer has finished.
     let complete_end = dirty.last().map_or(first_dirty, |last| last.end);

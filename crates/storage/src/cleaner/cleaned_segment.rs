@@ -12,9 +12,6 @@ use crate::names::{self, CLEANED_SUFFIX, FileKind};
 use crate::producers::TxnIndexBuilder;
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::Rewrite;
-use crate::segment_view::CompleteSegment;
-use crate::swap_mark::{HeaderDigest, SwapMark};
 
 /// Bytes of one write. Small, since the task does not yield during a write.
 const WRITE_BYTES: usize = 128 << 10;
@@ -34,7 +31,7 @@ pub(crate) struct CleanedSegment {
     unsynced: u64,
     /// The disk was asked to write the file up to this position.
     handed_over: u64,
-    headers: HeaderDigest,
+
     /// The last batch that was removed completely.
     dropped: Option<Header>,
     /// Whether a transaction marker was removed.
@@ -54,7 +51,7 @@ impl CleanedSegment {
             buffer: BytesMut::new(),
             unsynced: 0,
             handed_over: 0,
-            headers: HeaderDigest::default(),
+
             dropped: None,
             dropped_marker: false,
             dropped_end: Offset::ZERO,
@@ -73,7 +70,7 @@ impl CleanedSegment {
             return Err(corrupt("a compacted segment grows beyond two gigabytes"));
         }
         self.segment.add(&header, self.interval_bytes);
-        self.headers.add(&header);
+
         aborted.add(&header, bytes);
         self.buffer.extend_from_slice(bytes);
         self.dropped = None;
@@ -105,13 +102,8 @@ impl CleanedSegment {
     }
 
     /// Completes and syncs the files. The last batch is kept, at least empty: it shows where the
-    /// segment ends, so a gap behind it is a loss. For `mapped_end` see [`Rewrite`]. `replaced` are its sources.
-    pub(crate) fn finish(
-        mut self,
-        aborted: &mut TxnIndexBuilder,
-        mapped_end: Offset,
-        replaced: &[CompleteSegment],
-    ) -> Result<(Segment, SwapMark), StorageError> {
+    /// segment ends, so a gap behind it is a loss.
+    pub(crate) fn finish(mut self, aborted: &mut TxnIndexBuilder) -> Result<Segment, StorageError> {
         if let Some(header) = self.dropped.take() {
             self.add(&millrace_protocol::batch::emptied(&header), aborted)?;
         }
@@ -119,10 +111,6 @@ impl CleanedSegment {
         self.segment.txn_index = aborted.end_segment();
         self.segment.add_time();
         self.segment.written = self.segment.size;
-        let rewrite = Rewrite { batches: self.segment.batches.unwrap_or_default(), mapped_end };
-        let old_marks = Vec::from_iter(replaced.iter().filter_map(|old| old.mark));
-        let rewritten = self.segment.mark.map(|mark| mark.rewritten(self.segment.size, rewrite));
-        self.segment.mark = rewritten.map(|mark| mark.replacing(&old_marks, self.dropped_end));
         let Segment { files, index, .. } = &mut self.segment;
         let mut handles = Vec::new();
         let contents = [
@@ -139,9 +127,6 @@ impl CleanedSegment {
         handles.push((FileKind::Log, self.file.handle));
         files.hold_unnamed(handles);
         index.mark_written(index.offsets.len(), index.times.len());
-        let dropped_end = self.segment.dropped_end();
-        let swap_mark =
-            SwapMark { base: self.segment.base, headers: self.headers, mapped_end, dropped_end };
-        Ok((self.segment, swap_mark))
+        Ok(self.segment)
     }
 }

@@ -23,13 +23,13 @@ use crate::error::{IfExists, StorageError};
 use crate::index;
 use crate::log::offset_check::{OffsetCheck, SHIFTED};
 use crate::log::{Log, LogMode};
+use crate::manifest::Prefix;
 use crate::names::{CLEANED_SUFFIX, FileKind};
 use crate::open_files::SegmentNumber;
 use crate::producers::TxnIndexBuilder;
 use crate::scan::{ReadBuffer, Scanned, Scanner};
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::{BatchDigest, FOREIGN};
-use crate::segment_view::CompleteSegment;
+use crate::segment_view::{CompleteSegment, FOREIGN};
 use crate::settings::LogSettings;
 use crate::writer::{Replacement, remove_cleaned};
 
@@ -62,7 +62,7 @@ struct Rewriting {
     /// The offset behind the last batch that was read.
     read_end: Offset,
     /// The batches that were read of the current segment.
-    read_batches: BatchDigest,
+    read_batches: Prefix,
     rules: Rules,
 }
 
@@ -177,7 +177,6 @@ impl Cleaning {
         if source.size == 0 {
             return self.check_end(source).map(|()| None);
         }
-        log.check_unchanged(source)?;
         let file = files.open(FileKind::Log)?;
         if files.checked(FileKind::Log, source.is_foreign(&*file))? {
             return Err(self.found_damage(files, FOREIGN));
@@ -306,7 +305,6 @@ impl Cleaning {
         drop(state);
         let mut outcomes = TransactionOutcomes::default();
         'segments: for source in sources.iter().filter(|source| source.size > 0) {
-            self.log.check_unchanged(source)?;
             let files = &source.files;
             let file = files.open(FileKind::Log)?;
             let mut scanner = Scanner::headers(file.as_ref(), 0, source.size);
@@ -364,7 +362,7 @@ impl Cleaning {
             }
             return Ok(CleaningProgress::Done(self.range.first_dirty));
         }
-        // A start takes a `.swap` for unfinished if it finds an earlier `.cleaned`.
+        // An earlier compaction may have left its output.
         let folder = self.log.folder();
         for name in folder.list()?.iter().filter(|name| name.ends_with(CLEANED_SUFFIX)) {
             folder.remove(name)?;
@@ -388,7 +386,7 @@ impl Cleaning {
             done: 0,
             output: None,
             read_end,
-            read_batches: BatchDigest::default(),
+            read_batches: Prefix::default(),
             rules,
         }));
         self.at = 0;
@@ -413,6 +411,9 @@ impl Cleaning {
             return self.finish(output, replaced);
         };
         let output = work.output.insert(output);
+        if self.at == 0 {
+            work.read_batches = source.nothing_read();
+        }
         let rules = &work.rules;
         let mut written = 0;
         let walked = self.walk(source, self.at, limit, |this, bytes, header| {
@@ -434,9 +435,7 @@ impl Cleaning {
             }
             Ok(true)
         })?;
-        if walked.is_none()
-            && source.is_other_version(source.size, std::mem::take(&mut work.read_batches))
-        {
+        if walked.is_none() && source.is_other_version(work.read_batches) {
             return Err(self.found_damage(&source.files, FOREIGN));
         }
         let read = walked.unwrap_or(source.size).saturating_sub(self.at);
@@ -457,21 +456,10 @@ impl Cleaning {
         let generation = self.generation;
         let CleanedSegment { dropped_marker, dropped_end, .. } = new;
         let files = new.segment.files.clone();
-        let before = replaced.iter().map(|old| old.mapped_end());
-        let mapped_end = before.fold(self.map.latest.next(), Offset::max);
-        let (segment, swap_mark) = new
-            .finish(&mut self.aborted, mapped_end, &replaced)
-            .inspect_err(|_| _ = remove_cleaned(&files))?;
+        let segment = new.finish(&mut self.aborted).inspect_err(|_| _ = remove_cleaned(&files))?;
         self.stats.left_bytes += segment.size;
-        let replacement = Replacement {
-            log,
-            segment,
-            swap_mark,
-            replaced,
-            generation,
-            dropped_marker,
-            dropped_end,
-        };
+        let replacement =
+            Replacement { log, segment, replaced, generation, dropped_marker, dropped_end };
         Ok(CleaningProgress::Replace(Box::new(replacement)))
     }
 

@@ -12,9 +12,11 @@ use tokio::time::timeout;
 use super::claims::Claim;
 use super::pace::Pace;
 use super::segment_pass::SegmentPass;
+use crate::checkpoints;
 use crate::erasures::LogErasure;
 use crate::error::StorageError;
-use crate::log::{Log, LogMode};
+use crate::log::{Log, LogMode, LogState};
+use crate::manifest::file::ManifestFile;
 use crate::names::{CLEANED_SUFFIX, is_deleted_segment};
 use crate::segment_view::{CompleteSegment, SegmentView};
 use crate::store::StoreInner;
@@ -35,8 +37,6 @@ pub(crate) struct Erasing<'a> {
     log: &'a Arc<Log>,
     _claim: Claim,
     tasks: Arc<[LogErasure]>,
-    /// When the latest of their orders began, as a stamp shows it.
-    began: i64,
     pace: Pace,
     /// The segments before this offset are done.
     from: Offset,
@@ -51,11 +51,10 @@ impl<'a> Erasing<'a> {
         log: &'a Arc<Log>,
         tasks: Arc<[LogErasure]>,
     ) -> Result<Erasing<'a>, StorageError> {
-        let began = store.context.history.stamp().erased;
         let claim = timeout(PATIENCE, store.cleaners.claims.take_over(log)).await;
         let _claim = claim.map_err(|_| StorageError::Busy)?;
         let pace = Pace::default();
-        Ok(Erasing { store, log, _claim, tasks, began, pace, from: Offset::ZERO, damage: None })
+        Ok(Erasing { store, log, _claim, tasks, pace, from: Offset::ZERO, damage: None })
     }
 
     /// Returns when no file in the log's folder holds an erased record, also after a power cut.
@@ -73,17 +72,32 @@ impl<'a> Erasing<'a> {
                 Err(error) => return Err(error),
             }
         }
+        let log = self.log.clone();
+        self.store.blocking(move |_| checkpoints::store_starts(&log.directory(), &[log])).await?;
         self.log.remove_deleted_segments(&self.log.state());
         self.log.ask(Job::Barrier).await?;
         if self.log.has_deleted_segments() {
             return Err(StorageError::Busy);
         }
-        if self.damage.is_none() {
-            self.log.store_stamp(self.began).await?;
-        }
-        // Its sync also covers the stamp of a log under page-cache durability.
         self.remove_leftovers().await?;
-        self.damage.take().map_or(Ok(()), Err)
+        self.damage.take().map_or(Ok(()), Err)?;
+        self.record_erasure().await
+    }
+
+    /// Durably records the number of the newest order. This rewrites the manifest, since its earlier edits have
+    /// checksums of the erased records.
+    async fn record_erasure(&self) -> Result<(), StorageError> {
+        let number = self.tasks.iter().map(|task| task.rule.number).max().unwrap_or_default();
+        self.log.make_durable().await?;
+        let log = self.log.clone();
+        let recording = self.store.blocking(move |_| {
+            let describe = |state: &mut LogState| {
+                state.facts.erasure = state.facts.erasure.max(number);
+                log.manifest_at_rest(state)
+            };
+            log.with_manifest(describe, ManifestFile::rewrite)
+        });
+        recording.await.map_err(|error| self.log.handle_read_error(error))
     }
 
     /// Erases from the next segment. Returns false if that was the last one before `end`.

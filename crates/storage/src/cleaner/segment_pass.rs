@@ -15,11 +15,11 @@ use crate::erasures::LogErasure;
 use crate::error::StorageError;
 use crate::log::Log;
 use crate::log::offset_check::{OffsetCheck, SHIFTED};
+use crate::manifest::Prefix;
 use crate::names::FileKind;
 use crate::producers::TxnIndexBuilder;
 use crate::scan::{ReadBuffer, Scanned, Scanner};
-use crate::segment_mark::FOREIGN;
-use crate::segment_view::{CompleteSegment, SegmentView};
+use crate::segment_view::{CompleteSegment, FOREIGN, SegmentView};
 use crate::txn_index::TxnIndex;
 use crate::writer::{Replacement, remove_cleaned};
 
@@ -31,6 +31,8 @@ pub(super) struct SegmentPass {
     window: ReadBuffer,
     place: BatchPlace,
     offsets: OffsetCheck,
+    /// The batches that were read.
+    read: Prefix,
     /// The records that each task has met.
     found: Vec<u64>,
     copies: bool,
@@ -59,6 +61,7 @@ impl SegmentPass {
             window: ReadBuffer::default(),
             place: BatchPlace { limit: source.end, ..BatchPlace::at(source.base()) },
             offsets: OffsetCheck::default(),
+            read: source.nothing_read(),
             source,
             copies: false,
             output: None,
@@ -101,7 +104,7 @@ impl SegmentPass {
         if self.source.size == 0 || (self.at == 0 && !self.copies && !self.may_find()) {
             return Ok(false);
         }
-        self.log.check_unchanged(&self.source)?;
+
         if self.at == 0 && self.copies {
             self.output = Some(CleanedSegment::create(&self.log, &files)?);
         }
@@ -124,12 +127,16 @@ impl SegmentPass {
                 {
                     return Err(corrupt("it ends before the next segment".to_owned()));
                 }
+                Scanned::End if self.source.is_other_version(self.read) => {
+                    return Err(corrupt(FOREIGN.to_owned()));
+                }
                 Scanned::End => {
                     let shifted = self.offsets.finish(&self.log, &self.source, self.source.end);
                     return shifted.map_or(Ok(false), |_| Err(corrupt(SHIFTED.to_owned())));
                 }
                 Scanned::Torn(why) => return Err(corrupt(why)),
             };
+            self.read.add(&header);
             let knows_epoch = self.log.state().knows_epoch(&header);
             self.place.advance(&header, knows_epoch).map_err(corrupt)?;
             if self.offsets.add(&self.log, &self.source, position, header).is_some() {
@@ -182,26 +189,18 @@ impl SegmentPass {
         let SegmentPass { log, output, found, .. } = self;
         let output = output.ok_or(StorageError::Replaced)?;
         let files = output.segment.files.clone();
-        let finished = output
-            .finish(
-                &mut TxnIndexBuilder::default(),
-                source.mapped_end(),
-                std::slice::from_ref(&source),
-            )
-            .and_then(|mut finished| {
-                let (segment, _) = &mut finished;
-                segment.has_second_mark = true;
-                segment.txn_index = transactions(&log, &source, segment.size)?;
-                Ok(finished)
-            });
-        let (segment, swap_mark) = finished.map_err(|error| {
+        let finished = output.finish(&mut TxnIndexBuilder::default()).and_then(|mut segment| {
+            segment.txn_index = transactions(&log, &source, segment.size)?;
+            Ok(segment)
+        });
+        let segment = finished.map_err(|error| {
             let _ = remove_cleaned(&files);
             log.handle_read_error(error)
         })?;
         let replacement = Replacement {
             log,
             segment,
-            swap_mark,
+
             replaced: vec![source],
             generation,
             dropped_marker: false,

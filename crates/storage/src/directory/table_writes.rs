@@ -2,31 +2,18 @@
 
 use std::sync::atomic::Ordering;
 
-use millrace_model::Planted;
+use millrace_model::{BrokerEpoch, Planted};
 
 use super::Directory;
 use crate::error::StorageError;
 use crate::names::NEW_REPLICA_TABLE;
-use crate::table::file::{self, Snapshot};
+use crate::table::codec;
+use crate::table::file::Snapshot;
 
 /// The file is rewritten when it has twice the bytes of its rows, and this many more.
 const SLACK_BYTES: u64 = 64 << 10;
 
 impl Directory {
-    /// Removes a table that another store has written, before any log is opened. Its log starts would delete records.
-    pub(crate) fn drop_foreign_table(&self) {
-        let run = self.table_file.lock().run;
-        if self.context.history.may_have_written(run) {
-            return;
-        }
-        tracing::warn!(directory = %self.path.display(), "removing a replica table that this broker may not have written, and opening all partitions, which takes longer");
-        let removed = file::remove(&self.context.folder(&self.path)).map(|(table, file)| {
-            *self.table.lock() = table;
-            *self.table_file.lock() = file;
-        });
-        self.fail_on_error(removed);
-    }
-
     /// Makes all changes of the table so far durable. On a full disk the directory refuses appends
     /// until a later call succeeds. Any other error takes it offline.
     pub(crate) fn flush_table(&self) -> Result<(), StorageError> {
@@ -39,7 +26,7 @@ impl Directory {
         if file.is_closed {
             return Err(StorageError::closed());
         }
-        let run = self.context.history.stamp().run;
+        let run = self.context.options.runs.current;
         let written = file.append(&self.context.folder(&self.path), run, &changes);
         match &written {
             Ok(()) => self.table_lags.store(false, Ordering::SeqCst),
@@ -52,6 +39,21 @@ impl Directory {
             Err(error) => self.fail(error),
         }
         written
+    }
+
+    /// Ends the table with the record of a clean shutdown in `epoch`, if there is one. No change follows.
+    pub(crate) fn close_table(&self, epoch: Option<BrokerEpoch>) -> Result<(), StorageError> {
+        let mut file = self.table_file.lock();
+        let was_closed = std::mem::replace(&mut file.is_closed, true);
+        let Some(epoch) = epoch.filter(|_| !was_closed) else { return Ok(()) };
+        let root = self.context.folder(&self.path);
+        let run = self.context.options.runs.current;
+        let changes = self.table.lock().take_changes();
+        if !changes.is_empty() {
+            file.append(&root, run, &changes)?;
+        }
+        // A frame of its own, which the next start can cut off even on a full disk.
+        file.append(&root, run, &codec::stop(epoch))
     }
 
     /// Makes the removal of rows durable, before a folder is renamed or made. A start would take a row
@@ -78,7 +80,7 @@ impl Directory {
             return Ok(());
         }
         let root = self.context.folder(&self.path);
-        let run = self.context.history.stamp().run;
+        let run = self.context.options.runs.current;
         let replaced = Snapshot::write(&root, run, &self.table).and_then(|snapshot| {
             let mut file = self.table_file.lock();
             self.check_online()?;

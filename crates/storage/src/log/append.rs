@@ -229,6 +229,10 @@ impl Log {
         // Under the lock, so that an erasure either finds the batches in the log or is known here.
         let batches = if followed { self.without_erased(batches) } else { batches };
         let base = state.log_end;
+        if state.active().size == 0 && state.active().base <= state.log_start {
+            let newest = self.context.erasures.newest(self.id.topic);
+            state.facts.erasure = state.facts.erasure.max(newest);
+        }
         // A run of batches for one segment: its start in `batches`, its segment and position.
         let mut start = 0;
         let mut run: Option<(Arc<SegmentFiles>, u64)> = None;
@@ -249,8 +253,8 @@ impl Log {
                 self.index_transaction(state, aborted);
                 self.publish_unstable(state);
             }
+            state.note_next_batch(&header, placed_at);
             state.epochs.assign(header.leader_epoch, header.base_offset);
-            state.note_missing_offsets(&header);
             state.log_end = header.next_offset();
         }
         self.count_producers(state);

@@ -17,7 +17,7 @@ use crate::log::offset_check::OffsetCheck;
 use crate::names::FileKind;
 use crate::read_plan::Loaded;
 use crate::scan::{Scanned, Scanner};
-use crate::segment_mark::FOREIGN;
+use crate::segment_view::FOREIGN;
 use crate::tail;
 
 /// A read of batches that are not in the tail.
@@ -59,10 +59,6 @@ impl DiskRead {
     /// Like [`DiskRead::load_from_page_cache`], if the batches are intact. Batches beside a gap need the
     /// index too, which may wait for the disk.
     pub(crate) fn load_verified_from_page_cache(&self) -> Option<Loaded> {
-        let segment = &self.search.segment;
-        if segment.is_changed(segment.files.cached(FileKind::Log).as_deref()) {
-            return None;
-        }
         let read = self.read_page_cache()?;
         if read.batches.is_empty() {
             return Some(Loaded::default());
@@ -80,7 +76,7 @@ impl DiskRead {
     fn is_own_by_page_cache(&self) -> bool {
         let segment = &self.search.segment;
         let file = segment.files.cached(FileKind::Log);
-        segment.mark.is_none_or(|mark| file.is_some_and(|file| mark.is_confirmed_by_cache(&*file)))
+        file.is_some_and(|file| segment.is_confirmed_by_cache(&*file))
     }
 
     /// Like [`DiskRead::is_own_by_page_cache`], but may wait for the disk.
@@ -88,10 +84,8 @@ impl DiskRead {
         let segment = &self.search.segment;
         // A shorter file may be an older version. Without another replica, its batches are the best there is.
         let needs_size = segment.must_reach_end && self.log.settings().is_replicated;
-        let sized = segment.mark.filter(|_| needs_size);
-        let is_other = |file: &dyn DiskFile| match sized {
-            Some(mark) if mark.has_other_size(file.len()?) => Ok(true),
-            _ => segment.is_foreign(file),
+        let is_other = |file: &dyn DiskFile| {
+            Ok((needs_size && file.len()? < segment.size) || segment.is_foreign(file)?)
         };
         matches!(segment.files.read(FileKind::Log, is_other), Ok(false))
     }
@@ -111,12 +105,6 @@ impl DiskRead {
     }
 
     fn read_verified(&mut self) -> Result<Loaded, ReadError> {
-        if self.log.verify_if_changed(&self.search.segment)? {
-            if let Some((from, to)) = self.known_damage(self.from().next()) {
-                return Err(ReadError::Damaged { from, to });
-            }
-            self.search.skip_new_damage(&self.log.state());
-        }
         if let Some(read) = self.read()?.filter(|read| self.is_intact(read))
             && self.is_own()
             && !(self.touches_gap(&read) && self.has_shifted_batch(&read))
@@ -174,7 +162,7 @@ impl DiskRead {
         batch::whole_batches(&read.batches).any(|(_, header)| {
             let follows_gap =
                 std::mem::replace(&mut next, header.next_offset()) < header.base_offset;
-            (follows_gap && header.next_offset() > self.log.state().gaps_end)
+            (follows_gap && header.next_offset() > self.log.state().facts.gaps_end)
                 || (batch::lacks_records(&header) && self.log.state().has_unknown_holes(&header))
         })
     }
@@ -388,7 +376,7 @@ impl DiskRead {
                 return Err(StorageError::corrupt(&segment.files.path(FileKind::Log), why));
             }
             let mut state = self.log.state();
-            if !state.segment_of(&segment.files)?.ends_early {
+            if !state.segment_of(&segment.files)?.entry.ends_early {
                 return Ok(searched);
             }
             self.search = SegmentSearch::new(&state, segment.end);

@@ -27,14 +27,22 @@ impl Log {
         self.context.host.tasks.spawn(async move { log.context.options.events.damaged(log.id) });
     }
 
-    /// Removes the epochs above `current`, the partition's leader epoch in metadata that is not older
-    /// than the log. The log is damaged from their first batch on. [`Log::start_epoch`] calls this.
-    pub fn limit_epochs(&self, current: LeaderEpoch) {
+    /// Handles epochs above `current`, the partition's leader epoch. If the manifest vouches for them, the metadata is
+    /// outdated: the log keeps them, and refuses appends. An unproven log is damaged from their first batch on.
+    pub(super) fn limit_epochs(&self, current: LeaderEpoch) {
         let mut state = self.state();
         let start = state.epochs.start_of_next(current);
         let Some(start) = start.filter(|_| state.mode == LogMode::Open) else { return };
         let newest = state.epochs.last();
+        if start < state.log_end && state.facts.unproven_from.is_none() {
+            return tracing::error!(
+                partition = %self.id, topic = %self.topic, epoch = %newest, %current,
+                "this log is newer than the cluster's metadata, so it takes no writes; \
+                 if the metadata is from a copy, stop all nodes, and run `millrace quorum recover`"
+            );
+        }
         state.epochs.truncate_from_end(start);
+        state.must_announce = true;
         self.note_change();
         let start = start.max(state.log_start);
         if start >= state.written_end {
@@ -53,8 +61,7 @@ impl Log {
         drop(state);
         tracing::error!(
             partition = %self.id, topic = %self.topic, %start, epoch = %newest, %current,
-            "a batch has a leader epoch that the partition has not reached, so the log is damaged; check the disk. \
-             If the only controller has its metadata from a copy, stop all nodes, and run `millrace quorum recover`"
+            "a batch has a leader epoch that the partition has not reached, so the log is damaged; check the disk"
         );
         let log = self.arc();
         let tasks = self.context.host.tasks.clone();

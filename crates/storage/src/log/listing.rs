@@ -29,7 +29,7 @@ impl Directory {
     pub(crate) fn release(&self, log: &Log) {
         self.logs.lock().remove(&log.name());
         self.agenda.remove(log.number);
-        self.note_departed(log.name());
+        self.mark_rows_changed();
     }
 
     /// The logs that are open here, by name.
@@ -70,7 +70,7 @@ impl Log {
         for duty in duties.iter().filter(|duty| before & duty.bit() == 0) {
             directory.agenda.add(*duty, self.number, self.weak(), Timestamp(i64::MIN));
             if *duty == Duty::HighWatermark {
-                directory.mark_high_watermarks_changed();
+                directory.mark_rows_changed();
             }
         }
     }

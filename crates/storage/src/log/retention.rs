@@ -13,7 +13,7 @@ use millrace_model::{Planted, Timestamp};
 
 use super::{Log, LogMode, LogState};
 use crate::agenda::{Duty, NEVER};
-use crate::end_mark::EndMark;
+
 use crate::error::StorageError;
 use crate::names::FileKind;
 use crate::open_files::SegmentNumber;
@@ -27,8 +27,6 @@ enum RetentionScan {
     Old(usize, Timestamp),
     /// The largest timestamp of this segment must be read first.
     Unknown(SegmentView),
-    /// This segment must be verified before its size counts.
-    Unverified(SegmentView),
     /// Only its time index says that this segment has expired.
     ExpiredByIndex(SegmentView),
 }
@@ -68,7 +66,7 @@ impl Log {
                         self.roll(&mut state);
                     }
                     self.list_at(duty, due.min(state.closing_time(now)));
-                    // The files of removed segments may have come back after a crash.
+                    // A full disk may have kept segments from being removed.
                     self.remove_deleted_segments(&state);
                     return Ok(false);
                 }
@@ -98,10 +96,6 @@ impl Log {
                     log_grouped!(info, partition, "deleted old segments", segments, %log_start);
                     return Ok(true);
                 }
-                RetentionScan::Unverified(segment) => {
-                    drop(state);
-                    self.verify_segment(&segment.files)?;
-                }
                 RetentionScan::ExpiredByIndex(segment) => {
                     drop(state);
                     self.confirm_age(&segment, now)
@@ -122,7 +116,6 @@ impl Log {
     /// Gets a second witness for a segment's age. That is the time of its file, if no record that was written
     /// by then can still be needed. Otherwise all its batches are read.
     fn confirm_age(&self, view: &SegmentView, now: Timestamp) -> Result<(), StorageError> {
-        self.verify_if_changed(view)?;
         let modified = view.files.read(FileKind::Log, |file| Ok(file.modified().ok()))?;
         let settings = self.settings();
         // Producers may date records ahead.
@@ -158,25 +151,19 @@ impl Log {
             self.roll(state);
         }
         state.advance_log_start(state.segments[kept].base);
-        self.start_moved(state);
+        self.start_moved();
     }
 
-    /// After a move of the log start: makes it durable soon, and deletes the segments before it.
-    pub(super) fn start_moved(&self, state: &LogState) {
+    /// After a move of the log start: has a checkpoint store it soon, and then remove the segments before it.
+    pub(super) fn start_moved(&self) {
         self.note_change();
-        self.directory().mark_log_starts_changed();
-        self.remove_deleted_segments(state);
+        self.directory().ask_for_checkpoint();
     }
 
-    /// Has the writer remove the segments before the log start, if there are any. It also stamps a log whose start
-    /// has moved for the first time in this run.
+    /// Has the writer remove the segments before the durable log start, if there are any.
     pub(crate) fn remove_deleted_segments(&self, state: &LogState) {
-        let is_of_earlier_run = |mark: EndMark| mark.stamp.run != self.context.history.stamp().run;
-        let has_moved = state.log_start > state.durable_log_start;
-        if state.floor(state.log_start) > 0
-            || (has_moved && state.end_mark.is_some_and(is_of_earlier_run))
-        {
-            self.submit(Job::RemoveDeleted(self.arc()));
+        if state.floor(state.durable_log_start) > 0 {
+            self.submit(Job::RemoveDeleted(self.arc(), state.durable_log_start));
         }
     }
 
@@ -226,11 +213,6 @@ impl LogState {
         {
             *left -= self.proven_size(&self.segments[kept]);
             kept += 1;
-        }
-        let unverified =
-            (first..self.segments.len()).find(|place| self.segments[*place].has_unverified_size);
-        if let Some(place) = unverified.filter(|_| kept > first) {
-            return RetentionScan::Unverified(self.view(place));
         }
         let kept_by_size = kept;
         let mut due = NEVER;

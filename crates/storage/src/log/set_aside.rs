@@ -37,7 +37,7 @@ impl Log {
             loop {
                 match log.keep(&directory, from, committed, reason) {
                     Err(StorageError::NoSpace)
-                        if directory.strays.make_room(&*log.context.host.disk)? => {}
+                        if directory.strays.make_room(&log.context.host.disk)? => {}
                     // An erasure has removed the unfinished folder.
                     Err(error) if error.is_missing_file() => return Err(StorageError::Busy),
                     Err(StorageError::Replaced) => return Err(StorageError::Busy),
@@ -76,7 +76,7 @@ impl Log {
         }
         let epoch = state.epochs.epoch_at(end.offset.plus(-1));
         // A log that was copied after a compaction may lack all batches of an epoch.
-        let may_be_compacted = epoch < end.epoch && end.offset <= state.gaps_end;
+        let may_be_compacted = epoch < end.epoch && end.offset <= state.facts.gaps_end;
         (end.epoch != LeaderEpoch::NONE && !may_be_compacted).then_some(epoch == end.epoch)
     }
 

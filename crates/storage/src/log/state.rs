@@ -13,18 +13,18 @@ use tokio::time::Instant;
 
 use super::Bounds;
 use crate::batch::{self, Header};
-use crate::batches_mark::KnownBatches;
+
 use crate::damaged_ranges::DamagedRanges;
-use crate::end_mark::EndMark;
+
 use crate::epochs::Epochs;
 use crate::error::StorageError;
 use crate::index;
 use crate::log_identity::LogIdentity;
+use crate::manifest::LogFacts;
 use crate::open_files::SegmentNumber;
 use crate::producers::{self, Admissions, ProducerStates};
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::{Lineage, SegmentMark};
 use crate::segment_view::{CompleteSegment, SegmentView};
 use crate::settings::LogSettings;
 use crate::table::TableRow;
@@ -97,10 +97,8 @@ pub(crate) struct PendingWork {
     pub(crate) txn_indexes: BTreeSet<Offset>,
     /// Snapshots to write, by offset.
     pub(crate) snapshots: Vec<(Offset, Bytes)>,
-    /// The matched mark to write. It is dropped if the write fails.
-    pub(crate) matched: Option<Matched>,
-    /// The erasures that the stamp of the end mark is to show. That is dropped if the write fails.
-    pub(crate) erased: Option<i64>,
+    /// The manifest needs an edit that is synced with these batches.
+    pub(crate) needs_edit: bool,
     pub(crate) waiters: Vec<Waiter>,
 }
 
@@ -141,8 +139,7 @@ pub(crate) struct LogState {
     /// Everything before this offset survives a power cut.
     pub(crate) synced_end: Offset,
     pub(crate) high_watermark: Offset,
-    /// If the log ends before the checkpointed high watermark, this is that high watermark.
-    /// Committed records are missing then, and replication decides what happens.
+    /// See [`super::Log::missing_records_end`].
     pub(crate) missing_records_end: Option<Offset>,
     /// The log does not begin earlier after a power cut.
     pub(crate) durable_log_start: Offset,
@@ -153,53 +150,26 @@ pub(crate) struct LogState {
     pub(crate) tail: Tail,
     pub(crate) pending: PendingWork,
     pub(crate) epochs: Epochs,
-    /// No batch that follows a gap or lacks records reaches beyond this offset.
-    pub(crate) gaps_end: Offset,
-    /// The mark that the folder has.
-    pub(crate) end_mark: Option<EndMark>,
-    /// The batches mark that the folder has.
-    pub(crate) batches_mark: Option<KnownBatches>,
-    /// When a write has last renewed that mark; `None` before the first one since the log was opened or cut.
-    pub(crate) batches_marked_at: Option<tokio::time::Instant>,
+    /// What the next edit of the manifest says. Its log start follows `log_start` at a checkpoint.
+    pub(crate) facts: LogFacts,
+    /// The next batch needs an announcement, since the log was opened or changed without one.
+    pub(crate) must_announce: bool,
+    /// The log is not whole, and its manifest and row still show that. They stay until the log changes, so that an
+    /// operator can put the right files back.
+    pub(crate) keeps_evidence: bool,
+    /// The manifest lists a compacted segment that is not in `segments` yet. Another edit would take that back.
+    pub(crate) is_swapping: bool,
+    /// A thread writes the manifest.
+    pub(crate) is_being_edited: bool,
     /// No file tells the producers of the records before this offset.
     pub(crate) unknown_producers_end: Offset,
-    /// See [`super::Log::dropped_end`]; `None` if no mark has said it.
-    pub(crate) dropped_end: Option<Offset>,
-    /// See [`super::Log::is_doubtful`].
-    pub(crate) is_doubtful: bool,
     /// A damaged batch was left out when producers or aborted transactions were read from the batches. That
     /// outlasts the deletion of the batch, so such a log is copied anew if another replica exists.
     pub(crate) has_doubtful_producers: bool,
-    /// A segment may be an older one, or that of another log. Such a log is copied anew too.
-    pub(crate) has_unproven_segment: bool,
-    /// An operator has accepted a gap. Another replica may have its records, so such a log is copied anew too.
-    pub(crate) has_ordered_gap: bool,
-    /// The folder had no marks, or an operator has overruled them. The owner of the store has not accepted it yet.
-    pub(crate) is_unjudged: bool,
-    /// The disk had no room for a mark when the log was opened.
-    pub(crate) lacks_marks: bool,
-    /// See [`crate::number_mark::MixedEnd`].
-    pub(crate) mixed_end: Option<Offset>,
-    /// See [`crate::number_mark::UncheckedEnd`].
-    pub(crate) unchecked_end: Option<Offset>,
-    /// The end of the closed segments, if the log was opened without a dropped mark.
-    pub(crate) unknown_drops_end: Offset,
-    /// The largest [`Lineage::dropped_end`] that the log was opened with. It outlasts a wrong dropped mark.
-    pub(crate) marked_drops_end: Offset,
-    /// How far the cleaner's checkpoint called such a log compacted. Its topic may no longer be.
-    pub(crate) cleaned_without_mark: Offset,
-    /// The offset in the dropped mark that the folder has.
-    pub(crate) dropped_mark: Option<Offset>,
-    /// How far these segments are known to be compacted.
-    pub(crate) compacted_end: Option<Offset>,
-    /// The offset in the compacted mark that the folder has.
-    pub(crate) compacted_mark: Option<Offset>,
     /// See [`super::Log::inherit_dropped_end`].
     pub(crate) inherited_dropped_end: Offset,
     /// See [`super::Log::matched`].
-    pub(crate) matched: Option<Matched>,
-    /// The matched mark that the folder has, synced or not.
-    pub(crate) matched_mark: Option<Matched>,
+    pub(crate) durable_match: Option<Matched>,
     pub(crate) producers: ProducerStates,
     /// What the producers take of their budget; `None` until there was one.
     pub(crate) producer_memory: Option<millrace_host::Reservation>,
@@ -212,7 +182,7 @@ pub(crate) struct LogState {
     pub(crate) unsynced_closed_segments: Vec<Offset>,
     /// New file names in the log's directory are not synced.
     pub(crate) unsynced_dir_entries: bool,
-    /// The log's directory and its `partition.metadata` are not synced.
+    /// The log's directory and its manifest are not synced.
     pub(crate) directory_unsynced: Arc<AtomicBool>,
     /// Incremented when batches are compacted, truncated or moved.
     pub(crate) generation: u64,
@@ -237,12 +207,10 @@ impl LogState {
             log_start,
             log_end,
             written_end: log_end,
-            batches_marked_at: None,
-            compacted_end: None,
-            compacted_mark: None,
+
             durable_end: log_end,
             synced_end: log_end,
-            gaps_end: log_end,
+
             high_watermark: log_start,
             durable_log_start: log_start,
             segments,
@@ -260,28 +228,37 @@ impl LogState {
         self.high_watermark.max(self.log_start).min(self.log_end)
     }
 
-    /// Whether the whole log must be fetched again, although it has no damaged offsets.
+    /// From where the log must be fetched again because its files prove nothing, if another replica exists.
+    pub(crate) fn unproven_from(&self) -> Option<Offset> {
+        let from = self.facts.unproven_from.filter(|_| self.settings.is_replicated)?;
+        Some(from.clamp(self.log_start, self.log_end))
+    }
+
+    /// Whether the log does not know its producers, and another replica exists.
+    fn lacks_producers(&self) -> bool {
+        (self.has_doubtful_producers || self.lacks_tiered_producers(&self.settings))
+            && self.settings.is_replicated
+    }
+
+    /// Whether records must be fetched again, although they are not known to be damaged.
     pub(crate) fn needs_copy(&self) -> bool {
-        let is_unproven = self.has_unproven_segment
-            || self.has_ordered_gap
-            || self.lacks_tiered_producers(&self.settings);
-        (self.has_doubtful_producers || is_unproven) && self.settings.is_replicated
+        self.lacks_producers() || self.unproven_from().is_some()
     }
 
-    /// Whether the log start is still one that a start has found, and that may be wrong. No checkpoint takes it
-    /// over: with a tag, it would outlast the folder that shows the doubt.
-    pub(crate) fn has_doubtful_start(&self) -> bool {
-        (self.has_unproven_segment || self.is_unjudged) && self.log_start <= self.durable_log_start
-    }
-
-    /// Whether a truncation to this offset is the repair for [`LogState::needs_copy`].
+    /// Whether a truncation to this offset empties a log that [`LogState::needs_copy`].
     pub(crate) fn is_copied_anew_by(&self, to: Offset) -> bool {
         self.needs_copy() && to <= self.log_start
     }
 
+    /// Whether a truncation to this offset is the repair for [`LogState::needs_copy`].
+    pub(crate) fn is_repaired_by(&self, to: Offset) -> bool {
+        self.is_copied_anew_by(to) || self.unproven_from().is_some_and(|from| to <= from)
+    }
+
     /// The first offset that must be fetched again.
     pub(crate) fn damaged_from(&self) -> Option<Offset> {
-        self.damages.first().or_else(|| self.needs_copy().then_some(self.log_start))
+        let known = self.damages.first().into_iter().chain(self.unproven_from()).min();
+        known.or_else(|| self.lacks_producers().then_some(self.log_start))
     }
 
     /// Which records the log of the partition `id` has now.
@@ -298,18 +275,12 @@ impl LogState {
         }
     }
 
-    /// The high watermark for the next checkpoint. A follower's may be ahead of its files, and a
-    /// start would take the difference for lost records.
-    pub(crate) fn high_watermark_to_checkpoint(&self) -> Offset {
-        self.missing_records_end
-            .unwrap_or_else(|| self.bounded_high_watermark().min(self.durable_end))
-    }
-
     /// The mark of the log, unless it has something that a row cannot hold. `now` is the wall clock.
     pub(crate) fn idle_mark(&self, now: Timestamp) -> Option<IdleMark> {
         let is_idle = self.mode == LogMode::Open
             && !self.is_being_written()
             && !self.pending.queued
+            && !self.keeps_evidence
             && self.bounded_high_watermark() == self.log_end
             && self.durable_log_start == self.log_start
             && self.floor(self.log_start) == 0
@@ -371,10 +342,10 @@ impl LogState {
     /// The written part of the segment at a place in `segments`.
     pub(crate) fn view(&self, place: usize) -> SegmentView {
         let segment = &self.segments[place];
-        match self.segments.get(place + 1) {
-            Some(next) => SegmentView::before(segment, next),
-            None => SegmentView::of(segment, self.written_end),
-        }
+        SegmentView::of(
+            segment,
+            self.segments.get(place + 1).map_or(self.written_end, |next| next.base),
+        )
     }
 
     /// The complete segments from the one that holds `from` on, or from the log start if that is
@@ -405,52 +376,34 @@ impl LogState {
         if self.active().should_roll(batch, &self.settings, now) {
             let fits_index = index::relative(self.log_end, batch.last_offset()).is_some();
             let base = if fits_index { self.log_end } else { batch.base_offset };
-            self.active_mut().ends_early = base > self.log_end;
+            self.active_mut().entry.ends_early = base > self.log_end;
             self.roll_at(base, now, host);
         }
         let interval_bytes = self.settings.index_interval_bytes;
-        let position = self.active_mut().add(batch, interval_bytes);
-        if position == 0 {
-            let lineage = self.lineage_of_active();
-            let active = self.active_mut();
-            active.mark = active.mark.map(|mark| mark.following(lineage));
-        }
-        position
-    }
-
-    /// The lineage of the active segment, when it gets its first batch.
-    fn lineage_of_active(&self) -> Lineage {
-        let previous = self.segments.iter().rev().nth(1);
-        let mut lineage = previous.map(Segment::lineage_of_next).unwrap_or_default();
-        if self.log_end <= self.log_start {
-            // A follower begins to copy the log.
-            lineage.dropped_end = self.inherited_dropped_end;
-        }
-        lineage
+        self.active_mut().add(batch, interval_bytes)
     }
 
     /// Whether a batch lacks records that neither compaction nor a leader is known to have left out.
     pub(crate) fn has_unknown_holes(&self, batch: &Header) -> bool {
-        // Formats before 10 have noted only the gaps between batches.
-        let mark = || self.segments[self.floor(batch.base_offset)].mark;
-        batch::lacks_records(batch)
-            && batch.next_offset() > self.gaps_end
-            && mark().is_some_and(SegmentMark::is_as_appended)
+        batch::lacks_records(batch) && batch.next_offset() > self.facts.gaps_end
     }
 
-    /// Notes what compaction has left out of the next batch, or before it.
-    pub(super) fn note_missing_offsets(&mut self, batch: &Header) {
+    /// Notes what compaction has left out of the next batch, which is at `position` of its segment. Asks for an
+    /// edit unless the manifest vouches for the batch already.
+    pub(super) fn note_next_batch(&mut self, batch: &Header, position: u64) {
+        let before = self.facts;
         if batch.base_offset > self.log_end || batch::lacks_records(batch) {
-            self.gaps_end = batch.next_offset();
-        }
-        if self.log_end == Offset::ZERO && self.settings.compact {
-            // The mark tells a new log from one that has lost its marks.
-            self.dropped_end.get_or_insert_default();
+            self.facts.gaps_end = batch.next_offset();
         }
         if self.inherited_dropped_end > self.log_end {
             let end = self.inherited_dropped_end.min(batch.next_offset());
-            self.dropped_end = self.dropped_end.max(Some(end));
+            self.facts.dropped_end = self.facts.dropped_end.max(end);
         }
+        self.pending.needs_edit |= std::mem::take(&mut self.must_announce)
+            || position == 0
+            || batch.base_offset > self.log_end
+            || self.facts != before
+            || self.epoch_before(self.log_end) != batch.leader_epoch;
     }
 
     /// Closes the active segment, which is not empty, and begins one at `base`.
@@ -465,6 +418,7 @@ impl LogState {
         let files = closed.files.sibling(base);
         let closed = closed.base;
         self.pending.closing.push(closed);
+        self.pending.needs_edit = true;
         if !self.needs_copy() {
             self.pending.snapshots.push((base, producers::encode(&self.producers)));
         }
@@ -502,9 +456,7 @@ impl LogState {
     /// Whether a batch can have been written in its leader epoch. Epochs before the log start are
     /// not known.
     pub(crate) fn knows_epoch(&self, header: &Header) -> bool {
-        let offset = header.base_offset;
-        let epoch = header.leader_epoch;
-        offset < self.log_start || self.epochs.agree(offset, epoch)
+        self.epochs.allow(header, self.log_start)
     }
 
     /// The position in a segment where the read that ended before `offset` stopped.

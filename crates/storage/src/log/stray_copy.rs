@@ -68,7 +68,7 @@ impl StrayCopy {
     /// Makes the folder with all its files, durably.
     fn fill(&self, folder: &Folder) -> Result<(), StorageError> {
         folder.disk.create_directories(&folder.path).doing("making", &folder.path)?;
-        let identity = text_files::encode_partition_metadata(self.id);
+        let identity = text_files::encode_partition_metadata(self.id.topic);
         folder.write(PARTITION_METADATA, identity.into())?.sync()?;
         self.label.write(folder)?.sync()?;
         for (place, part) in self.parts.iter().enumerate() {

@@ -82,30 +82,12 @@ impl Log {
             let bytes = run.iter().map(|segment| segment.size).sum();
             LocalSegment { base: run[0].base, end, bytes, closed: next.is_some() }
         };
-        segments.chunk_by(|one, _| one.ends_early).map(describe).collect()
+        segments.chunk_by(|one, _| one.entry.ends_early).map(describe).collect()
     }
 
     /// The base of the active segment.
     pub fn closed_end(&self) -> Offset {
         self.state().active().base
-    }
-
-    /// Verifies the segments whose sizes are in doubt. Call it before records are deleted for their size.
-    ///
-    /// # Errors
-    /// If the disk fails, or the log changes meanwhile.
-    pub async fn verify_sizes(&self) -> Result<(), ReadError> {
-        let doubtful = {
-            let state = self.state();
-            let doubtful =
-                state.live_segments().iter().filter(|segment| segment.has_unverified_size);
-            Vec::from_iter(doubtful.map(|segment| segment.files.clone()))
-        };
-        for files in doubtful {
-            let log = self.arc();
-            self.context.host.tasks.blocking(move || log.verify_segment(&files)).await?;
-        }
-        Ok(())
     }
 
     /// Bytes of the batches from the one that holds `from` on. Damaged segments do not count.

@@ -30,8 +30,8 @@ impl Log {
     /// Compares a time index that has no checksum with all batches. A large one of Kafka or of an older release
     /// is believed instead: the first search after an upgrade would read the whole log.
     pub(super) fn prove_time_index(&self, view: &SegmentView) -> Result<(), StorageError> {
-        let is_adopted = Some(view.base()) < self.state().unchecked_end;
-        let is_believed = is_adopted && view.size > SMALL_SEGMENT_BYTES;
+        let is_imported = self.state().segment_of(&view.files)?.batches.undigested_bytes > 0;
+        let is_believed = is_imported && view.size > SMALL_SEGMENT_BYTES;
         if self.time_proof(view)? == TimeProof::Absent && !is_believed {
             self.read_all_timestamps(view)?;
         }

@@ -8,7 +8,7 @@ use millrace_host::{DiskFile, disk};
 use millrace_model::{Offset, Timestamp};
 
 use super::LogLoader;
-use crate::error::{IfExists, IoContext, StorageError};
+use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::LogState;
 use crate::log_identity::LogIdentity;
@@ -61,7 +61,7 @@ impl LogLoader<'_> {
         scanned: &[Offset],
         transactional: &BTreeSet<Offset>,
     ) -> Result<Vec<Offset>, StorageError> {
-        let log = state.identity(self.marks.id);
+        let log = state.identity(self.id);
         let segments = Vec::from_iter(state.segments.iter().map(Segment::extent));
         let mut suspects = rewrite_txn_indexes(&log, &segments, state.log_end, transactional)?;
         let offsets = state.log_start..state.log_end;
@@ -72,7 +72,7 @@ impl LogLoader<'_> {
             &segments,
             offsets,
             state.high_watermark,
-            self.now,
+            self.params.directory.context.host.clock.wall(),
             &is_unverified,
         )?;
         state.producers = loaded.producers;
@@ -145,7 +145,10 @@ fn replay_producers(
             let note = |file: &dyn DiskFile| {
                 note_producers(file, start, *size, from, checks, &mut producers)
             };
-            let is_intact = files.read_uncached(FileKind::Log, note).if_exists()?.unwrap_or(false);
+            let is_intact = match files.read_uncached(FileKind::Log, note) {
+                Err(error) if error.is_wrong_file() => false,
+                read => read?,
+            };
             suspects.extend((!is_intact).then_some(files.base));
         }
     }

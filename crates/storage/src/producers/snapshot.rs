@@ -23,8 +23,7 @@ use millrace_model::{
 };
 
 use super::{BatchMetadata, NO_BATCH, ProducerState, ProducerStates};
-use crate::log_identity::LogIdentity;
-use crate::segment_mark::checksum_of;
+use crate::log_identity::{LogIdentity, checksum_of};
 
 const VERSION: i16 = 1;
 const HEAD_BYTES: usize = 2 + 4;

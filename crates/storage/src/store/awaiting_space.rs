@@ -89,7 +89,8 @@ impl StoreInner {
                 }
                 Err(error) if error.is_disk_failure() => return directory.fail(&error),
                 Err(error) => {
-                    tracing::error!(path = %path.display(), %error, "cannot open a partition; its directory stays as it is until another replica has the data");
+                    recovery::report_failure(path, &error.to_string());
+                    waiting.named.expected.into_iter().for_each(|id| directory.note_missing(id));
                     directory.kept.lock().insert(waiting.named.key, Closed::Damaged);
                     let awaits = !unopened.logs.is_empty();
                     directory.has_logs_awaiting_space.store(awaits, Ordering::Relaxed);
@@ -107,7 +108,9 @@ impl StoreInner {
         for OpenDirectory { directory, awaiting_space, .. } in self.working() {
             let mut unopened = awaiting_space.lock();
             if let Some(place) = unopened.logs.iter().position(|log| log.id == Some(id)) {
-                let PartitionDirectory { folder, key } = &unopened.logs[place].named;
+                let PartitionDirectory { folder, key, .. } = &unopened.logs[place].named;
+                directory.drop_row(id);
+                directory.flush_removals_if_space()?;
                 let to = directory.rename(&folder.path, directory.retired_path(key, suffix))?;
                 directory.stop_awaiting_space(&unopened.logs.remove(place).named, &unopened);
                 return Ok(Some(to));
@@ -126,12 +129,20 @@ impl StoreInner {
         let directory = &open.directory;
         let params = LoadParams::new(directory.clone(), clean, 1);
         let opened = recovery::open(&params, named).map_err(|failure| failure.error)?;
-        let Some((id, loaded)) = opened else { return Ok(()) };
+        let Some(loaded) = opened else { return Ok(()) };
+        let id = loaded.id;
         if loaded.scanned > 0 && directory.can_sync_all {
             directory.sync_all()?;
         }
         let topic = named.key.0.clone();
-        let log = Log::new(id, topic, directory.clone(), open.writer.clone(), loaded.state);
+        let log = Log::new(
+            id,
+            topic,
+            directory.clone(),
+            open.writer.clone(),
+            loaded.state,
+            loaded.manifest,
+        );
         log.verify_suspects(&loaded.suspects);
         let mut logs = self.logs.write();
         if let Some(other) = logs.get(&id) {

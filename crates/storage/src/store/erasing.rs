@@ -1,21 +1,23 @@
 //! What the owner of a store calls to erase keys. `crates/ERASURE.md` has the rules.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use millrace_host::disk::OpenMode;
-use millrace_model::{DirectoryId, PartitionId, Planted, TopicId, TopicName, Uuid};
+use millrace_model::{DirectoryId, Offset, PartitionId, Planted, TopicId, TopicName, Uuid};
 
 use super::{Store, StoreInner};
 use crate::cleaner::Erasing;
-use crate::directory::{Directory, StoreContext};
-use crate::erasures::{ErasureRule, ErasureStage, LogErasure};
+use crate::directory::Directory;
+use crate::erasures::{ErasureNumbers, ErasureRule, ErasureStage, LogErasure};
 use crate::error::{IoContext, StorageError};
-use crate::files::Folder;
+use crate::manifest::file::ManifestFile;
+use crate::table::RowState;
+use crate::verdict;
+
 use crate::log::Log;
 use crate::names::{self, FUTURE_DIRECTORY};
-use crate::number_mark::{MixedEnd, NumberMark};
+
 use crate::strays::Stray;
 use crate::text_files;
 
@@ -28,11 +30,6 @@ impl Store {
         stage: ErasureStage,
     ) -> Arc<AtomicU64> {
         let removed = Arc::new(AtomicU64::new(0));
-        let mut rules = rules.into_iter().peekable();
-        let context = &self.0.context;
-        if let Some((_, rule)) = rules.peek().filter(|_| stage != ErasureStage::Done) {
-            context.history.begin_order(rule.order, context.host.clock.wall());
-        }
         for (id, rule) in rules {
             self.0.context.erasures.add(id, LogErasure { rule, stage, removed: removed.clone() });
         }
@@ -42,87 +39,31 @@ impl Store {
     /// Forgets an order and its hashes.
     pub fn end_erasure(&self, order: Uuid) {
         self.0.context.erasures.remove(order);
-        self.0.context.history.end_order(order);
     }
 
-    /// Stores that all logs have been through an order, so that a folder from before it is known as outdated.
-    /// Each of its `topics` comes with the number of its partitions. Former orders count only for the topics
-    /// that are `remembered`.
-    pub async fn note_erased(
-        &self,
-        order: Uuid,
-        topics: Vec<(TopicId, i32)>,
-        remembered: BTreeSet<TopicId>,
-    ) {
-        let Some(began) = self.0.context.history.end_order(order) else { return };
-        self.store_erasures(began, topics, remembered).await;
+    /// Sets the numbers of the erasures of all topics. Call it before [`Store::begin_erasure`].
+    pub fn set_erasure_numbers(&self, numbers: BTreeMap<TopicId, ErasureNumbers>) {
+        *self.0.context.erasures.numbers.write() = numbers;
     }
 
-    /// Like [`Store::note_erased`], for orders from before this start. The store must have no log of these topics,
-    /// other than those that are about to be replaced.
-    pub async fn note_erased_before(
-        &self,
-        topics: Vec<(TopicId, i32)>,
-        remembered: BTreeSet<TopicId>,
-    ) {
-        // A directory that has failed may return with sound logs.
-        let has_all = self.directories().iter().all(|directory| directory.offline().is_none());
-        if has_all && !topics.is_empty() {
-            self.store_erasures(self.0.context.history.stamp().erased, topics, remembered).await;
+    /// Judges the logs that the start found before the numbers were known, and returns those that have missed an
+    /// erasure. An awake one becomes unproven, and a dormant one is woken. No replica may use them yet.
+    pub async fn find_unerased(&self) -> BTreeSet<PartitionId> {
+        let topics = Vec::from_iter(self.0.context.erasures.numbers.read().keys().copied());
+        if topics.is_empty() {
+            return BTreeSet::new();
         }
-    }
-
-    async fn store_erasures(
-        &self,
-        began: i64,
-        topics: Vec<(TopicId, i32)>,
-        remembered: BTreeSet<TopicId>,
-    ) {
-        let noting = self.0.blocking(move |store| {
-            let StoreContext { history, host, .. } = &*store.context;
-            history.note_erased(began, &topics, &remembered);
-            let paths = Vec::from_iter(store.working_directories().map(|found| &*found.path));
-            history.write(&*host.disk, &paths);
-        });
-        noting.await;
-    }
-
-    /// The orders that the store's history has; `None` if it does not tell. The history judges the stamps of
-    /// the logs, so one that lacks an order may take an outdated log for sound.
-    pub fn passed_orders(&self) -> Option<BTreeSet<Uuid>> {
-        self.0.context.history.passed_orders()
-    }
-
-    /// Durably sets [`Store::passed_orders`]. Returns false if a directory could not be written; the caller
-    /// then tries again. One call at a time.
-    pub async fn store_passed_orders(&self, orders: Option<BTreeSet<Uuid>>) -> bool {
-        if self.passed_orders() == orders {
-            return true;
-        }
-        let storing = self.0.blocking(move |store| {
-            let StoreContext { history, host, .. } = &*store.context;
-            let before = history.replace_passed_orders(orders);
-            let paths = Vec::from_iter(store.working_directories().map(|found| &*found.path));
-            let is_stored = history.write(&*host.disk, &paths);
-            if !is_stored {
-                history.replace_passed_orders(before);
+        let find = move |store: &StoreInner| {
+            let mut found = BTreeSet::from_iter(
+                store.all_logs().iter().filter_map(|log| doubt_if_unerased(log)),
+            );
+            for directory in store.working_directories() {
+                found
+                    .extend(topics.iter().flat_map(|topic| store.wake_unerased(directory, *topic)));
             }
-            is_stored
-        });
-        storing.await
-    }
-
-    /// Tells the [`StartWitness`](crate::StartWitness) of this start. The owner calls this when it knows that no directory is
-    /// a clone's, and before it uses the logs.
-    pub async fn witness_start(&self) {
-        let witnessing = self.0.blocking(|store| {
-            let StoreContext { history, host, options, .. } = &*store.context;
-            let paths = Vec::from_iter(store.working_directories().map(|found| &*found.path));
-            if let Some(witness) = &options.start_witness {
-                history.witness_run(&*host.disk, &paths, &**witness);
-            }
-        });
-        witnessing.await
+            found
+        };
+        self.0.blocking(find).await
     }
 
     /// Whether the log of a partition may still hold records that an order erases.
@@ -157,43 +98,6 @@ impl Store {
         erased
     }
 
-    /// The directory in which the store has a log of this partition: awake, dormant, or waiting for space.
-    pub fn directory_of(&self, id: PartitionId) -> Option<DirectoryId> {
-        let awake = || self.log(id).map(|log| log.directory_id());
-        // A log may open between the two looks.
-        awake().or_else(|| Some(self.0.closed_folder(id)?.0.id)).or_else(awake)
-    }
-
-    /// Whether the store has noted an erasure of this topic.
-    pub fn knows_erasure_of(&self, topic: TopicId) -> bool {
-        self.0.context.history.has_erasure(topic)
-    }
-
-    /// Notes durably that a log may have missed an erasure, or is from before an upgrade. It is unproven then: its replica lets another one
-    /// lead, and copies the log anew. No replica may use the log yet.
-    ///
-    /// # Errors
-    /// If its folder cannot get the mark. The log is then unproven only until the store ends.
-    pub async fn note_outdated(&self, id: PartitionId) -> Result<(), StorageError> {
-        let noting = self.0.blocking(move |store| {
-            let awake = store.logs.read().get(&id).cloned();
-            if let Some(log) = awake {
-                return log
-                    .note_outdated()
-                    .inspect_err(|error| log.directory().fail_if_broken(error));
-            }
-            let Some((directory, folder)) = store.closed_folder(id) else { return Ok(()) };
-            let marked = folder.open(&MixedEnd::WHOLE_LOG.name(id), OpenMode::Create);
-            let marked = marked.and_then(|_| folder.sync());
-            if marked.is_err() {
-                store.context.history.note_outdated(id);
-            }
-            store.note_suspect(&directory, id, None);
-            marked
-        });
-        noting.await
-    }
-
     /// Removes the deleted and the stray folders of these topics from all working directories, durably.
     ///
     /// A stray folder stays if the caller `keeps` it in its directory.
@@ -219,18 +123,27 @@ impl Store {
 }
 
 impl StoreInner {
-    /// Where a log lies that is dormant or waits for space.
-    fn closed_folder(&self, id: PartitionId) -> Option<(Arc<Directory>, Folder)> {
-        let dormant = self.row_of(id).map(|(open, row)| (open, row.topic));
-        let (open, topic) = dormant.or_else(|| {
-            self.working().find_map(|open| {
-                let waiting = open.awaiting_space.lock();
-                let log = waiting.logs.iter().find(|log| log.id == Some(id))?;
-                Some((open, log.named.key.0.clone()))
-            })
-        })?;
-        let path = open.directory.path.join(names::partition(&topic, id.index));
-        Some((open.directory.clone(), self.context.folder(path)))
+    /// Has the dormant logs of a topic woken that have missed an erasure, and returns them. Waits for the disk.
+    fn wake_unerased(&self, directory: &Directory, topic: TopicId) -> Vec<PartitionId> {
+        let table = directory.table.lock();
+        let rows = table
+            .behind(Some(PartitionId { topic, index: -1 }))
+            .take_while(|(id, _)| id.topic == topic);
+        let dormant = rows.filter(|(_, row)| row.state == RowState::Dormant && row.size_bytes > 0);
+        let mut found =
+            Vec::from_iter(dormant.map(|(id, row)| (id, names::partition(&row.topic, id.index))));
+        drop(table);
+        found.retain(|(id, name)| {
+            let required = self.context.erasures.required(*id);
+            let is_current = || {
+                let file =
+                    ManifestFile::read(&self.context.folder(directory.path.join(name))).ok()?;
+                file.stored().map(|manifest| !verdict::has_missed_erasure(manifest, required))
+            };
+            required > 0 && is_current() != Some(true)
+        });
+        found.iter().for_each(|(id, _)| self.note_suspect(directory, *id, None));
+        found.into_iter().map(|(id, _)| id).collect()
     }
 
     fn remove_copies_in(
@@ -239,7 +152,7 @@ impl StoreInner {
         topics: &[(TopicId, TopicName)],
         keeps: &impl Fn(&Stray, DirectoryId) -> bool,
     ) -> Result<(), StorageError> {
-        let disk = self.context.host.disk.as_ref();
+        let disk = &self.context.host.disk;
         let _naming = directory.strays.naming.lock();
         for entry in disk.list(&directory.path).doing("listing", &directory.path)? {
             let Some(is_of) = names::retired_topic(&entry.name) else { continue };
@@ -258,7 +171,7 @@ impl StoreInner {
             if stray.is_some_and(|stray| keeps(&stray, directory.id)) {
                 continue;
             }
-            let id = text_files::topic_of_folder(disk, &path).ok().flatten();
+            let id = text_files::topic_of_folder(&self.context.folder(&path)).ok().flatten();
             // The folder may be that of a former topic of the same name.
             if id.is_none_or(|id| topics.iter().any(|(erased, _)| *erased == id)) {
                 directory.strays.remove(disk, &path)?;
@@ -269,4 +182,24 @@ impl StoreInner {
         }
         Ok(())
     }
+}
+
+/// Makes an awake log unproven if it has missed an erasure, and returns its id then.
+fn doubt_if_unerased(log: &Log) -> Option<PartitionId> {
+    let required = log.context.erasures.required(log.id());
+    let mut state = log.state();
+    if state.facts.erasure >= required
+        || !verdict::has_missed_erasure(&log.manifest_of(&mut state), required)
+    {
+        return None;
+    }
+    state.facts.doubt(Offset::ZERO);
+    state.keeps_evidence = true;
+    drop(state);
+    millrace_host::log_grouped!(
+        warn,
+        log.path().display(),
+        "a log is from before an erasure; it is copied anew from another replica. If there is none, erase the keys again"
+    );
+    Some(log.id())
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::{OpenDirectory, StoreInner};
 use crate::agenda::{Duty, NEVER};
-use crate::checkpoints::{self, CheckpointKinds};
+use crate::checkpoints;
 use crate::directory::Directory;
 use crate::error::{IfExists, StorageError};
 use crate::log::Log;
@@ -50,7 +50,9 @@ impl Timer {
 /// The tasks that are due.
 #[derive(Clone, Copy)]
 struct DueTasks {
-    which: CheckpointKinds,
+    /// Closed segments are synced, and producers expire.
+    recovery_points: bool,
+    high_watermarks: bool,
     retention: bool,
     now: Timestamp,
 }
@@ -74,12 +76,13 @@ pub(super) async fn run(store: Weak<StoreInner>) {
         }
         let Some(inner) = StoreInner::if_open(&store) else { return };
         let now = context.host.clock.now();
-        let points = recovery_points.fires(now);
-        let marks = high_watermarks.fires(now);
-        let which =
-            CheckpointKinds { recovery_points: points, log_starts: points, high_watermarks: marks };
-        // The trusted clock is read at every tick, so that it notices a jump.
-        let work = DueTasks { which, retention: retention.fires(now), now: context.trusted_now() };
+        let work = DueTasks {
+            recovery_points: recovery_points.fires(now),
+            high_watermarks: high_watermarks.fires(now),
+            retention: retention.fires(now),
+            // The trusted clock is read at every tick, so that it notices a jump.
+            now: context.trusted_now(),
+        };
         for open in inner.working() {
             open.directory.check_syncs();
         }
@@ -135,11 +138,11 @@ async fn tick(inner: &Arc<StoreInner>, work: DueTasks, now: Instant) {
         inner.blocking(retain).await;
     }
     let has_changes = |OpenDirectory { directory, .. }: &OpenDirectory| {
-        let marks = directory.high_watermarks_changed.load(Ordering::Relaxed);
-        (work.which.high_watermarks && marks)
-            || directory.log_starts_changed.load(Ordering::Relaxed)
+        let has_new_rows = directory.rows_changed.load(Ordering::Relaxed);
+        (work.high_watermarks && has_new_rows)
+            || directory.checkpoint_wanted.load(Ordering::Relaxed)
     };
-    if work.which.recovery_points || inner.directories.iter().any(has_changes) {
+    if work.recovery_points || inner.directories.iter().any(has_changes) {
         inner.blocking(move |store| store.checkpoint(work)).await;
     }
 }
@@ -230,18 +233,23 @@ impl StoreInner {
 
     fn checkpoint(&self, work: DueTasks) {
         for OpenDirectory { directory, .. } in &self.directories {
-            let moved = directory.log_starts_changed.swap(false, Ordering::Relaxed);
-            let mut which = work.which;
-            which.log_starts |= moved;
-            which.high_watermarks = which.high_watermarks
-                && directory.high_watermarks_changed.swap(false, Ordering::Relaxed);
-            if which.recovery_points {
+            let is_wanted = directory.checkpoint_wanted.swap(false, Ordering::Relaxed);
+            let has_new_rows =
+                work.high_watermarks && directory.rows_changed.swap(false, Ordering::Relaxed);
+            let due = [
+                (is_wanted, Duty::LogStart),
+                (has_new_rows, Duty::HighWatermark),
+                (work.recovery_points, Duty::RecoveryPoint),
+            ];
+            let duties =
+                Vec::from_iter(due.into_iter().filter_map(|(is_due, duty)| is_due.then_some(duty)));
+            if work.recovery_points {
                 self.expire_producers(directory, work.now);
             }
             if self.closed.load(Ordering::SeqCst) {
                 return;
             }
-            match checkpoints::write(directory, which).and_then(|()| directory.shrink_table()) {
+            match checkpoints::write(directory, &duties).and_then(|()| directory.shrink_table()) {
                 // The store was closed meanwhile, or the directory has failed.
                 Ok(()) | Err(StorageError::Offline(_)) => continue,
                 Err(StorageError::NoSpace) => {
@@ -254,10 +262,8 @@ impl StoreInner {
             }
             if !directory.is_offline() {
                 // The next checkpoint writes what this one could not.
-                directory.log_starts_changed.fetch_or(moved, Ordering::Relaxed);
-                directory
-                    .high_watermarks_changed
-                    .fetch_or(which.high_watermarks, Ordering::Relaxed);
+                directory.checkpoint_wanted.fetch_or(is_wanted, Ordering::Relaxed);
+                directory.rows_changed.fetch_or(has_new_rows, Ordering::Relaxed);
             }
         }
     }

@@ -13,18 +13,20 @@ use millrace_model::{DirectoryId, Offset, PartitionId, TopicName};
 use super::open_failures::GiveUp;
 use super::waking::{Retiring, Waking};
 use super::{OpenDirectory, StoreInner};
-use crate::checkpoints;
+
 use crate::directory::Directory;
-use crate::end_mark::EndMark;
+
 use crate::error::{IoContext, StorageError};
 use crate::files::Folder;
 use crate::log::{Log, LogState};
-use crate::names::{self, FileKind, LogName, PARTITION_METADATA};
+use crate::manifest::Manifest;
+use crate::manifest::file::ManifestFile;
+use crate::names::{self, ACCEPT_LOSS, FileKind, LogName};
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
 use crate::settings::LogSettings;
 use crate::table::TableRow;
-use crate::text_files;
+
 use crate::writer::Reply;
 
 /// Most makers of a store. More threads only wait for each other in the file system.
@@ -40,8 +42,6 @@ pub(super) enum MakerJob {
     Create(Box<CreateLog>),
     /// Rename the folder of a dormant log with this suffix. The reply is its path.
     Retire(PartitionId, &'static str, Reply<Option<PathBuf>>),
-    /// Remove the checkpoint entries of an awake log, whose folder is about to be renamed.
-    Forget(LogName, Reply<()>),
     /// Give up a log that failed to open.
     GiveUp(GiveUp),
     /// Open a dormant log for the scrub.
@@ -53,7 +53,7 @@ impl MakerJob {
     fn may_concern(&self, name: &LogName) -> bool {
         match self {
             MakerJob::Create(job) => job.topic == name.0 && job.id.index == name.1,
-            MakerJob::Forget(own, _) | MakerJob::GiveUp(GiveUp { name: own, .. }) => own == name,
+            MakerJob::GiveUp(GiveUp { name: own, .. }) => own == name,
             MakerJob::Retire(id, ..) | MakerJob::Inspect(id, _) => id.index == name.1,
         }
     }
@@ -120,7 +120,7 @@ impl StoreInner {
             let id = match &job {
                 MakerJob::Create(job) => Some(job.id),
                 MakerJob::Retire(id, ..) | MakerJob::Inspect(id, _) => Some(*id),
-                MakerJob::Forget(..) | MakerJob::GiveUp(..) => None,
+                MakerJob::GiveUp(..) => None,
             };
             let is_waking = wakes.iter().any(|waking| Some(waking.job.id) == id);
             if wakes.len() >= MAX_WAKES_IN_A_SYNC || is_waking {
@@ -129,15 +129,11 @@ impl StoreInner {
             match job {
                 MakerJob::Create(job) => {
                     // The name may be that of a folder that waits to be renamed.
-                    retiring.drain(..).for_each(|folder| folder.finish(self));
+                    retiring.drain(..).for_each(Retiring::finish);
                     wakes.extend(self.wake_or_create(*job));
                 }
                 MakerJob::Retire(id, suffix, reply) => {
                     retiring.extend(self.begin_retiring(id, suffix, reply));
-                }
-                MakerJob::Forget(name, reply) => {
-                    self.forget_offsets(&name);
-                    let _ = reply.send(Ok(()));
                 }
                 MakerJob::GiveUp(job) => giving_up.push(job),
                 MakerJob::Inspect(id, reply) => _ = reply.send(self.inspect(id)),
@@ -145,24 +141,7 @@ impl StoreInner {
         }
         self.give_up_all(giving_up);
         self.finish_wakes(wakes);
-        retiring.into_iter().for_each(|folder| folder.finish(self));
-    }
-
-    /// Removes the checkpoint entries of a deleted log, durably: a start takes entries without a folder
-    /// for a loss. After a move they may be in two directories. A deletion must work on a full disk
-    /// too, so there the next checkpoint removes them.
-    pub(super) fn forget_offsets(&self, name: &LogName) {
-        for directory in self.working_directories() {
-            let has_namesake =
-                directory.has_unopened(name) || directory.logs.lock().contains_key(name);
-            if !has_namesake
-                && !self.closed.load(Ordering::SeqCst)
-                && let Err(error) = checkpoints::forget(directory, name)
-            {
-                directory.fail_if_broken(&error);
-                directory.mark_log_starts_changed();
-            }
-        }
+        retiring.into_iter().for_each(Retiring::finish);
     }
 
     /// Answers a job, unless it wakes a log and has to wait for the sync of the table.
@@ -202,14 +181,19 @@ impl StoreInner {
             let path = open.directory.path.join(&name);
             if disk.exists(&path) || open.directory.has_unopened(&key) {
                 self.open_if_unknown(open, &key)?;
-                return Err(open.directory.occupied(path, &key));
+                // Without another replica, the folder's batches are the best there is.
+                if !job.settings.is_replicated || disk.exists(&path.join(ACCEPT_LOSS)) {
+                    self.open_as(open, &key, id)?;
+                }
+                let opened = self.logs.read().get(&id).cloned();
+                return opened.ok_or_else(|| open.directory.occupied(path, &key));
             }
         }
         let open =
             self.reserved_directory(job).map_or_else(|| self.directory_for(job.place), Ok)?;
-        checkpoints::forget(&open.directory, &key)?;
+        open.directory.flush_removals()?;
         let folder = Arc::new(self.context.folder(open.directory.path.join(&name)));
-        let state = self.make(&folder, job).inspect_err(|error| {
+        let (state, manifest) = self.make(&folder, job).inspect_err(|error| {
             let _ = disk.remove_directory(&folder.path);
             if let StorageError::Io { .. } = error {
                 // As in Kafka: a disk that fails here is not trusted with the other logs either.
@@ -217,7 +201,7 @@ impl StoreInner {
             }
         })?;
         open.directory.note_unsynced_log(&state.directory_unsynced);
-        let log = Log::new(id, topic, open.directory.clone(), open.writer.clone(), state);
+        let log = Log::new(id, topic, open.directory.clone(), open.writer.clone(), state, manifest);
         let mut logs = self.logs.write();
         if self.closed.load(Ordering::SeqCst) {
             return Err(StorageError::closed());
@@ -265,20 +249,20 @@ impl StoreInner {
     }
 
     /// Makes the files of a new log.
-    fn make(&self, folder: &Arc<Folder>, job: &CreateLog) -> Result<LogState, StorageError> {
+    fn make(
+        &self,
+        folder: &Arc<Folder>,
+        job: &CreateLog,
+    ) -> Result<(LogState, ManifestFile), StorageError> {
         folder.disk.create_directories(&folder.path).doing("making", &folder.path)?;
-        let identity = text_files::encode_partition_metadata(job.id);
-        folder.open(PARTITION_METADATA, OpenMode::CreateNew)?.write_at(identity.into(), 0)?;
-        // The mark comes first, so that no power cut leaves batches in a folder without marks.
-        folder.open(&EndMark::NEW.name(), OpenMode::CreateNew)?;
+        let first = Manifest::empty(job.id, self.context.options.runs.current, Offset::ZERO);
+        let manifest = ManifestFile::create(folder, first)?;
         folder.open(&names::file(Offset::ZERO, FileKind::Log), OpenMode::CreateNew)?;
         let settings = Arc::new(job.settings.clone());
         let files = SegmentFiles::new(Offset::ZERO, folder.clone(), self.context.handles.clone());
         let first = Segment::active(files, &settings, &self.context.host);
-        let mut state = LogState::new(settings, vec![first], Offset::ZERO, Offset::ZERO);
-        state.end_mark = Some(EndMark::NEW);
+        let state = LogState::new(settings, vec![first], Offset::ZERO, Offset::ZERO);
         state.directory_unsynced.store(true, Ordering::Relaxed);
-        state.unsynced_dir_entries = true;
-        Ok(state)
+        Ok((state, manifest))
     }
 }

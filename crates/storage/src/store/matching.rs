@@ -1,22 +1,27 @@
-//! Matches the rows of a replica table, and the checkpoints, with the folders that a start finds.
+//! Matches the rows of the replica tables with the folders that a start finds.
 //!
-//! A folder stays closed only if its row says dormant, no checkpoint file names it, and no other
-//! directory has a folder of that name. A program that does not know the table writes checkpoints of
-//! all logs, so everything that it has run is opened.
+//! A folder stays closed only if its row says dormant, and no other directory has a folder of that name. A row
+//! follows its folder if an operator, or an interrupted move, has left that in another directory.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_model::{Offset, PartitionId};
 
-use super::OpenDirectory;
-use super::open::PartitionDirectory;
+use super::open::{LockedDirectory, PartitionDirectory};
+use super::{OpenDirectory, recovery};
 use crate::directory::Directory;
 use crate::error::StorageError;
-use crate::log::Log;
-use crate::names::{self, STRAY_DIRECTORY};
+use crate::names;
 use crate::table::{RowState, TableRow};
-use crate::text_files::{self, LogCheckpoint};
+use crate::text_files;
+
+/// The folders that a start must open in one directory.
+pub(super) struct AwakeFolders {
+    pub(super) directory: Arc<Directory>,
+    /// The directory was closed cleanly.
+    pub(super) clean: bool,
+    pub(super) folders: Vec<PartitionDirectory>,
+}
 
 /// The names of the folders in one log directory.
 pub(super) struct Listing {
@@ -41,69 +46,78 @@ impl Listing {
     }
 }
 
-/// The folders that a start must open in the directory with `listings[own]`; may wait for the disk.
-pub(super) fn awake_folders(
-    directory: &Directory,
-    listings: &[Listing],
-    own: usize,
-) -> Result<Vec<PartitionDirectory>, StorageError> {
-    let listing = &listings[own];
-    let mut is_dormant = vec![false; listing.names.len()];
-    let mut others = Vec::new();
-    let checkpoints = directory.checkpoints.lock();
-    for (id, row) in directory.table.lock().behind(None) {
+/// The folders that a start must open; may wait for the disk.
+pub(super) fn awake_folders(locked: Vec<LockedDirectory>) -> Vec<AwakeFolders> {
+    if locked.len() > 1 {
+        locked.iter().for_each(|found| follow_moved_folders(found, &locked));
+    }
+    let awake = |found: &LockedDirectory| {
+        let folders = match_rows(found, &locked);
+        // Recovery changes files, so the rows must say awake before. Any other error takes the directory offline.
+        let _ = found.directory.flush_table();
+        AwakeFolders { directory: found.directory.clone(), clean: found.stop.is_some(), folders }
+    };
+    locked.iter().map(awake).collect()
+}
+
+/// Hands the rows without a folder to the directories that have one of that name.
+fn follow_moved_folders(own: &LockedDirectory, all: &[LockedDirectory]) {
+    let mut moved = Vec::new();
+    for (id, row) in own.directory.table.lock().behind(None) {
         let name = names::partition(&row.topic, id.index);
-        let place = listing.find(&name);
-        let has_twin = |(at, other): (usize, &Listing)| at != own && other.find(&name).is_some();
-        let stays_closed = row.state == RowState::Dormant
-            && checkpoints.get(&row.name(id)) == LogCheckpoint::default()
-            && !listings.iter().enumerate().any(has_twin);
-        match place {
-            Some(place) if stays_closed => is_dormant[place] = true,
-            _ => others.push((id, row.clone(), place.is_some())),
+        if own.listing.find(&name).is_none()
+            && let Some(other) = all.iter().find(|other| other.listing.find(&name).is_some())
+        {
+            moved.push((id, row.clone(), &other.directory));
         }
     }
-    drop(checkpoints);
-    for (id, row, has_folder) in others {
-        if has_folder && !is_of_another_topic(directory, id, &row)? {
-            hand_over(directory, id, &row);
-        } else if row.log_end == Offset::ZERO {
-            directory.drop_row(id);
-        } else {
-            directory.table.lock().set_state(id, RowState::Missing);
+    for (id, row, directory) in &moved {
+        let mut table = directory.table.lock();
+        if table.get(*id).is_none() {
+            // The folder may have been in use there, under a table that is lost.
+            table.insert(*id, TableRow { state: RowState::Awake, ..row.clone() });
         }
     }
-    let mut folders = lost_folders(directory, listings);
-    for (name, _) in listing.names.iter().zip(is_dormant).filter(|(_, is_dormant)| !is_dormant) {
-        if let Some(key) = names::parse_partition(name) {
-            let folder = Arc::new(directory.context.folder(directory.path.join(name)));
-            folders.push(PartitionDirectory { folder, key });
-        } else if !name.ends_with(STRAY_DIRECTORY) {
-            tracing::debug!(name, "ignoring a directory that belongs to no partition");
+    for (id, _, directory) in moved {
+        if directory.flush_table().is_ok() {
+            own.directory.drop_row(id);
         }
-    }
-    // Recovery changes files, so the rows must say awake before.
-    match directory.flush_table() {
-        Ok(()) | Err(StorageError::NoSpace) => Ok(folders),
-        Err(error) => Err(error),
     }
 }
 
-/// The folders of awake logs that had records and are in no directory now. A deletion removes the
-/// checkpoint entries first, so these are lost, and recovery reports them. A new, empty log could
-/// lead, and empty the other replicas.
-fn lost_folders(directory: &Directory, listings: &[Listing]) -> Vec<PartitionDirectory> {
-    let checkpoints = directory.checkpoints.lock();
-    let mut folders = Vec::new();
-    for key in checkpoints.names().filter(|key| checkpoints.get(key).has_records()) {
-        let name = names::partition(&key.0, key.1);
-        let is_lost = listings.iter().all(|listing| listing.find(&name).is_none());
-        if is_lost && directory.table.lock().missing_named(key).is_empty() {
-            let folder = Arc::new(directory.context.folder(directory.path.join(name)));
-            folders.push(PartitionDirectory { folder, key: key.clone() });
+fn match_rows(own: &LockedDirectory, all: &[LockedDirectory]) -> Vec<PartitionDirectory> {
+    let LockedDirectory { directory, listing, .. } = own;
+    let others = Vec::from_iter(all.iter().filter(|other| !std::ptr::eq(*other, own)));
+    let mut is_dormant = vec![false; listing.names.len()];
+    let mut awake = Vec::new();
+    for (id, row) in directory.table.lock().behind(None) {
+        let name = names::partition(&row.topic, id.index);
+        let has_twin = || others.iter().any(|other| other.listing.find(&name).is_some());
+        match listing.find(&name) {
+            Some(place) if row.state == RowState::Dormant && !has_twin() => {
+                is_dormant[place] = true
+            }
+            place => awake.push((place, id)),
         }
     }
-    folders
+    let mut expected = std::collections::BTreeMap::new();
+    for (place, id) in awake {
+        // Of two rows with one name, the folder can be that of only one. Opening it shows which.
+        match place.filter(|place| !is_dormant[*place] && !expected.contains_key(place)) {
+            Some(place) => {
+                expected.insert(place, id);
+                directory.table.lock().set_state(id, RowState::Awake);
+            }
+            None => directory.note_missing(id),
+        }
+    }
+    let awake = listing.names.iter().enumerate().filter(|(place, _)| !is_dormant[*place]);
+    let folder = |(place, name): (usize, &String)| {
+        let key = names::parse_partition(name)?;
+        let folder = Arc::new(directory.context.folder(directory.path.join(name)));
+        Some(PartitionDirectory { folder, key, expected: expected.get(&place).copied() })
+    };
+    awake.filter_map(folder).collect()
 }
 
 /// Whether the folder with the name of a row has the id of another topic; may wait for the disk.
@@ -112,59 +126,36 @@ pub(super) fn is_of_another_topic(
     id: PartitionId,
     row: &TableRow,
 ) -> Result<bool, StorageError> {
-    let folder = directory.path.join(names::partition(&row.topic, id.index));
-    // Recovery reports an identity that cannot be read.
-    let topic = text_files::topic_of_folder(directory.context.host.disk.as_ref(), &folder)?;
-    Ok(topic.is_some_and(|topic| topic != id.topic))
+    let folder =
+        directory.context.folder(directory.path.join(names::partition(&row.topic, id.index)));
+    Ok(text_files::topic_of_folder(&folder)?.is_some_and(|topic| topic != id.topic))
 }
 
-/// Gives the checkpoints the offsets of a row. They may be older or newer than the row, and no
-/// offset is lowered while a row exists, so the larger one is right.
-fn hand_over(directory: &Directory, id: PartitionId, row: &TableRow) {
-    let mut contents = directory.checkpoints.lock();
-    let name = row.name(id);
-    let written = contents.get(&name);
-    let slept = row.checkpoint(id);
-    let later = if written.high_watermark > slept.high_watermark { written } else { slept };
-    let entry = LogCheckpoint {
-        recovery_point: written.recovery_point.max(slept.recovery_point),
-        high_watermark: later.high_watermark,
-        high_watermark_tag: later.high_watermark_tag,
-        cleaned: written.cleaned.max(slept.cleaned),
-        ..LogCheckpoint::default()
-    };
-    // A log start without a tag stays without one, so that it is compared with the folder.
-    let later = if written.start_of(id.topic) > slept.log_start { written } else { slept };
-    let LogCheckpoint { log_start, start_tag, start_run, .. } = later;
-    contents.set(&name, LogCheckpoint { log_start, start_tag, start_run, ..entry });
-    contents.woken.push(id);
-    directory.table.lock().set_state(id, RowState::HandedOver);
-}
-
-/// Drops the rows without a folder whose logs are in another directory: a move was interrupted, or
-/// an operator has moved the folder. Reports the others.
-pub(super) fn find_missing(directories: &[OpenDirectory], logs: &BTreeMap<PartitionId, Arc<Log>>) {
+/// Reports the rows whose logs were not found. Returns whether there is none.
+pub(super) fn report_missing(directories: &[OpenDirectory]) -> bool {
+    let mut has_all = true;
     for OpenDirectory { directory, .. } in directories {
-        let table = directory.table.lock();
-        let row_of = |(_, id)| Some((id, table.get(id)?.clone()));
-        let missing: Vec<_> = table.missing().filter_map(row_of).collect();
-        drop(table);
-        for (id, row) in missing {
-            let Some(log) = logs.get(&id) else {
-                directory.report_missing(id, &row);
-                continue;
-            };
-            let mut state = log.state();
-            if state.log_end < row.log_end || state.epoch_before(row.log_end) == row.last_epoch {
-                state.high_watermark = state.high_watermark.max(row.log_end.min(state.log_end));
-            }
-            if state.log_end < row.log_end {
-                state.missing_records_end = state.missing_records_end.max(Some(row.log_end));
-            }
-            log.publish_unstable(&mut state);
-            drop(state);
-            log.advance_log_start(row.log_start);
-            directory.drop_row(id);
+        let missing =
+            Vec::from_iter(directory.table.lock().missing().map(|(name, _)| name.clone()));
+        has_all &= missing.is_empty();
+        for name in missing.iter().filter(|name| !directory.has_unopened(name)) {
+            recovery::report_missing_folder(
+                &directory.path.join(names::partition(&name.0, name.1)),
+            );
         }
+    }
+    has_all
+}
+
+impl Directory {
+    /// The log of a row is not in its folder. A new, empty log could lead and empty the other replicas, so the row
+    /// stays as a sign of the loss, unless the log never had a record.
+    pub(super) fn note_missing(&self, id: PartitionId) {
+        let mut table = self.table.lock();
+        match table.get(id).map(TableRow::known_end) {
+            Some(Offset::ZERO) => table.remove(id),
+            _ => table.set_state(id, RowState::Missing),
+        }
+        self.mark_rows_changed();
     }
 }

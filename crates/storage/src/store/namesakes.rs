@@ -8,7 +8,7 @@ use millrace_host::log_grouped;
 use millrace_model::{PartitionId, TopicName};
 
 use super::open::PartitionDirectory;
-use super::{OpenDirectory, Store, StoreInner};
+use super::{OpenDirectory, Store, StoreInner, recovery};
 use crate::directory::Closed;
 use crate::error::{FailedLog, OpenFailure, StorageError};
 use crate::names::{self, LogName};
@@ -55,13 +55,29 @@ impl StoreInner {
             "a folder has appeared in the place of a new replica; opening it as after a crash"
         );
         directory.kept.lock().insert(name.clone(), Closed::Damaged);
-        self.open_found_folder(open, name.clone())
+        self.open_found_folder(open, name.clone(), None)
+    }
+
+    /// Opens an unusable folder of this name as the log of `id`, if nothing in it names another partition.
+    pub(super) fn open_as(
+        &self,
+        open: &OpenDirectory,
+        name: &LogName,
+        id: PartitionId,
+    ) -> Result<(), StorageError> {
+        let is_nameless =
+            |failed: &FailedLog| failed.id.is_none() && failed.flaw == Some(OpenFailure::Damaged);
+        let is_wanted = self.unusable.lock().get(name).is_some_and(is_nameless);
+        if is_wanted && open.directory.has_unopened(name) {
+            self.open_found_folder(open, name.clone(), Some(id))?;
+        }
+        Ok(())
     }
 
     /// Whether the partition in `folder` has a log or a row, or is leaving. The name counts too, since the
     /// folder's identity can be lost or another one.
     fn is_held_or_leaving(&self, folder: &Path, name: &LogName) -> bool {
-        let topic = text_files::topic_of_folder(self.context.host.disk.as_ref(), folder);
+        let topic = text_files::topic_of_folder(&self.context.folder(folder));
         let owner = topic.ok().flatten().map(|topic| PartitionId { topic, index: name.1 });
         let is_its = |(id, log): (&PartitionId, &Leaving)| {
             Some(*id) == owner || log.name.as_ref() == Some(name)
@@ -75,20 +91,24 @@ impl StoreInner {
         &self,
         open: &OpenDirectory,
         key: LogName,
+        expected: Option<PartitionId>,
     ) -> Result<(), StorageError> {
         let directory = &open.directory;
         let path = directory.path.join(names::partition(&key.0, key.1));
         let folder = Arc::new(self.context.folder(path.clone()));
-        let named = PartitionDirectory { folder, key };
+        let named = PartitionDirectory { folder, key, expected };
         match self.open_now(open, &named, false) {
-            Ok(()) => directory.stop_keeping(&named.key),
+            Ok(()) => {
+                self.unusable.lock().remove(&named.key);
+                directory.stop_keeping(&named.key);
+            }
             Err(error) if error.is_disk_failure() => {
                 directory.fail(&error);
                 return Err(error);
             }
             Err(error) => {
                 let why = error.to_string();
-                tracing::error!(path = %path.display(), why, "cannot open a partition; its directory stays as it is until another replica has the data");
+                recovery::report_failure(&path, &why);
                 let failed = FailedLog { id: None, path, flaw: Some(OpenFailure::Damaged), why };
                 self.unusable.lock().insert(named.key, failed);
             }

@@ -1,13 +1,13 @@
 //! Opens a store: locks the directories, reads them, recovers their logs and starts the writers.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
 use millrace_host::task::joined;
 use millrace_host::{Mutex, RwLock};
-use millrace_model::{BrokerEpoch, DirectoryId, PartitionId};
+use millrace_model::{BrokerEpoch, DirectoryId, Offset, PartitionId};
 use tokio::sync::Notify;
 
 use super::making::Makers;
@@ -16,34 +16,35 @@ use super::moving::Moves;
 use super::recovery::{self, RecoveredLogs};
 use super::{
     DirectoryState, OpenDirectory, RecoveryReport, Store, StoreInner, maintenance, metrics, scrub,
-    seal, twins,
+    twins,
 };
 use crate::agenda::Agenda;
-use crate::checkpoint_contents::CheckpointContents;
+
 use crate::cleaner::{self, LogCleaner};
 use crate::directory::{Closed, Directory, DirectoryHealth, StoreContext};
 use crate::error::{FailedLog, IoContext, StorageError};
 use crate::files::Folder;
 use crate::keys::cache::KeyCache;
 use crate::keys::queue::IndexerQueue;
+use crate::legacy;
 use crate::log::{Log, key_indexer};
 use crate::names::{
-    self, CLEAN_SHUTDOWN, CLUSTER_METADATA, DELETED_DIRECTORY, FUTURE_DIRECTORY, LogName, SOUND,
-    STRAY_DIRECTORY,
+    self, CLUSTER_METADATA, DELETED_DIRECTORY, FUTURE_DIRECTORY, LogName, SOUND, STRAY_DIRECTORY,
 };
 use crate::open_files::OpenFiles;
 use crate::settings::StoreOptions;
 use crate::strays::Strays;
-use crate::table;
-use crate::text_files;
+use crate::table::file::{self, FoundTable};
+use crate::verdict::Verdict;
+
 use crate::writer::Writer;
 
 /// A locked directory, before its logs are opened.
 pub(super) struct LockedDirectory {
-    pub(super) directory: Directory,
-    /// The marker of a clean shutdown, and the broker epoch in it.
-    pub(super) clean: Option<Option<BrokerEpoch>>,
-    pub(super) seal: Option<String>,
+    pub(super) directory: Arc<Directory>,
+    /// The broker epoch of its clean shutdown.
+    pub(super) stop: Option<BrokerEpoch>,
+    pub(super) listing: Listing,
 }
 
 /// The directory of a partition.
@@ -51,6 +52,8 @@ pub(super) struct LockedDirectory {
 pub(super) struct PartitionDirectory {
     pub(super) folder: Arc<Folder>,
     pub(super) key: LogName,
+    /// The partition whose row has this name.
+    pub(super) expected: Option<PartitionId>,
 }
 
 pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryReport), StorageError> {
@@ -60,7 +63,7 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
     for (path, why) in &options.unusable {
         opening.add_offline(DirectoryId::default(), path, why);
     }
-    let Opening { mut report, directories, lost, logs, clean, seals } = opening;
+    let Opening { mut report, directories, lost, logs, clean, has_changed_log } = opening;
     if directories.is_empty() {
         let why: Vec<String> = report.offline.into_iter().map(|(_, why)| why).collect();
         return Err(StorageError::NoDirectory(why.join("; ")));
@@ -70,23 +73,19 @@ pub(super) async fn store(options: StoreOptions) -> Result<(Store, RecoveryRepor
         log.directory().admit(log);
         log.note_change();
     }
-    matching::find_missing(&directories, &logs);
+    let has_all_folders = matching::report_missing(&directories);
     for OpenDirectory { directory, .. } in &directories {
         report.dormant += directory.table.lock().sums().logs;
         metrics::list_dormant(directory);
-        // Only now can a checkpoint tell which entries have no log.
-        let names = directory.checkpoints.lock().names().cloned().collect();
-        *directory.departed.lock() = names;
     }
     let makers = options.makers.unwrap_or(options.directories.len());
     // As in Kafka, all directories must have the same epoch.
     let one = clean.iter().all(|epoch| *epoch == clean[0]) && report.offline.is_empty();
     report.clean_shutdown = clean[0].filter(|_| one);
-    report.is_sealed = report.clean_shutdown.is_some_and(|epoch| {
-        directories.iter().all(|OpenDirectory { directory, .. }| {
-            seals.get(&directory.path).is_some_and(|text| seal::matches(directory, epoch, text))
-        })
-    });
+    report.is_sealed = report.clean_shutdown.is_some()
+        && has_all_folders
+        && !has_changed_log
+        && report.failed.is_empty();
     let at_a_time = options.max_concurrent_moves.unwrap_or(options.directories.len());
     let moves = Moves::new(at_a_time, context.host.clock.now());
     let inner = Arc::new_cyclic(|inner| StoreInner {
@@ -129,13 +128,13 @@ fn context(options: &StoreOptions) -> Arc<StoreContext> {
         tail_bytes: AtomicUsize::new(0),
         producer_expiration: Mutex::new(options.producer_expiration),
         tags_snapshots: AtomicBool::new(false),
-        accepts_adopted: AtomicBool::new(false),
+
         keeps_tiered: AtomicBool::new(false),
         next_log: AtomicU64::new(0),
         trusted_clock: Mutex::default(),
         writes: AtomicU64::new(0),
         erasures: Default::default(),
-        history: Default::default(),
+
         scrubbed: Mutex::default(),
         changed_logs: Mutex::default(),
         maintenance_wakeup: Notify::new(),
@@ -159,25 +158,23 @@ struct Opening {
     logs: BTreeMap<PartitionId, Arc<Log>>,
     /// The broker epoch of each directory's clean shutdown.
     clean: Vec<Option<BrokerEpoch>>,
-    /// The seals that were found, by the paths of their directories.
-    seals: BTreeMap<PathBuf, String>,
+    /// A log is not as its row says.
+    has_changed_log: bool,
 }
 
 impl Opening {
     /// Locks all directories and opens their logs.
     async fn recover(&mut self, context: &Arc<StoreContext>) -> Result<(), StorageError> {
         let mut locked = Vec::new();
-        let mut listings = Vec::new();
+
         for wanted in &context.options.directories {
             let path = wanted.path.clone();
             let id = wanted.id;
             let shared = context.clone();
             match context.host.tasks.blocking(move || lock_directory(shared, &path, id)).await {
-                Ok((mut found, listing)) => {
-                    self.seals.extend(found.seal.take().map(|text| (wanted.path.clone(), text)));
-                    self.clean.push(found.clean.flatten());
+                Ok(found) => {
+                    self.clean.push(found.stop);
                     locked.push(found);
-                    listings.push(listing);
                 }
                 Err(error @ StorageError::Locked(_)) => return Err(error),
                 Err(error) => {
@@ -186,39 +183,12 @@ impl Opening {
                 }
             }
         }
-        let all_paths = Vec::from_iter(locked.iter().map(|found| found.directory.path.clone()));
-        let paths = all_paths.clone();
-        let shared = context.clone();
-        let begin_run = move || {
-            let paths = Vec::from_iter(paths.iter().map(PathBuf::as_path));
-            let witness = shared.options.start_witness.as_deref();
-            shared.history.begin_run(&*shared.host.disk, &paths, witness, shared.host.clock.wall());
-        };
-        context.host.tasks.blocking(begin_run).await;
-        let drop_foreign_tables = move || {
-            locked.iter().for_each(|found| found.directory.drop_foreign_table());
-            locked
-        };
-        let locked = context.host.tasks.blocking(drop_foreign_tables).await;
-        for found in &locked {
-            found.directory.checkpoints.lock().doubt_foreign_starts(&context.history);
-        }
-        let listings = Arc::new(listings);
+        let matched = context.host.tasks.blocking(move || matching::awake_folders(locked)).await;
         // Directories are usually on separate disks, so they are recovered at once.
-        let recover =
-            |(own, found)| context.host.tasks.spawn(recovery::all(found, listings.clone(), own));
-        let recovering: Vec<_> = locked.into_iter().enumerate().map(recover).collect();
-        for recovered in recovering {
+        let recover = |awake| context.host.tasks.spawn(recovery::all(awake));
+        for recovered in Vec::from_iter(matched.into_iter().map(recover)) {
             let (directory, recovered) = joined(recovered).await;
             self.add(directory, recovered).await;
-        }
-        if context.history.note_starts_marked() {
-            let shared = context.clone();
-            let write = move || {
-                let paths = Vec::from_iter(all_paths.iter().map(PathBuf::as_path));
-                shared.history.write(&*shared.host.disk, &paths)
-            };
-            context.host.tasks.blocking(write).await;
         }
         Ok(())
     }
@@ -234,10 +204,21 @@ impl Opening {
         let mut writer = Writer::new(directory.clone());
         let writer = context.host.tasks.worker("log-writer", move |jobs| writer.handle(jobs));
         self.report.failed.extend(recovered.failed);
-        for (id, topic, loaded) in recovered.logs {
+        for (topic, loaded) in recovered.logs {
+            let id = loaded.id;
+            let row_end = directory.table.lock().get(id).map_or(Offset::ZERO, |row| row.log_end);
+            self.has_changed_log |=
+                loaded.verdict != Verdict::Whole || loaded.state.log_end != row_end;
             self.report.scanned_segments += loaded.scanned;
             self.report.cut_bytes += loaded.cut_bytes;
-            let log = Log::new(id, topic, directory.clone(), writer.clone(), loaded.state);
+            let log = Log::new(
+                id,
+                topic,
+                directory.clone(),
+                writer.clone(),
+                loaded.state,
+                loaded.manifest,
+            );
             if !loaded.suspects.is_empty() {
                 let log = log.clone();
                 context.host.tasks.blocking(move || log.verify_suspects(&loaded.suspects)).await;
@@ -279,7 +260,7 @@ fn lock_directory(
     context: Arc<StoreContext>,
     path: &Path,
     id: DirectoryId,
-) -> Result<(LockedDirectory, Listing), StorageError> {
+) -> Result<LockedDirectory, StorageError> {
     let folder = context.folder(path);
     let disk = folder.disk.as_ref();
     if !disk.exists(path) {
@@ -288,20 +269,11 @@ fn lock_directory(
     }
     let guard = crate::encryption::lock(disk, path)?;
     let root = disk.open_directory(path).doing("opening", path)?;
-    let clean = match text_files::read_identity(disk, &path.join(CLEAN_SHUTDOWN)) {
-        // A marker that is no text names no epoch, like any other that cannot be decoded.
-        Err(StorageError::Corrupt { .. }) => Some(None),
-        marker => marker?.map(|text| text_files::decode_clean_shutdown(&text)),
-    };
-    let seal = seal::take(&folder)?;
-    if clean.is_some() {
-        // Removed first, so that a crash during this start does not find it.
-        folder.remove(CLEAN_SHUTDOWN)?;
-        root.sync().doing("syncing", path)?;
-    }
-    let checkpoints = CheckpointContents::read(&folder)?;
-    let maybe_unsynced = clean.is_none() && !disk.exists(&path.join(SOUND));
-    let (table, table_file) = table::file::read(&folder, maybe_unsynced)?;
+    let runs = &context.options.runs;
+    legacy::directory::convert(&folder, runs.current)?;
+    let has_failed = !disk.exists(&path.join(SOUND));
+    let FoundTable { table, file: table_file, stop } = file::read(&folder, runs, has_failed)?;
+    let maybe_unsynced = has_failed && stop.is_none();
     let strays = Strays::default();
     let listing = list_folders(&folder, &strays)?;
     let directory = Directory {
@@ -327,24 +299,23 @@ fn lock_directory(
         queued_bytes: AtomicUsize::new(0),
         has_unsynced_rounds: AtomicBool::new(false),
         room: Notify::new(),
-        checkpoints: Mutex::new(checkpoints),
         table: Mutex::new(table),
         table_file: Mutex::new(table_file),
         table_lags: AtomicBool::new(false),
         logs: Mutex::default(),
         reserved_logs: AtomicUsize::new(0),
-        departed: Mutex::default(),
+
         agenda: Agenda::default(),
         kept: Mutex::default(),
         has_logs_awaiting_space: AtomicBool::new(false),
         unsynced_logs: Mutex::default(),
-        writing_epochs: Mutex::default(),
-        log_starts_changed: AtomicBool::new(false),
-        high_watermarks_changed: AtomicBool::new(true),
+
+        checkpoint_wanted: AtomicBool::new(false),
+        rows_changed: AtomicBool::new(true),
         trash: Mutex::default(),
         strays,
     };
-    Ok((LockedDirectory { directory, clean, seal }, listing))
+    Ok(LockedDirectory { directory: Arc::new(directory), stop, listing })
 }
 
 /// Lists the folders of a log directory, and removes those that are deleted or incomplete.
@@ -359,7 +330,7 @@ fn list_folders(root: &Folder, strays: &Strays) -> Result<Listing, StorageError>
             let path = root.path.join(&entry.name);
             root.disk.remove_directory(&path).doing("removing", &path)?;
         } else if entry.name.ends_with(STRAY_DIRECTORY) {
-            strays.add(&*root.disk, root.path.join(&entry.name));
+            strays.add(&root.disk, root.path.join(&entry.name));
         } else {
             folders.push(entry.name);
         }

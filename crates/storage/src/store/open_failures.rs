@@ -1,6 +1,7 @@
 //! Partition directories that failed to open. They are kept until replication confirms that another
 //! replica has the data.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use millrace_model::{Offset, PartitionId, TopicName};
@@ -8,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::making::MakerJob;
 use super::{Store, StoreInner};
-use crate::checkpoints;
+
 use crate::directory::{Closed, Directory};
 use crate::error::{IfExists, OpenFailure, StorageError};
 use crate::names::{self, LogName, STRAY_DIRECTORY};
@@ -22,15 +23,15 @@ pub(super) struct GiveUp {
 }
 
 impl Store {
-    /// Why the directory of this partition failed to open; `None` if it did not. A log
-    /// whose directory is missing counts as damaged.
+    /// Why the directory of this partition failed to open; `None` if it did not.
     pub fn unusable(&self, topic: &TopicName, index: i32) -> Option<OpenFailure> {
         let name = (topic.clone(), index);
-        let mut directories = self.0.working_directories();
-        if directories.any(|directory| !directory.table.lock().missing_named(&name).is_empty()) {
-            return Some(OpenFailure::Damaged);
-        }
-        self.0.unusable.lock().get(&name)?.flaw
+        let is_missing =
+            |directory: &Arc<Directory>| !directory.table.lock().missing_named(&name).is_empty();
+        let failure = self.0.unusable.lock().get(&name).and_then(|failed| failed.flaw);
+        failure.or_else(|| {
+            self.0.working_directories().any(is_missing).then_some(OpenFailure::Missing)
+        })
     }
 
     /// The partitions whose directories failed to open.
@@ -39,6 +40,8 @@ impl Store {
         for directory in self.0.working_directories() {
             names.extend(directory.table.lock().missing().map(|(name, _)| name.clone()));
         }
+        names.sort();
+        names.dedup();
         names
     }
 
@@ -69,14 +72,16 @@ impl StoreInner {
         }
     }
 
-    /// Gives up logs of different names, with one write of each directory's checkpoints. Runs on the
+    /// Gives up logs of different names, with one write of each directory's table. Runs on the
     /// maker of the names, so no new folder can take them meanwhile.
     pub(super) fn give_up_all(&self, jobs: Vec<GiveUp>) {
-        if self.closed.load(Ordering::SeqCst) {
+        if jobs.is_empty() || self.closed.load(Ordering::SeqCst) {
             // Their callers see that the reply channels are closed.
             return;
         }
         let released = Vec::from_iter(jobs.iter().map(|job| self.stop_keeping_failed(&job.name)));
+        // Other errors take a directory offline, and its logs with it.
+        self.working_directories().for_each(|directory| _ = directory.flush_removals_if_space());
         for (GiveUp { name, reply }, directories) in jobs.into_iter().zip(released) {
             let mut result = Ok(());
             for directory in directories {
@@ -92,7 +97,7 @@ impl StoreInner {
         }
     }
 
-    /// Returns the directories that kept a failed log. Just after a move, the checkpoints of two name it.
+    /// Returns the directories that kept a failed log. After an interrupted move, there may be two.
     fn stop_keeping_failed(&self, name: &LogName) -> Vec<&Directory> {
         self.forget_missing(name, None);
         if !self.unusable.lock().contains_key(name) {
@@ -107,13 +112,10 @@ impl StoreInner {
     }
 }
 
-/// Removes the checkpoint entries of a log that is given up, and then renames its folder, if it has one.
+/// Renames the folder of a log that is given up, if it has one.
 fn set_aside(directory: &Directory, key: &LogName) -> Result<(), StorageError> {
     let path = directory.path.join(names::partition(&key.0, key.1));
-    if let Err(error) = checkpoints::write_departure(directory, key) {
-        // On a full disk the next checkpoint removes them.
-        directory.fail_if_broken(&error);
-    }
+    directory.check_online()?;
     let aside = directory.retired_path(key, STRAY_DIRECTORY);
     if let Some(aside) = directory.rename(&path, aside).if_exists()? {
         tracing::warn!(path = %aside.display(), "set aside a partition directory that could not be opened; the broker keeps it for seven days, or until the disk needs the room");

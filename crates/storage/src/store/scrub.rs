@@ -262,20 +262,16 @@ impl DirectoryScrub {
         }
     }
 
-    /// Has a dormant log woken if the segment that was just read is damaged. An unproven log wakes when all its
-    /// batches are read, since a wake ends the reading.
+    /// Has a dormant log woken if the segment that was just read is damaged.
     fn report_dormant_damage(&self, inner: &StoreInner) {
         let Some((log, (_, base))) = self.inspected.as_ref().zip(self.position.at.as_ref()) else {
             return;
         };
         let state = log.state();
         let is_damaged = state.damages.is_in(*base);
-        let is_last =
-            state.segments.iter().all(|segment| segment.base <= *base || segment.size == 0);
-        let must_wake = is_damaged || (is_last && state.has_unproven_segment);
         drop(state);
-        if must_wake {
-            inner.note_suspect(&log.directory(), log.id(), is_damaged.then_some(*base));
+        if is_damaged {
+            inner.note_suspect(&log.directory(), log.id(), Some(*base));
         }
     }
 
@@ -355,7 +351,7 @@ fn logs_to_read(directory: &Directory) -> Vec<(LogName, PartitionId)> {
     loop {
         let before = after;
         for (id, row) in directory.table.lock().behind(after).take(PAGE_ROWS) {
-            logs.extend((row.size_bytes > 0).then(|| (row.name(id), id)));
+            logs.extend((row.is_asleep() && row.size_bytes > 0).then(|| (row.name(id), id)));
             after = Some(id);
         }
         if after == before {

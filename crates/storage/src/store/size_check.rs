@@ -9,14 +9,14 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use millrace_host::disk::OpenMode;
-use millrace_host::log_grouped;
+
 use millrace_model::PartitionId;
 
 use super::StoreInner;
 use crate::directory::Directory;
 use crate::files::Folder;
-use crate::names::{self, ACCEPT_LOSS, FileKind};
-use crate::number_mark::{MixedEnd, NumberMark};
+use crate::names::{self, FileKind};
+
 use crate::table::RowState;
 
 /// The check pauses after so many rows, which leaves the disk to the clients.
@@ -54,7 +54,7 @@ fn check_rows(
     for (id, row) in rows.iter().filter(|(_, row)| row.state == RowState::Dormant) {
         let path = directory.path.join(names::partition(&row.topic, id.index));
         // A log that has woken meanwhile loses files by right. A failing disk is found by its next use.
-        let differs = differs(&inner.context.folder(path), *id, row.size_bytes).unwrap_or(false);
+        let differs = differs(&inner.context.folder(path), row.size_bytes).unwrap_or(false);
         let is_unchanged = || {
             let table = directory.table.lock();
             let newest = table.get(*id).filter(|newest| newest.state == RowState::Dormant);
@@ -67,25 +67,14 @@ fn check_rows(
     rows.last().map(|(id, _)| *id)
 }
 
-/// Whether the segments in a folder have another size, or were found outdated while they slept. If the log is
-/// whole, this removes an order to accept a loss, which must not hold for a later one.
-fn differs(folder: &Folder, id: PartitionId, expected_bytes: u64) -> io::Result<bool> {
+/// Whether the segments in a folder have another size, or an operator has left an order that a wake must follow.
+fn differs(folder: &Folder, expected_bytes: u64) -> io::Result<bool> {
     let entries = folder.disk.list(&folder.path)?;
-    let outdated = MixedEnd::WHOLE_LOG.name(id);
-    if entries.iter().any(|entry| entry.name == outdated) {
-        return Ok(true);
-    }
     let mut bytes = 0;
     for entry in &entries {
         if matches!(names::parse_file(&entry.name), Some((_, FileKind::Log))) {
             bytes += folder.disk.open(&folder.path.join(&entry.name), OpenMode::Read)?.len()?;
         }
     }
-    if bytes == expected_bytes
-        && entries.iter().any(|entry| entry.name == ACCEPT_LOSS)
-        && let Err(error) = folder.end_acceptance()
-    {
-        log_grouped!(warn, folder.path.display(), "cannot remove the file accept-loss from a log that lacks nothing", %error);
-    }
-    Ok(bytes != expected_bytes)
+    Ok(bytes != expected_bytes || entries.iter().any(|entry| names::is_order(&entry.name)))
 }

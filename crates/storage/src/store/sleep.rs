@@ -11,7 +11,7 @@ use millrace_model::{Offset, Timestamp};
 
 use super::{Store, StoreInner};
 use crate::agenda::NEVER;
-use crate::checkpoints::epoch_files;
+
 use crate::error::StorageError;
 use crate::log::{IdleMark, Log, LogMode};
 use crate::table::{self, RowState, TableRow};
@@ -51,13 +51,12 @@ impl Log {
 }
 
 impl Store {
-    /// Allows logs to sleep in this run. The first one makes a replica table, which releases before
-    /// 0.3.0 do not know. A table that exists is read at the start in any case.
+    /// Allows logs to sleep in this run. Logs that sleep already stay asleep in any case.
     pub fn enable_dormancy(&self) {
         self.0.allows_sleep.store(true, Ordering::Relaxed);
     }
 
-    /// Writes the indexes, the leader epochs and a producer snapshot of an idle log, and syncs all its
+    /// Writes the indexes, an edit of the manifest and a producer snapshot of an idle log, and syncs all its
     /// files. The log stays usable. Concurrent calls share their syncs.
     ///
     /// # Errors
@@ -100,7 +99,7 @@ impl Store {
         let (mark, row) = *state.prepared.take().ok_or(SleepRefusal::NotIdle)?;
         let is_idle = state.idle_mark(inner.context.host.clock.wall()) == Some(mark)
             && row.settings_mark == table::settings_mark(&state.settings)
-            && epoch_files::is_current(log, &state)
+            && !state.is_being_edited
             && logs.get(&id).is_some_and(|known| Arc::ptr_eq(known, log))
             && !moves.contains_key(&id)
             && !cleanings.has(log);
@@ -109,8 +108,8 @@ impl Store {
         }
         state.mode = LogMode::Dormant;
         state.retire_from(0);
-        // The row is queued before the checkpoints learn that they may drop the log's entries.
-        directory.table.lock().sleep(id, row);
+
+        directory.table.lock().insert(id, row);
         directory.release(log);
         logs.remove(&id);
         drop((state, logs, cleanings, moves));
@@ -124,17 +123,16 @@ impl Store {
 impl StoreInner {
     /// The row of a log that is as `mark` says; may wait for the disk.
     fn describe(&self, log: &Log, mark: &IdleMark) -> Result<TableRow, StorageError> {
-        let cleaned = log.directory().checkpoint_of(&log.name()).cleaned;
         let state = log.state();
         if state.idle_mark(self.context.host.clock.wall()) != Some(*mark) {
             return Err(StorageError::Busy);
         }
         let settings = state.settings.clone();
-        let has_marks = !state.lacks_marks;
+        let was_compacted = state.facts.compacted_end > Offset::ZERO;
         let first = state.view(0);
         let size_bytes: u64 = state.segments.iter().map(|segment| segment.size).sum();
         let uploaded = settings.tier.as_ref().map(|tier| tier.end);
-        let first_dirty = uploaded.unwrap_or_else(|| state.first_dirty(cleaned));
+        let first_dirty = uploaded.unwrap_or_else(|| state.first_dirty());
         let first_end = state.segments.get(1).map_or(state.log_end, |second| second.base);
         let closing = state.closing_time(self.context.host.clock.wall());
         let is_dirty = state.complete_segments(first_dirty).next().is_some();
@@ -158,7 +156,7 @@ impl StoreInner {
             topic: log.topic().clone(),
             log_start: mark.log_start,
             log_end: mark.log_end,
-            cleaned: cleaned.unwrap_or(Offset(-1)),
+            high_watermark: mark.log_end,
             size_bytes,
             oldest,
             newest,
@@ -170,7 +168,7 @@ impl StoreInner {
             state: RowState::Dormant,
             compacts: settings.compact,
             is_dirty,
-            has_marks,
+            was_compacted,
             is_wanted: false,
         })
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use millrace_host::{log_grouped, log_limited};
 use millrace_model::limits::{STRAYS_REMOVED_FOR_ROOM, STRAYS_VISITED, STRAYS_VISITED_EVERY};
-use millrace_model::{DirectoryId, Offset, PartitionId, TopicId};
+use millrace_model::{Offset, PartitionId, TopicId};
 use tokio::time::Instant;
 
 use super::{Store, StoreInner};
@@ -74,7 +74,7 @@ impl Store {
         let Some(before) = copy.label.clone() else { return };
         let label = StrayLabel::new(reason, before.since, before.offsets);
         let write = move |directory: &Directory, path: PathBuf| {
-            directory.strays.relabel(&*directory.context.host.disk, path, &label);
+            directory.strays.relabel(&directory.context.host.disk, path, &label);
         };
         self.with_strays(|stray| stray.path == copy.path, write).await;
     }
@@ -87,17 +87,6 @@ impl Store {
     /// Removes what was cut from the logs of these partitions.
     pub async fn remove_cuts_of(&self, ids: BTreeSet<PartitionId>) {
         let is_cut = |stray: &Stray| stray.cut_from().is_some_and(|id| ids.contains(&id));
-        self.with_strays(is_cut, remove).await;
-    }
-
-    /// Removes what was cut from the logs of these topics in one directory.
-    pub async fn remove_cuts_in(&self, directory: DirectoryId, topics: &BTreeSet<TopicId>) {
-        let found = self.0.working_directories().find(|working| working.id == directory);
-        let Some(path) = found.map(|found| found.path.clone()) else { return };
-        let is_cut = |stray: &Stray| {
-            stray.path.parent() == Some(&path)
-                && stray.cut_from().is_some_and(|id| topics.contains(&id.topic))
-        };
         self.with_strays(is_cut, remove).await;
     }
 
@@ -140,12 +129,12 @@ pub(super) fn maintain(directory: &Directory, now: Instant) {
 }
 
 fn remove(directory: &Directory, path: PathBuf) {
-    report(directory, directory.strays.remove(&*directory.context.host.disk, &path));
+    report(directory, directory.strays.remove(&directory.context.host.disk, &path));
 }
 
 fn make_room(directory: &Directory) -> Result<(), StorageError> {
     for _ in 0..STRAYS_REMOVED_FOR_ROOM {
-        if !directory.strays.make_room(&*directory.context.host.disk)? {
+        if !directory.strays.make_room(&directory.context.host.disk)? {
             break;
         }
         space::measure(directory);
@@ -158,7 +147,7 @@ fn make_room(directory: &Directory) -> Result<(), StorageError> {
 
 /// Visits the folders that follow `after`. Returns where the next visit goes on.
 fn visit(directory: &Directory, after: PathBuf) -> PathBuf {
-    let disk = &*directory.context.host.disk;
+    let disk = &directory.context.host.disk;
     let now = directory.context.trusted_now();
     let known = directory.strays.known.lock();
     let next = known.range((Bound::Excluded(after), Bound::Unbounded)).take(STRAYS_VISITED);

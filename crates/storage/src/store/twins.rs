@@ -10,13 +10,18 @@ use crate::strays::{StrayLabel, StrayReason};
 /// Whether `one` is used rather than `other`. The later epoch wins, since clients and other replicas
 /// have seen its offsets. A log that never had a record was only made while the other's disk was away.
 /// Of two equal logs, an unproven one loses: it may have missed an erasure.
-/// If the folders name two topics, one is an operator's copy, and the checkpoints know the other.
+/// If the folders name two topics, one is an operator's copy, and the table knows the other.
 pub(super) fn wins(one: &Log, other: &Log) -> bool {
     let rank = |log: &Log| {
         let end = log.bounds().log_end;
         let has_known_name = one.topic() != other.topic()
-            && log.directory().checkpoint_of(&log.name()).has_records();
-        (has_known_name, end > Offset::ZERO, log.last_epoch(), end, !log.has_unproven_segment())
+            && log
+                .directory()
+                .table
+                .lock()
+                .get(log.id())
+                .is_some_and(|row| row.topic == *log.topic());
+        (has_known_name, end > Offset::ZERO, log.last_epoch(), end, !log.is_unproven())
     };
     rank(one) > rank(other)
 }
@@ -24,6 +29,8 @@ pub(super) fn wins(one: &Log, other: &Log) -> bool {
 /// Renames the folder of the log that is not used. Waits for the disk.
 pub(super) fn set_aside(kept: &Log, other: &Log) -> Result<(), StorageError> {
     let directory = other.directory();
+    directory.drop_row_named(other.id(), other.topic());
+    directory.flush_removals_if_space()?;
     let aside = directory.retired_path(&other.name(), STRAY_DIRECTORY);
     let aside = directory.context.folder(directory.rename(&other.path(), aside)?);
     let reason =

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use millrace_host::disk::OpenMode;
 use millrace_host::log_grouped;
-use millrace_model::{Offset, PartitionId, Planted};
+use millrace_model::{Offset, PartitionId, Planted, TopicName};
 
 use super::making::CreateLog;
 use super::matching::is_of_another_topic;
@@ -17,10 +17,11 @@ use super::{OpenDirectory, StoreInner};
 use crate::agenda::Duty;
 use crate::directory::{Closed, Directory};
 use crate::error::{FailedLog, IfExists, OpenFailure, StorageError};
-use crate::log::{Log, LogMode, LogState};
+use crate::log::{Log, LogMode};
 use crate::log_loader::{LoadParams, LoadedLog};
-use crate::names::{self, LogName};
+use crate::names;
 use crate::table::{RowState, TableRow};
+use crate::verdict::Verdict;
 use crate::writer::Reply;
 
 /// A log that is open, and waits until its wake is durable.
@@ -34,7 +35,6 @@ pub(super) struct Waking {
 /// The folder of a dormant log, which waits until the removal of its row is durable.
 pub(super) struct Retiring {
     directory: Arc<Directory>,
-    name: LogName,
     from: PathBuf,
     to: PathBuf,
     reply: Reply<Option<PathBuf>>,
@@ -42,9 +42,8 @@ pub(super) struct Retiring {
 
 impl Retiring {
     /// Renames the folder, and replies with its new path. The first call syncs for all that wait.
-    pub(super) fn finish(self, store: &StoreInner) {
-        let Retiring { directory, name, from, to, reply } = self;
-        store.forget_offsets(&name);
+    pub(super) fn finish(self) {
+        let Retiring { directory, from, to, reply } = self;
         let flushed = directory.flush_removals_if_space();
         // Not synced: what comes back after a power cut belongs to no partition.
         let renamed = flushed.and_then(|()| directory.rename(&from, to).if_exists());
@@ -68,80 +67,18 @@ fn load(
         directory.context.folder(&directory.path).open(names::LOCK, OpenMode::Read)?;
         return Ok(None);
     }
-    let named = PartitionDirectory { folder, key: row.name(id) };
-    let open = |clean| {
-        let params = LoadParams::of_dormant(directory.clone(), row, clean);
-        let opened = recovery::open_at(&params, &named, row.checkpoint(id), Some(id))?;
-        Ok::<_, Failure>(opened.map(|(_, loaded)| loaded))
-    };
-    match open(true) {
-        Ok(Some(loaded)) if !is_as_row_says(&loaded, row) => {}
-        Err(Failure { error: StorageError::Corrupt { .. }, .. }) => {}
-        opened => return opened,
+    let named = PartitionDirectory { folder, key: row.name(id), expected: Some(id) };
+    // The files were synced before the log got its row. A file that has grown since is scanned.
+    let params =
+        LoadParams { maybe_unsynced: false, ..LoadParams::new(directory.clone(), true, 1) };
+    let loaded = recovery::open(&params, &named)?;
+    if loaded.as_ref().is_some_and(|loaded| loaded.id != id) {
+        return Err(StorageError::corrupt(&named.folder.path, "it names another topic").into());
     }
-    log_grouped!(
-        warn,
-        named.folder.path.display(),
-        "the files of a partition changed while it was dormant; checking them as after a crash"
-    );
-    let mut loaded = open(false)?;
-    // Older segments may be back, beside a mark that a running compaction has made since.
-    loaded.iter_mut().for_each(|loaded| loaded.state.forget_compaction());
-    if let Some(why) = loaded.as_ref().and_then(|loaded| contradiction(loaded, row)) {
-        return Err(StorageError::corrupt(&named.folder.path, why).into());
-    }
-    if directory.can_sync_all {
-        let root = directory.context.host.disk.open_directory(&directory.path);
-        let synced = root.and_then(|root| root.sync_filesystem());
-        synced.map_err(|error| StorageError::io("syncing", &directory.path, error))?;
+    if directory.can_sync_all && loaded.as_ref().is_some_and(|loaded| loaded.scanned > 0) {
+        directory.sync_all()?;
     }
     Ok(loaded)
-}
-
-fn size_of(loaded: &LoadedLog) -> u64 {
-    loaded.state.live_segments().iter().map(|segment| segment.size).sum()
-}
-
-/// Whether the files have the row's epoch for the row's last record, unless that is deleted.
-fn has_last_epoch(state: &LogState, row: &TableRow) -> bool {
-    state.log_start >= row.log_end || state.epochs.epoch_at(row.log_end.plus(-1)) == row.last_epoch
-}
-
-fn is_as_row_says(loaded: &LoadedLog, row: &TableRow) -> bool {
-    let state = &loaded.state;
-    size_of(loaded) == row.size_bytes && state.log_end == row.log_end && has_last_epoch(state, row)
-}
-
-/// Why the files of a log cannot be those of its row, nor newer ones. Damage whose offsets are known
-/// does not count here, so that the rest of the log can be read.
-fn contradiction(loaded: &LoadedLog, row: &TableRow) -> Option<String> {
-    let state = &loaded.state;
-    let end = state.log_end;
-    let size = size_of(loaded);
-    // A row also counts segments before its log start. Retention may remove them while the log falls asleep.
-    let has_fewer_segments = state.live_segments().len() < row.segments as usize;
-    let had_deleted_segments = end == row.log_end && (has_fewer_segments || row.log_start >= end);
-    let explains_size = end > row.log_end
-        || had_deleted_segments
-        || state.log_start > row.log_start
-        || loaded.may_have_damaged_batches
-        || state.segments.iter().any(|segment| segment.ends_early);
-    let (now, before) = if size == row.size_bytes && end != row.log_end {
-        // No batch follows the last one, so only the row can show that its offset is wrong.
-        (format!("it ends at offset {end}"), format!("the same bytes ended at {}", row.log_end))
-    } else if size < row.size_bytes && !explains_size {
-        (format!("it has {size} bytes"), format!("it had {}", row.size_bytes))
-    } else if !has_last_epoch(state, row) && !loaded.may_have_damaged_batches && end == row.log_end
-    {
-        let epoch = state.epochs.last();
-        (format!("it ends in epoch {epoch}"), format!("it ended in {}", row.last_epoch))
-    } else if state.epochs.last() < row.last_epoch && state.log_start < end {
-        let epoch = state.epochs.last();
-        (format!("its newest epoch is {epoch}"), format!("that was {}", row.last_epoch))
-    } else {
-        return None;
-    };
-    Some(format!("{now}, but {before} when it became dormant"))
 }
 
 impl StoreInner {
@@ -162,19 +99,37 @@ impl StoreInner {
             if row.state == RowState::Missing { Ok(None) } else { load(directory, id, row) };
         let mut loaded = match loaded {
             Ok(Some(loaded)) => loaded,
-            Ok(None) if directory.note_missing(id, row) => {
+            Ok(None) if row.known_end() == Offset::ZERO => {
+                directory.drop_row(id);
+                return Ok(None);
+            }
+            Ok(None) => {
+                if row.state != RowState::Missing {
+                    recovery::report_missing_folder(&path);
+                    directory.note_missing(id);
+                }
                 self.context.changed_logs.lock().insert(id);
                 return Err(StorageError::Occupied { path, why: "it is missing".to_owned() });
             }
-            Ok(None) => return Ok(None),
             Err(failure) => return Err(self.wake_failed(directory, id, row, failure)),
         };
         loaded.state.settings = Arc::new(job.settings.clone());
         let topic = row.topic.clone();
-        let log = Log::new(id, topic, directory.clone(), open.writer.clone(), loaded.state);
+        let log = Log::new(
+            id,
+            topic,
+            directory.clone(),
+            open.writer.clone(),
+            loaded.state,
+            loaded.manifest,
+        );
         loaded.suspects.extend(directory.table.lock().suspects(id).into_iter().flatten());
         log.verify_suspects(&loaded.suspects);
-        directory.table.lock().set_state(id, RowState::Waking);
+        let mut table = directory.table.lock();
+        // An accepted loss has made the row awake already.
+        if table.get(id).is_some_and(TableRow::is_asleep) {
+            table.set_state(id, RowState::Waking);
+        }
         Ok(Some(log))
     }
 
@@ -193,12 +148,12 @@ impl StoreInner {
         }
         let path = path_of(directory, id, row);
         let why = failure.error.to_string();
-        tracing::error!(path = %path.display(), why, "cannot open a partition; its directory stays as it is until another replica has the data");
+        recovery::report_failure(&path, &why);
         let flaw = Some(OpenFailure::Damaged);
         let failed = FailedLog { id: Some(id), path: path.clone(), flaw, why: why.clone() };
         directory.kept.lock().insert(row.name(id), Closed::Damaged);
         self.unusable.lock().insert(row.name(id), failed);
-        directory.table.lock().set_state(id, RowState::Woken);
+        directory.note_missing(id);
         self.context.changed_logs.lock().insert(id);
         // If this fails, the next wake finds the damage again.
         let _ = directory.flush_table();
@@ -235,7 +190,7 @@ impl StoreInner {
             return Err(StorageError::closed());
         }
         directory.admit(log);
-        directory.table.lock().set_state(log.id(), RowState::Woken);
+        directory.table.lock().set_state(log.id(), RowState::Awake);
         logs.insert(log.id(), log.clone());
         drop(logs);
         // Verifying damage may have listed the log before the store had it.
@@ -277,7 +232,7 @@ impl StoreInner {
                         let name = row.name(id);
                         let to = directory.retired_path(&name, suffix);
                         let directory = directory.clone();
-                        return Some(Retiring { directory, name, from, to, reply });
+                        return Some(Retiring { directory, from, to, reply });
                     }
                     Ok(true) => self.open_newer_namesake(open, id, &row).map(|()| None),
                     Err(error) => Err(error).inspect_err(|error| directory.fail(error)),
@@ -302,7 +257,7 @@ impl StoreInner {
             "the replica table is older than this partition; opening it as after a crash"
         );
         directory.flush_removals_if_space()?;
-        self.open_found_folder(open, row.name(id))
+        self.open_found_folder(open, row.name(id), None)
     }
 
     /// Opens a dormant log for the scrub alone. A wake or a deletion ends the reads of its segments.
@@ -314,10 +269,23 @@ impl StoreInner {
         if self.closed.load(Ordering::SeqCst) {
             return Err(StorageError::closed());
         }
-        match load(directory, id, &row) {
-            Ok(Some(LoadedLog { mut state, .. })) if state.log_end == row.log_end => {
+        // Only a wake may follow an operator's order, since that changes the row.
+        let folder = self.context.folder(path_of(directory, id, &row));
+        let has_order =
+            folder.list().is_ok_and(|names| names.iter().any(|name| names::is_order(name)));
+        match if has_order { Ok(None) } else { load(directory, id, &row) } {
+            Ok(Some(LoadedLog { mut state, manifest, verdict: Verdict::Whole, .. }))
+                if state.log_end == row.log_end =>
+            {
                 state.mode = LogMode::Dormant;
-                let log = Log::new(id, row.topic, directory.clone(), open.writer.clone(), state);
+                let log = Log::new(
+                    id,
+                    row.topic,
+                    directory.clone(),
+                    open.writer.clone(),
+                    state,
+                    manifest,
+                );
                 self.inspected.lock().insert(id, log.weak());
                 Ok(log)
             }
@@ -349,27 +317,16 @@ impl StoreInner {
 }
 
 impl Directory {
-    /// The folder of a row is gone. Returns false, and drops the row, if the log never had a record.
-    pub(super) fn note_missing(&self, id: PartitionId, row: &TableRow) -> bool {
-        if row.log_end == Offset::ZERO {
+    /// Like [`Directory::drop_row`], unless the log is an operator's copy of a folder under another name.
+    pub(crate) fn drop_row_named(&self, id: PartitionId, topic: &TopicName) {
+        if self.table.lock().get(id).is_some_and(|row| row.topic == *topic) {
             self.drop_row(id);
-            return false;
         }
-        if row.state != RowState::Missing {
-            self.report_missing(id, row);
-            self.table.lock().set_state(id, RowState::Missing);
-            self.mark_high_watermarks_changed();
-        }
-        true
-    }
-
-    pub(super) fn report_missing(&self, id: PartitionId, row: &TableRow) {
-        recovery::report_missing_folder(&path_of(self, id, row));
     }
 
     /// Removes a row. That is durable with the next checkpoint, or before a folder is made or renamed.
-    pub(super) fn drop_row(&self, id: PartitionId) {
+    pub(crate) fn drop_row(&self, id: PartitionId) {
         self.table.lock().remove(id);
-        self.mark_high_watermarks_changed();
+        self.mark_rows_changed();
     }
 }

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use millrace_host::Mutex;
 use millrace_host::disk::{self, OpenMode};
+use millrace_model::{BrokerEpoch, PartitionId};
 
-use super::codec::{self, HEAD_BYTES, StoredTable, Unreadable};
-use super::{PAGE_ROWS, Table};
+use super::codec::{self, HEAD_BYTES, StoredTable};
+use super::{PAGE_ROWS, Table, TableRow};
 use crate::error::{IfExists, IoContext, StorageError};
 use crate::files::{self, Folder, NamedFile};
 use crate::names::{NEW_REPLICA_TABLE, REPLICA_TABLE};
+use crate::verdict::OwnRuns;
 
 /// Largest table that is read: 6,000,000 rows with the longest names, and as many bytes of changes.
 const MAX_TABLE_BYTES: u64 = 4 << 30;
@@ -18,26 +20,38 @@ const MAX_TABLE_BYTES: u64 = 4 << 30;
 /// The file of a table. Its lock is held during a write and its sync, so waiters share the next.
 #[derive(Default)]
 pub(crate) struct TableFile {
-    /// `None` until the first log sleeps.
+    /// `None` until the first change.
     file: Option<NamedFile>,
     /// The bytes that are durable.
     pub(crate) length: u64,
-    /// The start of the store that has last written the file; 0 if that is not known.
-    pub(crate) run: i64,
+    /// The run that has last written the file.
+    run: u64,
     /// Another process may own the directory now.
     pub(crate) is_closed: bool,
 }
 
-/// Reads the table of a directory. A damaged one is removed, so that all folders are opened.
+/// The table of a directory, as a start finds it.
+pub(crate) struct FoundTable {
+    pub(crate) table: Table,
+    pub(crate) file: TableFile,
+    /// The broker epoch, if the last run has ended with a clean shutdown.
+    pub(crate) stop: Option<BrokerEpoch>,
+}
+
+/// Reads the table of a directory, and durably cuts off its record of a clean shutdown, so that a crash of this run
+/// does not find it. A table that is damaged, or that none of the `runs` wrote, is removed. All folders are opened then.
 ///
 /// # Errors
 /// If the disk fails, or a later release wrote the table.
 pub(crate) fn read(
     root: &Folder,
+    runs: &OwnRuns,
     maybe_unsynced: bool,
-) -> Result<(Table, TableFile), StorageError> {
+) -> Result<FoundTable, StorageError> {
+    let lost =
+        || FoundTable { table: Table::of(BTreeMap::new()), file: TableFile::default(), stop: None };
     let Some(file) = root.open(REPLICA_TABLE, OpenMode::ReadWrite).if_exists()? else {
-        return Ok(none());
+        return Ok(lost());
     };
     // A killed process may have left changes in the page cache only. This run builds on them.
     file.sync()?;
@@ -45,44 +59,56 @@ pub(crate) fn read(
     if maybe_unsynced {
         file.handle.drop_cache().doing("syncing", &file.path)?;
     }
-    let content = file.read(|file| files::read_whole(file, MAX_TABLE_BYTES))?;
-    let content = content.ok_or_else(|| Unreadable::Damaged("it is too large".to_owned()));
-    match content.and_then(|content| codec::decode(&content)) {
-        Ok(StoredTable { rows, length, run }) => {
+    let content = file.read(|file| files::read_whole(file, MAX_TABLE_BYTES))?.unwrap_or_default();
+    if let Some(version) = codec::later_version(&content) {
+        let why = format!("it has version {version} of a later release; start that release");
+        return Err(StorageError::corrupt(&file.path, why));
+    }
+    match codec::decode(&content) {
+        Ok(StoredTable { rows, length, run, stop }) if runs.contains(run) => {
             if file.len()? > length {
                 file.set_len(length)?;
                 file.sync()?;
             }
-            Ok((Table::of(rows), TableFile { file: Some(file), length, run, is_closed: false }))
+            let file = TableFile { file: Some(file), length, run, is_closed: false };
+            return Ok(FoundTable { table: Table::of(rows), file, stop });
         }
-        Err(Unreadable::Newer(version)) => {
-            let why = format!("it has version {version} of a later release; start that release");
-            Err(StorageError::corrupt(&file.path, why))
+        // Its log starts would delete records.
+        Ok(_) => {
+            tracing::warn!(file = %file.path.display(), "removing a replica table that this broker may not have written, and opening all partitions, which takes longer");
         }
-        Err(Unreadable::Damaged(why)) => {
+        Err(why) => {
             tracing::error!(file = %file.path.display(), why, "removing a damaged replica table and opening all partitions, which takes longer; check the disk");
-            remove(root)
         }
     }
-}
-
-/// Durably removes the table of a directory, and returns an empty one.
-pub(crate) fn remove(root: &Folder) -> Result<(Table, TableFile), StorageError> {
     root.remove(REPLICA_TABLE)?;
     root.sync()?;
-    Ok(none())
+    Ok(lost())
 }
 
-fn none() -> (Table, TableFile) {
-    (Table::of(BTreeMap::new()), TableFile::default())
+/// Durably replaces the table of a directory by one with these rows, and perhaps a clean shutdown.
+pub(crate) fn create(
+    root: &Folder,
+    run: u64,
+    rows: BTreeMap<PartitionId, TableRow>,
+    stop: Option<BrokerEpoch>,
+) -> Result<(), StorageError> {
+    let Snapshot { file, length } = Snapshot::write(root, run, &Mutex::new(Table::of(rows)))?;
+    file.write_at(codec::head(length), 0)?;
+    if let Some(epoch) = stop {
+        file.write_at(codec::frame(&codec::stop(epoch)), length)?;
+    }
+    file.sync()?;
+    root.rename(NEW_REPLICA_TABLE, REPLICA_TABLE)?;
+    root.sync()
 }
 
 impl TableFile {
-    /// Adds a frame of changes, durably. `run` is the present start of the store.
+    /// Adds a frame of changes, durably. `run` is the present run.
     pub(crate) fn append(
         &mut self,
         root: &Folder,
-        run: i64,
+        run: u64,
         changes: &[u8],
     ) -> Result<(), StorageError> {
         let file = match &mut self.file {
@@ -135,7 +161,7 @@ impl TableFile {
         root.rename(NEW_REPLICA_TABLE, REPLICA_TABLE)?;
         self.file = Some(NamedFile { handle: new.handle, path: root.path.join(REPLICA_TABLE) });
         self.length = length;
-        // A snapshot without rows names no start.
+        // A snapshot without rows names no run.
         self.run = 0;
         Ok(())
     }
@@ -157,7 +183,7 @@ impl Snapshot {
     /// Writes and syncs the rows. The table is locked for one page at a time.
     pub(crate) fn write(
         root: &Folder,
-        run: i64,
+        run: u64,
         table: &Mutex<Table>,
     ) -> Result<Snapshot, StorageError> {
         let file = root.write(NEW_REPLICA_TABLE, Bytes::new())?;

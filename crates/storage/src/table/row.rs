@@ -3,10 +3,9 @@
 use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicName};
 
 use crate::agenda::NEVER;
-use crate::digest::{self, Digest};
+
 use crate::names::LogName;
 use crate::settings::LogSettings;
-use crate::text_files::LogCheckpoint;
 
 /// Where a row is in its life. The file knows only dormant rows and others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,23 +14,21 @@ pub(crate) enum RowState {
     Dormant,
     /// A maker waits for the sync of the wake. The row still describes the log.
     Waking,
-    /// The log is awake. The row keeps the offsets that the checkpoint files lack.
-    Woken,
-    /// The next write of the checkpoint files has the offsets, and removes the row.
-    HandedOver,
+    /// The log is awake. Only the offsets and the last epoch of the row count.
+    Awake,
     /// The log had records, and its folder is gone.
     Missing,
 }
 
-/// A log as it was when it fell asleep.
+/// A log as it was when it fell asleep, or at its last checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TableRow {
     pub(crate) topic: TopicName,
     pub(crate) log_start: Offset,
-    /// Also the high watermark and the recovery point.
+    /// The log must have the record before this offset. That is the last record of a dormant or stopped log, and
+    /// otherwise the last committed and synced one.
     pub(crate) log_end: Offset,
-    /// The log is compacted up to here; negative if it never was.
-    pub(crate) cleaned: Offset,
+    pub(crate) high_watermark: Offset,
     pub(crate) size_bytes: u64,
     /// The newest timestamp of the oldest segment; `NEVER` if the log is empty.
     pub(crate) oldest: Timestamp,
@@ -40,6 +37,7 @@ pub(crate) struct TableRow {
     /// When retention or compaction needs the log.
     pub(crate) due: Timestamp,
     pub(crate) first_epoch: LeaderEpoch,
+    /// The epoch of the record before `log_end`; `NONE` if it is not known.
     pub(crate) last_epoch: LeaderEpoch,
     pub(crate) segments: u32,
     /// The [`settings_mark`] of the settings from which `due` follows.
@@ -49,34 +47,47 @@ pub(crate) struct TableRow {
     pub(crate) compacts: bool,
     /// Whether a closed segment is not compacted, or in a tiered log not uploaded.
     pub(crate) is_dirty: bool,
-    /// Whether the log's segments had marks. Older releases leave this unset.
-    pub(crate) has_marks: bool,
+    /// Whether compaction has run on the log.
+    pub(crate) was_compacted: bool,
     /// The owner was asked to wake the log. The file does not keep this.
     pub(crate) is_wanted: bool,
 }
 
 impl TableRow {
+    /// The row of an awake log without records.
+    pub(crate) fn awake(topic: TopicName) -> TableRow {
+        TableRow {
+            topic,
+            log_start: Offset::ZERO,
+            log_end: Offset::ZERO,
+            high_watermark: Offset::ZERO,
+            size_bytes: 0,
+            oldest: NEVER,
+            newest: NEVER,
+            due: NEVER,
+            first_epoch: LeaderEpoch::NONE,
+            last_epoch: LeaderEpoch::NONE,
+            segments: 0,
+            settings_mark: 0,
+            state: RowState::Awake,
+            compacts: false,
+            is_dirty: false,
+            was_compacted: false,
+            is_wanted: false,
+        }
+    }
+
+    /// The log has reached this offset.
+    pub(crate) fn known_end(&self) -> Offset {
+        self.log_start.max(self.log_end).max(self.high_watermark)
+    }
+
     pub(crate) fn name(&self, id: PartitionId) -> LogName {
         (self.topic.clone(), id.index)
     }
 
     pub(crate) fn is_asleep(&self) -> bool {
         matches!(self.state, RowState::Dormant | RowState::Waking)
-    }
-
-    pub(crate) fn digest(&self, id: PartitionId) -> Digest {
-        digest::of_log(id, self.log_start, self.log_end, self.last_epoch)
-    }
-
-    /// The entries that the log would have in the checkpoint files.
-    pub(crate) fn checkpoint(&self, id: PartitionId) -> LogCheckpoint {
-        let ends = LogCheckpoint {
-            recovery_point: Some(self.log_end),
-            cleaned: Some(self.cleaned).filter(|cleaned| *cleaned >= Offset::ZERO),
-            ..LogCheckpoint::default()
-        };
-        let ends = ends.with_high_watermark(self.log_end, id, self.last_epoch);
-        ends.with_start(Some(self.log_start).filter(|start| *start > Offset::ZERO), id.topic)
     }
 
     /// Sets the due time for other settings. Where the row cannot tell, the log is due at once, and
@@ -93,7 +104,7 @@ impl TableRow {
         let closing =
             if has_records { settings.closing_time(self.log_end, self.oldest) } else { NEVER };
         // A log that fell asleep with a tier may have closed segments although it is not dirty.
-        let is_dirty = self.is_dirty || (self.segments > 1 && self.cleaned < Offset::ZERO);
+        let is_dirty = self.is_dirty || (self.segments > 1 && !self.was_compacted);
         let has_deleted = settings.tier.as_ref().is_some_and(|tier| tier.start > self.log_start);
         let is_due = (has_deleted && has_records) || (settings.compact && is_dirty);
         self.due = if is_due { Timestamp::NONE } else { retention.min(closing) };

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
-use millrace_host::disk::OpenMode;
 use millrace_model::Offset;
 
 use super::Writer;
-use crate::checkpoints::epoch_files;
-use crate::error::StorageError;
+
+use crate::error::{IfExists, StorageError};
 use crate::log::Log;
+use crate::manifest::file::ManifestFile;
 use crate::names::{self, FileKind};
 use crate::producers;
 
@@ -25,7 +25,7 @@ impl Writer {
         if !self.stalled.is_empty() {
             return Err(StorageError::NoSpace);
         }
-        epoch_files::write(&self.directory, logs)?;
+
         logs.iter().try_for_each(|log| self.complete(log))?;
         self.sync_dirty_files()?;
         if !self.directory.can_sync_all {
@@ -62,13 +62,10 @@ impl Writer {
         }
         log.write_time_checksum(base)?;
         log.write_txn_index(base, true)?;
-        let known = log.state().batches_mark;
-        log.write_batches_mark()?;
-        let state = log.state();
-        let was_written = state.batches_marked_at.is_some() || state.batches_mark != known;
-        drop(state);
-        if was_written {
-            log.note_last_write(base);
+        if !log.state().keeps_evidence {
+            let edit = |file: &mut ManifestFile, folder: &_, wanted| file.edit(folder, wanted);
+            // A folder that was removed is damage of one log, and the next start finds it.
+            log.with_manifest(|state| Ok(log.manifest_of(state)), edit).if_exists()?;
         }
         let folder = log.folder();
         if let Some(content) = snapshot {
@@ -85,6 +82,6 @@ impl Writer {
         for base in unsynced.into_iter().chain([base]) {
             folder.sync_files(base, &FileKind::ALL)?;
         }
-        folder.open(names::PARTITION_METADATA, OpenMode::Read).map_or(Ok(()), |file| file.sync())
+        folder.sync_manifest()
     }
 }

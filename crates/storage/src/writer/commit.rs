@@ -11,9 +11,9 @@ use millrace_model::{Durability, Offset, Planted};
 
 use super::syncs::{SYNC_ALL_FROM, Unsynced, UnsyncedLog};
 use super::writeback::Treatment;
-use super::{Evictable, Writer, dirty_keys};
+use super::{Evictable, Writer, dirty_keys, manifest_key};
 use crate::checkpoints;
-use crate::end_mark::EndMark;
+
 use crate::error::{IoContext, StorageError};
 use crate::index::MAX_UNWRITTEN_ENTRIES;
 use crate::log::key_indexer::completes_run;
@@ -50,35 +50,16 @@ impl Evictable {
     }
 }
 
-/// The marks that batches need, and that their folder lacks.
-struct NewMarks {
-    end: Option<EndMark>,
-    dropped: Option<Offset>,
-    compacted: Option<Offset>,
-}
-
-impl NewMarks {
-    fn write(&self, log: &Log) -> Result<(), StorageError> {
-        self.end.map_or(Ok(()), |mark| log.write_end_mark(mark))?;
-        self.dropped.map_or(Ok(()), |end| log.write_dropped_mark(end))?;
-        self.compacted.map_or(Ok(()), |end| log.write_compacted_mark(end))
-    }
-}
-
-/// Takes the pending work of a log, with the durability that applies to it and the marks that it needs.
-fn take_work(log: &Log) -> (PendingWork, Durability, NewMarks) {
+/// Takes the pending work of a log, with the durability that applies to it.
+fn take_work(log: &Log) -> (PendingWork, Durability) {
     let mut state = log.state();
     log.note_change();
     let work = std::mem::take(&mut state.pending);
-    let has_batches = !work.chunks.is_empty();
-    let marks = NewMarks {
-        end: Some(EndMark::of(&state)).filter(|mark| {
-            has_batches && state.end_mark.map(EndMark::without_stamp) != Some(*mark)
-        }),
-        dropped: state.dropped_end.filter(|end| has_batches && state.dropped_mark != Some(*end)),
-        compacted: state.compacted_end.filter(|end| state.compacted_mark != Some(*end)),
-    };
-    (work, state.settings.durability, marks)
+    if work.needs_edit {
+        // Under the same lock, so that an announcement ends exactly where the batches of this commit do.
+        state.announce();
+    }
+    (work, state.settings.durability)
 }
 
 /// Returns the work to the log, before what was queued meanwhile. It is written when there is
@@ -89,6 +70,7 @@ fn put_back(log: &Log, mut work: PendingWork, why: StorageError) {
     pending.chunks.splice(..0, work.chunks);
     pending.closing.splice(..0, work.closing);
     pending.txn_indexes.extend(work.txn_indexes);
+    pending.needs_edit |= work.needs_edit;
     pending.snapshots.splice(..0, work.snapshots);
     // The writer retries stalled logs by itself. The wait for space does not count as a slow disk.
     pending.queued = true;
@@ -111,12 +93,12 @@ impl Writer {
         let mut round = Unsynced::default();
         let mut dirty_before = self.dirty.len();
         for log in logs.into_values() {
-            let (mut work, durability, marks) = take_work(&log);
+            let (mut work, durability) = take_work(&log);
             if let Err(error) = self.directory.check_online() {
                 work.answer(&Err(error));
                 continue;
             }
-            match marks.write(&log).and_then(|()| self.write(&log, &work, durability)) {
+            match self.write(&log, &work, durability) {
                 Ok(()) => {
                     written.push(self.note_written(log, work, durability, &mut round));
                     if self.dirty.len() >= dirty_before + self.context.options.max_dirty_files {
@@ -173,7 +155,7 @@ impl Writer {
     }
 
     /// Syncs the directories of new logs before their first batch becomes durable, so that no
-    /// durable batch is found without its topic id. Under page-cache durability a power cut may
+    /// durable batch is found without its manifest. Under page-cache durability a power cut may
     /// remove the whole log.
     fn sync_new_directories(&self, logs: &BTreeMap<u64, Arc<Log>>) -> Result<(), StorageError> {
         let must_sync = |log: &&Arc<Log>| {
@@ -197,7 +179,10 @@ impl Writer {
             }
             return new.into_iter().try_for_each(|log| log.folder().check_syncs());
         }
-        new.into_iter().try_for_each(|log| checkpoints::sync_dir_entries(log))
+        new.into_iter().try_for_each(|log| {
+            log.state().unsynced_dir_entries = false;
+            checkpoints::sync_dir_entries(log)
+        })
     }
 
     /// Writes a log's pending batches into its files.
@@ -207,6 +192,15 @@ impl Writer {
         work: &PendingWork,
         durability: Durability,
     ) -> Result<(), StorageError> {
+        if work.needs_edit {
+            let edited = log.with_manifest(
+                |state| Ok(log.manifest_of(state)),
+                |file, folder, wanted| Ok(file.edit(folder, wanted)?.zip(Some(file.rewrites))),
+            );
+            if let Some((file, rewrites)) = edited? {
+                self.dirty.entry(manifest_key(log, rewrites)).or_insert(file.handle);
+            }
+        }
         for run in work.chunks.chunk_by(|a, b| a.segment.number == b.segment.number) {
             let PendingWrite { ref segment, position, .. } = run[0];
             let base = segment.base;
@@ -222,17 +216,12 @@ impl Writer {
             let end = last.position_after();
             self.writeback.written((log.number, base), &file, position, end, treatment);
         }
-        if !work.chunks.is_empty() {
-            log.renew_batches_mark()?;
-        }
+
         for base in &work.closing {
             self.release(log, *base)?;
             log.write_index(*base)?;
             log.write_time_checksum(*base)?;
-            log.note_last_write(*base);
         }
-        work.matched.map_or(Ok(()), |matched| log.write_matched_mark(matched))?;
-        work.erased.map_or(Ok(()), |erased| log.renew_stamp(erased))?;
         for base in &work.txn_indexes {
             log.write_txn_index(*base, false)?;
         }
@@ -256,19 +245,21 @@ impl Writer {
         {
             return Ok(file.clone());
         }
+        if position == 0 && !segment.folder.disk.exists(&segment.path(FileKind::Log)) {
+            log.state().unsynced_dir_entries = true;
+        }
         let file = segment.open_to_write()?;
         if position == 0 {
             // Usually the file is new.
             if file.len()? > 0 {
                 file.set_len(0)?;
             }
-            log.write_segment_mark(segment.base)?;
+
             let settings = log.settings();
             if settings.preallocate {
                 // If the space cannot be reserved, the file grows with each batch.
                 let _ = file.handle.reserve(settings.segment_bytes);
             }
-            log.state().unsynced_dir_entries = true;
         }
         Ok(file.handle)
     }

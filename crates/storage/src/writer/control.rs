@@ -6,26 +6,27 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use millrace_host::DiskFile;
+
 use millrace_host::disk::OpenMode;
 use millrace_model::{LeaderEpoch, Offset};
 
 use super::{Writer, dirty_keys};
 use crate::batch;
-use crate::batches_mark::KnownBatches;
+
 use crate::checkpoints;
 use crate::damaged_ranges::{DamagedRange, DamagedRanges};
 use crate::error::{IoContext, StorageError};
 use crate::index::{self, OffsetEntry, TimeEntry, TimeSummary};
 use crate::log::{History, Log, LogState, SegmentSearch};
 use crate::log_loader;
+use crate::manifest::{self, BatchSummary, Growth, LogFacts, Manifest, Prefix, SegmentEntry};
 use crate::names::{self, FileKind};
 use crate::producers::{self, ProducerStates, snapshot_files};
-use crate::scan::{Scanned, Scanner};
-use crate::segment::{self, Extent, RebuildParams, Segment};
+use crate::scan::Scanner;
+use crate::segment::{self, Extent, Segment};
 use crate::segment_files::SegmentFiles;
-use crate::segment_mark::{BatchDigest, SegmentMark};
 use crate::segment_view::SegmentView;
-use crate::{start_mark, time_checksum};
+use crate::time_checksum;
 
 /// The most bytes that a truncation reads of what it drops, so that its segment keeps a digest. The writer waits for them.
 const MAX_CUT_DIGEST_BYTES: u64 = 16 << 20;
@@ -52,6 +53,8 @@ struct TruncationPoint {
     position: u64,
     /// The new log end: the end of the last batch that stays, or the base of an empty segment.
     end: Offset,
+    /// Damaged batches follow.
+    is_at_damage: bool,
 }
 
 /// What a truncation has read before it changes a file.
@@ -59,40 +62,45 @@ struct TruncationPlan {
     cut: TruncationPoint,
     /// The entries that the time index keeps, if they are known.
     times: Option<TimeSummary>,
-    /// The digest of what stays of the segment, if it is known.
-    batches: Option<BatchDigest>,
-    /// If nothing stays of it: the digest of the segment before it, and the checksum of that one's last batch.
-    previous: Option<(BatchDigest, u32)>,
+    /// What stays of the segment.
+    kept: Prefix,
 }
 
 impl TruncationPoint {
-    /// The digest of the batches that stay in the `segment`, from its `whole` digest; reads the other batches.
-    fn digest_before(&self, segment: &SegmentView, whole: BatchDigest) -> Option<BatchDigest> {
-        if self.position == 0 || segment.size.checked_sub(self.position)? > MAX_CUT_DIGEST_BYTES {
-            return None;
+    /// What stays of a `segment` that has the batches `whole`. Reads the file.
+    fn kept(&self, segment: &SegmentView, whole: Prefix) -> Result<Prefix, StorageError> {
+        if self.position == 0 || self.position == whole.size {
+            return Ok(if self.position == 0 { Prefix::empty(self.segment) } else { whole });
         }
-        let read = segment.files.read_uncached(FileKind::Log, |file| {
-            let mut scanner = Scanner::whole(file, self.position, segment.size);
-            let mut dropped = Vec::new();
-            loop {
-                match scanner.next_verified()? {
-                    Scanned::Batch(_, header) => dropped.push(header.crc),
-                    step => return Ok(matches!(step, Scanned::End).then_some(dropped)),
-                }
-            }
-        });
-        Some(read.ok()??.into_iter().rev().fold(whole, BatchDigest::before))
+        let last = match segment.seek(self.end.plus(-1)) {
+            Err(error) if error.is_wrong_file() => None,
+            found => found?.filter(|(at, last)| at + last.size as u64 == self.position),
+        };
+        let digest = self.digest_before(segment, whole);
+        let batches = BatchSummary {
+            end: self.end,
+            first_checksum: whole.batches.first_checksum,
+            last_bytes: last.map_or(0, |(_, last)| last.size.try_into().unwrap_or(0)),
+            last_hash: last.map_or(0, |(_, last)| manifest::hash_of(&last)),
+            digest: digest.unwrap_or(0),
+            undigested_bytes: digest.map_or(self.position, |_| whole.batches.undigested_bytes),
+        };
+        Ok(Prefix { size: self.position, batches })
     }
 
-    /// See [`TruncationPlan::previous`]. Only the mark of the segment that is cut has that digest. Reads the files.
-    fn previous_segment(&self, log: &Log) -> Option<(BatchDigest, u32)> {
-        let state = log.state();
-        let place = state.floor(self.segment).checked_sub(1).filter(|_| self.position == 0)?;
-        let digest = state.appended_digest(place)?;
-        let segment = state.view(place);
-        drop(state);
-        let (_, last) = segment.seek(self.segment.plus(-1)).ok()??;
-        Some((digest, last.crc))
+    /// The digest of the batches that stay, if the headers of the others can be read and subtracted.
+    fn digest_before(&self, segment: &SegmentView, whole: Prefix) -> Option<u64> {
+        let is_short = whole.size.checked_sub(self.position)? <= MAX_CUT_DIGEST_BYTES;
+        if !is_short || self.position < whole.batches.undigested_bytes || self.is_at_damage {
+            return None;
+        }
+        let mut digest = whole.batches.digest;
+        let subtract = |header: &_| digest = digest.wrapping_sub(manifest::hash_of(header));
+        let read = |file: &dyn DiskFile| {
+            Scanner::headers(file, self.position, whole.size).for_each(subtract)
+        };
+        let torn = segment.files.read_uncached(FileKind::Log, read).ok()?;
+        torn.is_none().then_some(digest)
     }
 
     /// The new log end, as the indexes of its segment count.
@@ -110,11 +118,13 @@ impl TruncationPoint {
     /// Whether a repair cuts a compacted log within a transaction. The leader's compaction may have
     /// removed the marker that would be cut off, so the log must become empty.
     fn drops_whole_log(&self, log: &Log, to: Offset) -> Result<bool, StorageError> {
-        let repairs = log.state().damages.holding(to).is_some();
+        let state = log.state();
+        let repairs = state.damages.holding(to).is_some() || state.is_repaired_by(to);
+        drop(state);
         Ok(repairs && log.settings().compact && self.is_within_transaction(log)?)
     }
 
-    /// Whether a transaction is open here; reads the files.
+    /// Whether a transaction may be open here; reads the files.
     fn is_within_transaction(&self, log: &Log) -> Result<bool, StorageError> {
         let extents = self.extents(&log.state());
         let offsets = log.bounds().log_start..self.end;
@@ -122,7 +132,7 @@ impl TruncationPoint {
         let identity = log.state().identity(log.id());
         let loaded =
             log_loader::load_producers(&identity, &extents, offsets, self.end, now, &|_| false)?;
-        Ok(loaded.producers.unstable.first_open().is_some())
+        Ok(loaded.producers.unstable.first_open().is_some() || !loaded.suspects.is_empty())
     }
 }
 
@@ -138,7 +148,7 @@ impl Writer {
         if to < log_start || log.state().is_copied_anew_by(to) {
             // The start of an unproven log is unproven too. The leader tells the right one.
             // A tiered log gets its producers only if the leader sends it to the tier.
-            let asks_leader = log.has_unproven_segment() || log.start_for_clients() < log_start;
+            let asks_leader = log.is_unproven() || log.start_for_clients() < log_start;
             let at = if asks_leader && to == log_start { Offset::ZERO } else { to };
             return self.restart(log, Restart::empty(at));
         }
@@ -151,16 +161,24 @@ impl Writer {
         let Some(plan) = planned else {
             return self.restart(log, Restart::empty(log_start));
         };
-        checkpoints::lower_recovery_point(log, plan.cut.end)?;
+        if log.state().synced_end < plan.cut.end {
+            self.sync_log(log).map_err(|error| Writer::fatal(error, log))?;
+        }
+        log.lower_row(plan.cut.end)?;
+        log.commit_change(|state| {
+            let mut manifest = log.manifest_of(state);
+            manifest.truncate(plan.cut.segment, plan.kept);
+            manifest
+        })?;
         self.truncate_at(log, plan).map_err(|error| Writer::fatal(error, log))
     }
 
     fn truncate_at(&mut self, log: &Arc<Log>, plan: TruncationPlan) -> Result<(), StorageError> {
-        let TruncationPlan { ref cut, times, batches, previous } = plan;
+        let TruncationPlan { ref cut, times, kept } = plan;
         let mut state = log.state();
         let place = state.floor(cut.segment);
         let mut extents = cut.extents(&state);
-        let mark = state.segments[place].mark.filter(|_| cut.position > 0);
+
         let retired = state.retire_from(place);
         state.lower_durable_end(cut.end);
         let log_start = state.log_start;
@@ -175,11 +193,8 @@ impl Writer {
         })?;
         // The same file holds other batches from now on, so it is another segment.
         let files = retired[0].sibling(cut.segment);
-        let mut active = self.truncate_segment(log, &files, cut, times)?;
-        active.mark = mark.map(SegmentMark::without_size);
-        active.batches = batches.or(active.batches);
-        log.cut_batches_mark(cut.segment)?;
-        log.cut_segment_marks(cut.segment, active.mark)?;
+        let mut active = self.truncate_segment(log, &files, cut, kept, times)?;
+        active.entry = SegmentEntry::synced(kept, Growth::Announced);
         active.check_appends()?;
         extents[place] = active.extent();
         let now = self.context.host.clock.wall();
@@ -195,16 +210,10 @@ impl Writer {
         let mut state = log.state();
         active.txn_index = state.segments[place].txn_index.truncated(cut.position, cut.end);
         state.segments.truncate(place);
-        if let Some((segment, (digest, last_checksum))) = state.segments.last_mut().zip(previous) {
-            segment.batches = Some(digest);
-            segment.last_checksum = Some(last_checksum);
-            segment.known_batches =
-                Some(KnownBatches { base: segment.base, end: cut.end, last_checksum, digest });
-        }
         state.segments.push(active);
         state.producers = loaded.producers;
         state.snapshot_end = loaded.snapshot;
-        state.batches_marked_at = None;
+
         state.has_doubtful_producers = !loaded.suspects.is_empty();
         state.epochs.truncate_from_end(cut.end);
         state.unsynced_closed_segments.retain(|base| *base < cut.segment);
@@ -216,16 +225,15 @@ impl Writer {
         set_end(log, &mut state, cut.end);
         drop(state);
         log.verify_suspects(&loaded.suspects);
-        log.write_batches_mark()
+        Ok(())
     }
 
     /// Syncs all files of a log.
     fn sync_log(&mut self, log: &Log) -> Result<(), StorageError> {
         self.directory.sync_closed_files(log.number)?;
         let own = dirty_keys(log);
-        for ((_, base), file) in self.dirty.extract_if(own, |_, _| true) {
-            let path = log.path().join(names::file(base, FileKind::Log));
-            file.sync_data().doing("syncing", &path)?;
+        for (_, file) in self.dirty.extract_if(own, |_, _| true) {
+            file.sync_data().doing("syncing", &log.path())?;
         }
         checkpoints::sync_dir_entries(log)
     }
@@ -247,6 +255,7 @@ impl Writer {
         log: &Log,
         files: &Arc<SegmentFiles>,
         cut: &TruncationPoint,
+        kept: Prefix,
         times: Option<TimeSummary>,
     ) -> Result<Segment, StorageError> {
         let TruncationPoint { segment: base, position: size, .. } = *cut;
@@ -259,22 +268,20 @@ impl Writer {
         index::truncate(folder, base, |entry: OffsetEntry| u64::from(entry.position) < size)?;
         index::truncate(folder, base, |entry: TimeEntry| entry.offset < end)?;
         let mut segment = Segment::active(files.clone(), &log.settings(), &self.context.host);
-        if segment.load(size, |_| {})?.is_some()
-            && time_checksum::prove_loaded(&mut segment, times)?
+        segment.batches = kept.batches;
+        if segment.load(size)? == Some(cut.end) && time_checksum::prove_loaded(&mut segment, times)?
         {
             segment.has_time_by_index = size > 0;
             return Ok(segment);
         }
         // The indexes contradict the batches, so they are made anew.
         let interval_bytes = log.settings().index_interval_bytes;
-        let now = segment.created;
-        let params = RebuildParams { base, size, interval_bytes, now, ..RebuildParams::default() };
-        let mut rebuilt = file.read(|file| segment::rebuild(files, file, &params, |_| {}))?;
-        rebuilt.segment.write_index()?;
-        match rebuilt.torn {
-            None => Ok(Segment { jitter_ms: segment.jitter_ms, ..rebuilt.segment }),
-            Some((_, why)) => Err(StorageError::corrupt(&folder.path, why)),
-        }
+        let mut segment = Segment::new(segment.files, segment.created, segment.jitter_ms);
+        // Reads and the scrub find a damaged batch.
+        file.read(|file| segment.scan(file, kept, cut.end, interval_bytes, |_| {}))?;
+        segment.add_time();
+        segment.write_index()?;
+        Ok(segment)
     }
 
     pub(super) fn restart(&mut self, log: &Arc<Log>, wanted: Restart) -> Result<(), StorageError> {
@@ -283,7 +290,12 @@ impl Writer {
         }
         let first_batch = wanted.batches.as_ref().and_then(|batches| batch::parse(batches).ok());
         let base = first_batch.map_or(wanted.at, |header| header.base_offset);
-        checkpoints::restart_at(log, wanted.at, base)?;
+        // The new log lacks the row's record even at the same offset, and may begin before the row does.
+        log.lower_row(Offset::ZERO)?;
+        log.commit_change(|state| {
+            let empty = Manifest::empty(log.id(), log.context.options.runs.current, base);
+            Manifest { facts: facts_after_restart(state, wanted.at), ..empty }
+        })?;
         self.begin_anew(log, base, wanted).map_err(|error| Writer::fatal(error, log))?;
         if first_batch.is_some() {
             self.commit([(log.number, log.clone())].into());
@@ -299,17 +311,10 @@ impl Writer {
         history: &History,
     ) -> Result<(), StorageError> {
         let bounds = log.bounds();
-        if bounds.log_start >= at && at > Offset::ZERO {
-            // The log gives up its own snapshot, so meanwhile it must end before the tier does.
-            let before = at.plus(-1);
-            checkpoints::restart_at(log, before, before)?;
-            let emptied = self
-                .remove_all_but_snapshots(log, before)
-                .and_then(|()| self.begin_anew(log, before, Restart::empty(before)));
-            emptied.map_err(|error| Writer::fatal(error, log))?;
-        } else if bounds.log_end >= at {
-            // After a crash, records from `at` on would seem to follow the snapshot.
-            self.restart(log, Restart::empty(bounds.log_start.min(at)))?;
+        if bounds.log_end >= at {
+            // After a crash, the log's own records would seem to follow the snapshot.
+            let before = bounds.log_start.min(at.plus(-1)).max(Offset::ZERO);
+            self.restart(log, Restart::empty(before))?;
         }
         let snapshot =
             log.tag_snapshot(producers::encode(&history.producers), at, LeaderEpoch::NONE);
@@ -318,38 +323,24 @@ impl Writer {
         checkpoints::sync_dir_entries(log)
     }
 
-    /// Removes the segments of a log durably, so that no crash leaves one without its snapshot. It is to
-    /// begin anew at `end`.
-    fn remove_all_but_snapshots(&mut self, log: &Log, end: Offset) -> Result<(), StorageError> {
-        log.state().lower_durable_end(end);
-        self.drop_segments(log);
-        remove_files(log, |_, kind| kind != FileKind::Snapshot)?;
-        log.folder().sync()
-    }
-
     /// Replaces all files of a log by an empty segment at `base`.
     fn begin_anew(&mut self, log: &Log, base: Offset, wanted: Restart) -> Result<(), StorageError> {
-        // After a crash the log ends at `wanted.at` at least, by its checkpoint.
+        // After a crash the log ends at `wanted.at` at least, by its manifest.
         log.state().lower_durable_end(wanted.at);
         let retired = self.drop_segments(log);
         let snapshot = wanted.history.as_ref().map(|_| (wanted.at, FileKind::Snapshot));
         remove_files(log, |at, kind| Some((at, kind)) != snapshot)?;
-        log.cut_batches_mark(Offset::ZERO)?;
-        log.cut_segment_marks(Offset::ZERO, None)?;
-        log.reset_end_mark()?;
         let files = retired[0].sibling(base);
-        start_mark::write(&files.folder, log.id(), base, &log.context.history)?;
+
         files.folder.open(&names::file(base, FileKind::Log), OpenMode::Create)?;
         self.sync_log(log)?;
-        log.remove_mixed_mark()?;
 
         let now = self.context.host.clock.wall();
         let mut state = log.state();
         state.segments = vec![Segment::active(files, &state.settings, &self.context.host)];
         state.producers = ProducerStates::default();
         state.has_doubtful_producers = false;
-        state.has_unproven_segment = false;
-        state.has_ordered_gap = false;
+        state.facts = facts_after_restart(&state, wanted.at);
         state.unknown_producers_end = Offset::ZERO;
         state.snapshot_end = Offset(-1);
         state.epochs.clear();
@@ -376,7 +367,7 @@ impl Writer {
     fn drop_segments(&mut self, log: &Log) -> Vec<Arc<SegmentFiles>> {
         self.directory.closed_unsynced.lock().remove(log.number);
         self.stalled.remove(&log.number);
-        self.unremoved.remove(&log.number);
+
         let mut state = log.state();
         let retired = state.retire_from(0);
         let mut pending = std::mem::take(&mut state.pending);
@@ -384,7 +375,7 @@ impl Writer {
         drop(state);
         self.directory.queued_bytes.fetch_sub(pending.bytes(), Ordering::Relaxed);
         pending.answer(&Err(StorageError::Deleted));
-        retired.iter().for_each(|segment| self.close_files(log, segment));
+        self.close_all_files(log, &retired);
         retired
     }
 
@@ -405,6 +396,17 @@ impl Writer {
     }
 }
 
+/// What the manifest says of a log that begins anew at `start`.
+fn facts_after_restart(state: &LogState, start: Offset) -> LogFacts {
+    // The replica stays the same, so its match and its last erasure still hold.
+    LogFacts {
+        start,
+        matched: state.facts.matched,
+        erasure: state.facts.erasure,
+        ..LogFacts::default()
+    }
+}
+
 /// Reads what a truncation needs; `None` if the log becomes empty.
 fn plan_truncation(log: &Log, to: Offset) -> Result<Option<TruncationPlan>, StorageError> {
     let state = log.state();
@@ -421,7 +423,7 @@ fn plan_truncation(log: &Log, to: Offset) -> Result<Option<TruncationPlan>, Stor
     let state = log.state();
     let place = state.floor(cut.segment);
     let files = state.segments[place].files.clone();
-    let whole = state.appended_digest(place);
+    let whole = state.segments[place].prefix();
     drop(state);
     // The search may have read an open file that has lost its name.
     let path = files.path(FileKind::Log);
@@ -433,9 +435,11 @@ fn plan_truncation(log: &Log, to: Offset) -> Result<Option<TruncationPlan>, Stor
     let segment = state.view(state.floor(cut.segment));
     drop(state);
     let times = log.time_summary_before(&segment, cut.relative_end())?;
-    let batches = whole.and_then(|whole| cut.digest_before(&segment, whole));
-    let previous = cut.previous_segment(log);
-    Ok(Some(TruncationPlan { cut, times, batches, previous }))
+    if cut.position > 0 && files.read(FileKind::Log, |file| segment.is_foreign(file))? {
+        return Err(StorageError::DamagedBeforeCut);
+    }
+    let kept = cut.kept(&segment, whole)?;
+    Ok(Some(TruncationPlan { cut, times, kept }))
 }
 
 /// Where the bytes begin that a truncation to `to` drops: the segment, the position in it, and the
@@ -455,7 +459,7 @@ fn find_truncation_point(log: &Log, to: Offset) -> Result<TruncationPoint, Stora
     if let Some(damaged) = state.damages.holding(to) {
         // The file cannot be searched within damage, so the cut is where the damage begins.
         let DamagedRange { segment, position, from: end, .. } = *damaged;
-        return Ok(TruncationPoint { segment, position, end });
+        return Ok(TruncationPoint { segment, position, end, is_at_damage: true });
     }
     let search = SegmentSearch::new(&state, to);
     drop(state);
@@ -472,19 +476,16 @@ fn find_truncation_point(log: &Log, to: Offset) -> Result<TruncationPoint, Stora
         let read = |file: &dyn DiskFile| segment::end_of_batches(file, start, position);
         segment.files.read(FileKind::Log, read)?.filter(|end| *end <= next).unwrap_or(next)
     };
-    Ok(TruncationPoint { segment: segment.base(), position, end })
+    let is_at_damage = log.state().damages.is_in(segment.base());
+    Ok(TruncationPoint { segment: segment.base(), position, end, is_at_damage })
 }
 
 /// Removes the files of a log for which `which` is true. The newest go first, so that a crash leaves
 /// the beginning of the log.
 fn remove_files(log: &Log, which: impl Fn(Offset, FileKind) -> bool) -> Result<(), StorageError> {
     let folder = log.folder();
-    let gap_of = |name: &str| names::parse_missing_start(name).or_else(|| names::parse_gap(name));
-    let is_wanted = |name: &&String| match gap_of(name) {
-        // The note goes with the segment behind the gap.
-        Some(base) => which(base.next(), FileKind::Log),
-        None => names::parse_file(name).is_some_and(|(at, kind)| which(at, kind)),
-    };
+    let is_wanted =
+        |name: &&String| names::parse_file(name).is_some_and(|(at, kind)| which(at, kind));
     folder.list()?.iter().rev().filter(is_wanted).try_for_each(|name| folder.remove(name))
 }
 
@@ -493,12 +494,9 @@ fn set_end(log: &Log, state: &mut LogState, end: Offset) {
     state.written_end = end;
     state.durable_end = end;
     state.synced_end = end;
-    state.gaps_end = state.gaps_end.min(end);
-    state.dropped_end = state.dropped_end.map(|dropped| dropped.min(end));
-    state.is_doubtful = false;
-    state.marked_drops_end = state.marked_drops_end.min(end);
-    state.unknown_drops_end = state.unknown_drops_end.min(end);
-    state.limit_compacted_end();
+    let base = state.active().base;
+    state.facts.truncate(base, end);
+    state.must_announce = true;
     state.high_watermark = state.high_watermark.min(end);
     state.generation += 1;
     log.publish_unstable(state);

@@ -7,7 +7,7 @@ use millrace_host::Worker;
 use millrace_model::{Offset, Planted};
 
 use super::{Job, Reply, Writer};
-use crate::checkpoints::epoch_files;
+
 use crate::directory::Directory;
 use crate::error::{IoContext, StorageError};
 use crate::log::{Log, LogMode};
@@ -91,7 +91,7 @@ fn sync(directory: &Directory, logs: &[Arc<Log>]) -> Result<(), StorageError> {
             Err(error) => return Err(error),
         }
     }
-    epoch_files::write(directory, logs)?;
+
     if Planted::AsleepBeforeSync.is_here() {
         return Ok(());
     }
@@ -106,6 +106,10 @@ fn finish_folder(directory: &Directory, log: &Log) -> Result<(), StorageError> {
     let folder = log.folder();
     for name in folder.list()?.iter().filter(|name| names::is_deleted_segment(name)) {
         folder.remove(name)?;
+    }
+    // Each sleep adds an edit, and the log may never be awake at a checkpoint.
+    if log.place().manifest.lock().has_doubled() {
+        log.update_manifest()?;
     }
     if directory.can_sync_all { Ok(()) } else { folder.sync() }
 }

@@ -10,18 +10,18 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use millrace_host::Worker;
-use millrace_model::Planted;
+use millrace_host::{Mutex, Worker};
 
 use super::{Job, Writer};
-use crate::checkpoints;
-use crate::directory::{Closed, Directory};
+
+use crate::directory::Directory;
 use crate::error::StorageError;
 use crate::file_copy::LogCopy;
 use crate::log::{Log, LogLocation, LogMode};
-use crate::names::{self, DELETED_DIRECTORY, LEADER_EPOCHS};
+use crate::manifest::file::ManifestFile;
+use crate::names::{self, DELETED_DIRECTORY};
 use crate::segment_files::SegmentFiles;
-use crate::text_files;
+
 use crate::trash;
 
 /// Most bytes of batches that the last step copies. Compaction may have replaced copied segments.
@@ -47,16 +47,7 @@ impl Writer {
             if self.context.host.disk.exists(&path) {
                 return Err(to.occupied(path, &name));
             }
-            // While the log has two folders, the checkpoints of both directories keep its offsets.
-            let directories = [self.directory.clone(), to.clone()];
-            for directory in &directories {
-                directory.kept.lock().insert(name.clone(), Closed::Moving);
-            }
-            let done = self.relocate_now(wanted);
-            for directory in &directories {
-                directory.stop_keeping(&name);
-            }
-            done
+            self.relocate_now(wanted).inspect_err(|_| to.drop_row(log.id()))
         });
         self.reopen(&log);
         done
@@ -76,16 +67,18 @@ impl Writer {
             return Err(StorageError::Busy);
         }
         log.write_index(active)?;
-        log.find_changes_since_open();
+
         copy.complete(&log.folder(), &segments)?;
-        log.copy_marks(&copy.target)?;
-        let state = log.state();
-        let epochs = text_files::encode_epochs(log.id(), state.epochs.entries());
-        let epoch_changes = state.epochs.changes();
-        drop(state);
         let future = &copy.target;
-        text_files::replace(future.disk.as_ref(), &future.path.join(LEADER_EPOCHS), epochs)?;
-        checkpoints::adopt(&log, &to)?;
+        let mut manifest = ManifestFile::default();
+        let wanted = log.manifest_of(&mut log.state());
+        manifest.rewrite(future, wanted)?;
+        let row = self.directory.table.lock().get(log.id()).cloned();
+        if let Some(row) = row {
+            to.table.lock().put_awake(log.id(), row);
+        }
+        // This also makes the removal of a former namesake's row durable.
+        to.flush_table()?;
         let name = names::partition(log.topic(), log.id().index);
         let path = to.rename(&future.path, to.path.join(name))?;
         if let Err(error) = to.sync_names() {
@@ -96,11 +89,8 @@ impl Writer {
             return Err(error);
         }
         let folder = Arc::new(self.context.folder(path));
-        let written_epoch_changes = epoch_changes.into();
-        self.change_over(
-            &log,
-            LogLocation { directory: to, writer, folder, written_epoch_changes },
-        );
+        let manifest = Mutex::new(manifest);
+        self.change_over(&log, LogLocation { directory: to, writer, folder, manifest });
         Ok(())
     }
 
@@ -112,31 +102,30 @@ impl Writer {
         for segment in &mut state.segments {
             let cache = self.context.handles.clone();
             segment.files = SegmentFiles::new(segment.base, place.folder.clone(), cache);
-            segment.modified = None;
         }
         state.synced_end = state.written_end;
         state.durable_end = state.durable_end.max(state.written_end);
         state.unsynced_closed_segments.clear();
         state.unsynced_dir_entries = false;
         state.directory_unsynced.store(false, Ordering::Relaxed);
-        if Planted::MoveForgetsEpoch.is_here() {
-            place.written_epoch_changes.store(state.epochs.changes(), Ordering::SeqCst);
-        }
+        state.keeps_evidence = false;
         // A log that was deleted meanwhile has left its directory already.
         if state.mode != LogMode::Deleted {
             place.directory.admit(log);
             self.directory.release(log);
+        } else {
+            place.directory.drop_row(log.id());
         }
+        self.directory.drop_row(log.id());
         log.set_place(place);
         log.listed.store(0, Ordering::SeqCst);
         log.update_key_index(&state);
         drop(state);
 
-        self.unremoved.remove(&log.number);
         self.directory.closed_unsynced.lock().remove(log.number);
-        old_segments.iter().for_each(|segment| self.close_files(log, segment));
+        self.close_all_files(log, &old_segments);
         old_folder.retire();
-        log.note_files_moved();
+
         let aside = self.directory.retired_path(&log.name(), DELETED_DIRECTORY);
         let aside = self.directory.rename(&old_folder.path, aside);
         match aside.and_then(|aside| self.directory.sync_names().map(|()| aside)) {

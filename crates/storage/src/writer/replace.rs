@@ -1,28 +1,26 @@
 //! Replaces segments by a compacted one (Kafka method `LocalLog.replaceSegments`).
 //!
-//! The files of the new segment are synced and end in `.cleaned`. They get a [`SwapMark`], and are
-//! renamed to `.swap`, durably. From then on the replacement counts: a start that finds a `.swap`
-//! removes the old segments and gives the new one its name. So readers get the new segment at that
-//! moment, by its open handles, and do not see the renames that follow.
+//! The files of the new segment are synced and end in `.cleaned`. The replacement counts when the edit that lists
+//! the new segment is durable: a start then selects the `.cleaned` file by its digest. So readers get the new
+//! segment at that moment, by its open handles, and do not see the renames that follow.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use millrace_host::disk::OpenMode;
 use millrace_model::{Offset, Planted};
 
 use super::Writer;
-use crate::checkpoints::{self, epoch_files};
+use crate::checkpoints;
 use crate::error::StorageError;
 use crate::files::Folder;
 use crate::index::ALL_IN_FILE;
 use crate::log::{Log, LogMode, LogState};
-use crate::names::{self, CLEANED_SUFFIX, FileKind, SWAP};
+use crate::manifest::{Growth, LogFacts, Manifest, SegmentEntry};
+use crate::names::{self, CLEANED_SUFFIX, FileKind};
 use crate::segment::Segment;
 use crate::segment_files::SegmentFiles;
 use crate::segment_view::CompleteSegment;
-use crate::swap_mark::SwapMark;
 
 /// The files of a compacted segment.
 const CLEANED_KINDS: [FileKind; 3] = [FileKind::Index, FileKind::TimeIndex, FileKind::Log];
@@ -31,7 +29,7 @@ const CLEANED_KINDS: [FileKind; 3] = [FileKind::Index, FileKind::TimeIndex, File
 pub(crate) struct Replacement {
     pub(crate) log: Arc<Log>,
     pub(crate) segment: Segment,
-    pub(crate) swap_mark: SwapMark,
+
     /// The segments to replace as they were read, by rising base. The first has the base of the new
     /// one.
     pub(crate) replaced: Vec<CompleteSegment>,
@@ -49,11 +47,12 @@ pub(crate) fn remove_cleaned(segment: &SegmentFiles) -> Result<(), StorageError>
     CLEANED_KINDS.into_iter().try_for_each(|kind| segment.folder.remove(&name(kind)))
 }
 
-/// Gives the files of a compacted segment another suffix.
-fn change_suffix(segment: &SegmentFiles, from: &str, to: &str) -> Result<(), StorageError> {
-    let name = |kind, suffix| names::suffixed(segment.base, kind, suffix);
-    let rename = |kind| segment.folder.rename(&name(kind, from), &name(kind, to));
-    CLEANED_KINDS.into_iter().try_for_each(rename)
+/// Gives the files of a compacted segment their final names.
+fn rename_cleaned(segment: &SegmentFiles) -> Result<(), StorageError> {
+    CLEANED_KINDS.into_iter().try_for_each(|kind| {
+        let cleaned = names::suffixed(segment.base, kind, CLEANED_SUFFIX);
+        segment.folder.rename(&cleaned, &names::file(segment.base, kind))
+    })
 }
 
 /// Removes the producer snapshots before a marker that is removed. A replay from one of them would
@@ -81,16 +80,46 @@ impl Replacement {
         segments.iter().zip(&self.replaced).all(is_same).then_some(places)
     }
 
+    /// The end of the replaced segments.
+    fn end(&self) -> Offset {
+        self.replaced.last().map_or(self.segment.base, |last| last.end)
+    }
+
+    fn entry(&self) -> SegmentEntry {
+        let prefix = self.segment.prefix();
+        let ends_early = prefix.batches.end < self.end();
+        SegmentEntry { ends_early, ..SegmentEntry::synced(prefix, Growth::Closed) }
+    }
+
+    /// Allows the gaps of the new segment, and notes its dropped tombstones.
+    fn update(&self, facts: &mut LogFacts) {
+        facts.gaps_end = facts.gaps_end.max(self.end());
+        facts.dropped_end = facts.dropped_end.max(self.dropped_end);
+    }
+
+    /// The manifest of the log with the new segment.
+    fn manifest(&self, state: &mut LogState) -> Manifest {
+        let mut manifest = self.log.manifest_of(state);
+        let bases = self.segment.base..self.end();
+        manifest.segments.retain(|(base, _)| !bases.contains(base));
+        let place = manifest.segments.partition_point(|(base, _)| *base < bases.start);
+        manifest.segments.insert(place, (bases.start, self.entry()));
+        self.update(&mut manifest.facts);
+        manifest
+    }
+
     /// Puts the new segment in the place of the old ones, and retires those. Returns the new
     /// generation of the log.
     fn install(self) -> u64 {
         let log = self.log.clone();
         let mut state = log.state();
         let places = self.places(&state).expect("only the writer changes complete segments");
+        self.update(&mut state.facts);
+        let entry = self.entry();
         let Replacement { mut segment, replaced, .. } = self;
         let last = &state.segments[places.end - 1];
         segment.created = last.created;
-        segment.ends_early = last.ends_early;
+        segment.entry = entry;
         segment.is_complete = true;
         segment.index.written_offsets = ALL_IN_FILE;
         segment.index.written_times = ALL_IN_FILE;
@@ -105,6 +134,7 @@ impl Replacement {
         }
         state.unsynced_closed_segments.retain(|base| !bases.contains(base));
         state.generation += 1;
+        state.is_swapping = false;
         state.validate();
         log.note_change();
         log.update_key_index(&state);
@@ -118,17 +148,16 @@ impl Writer {
         let log = wanted.log.clone();
         let new = wanted.segment.files.clone();
         let old = wanted.replaced.clone();
-        let swap_mark = wanted.swap_mark.name(log.id());
-        if let Err(error) = self.begin_swap(&wanted) {
-            // The next compaction or start removes what remains.
-            let _ = remove_cleaned(&new).and_then(|()| new.folder.remove(&swap_mark));
+        if let Err(error) = self.list_new_segment(&wanted) {
+            log.state().is_swapping = false;
+            if !matches!(error, StorageError::Io { .. }) {
+                // After a failed sync, the manifest may list these files. Otherwise the next compaction removes what remains.
+                let _ = remove_cleaned(&new);
+            }
             return Err(error);
         }
-        checkpoints::sync_dir_entries(&log).map_err(|error| Writer::fatal(error, &log))?;
         let generation = wanted.install();
         self.finish_swap(&log, &old, &new).map_err(|error| Writer::fatal(error, &log))?;
-        new.folder.remove(&swap_mark).map_err(|error| Writer::fatal(error, &log))?;
-        log.note_last_write(new.base);
         log.write_time_checksum(new.base)?;
         match log.write_txn_index(new.base, true) {
             // The index stays in memory, and is made anew after a start.
@@ -137,32 +166,21 @@ impl Writer {
         }
     }
 
-    /// Renames the new files to `.swap`, if the log is as compaction has read it. After an error the
-    /// replacement does not count.
-    fn begin_swap(&self, wanted: &Replacement) -> Result<(), StorageError> {
+    /// Durably lists the new segment in the manifest, if the log is as compaction has read it.
+    fn list_new_segment(&self, wanted: &Replacement) -> Result<(), StorageError> {
         self.directory.check_online()?;
-        let state = wanted.log.state();
+        let log = &wanted.log;
+        let mut state = log.state();
         let is_same = state.mode == LogMode::Open && state.generation == wanted.generation;
-        let places = wanted.places(&state).filter(|_| is_same).ok_or(StorageError::Replaced)?;
-        let unwritten_next = Some(&state.segments[places.end]).filter(|next| next.written == 0);
-        let unwritten_next = unwritten_next.map(|next| names::file(next.base, FileKind::Log));
+        wanted.places(&state).filter(|_| is_same).ok_or(StorageError::Replaced)?;
+        state.is_swapping = true;
         drop(state);
-        if let Some(name) = unwritten_next {
-            // A start must not take a compacted segment for the last one: the checkpoints may lie in its gaps.
-            wanted.log.folder().open(&name, OpenMode::Create)?;
-        }
-        // A start cannot find an epoch in the batches once they are gone.
-        epoch_files::write(&self.directory, std::slice::from_ref(&wanted.log))?;
         let new = &wanted.segment.files;
         if wanted.dropped_marker {
             remove_snapshots_up_to(&new.folder, new.base)?;
         }
-        wanted.log.allow_gaps(wanted.replaced.last().map_or(new.base, |last| last.end))?;
-        wanted.log.allow_drops(wanted.dropped_end)?;
-        new.folder.open(&wanted.swap_mark.name(wanted.log.id()), OpenMode::Create)?;
-        checkpoints::sync_dir_entries(&wanted.log)
-            .map_err(|error| Writer::fatal(error, &wanted.log))?;
-        change_suffix(new, CLEANED_SUFFIX, SWAP)
+        checkpoints::sync_dir_entries(log).map_err(|error| Writer::fatal(error, log))?;
+        log.commit_change(|state| wanted.manifest(state))
     }
 
     /// Removes the old files, and gives the new ones their names.
@@ -176,18 +194,14 @@ impl Writer {
             new.note_named();
         }
         for segment in old {
-            log.remove_segment_mark(segment)?;
             // The snapshot of the producers before the segment stays valid.
             let mut kinds = FileKind::ALL.to_vec();
             kinds.retain(|kind| *kind != FileKind::Snapshot || segment.base() > new.base);
             self.discard(log, &segment.files, &kinds)?;
         }
-        // No crash may leave the new segment without its mark: it would pass for an older version.
-        match log.write_segment_mark(new.base) {
-            Ok(()) | Err(StorageError::NoSpace) => checkpoints::sync_dir_entries(log)?,
-            Err(error) => return Err(error),
-        }
-        change_suffix(new, SWAP, "")?;
+        // The indexes of the old segment must not come back beside the new one.
+        checkpoints::sync_dir_entries(log)?;
+        rename_cleaned(new)?;
         new.note_named();
         checkpoints::sync_dir_entries(log)
     }

@@ -18,7 +18,6 @@ use crate::checkpoints;
 use crate::directory::Directory;
 use crate::error::{IoContext, StorageError};
 use crate::log::{Log, MAX_QUEUED_BYTES, Waiter};
-use crate::names::{self, FileKind};
 
 /// From this number of files on, one sync of the file system replaces a sync of each file. Each
 /// fdatasync of a file that grew commits the journal, which took 0.2 to 1 ms on the disks we
@@ -27,7 +26,7 @@ use crate::names::{self, FileKind};
 /// gave twice the commits of 8, and 2 gave no more than 4.
 pub(super) const SYNC_ALL_FROM: usize = 4;
 
-/// Open segment files with unsynced bytes, by the number of their log and their base.
+/// Open files with unsynced bytes, by the number of their log and their base. A manifest has a negative one.
 pub(super) type DirtyFiles = BTreeMap<(u64, Offset), Arc<dyn DiskFile>>;
 
 /// A log whose written batches must be synced.
@@ -42,7 +41,7 @@ pub(super) struct UnsyncedLog {
     pub(super) since: Option<Instant>,
     /// New names in the log's directory must be synced too.
     pub(super) unsynced_dir_entries: bool,
-    /// The log's directory and its topic id have never been synced.
+    /// The log's directory and its manifest have never been synced.
     pub(super) directory_unsynced: bool,
 }
 
@@ -208,9 +207,8 @@ impl Unsynced {
             directory.sync_all()?;
             return with_names.try_for_each(|unsynced| unsynced.log.folder().check_syncs());
         }
-        for ((_, base), file) in files {
-            let path = || directory.path.join(names::file(base, FileKind::Log));
-            file.sync_data().or_else(|error| Err(error).doing("syncing", &path()))?;
+        for file in files.into_values() {
+            file.sync_data().doing("syncing a log in", &directory.path)?;
         }
         with_names.try_for_each(|unsynced| unsynced.log.folder().sync())
     }

@@ -1,4 +1,4 @@
-//! What a start makes of a compacted log: it finds older segments and swaps, and takes a sound log for sound.
+//! What a start makes of a compacted log: it finds older segments and `.cleaned` files, and takes a sound log for sound.
 
 use super::*;
 
@@ -49,15 +49,14 @@ fn an_epoch_whose_batches_are_compacted_away_survives_a_crash() {
     });
 }
 
-/// The closed segments of the log and all their marks, by name.
+/// The closed segments of the log and its manifest, by name.
 fn closed_files(machine: &Machine) -> BTreeMap<String, Vec<u8>> {
     let disk = machine.sim.mount();
     let folder = Path::new("/data/t-0");
     let active = format!("{:020}.log", machine.active_base());
     let names = disk.list(folder).unwrap().into_iter().map(|entry| entry.name);
-    let wanted = names.filter(|name| {
-        name.starts_with(".millrace-segment.") || name.ends_with(".log") && *name < active
-    });
+    let wanted =
+        names.filter(|name| name == "manifest" || name.ends_with(".log") && *name < active);
     wanted
         .map(|name| (name.clone(), read_file(&*disk, &folder.join(name), u64::MAX).unwrap()))
         .collect()
@@ -65,9 +64,9 @@ fn closed_files(machine: &Machine) -> BTreeMap<String, Vec<u8>> {
 
 #[test]
 fn an_older_version_of_a_compacted_segment_is_damage() {
-    /// Which marks the segment has afterwards.
+    /// Which manifest the log has afterwards.
     #[derive(Clone, Copy, Debug, PartialEq)]
-    enum Marks {
+    enum Manifest {
         Newer,
         Older,
         None,
@@ -86,32 +85,35 @@ fn an_older_version_of_a_compacted_segment_is_damage() {
                 versions.push(closed_files(&machine));
             }
             machine.store.close(BrokerEpoch(1)).await.unwrap();
-            let newest = versions.pop().unwrap();
+            versions.pop();
             let folder = Path::new("/data/t-0");
             let mut cases = 0;
-            for (old, marks) in versions
-                .iter()
-                .flat_map(|old| [Marks::Newer, Marks::Older, Marks::None].map(|marks| (old, marks)))
-            {
+            for (old, manifest) in versions.iter().flat_map(|old| {
+                [Manifest::Newer, Manifest::Older, Manifest::None].map(|manifest| (old, manifest))
+            }) {
                 let sim = machine.sim.synced_copy();
                 let disk = sim.mount();
                 // All closed segments of that time come back, so no gap gives them away.
-                let is_mark = |name: &str| name.ends_with(".deleted");
-                for name in newest.keys().filter(|name| is_mark(name) && marks != Marks::Newer) {
-                    disk.remove_file(&folder.join(name)).unwrap();
+                if manifest == Manifest::None {
+                    disk.remove_file(Path::new(MANIFEST)).unwrap();
                 }
-                for (name, content) in
-                    old.iter().filter(|(name, _)| !is_mark(name) || marks == Marks::Older)
+                for (name, content) in old
+                    .iter()
+                    .filter(|(name, _)| *name != "manifest" || manifest == Manifest::Older)
                 {
                     replace_file(&*disk, &folder.join(name), content.clone().into()).unwrap();
                 }
                 let restarted = Machine::start(&sim, |_| {}).await.unwrap();
+                // With their manifest, the files from before the last compaction are a log that this replica had.
+                let is_earlier_log = manifest == Manifest::Older && Some(old) == versions.last();
                 assert!(
-                    restarted.log.damaged_from().is_some(),
-                    "seed {seed}, case {cases}, {marks:?}"
+                    is_earlier_log
+                        || restarted.log.is_unproven()
+                        || restarted.log.damaged_from().is_some(),
+                    "seed {seed}, case {cases}, {manifest:?}"
                 );
                 let limited = LogSettings { retention_bytes: 0, ..settings() };
-                if marks == Marks::Older {
+                if manifest == Manifest::Older && !is_earlier_log {
                     restarted.log.reconfigure(limited);
                     pass(600_000).await;
                     assert_eq!(
@@ -129,12 +131,12 @@ fn an_older_version_of_a_compacted_segment_is_damage() {
 }
 
 #[test]
-fn a_swap_that_no_mark_names_is_not_believed() {
+fn a_cleaned_file_that_the_manifest_does_not_list_is_not_believed() {
     simulate(async {
         let random = Random::from_seed(1);
         let machine = Machine::start(&SimDisk::new(1), |_| {}).await.unwrap();
         let segment = Path::new("/data/t-0/00000000000000000000.log");
-        let swap = segment.with_extension("log.swap");
+        let cleaned = segment.with_extension("log.cleaned");
         let read = |sim: &SimDisk| read_file(&*sim.mount(), segment, u64::MAX).unwrap();
         machine.fill(&random, 20, &mut Model::new()).await;
         let old = read(&machine.sim);
@@ -145,20 +147,20 @@ fn a_swap_that_no_mark_names_is_not_believed() {
         assert_ne!(old, new);
 
         let sim = machine.sim.synced_copy();
-        replace_file(&*sim.mount(), &swap, old.clone().into()).unwrap();
+        replace_file(&*sim.mount(), &cleaned, old.clone().into()).unwrap();
         let restarted = Machine::start(&sim, |_| {}).await.unwrap();
         assert_eq!(read(&sim), new);
-        assert_eq!((restarted.log.damaged_from(), restarted.files(".swap")), (None, 0));
+        assert_eq!((restarted.log.damaged_from(), restarted.files(".cleaned")), (None, 0));
 
         let sim = machine.sim.synced_copy();
-        replace_file(&*sim.mount(), &swap, old.into()).unwrap();
+        replace_file(&*sim.mount(), &cleaned, old.into()).unwrap();
         sim.mount().remove_file(segment).unwrap();
         let restarted = Machine::start(&sim, |_| {}).await.unwrap();
         assert_eq!(restarted.log.damaged_from(), Some(Offset::ZERO));
     });
 }
 
-/// A log that has dropped tombstones, and the files of a swap from before that.
+/// A log that has dropped tombstones, and the `.cleaned` files of a compaction from before that.
 async fn with_older_swap() -> (Machine, Vec<(Vec<u8>, PathBuf)>) {
     let random = Random::from_seed(1);
     let folder = Path::new("/data/t-0");
@@ -166,14 +168,14 @@ async fn with_older_swap() -> (Machine, Vec<(Vec<u8>, PathBuf)>) {
     let interrupted = Machine::start(&SimDisk::new(1), |_| {}).await.unwrap();
     interrupted.fill(&random, 20, &mut Model::new()).await;
     let machine = Machine::start(&interrupted.sim.synced_copy(), |_| {}).await.unwrap();
-    interrupted.sim.inject(DiskFault::permanent(DiskOperation::Rename, ".swap"));
+    interrupted.sim.inject(DiskFault::permanent(DiskOperation::Rename, ".cleaned"));
     interrupted.log.reconfigure(dropping.clone());
     machine.log.reconfigure(dropping);
     pass(3_000).await;
-    assert_eq!(interrupted.files(".log.swap"), 1);
+    assert_eq!(interrupted.files(".log.cleaned"), 1);
     let disk = interrupted.sim.mount();
     let names = disk.list(folder).unwrap().into_iter().map(|entry| entry.name);
-    let paths = names.filter(|name| name.contains("swap")).map(|name| folder.join(name));
+    let paths = names.filter(|name| name.ends_with(".cleaned")).map(|name| folder.join(name));
     let swap =
         Vec::from_iter(paths.map(|path| (read_file(&*disk, &path, u64::MAX).unwrap(), path)));
     for _ in 0..3 {
@@ -196,7 +198,7 @@ fn a_swap_from_before_tombstones_were_dropped_is_not_completed() {
             replace_file(&*sim.mount(), &path, content.into()).unwrap();
         }
         let restarted = Machine::start(&sim, |_| {}).await.unwrap();
-        assert_eq!((restarted.log.damaged_from(), restarted.files(".swap")), (None, 0));
+        assert_eq!((restarted.log.damaged_from(), restarted.files(".cleaned")), (None, 0));
         assert_same(&restarted.read().await.unwrap(), &newest, "after the start");
     });
 }
@@ -210,21 +212,18 @@ fn an_older_swap_does_not_pass_in_a_log_that_was_copied_anew() {
         let dropped_end = log.dropped_end();
         log.restart_at(Offset::ZERO).await.unwrap();
         log.inherit_dropped_end(dropped_end);
-        log.append_as_follower(Offset::ZERO, batches).unwrap();
+        log.append_as_follower(Offset::ZERO, batches.clone()).unwrap();
         store.close(BrokerEpoch(1)).await.unwrap();
 
         let sim = sim.synced_copy();
         let disk = sim.mount();
-        let folder = Path::new("/data/t-0");
-        for entry in
-            disk.list(folder).unwrap().iter().filter(|entry| entry.name.contains("dropped"))
-        {
-            disk.remove_file(&folder.join(&entry.name)).unwrap();
-        }
         for (content, path) in swap {
             replace_file(&*disk, &path, content.into()).unwrap();
         }
-        assert!(Machine::start(&sim, |_| {}).await.unwrap().log.has_unproven_segment());
+        let restarted = Machine::start(&sim, |_| {}).await.unwrap();
+        assert_eq!((restarted.log.damaged_from(), restarted.files(".cleaned")), (None, 0));
+        let found = read_all(&restarted.log, &restarted.host, Offset::ZERO, end, 1 << 20).await;
+        assert_eq!(found, batches);
     });
 }
 
@@ -272,15 +271,15 @@ async fn append_keys(log: &Log, keys: impl IntoIterator<Item = u16>) {
 #[derive(Clone, Copy, Debug)]
 enum Successor {
     Empty,
-    /// A power cut has left a first batch without its mark.
-    Unmarked,
-    /// Older releases make no file for it.
+    /// A power cut has left a first batch without its announcement.
+    Unannounced,
+    /// The empty file is gone.
     Missing,
 }
 
 #[test]
 fn a_crash_after_the_compaction_of_all_batches_costs_none() {
-    for successor in [Successor::Empty, Successor::Unmarked, Successor::Missing] {
+    for successor in [Successor::Empty, Successor::Unannounced, Successor::Missing] {
         simulate(async move {
             let sim = SimDisk::new(1);
             let tune = |options: &mut StoreOptions| {
@@ -303,15 +302,11 @@ fn a_crash_after_the_compaction_of_all_batches_costs_none() {
             let disk = sim.mount();
             let file = Path::new("/data/t-0/00000000000000000003.log");
             match successor {
-                Successor::Empty => {}
-                Successor::Unmarked => {
+                Successor::Empty => replace_file(&*disk, file, Default::default()).unwrap(),
+                Successor::Unannounced => {
                     replace_file(&*disk, file, Batch::default().stored(3, 0)).unwrap()
                 }
-                Successor::Missing => disk.remove_file(file).unwrap(),
-            }
-            if !matches!(successor, Successor::Missing) {
-                // The crash comes before the cleaner's checkpoint.
-                disk.remove_file(Path::new("/data/cleaner-offset-checkpoint")).unwrap();
+                Successor::Missing => assert!(!disk.exists(file)),
             }
             let machine = Machine::start(&sim, tune).await.unwrap();
             assert_same(&machine.read().await.unwrap(), &compacted, &format!("{successor:?}"));
@@ -336,6 +331,6 @@ fn a_compaction_without_progress_leaves_the_log_proven() {
         pass(1_000).await;
         machine.store.close(BrokerEpoch(1)).await.unwrap();
         let restarted = Machine::start(&sim.synced_copy(), tune).await.unwrap();
-        assert!(!restarted.log.has_unproven_segment());
+        assert!(!restarted.log.is_unproven());
     });
 }

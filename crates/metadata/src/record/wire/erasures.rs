@@ -10,7 +10,7 @@ use prost::Message;
 
 use super::Decoded;
 use super::convert::uuid;
-use crate::erasure::{ErasedTopic, Erasure, ErasureRecord, ErasureReport};
+use crate::erasure::{ErasedTopic, ErasedUpTo, Erasure, ErasureRecord, ErasureReport};
 
 /// An order. The other records use those of its fields that they need.
 #[derive(Clone, PartialEq, Message)]
@@ -35,6 +35,12 @@ struct Order {
     tiers: Vec<Partition>,
     #[prost(bool, tag = "10")]
     is_cancelled: bool,
+    /// Absent below `millrace.records.version` 10.
+    #[prost(uint32, tag = "11")]
+    number: u32,
+    /// For a topic: the partitions that the order with `number` has covered.
+    #[prost(int32, tag = "12")]
+    partitions: i32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -67,6 +73,8 @@ pub(super) fn payload_of(record: &ErasureRecord) -> Vec<u8> {
     let message = match record {
         ErasureRecord::Order(order) => Order {
             id: order.id.0.to_vec(),
+            number: order.number,
+            partitions: 0,
             principal: order.principal.clone(),
             ordered_at: order.ordered_at.get(),
             completed_at: order.completed_at.map(Timestamp::get),
@@ -87,6 +95,12 @@ pub(super) fn payload_of(record: &ErasureRecord) -> Vec<u8> {
         ErasureRecord::Forgotten(id) | ErasureRecord::Topic(TopicId(id)) => {
             Order { id: id.0.to_vec(), ..Order::default() }
         }
+        ErasureRecord::Fulfilled(topic, ErasedUpTo { number, partitions }) => Order {
+            id: topic.0.0.to_vec(),
+            number: *number,
+            partitions: *partitions,
+            ..Order::default()
+        },
     };
     message.encode_to_vec()
 }
@@ -103,6 +117,7 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<ErasureRecord> {
     Ok(match number {
         32 => ErasureRecord::Order(Arc::new(Erasure {
             id,
+            number: message.number,
             principal: message.principal.clone(),
             ordered_at: Timestamp(message.ordered_at),
             completed_at: message.completed_at.map(Timestamp),
@@ -115,7 +130,11 @@ pub(super) fn record_of(number: u32, payload: &[u8]) -> Decoded<ErasureRecord> {
         })),
         33 => ErasureRecord::Report(ErasureReport { id, broker: brokers.next(), tiers, records }),
         34 => ErasureRecord::Forgotten(id),
-        _ => ErasureRecord::Topic(TopicId(id)),
+        _ if message.number == 0 => ErasureRecord::Topic(TopicId(id)),
+        _ => {
+            let covered = ErasedUpTo { number: message.number, partitions: message.partitions };
+            ErasureRecord::Fulfilled(TopicId(id), covered)
+        }
     })
 }
 

@@ -24,7 +24,6 @@ struct Records {
     high_watermark: i64,
     matched: Option<Matched>,
     damaged_from: Option<Offset>,
-    is_doubtful: bool,
 }
 
 impl LogView for Records {
@@ -48,10 +47,6 @@ impl LogView for Records {
 
     fn matched(&self) -> Option<Matched> {
         self.matched
-    }
-
-    fn is_doubtful(&self) -> bool {
-        self.is_doubtful
     }
 
     fn damaged_from(&self) -> Option<Offset> {
@@ -160,13 +155,6 @@ fn a_damaged_follower_obeys_a_sound_leader_whose_log_differs() {
     let flipped = Records { damaged_from: Some(Offset(0)), ..records(&[1, 1, 5], 1) };
     let fx = meet(leader(&sound, &[LEADER], true).0, &sound, &flipped);
     assert!(fx.claim.is_none(), "{fx:?}");
-}
-
-/// Its log start, and so its high watermark, may be newer than its records.
-#[test]
-fn a_log_that_contradicts_its_checkpoint_wins_nothing() {
-    let old_tail = Records { is_doubtful: true, ..records(&[5, 5, 5, 5], 2) };
-    expect_winner(&records(&[5, 6, 6], 1), &old_tail);
 }
 
 #[test]

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use millrace_host::{Backoff, log_limited};
-use millrace_metadata::{ErasedTopic, Erasure, ErasureReport, Image, UNASSIGNED_DIRECTORY};
-use millrace_model::{DirectoryId, PartitionId, TopicId, TopicName, Uuid, set_of};
+use millrace_metadata::{Erasure, ErasureReport, Image, UNASSIGNED_DIRECTORY};
+use millrace_model::{DirectoryId, PartitionId, TopicId, TopicName, Uuid};
 use millrace_storage::{Presence, Stray};
 use tokio::time::Instant;
 
@@ -69,8 +69,6 @@ impl Work {
                 self.erased.insert(order.id);
             }
         }
-        // This repeats a write that has failed.
-        self.erasures.passed.note(&self.node, image, None).await;
         let mut is_done = self.sweep(image).await;
         for order in open {
             is_done &= self.erased.contains(&order.id) && self.report(image, order).await;
@@ -142,9 +140,8 @@ impl Work {
             stray.cut_from().and_then(|id| current.partition(id)).is_some_and(|partition| {
                 let is_replica = partition.replicas.contains(&me);
                 let was_waited_for = is_replica && !partition.adding.contains(&me);
-                // A start removes them from a directory that has missed an order (ERASE-16).
-                let is_erased =
-                    current.has_snapshot_tags() || partition.directory(me) == Some(directory);
+                // Another directory may have been away during an order, which has not waited for it.
+                let is_erased = partition.directory(me) == Some(directory);
                 (was_waited_for && is_erased) || (is_replica && stray.awaits_comparison())
             })
         };
@@ -180,13 +177,6 @@ impl Work {
         } else if !self.erasures.has_left_tiers(order.id) || self.has_open_transaction(order) {
             return false;
         }
-        if image.has_snapshot_tags() {
-            let count = |topic: &ErasedTopic| topic.ends.len().try_into().unwrap_or(i32::MAX);
-            let topics = order.topics.iter().map(|topic| (topic.id, count(topic))).collect();
-            let remembered = set_of(image.erased_topics());
-            node.broker().store.note_erased(order.id, topics, remembered).await;
-        }
-        self.erasures.passed.note(node, image, Some(order.id)).await;
         let records = removed.load(Ordering::Relaxed);
         let report =
             ErasureReport { id: order.id, broker: Some(node.id), tiers: Vec::new(), records };

@@ -14,7 +14,7 @@ use millrace_model::limits::MAX_DIRECTORY_LIST_BYTES;
 use millrace_quorum::METADATA_FOLDER;
 
 /// A line for each directory: its id, a space, and its path. The line [`END`] follows.
-const FILE: &str = ".millrace-directories";
+const FILE: &str = "millrace.directories";
 
 /// Shows that the file was not cut.
 const END: &str = "end\n";
@@ -27,8 +27,6 @@ type Directories = BTreeMap<DirectoryId, PathBuf>;
 pub(super) struct Neighbours {
     /// The directories that the node had, without those that this start has found.
     lacking: Directories,
-    /// All directories that the node had.
-    listed: Vec<DirectoryId>,
     /// Whether the node has run, and none of its directories has the list.
     is_unknown: bool,
 }
@@ -42,15 +40,8 @@ impl Neighbours {
         };
         let is_unknown = lists.is_empty() && formatted.iter().any(|(path, _)| has_run(path));
         let mut lacking = Directories::from_iter(lists.into_iter().flatten());
-        let listed = lacking.keys().copied().collect();
         lacking.retain(|id, _| formatted.iter().all(|(_, found)| *found != Some(*id)));
-        Neighbours { lacking, listed, is_unknown }
-    }
-
-    /// Whether the node has used this directory, and it has no list. It was restored without its hidden files,
-    /// or an older release has used it.
-    pub(super) fn lacks_list(&self, disk: &dyn Disk, id: DirectoryId, path: &Path) -> bool {
-        (self.is_unknown || self.listed.contains(&id)) && !disk.exists(&path.join(FILE))
+        Neighbours { lacking, is_unknown }
     }
 
     /// Refuses to format `empty` if it may be the mount point of a directory that the node had.

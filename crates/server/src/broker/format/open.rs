@@ -10,7 +10,7 @@ use millrace_quorum::METADATA_FOLDER;
 use millrace_storage::{LogDirectory, MetaProperties, encryption};
 
 use super::neighbours::Neighbours;
-use super::restore::{keep_copies, restore_identities};
+use super::restore::{keep_copies, restore_identities, show_hidden_files};
 use super::{
     Bootstrap, ConfigError, FormatOptions, cannot_read, check_identity, directories, format,
     is_its_own_bootstrap, new_directory, read_identity, refuse, write_identity,
@@ -84,9 +84,6 @@ pub fn open(config: &Config, host: &Host) -> Result<Formatted, ConfigError> {
     let mut log_directories = Vec::new();
     for path in found.usable(config).log_dirs.into_iter().filter(|_| config.is_broker) {
         let (_, id) = read_or_refuse(config, &path, host)?;
-        if neighbours.lacks_list(disk, id, &path) {
-            crate::broker::erasures::begin_without_orders(disk, &path);
-        }
         in_use.insert(id, path.clone());
         log_directories.push(LogDirectory { path, id });
     }
@@ -104,7 +101,8 @@ impl FoundDirectories {
             ..FoundDirectories::default()
         };
         for path in directories(config) {
-            match MetaProperties::read(&*host.disk, &path) {
+            let shown = show_hidden_files(&*host.disk, &path);
+            match shown.and_then(|()| MetaProperties::read(&*host.disk, &path)) {
                 Ok(Some(identity)) => {
                     let expected =
                         found.cluster_id.get_or_insert_with(|| identity.cluster_id.clone());

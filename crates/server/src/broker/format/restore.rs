@@ -1,16 +1,21 @@
-//! Puts a damaged, missing or foreign `meta.properties` back from its hidden copy.
+//! Puts a damaged, missing or foreign `meta.properties` back from its copy `millrace.identity`.
 
 use std::path::{Path, PathBuf};
 
 use millrace_config::Config;
 use millrace_host::Disk;
-use millrace_storage::MetaProperties;
+use millrace_host::disk::DirectoryEntry;
+use millrace_storage::{MetaProperties, StorageError, legacy};
 
 use super::directories;
 
 /// Restores the identity of each directory whose copy is of this node, and of `cluster_id` if that is known.
 /// Whatever remains wrong, the caller reports when it reads the files. Waits for the disk.
 pub(super) fn restore_identities(config: &Config, cluster_id: Option<&str>, disk: &dyn Disk) {
+    for path in directories(config) {
+        // A start tries again, and reports the error.
+        let _ = show_hidden_files(disk, &path);
+    }
     let id_of = |path: &PathBuf| MetaProperties::read(disk, path).ok()??.directory_id;
     let ids = Vec::from_iter(directories(config).iter().filter_map(id_of));
     let is_of_a_neighbour = |found: &MetaProperties, path: &Path| {
@@ -39,10 +44,20 @@ pub(super) fn restore_identities(config: &Config, cluster_id: Option<&str>, disk
     }
 }
 
-/// An operator who empties a directory with `rm -r *` leaves its hidden files. That directory counts as new.
+/// Gives the files of release 0.4.0 and before their present names. A new directory may not exist yet.
+pub(super) fn show_hidden_files(disk: &dyn Disk, directory: &Path) -> Result<(), StorageError> {
+    if disk.exists(directory) { legacy::show_hidden_files(disk, directory) } else { Ok(()) }
+}
+
+/// An operator who empties a directory with `rm -r *` leaves its hidden files. Those of an older release are named
+/// `millrace.*` by now. That directory counts as new.
 fn has_data(disk: &dyn Disk, directory: &Path) -> bool {
-    let entries = disk.list(directory).unwrap_or_default();
-    entries.iter().any(|entry| !entry.name.starts_with('.') && entry.name != "lost+found")
+    let is_leftover = |entry: &DirectoryEntry| {
+        entry.name.starts_with('.')
+            || entry.name == "lost+found"
+            || (entry.name.starts_with("millrace.") && !entry.is_directory)
+    };
+    !disk.list(directory).unwrap_or_default().iter().all(is_leftover)
 }
 
 /// Gives each directory the copy of its identity. Waits for the disk.

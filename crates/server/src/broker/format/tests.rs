@@ -129,6 +129,40 @@ fn broken_bootstrap_properties_stop_a_start_only_until_the_cluster_has_formed() 
     assert_eq!(open(&config, &place.host).expect("opened").bootstrap, Bootstrap::unwritten());
 }
 
+/// Gives the files of a directory the names that they had in release 0.4.0.
+fn hide_files(directory: &Path) {
+    for name in ["identity", "directories"] {
+        let old = directory.join(format!(".millrace-{name}"));
+        std::fs::rename(directory.join(format!("millrace.{name}")), old).expect("renamed");
+    }
+}
+
+#[test]
+fn the_hidden_copy_of_an_older_release_restores_an_identity() {
+    let place = Place::new();
+    let config = place.config(VOTERS);
+    place.format(&config, &options()).expect("formatted");
+    let before = open(&config, &place.host).expect("opened");
+    let second = &config.log_dirs[1];
+    hide_files(second);
+    std::fs::write(second.join("meta.properties"), "damaged").expect("written");
+    assert_eq!(open(&config, &place.host).expect("opened"), before);
+    assert!(!second.join(".millrace-directories").exists());
+}
+
+#[test]
+fn a_directory_with_only_the_hidden_files_of_an_older_release_is_new() {
+    let place = Place::new();
+    let config = place.config(VOTERS);
+    place.format(&config, &options()).expect("formatted");
+    open(&config, &place.host).expect("opened");
+    let second = &config.log_dirs[1];
+    hide_files(second);
+    std::fs::remove_file(second.join("meta.properties")).expect("removed");
+    let refusal = open(&config, &place.host).expect_err("refused").0;
+    assert!(refusal.contains("is not formatted, and this node had data there"), "{refusal}");
+}
+
 #[test]
 fn initial_controllers_keep_their_directories() {
     let place = Place::new();

@@ -177,7 +177,11 @@ impl Case<'_> {
         let advice = "read its log: it may be stopping, miss a log directory, or have lost records";
         let problem = format!("broker {} runs, but does not serve some of its replicas", self.id);
         let mut finding = check.warning(problem);
-        if self.impact.leaderless.iter().any(|name| self.facts.partitions[*name].isr.is_empty()) {
+        let has_lost_isr = |name: &&TopicPartition| {
+            let partition = &self.facts.partitions[*name];
+            partition.isr.is_empty() && partition.replicas.len() > 1
+        };
+        if self.impact.leaderless.iter().any(has_lost_isr) {
             let lost = "the replicas that were in sync have lost their disks or records; if no such disk \
                         returns, start all brokers that have kept theirs, and order the election below";
             finding = finding.step(lost, []);
@@ -223,7 +227,8 @@ impl Case<'_> {
         }
         let has_candidate = |name: &&TopicPartition| {
             let partition = &self.facts.partitions[*name];
-            partition.leader.is_none() && partition.offline.len() < partition.replicas.len()
+            let replicas = partition.replicas.len();
+            partition.leader.is_none() && replicas > 1 && partition.offline.len() < replicas
         };
         let electable = leaderless.iter().copied().filter(has_candidate);
         let plan =

@@ -9,12 +9,21 @@ use millrace_protocol::report::{
 
 use crate::admin::join;
 use crate::commands::doctor::facts::{Broker, Clock, Facts, Group, Lag, Partition, Quorum, keys};
+use crate::commands::doctor::finding::Finding;
 use crate::commands::doctor::wording::Commands;
 
 /// Changes a healthy cluster of three nodes with the topic `t`. The findings must be `expected`,
 /// and have `words` in them.
 #[track_caller]
 fn check(expected: &str, words: &str, change: impl FnOnce(&mut Facts)) {
+    let findings = findings_after(change);
+    let found =
+        findings.iter().map(|finding| format!("{:?} {}", finding.severity, finding.check.name()));
+    assert_eq!(join(found, ", "), expected, "{findings:#?}");
+    assert!(format!("{findings:?}").contains(words), "{findings:#?}");
+}
+
+fn findings_after(change: impl FnOnce(&mut Facts)) -> Vec<Finding> {
     let ids = [1, 2, 3].map(BrokerId);
     let mut facts = Facts {
         max_delay_ms: 300_000,
@@ -34,11 +43,7 @@ fn check(expected: &str, words: &str, change: impl FnOnce(&mut Facts)) {
     }
     inherit(&mut facts, keys::MIN_INSYNC, "2");
     change(&mut facts);
-    let findings = super::all(&facts, &Commands("-b".to_owned()));
-    let found =
-        findings.iter().map(|finding| format!("{:?} {}", finding.severity, finding.check.name()));
-    assert_eq!(join(found, ", "), expected, "{findings:#?}");
-    assert!(format!("{findings:?}").contains(words), "{findings:#?}");
+    super::all(&facts, &Commands("-b".to_owned()))
 }
 
 fn inherit(facts: &mut Facts, key: &str, value: &str) {
@@ -66,6 +71,15 @@ fn kill(facts: &mut Facts, id: i32) {
     *broker(facts, id) =
         Broker { is_fenced: true, silence: Some("gone".into()), ..Broker::default() };
     leave_isr(facts, id);
+}
+
+#[test]
+fn no_unclean_election_is_advised_for_a_partition_with_one_replica() {
+    let findings = findings_after(|facts| {
+        *first(facts) = Partition { replicas: vec![BrokerId(1)], ..Partition::default() };
+    });
+    let text = format!("{findings:?}");
+    assert!(text.contains("no leader") && !text.contains("election"), "{findings:#?}");
 }
 
 #[test]
